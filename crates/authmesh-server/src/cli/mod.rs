@@ -13,6 +13,7 @@ mod common {
     pub(super) mod args;
     pub(super) mod bare_config;
     pub(super) mod client;
+    pub(super) mod input_file;
     pub(super) mod io;
     pub(super) mod target;
     pub(super) mod text;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use authmesh::text;
 use authmesh_proto::time::Unix;
 use hex::FromHex as _;
 use serde_json::Value as Json;
@@ -50,7 +51,7 @@ pub enum ImportOutcome {
 pub struct Imported {
     /// The SHA-256 hash of the key, in hexadecimal.
     pub sha256: String,
-    /// The user's ID.
+    /// The user's ID, without surrounding white space or quotation marks.
     pub owner: String,
     /// The scopes that the key grants.
     #[serde(default)]
@@ -241,6 +242,11 @@ impl Imported {
                 );
                 return Err(Error::Invalid(problem));
             }
+        }
+        if text::bare(&self.owner) != self.owner || self.owner.contains(text::is_invisible) {
+            let problem = "`owner` has surrounding white space, quotation marks or an invisible character, so revoking \
+                           the user would miss this key: trim the ID in the export";
+            return Err(Error::Invalid(problem.into()));
         }
         let problem = "sha256 must have 64 hexadecimal digits: the SHA-256 of the whole key";
         let digest = <[u8; 32]>::from_hex(self.sha256.trim()).map_err(|_| Error::Invalid(problem.into()))?;

@@ -135,6 +135,21 @@ async fn times_in_milliseconds_are_refused() {
     world.mesh.shutdown().await;
 }
 
+#[tokio::test]
+async fn an_owner_that_a_revocation_would_miss_is_refused() {
+    let world = World::on_table(1, Table::new(MemoryStore::default()).with_imported()).await;
+    let import = async |owner| {
+        let key = Imported::from_json(line(owner, owner)).unwrap();
+        world.tokens[0].import(key).await
+    };
+    for owner in ["ben     ", "\tben", "ben\r", "ben\u{a0}", "b\u{200b}en", "\"ben\""] {
+        let error = import(owner).await.unwrap_err().to_string();
+        assert!(error.contains("`owner`") && !error.contains("ben"), "{error}");
+    }
+    assert!(import("CN=Ben O'Neil,OU=sales").await.unwrap());
+    world.mesh.shutdown().await;
+}
+
 #[test]
 fn an_invalid_key_names_its_member_and_no_value() {
     for (name, value) in [

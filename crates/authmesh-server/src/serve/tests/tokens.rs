@@ -248,13 +248,16 @@ async fn the_scope_for_links_is_enough_for_links_and_codes() {
 async fn an_import_names_the_key_and_the_member_that_is_wrong() {
     let apis = Fixture::open().await;
     let key = |n: usize| json!({ "sha256": format!("{n:064}"), "owner": "alice" });
-    let mut keys = [key(1), key(2), key(3)];
+    let mut keys = [key(1), key(2), key(3), key(4)];
+    keys[2]["owner"] = "ben     ".into();
     keys[1]["expires_at"] = "2027-01-01T00:00:00Z".into();
     let (status, problem) = send(&apis.operators, "POST", "/v1/tokens/import", json!(keys).to_string()).await;
     assert_eq!(
         (status, &problem["at"], &problem["imported"]),
-        (400, &json!(1), &json!(1))
+        (400, &json!(1), &json!(2))
     );
+    let rejected = problem["rejected"].as_array().unwrap().iter();
+    assert_eq!(rejected.map(|key| &key["at"]).collect::<Vec<_>>(), [1, 2]);
     let detail = problem["detail"].as_str().unwrap();
     assert!(detail.contains("`expires_at`") && !detail.contains("2027"), "{detail}");
     apis.mesh.shutdown().await;

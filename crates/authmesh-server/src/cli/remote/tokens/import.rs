@@ -1,7 +1,6 @@
 //! `authmesh tokens import`: reads API keys as JSON, and sends them to a node in batches.
 
 use std::fmt;
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -15,13 +14,13 @@ use serde_json::value::RawValue;
 use super::{HELP, parse_unless_rejected};
 use crate::cli::common::bare_config::has_toml_extension;
 use crate::cli::common::client::{AdminClient, ClientArgs};
-use crate::cli::common::io::{Exit, Failure, Io, read_up_to};
-use crate::cli::common::text::{count, path_name, sanitize, thousands};
+use crate::cli::common::input_file::InputFile;
+use crate::cli::common::io::{Exit, Failure, Io};
+use crate::cli::common::text::{count, sanitize, thousands};
 
 /// A batch stays well below the node's limit of 2 MiB for a request.
 const MAX_BATCH_KEYS: usize = 500;
 const MAX_BATCH_BYTES: usize = 1 << 20;
-const MAX_INPUT_BYTES: u64 = 256 << 20;
 /// Added to the request timeout, because the node writes the keys of a batch one by one.
 const EXTRA_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -32,7 +31,8 @@ const EXTRA_TIMEOUT: Duration = Duration::from_secs(60);
 /// are optional. Times are Unix times in seconds, not milliseconds.
 ///
 /// Nodes accept imported keys only if tokens.imported is true. Repeating an import is safe: it never changes a key, and
-/// revoked keys stay revoked. The command reports each key that differs from its record.
+/// revoked keys stay revoked. The command reports each key that is invalid or differs from its record, and imports
+/// the others.
 #[derive(Args)]
 #[command(after_help = HELP)]
 pub(crate) struct ImportArgs {
@@ -72,13 +72,16 @@ impl fmt::Display for Entry<'_> {
 
 impl Entry<'_> {
     fn parse(&self) -> Result<Value, Failure> {
-        let key = serde_json::from_str(self.json).ok().filter(Value::is_object);
-        key.ok_or_else(|| Failure::new(format!("{self} is not a JSON object; nothing was imported")))
+        serde_json::from_str(self.json).map_err(|_| self.not_an_object())
+    }
+
+    fn not_an_object(&self) -> Failure {
+        Failure::new(format!("{self} is not a JSON object; nothing was imported"))
     }
 }
 
 /// The response of `POST /v1/tokens/import`. Older nodes send only `imported`.
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 struct BatchOutcome {
     imported: u64,
     /// Number of imported keys that have already expired.
@@ -86,6 +89,15 @@ struct BatchOutcome {
     expired: u64,
     #[serde(default)]
     conflicts: Vec<Conflict>,
+    #[serde(default)]
+    rejected: Vec<Rejection>,
+}
+
+#[derive(Deserialize)]
+struct Rejection {
+    /// Index of the key in the batch.
+    at: usize,
+    reason: String,
 }
 
 /// A key that differs in `fields` from the existing record `id`.
@@ -104,8 +116,8 @@ struct ImportProblem {
 }
 
 pub(super) fn run(args: &ImportArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
-    let bytes = read_input(args.file.as_deref(), io)?;
-    let text = text::decode(&bytes).map_err(|error| {
+    let file = InputFile::read(args.file.as_deref().unwrap_or(Path::new("-")), io)?;
+    let text = text::decode(&file.bytes).map_err(|error| {
         let line = error.line;
         Failure::new(format!(
             "line {line} {error}: save the file as UTF-8; nothing was imported"
@@ -113,7 +125,7 @@ pub(super) fn run(args: &ImportArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     })?;
     let entries = split_entries(&text)?;
     let admin = AdminClient::new(&args.client, io)?;
-    let (mut imported, mut expired, mut conflicts) = (0, 0, 0);
+    let (mut imported, mut expired, mut conflicts, mut rejected) = (0, 0, 0, 0);
     let mut rest = entries.as_slice();
     while !rest.is_empty() {
         let batch;
@@ -124,12 +136,17 @@ pub(super) fn run(args: &ImportArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         imported += response.imported;
         expired += response.expired;
         conflicts += response.conflicts.len() as u64;
+        rejected += response.rejected.len() as u64;
     }
-    let present = (entries.len() as u64).saturating_sub(imported);
+    let present = (entries.len() as u64).saturating_sub(imported + rejected);
+    let rejections = match rejected {
+        0 => String::new(),
+        _ => format!(", {} rejected", thousands(rejected)),
+    };
     let keys = |number| count(number, "key", "keys");
     writeln!(
         io.stdout,
-        "imported {}, {} already present",
+        "imported {}, {} already present{rejections}",
         keys(imported),
         thousands(present)
     )?;
@@ -149,30 +166,11 @@ pub(super) fn run(args: &ImportArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
              it with `authmesh tokens end ID`, and give its owner a new key",
             keys(conflicts)
         ))?;
-        return Ok(Exit::No);
     }
-    Ok(Exit::Yes)
+    Ok(if conflicts + rejected > 0 { Exit::No } else { Exit::Yes })
 }
 
-fn read_input(file: Option<&Path>, io: &mut Io<'_>) -> Result<Vec<u8>, Failure> {
-    let limit = MAX_INPUT_BYTES + 1;
-    let (name, bytes) = match file.filter(|path| *path != Path::new("-")) {
-        Some(path) => (
-            path_name(path),
-            File::open(path).and_then(|file| read_up_to(file, limit)),
-        ),
-        None => ("standard input".to_owned(), read_up_to(&mut *io.stdin, limit)),
-    };
-    let bytes = bytes.map_err(|error| Failure::new(format!("cannot read {name}: {error}")))?;
-    match bytes.len() as u64 > MAX_INPUT_BYTES {
-        true => Err(Failure::new(format!(
-            "{name} has more than 256 MiB: import it in parts"
-        ))),
-        false => Ok(bytes),
-    }
-}
-
-/// Splits a sequence of JSON objects, and of arrays of them, into keys. Fails unless all of them are objects.
+/// Splits a sequence of JSON objects, and of arrays of them, into keys. The node checks each key.
 fn split_entries(text: &str) -> Result<Vec<Entry<'_>>, Failure> {
     let (mut line, mut counted_bytes) = (1, 0);
     // Returns the line on which `part` starts. Each `part` must be a slice of `text` that follows the previous one.
@@ -208,7 +206,10 @@ fn split_entries(text: &str) -> Result<Vec<Entry<'_>>, Failure> {
         for (value, element) in values {
             let (json, line) = (value.get(), find_line(value.get()));
             let entry = Entry { json, line, element };
-            entry.parse()?;
+            // A file that does not begin with an object is in another format.
+            if !entry.parse()?.is_object() && entries.is_empty() {
+                return Err(entry.not_an_object());
+            }
             entries.push(entry);
         }
         rest = rest[length..].trim_start();
@@ -216,7 +217,7 @@ fn split_entries(text: &str) -> Result<Vec<Entry<'_>>, Failure> {
     Ok(entries)
 }
 
-/// How many of the first entries fit into one request. An oversized key is sent alone, so that the node rejects it.
+/// How many of the first entries fit into one request. An oversized key is a batch of its own.
 fn batch_len(entries: &[Entry<'_>]) -> usize {
     let mut bytes = 0;
     let fits = |entry: &&Entry<'_>| {
@@ -226,25 +227,47 @@ fn batch_len(entries: &[Entry<'_>]) -> usize {
     entries.iter().take(MAX_BATCH_KEYS).take_while(fits).count().max(1)
 }
 
-/// Sends a batch, and reports the keys that differ from their records. `None` if the node rejected the request.
+/// Sends a batch, and reports the keys that are invalid or differ from their records. `None` if the import cannot
+/// continue.
 fn send(admin: &AdminClient, batch: &[Entry<'_>], io: &mut Io<'_>) -> Result<Option<BatchOutcome>, Failure> {
-    let keys = batch.iter().map(Entry::parse).collect::<Result<Value, _>>()?;
-    let response = admin.post_slow("v1/tokens/import", &keys, EXTRA_TIMEOUT)?;
-    if response.is_rejection()
-        && let Ok(ImportProblem { at }) = response.parse()
-        && let Some(entry) = batch.get(at)
-    {
-        io.note(&format!(
-            "{entry} was rejected, and the keys before it were imported. Fix it and run the command again"
-        ))?;
-    }
-    let Some(response) = parse_unless_rejected::<BatchOutcome>(&response, io)? else {
+    let Some(outcome) = post(admin, batch, io)? else {
         return Ok(None);
     };
-    for Conflict { at, id, fields } in &response.conflicts {
-        let entry = batch.get(*at).map_or_else(|| "a key".to_owned(), Entry::to_string);
-        let (id, fields) = (sanitize(id), sanitize(&fields.join(", ")));
-        io.note(&format!("{entry} differs from the record {id} in {fields}"))?;
+    let name = |at: usize| batch.get(at).map_or_else(|| "a key".to_owned(), Entry::to_string);
+    for Rejection { at, reason } in &outcome.rejected {
+        io.note(&format!("{} was rejected: {}", name(*at), sanitize(reason)))?;
     }
-    Ok(Some(response))
+    for Conflict { at, id, fields } in &outcome.conflicts {
+        let (id, fields) = (sanitize(id), sanitize(&fields.join(", ")));
+        io.note(&format!("{} differs from the record {id} in {fields}", name(*at)))?;
+    }
+    Ok(Some(outcome))
+}
+
+fn post(admin: &AdminClient, batch: &[Entry<'_>], io: &mut Io<'_>) -> Result<Option<BatchOutcome>, Failure> {
+    if batch.iter().any(|entry| entry.json.len() > MAX_BATCH_BYTES) {
+        let reason = format!("the key is larger than {} MiB", MAX_BATCH_BYTES >> 20);
+        return Ok(Some(BatchOutcome {
+            rejected: vec![Rejection { at: 0, reason }],
+            ..BatchOutcome::default()
+        }));
+    }
+    let keys = batch.iter().map(Entry::parse).collect::<Result<Value, _>>()?;
+    let response = admin.post_slow("v1/tokens/import", &keys, EXTRA_TIMEOUT)?;
+    if response.is_rejection() {
+        if let Ok(outcome) = response.parse::<BatchOutcome>()
+            && !outcome.rejected.is_empty()
+        {
+            return Ok(Some(outcome));
+        }
+        // Older nodes stop at the first invalid key.
+        if let Ok(ImportProblem { at }) = response.parse()
+            && let Some(entry) = batch.get(at)
+        {
+            io.note(&format!(
+                "{entry} was rejected, and the keys before it were imported. Fix it and run the command again"
+            ))?;
+        }
+    }
+    parse_unless_rejected(&response, io)
 }

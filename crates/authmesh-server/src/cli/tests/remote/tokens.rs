@@ -69,6 +69,14 @@ fn an_import_names_the_line_that_is_not_utf_8() {
 }
 
 #[test]
+fn an_import_refuses_a_file_by_its_size() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    file.as_file().set_len(257 << 20).unwrap();
+    let ran = Stub::start(&[]).run(&["tokens", "import", file.path().to_str().unwrap()]);
+    ran.fails("has more than 256 MiB. Split it");
+}
+
+#[test]
 fn an_import_counts_new_and_existing_keys() {
     let lines = "{\"sha256\": \"aa\", \"owner\": \"ann\"}\n".repeat(3);
     for (imported, summary) in [
@@ -82,4 +90,19 @@ fn an_import_counts_new_and_existing_keys() {
             .run();
         ran.says(Exit::Yes, summary);
     }
+}
+
+#[test]
+fn an_import_names_each_rejected_key_and_sends_the_later_batches() {
+    let rejected = json!([{ "at": 0, "reason": "`owner` is missing" }, { "at": 1, "reason": "it is odd" }]);
+    let problem = json!({ "title": "Bad value", "at": 0, "imported": 1, "rejected": rejected });
+    let stub = Stub::start(&[("/v1/tokens/import", 400, problem.to_string())]);
+    let oversized = json!({ "label": "x".repeat(2 << 20) });
+    let lines = format!("{{}}\nnull\n{{}}\n{oversized}\n{{}}\n{{}}\n{{}}\n{{}}\n");
+    let ran = authmesh(&["tokens", "import"]).stdin(lines).at(&stub.url).run();
+    ran.says(Exit::No, "imported 2 keys, 1 already present, 5 rejected\n");
+    for line in [1, 2, 4, 5] {
+        ran.notes(&format!("line {line} was rejected: "));
+    }
+    ran.notes("line 6 was rejected: it is odd");
 }

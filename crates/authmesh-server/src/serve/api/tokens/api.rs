@@ -13,6 +13,7 @@ use axum::extract::{FromRef, FromRequestParts, Query};
 use axum::{Extension, Json, Router};
 use http::Uri;
 use http::request::Parts;
+use serde_json::json;
 
 use super::caller::{self, Caller, SCOPE_PREFIX};
 use super::messages::{
@@ -161,7 +162,8 @@ where
         GET "/v1/tokens" as list_tokens, Role::Read, list_or_unused, problems [problem::STORE];
 
         /// Imports API keys from another system by their SHA-256 hashes. Keys that are already present are not changed.
-        /// The response lists those that differ from their records.
+        /// The response lists those that differ from their records. If some keys are invalid, the others are imported,
+        /// and the response is 400 with the index (`at`) and the `reason` of each invalid key in `rejected`.
         POST "/v1/tokens/import" as import_api_keys, Role::Admin, import, problems [problem::BAD_VALUE, problem::STORE];
 
         /// Rotates the signing key. The new key starts to sign after 6 minutes, when services that cache the JWKS have
@@ -354,26 +356,37 @@ async fn import(
     TokenTable(tokens): TokenTable,
     JsonBody(ImportRequest(keys)): JsonBody<ImportRequest>,
 ) -> AuditedResult<ImportResponse> {
-    let mut response = ImportResponse::default();
+    let (mut response, mut rejected, mut first_problem) = (ImportResponse::default(), Vec::new(), None);
     for (at, key) in keys.into_iter().enumerate() {
         let result = match Imported::from_json(key) {
             Ok(key) => tokens.import_key(key).await,
             Err(error) => Err(error),
         };
-        let to_problem = |error| Problem::from(error).with("at", at).with("imported", response.imported);
-        match result.map_err(to_problem)? {
-            ImportOutcome::New { is_expired } => {
+        match result {
+            Ok(ImportOutcome::New { is_expired }) => {
                 response.imported += 1;
                 if is_expired {
                     *response.expired.get_or_insert(0) += 1;
                 }
             }
-            ImportOutcome::Present => {}
-            ImportOutcome::Conflict { id, fields } => {
+            Ok(ImportOutcome::Present) => {}
+            Ok(ImportOutcome::Conflict { id, fields }) => {
                 let conflicts = response.conflicts.get_or_insert_default();
                 conflicts.push(ImportConflict { at, id, fields });
             }
+            Err(Error::Invalid(reason)) => {
+                rejected.push(json!({ "at": at, "reason": reason }));
+                first_problem.get_or_insert_with(|| Problem::from(Error::Invalid(reason)).with("at", at));
+            }
+            Err(error) => return Err(Problem::from(error).with("at", at).with("imported", response.imported)),
         }
+    }
+    if let Some(problem) = first_problem {
+        return Err(problem
+            .with("rejected", rejected)
+            .with("imported", response.imported)
+            .with("expired", response.expired.unwrap_or(0))
+            .with("conflicts", json!(response.conflicts.unwrap_or_default())));
     }
     Ok(audited(format!("{} imported API keys", response.imported), response))
 }
