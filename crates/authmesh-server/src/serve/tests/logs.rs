@@ -56,7 +56,7 @@ impl CapturedLog {
             .collect()
     }
 
-    async fn line(&self, text: &str) -> String {
+    pub(crate) async fn line(&self, text: &str) -> String {
         let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
         loop {
             if let Some(line) = self.with(text).pop() {

@@ -3,6 +3,7 @@
 
 mod bulk;
 mod id_check;
+mod pending;
 mod providers;
 mod records;
 mod result;
@@ -21,10 +22,12 @@ use self::records::{RECORDS_TIMEOUT, RecordsOutcome};
 
 pub(crate) use self::bulk::BulkResult;
 pub(crate) use self::id_check::IdCheck;
-pub(crate) use self::providers::{ProviderId, Providers, provider_call_counts};
+#[cfg(test)]
+pub(crate) use self::providers::CallLimits;
+pub(crate) use self::providers::{PROVIDER_TIMEOUT, ProviderId, Providers, provider_call_counts};
 pub(crate) use self::records::{RecordSelector, RecordSet};
 pub(crate) use self::result::{Effect, EffectStatus, SignOutResult, join_names};
-pub(crate) use self::sessions::{PROVIDER_TIMEOUT, SessionOwner, SessionsProgress};
+pub(crate) use self::sessions::{SessionOwner, SessionsProgress};
 
 /// A revocation covers the tokens that were issued up to its *cutoff*. This node's clock is reported as slow only if
 /// the cutoff lags further than this behind the cluster's time. Both times are rounded estimates.

@@ -7,16 +7,55 @@ use std::time::Duration;
 
 use authmesh_oidc::presets::SignOutPlan;
 use authmesh_oidc::{SignOut, SignedOut};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::SessionOwner;
 use crate::serve::ServeError;
 use crate::serve::node::issuer::IssuerClients;
 
-/// The providers with a `sign_out` configuration, keyed by issuer.
+/// Timeout for signing out one user.
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(8);
+const START_WINDOW: Duration = Duration::from_secs(8);
+/// The longest time for which a response waits for providers.
+pub(crate) const PROVIDER_TIMEOUT: Duration = START_WINDOW.saturating_add(CALL_TIMEOUT);
+/// Bounds the effect of one `Retry-After` on the sign-outs of other users.
+const MAX_PAUSE: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CallLimits {
+    /// How long after its arrival a request still begins calls.
+    pub(crate) start_window: Duration,
+    /// For each provider.
+    pub(crate) max_pending: usize,
+    pub(crate) pending_lifetime: Duration,
+}
+
+impl Default for CallLimits {
+    /// A full queue drains within its lifetime at the lowest rate, which is one user per second.
+    fn default() -> Self {
+        Self {
+            start_window: START_WINDOW,
+            max_pending: 3000,
+            pending_lifetime: Duration::from_secs(3600),
+        }
+    }
+}
+
+/// The providers with a `sign_out` configuration.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Providers(Arc<BTreeMap<String, ProviderClient>>);
+pub(crate) struct Providers {
+    by_issuer: Arc<BTreeMap<String, ProviderClient>>,
+    limits: CallLimits,
+}
+
+/// A pending sign-out's place in the queue of its provider.
+pub(super) struct QueuePlace {
+    /// Only the holder of this lock uses the rate limit, so that the queue delays a new request by at most one call.
+    pub(super) turn: Arc<Mutex<()>>,
+    pub(super) expiry: Instant,
+    _permit: OwnedSemaphorePermit,
+}
 
 #[derive(Debug)]
 struct ProviderClient {
@@ -26,6 +65,8 @@ struct ProviderClient {
     min_call_interval: Duration,
     /// The earliest time for the next call, under the rate limit.
     earliest_call: Mutex<Option<Instant>>,
+    free_places: Arc<Semaphore>,
+    turn: Arc<Mutex<()>>,
 }
 
 /// The user or session whose sign-out is requested from the provider.
@@ -52,8 +93,18 @@ pub(crate) fn provider_call_counts() -> [(&'static str, u64); 3] {
     [("ended", ended), ("unknown", unknown), ("failed", failed)]
 }
 
+/// Counts a sign-out that the node has given up, as a call that failed.
+pub(super) fn count_abandoned_call() {
+    let [_, _, failed] = &CALL_COUNTS;
+    failed.fetch_add(1, Ordering::Relaxed);
+}
+
 impl Providers {
     pub(crate) fn new(issuers: &[IssuerClients]) -> Result<Self, ServeError> {
+        Self::with_limits(issuers, CallLimits::default())
+    }
+
+    pub(crate) fn with_limits(issuers: &[IssuerClients], limits: CallLimits) -> Result<Self, ServeError> {
         let mut providers = BTreeMap::new();
         for clients in issuers {
             let issuer = &clients.issuer;
@@ -61,28 +112,31 @@ impl Providers {
                 let (client, plan) = clients.sign_out(settings)?;
                 providers.insert(
                     issuer.url.clone(),
-                    ProviderClient::new(client, plan, settings.per_second),
+                    ProviderClient::new(client, plan, settings.per_second, limits),
                 );
             }
         }
-        Ok(Self(Arc::new(providers)))
+        let by_issuer = Arc::new(providers);
+        Ok(Self { by_issuer, limits })
     }
 
     /// For development mode: one provider, with 100 calls per second.
     pub(crate) fn for_issuer(issuer: &str, client: SignOut) -> Self {
-        let provider = ProviderClient::new(Arc::new(client), SignOutPlan::default(), 100);
-        Self(Arc::new(BTreeMap::from([(issuer.to_owned(), provider)])))
+        let limits = CallLimits::default();
+        let provider = ProviderClient::new(Arc::new(client), SignOutPlan::default(), 100, limits);
+        let by_issuer = Arc::new(BTreeMap::from([(issuer.to_owned(), provider)]));
+        Self { by_issuer, limits }
     }
 
     pub(super) fn is_configured(&self, issuer: &str) -> bool {
-        self.0.contains_key(issuer)
+        self.by_issuer.contains_key(issuer)
     }
 
     /// Why the provider cannot terminate exactly the sessions that a revocation covers, if it cannot. `owner` describes
     /// the revoked user or session. Its `ids` are spellings of one ID, with the most likely one last. A *condition*
     /// narrows the revocation, for example to one client, and an *exception* spares one session.
     pub(super) fn find_obstacle(&self, owner: &SessionOwner) -> Option<&'static str> {
-        let client = &self.0.get(&owner.issuer)?.client;
+        let client = &self.by_issuer.get(&owner.issuer)?.client;
         let is_session = matches!(owner.ids.last(), Some(ProviderId::Session(_)));
         Some(if owner.has_condition || (is_session && owner.has_exception) {
             "the provider would terminate more sessions than this revocation covers"
@@ -101,6 +155,39 @@ impl Providers {
         })
     }
 
+    /// The latest time at which a request that arrives now begins a call.
+    pub(super) fn latest_start(&self) -> Instant {
+        Instant::now() + self.limits.start_window
+    }
+
+    /// Waits until the rate limit admits one more user. Returns `false` at once if that is not before `latest_start`.
+    pub(super) async fn admit(&self, issuer: &str, latest_start: Instant) -> bool {
+        let Some(provider) = self.by_issuer.get(issuer) else {
+            return false;
+        };
+        let call_time = {
+            let mut earliest_call = provider.earliest_call.lock().await;
+            let call_time = earliest_call.map_or_else(Instant::now, |earliest_call| earliest_call.max(Instant::now()));
+            if call_time >= latest_start {
+                return false;
+            }
+            *earliest_call = Some(call_time + provider.min_call_interval);
+            call_time
+        };
+        sleep_until(call_time).await;
+        true
+    }
+
+    /// `None` if the provider's queue is full.
+    pub(super) fn enqueue(&self, issuer: &str) -> Option<QueuePlace> {
+        let provider = self.by_issuer.get(issuer)?;
+        Some(QueuePlace {
+            turn: Arc::clone(&provider.turn),
+            expiry: Instant::now() + self.limits.pending_lifetime,
+            _permit: Arc::clone(&provider.free_places).try_acquire_owned().ok()?,
+        })
+    }
+
     /// Terminates the sessions, except `kept_session`. Returns how long the provider may still issue tokens.
     pub(crate) async fn terminate(
         &self,
@@ -109,7 +196,7 @@ impl Providers {
         kept_session: Option<&str>,
         deadline: Instant,
     ) -> Result<Duration, ProviderError> {
-        let Some(provider) = self.0.get(issuer) else {
+        let Some(provider) = self.by_issuer.get(issuer) else {
             return Err(ProviderError::Other(
                 "sign_out is not configured for this issuer".into(),
             ));
@@ -127,12 +214,14 @@ impl Providers {
 }
 
 impl ProviderClient {
-    fn new(client: Arc<SignOut>, plan: SignOutPlan, per_second: u32) -> Self {
+    fn new(client: Arc<SignOut>, plan: SignOutPlan, per_second: u32, limits: CallLimits) -> Self {
         Self {
             client,
             plan,
             min_call_interval: Duration::from_secs(1) / per_second.max(1),
             earliest_call: Mutex::default(),
+            free_places: Arc::new(Semaphore::new(limits.max_pending)),
+            turn: Arc::default(),
         }
     }
 
@@ -142,17 +231,6 @@ impl ProviderClient {
         kept_session: Option<&str>,
         deadline: Instant,
     ) -> Result<Duration, ProviderError> {
-        let call_time = {
-            let mut earliest_call = self.earliest_call.lock().await;
-            let call_time = earliest_call.map_or_else(Instant::now, |earliest_call| earliest_call.max(Instant::now()));
-            if call_time >= deadline {
-                let reason = "the request timed out before the provider could be called";
-                return Err(ProviderError::Other(reason.into()));
-            }
-            *earliest_call = Some(call_time + self.min_call_interval);
-            call_time
-        };
-        sleep_until(call_time).await;
         let call = async {
             match (id, kept_session) {
                 (ProviderId::Subject(subject), None) => self.client.end_subject(subject).await,
@@ -162,6 +240,11 @@ impl ProviderClient {
         };
         let response = timeout_at(deadline, call).await;
         let response = response.map_err(|_| ProviderError::Other("the provider did not respond in time".into()))?;
+        // The next users would run into the provider's rate limit too.
+        if let Some(pause) = response.as_ref().err().and_then(|error| error.retry_after) {
+            let mut earliest_call = self.earliest_call.lock().await;
+            *earliest_call = (*earliest_call).max(Some(Instant::now() + pause.min(MAX_PAUSE)));
+        }
         match (response.map_err(|error| ProviderError::Other(error.what))?, id) {
             (SignedOut::Unknown, ProviderId::Subject(subject)) => Err(self.explain_unknown_user(subject)),
             (_, ProviderId::Session(_)) if self.plan.session_keeps_refresh_tokens => Err(ProviderError::Partial(

@@ -57,7 +57,9 @@ pub(crate) struct SignOutResult {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub(crate) struct ProviderOutcome {
-    #[schemars(extend("enum" = ["ended", "partly ended", "not found", "failed", "not asked", "not configured"]))]
+    #[schemars(extend("enum" = [
+        "ended", "partly ended", "not found", "failed", "pending", "not asked", "not configured"
+    ]))]
     pub(super) state: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) reason: Option<String>,

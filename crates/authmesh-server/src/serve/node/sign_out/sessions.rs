@@ -12,14 +12,12 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::bulk::round_to_whole_entries;
-use super::providers::{ProviderError, ProviderId};
+use super::providers::{CALL_TIMEOUT, ProviderError, ProviderId};
 use super::result::ProviderOutcome;
 use super::{SignOutRequest, SignOutResult, SignOutService, Wait};
 
-pub(crate) const PROVIDER_TIMEOUT: Duration = Duration::from_secs(8);
-
 /// The user or session to sign out at the identity provider.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct SessionOwner {
     pub(crate) issuer: String,
     /// One for each spelling of the ID (as given, percent-decoded, trimmed). The last is the most likely.
@@ -34,17 +32,46 @@ pub(crate) struct SessionOwner {
     pub(crate) has_condition: bool,
 }
 
+impl SessionOwner {
+    /// Writes a line of the audit trail. `error` is `None` if the provider has signed the user out.
+    pub(super) fn audit(&self, id: &ProviderId, result: &str, error: Option<&str>) {
+        let (ProviderId::Subject(id) | ProviderId::Session(id)) = id;
+        let message = error.map_or("signed out", |_| "could not sign out");
+        // `without_tokens` redacts everything that looks like a token.
+        let (whom, issuer, by) = (without_tokens(id), self.issuer.as_str(), without_tokens(&self.by));
+        tracing::info!(
+            target: "authmesh::audit",
+            whom = &*whom, issuer, by = &*by, result, error, "{message} at the provider"
+        );
+    }
+}
+
 /// What the provider did for one request.
-struct Termination {
+pub(super) struct Termination {
     outcome: ProviderOutcome,
     /// How long after its response the provider may still issue tokens. `None` if it has terminated nothing.
     settle_time: Option<Duration>,
 }
 
 impl Termination {
+    const fn without_call(outcome: ProviderOutcome) -> Self {
+        Self {
+            outcome,
+            settle_time: None,
+        }
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.outcome.state == "failed"
+    }
+
+    pub(super) const fn has_ended_sessions(&self) -> bool {
+        self.settle_time.is_some()
+    }
+
     /// The order for the second revocation. If `settle_time` is not zero, the cluster revokes a third time after it.
-    fn second_order(&self, request: &SignOutRequest) -> RevocationOrder {
-        request.order.clone().repeat_after(self.settle_time.unwrap_or_default())
+    pub(super) fn second_order(&self, first_order: &RevocationOrder) -> RevocationOrder {
+        first_order.clone().repeat_after(self.settle_time.unwrap_or_default())
     }
 
     /// The outcome, with the time of the third revocation (`again_at`). `receipt` belongs to the second revocation.
@@ -66,6 +93,8 @@ pub(crate) struct SessionsProgress {
     done: usize,
     /// Number of those entries whose user the provider did not find.
     unknown: usize,
+    /// Number of those entries for which the provider failed.
+    failed: usize,
     /// The last error.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
@@ -85,20 +114,21 @@ impl SignOutService {
         }
     }
 
-    async fn terminate_sessions(&self, owner: &SessionOwner, deadline: Instant) -> Termination {
+    /// Returns `None` if the provider cannot be called before `latest_start`. Each call gets its whole timeout.
+    pub(super) async fn terminate_sessions(&self, owner: &SessionOwner, latest_start: Instant) -> Option<Termination> {
         if let Err(outcome) = self.check_provider(owner) {
-            return Termination {
-                outcome,
-                settle_time: None,
-            };
+            return Some(Termination::without_call(outcome));
         }
-        let (outcome, settle_time) = match self.call_provider(owner, deadline).await {
+        if !self.providers.admit(&owner.issuer, latest_start).await {
+            return None;
+        }
+        let (outcome, settle_time) = match self.call_provider(owner).await {
             Ok(settle_time) => (ProviderOutcome::ended(), Some(settle_time)),
             Err(ProviderError::Partial(reason)) => (ProviderOutcome::new("partly ended", reason), Some(Duration::ZERO)),
             Err(ProviderError::Unknown(reason)) => (ProviderOutcome::new("not found", reason), None),
             Err(ProviderError::Other(reason)) => (ProviderOutcome::new("failed", reason), None),
         };
-        Termination { outcome, settle_time }
+        Some(Termination { outcome, settle_time })
     }
 
     /// Terminates the sessions of a batch, and then revokes again. The receipts of those second revocations replace the
@@ -112,12 +142,19 @@ impl SignOutService {
     ) {
         let (service, task_requests) = (self.clone(), Arc::clone(requests));
         let task = tokio::spawn(async move {
-            let deadline = Instant::now() + PROVIDER_TIMEOUT;
+            let latest_start = service.providers.latest_start();
             let (mut terminations, mut orders) = (Vec::new(), Vec::new());
             for request in task_requests.iter() {
                 if let Some(owner) = &request.sessions {
-                    let termination = service.terminate_sessions(owner, deadline).await;
-                    orders.extend(termination.settle_time.map(|_| termination.second_order(request)));
+                    let termination = match service.terminate_sessions(owner, latest_start).await {
+                        Some(termination) => termination,
+                        None => Termination::without_call(service.terminate_later(owner, &request.order)),
+                    };
+                    orders.extend(
+                        termination
+                            .settle_time
+                            .map(|_| termination.second_order(&request.order)),
+                    );
                     terminations.push(termination);
                 }
             }
@@ -152,29 +189,37 @@ impl SignOutService {
         }
     }
 
-    /// Terminates the sessions for a list that is already revoked, until the timeout or the first failure. It continues
+    /// Terminates the sessions for a list that is already revoked, for as many entries as time allows. It continues
     /// if the caller disconnects. One *entry* of the list has several requests if it applies to several issuers.
     pub(crate) async fn terminate_listed_sessions(&self, requests: Vec<SignOutRequest>) -> SessionsProgress {
         let service = self.clone();
-        let task = tokio::spawn(async move { service.terminate_until_failure(&requests).await });
+        let task = tokio::spawn(async move { service.terminate_until_deadline(&requests).await });
         task.await.unwrap_or_default()
     }
 
-    async fn terminate_until_failure(&self, requests: &[SignOutRequest]) -> SessionsProgress {
-        let deadline = Instant::now() + PROVIDER_TIMEOUT;
+    async fn terminate_until_deadline(&self, requests: &[SignOutRequest]) -> SessionsProgress {
+        let deadline = self.providers.latest_start();
         let (mut progress, mut terminations) = (SessionsProgress::default(), Vec::new());
         for request in requests {
             let Some(owner) = &request.sessions else {
                 terminations.push(None);
                 continue;
             };
-            let termination = self.terminate_sessions(owner, deadline).await;
+            // The first entry is finished even if one of its issuers uses up the time. The list could not advance
+            // otherwise.
+            let latest_start = match request.entry_index == requests[0].entry_index {
+                true => self.providers.latest_start(),
+                false => deadline,
+            };
+            let Some(termination) = self.terminate_sessions(owner, latest_start).await else {
+                if round_to_whole_entries(requests, terminations.len()) == 0 {
+                    progress.reason = Some("the provider's rate limit is reached".to_owned());
+                }
+                break;
+            };
             let ProviderOutcome { state, reason, .. } = &termination.outcome;
             if matches!(state.as_str(), "failed" | "not found" | "partly ended") {
                 progress.reason.clone_from(reason);
-            }
-            if state == "failed" {
-                break;
             }
             terminations.push(Some(termination));
         }
@@ -182,7 +227,7 @@ impl SignOutService {
             .iter()
             .zip(&terminations)
             .map(|(request, termination)| match termination {
-                Some(termination) => termination.second_order(request),
+                Some(termination) => termination.second_order(&request.order),
                 None => request.order.clone(),
             });
         let cluster_time = self.mesh.cluster_time();
@@ -197,46 +242,41 @@ impl SignOutService {
         terminations.truncate(round_to_whole_entries(requests, terminations.len()));
         let mut processed = terminations.into_iter().zip(receipts);
         for entry in requests[..processed.len()].chunk_by(|a, b| a.entry_index == b.entry_index) {
-            let (mut is_unknown_at_any_issuer, mut is_known_at_any_issuer) = (false, false);
+            let (mut is_unknown_at_any_issuer, mut is_known_at_any_issuer, mut has_failed) = (false, false, false);
             for (request, (termination, receipt)) in entry.iter().zip(&mut processed) {
                 let mut result = self.new_result(request, receipt, cluster_time);
                 if let Some(termination) = termination {
                     is_unknown_at_any_issuer |= termination.outcome.state == "not found";
-                    is_known_at_any_issuer |= termination.settle_time.is_some();
+                    is_known_at_any_issuer |= termination.has_ended_sessions();
+                    has_failed |= termination.has_failed();
                     result.provider = Some(termination.into_outcome(&result.receipt));
                 }
                 // `complete_listed` adds warnings and a description, and shortens the receipt's lists of nodes.
                 progress.receipts.push(self.complete_listed(request, result));
             }
             progress.done += 1;
-            progress.unknown += usize::from(is_unknown_at_any_issuer && !is_known_at_any_issuer);
+            progress.unknown += usize::from(is_unknown_at_any_issuer && !is_known_at_any_issuer && !has_failed);
+            progress.failed += usize::from(has_failed);
         }
         progress
     }
 
     /// Calls the provider for each spelling of the ID, and returns how long it may still issue tokens. The most likely
     /// spelling decides the result. If the provider does not know that spelling, a success with another one decides.
-    async fn call_provider(&self, owner: &SessionOwner, deadline: Instant) -> Result<Duration, ProviderError> {
-        // `without_tokens` redacts everything that looks like a token, because these values are logged.
-        let (issuer, by) = (owner.issuer.as_str(), without_tokens(&owner.by));
+    async fn call_provider(&self, owner: &SessionOwner) -> Result<Duration, ProviderError> {
+        let (issuer, deadline) = (owner.issuer.as_str(), Instant::now() + CALL_TIMEOUT);
         let mut outcome = None;
         for id in owner.ids.iter().rev() {
             let response = self
                 .providers
                 .terminate(issuer, id, owner.kept_session.as_deref(), deadline)
                 .await;
-            let result = match &response {
-                Ok(_) => "ended",
-                Err(ProviderError::Unknown(_)) => "unknown",
-                Err(ProviderError::Partial(_)) => "partly ended",
-                Err(ProviderError::Other(_)) => "failed",
-            };
-            let (ProviderId::Subject(id) | ProviderId::Session(id)) = id;
-            let message = response.as_ref().map_or("could not sign out", |_| "signed out");
-            tracing::info!(
-                target: "authmesh::audit",
-                whom = &*without_tokens(id), issuer, by = &*by, result, "{message} at the provider"
-            );
+            match &response {
+                Ok(_) => owner.audit(id, "ended", None),
+                Err(ProviderError::Unknown(reason)) => owner.audit(id, "unknown", Some(reason)),
+                Err(ProviderError::Partial(reason)) => owner.audit(id, "partly ended", Some(reason)),
+                Err(ProviderError::Other(reason)) => owner.audit(id, "failed", Some(reason)),
+            }
             outcome = match outcome {
                 Some(Err(ProviderError::Unknown(_))) if response.is_ok() => Some(response),
                 None => Some(response),
@@ -247,7 +287,7 @@ impl SignOutService {
     }
 }
 
-fn describe_second_revocation(error: &BatchError) -> String {
+pub(super) fn describe_second_revocation(error: &BatchError) -> String {
     format!(
         "the provider has terminated the sessions, but tokens that were refreshed in the meantime could not be \
          revoked: {error}"

@@ -9,7 +9,7 @@ use axum::extract::{Path, State};
 use axum::routing::{delete, get, post};
 
 use crate::serve::node::issuer::IssuerClients;
-use crate::serve::node::sign_out::ProviderId;
+use crate::serve::node::sign_out::{CallLimits, ProviderId};
 use crate::serve::tests::logs::{CapturedLog, LEAKED};
 use crate::serve::tests::*;
 
@@ -46,6 +46,10 @@ async fn end(State(provider): State<MockSignOutProvider>, Path(subject): Path<St
 }
 
 async fn with_provider() -> (World, Router, MockSignOutProvider) {
+    with_limits(CallLimits::default()).await
+}
+
+async fn with_limits(limits: CallLimits) -> (World, Router, MockSignOutProvider) {
     let world = World::new(&[]).await;
     let provider = MockSignOutProvider {
         issuer: world.issuer.clone(),
@@ -53,21 +57,31 @@ async fn with_provider() -> (World, Router, MockSignOutProvider) {
     };
     let app = Router::new()
         .route("/users/{subject}/logout", post(end))
+        .route("/users/silent/logout", post(std::future::pending::<()>))
+        .route(
+            "/users/throttled/logout",
+            post((StatusCode::TOO_MANY_REQUESTS, [("Retry-After", "60")])),
+        )
         .with_state(provider.clone());
     let requests = format!("[\"POST {}/users/{{subject}}/logout\"]", serve(app).await);
-    let router = admin_with(&world, &[("ISSUERS_0_SIGN_OUT_SUBJECT", &requests)]);
+    let router = admin_with_limits(&world, &[("ISSUERS_0_SIGN_OUT_SUBJECT", &requests)], limits);
     (world, router, provider)
 }
 
 /// The admin API of a node whose issuer has these settings.
 fn admin_with(world: &World, settings: &[(&str, &str)]) -> Router {
+    admin_with_limits(world, settings, CallLimits::default())
+}
+
+fn admin_with_limits(world: &World, settings: &[(&str, &str)], limits: CallLimits) -> Router {
     let base = [
         ("ISSUERS_0_URL", ISSUER),
         ("ISSUERS_0_AUDIENCE", "dev-api"),
         ("DANGER_ALLOW_HTTP", "true"),
     ];
     let config = config(&[&base[..], settings].concat());
-    let providers = Providers::new(&IssuerClients::for_node(&config, &WatchedFiles::default()).unwrap()).unwrap();
+    let clients = IssuerClients::for_node(&config, &WatchedFiles::default()).unwrap();
+    let providers = Providers::with_limits(&clients, limits).unwrap();
     let service = SignOutService::new(world.mesh.clone(), None, providers);
     admin_router(service, admin_access(CREDENTIAL), WatchedFiles::default())
 }
@@ -274,7 +288,7 @@ async fn a_receipt_says_what_became_of_the_sessions() {
 async fn a_list_is_revoked_first_and_then_ended_at_the_provider() {
     let (_world, admin, provider) = with_provider().await;
     let list =
-        json!([{ "subject": "a" }, { "subject": "nobody" }, { "subject": "b" }, { "subject": "mallory" }]).to_string();
+        json!([{ "subject": "a" }, { "subject": "nobody" }, { "subject": "mallory" }, { "subject": "b" }]).to_string();
     let (_, done) = send(&admin, "POST", "/v1/revocations/bulk", list.clone()).await;
     assert_eq!(
         (&done["committed"], &done["provider"]),
@@ -284,8 +298,8 @@ async fn a_list_is_revoked_first_and_then_ended_at_the_provider() {
     assert!(provider.asked.lock().unwrap().is_empty());
     let (status, ended) = send(&admin, "POST", "/v1/revocations/bulk?provider=true", list).await;
     assert_eq!(
-        (status, &ended["done"], &ended["unknown"]),
-        (200, &json!(3), &json!(1)),
+        (status, &ended["done"], &ended["unknown"], &ended["failed"]),
+        (200, &json!(4), &json!(1), &json!(1)),
         "{ended}"
     );
     assert!(ended["reason"].as_str().unwrap().starts_with("403"), "{ended}");
@@ -297,8 +311,86 @@ async fn a_list_is_revoked_first_and_then_ended_at_the_provider() {
     };
     assert_eq!(
         (has_ended(&done), has_ended(&ended)),
-        (vec![false; 4], vec![true, false, true])
+        (vec![false; 4], vec![true, false, false, true])
     );
+}
+
+/// Limits under which every sign-out goes to the background.
+fn no_time_for_calls() -> CallLimits {
+    CallLimits {
+        start_window: Duration::ZERO,
+        ..CallLimits::default()
+    }
+}
+
+/// Revokes the subjects in one request, and returns the provider's state in each receipt.
+async fn provider_states(admin: &Router, subjects: &[&str]) -> Vec<Value> {
+    let batch: Value = subjects.iter().map(|subject| json!({ "subject": subject })).collect();
+    let (_, response) = send(admin, "POST", REVOCATIONS, batch.to_string()).await;
+    let receipts = response["receipts"].as_array().unwrap().iter();
+    receipts.map(|receipt| receipt["provider"]["state"].clone()).collect()
+}
+
+/// Waits for the audit line about the provider's sign-out of this subject.
+async fn audit_line(log: &CapturedLog, subject: &str) -> String {
+    log.line(&format!("at the provider whom=\"{subject}\"")).await
+}
+
+#[tokio::test]
+async fn a_batch_is_finished_in_the_background() {
+    let (log, _guard) = CapturedLog::begin();
+    let (world, admin, provider) = with_limits(no_time_for_calls()).await;
+    let states = provider_states(&admin, &["mallory", "slow", "ann"]).await;
+    assert_eq!(states, ["pending"; 3]);
+    assert!(audit_line(&log, "ann").await.contains("result=\"ended\""));
+    assert!(audit_line(&log, "mallory").await.contains("error=\"403"));
+    let (subjects, refreshed): (Vec<_>, Vec<_>) = provider.asked.lock().unwrap().iter().cloned().unzip();
+    assert_eq!(subjects, ["mallory", "mallory", "slow", "ann"]);
+    assert_eq!(world.code(Some(&refreshed[2]), &[]).await, 401, "the second revocation");
+}
+
+#[tokio::test]
+async fn pending_sign_outs_overflow_and_end_with_the_node() {
+    let (log, _guard) = CapturedLog::begin();
+    let limits = CallLimits {
+        max_pending: 2,
+        ..no_time_for_calls()
+    };
+    let (world, admin, _) = with_limits(limits).await;
+    let states = provider_states(&admin, &["silent", "ann", "ben"]).await;
+    assert_eq!(states, ["pending", "pending", "failed"]);
+    assert!(audit_line(&log, "ben").await.contains("too many sign-outs are pending"));
+    world.mesh.begin_shutdown();
+    for subject in ["silent", "ann"] {
+        assert!(audit_line(&log, subject).await.contains("shutting down"));
+    }
+}
+
+#[tokio::test]
+async fn a_pending_sign_out_expires_and_frees_its_place() {
+    let (log, _guard) = CapturedLog::begin();
+    let limits = CallLimits {
+        max_pending: 2,
+        pending_lifetime: Duration::from_millis(50),
+        ..no_time_for_calls()
+    };
+    let (_world, admin, provider) = with_limits(limits).await;
+    provider_states(&admin, &["silent", "ann"]).await;
+    assert!(audit_line(&log, "ann").await.contains("expired"));
+    assert!(provider.asked.lock().unwrap().is_empty());
+    assert_eq!(provider_states(&admin, &["ben"]).await, ["pending"]);
+}
+
+#[tokio::test]
+async fn the_next_users_wait_for_the_providers_rate_limit() {
+    let (_world, admin, provider) = with_provider().await;
+    let states = provider_states(&admin, &["throttled", "ann"]).await;
+    assert_eq!(states, ["failed", "pending"]);
+    let list = json!([{ "subject": "ben" }]).to_string();
+    let (_, progress) = send(&admin, "POST", "/v1/revocations/bulk?provider=true", list).await;
+    assert_eq!(progress["done"], 0, "{progress}");
+    assert!(progress["reason"].as_str().unwrap().contains("rate limit"));
+    assert!(provider.asked.lock().unwrap().is_empty());
 }
 
 #[tokio::test]

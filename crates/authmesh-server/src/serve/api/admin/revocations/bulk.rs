@@ -19,8 +19,9 @@ pub(crate) struct BulkQuery {
     #[schemars(range(min = 1))]
     rate: Option<u32>,
     /// Send the list once without this, and then with it to terminate the sessions at the provider. The response has
-    /// the fields `done` (entries processed), `unknown` (users that the provider did not find), `reason` and
-    /// `receipts`. Send the remaining entries in another request.
+    /// the fields `done` (entries processed), `unknown` (users that the provider did not find), `failed` (entries
+    /// for which the provider failed, as their receipts say), `reason` and `receipts`. Send the remaining entries in
+    /// another request.
     #[serde(default)]
     provider: bool,
 }

@@ -1,0 +1,66 @@
+//! Finishes in the background the sign-outs at a provider for which a request had no time. They are kept only in this
+//! node's memory, so the audit trail records each one that the node gives up.
+
+use std::time::Duration;
+
+use authmesh::RevocationOrder;
+use tokio::time::timeout_at;
+
+use super::providers::{QueuePlace, count_abandoned_call};
+use super::result::ProviderOutcome;
+use super::sessions::describe_second_revocation;
+use super::{SessionOwner, SignOutService};
+
+const EXPIRED: &str = "the pending sign-out expired before the provider could be called";
+const QUEUE_FULL: &str = "too many sign-outs are pending at this provider: use `authmesh revoke --from` for long lists";
+
+impl SignOutService {
+    /// Returns the outcome for the receipt: `pending`, or `failed` if the queue is full.
+    pub(super) fn terminate_later(&self, owner: &SessionOwner, order: &RevocationOrder) -> ProviderOutcome {
+        let Some(place) = self.providers.enqueue(&owner.issuer) else {
+            report_abandoned(owner, QUEUE_FULL);
+            return ProviderOutcome::new("failed", QUEUE_FULL);
+        };
+        let (service, owner, order) = (self.clone(), owner.clone(), order.clone());
+        tokio::spawn(async move {
+            let result = tokio::select! {
+                biased;
+                () = service.mesh.shutdown_overdue(Duration::ZERO) => Err("the node is shutting down".to_owned()),
+                result = service.finish_pending(&owner, &order, &place) => result,
+            };
+            if let Err(reason) = result {
+                report_abandoned(&owner, &reason);
+            }
+        });
+        let reason = "this node will call the provider in the background, and record the result in its audit trail";
+        ProviderOutcome::new("pending", reason)
+    }
+
+    /// A call that fails is no error here, because it has its own line in the audit trail.
+    async fn finish_pending(
+        &self,
+        owner: &SessionOwner,
+        order: &RevocationOrder,
+        place: &QueuePlace,
+    ) -> Result<(), String> {
+        let turn = timeout_at(place.expiry, place.turn.lock()).await.map_err(|_| EXPIRED)?;
+        let mut termination = self.terminate_sessions(owner, place.expiry).await.ok_or(EXPIRED)?;
+        // No caller is left who could repeat it.
+        if termination.has_failed() {
+            termination = self.terminate_sessions(owner, place.expiry).await.ok_or(EXPIRED)?;
+        }
+        drop(turn);
+        if termination.has_ended_sessions() {
+            let receipts = self.mesh.revoke_all([termination.second_order(order)]).await;
+            receipts.map_err(|error| describe_second_revocation(&error))?;
+        }
+        Ok(())
+    }
+}
+
+fn report_abandoned(owner: &SessionOwner, reason: &str) {
+    count_abandoned_call();
+    if let Some(id) = owner.ids.last() {
+        owner.audit(id, "failed", Some(reason));
+    }
+}
