@@ -81,6 +81,14 @@ def test_deleted_user(realm: Realm, cluster: Cluster) -> None:
     assert_access(cluster, lost=[device], kept=[])
 
 
+def test_list(realm: Realm, cluster: Cluster) -> None:
+    """The node cannot call Keycloak for the ID `..`, which must not stop the users after it."""
+    first, last, bystander = (sign_in(realm) for _ in range(3))
+    result = cluster.first.run("revoke", "--from", "-", "--yes", stdin=f"{first.user.id}\n..\n{last.user.id}\n")
+    assert (result.returncode, "provider line 2: failed" in result.stdout) == (2, True), result.stdout
+    assert_access(cluster, lost=[first, last], kept=[bystander])
+
+
 def test_admin_api_at_another_address(keycloak: Keycloak, sandbox: Sandbox) -> None:
     # A fixed public URL for one realm has the effect of the option `hostname`, which the guide asks for.
     realm = Realm(keycloak, origin=f"https://{keycloak.server}")

@@ -19,6 +19,7 @@ mod remote {
     mod bulk;
     mod cache;
     mod issuers;
+    mod lists;
     mod measure;
     mod members;
     mod observe;

@@ -4,8 +4,6 @@
 //! users' sessions there. The [`Journal`] records the progress of both passes. An *entry* is one ID of the list, and
 //! a `doubt` is a warning that an ID probably matches no token. The `&[]` of some calls lists secrets to hide: none.
 
-use std::fs::File;
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -19,11 +17,11 @@ use super::journal::{EntryProblem, Journal, default_path};
 use super::list::{self, List, ListEntry, RowNote};
 use super::meter::ProgressMeter;
 use crate::cli::common::client::AdminClient;
+use crate::cli::common::input_file::InputFile;
 use crate::cli::common::io::{Exit, Failure, Io};
-use crate::cli::common::text::{HIDDEN, count, path_name, sanitize, thousands};
+use crate::cli::common::text::{HIDDEN, count, sanitize, thousands};
 use crate::serve::{Effect, EffectStatus, SignOutResult};
 
-const MAX_LIST_BYTES: u64 = 256 << 20;
 const MAX_BATCH_ENTRIES: usize = 1000;
 /// Half of the node's limit for a request body.
 const MAX_BATCH_BYTES: usize = 1 << 20;
@@ -35,10 +33,10 @@ const MIN_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// The command gives up after this long without progress.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
-/// The command stops when the node has rejected this many lines.
+/// The command stops when the node has rejected this many lines. The IDs are checked, so an option is the cause.
 const MAX_REJECTED_LINES: usize = 100;
-/// The second pass stops if the provider finds none of this many users, because the list then has the wrong IDs.
-const MAX_UNKNOWN_USERS: usize = 100;
+/// The second pass warns if the provider signs out none of this many users.
+const USERS_BEFORE_WARNING: usize = 100;
 /// Batches of the second pass are smaller, because the provider handles only a few users per second.
 const MAX_PROVIDER_BATCH: usize = 100;
 
@@ -101,6 +99,8 @@ struct BulkProblem {
 enum Step {
     /// The request changed the journal. Contains the number of entries that are done in this pass.
     Progress(usize),
+    /// Like `Progress`, with a warning to print at once.
+    Warning(usize, String),
     /// The request may succeed later. Contains the reason and the node's `Retry-After`.
     Retry(String, Option<Duration>),
     Stop(Interruption),
@@ -201,41 +201,9 @@ fn new_journal(args: &RevokeArgs, id_kind: &str, list: &List) -> Journal {
     Journal::new(id_kind, issuer, &list.entries)
 }
 
-/// `None` if the input exceeds the limit. `size` is known for a file, which is then rejected without being read.
-fn read_within_limit(input: impl Read, size: Option<u64>) -> io::Result<Option<Vec<u8>>> {
-    if size.is_some_and(|size| size > MAX_LIST_BYTES) {
-        return Ok(None);
-    }
-    // A growing buffer would need twice the memory, while reserved pages cost nothing until they are written. If the
-    // reservation fails, the buffer grows after all.
-    let mut bytes = Vec::new();
-    let _ = bytes.try_reserve_exact(size.unwrap_or(MAX_LIST_BYTES) as usize + 1);
-    input.take(MAX_LIST_BYTES + 1).read_to_end(&mut bytes)?;
-    Ok((bytes.len() as u64 <= MAX_LIST_BYTES).then_some(bytes))
-}
-
 /// Reads the list completely, before anything is revoked.
 fn read_list(args: &RevokeArgs, list_path: &Path, io: &mut Io<'_>) -> Result<List, Failure> {
-    let is_stdin = list_path == Path::new("-");
-    let name = if is_stdin {
-        "standard input".to_owned()
-    } else {
-        path_name(list_path)
-    };
-    let bytes = match is_stdin {
-        true => read_within_limit(&mut *io.stdin, None),
-        false => File::open(list_path).and_then(|file| {
-            let metadata = file.metadata()?;
-            read_within_limit(file, metadata.is_file().then_some(metadata.len()))
-        }),
-    };
-    let bytes = bytes.map_err(|error| Failure::new(format!("cannot read {name}: {}", sanitize(&error.to_string()))))?;
-    let Some(bytes) = bytes else {
-        let max_mib = MAX_LIST_BYTES >> 20;
-        return Err(Failure::new(format!(
-            "{name} has more than {max_mib} MiB. Split it into several files"
-        )));
-    };
+    let InputFile { name, bytes } = InputFile::read(list_path, io)?;
     let to_failure = |problem| Failure::new(format!("{name}: {problem}. Nothing was revoked"));
     let list = list::read(&bytes, args.column.as_deref(), args.exact).map_err(to_failure)?;
     match (list.entries.is_empty(), list.skipped.first()) {
@@ -349,8 +317,13 @@ impl BulkRun<'_> {
     ) -> Result<Option<Interruption>, Failure> {
         let (mut failing_since, mut pause) = (None, MIN_BACKOFF);
         loop {
-            match step(self) {
-                Step::Progress(done) => {
+            let step = step(self);
+            if let Step::Warning(_, warning) = &step {
+                meter.end(io)?;
+                io.note(warning)?;
+            }
+            match step {
+                Step::Progress(done) | Step::Warning(done, _) => {
                     (failing_since, pause) = (None, MIN_BACKOFF);
                     self.save()?;
                     meter.show(io, done as u64)?;
@@ -382,7 +355,7 @@ impl BulkRun<'_> {
     }
 
     fn revoke_batch(&mut self, admin: &AdminClient, path: &str) -> Step {
-        let (batch, bodies) = self.next_batch(self.journal.next_index, MAX_BATCH_ENTRIES);
+        let (batch, bodies) = self.next_batch(self.journal.next_index..self.list.entries.len(), MAX_BATCH_ENTRIES);
         if batch.is_empty() {
             self.journal.next_index = self.list.entries.len();
             return Step::End;
@@ -433,25 +406,26 @@ impl BulkRun<'_> {
         if let Some(receipt) = progress.receipts.first() {
             journal.issuer.clone_from(&receipt.issuer);
         }
-        // The final summary reports doubtful IDs and missing nodes separately. The second pass reports on the provider.
-        self.count_effects(batch, &progress.receipts, |effect| match effect.name {
-            Effect::ID_WARNING | Effect::MISSING_NODES => false,
-            Effect::PROVIDER => !progress.provider,
+        self.count_effects(batch, &progress.receipts, |effect| match (effect.name, effect.status) {
+            // The ID could not be checked.
+            (Effect::ID_WARNING, EffectStatus::Info) => true,
+            // The summary reports doubtful IDs and missing nodes separately.
+            (Effect::ID_WARNING | Effect::MISSING_NODES, _) | (_, EffectStatus::Done | EffectStatus::Info) => false,
+            // The second pass reports on the provider.
+            (Effect::PROVIDER, _) => !progress.provider,
             _ => true,
         });
         Step::Progress(self.journal.next_index)
     }
 
-    /// Counts the warnings and failures in a batch's receipts. An `Effect` is the result of one step of a revocation.
+    /// Counts the selected effects in a batch's receipts. An `Effect` is the result of one step of a revocation.
     fn count_effects(&mut self, batch: &[usize], receipts: &[SignOutResult], is_counted: impl Fn(&Effect) -> bool) {
         for receipt in receipts {
             let Some(index) = receipt.at.and_then(|at| batch.get(at)) else {
                 continue;
             };
-            for effect in receipt.list_effects() {
-                if matches!(effect.status, EffectStatus::Warning | EffectStatus::Failed) && is_counted(&effect) {
-                    self.journal.count_effect(&self.list.entries, *index, effect);
-                }
+            for effect in receipt.list_effects().into_iter().filter(&is_counted) {
+                self.journal.count_effect(&self.list.entries, *index, effect);
             }
         }
     }
@@ -467,8 +441,14 @@ impl BulkRun<'_> {
         Step::Progress(self.journal.next_index)
     }
 
+    /// After the end of the list, the entries that failed get a second attempt, because an outage may have ended.
     fn terminate_sessions_batch(&mut self, admin: &AdminClient) -> Step {
-        let (batch, bodies) = self.next_batch(self.journal.next_provider_index, MAX_PROVIDER_BATCH);
+        let remaining = self.journal.next_provider_index..self.list.entries.len();
+        let (mut batch, mut bodies) = self.next_batch(remaining, MAX_PROVIDER_BATCH);
+        let is_retry = batch.is_empty();
+        if is_retry {
+            (batch, bodies) = self.next_batch(self.journal.next_retries(MAX_PROVIDER_BATCH), MAX_PROVIDER_BATCH);
+        }
         if batch.is_empty() {
             return Step::End;
         }
@@ -489,29 +469,46 @@ impl BulkRun<'_> {
         if !receipts.iter().all(SignOutResult::is_committed) {
             return Step::Retry("the cluster has not confirmed the revocations".to_owned(), None);
         }
-        self.count_effects(&batch, &receipts, |effect| effect.name == Effect::PROVIDER);
-        if let Some(last) = batch[..done.min(batch.len())].last() {
-            self.journal.next_provider_index = last + 1;
+        let reason = sanitize(&reason.unwrap_or_default());
+        let Some(last) = batch[..done.min(batch.len())].last() else {
+            return Step::Retry(format!("line {}: {reason}", self.list.entries[batch[0]].line), None);
+        };
+        let processed_before = self.processed_by_provider();
+        match is_retry {
+            true => self.journal.next_retry_index = last + 1,
+            false => self.journal.next_provider_index = last + 1,
         }
         self.journal.unknown_users += unknown;
-        let (processed, reason) = (self.processed_by_provider(), reason.unwrap_or_default());
-        if self.journal.unknown_users >= MAX_UNKNOWN_USERS && self.journal.unknown_users == processed {
-            return Step::Stop(Interruption { reason, exit: Exit::No });
+        self.record_provider_outcomes(&batch, &receipts);
+        let processed = self.processed_by_provider();
+        if (processed_before + 1..=processed).contains(&USERS_BEFORE_WARNING) && self.terminated_by_provider() == 0 {
+            let subjects = self.count(processed);
+            let warning = format!("warning: the provider has signed out none of the first {subjects}: {reason}");
+            return Step::Warning(processed, warning);
         }
-        match done {
-            0 => Step::Retry(reason, None),
-            _ => Step::Progress(processed),
+        Step::Progress(processed)
+    }
+
+    fn record_provider_outcomes(&mut self, batch: &[usize], receipts: &[SignOutResult]) {
+        let has_status = |effect: &Effect, status| effect.name == Effect::PROVIDER && effect.status == status;
+        self.count_effects(batch, receipts, |effect| has_status(effect, EffectStatus::Warning));
+        // An entry has one receipt for each issuer.
+        for entry in receipts.chunk_by(|a, b| a.at == b.at) {
+            let mut effects = entry.iter().flat_map(SignOutResult::list_effects);
+            let failure = effects.find(|effect| has_status(effect, EffectStatus::Failed));
+            if let Some(index) = entry[0].at.and_then(|at| batch.get(at)) {
+                self.journal
+                    .set_provider_failure(*index, failure.map(|effect| effect.text));
+            }
         }
     }
 
-    /// Returns the indexes and the request bodies of the entries from `start` on. Skips entries that the node has
+    /// Returns the indexes and the request bodies of the first of these entries. Skips entries that the node has
     /// rejected, because one of them would fail the whole request.
-    fn next_batch(&self, start: usize, max_entries: usize) -> (Vec<usize>, Vec<Value>) {
+    fn next_batch(&self, indexes: impl IntoIterator<Item = usize>, max_entries: usize) -> (Vec<usize>, Vec<Value>) {
         let (mut batch, mut bodies, mut bytes) = (Vec::new(), Vec::new(), 0);
-        for (index, entry) in self.list.entries.iter().enumerate().skip(start) {
-            if self.journal.is_rejected(index) {
-                continue;
-            }
+        for index in indexes.into_iter().filter(|index| !self.journal.is_rejected(*index)) {
+            let entry = &self.list.entries[index];
             let mut body = self.args.bulk_fields();
             body.insert(self.id_kind.to_owned(), entry.value.as_str().into());
             // The API revokes a whole client only if the request repeats the client's ID.
@@ -536,23 +533,16 @@ impl BulkRun<'_> {
         let skipped = self.journal.failed.iter().filter(is_skipped).count();
         self.journal.next_provider_index.saturating_sub(skipped)
     }
+
+    pub(super) fn terminated_by_provider(&self) -> usize {
+        let others = self.journal.unknown_users + self.journal.provider_failure_count();
+        self.processed_by_provider().saturating_sub(others)
+    }
 }
 
 fn error_message(failure: Failure) -> String {
     match failure {
         Failure::Message(reason) => reason,
         Failure::Output(error) => sanitize(&error.to_string()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_file_above_the_limit_is_not_read() {
-        let mut input = &b"ann\n"[..];
-        assert_eq!(read_within_limit(&mut input, Some(MAX_LIST_BYTES + 1)).unwrap(), None);
-        assert_eq!(read_within_limit(input, None).unwrap().unwrap(), b"ann\n");
     }
 }

@@ -1,6 +1,6 @@
 //! The progress file, which lets `authmesh revoke --from` resume after an interruption.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
@@ -16,8 +16,9 @@ use crate::cli::common::io::{Failure, read_up_to};
 use crate::cli::common::text::{path_name, sanitize};
 use crate::serve::{Effect, EffectStatus};
 
-/// Size limit for reading the file, which contains only numbers, node names and the node's messages.
-const MAX_BYTES: u64 = 1 << 20;
+/// Size limit for reading the file, which contains only numbers, node names and the node's messages. The indexes of a
+/// million entries for which the provider failed take 7 MB.
+const MAX_BYTES: u64 = 16 << 20;
 
 /// The progress and the totals of a list, across all runs of the command.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -47,6 +48,12 @@ pub(super) struct Journal {
     /// Number of entries that the provider did not find.
     #[serde(default, rename = "unknown")]
     pub(super) unknown_users: usize,
+    /// The indexes of the entries for which the provider's last call failed, by reason.
+    #[serde(default)]
+    pub(super) provider_failures: BTreeMap<String, BTreeSet<usize>>,
+    /// The entries of `provider_failures` before this index have had their second attempt.
+    #[serde(default)]
+    pub(super) next_retry_index: usize,
     #[serde(default)]
     pub(super) first_doubt: Option<EntryProblem>,
     /// The warnings and failures in the receipts. An effect is the result of a sign-out step, such as the commit.
@@ -133,6 +140,28 @@ impl Journal {
         self.failed.iter().any(|rejection| rejection.index == Some(index))
     }
 
+    pub(super) fn provider_failure_count(&self) -> usize {
+        self.provider_failures.values().map(BTreeSet::len).sum()
+    }
+
+    /// The next entries that get a second attempt at the provider: at least `count` of them, if there are as many.
+    pub(super) fn next_retries(&self, count: usize) -> BTreeSet<usize> {
+        let groups = self.provider_failures.values();
+        let indexes = groups.flat_map(|indexes| indexes.range(self.next_retry_index..).take(count));
+        indexes.copied().collect()
+    }
+
+    /// Replaces the result of an earlier attempt.
+    pub(super) fn set_provider_failure(&mut self, index: usize, reason: Option<String>) {
+        self.provider_failures.retain(|_, indexes| {
+            indexes.remove(&index);
+            !indexes.is_empty()
+        });
+        if let Some(reason) = reason {
+            self.provider_failures.entry(reason).or_default().insert(index);
+        }
+    }
+
     pub(super) fn count_effect(&mut self, entries: &[ListEntry], index: usize, effect: Effect) {
         let is_same = |known: &&mut EffectCount| known.name == effect.name && known.status == effect.status;
         match self.effects.iter_mut().find(is_same) {
@@ -176,6 +205,9 @@ impl Journal {
                  twice is safe",
                 saved_journal.next_index
             )));
+        }
+        for indexes in saved_journal.provider_failures.values_mut() {
+            indexes.retain(|index| *index < entries.len());
         }
         let firsts = saved_journal.effects.iter_mut().map(|effect| &mut effect.first);
         let problems = saved_journal.failed.iter_mut().chain(&mut saved_journal.first_doubt);

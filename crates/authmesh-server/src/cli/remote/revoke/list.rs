@@ -18,9 +18,14 @@ const IDS_PER_FALSE_POSITIVE: usize = 20;
 const MIN_LOST_DIGITS: usize = 5;
 const MIN_ROUNDED_ROWS: usize = 3;
 const MAX_ROWS_BEFORE_HEADER: usize = 20;
+/// Bounds the memory for one row.
+const MAX_COLUMNS: usize = 16_384;
+/// The node's limit for a revoked value.
+const MAX_ID_BYTES: usize = 1024;
 /// Separators of columns in files without a header.
 const SEPARATORS: &[char] = &[',', ';', '\t'];
 const LINE_BREAK_IN_ID: &str = "has a line break in its ID: remove the stray quotation mark";
+const NOT_AN_ID: &str = "looks like the name of a column or a comment, and was revoked as an ID";
 /// A first line with one of these values is probably a column name.
 const COMMON_HEADERS: [&str; 13] = [
     "sub",
@@ -60,7 +65,7 @@ pub(super) struct List {
     pub(super) skipped: Vec<RowNote>,
     /// Rows of a column that a spreadsheet has rounded. They are also in `entries`, because some IDs may be intact.
     pub(super) rounded: Vec<RowNote>,
-    /// Other entries that look like mistakes.
+    /// Other entries that look like mistakes, and titles that were ignored.
     pub(super) warnings: Vec<RowNote>,
 }
 
@@ -78,11 +83,9 @@ pub(super) fn read(bytes: &[u8], column: Option<&str>, exact: bool) -> Result<Li
         Some(column) => parse_table(&text, column)?,
         None => parse_lines(&text)?,
     };
-    if list.entries.len() + list.skipped.len() > MAX_VALUES {
-        return Err(too_many_values());
-    }
-    if !exact {
-        list.check_ids();
+    match exact {
+        true => list.skip_overlong_ids(),
+        false => list.check_ids(),
     }
     list.skipped.sort_by_key(|note| note.line);
     let entries = &mut list.entries;
@@ -102,31 +105,49 @@ pub(super) fn too_many_values() -> String {
 
 impl List {
     pub(super) fn add(&mut self, line: usize, value: String) -> Result<(), String> {
-        if self.entries.len() >= MAX_VALUES {
-            return Err(too_many_values());
-        }
+        self.check_room()?;
         self.entries.push(ListEntry { value, line });
         Ok(())
     }
 
-    pub(super) fn skip(&mut self, line: usize, reason: &'static str) {
+    pub(super) fn skip(&mut self, line: usize, reason: &'static str) -> Result<(), String> {
+        self.check_room()?;
         self.skipped.push(RowNote { line, reason });
+        Ok(())
+    }
+
+    fn check_room(&self) -> Result<(), String> {
+        match self.entries.len() + self.skipped.len() < MAX_VALUES {
+            true => Ok(()),
+            false => Err(too_many_values()),
+        }
     }
 
     /// Records the extra lines of a multi-line `row` as skipped if they look like rows. Many programs do not quote
     /// cells, so a quotation mark in one cell can pair up with one in a later row, and hide the rows in between.
-    fn skip_swallowed_rows(&mut self, row: &Row<'_>, looks_like_row: impl Fn(&str) -> bool) {
+    fn skip_swallowed_rows(&mut self, row: &Row<'_>, looks_like_row: impl Fn(&str) -> bool) -> Result<(), String> {
         const REASON: &str = "is inside a quoted cell of an earlier row: remove the stray quotation mark, or the line \
                               break in that cell";
         let mut lines = (row.line..).zip(split_lines(row.text)).peekable();
-        let Some((_, first_text)) = lines.next() else { return };
+        let Some((_, first_text)) = lines.next() else {
+            return Ok(());
+        };
         while let Some((line, text)) = lines.next() {
             // If the first line is not a complete row, the last line holds its remaining cells and is not a hidden row.
             let continues_this_row = lines.peek().is_none() && !looks_like_row(first_text);
             if !text.trim().is_empty() && looks_like_row(text) && !continues_this_row {
-                self.skip(line, REASON);
+                self.skip(line, REASON)?;
             }
         }
+        Ok(())
+    }
+
+    /// The node would reject each of these IDs with a request of its own.
+    fn skip_overlong_ids(&mut self) {
+        let reason = "is longer than 1,024 bytes";
+        let overlong = self.entries.extract_if(.., |entry| entry.value.len() > MAX_ID_BYTES);
+        let notes = overlong.map(|ListEntry { line, .. }| RowNote { line, reason });
+        self.skipped.extend(notes);
     }
 
     /// Skips the entries that cannot be IDs, and notes those that look rounded or mistaken.
@@ -135,7 +156,7 @@ impl List {
         for entry in std::mem::take(&mut self.entries) {
             let (id, line) = (&*entry.value, entry.line);
             if let Some(reason) = names::rejection(id).or_else(|| names::damage(id)) {
-                self.skip(line, reason);
+                self.skipped.push(RowNote { line, reason });
                 continue;
             }
             match names::warning(id) {
@@ -164,22 +185,22 @@ fn parse_lines(text: &str) -> Result<List, String> {
     for row in Rows::new(text, SEPARATORS) {
         let row = row?;
         if split_lines(row.text).nth(1).is_some() {
-            list.skip(row.line, LINE_BREAK_IN_ID);
-            list.skip_swallowed_rows(&row, |_| true);
+            list.skip(row.line, LINE_BREAK_IN_ID)?;
+            list.skip_swallowed_rows(&row, |_| true)?;
             continue;
         }
         let Row { line, cells, .. } = row;
         let mut cells = cells.into_iter().filter(|cell| !cell.is_empty());
         let Some(value) = cells.next() else { continue };
         if cells.next().is_some() {
-            list.skip(line, SEVERAL_COLUMNS);
+            list.skip(line, SEVERAL_COLUMNS)?;
             continue;
         }
         let is_header =
             list.entries.is_empty() && COMMON_HEADERS.iter().any(|header| value.eq_ignore_ascii_case(header));
         // A spreadsheet error such as `#N/A` is not a comment. `check_ids` reports it as damaged.
         if is_header || value.starts_with('#') && names::damage(&value).is_none() {
-            let reason = "looks like the name of a column or a comment, and was revoked as an ID";
+            let reason = NOT_AN_ID;
             list.warnings.push(RowNote { line, reason });
         }
         list.add(line, value)?;
@@ -217,53 +238,127 @@ fn parse_table(text: &str, column: &str) -> Result<List, String> {
     let (Some((index, _)), None) = (matches.next(), matches.next()) else {
         return Err(format!("line {} names the column twice: rename one", header.line));
     };
-    if header.cells.len() == 1 {
-        rows.separators = &[];
+    let rows_above = Rows::new(text, rows.separators).map_while(Result::ok);
+    let width = header.cells.len();
+    // With one column, `|` is part of IDs such as `auth0|7`.
+    if width == 1 {
+        rows.separators = SEPARATORS;
     }
     // After the header, a line that starts with `#` is data, such as `#N/A`.
     rows.has_comments = false;
-    let (separators, width) = (rows.separators, header.cells.len());
+    let separators = rows.separators;
     // A line inside a quoted cell is either a row hidden by a stray quotation mark, or real text such as an address.
     // Real text rarely has all columns and an ID that resembles `own_id`, the ID of the enclosing row.
     let looks_like_row = |text: &str, own_id: Option<&String>| {
-        let cells: Vec<_> = text.split(separators).map(text::bare).collect();
+        let cells: Vec<_> = text.split(separators).take(width).map(text::bare).collect();
         let is_id = |id: &&str| {
             !id.is_empty() && own_id.is_none_or(|own_id| character_classes(own_id) == character_classes(id))
         };
-        width == 1 || (cells.len() >= width && (separators == ['\t'] || cells.get(index).is_some_and(is_id)))
+        width == 1 || (cells.len() == width && (separators == ['\t'] || cells.get(index).is_some_and(is_id)))
     };
     let mut list = List::default();
-    list.skip_swallowed_rows(&header, |text| width > 1 && looks_like_row(text, None));
+    list.skip_swallowed_rows(&header, |text| width > 1 && looks_like_row(text, None))?;
+    let header = Header { row: header, index };
+    for row in rows_above.take_while(|row| row.line < header.row.line) {
+        header.reject_other_header(&row)?;
+        header.note_row_above(&row, &mut list)?;
+    }
     for row in rows {
-        let row = row?;
+        let mut row = row?;
         let own_id = row
             .cells
             .get(index)
             .filter(|id| !id.is_empty() && !id.contains(['\r', '\n']));
-        list.skip_swallowed_rows(&row, |text| looks_like_row(text, own_id));
-        let Row { line, mut cells, .. } = row;
-        let used_cells = cells
-            .iter()
-            .rposition(|cell| !cell.is_empty())
-            .map_or(0, |last| last + 1);
-        if used_cells == 0 {
+        list.skip_swallowed_rows(&row, |text| looks_like_row(text, own_id))?;
+        if row.used_cells().is_empty() {
             continue;
         }
-        // Trailing empty cells count too, because an unquoted separator in a value may have shifted the other cells.
-        if cells.len() > header.cells.len() {
-            list.skip(
-                line,
-                "has more columns than the header: put values that contain the separator in quotation marks",
-            );
-        } else if index >= used_cells || cells[index].is_empty() {
-            list.skip(line, "has no value in the column");
-        } else if cells[index].contains(['\r', '\n']) {
-            list.skip(line, LINE_BREAK_IN_ID);
+        if header.is_repeated_by(&row) {
+            let (line, reason) = (row.line, NOT_AN_ID);
+            list.warnings.push(RowNote { line, reason });
         } else {
-            list.add(line, cells.swap_remove(index))?;
+            header.reject_other_header(&row)?;
+        }
+        match header.find_fault(&row) {
+            Some(reason) => list.skip(row.line, reason)?,
+            None => list.add(row.line, row.cells.swap_remove(index))?,
         }
     }
     Ok(list)
+}
+
+struct Header<'a> {
+    row: Row<'a>,
+    /// The position of the selected column.
+    index: usize,
+}
+
+impl Header<'_> {
+    fn is_repeated_by(&self, row: &Row<'_>) -> bool {
+        let (names, cells) = (self.row.used_cells(), row.used_cells());
+        names.len() == cells.len()
+            && names
+                .iter()
+                .zip(cells)
+                .all(|(name, cell)| name.eq_ignore_ascii_case(cell))
+    }
+
+    /// Fails if the row may be the header of a second table, whose IDs are in another column.
+    fn reject_other_header(&self, row: &Row<'_>) -> Result<(), String> {
+        let id = row.cells.get(self.index).map_or("", String::as_str);
+        let is_column = |cell: &str| text::bare(cell).eq_ignore_ascii_case(&self.row.cells[self.index]);
+        let has_column = match &*row.cells {
+            // The second table may have another separator.
+            [line] => line.split([',', ';', '\t', '|']).any(is_column),
+            cells => cells.iter().any(|cell| is_column(cell)),
+        };
+        let id_is_name = !id.is_empty() && self.row.cells.iter().any(|name| name.eq_ignore_ascii_case(id));
+        // No column is named like an email address, but the rows of a user table often have the value `email`.
+        let id_is_email = id.find('@').is_some_and(|position| position > 0);
+        if id_is_email || !(has_column || id_is_name) {
+            return Ok(());
+        }
+        let (first, second) = (self.row.line.min(row.line), self.row.line.max(row.line));
+        Err(format!(
+            "line {first} and line {second} look like the headers of two different tables. If they are, split the \
+             file. If line {} is data, rename the column whose name it contains",
+            row.line
+        ))
+    }
+
+    /// A row above the header is a title, or data that sorting or joining has moved there.
+    fn note_row_above(&self, row: &Row<'_>, list: &mut List) -> Result<(), String> {
+        // Excel reads the separator from a first line such as `sep=;`.
+        if row.used_cells().is_empty() || row.text.starts_with("sep=") {
+            return Ok(());
+        }
+        let is_title = row.used_cells().len() == 1 && row.cells[0].contains(' ');
+        if self.find_fault(row).is_none() && !is_title {
+            return list.skip(row.line, "is above the header: move the header to the top");
+        }
+        let (line, reason) = (row.line, "is above the header, and was ignored");
+        list.warnings.push(RowNote { line, reason });
+        Ok(())
+    }
+
+    /// Why the row has no cell that is certain to be its ID.
+    fn find_fault(&self, row: &Row<'_>) -> Option<&'static str> {
+        let (width, named_width) = (self.row.cells.len(), self.row.used_cells().len());
+        // An unquoted separator in a value shifts the later cells, even if the last of them is empty or has no name.
+        let is_too_wide = match self.index {
+            0 => row.used_cells().len() > width || (width > 1 && row.cells.len() > width),
+            _ => row.used_cells().len() > named_width || row.cells.len() > width,
+        };
+        if is_too_wide {
+            Some("has more columns than the header: put values that contain the separator in quotation marks")
+        } else if row.cells.len() < named_width {
+            Some("has fewer columns than the header: add the missing separators")
+        } else if row.cells[self.index].is_empty() {
+            Some("has no value in the column")
+        } else {
+            row.cells[self.index].contains(['\r', '\n']).then_some(LINE_BREAK_IN_ID)
+        }
+    }
 }
 
 /// Which of these an ID contains: a digit, an `@`, a space. IDs with the same result resemble each other.
@@ -293,6 +388,14 @@ struct Row<'a> {
     /// The row as it is in the file.
     text: &'a str,
     cells: Vec<String>,
+}
+
+impl Row<'_> {
+    /// The cells up to the last one that is not empty.
+    fn used_cells(&self) -> &[String] {
+        let last = self.cells.iter().rposition(|cell| !cell.is_empty());
+        &self.cells[..last.map_or(0, |last| last + 1)]
+    }
 }
 
 /// Iterates over rows. Quoted cells may contain separators, line breaks and doubled quotes (RFC 4180).
@@ -374,6 +477,10 @@ impl<'a> Iterator for Rows<'a> {
         let (line, start, mut cells) = (self.line, self.rest, Vec::new());
         loop {
             match self.next_cell() {
+                Ok(_) if cells.len() == MAX_COLUMNS => {
+                    self.rest = "";
+                    return Some(Err(format!("line {line} has more than {MAX_COLUMNS} columns")));
+                }
                 Ok(cell) => cells.push(cell),
                 Err(problem) => {
                     self.rest = "";
@@ -427,8 +534,8 @@ mod tests {
         let expected = [(2, "u1".to_owned()), (3, "u2".to_owned())];
         for text in [
             "name,user_id\nJane,u1\nJohn,u2\n",
-            "name;User_ID;more\r\n\"a;b\";u1\r\nJohn;\"u2\";\r\n;;\r\n",
-            "\u{feff}user_id\tname\nu1\tx\nu2\n",
+            "name;User_ID;more\r\n\"a;b\";u1;\r\nJohn;\"u2\";\r\n;;\r\n",
+            "\u{feff}user_id\tname\nu1\tx\nu2\t\n",
             "user_id\nu1\nu2\n",
             "id|user_id\n1|u1\n2|u2\n",
         ] {
@@ -438,7 +545,7 @@ mod tests {
         let text = "Export of May\n\nuser_id,note\nu1,\"two\nlines\"\nu2,\n";
         assert_eq!(values(text, Some("user_id")), [(4, "u1".into()), (6, "u2".into())]);
         assert_eq!(
-            values("sub\nauth0|7\na,b\n", Some("sub")),
+            values("sub\nauth0|7\n\"a,b\"\n", Some("sub")),
             [(2, "auth0|7".into()), (3, "a,b".into())]
         );
     }
@@ -547,7 +654,7 @@ mod tests {
                 "has more columns than the header",
             ),
             (
-                "name,sub,note\nMiller, Ann,u-1,\nd,e\n",
+                "name,sub,note\nMiller, Ann,u-1,\nd,e,\n",
                 Some("sub"),
                 "has more columns",
             ),

@@ -67,7 +67,7 @@ Examples:
   authmesh revoke --whole-issuer --issuer https://login.example.com --why \"key stolen\"";
 
 /// Additional time that the node may need to terminate sessions at the provider.
-const PROVIDER_TIMEOUT: Duration = Duration::from_secs(8);
+const PROVIDER_TIMEOUT: Duration = Duration::from_secs(16);
 /// The default of `--deadline`, which is also the node's default.
 const DEFAULT_DEADLINE: Duration = Duration::from_secs(2);
 

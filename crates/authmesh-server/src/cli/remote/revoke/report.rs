@@ -2,6 +2,8 @@
 //! *journal* has the totals of the run. An *effect* is the result of one step, such as the commit. An ID is *doubtful*
 //! if it probably matches no token.
 
+use std::collections::BTreeMap;
+
 use serde_json::json;
 
 use super::bulk::{BulkRun, Interruption};
@@ -12,7 +14,8 @@ use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::text::{count, row, sanitize, sanitize_up_to, thousands};
 use crate::serve::{Effect, EffectStatus, join_names};
 
-const MAX_SHOWN_ROWS: usize = 100;
+/// Later problems are grouped by their reason.
+const MAX_SINGLE_ROWS: usize = 100;
 
 impl BulkRun<'_> {
     /// `interruption` is set if the run stopped before the end of the list.
@@ -40,13 +43,15 @@ impl BulkRun<'_> {
         let warnings: Vec<_> = self.list.warnings.iter().map(LineProblem::from).collect();
         let total = self.list.entries.len() + self.list.skipped.len();
         let processed = self.processed_by_provider();
+        let provider_failures = self.list_provider_failures();
         let first_doubt = first_doubt.as_ref().map(|doubt| &doubt.problem);
         if self.args.json {
             let to_json = |effect: &EffectCount| json!({ "name": effect.name, "status": effect.status, "count": effect.count, "first": effect.first.problem });
+            let provider = json!({ "done": processed, "unknown": unknown_users, "failed": provider_failures });
             let report = json!({
                 "kind": self.id_kind, "total": total, "warnings": warnings, "committed": committed, "everywhere": everywhere,
                 "missing": missing, "failed": failed, "doubtful": doubtful, "first_doubt": first_doubt,
-                "provider": has_provider.then(|| json!({ "done": processed, "unknown": unknown_users })),
+                "provider": has_provider.then_some(provider),
                 "effects": effects.iter().map(to_json).collect::<Vec<_>>(),
                 "stopped": interruption.as_ref().map(|interruption| &interruption.reason),
             });
@@ -71,7 +76,7 @@ impl BulkRun<'_> {
             if *has_provider && !self.args.tokens_only {
                 let text = format!(
                     "terminated the sessions of {} ({} not found)",
-                    self.count(processed.saturating_sub(*unknown_users)),
+                    self.count(self.terminated_by_provider()),
                     thousands(*unknown_users as u64)
                 );
                 row(io.stdout, "provider", &text)?;
@@ -82,11 +87,17 @@ impl BulkRun<'_> {
                 let text = sanitize_up_to(&text, MAX_EFFECT_CHARS);
                 row(io.stdout, &sanitize(&effect.name), &text)?;
             }
+            print_problems(io, Effect::PROVIDER, &provider_failures)?;
             print_problems(io, "warning", &warnings)?;
             print_problems(io, "failed", &failed)?;
         }
         if let Some(Interruption { reason, exit }) = interruption {
-            io.note(&format!("stopped: {reason}. To continue, run the same command again"))?;
+            let next_entry = self.list.entries.get(self.journal.next_index);
+            let rest = next_entry.map(|entry| format!(" The list is not revoked from line {} on.", entry.line));
+            let rest = rest.unwrap_or_default();
+            io.note(&format!(
+                "stopped: {reason}.{rest} To continue, run the same command again"
+            ))?;
             return Ok(exit);
         }
         if let Some(file) = &self.progress_file {
@@ -94,6 +105,7 @@ impl BulkRun<'_> {
             let _ = std::fs::remove_file(file);
         }
         let is_incomplete = effects.iter().any(|effect| effect.status == EffectStatus::Failed)
+            || !provider_failures.is_empty()
             || (self.args.confirm == "all-live" && everywhere < committed);
         // `OTHER_ISSUERS`: an ID also has tokens at another issuer, which were not revoked.
         let is_doubtful = *doubtful > 0 || effects.iter().any(|effect| effect.name == Effect::OTHER_ISSUERS);
@@ -108,16 +120,37 @@ impl BulkRun<'_> {
             Exit::Yes
         })
     }
+
+    fn list_provider_failures(&self) -> Vec<LineProblem> {
+        let mut problems = Vec::new();
+        for (reason, indexes) in &self.journal.provider_failures {
+            problems.extend(indexes.iter().map(|index| LineProblem {
+                line: self.list.entries[*index].line,
+                reason: reason.clone(),
+            }));
+        }
+        problems.sort_by_key(|problem| problem.line);
+        problems
+    }
 }
 
 fn print_problems(io: &mut Io<'_>, label: &str, problems: &[LineProblem]) -> Result<(), Failure> {
-    for LineProblem { line, reason } in problems.iter().take(MAX_SHOWN_ROWS) {
+    let (single, grouped) = problems.split_at(problems.len().min(MAX_SINGLE_ROWS));
+    for LineProblem { line, reason } in single {
         row(io.stdout, label, &format!("line {line}: {}", sanitize(reason)))?;
     }
-    if problems.len() > MAX_SHOWN_ROWS {
-        let hidden_count = thousands((problems.len() - MAX_SHOWN_ROWS) as u64);
-        let text = format!("{hidden_count} more lines. Use --json to list them all");
-        row(io.stdout, label, &text)?;
+    let mut lines_by_reason = BTreeMap::<_, Vec<_>>::new();
+    for LineProblem { line, reason } in grouped {
+        lines_by_reason.entry(reason).or_default().push(*line);
+    }
+    for (reason, mut lines) in lines_by_reason {
+        lines.dedup();
+        let ranges = lines.chunk_by(|line, next| line + 1 == *next).map(|run| match run {
+            [first, .., last] => format!("{first}-{last}"),
+            _ => run[0].to_string(),
+        });
+        let ranges = ranges.collect::<Vec<_>>().join(", ");
+        row(io.stdout, label, &format!("lines {ranges}: {}", sanitize(reason)))?;
     }
     Ok(())
 }

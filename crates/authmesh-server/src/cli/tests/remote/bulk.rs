@@ -24,7 +24,7 @@ const BULK: &str = "/v1/revocations/bulk";
 /// A request number (from 1), and the status and body that replace the node's response to that request.
 type CannedResponse = (usize, u16, &'static str);
 
-struct TestNode {
+pub(super) struct TestNode {
     mesh: AuthMesh,
     /// Number of bulk requests.
     requests: Arc<Mutex<usize>>,
@@ -32,7 +32,7 @@ struct TestNode {
 }
 
 impl TestNode {
-    fn start(cap: usize, failures: impl IntoIterator<Item = CannedResponse>) -> Self {
+    pub(super) fn start(cap: usize, failures: impl IntoIterator<Item = CannedResponse>) -> Self {
         let (send, started) = mpsc::channel();
         let requests = Arc::new(Mutex::new(0));
         let number = Arc::clone(&requests);
@@ -78,8 +78,12 @@ impl TestNode {
         }
     }
 
-    fn revoke(&self, args: &[&str]) -> Cmd {
+    pub(super) fn revoke(&self, args: &[&str]) -> Cmd {
         authmesh(&[&["revoke", "--from"], args].concat()).at(&self.server.url)
+    }
+
+    pub(super) fn is_revoked(&self, subject: &str) -> bool {
+        self.mesh.is_session_revoked(ISSUER, subject, "s1", 0)
     }
 
     fn marks(&self) -> usize {
@@ -98,8 +102,9 @@ fn users(count: usize) -> String {
 /// The output for 2,500 users that begin in this line.
 fn summary(line: usize) -> String {
     format!(
-        "revoked: 2,500 of 2,500 subjects\n  in effect on all nodes: 2,500\n  provider 2,500 subjects, first in line \
-         {line}: not configured: refresh tokens still work\n"
+        "revoked: 2,500 of 2,500 subjects\n  in effect on all nodes: 2,500\n  warning  2,500 subjects, first in line \
+         {line}: ID not checked: no tokens seen yet\n  provider 2,500 subjects, first in line {line}: not \
+         configured: refresh tokens still work\n"
     )
 }
 
@@ -139,6 +144,9 @@ fn values_of_a_table_are_revoked_as_what_they_are() {
         "kind": "session", "total": 2, "committed": 2, "everywhere": 2, "missing": [], "failed": [], "stopped": null,
         "doubtful": 0, "first_doubt": null, "provider": null, "warnings": [],
         "effects": [{
+            "name": "warning", "status": "info", "count": 2,
+            "first": { "line": 3, "reason": "ID not checked: no tokens seen yet" },
+        }, {
             "name": "provider", "status": "warning", "count": 2,
             "first": { "line": 3, "reason": "not configured: refresh tokens still work" },
         }],
@@ -147,7 +155,9 @@ fn values_of_a_table_are_revoked_as_what_they_are() {
     assert_eq!(node.mesh.marks(MarkQuery::default()).marks[0].kind, "session");
 
     let clients = node.revoke(&["-", "--as", "client", "--yes"]).stdin("app\n").run();
-    clients.says(Exit::Yes, "revoked: 1 of 1 client\n  in effect on all nodes: 1\n");
+    clients
+        .exits(Exit::Yes)
+        .prints("revoked: 1 of 1 client\n  in effect on all nodes: 1\n");
 }
 
 #[test]
@@ -186,16 +196,15 @@ fn a_list_with_rejected_entries_continues_after_a_comment_was_added() {
     std::fs::write(&list, format!("# left in May\n{}", users(1_003))).unwrap();
     let ran = node.revoke(&[&list, "--yes"]).run();
     ran.exits(Exit::No).prints("failed   line 1003: ");
-    let is_revoked = |user| node.mesh.is_session_revoked(ISSUER, user, "s1", 0);
     assert_eq!(
-        ["user-1000", "user-1001", "user-1002"].map(is_revoked),
+        ["user-1000", "user-1001", "user-1002"].map(|user| node.is_revoked(user)),
         [true, false, true]
     );
 }
 
 #[test]
 fn a_list_whose_last_entry_was_rejected_is_not_revoked_again() {
-    let (_folder, list) = file("leavers.txt", format!("ann\n{}\n", "x".repeat(1025)));
+    let (_folder, list) = file("leavers.txt", "ann\nodd\n");
     let node = TestNode::start(10, [(1, 401, "")]);
     assert_eq!(node.revoke(&[&list, "--yes", "--exact"]).run().exit, Exit::Unknown);
     let ran = authmesh(&["revoke", "--subject", "ann"]).at(&node.server.url).run();
@@ -399,7 +408,7 @@ fn a_thousand_values_take_one_request() {
 fn the_provider_is_asked_after_all_are_revoked() {
     let revoked = r#"{"committed":3,"everywhere":3,"missing":[],"doubtful":0,"provider":true}"#;
     let part = r#"{"done":1,"unknown":0}"#;
-    let busy = r#"{"done":0,"unknown":0,"reason":"503"}"#;
+    let busy = r#"{"done":0,"unknown":0,"reason":"429"}"#;
     let rest = r#"{"done":2,"unknown":1,"reason":"the provider knows no such user"}"#;
     let answers = [revoked, part, busy, rest].into_iter().enumerate();
     let node = TestNode::start(10, answers.map(|(at, body)| (at + 1, 200, body)));
@@ -409,26 +418,36 @@ fn the_provider_is_asked_after_all_are_revoked() {
     ran.prints("provider terminated the sessions of 2 subjects (1 not found)\n");
 }
 
-/// A node that rejects IDs over 1,024 bytes, and the users that its provider has processed. The provider processes one
-/// user per request. It does not know `stranger`, and it always fails for `stuck`.
+/// A node that rejects IDs that begin with `odd`, and the users that its provider has processed. The provider processes
+/// one user per request. It does not know any `stranger`. It always fails for a `guest`, and once for `unlucky`. The
+/// node makes no progress at `stuck`.
 fn node_with_provider() -> (TestServer, Arc<Mutex<Vec<String>>>) {
     let processed = Arc::new(Mutex::new(Vec::new()));
     let log = Arc::clone(&processed);
     let respond = move |uri: Uri, body: String| {
-        let Ok(batch) = serde_json::from_str::<Vec<Value>>(&body) else {
-            return (StatusCode::OK, json!({ "marks": 0 }));
+        let batch = match serde_json::from_str(&body) {
+            Ok(Value::Array(batch)) => batch,
+            Ok(_) => return (StatusCode::OK, json!({ "marks": [{ "kind": "subject" }] })),
+            Err(_) => return (StatusCode::OK, json!({ "marks": 0 })),
         };
         let ids: Vec<&str> = batch.iter().filter_map(|entry| entry["subject"].as_str()).collect();
-        if let Some(at) = ids.iter().position(|id| id.len() > 1024) {
-            let problem = json!({ "type": "https://authmesh.dev/problems/bad-value", "title": "too long", "at": at });
+        if let Some(at) = ids.iter().position(|id| id.starts_with("odd")) {
+            let problem = json!({ "type": "https://authmesh.dev/problems/bad-value", "title": "odd", "at": at });
             return (StatusCode::BAD_REQUEST, problem);
         }
         let response = match (uri.query(), ids[0]) {
             (None, _) => json!({ "committed": ids.len(), "everywhere": ids.len(), "missing": [], "provider": true }),
             (_, "stuck") => json!({ "done": 0, "unknown": 0, "reason": "503" }),
             (_, id) => {
-                log.lock().unwrap().push(id.to_owned());
-                json!({ "done": 1, "unknown": u8::from(id == "stranger") })
+                let mut log = log.lock().unwrap();
+                let provider = match id {
+                    _ if id.starts_with("guest") => json!({ "state": "failed", "reason": "400" }),
+                    "unlucky" if !log.contains(&id.to_owned()) => json!({ "state": "failed", "reason": "502" }),
+                    _ => json!({ "state": "ended" }),
+                };
+                log.push(id.to_owned());
+                let receipt = json!({ "at": 0, "state": "committed", "scope": "subject", "provider": provider });
+                json!({ "done": 1, "unknown": u8::from(id.starts_with("stranger")), "receipts": [receipt] })
             }
         };
         (StatusCode::OK, response)
@@ -443,20 +462,54 @@ fn node_with_provider() -> (TestServer, Arc<Mutex<Vec<String>>>) {
 #[test]
 fn rejected_lines_are_not_sent_to_the_provider() {
     let (node, processed) = node_with_provider();
-    let long = "x".repeat(1025);
-    let (_folder, list) = file("leavers.txt", format!("ann\n{long}\nstranger\nben\n{long}y\n"));
-    let revoke = authmesh(&["revoke", "--from", &list, "--yes", "--exact"]).at(&node.url);
+    let (_folder, list) = file("leavers.txt", "ann\nodd1\nstranger\nben\nodd2\n");
+    let revoke = authmesh(&["revoke", "--from", &list, "--yes"]).at(&node.url);
     let ran = revoke.run();
     assert_eq!(*processed.lock().unwrap(), ["ann", "stranger", "ben"], "{ran:?}");
     assert!(ran.exit == Exit::No && !ran.stderr.contains("Retrying"), "{ran:?}");
     ran.prints("sessions of 2 subjects (1 not found)");
 
     // The progress file has the position in the list, which includes the skipped line.
-    std::fs::write(&list, format!("{long}\nann\nstuck\n{long}y\n")).unwrap();
+    std::fs::write(&list, "odd1\nann\nstuck\nodd2\n").unwrap();
     let ran = revoke.run();
     ran.exits(Exit::Unknown).prints("sessions of 1 subject (0 not found)");
+    ran.notes("stopped: line 3: 503");
     let saved = std::fs::read_to_string(format!("{list}.progress")).unwrap();
     assert_eq!(serde_json::from_str::<Value>(&saved).unwrap()["ended"], 2);
+}
+
+#[test]
+fn users_for_whom_the_provider_fails_twice_are_named() {
+    let (node, processed) = node_with_provider();
+    let (_folder, list) = file("leavers.txt", "guest1\nunlucky\nann\nguest2\n");
+    let revoke = |option| authmesh(&["revoke", "--from", &list, "--yes", option]).at(&node.url);
+    let ran = revoke("--strict").run();
+    let calls = "guest1 unlucky ann guest2 guest1 unlucky guest2";
+    assert_eq!(processed.lock().unwrap().join(" "), calls, "{ran:?}");
+    ran.exits(Exit::Unknown).prints("sessions of 2 subjects");
+    ran.prints("provider line 1: failed: 400");
+    ran.prints("provider line 4: failed: 400").hides("502");
+    assert_eq!(revoke("--json").run().json()["provider"]["failed"][1]["line"], 4);
+
+    // An interruption does not lose them.
+    std::fs::write(&list, "guest1\nstuck\n").unwrap();
+    for _ in 0..2 {
+        revoke("--strict").run().prints("provider line 1: failed: 400");
+    }
+}
+
+#[test]
+fn deleted_users_do_not_stop_the_list() {
+    let (node, processed) = node_with_provider();
+    let strangers: String = (0..101).map(|n| format!("stranger-{n}\n")).collect();
+    let revoke = authmesh(&["revoke", "--from", "-", "--yes"]).at(&node.url);
+    let ran = revoke.stdin(strangers + "ann\n").run();
+    assert_eq!(processed.lock().unwrap().last().unwrap(), "ann", "{ran:?}");
+    assert_eq!(
+        ran.stderr.matches("none of the first 100 subjects").count(),
+        1,
+        "{ran:?}"
+    );
 }
 
 #[test]
