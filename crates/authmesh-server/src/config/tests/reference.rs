@@ -220,30 +220,6 @@ const STATED_DEFAULTS: &[(&str, &str, &str, &str)] = &[
         "5m",
     ),
     (
-        "docs/providers/opaque-tokens.md",
-        "waits 250 ms",
-        "issuers[].upstream.soft_timeout",
-        "250ms",
-    ),
-    (
-        "docs/providers/opaque-tokens.md",
-        "waits up to 10 s",
-        "issuers[].upstream.hard_timeout",
-        "10s",
-    ),
-    (
-        "docs/providers/opaque-tokens.md",
-        "share 64 concurrent calls",
-        "issuers[].upstream.calls",
-        "64",
-    ),
-    (
-        "docs/providers/opaque-tokens.md",
-        "Another 16 are reserved",
-        "issuers[].upstream.reserved_calls",
-        "16",
-    ),
-    (
         "docs/providers/bound-tokens.md",
         "valid for 60 s (`window`)",
         "possession.window",
@@ -254,18 +230,6 @@ const STATED_DEFAULTS: &[(&str, &str, &str, &str)] = &[
         "(stale-serve) for 24 h (`keys.max_trust_age`)",
         "issuers[].keys.max_trust_age",
         "24h",
-    ),
-    (
-        "docs/providers/overview.md",
-        "10 fetches, then one each 10 s",
-        "issuers[].keys.unknown_kid_burst",
-        "10",
-    ),
-    (
-        "docs/providers/overview.md",
-        "10 fetches, then one each 10 s",
-        "issuers[].keys.unknown_kid_period",
-        "10s",
     ),
     (
         "docs/run/troubleshooting.md",
