@@ -64,11 +64,11 @@
 #![cfg_attr(not(feature = "opentelemetry"), allow(dead_code))]
 
 // The layers, from the top. A module imports only from the modules after it, which `cargo xtask lint` checks.
-//   mesh:    meter, builder, handle, observer, cleanup
+//   mesh:    meter, builder, handle, observer, problems, cleanup
 //   revoke:  logout, revoker, follow
 //   verify:  verifier, possession, misses, verdict, recheck, introspection, issuer, offline, claims, policy
 //   cluster: snapshot, cache, capacity, node, l1
-//   base:    reports, telemetry, keyring, text, error, thread, limits, random, budget, atomic_file
+//   base:    problems, reports, telemetry, keyring, text, error, thread, limits, random, budget, atomic_file
 
 /// The builder and handle of a node, with its metrics and consistency checks.
 mod mesh {
@@ -78,6 +78,7 @@ mod mesh {
     #[cfg(feature = "opentelemetry")]
     pub(crate) mod meter;
     pub(crate) mod observer;
+    pub(crate) mod problems;
 }
 
 /// Revokes tokens on every node. [`revoker`](revoke::revoker) submits revocations to the node.
@@ -117,6 +118,7 @@ mod base {
     pub(crate) mod error;
     pub mod keyring;
     pub(crate) mod limits;
+    pub(crate) mod problems;
     pub(crate) mod random;
     pub(crate) mod reports;
     pub(crate) mod telemetry;
@@ -143,6 +145,9 @@ pub use authmesh_proto::keys::KeyPolicy;
 pub use base::atomic_file::replace_file;
 pub use base::error::{BatchError, BuildError, CacheError, Fault, RevokeError, VerifyError, WriteError};
 pub use base::keyring;
+#[doc(hidden)]
+pub use base::problems::{PROBLEM_KINDS, ProblemKind, ProblemLine};
+pub use base::problems::{Problem, Severity};
 #[doc(hidden)]
 pub use base::reports::{Outage, Topic, without_tokens};
 pub use base::telemetry::{Counts, Durations, Latency, Metric, MetricAttribute, MetricKind, metrics};

@@ -132,6 +132,10 @@ impl KeySource for HttpKeySource {
             }
         })
     }
+
+    fn other_issuer_name(&self) -> Option<String> {
+        self.location.other_issuer_name()
+    }
 }
 
 impl fmt::Debug for HttpKeySource {

@@ -158,6 +158,10 @@ impl TokenSource for UserInfo {
         Some(advice.to_owned())
     }
 
+    fn other_issuer_name(&self) -> Option<String> {
+        self.location.other_issuer_name()
+    }
+
     fn identity(&self) -> String {
         format!("userinfo {}", self.location)
     }

@@ -14,10 +14,12 @@ fn repository_root() -> PathBuf {
 /// Compares a generated page with the one in `docs/reference`. With `AUTHMESH_BLESS=1`, writes it instead.
 pub(crate) fn check_generated(name: &str, title: &str, page: &str) {
     let note = "<!-- The program writes this page: `AUTHMESH_BLESS=1 cargo test -p authmesh-server reference`. -->";
-    check(name, |_| format!("# {title}\n\n{note}\n\n{}\n", page.trim()));
+    check(&format!("reference/{name}"), |_| {
+        format!("# {title}\n\n{note}\n\n{}\n", page.trim())
+    });
 }
 
-/// Like [`check_generated`], for a page whose generated part follows a handwritten part.
+/// Like [`check_generated`], for a page whose generated part follows a handwritten part. `name` is its path in `docs`.
 pub(crate) fn check_generated_part(name: &str, part: &str) {
     let note = "<!-- The program writes what follows: `AUTHMESH_BLESS=1 cargo test -p authmesh-server reference`. -->";
     check(name, |existing| {
@@ -27,7 +29,7 @@ pub(crate) fn check_generated_part(name: &str, part: &str) {
 }
 
 fn check(name: &str, page: impl FnOnce(&str) -> String) {
-    let path = repository_root().join("docs/reference").join(name);
+    let path = repository_root().join("docs").join(name);
     let existing = std::fs::read_to_string(&path).unwrap_or_default();
     let page = page(&existing);
     if std::env::var_os("AUTHMESH_BLESS").is_some() {
@@ -36,7 +38,7 @@ fn check(name: &str, page: impl FnOnce(&str) -> String) {
     }
     assert!(
         existing == page,
-        "docs/reference/{name} is out of date: `AUTHMESH_BLESS=1 cargo test -p authmesh-server reference` updates it"
+        "docs/{name} is out of date: `AUTHMESH_BLESS=1 cargo test -p authmesh-server reference` updates it"
     );
 }
 

@@ -75,6 +75,8 @@ async fn introspection_is_cached_for_its_lifetime() {
     let world = World::start().await;
     let node = &world.node;
     let token = world.token().await;
+    let calls = async || world.idp.counters().await.introspection;
+    authmesh_tests::eventually("the node has tested its credentials", async || calls().await == 1).await;
     let first = node.verify(&token).await;
     assert_eq!(
         first.expect(200, "an opaque token").header("x-authmesh-outcome"),
@@ -84,7 +86,7 @@ async fn introspection_is_cached_for_its_lifetime() {
     assert_eq!(first.header("x-auth-issuer"), world.idp.issuer());
     assert_eq!(first.header("x-auth-scopes"), "orders:read");
     expect_outcome(node, &token, "hit").await;
-    assert_eq!(world.idp.counters().await.introspection, 1);
+    assert_eq!(calls().await, 2);
 
     node.verify("unknown-token").await.expect(401, "garbage");
     let billing = world.idp.opaque_token(Order::audience("billing-api")).await;
@@ -180,7 +182,7 @@ async fn commands_support_introspection() {
     let output = expect_exit(node, 0, &["status"]);
     assert_has(&output, &["issuer (remote validation)", &world.idp.issuer()]);
     let (_, output, _) = node.command(&["doctor"]);
-    assert_has(&output, &["introspection works", "token checks work"]);
+    assert_has(&output, &["introspection works", "the node reports no problems"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -89,7 +89,7 @@ async fn disable_a_user(mode: &'static str) {
     }
     let (code, report, _) = a.command(&["doctor"]);
     assert!(code == 0 && report.contains(&format!("{mode} works")), "{report}");
-    assert_has(&report, &["rechecks work"]);
+    assert_has(&report, &["the node reports no problems"]);
 
     world.idp.disable("leaver");
     wait_for_status(&a, &leaver, 401, "the user is rejected").await;

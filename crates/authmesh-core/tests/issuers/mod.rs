@@ -2,6 +2,7 @@
 
 mod garbage;
 mod isolation;
+mod misspelled;
 mod named_claims;
 mod new_nodes;
 mod provider;

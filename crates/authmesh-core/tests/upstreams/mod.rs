@@ -4,6 +4,7 @@ mod answers;
 mod bound;
 mod budget;
 mod cluster;
+mod credentials;
 mod invariants;
 mod outages;
 mod provider;

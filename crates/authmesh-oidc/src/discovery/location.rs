@@ -74,6 +74,15 @@ impl Location {
         }
     }
 
+    /// The issuer in the cached discovery document, if it differs from the configured one.
+    pub(crate) fn other_issuer_name(&self) -> Option<String> {
+        let Source::Discovered(discovery) = &self.source else {
+            return None;
+        };
+        let cache = discovery.cache.lock();
+        cache.cached.as_ref()?.metadata.other_issuer_name.clone()
+    }
+
     /// Returns the endpoint from the cache, or runs discovery. With `no_cache`, only a very recent result is reused.
     pub(crate) async fn find(&self, no_cache: bool) -> Result<ResolvedEndpoint, UpstreamError> {
         match &self.source {

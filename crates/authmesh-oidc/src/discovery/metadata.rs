@@ -43,6 +43,8 @@ impl EndpointKind {
 pub(crate) struct Metadata {
     document_url: Endpoint,
     policy: UrlPolicy,
+    /// The document's issuer, if it differs from the configured one by a trailing slash.
+    pub(super) other_issuer_name: Option<String>,
     /// Not validated here, so that an invalid member fails only the requests that need it.
     members: Map<String, Value>,
 }
@@ -91,18 +93,12 @@ impl Metadata {
                 quoted(issuer)
             )));
         }
-        if document_issuer != issuer {
-            tracing::warn!(
-                issuer,
-                document = document_issuer.as_str(),
-                "the issuer in the discovery document differs by a trailing slash. Use the exact iss value of its \
-                 tokens, because authmesh rejects any other spelling"
-            );
-        }
+        let other_issuer_name = (document_issuer != issuer).then(|| document_issuer.clone());
         members.retain(|name, _| RETAINED_MEMBERS.contains(&name.as_str()));
         Ok(Self {
             document_url: location.clone(),
             policy,
+            other_issuer_name,
             members,
         })
     }

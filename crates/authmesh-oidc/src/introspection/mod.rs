@@ -270,6 +270,14 @@ impl TokenSource for Introspection {
         Box::pin(self.introspect(token))
     }
 
+    fn needs_credentials(&self) -> bool {
+        true
+    }
+
+    fn other_issuer_name(&self) -> Option<String> {
+        self.location.other_issuer_name()
+    }
+
     fn inactive_advice(&self) -> Option<String> {
         Some(format!(
             "check that the client {} may introspect the tokens (Keycloak requires the client in each token's aud), \

@@ -16,6 +16,12 @@ pub trait KeySource: fmt::Debug + Send + Sync {
     /// # Errors
     /// [`UpstreamError`] when no usable response arrived; nothing has changed in that case.
     fn fetch(&self, request: KeyFetch) -> BoxFuture<'_, Result<Fetched, UpstreamError>>;
+
+    /// The issuer's name in the provider's discovery document, if the source has read a name that differs from the
+    /// configured one. The node reports that as a problem until it has accepted a token. Default: `None`.
+    fn other_issuer_name(&self) -> Option<String> {
+        None
+    }
 }
 
 /// A request to a [`KeySource`].

@@ -32,6 +32,18 @@ pub trait TokenSource: fmt::Debug + Send + Sync {
         None
     }
 
+    /// Whether the provider may reject this source's own credentials. The node then tests them by asking about a
+    /// made-up token, when it starts and after calls have failed. Default: `false`.
+    fn needs_credentials(&self) -> bool {
+        false
+    }
+
+    /// The issuer's name in the provider's discovery document, if the source has read a name that differs from the
+    /// configured one. The node reports that as a problem until it has accepted a token. Default: `None`.
+    fn other_issuer_name(&self) -> Option<String> {
+        None
+    }
+
     /// What an operator should check if the provider reports valid tokens as inactive. Must not contain secrets.
     /// Default: `None`, which suits a source whose configuration cannot cause that problem.
     fn inactive_advice(&self) -> Option<String> {

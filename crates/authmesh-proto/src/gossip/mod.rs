@@ -183,6 +183,14 @@ impl Gossip {
         (by_redis, self.view.gossip_lease_end(now, &self.config))
     }
 
+    /// Until when gossip can renew the lease without a new Redis proof. `None` if gossip gives no lease now.
+    #[must_use]
+    pub fn end_without_redis(&self, now: Moment) -> Option<Moment> {
+        let has_lease = now < self.view.gossip_lease_end(now, &self.config);
+        let proof_at = self.view.newest_proof.filter(|_| has_lease)?;
+        Some(proof_at.plus(self.view.gossip_only_limit(proof_at, &self.config)))
+    }
+
     /// Whether this node has joined: every member has it in its view.
     #[must_use]
     pub const fn joined(&self) -> bool {

@@ -37,6 +37,7 @@ mod remote {
     pub(super) mod measure;
     pub(super) mod members;
     pub(super) mod observe;
+    pub(super) mod problems;
     pub(super) mod revocations;
     pub(super) mod revoke;
     pub(super) mod status;
@@ -46,7 +47,7 @@ mod remote {
 
 mod serve;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::process::ExitCode;
 

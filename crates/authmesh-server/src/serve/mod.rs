@@ -7,7 +7,7 @@
 //   listener: accept, idle, header_limit, slots, service, startup, wake
 //   node:     bootstrap, sign_out, mesh, issuer, token_table, database, state_dir, redis_note
 //   observe:  rejection_log, logging, trail, telemetry
-//   base:     credential, reload, replies, limits, peer, error
+//   base:     credential, reload, problems, replies, limits, peer, error
 
 /// Starts and stops the server.
 mod run {
@@ -75,6 +75,7 @@ mod base {
     pub(crate) mod error;
     pub(crate) mod limits;
     pub(crate) mod peer;
+    pub(crate) mod problems;
     pub(crate) mod reload;
     pub(crate) mod replies;
 }

@@ -37,7 +37,7 @@ async fn a_provider_that_calls_every_token_inactive_is_diagnosed_until_one_is_ac
     }
     assert_has(&explain(&node, &[], &token).1, &[DIAGNOSIS, "aud", "host name"]);
     assert_has(&run(&node, &["status"], "").1, &[DIAGNOSIS, "issuers 0 of 1 ok"]);
-    assert_has(&log_line(&mut node, DIAGNOSIS).await, &["WARN", "client \"gateway\""]);
+    assert_has(&log_line(&mut node, DIAGNOSIS).await, &["WARN", "gateway"]);
     let line = log_line(&mut node, "a request was rejected").await;
     assert_has(&line, &["issuer_known=true"]);
 

@@ -1,4 +1,4 @@
-//! The rule for `doctor`: however an issuer is broken, either valid requests work, or `doctor` fails and names the cause.
+//! The rule for `doctor`: however an issuer is broken, either valid requests work, or `doctor` names the cause.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ enum Breakage {
     WrongCaFile,
     /// The issuer rejects the token in `http.token_file`, and the client for introspection.
     RejectedCredentials,
-    /// Introspection reports every token as inactive.
+    /// Introspection reports every token as inactive. Made-up tokens look the same, so `doctor` only warns.
     AllInactive,
     /// Not a fault of the issuer: clients send made-up tokens besides valid ones.
     Garbage,
@@ -154,14 +154,18 @@ async fn check(mode: Mode, breakage: Breakage, cause: Option<&str>) -> Option<St
     }
     let (code, report) = run(&node, &["doctor"], "");
     let do_requests_work = statuses.iter().all(|status| *status == 200);
+    let (level, failure_code) = match breakage {
+        Breakage::AllInactive => ("warn", 0),
+        _ => ("FAIL", 1),
+    };
     let names = |cause| {
         report
             .lines()
-            .any(|line| line.starts_with("FAIL") && line.contains(cause))
+            .any(|line| line.starts_with(level) && line.contains(cause))
     };
     let is_right = match cause {
         None => do_requests_work && code == 0,
-        Some(cause) => !do_requests_work && code == 1 && names(cause),
+        Some(cause) => !do_requests_work && code == failure_code && names(cause),
     };
     (!is_right).then(|| format!("{mode:?}, {breakage:?}, expected {cause:?}: {statuses:?}, exit {code}\n{report}"))
 }

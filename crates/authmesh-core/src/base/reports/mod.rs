@@ -1,10 +1,9 @@
 //! Decides what a node logs for its operators. A *refusal* is a rejected request.
 //!
-//! Other modules add events here, and one task per node writes the lines. A change of state is one line with its cause,
-//! frequent events are summed up, and omitted lines are counted.
+//! Other modules add events here, and one task per node writes the lines. Frequent events are summed up, and omitted
+//! lines are counted. Conditions that last are in `problems`.
 
 mod calls;
-mod coherence;
 mod commits;
 mod outage;
 mod repairs;
@@ -24,7 +23,6 @@ use commits::FailingCommits;
 use repairs::RepairSummaries;
 use sampled::LogLimiter;
 
-pub(crate) use coherence::{BlindCause, CoherenceWatch};
 pub(crate) use commits::CommitFailure;
 pub use outage::Outage;
 pub(crate) use repairs::ChannelEvent;

@@ -359,6 +359,10 @@ const METRICS: &[Metric] = &[
         .meaning("Time for which the current signing key has been in use. Absent until the keys are loaded")
         .alarm("above 2,764,800 (32 days): no node is rotating the key"),
     metric(Counter, "authmesh.tokens.swept", "{record}").meaning("Old token records that this node deleted"),
+    metric(Gauge, "authmesh.problems", "{problem}")
+        .attributes(&[described("kind", &[], "the kind of problem")])
+        .meaning("Number of current problems of the node, up to 16 of each kind. `authmesh status` shows their causes")
+        .alarm("above 0 for five minutes"),
     metric(Gauge, "authmesh.coherent", "{node}")
         .meaning("1 while the node is coherent, which means that it can prove that it has every revocation")
         .alarm("0 for more than a few seconds"),

@@ -20,7 +20,6 @@ use super::shared_clock::is_large_offset;
 use crate::base::error::VerifyError;
 use crate::ports::Clock;
 
-const TARGET: &str = "authmesh::node::clock";
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 /// After a jump of the wall clock, revocations wait this long in total for a new reading of the cluster's clock.
 const NEW_READING_TIMEOUT: Duration = Duration::from_secs(2);
@@ -45,7 +44,6 @@ struct ClockState {
     /// Until when revocations wait for a new reading of the cluster's clock.
     reading_deadline: Option<Instant>,
     next_check: Moment,
-    has_logged_problem: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -199,26 +197,16 @@ impl NodeClock {
             let direction = if correction < 0 { "ahead of" } else { "behind" };
             return Some(format!(
                 "this machine's clock is {} s {direction} the clocks of the cluster and the issuer, so the node uses \
-                 their time. Synchronize the clock with NTP",
+                 their time",
                 correction.unsigned_abs()
             ));
         }
         let span = self.state.lock().dispute(now)?;
         Some(format!(
             "this machine's clock and that of the cluster or the issuer differ by {} s, and no other clock shows which \
-             is right. Tokens that are valid only by the other clock get 503. Synchronize the clocks with NTP",
+             is right. Tokens that are valid only by the other clock get 503",
             span.end() - span.start()
         ))
-    }
-
-    fn log_changes(&self) {
-        let problem = self.problem();
-        let had_problem = std::mem::replace(&mut self.state.lock().has_logged_problem, problem.is_some());
-        match problem {
-            Some(problem) if !had_problem => tracing::warn!(target: TARGET, "{problem}"),
-            None if had_problem => tracing::info!(target: TARGET, "this machine's clock is confirmed again"),
-            _ => {}
-        }
     }
 }
 
@@ -241,7 +229,6 @@ impl Node {
         if let Some(time) = gossip.and_then(|gossip| gossip.members_clock(now.boot)) {
             clock.record_cluster_time(Duration::from_secs(time), MEMBERS_CLOCK_RESOLUTION_SECS);
         }
-        clock.log_changes();
     }
 
     /// Waits briefly for a new reading of the cluster's clock, if only old readings overrule a clock that has jumped

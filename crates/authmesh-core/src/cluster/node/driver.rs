@@ -19,7 +19,7 @@ use authmesh_proto::announced::PACKED_ANSWERS;
 use authmesh_proto::crypto::{Context, Kind, OpenError, key_of};
 use authmesh_proto::follower::{self, OpenedPayload, Refused, Slice};
 use authmesh_proto::gossip::{self, Peer};
-use authmesh_proto::ident::{CHANNELS, ChannelId, Digest, Epoch, Nonce, Origin, Position, StatementName};
+use authmesh_proto::ident::{ChannelId, Digest, Epoch, Nonce, Origin, Position, StatementName};
 use authmesh_proto::log::LogEntry;
 use authmesh_proto::marks::Digests;
 use authmesh_proto::member::MemberRecord;
@@ -28,7 +28,6 @@ use authmesh_proto::node::{
 };
 use authmesh_proto::notice::{self, Notice};
 use authmesh_proto::statement::{self, Body, Mark, Statement};
-use authmesh_proto::time::Moment;
 use authmesh_proto::{lifetimes, wire};
 use tokio::sync::oneshot;
 use tokio::task::{Id, JoinSet};
@@ -36,12 +35,12 @@ use tokio::time::Instant;
 use tokio_stream::StreamExt as _;
 use tracing::{Instrument as _, Span};
 
+use super::Node;
 use super::codec::UnreadableMark;
 use super::gossip::{RejectionLogger, TARGET, exchange, from_gossip, open};
 use super::ports::split_result;
 use super::rotation::key_of_log_only;
-use super::{Coherence, Node};
-use crate::base::reports::{BlindCause, ChannelEvent, CoherenceWatch, Outage, Topic};
+use crate::base::reports::{ChannelEvent, Topic};
 use crate::base::telemetry::{Empty, Timing, span};
 use crate::ports::{self, BoxFuture, BusEvent, BusStream, Effect, GossipEvent, GossipStream, PortError};
 
@@ -54,10 +53,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(6);
 const HEADS_CALL: &str = "heads";
 const DECRYPT_BATCH_SIZE: usize = 256;
 const MAX_ENTRIES_PER_READ: usize = 512;
-/// How often the reporter checks the node's state if nothing wakes it.
 const REPORT_PERIOD: Duration = Duration::from_millis(250);
-/// A starting node is not logged as blind during this time.
-const STARTUP_GRACE: Duration = Duration::from_secs(3);
 
 /// The result of a background task of the driver. `None` means that the pub/sub or gossip stream could not be opened.
 enum JobResult {
@@ -477,14 +473,14 @@ async fn read_heads(node: &Node) -> Option<Answer> {
         let registered = node.ports.members.is_registered(node.origin.0.to_vec());
         let (heads, registered) = tokio::join!(node.ports.log.heads(), registered);
         has_response = !matches!(heads, Err(PortError::Unavailable(_) | PortError::Unknown(_)));
-        let result = heads.and_then(|heads| {
-            let registered = registered?;
-            Ok(Heads { heads, registered })
-        });
-        *node.ports.log_error.lock() = result.as_ref().err().map(ToString::to_string);
-        result
+        Ok(Heads {
+            heads: heads?,
+            registered: registered?,
+        })
     };
-    let heads = call_redis(node, HEADS_CALL, Box::pin(call)).await;
+    let result = try_call_redis(node, HEADS_CALL, Box::pin(call)).await;
+    *node.ports.log_error.lock() = result.as_ref().err().cloned();
+    let heads = result.ok();
     if heads.is_some() {
         node.ports.record_log_response(sent_at);
     }
@@ -847,90 +843,14 @@ fn report_gossip(node: &Node, event: &gossip::Event) {
     }
 }
 
-/// Logs changes of the node's coherence, failing commits and pending reports, until the node shuts down.
+/// Logs the summaries of frequent events when they are due, until the node shuts down.
 pub(crate) async fn keep_reporting(node: Arc<Node>) {
-    let mut changes = node.validity.wakes.coherence();
-    let mut watch = CoherenceWatch::new(node.monotonic_now());
-    let mut commit_outage = Outage::default();
     loop {
-        tokio::select! {
-            () = node.tasks.shutdown.cancelled() => break,
-            // The sender lives as long as the node.
-            _ = changes.changed() => {}
-            () = tokio::time::sleep(REPORT_PERIOD) => {}
+        let pause = tokio::time::sleep(REPORT_PERIOD);
+        let is_shutdown = node.tasks.shutdown.run_until_cancelled(pause).await.is_none();
+        node.reports.write(node.monotonic_now(), is_shutdown);
+        if is_shutdown {
+            return;
         }
-        let now = node.monotonic_now();
-        report_commits(&node, &mut commit_outage);
-        let blind_since = match node.coherence_at(now) {
-            Coherence::Coherent => None,
-            Coherence::Blind(blind_for) => Some(Moment::from_nanos(
-                now.as_nanos()
-                    .saturating_sub(u64::try_from(blind_for.as_nanos()).unwrap_or(u64::MAX)),
-            )),
-            Coherence::NeverYet if now.since(node.validity.started_at) < STARTUP_GRACE => continue,
-            Coherence::NeverYet => Some(node.validity.started_at),
-        };
-        if let Some(line) = watch.poll(now, blind_since, || blind_cause(&node)) {
-            line.log();
-        }
-        let is_shutdown = false;
-        node.reports.write(now, is_shutdown);
-    }
-    let is_shutdown = true;
-    node.reports.write(node.monotonic_now(), is_shutdown);
-}
-
-/// Logs when commits begin to fail, and when that ends.
-fn report_commits(node: &Node, outage: &mut Outage) {
-    if let Some(failure) = node.commit_failure() {
-        if outage.failed(node.monotonic_now(), &failure.error).is_some() {
-            tracing::error!(
-                target: "authmesh::reports::commits",
-                error = failure.error.as_str(),
-                "commits to Redis fail, so other nodes may accept tokens that were revoked on this node; retrying"
-            );
-        }
-    } else if node.log_error().is_none()
-        && let Some(duration) = outage.succeeded(node.monotonic_now())
-    {
-        tracing::info!(target: "authmesh::reports::commits", seconds = duration.as_secs(), "commits to Redis no longer fail");
-    }
-}
-
-fn blind_cause(node: &Node) -> BlindCause {
-    let mut causes: Vec<String> = node
-        .trouble(node.reports.call_error(node.monotonic_now()))
-        .into_iter()
-        .collect();
-    if let Some(gossip) = node.gossip_health() {
-        if gossip.forgotten {
-            causes = vec!["the other nodes have removed this node from the cluster: restart it".to_owned()];
-        } else if !gossip.waits_for.is_empty() {
-            causes.push(format!(
-                "waiting for {} to add this node to the member list",
-                gossip.waits_for.join(", ")
-            ));
-        } else if gossip.members > 0 && !gossip.coherent_by_gossip {
-            causes.push("some members do not respond to gossip".to_owned());
-        }
-    }
-    // Whether the only cause is that the node is still reading or repairing its logs.
-    let mut is_recovery_step = false;
-    if causes.is_empty() && node.ports.has_log {
-        let machine = node.machine();
-        let count = ChannelId::all()
-            .filter(|channel| machine.follower().settled(*channel).is_none())
-            .count();
-        is_recovery_step = count > 0;
-        causes.push(match count {
-            0 => {
-                "the lease was not renewed in time: check whether this machine or the network is overloaded".to_owned()
-            }
-            _ => format!("{count} of {CHANNELS} channels of the revocation log are still being read or repaired"),
-        });
-    }
-    BlindCause {
-        text: causes.join("; "),
-        is_recovery_step,
     }
 }

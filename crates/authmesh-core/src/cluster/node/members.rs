@@ -15,7 +15,6 @@ use authmesh_proto::wire;
 use hex::FromHex as _;
 
 use super::gossip::port_peer;
-use super::shared_clock::is_large_offset;
 use super::{Node, figures};
 use crate::ports::{MemberEntry, PortError};
 
@@ -63,7 +62,7 @@ pub struct Member {
 }
 
 impl Node {
-    /// Records the time that Redis reported for a request sent at `sent_at`. Logs changes of the clock skew.
+    /// Records the time that Redis reported for a request sent at `sent_at`.
     pub(super) fn compare_clocks(&self, server_time: Duration, sent_at: Moment) {
         // Without Redis (`has_log`), both clocks are this host's. A response this late means the host was suspended.
         if !self.ports.has_log || self.monotonic_now().since(sent_at) > 2 * CALL_TIMEOUT {
@@ -71,18 +70,7 @@ impl Node {
         }
         self.ports.clock.record_cluster_time(server_time, 0);
         let now = self.ports.clock.system().exactly();
-        // `record` returns the offset only if the clocks have begun to differ, or agree again.
-        match self.ports.shared_clock.record(server_time, sent_at, now) {
-            Some(offset) if is_large_offset(offset) => tracing::warn!(
-                target: "authmesh::node::members",
-                ahead_seconds = offset,
-                "the clocks of this node and of Redis differ: synchronize both with NTP"
-            ),
-            Some(_) => {
-                tracing::info!(target: "authmesh::node::members", "the clocks of this node and of Redis agree again")
-            }
-            None => {}
-        }
+        self.ports.shared_clock.record(server_time, sent_at, now);
     }
 
     /// Decrypts (*opens*) the records of members, and gives their addresses to gossip. For a record that cannot be

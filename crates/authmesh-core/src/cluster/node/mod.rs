@@ -17,6 +17,7 @@ mod gossip;
 mod joining;
 mod members;
 mod ports;
+mod problems;
 mod revocable;
 mod rotation;
 mod shared_clock;
@@ -48,6 +49,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, Span};
 
 use crate::base::error::VerifyError;
+use crate::base::problems::Problems;
 use crate::base::reports::{CommitFailure, Reports};
 use crate::base::telemetry::{Attribute, Counters, Empty, Timer, Timing, Timings, attr_value, span};
 use crate::ports::{Asked, BoxFuture, Gossip, LeaseOutcome, PortError};
@@ -101,6 +103,8 @@ pub(crate) struct Node {
     timings: OnceLock<Timings>,
     /// Events and errors that wait to be logged.
     pub(crate) reports: Reports,
+    /// Lock order: first the problems, then everything else.
+    pub(crate) problems: Problems,
     /// The re-encryption of the revocations in Redis after the key ring has changed.
     rotation: rotation::Rotation,
     /// Tracks the nodes that are still writing their revocations into an emptied Redis.
@@ -198,6 +202,7 @@ impl Node {
             figures: Mutex::default(),
             timings: OnceLock::new(),
             reports: Reports::default(),
+            problems: Problems::default(),
             rotation: rotation::Rotation::default(),
             joining: joining::JoinState::default(),
             startup: startup::Startup::default(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use authmesh_proto::time::{Moment, Now, Unix};
 use parking_lot::Mutex;
 
-/// The smallest difference between the clocks that is logged, in seconds. Smaller ones can come from rounding.
+/// The smallest difference between the clocks that is reported, in seconds. Smaller ones can come from rounding.
 const MIN_REPORTED_OFFSET: u64 = 5;
 
 /// The last reading of the shared clock, extrapolated with this node's monotonic clock (`now.boot`).
@@ -16,8 +16,8 @@ pub(crate) struct SharedClock(Mutex<ClockState>);
 #[derive(Debug, Default)]
 struct ClockState {
     reading: Option<Reading>,
-    /// Whether the clocks differed at the last reading.
-    is_skewed: bool,
+    /// The offset at the last reading, if it was large.
+    skew: Option<i64>,
 }
 
 /// The time that the shared clock showed at some point between the request and the response.
@@ -47,8 +47,8 @@ impl Reading {
 }
 
 impl SharedClock {
-    /// Records a reading that arrived `now`. Returns the offset if the clocks have begun to differ, or agree again.
-    pub(super) fn record(&self, server_time: Duration, sent_at: Moment, now: Now) -> Option<i64> {
+    /// Records a reading that arrived `now`.
+    pub(super) fn record(&self, server_time: Duration, sent_at: Moment, now: Now) {
         let reading = Reading {
             server_time,
             sent_at,
@@ -57,8 +57,12 @@ impl SharedClock {
         let offset = reading.offset(now);
         let mut state = self.0.lock();
         state.reading = Some(reading);
-        let is_skewed = is_large_offset(offset);
-        (std::mem::replace(&mut state.is_skewed, is_skewed) != is_skewed).then_some(offset)
+        state.skew = is_large_offset(offset).then_some(offset);
+    }
+
+    /// The offset at the last reading, if it was large. It does not change between readings.
+    pub(super) fn skew(&self) -> Option<i64> {
+        self.0.lock().skew
     }
 
     /// How many seconds our wall clock is ahead, or negative if it is behind. `None` before the first reading.
@@ -152,16 +156,19 @@ mod tests {
     }
 
     #[test]
-    fn a_difference_is_news_once() {
+    fn only_a_large_difference_is_a_skew() {
         let clock = SharedClock::default();
-        let record = |wall| clock.record(Duration::from_secs(WALL), at(1000, 0).boot, at(1000, wall));
+        let record = |wall| {
+            clock.record(Duration::from_secs(WALL), at(1000, 0).boot, at(1000, wall));
+            clock.skew()
+        };
         assert_eq!(
             [record(WALL), record(WALL + 4), record(WALL - 5), record(WALL - 60)],
-            [None, None, Some(-5), None]
+            [None, None, Some(-5), Some(-60)]
         );
         assert_eq!(
             [record(WALL + 7), record(WALL + 1), record(WALL)],
-            [None, Some(1), None]
+            [Some(7), None, None]
         );
         assert_eq!(clock.offset(at(1000, WALL - 9)), Some(-9));
     }

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::owner::Owner;
 use super::{Snapshot, file};
+use crate::base::problems::kinds;
 use crate::cluster::node::{Node, belongs_in_snapshot};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -145,15 +146,20 @@ impl SnapshotWriter {
         });
         let result = result.await;
         node.on_disk.store(result.is_ok(), Ordering::Relaxed);
+        let (path, error) = (
+            self.snapshot.0.to_string_lossy(),
+            result.as_ref().err().map(ToString::to_string),
+        );
+        node.problems
+            .set(node.now(), kinds::SNAPSHOT_FAILING, Some(&path), error.as_deref());
         match result {
             Ok(marks) => {
                 tracing::debug!(target: "authmesh::snapshot", marks, "wrote the revocation snapshot");
                 (self.last_rewrite, self.is_readable) = (Some(rewrite), true);
                 self.next_rewrite_at = Instant::now() + began.elapsed().saturating_mul(PAUSE_FACTOR).min(MAX_PAUSE);
             }
-            Err(error) => {
+            Err(_) => {
                 node.counters.snapshot_failures.add();
-                tracing::error!(target: "authmesh::snapshot", %error, path = %self.snapshot.0.display(), "the revocation snapshot could not be written");
                 self.last_rewrite = None;
                 self.next_rewrite_at = Instant::now() + MAX_PAUSE;
             }

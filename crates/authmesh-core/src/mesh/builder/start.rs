@@ -32,6 +32,7 @@ use crate::memory;
 use crate::mesh::cleanup::keep_clean;
 use crate::mesh::handle::{AuthMesh, Inner};
 use crate::mesh::observer::{Observer, ObserverResponder};
+use crate::mesh::problems::keep_reviewing_problems;
 use crate::ports::{Gossip, GossipStream};
 use crate::revoke::revoker::Revoker;
 use crate::verify::claims::IdFormats;
@@ -150,10 +151,18 @@ impl Builder {
         // Every verdict has this cache tag, so invalidating the tag clears all verdicts.
         let all_verdicts = node.codec.namer.scope(ScopeKind::Tag, VERDICT_NAMESPACE, b"");
         node.validity.track_clears(all_verdicts);
-        let mut upstreams = BTreeMap::new();
+        let (mut upstreams, mut providers) = (BTreeMap::new(), Vec::new());
         for (issuer, source, rules) in self.upstreams {
             let tokens = rules.tokens.clone();
-            let upstream = Arc::new(Upstream::new(&issuer, source, rules, &node, &caches, all_verdicts));
+            let upstream = Arc::new(Upstream::new(
+                &issuer,
+                Arc::clone(&source),
+                rules,
+                &node,
+                &caches,
+                all_verdicts,
+            ));
+            providers.push((Arc::clone(&upstream), source));
             let name = Arc::clone(&upstream.provider.issuer);
             if issuers.contains_key(&name) || upstreams.insert(name, upstream).is_some() {
                 return Err(BuildError::new("upstream", format!("{issuer} is configured twice")));
@@ -168,7 +177,8 @@ impl Builder {
             };
             rules.check(&issuer)?;
             rules.tokens = token_rules.clone();
-            let rechecker = Rechecker::new(&issuer, source, rules, &node, &caches, all_verdicts);
+            let rechecker = Rechecker::new(&issuer, Arc::clone(&source), rules, &node, &caches, all_verdicts);
+            providers.push((Arc::clone(&rechecker.upstream), source));
             rechecks.insert(issuer.into(), Arc::new(rechecker));
         }
         let has_several_issuers = issuers.len() + upstreams.len() > 1 || !templates.is_empty();
@@ -212,7 +222,7 @@ impl Builder {
         start_join_tasks(&node);
         node.tasks.spawn(Driver::new(Arc::clone(&node), gossip).run());
         node.reports.set_refusal_log_rate(self.refusal_logs_per_minute);
-        // Logs changes of coherence, and failing commits.
+        node.tasks.spawn(keep_reviewing_problems(Arc::clone(&verifier_state)));
         node.tasks.spawn(keep_reporting(Arc::clone(&node)));
         node.tasks.spawn(reencrypt_on_key_change(Arc::clone(&node)));
         let (issuers, logout_issuers) = (&verifier_state.issuers, &verifier_state.logout_issuers);
@@ -221,6 +231,13 @@ impl Builder {
             let delay = first_fetch_delay(issuer_count, u32::from_ne_bytes(node.random()));
             node.tasks
                 .spawn(Issuer::keep_fresh(Arc::downgrade(issuer), Arc::clone(&node), delay));
+        }
+        providers.retain(|(_, source)| source.needs_credentials());
+        let provider_count = providers.len();
+        for (upstream, source) in providers {
+            let delay = first_fetch_delay(provider_count, u32::from_ne_bytes(node.random()));
+            node.tasks
+                .spawn(upstream.keep_testing(Arc::clone(&node), source, delay));
         }
         for rechecker in verifier_state.rechecks.values() {
             // A *marker* records that the provider has reported a token as inactive. This retries their Redis writes.
@@ -360,8 +377,8 @@ fn former_identities(ring_file: Option<&Path>, current_ring: &KeyRing, cluster: 
     identities.collect()
 }
 
-/// A random delay for an issuer's first JWKS fetch. A request that needs the keys does not wait for it. One provider
-/// may serve all issuers, and should not get hundreds of handshakes at once.
+/// A random delay for an issuer's first JWKS fetch or test call. A request that needs the keys does not wait for it.
+/// One provider may serve all issuers, and should not get hundreds of handshakes at once.
 fn first_fetch_delay(issuer_count: usize, random: u32) -> Duration {
     if issuer_count <= MAX_IMMEDIATE_FETCHES {
         return Duration::ZERO;

@@ -7,8 +7,10 @@ use authmesh_proto::time::Unix;
 use serde::Serialize;
 
 use super::AuthMesh;
+use crate::base::problems::{Problem, ProblemKind, Severity, kinds};
 use crate::base::telemetry::{Counts, Latency};
 use crate::cluster::node::{Coherence, GossipHealth, GossipStats};
+use crate::mesh::problems::review_problems;
 use crate::verify::introspection::UpstreamStatus;
 use crate::verify::issuer::IssuerStatus;
 use crate::verify::misses::{MissReport, Usage};
@@ -77,17 +79,23 @@ pub struct Stats {
 #[non_exhaustive]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Health {
-    /// The overall status.
+    /// The overall status, which follows from the most severe problem.
     pub status: Status,
+    /// Everything that the node knows to be wrong now, with the most severe problems first. The list has at most 16
+    /// problems of each kind.
+    pub problems: Vec<Problem>,
     /// Whether the node is coherent: it can prove that it has every revocation.
     pub coherent: bool,
     /// Seconds for which the node has been blind (not coherent). `None` if the node is coherent, or has never been
     /// coherent.
     pub blind_for_seconds: Option<u64>,
+    /// Seconds until the node becomes blind if Redis stays unavailable. `None` if Redis is available, or the node is
+    /// already blind.
+    pub blind_in_seconds: Option<u64>,
     /// Whether the node can take traffic: [`AuthMesh::is_ready`].
     pub ready: bool,
-    /// The current error with Redis, with loading the revocations or with the clock, and how to fix it. `None` if there
-    /// is no error.
+    /// The current error with Redis, with loading the revocations or with the clock. `None` if there is no such error.
+    /// `problems` is more complete.
     pub trouble: Option<String>,
     /// Whether the node uses Redis and can reach it.
     pub redis: RedisHealth,
@@ -165,10 +173,9 @@ impl From<Validations> for ValidationsWithShare {
 #[serde(rename_all = "lowercase")]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
 pub enum Status {
-    /// The node is healthy.
+    /// The node has no problems, or only warnings.
     Ok,
-    /// An issuer has no trusted signing keys, an issuer's last JWKS fetch failed, a provider's circuit breaker is open,
-    /// Redis responds but commits to it keep failing, or other clocks contradict this machine's clock.
+    /// The node is coherent, but has a problem that is more than a warning.
     Degraded,
     /// The node is blind: it cannot prove that it has every revocation.
     Blind,
@@ -214,52 +221,38 @@ impl AuthMesh {
     /// The health of the node.
     #[must_use]
     pub fn health(&self) -> Health {
+        let (problems, coherence) = review_problems(&self.0.shared);
         let now = self.0.shared.now();
         let issuers: Vec<_> = self.0.shared.all_issuers().map(|issuer| issuer.status(now)).collect();
-        let coherence = self.node().coherence();
         let upstreams: Vec<_> = self.0.shared.upstreams.values().map(|up| up.status()).collect();
         let rechecks: Vec<_> = self.0.shared.rechecks.values().map(|one| one.status(now)).collect();
-        // Ignore issuers `on_trial`: they were added for an unverified token that matched a template, and may be fake.
-        let mut real_issuers = issuers.iter().filter(|issuer| !issuer.on_trial);
-        let commit_error = self.node().commit_failure().map(|failure| {
-            format!(
-                "commits to Redis fail, so other nodes may accept tokens that were revoked on this node: {}",
-                failure.error
-            )
+        let find = |kind: &ProblemKind| problems.iter().find(|problem| problem.kind == kind.name);
+        let redis_error = find(kinds::REDIS_UNAVAILABLE).map(|problem| problem.cause.clone());
+        let trouble = self.node().trouble(redis_error).or_else(|| {
+            let problem = find(kinds::COMMITS_FAILING).or(find(kinds::CLOCK_WRONG))?;
+            Some(format!("{}: {}", problem.summary, problem.cause))
         });
-        let clock_problem = self.node().ports.clock.problem();
-        // `open` refers to a provider's circuit breaker. `all_inactive`: the provider reports every token as inactive.
-        let is_degraded = real_issuers.any(|issuer| !issuer.trusted || issuer.failures > 0)
-            || upstreams.iter().any(|upstream| upstream.open)
-            || rechecks.iter().any(|recheck| recheck.open || recheck.all_inactive)
-            || commit_error.is_some()
-            || clock_problem.is_some();
-        let log_error = self.node().log_error();
-        // Even if reading the log works, Redis may reject another command, and so keep the node blind.
-        let call_error = self.node().reports.call_error(now).filter(|_| !coherence.is_coherent());
         let counts = self.node().counters.read();
         Health {
-            status: match coherence {
-                Coherence::Coherent if is_degraded => Status::Degraded,
-                Coherence::Coherent => Status::Ok,
-                _ => Status::Blind,
+            status: match problems.iter().map(|problem| problem.severity).max() {
+                None | Some(Severity::Warning) => Status::Ok,
+                Some(Severity::Degraded) => Status::Degraded,
+                Some(Severity::Blind) => Status::Blind,
             },
+            problems,
             coherent: coherence.is_coherent(),
             blind_for_seconds: match coherence {
                 Coherence::Blind(blind_for) => Some(blind_for.as_secs()),
                 _ => None,
             },
+            blind_in_seconds: self.node().time_until_blind().map(|time| time.as_secs()),
             ready: self.is_ready(),
-            redis: match (&log_error, self.node().uses_redis()) {
+            redis: match (self.node().log_error(), self.node().uses_redis()) {
                 (_, false) => RedisHealth::NotUsed,
                 (None, true) => RedisHealth::Connected,
                 (Some(_), true) => RedisHealth::Unavailable,
             },
-            trouble: self
-                .node()
-                .trouble(log_error.or(call_error))
-                .or(commit_error)
-                .or(clock_problem),
+            trouble,
             validations: Validations {
                 total: counts.answers(),
                 successful: counts.accepted(),
@@ -269,6 +262,13 @@ impl AuthMesh {
             rechecks,
             gossip: self.node().gossip_health(),
         }
+    }
+
+    /// Raises a problem of a kind that another crate has declared, or clears it if `cause` is `None`. For authmesh's
+    /// own crates.
+    #[doc(hidden)]
+    pub fn set_problem(&self, kind: &'static ProblemKind, subject: Option<&str>, cause: Option<&str>) {
+        self.node().problems.set(self.node().now(), kind, subject, cause);
     }
 
     /// The clients, issuers and user agents that caused the most L1 misses in the last hour, with advice. The usual

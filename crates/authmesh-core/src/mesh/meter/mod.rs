@@ -14,6 +14,7 @@ use crate::Builder;
 use crate::base::telemetry::{Counts, Metric, MetricKind, Timing, Timings};
 use crate::cluster::node::Node;
 use crate::mesh::observer::Observer;
+use crate::mesh::problems::review_problems;
 use crate::verify::introspection::Upstream;
 use crate::verify::issuer::IssuerStatus;
 use crate::verify::verifier::VerifierState;
@@ -62,6 +63,7 @@ fn timings(meter: &Meter, node: &str) -> Timings {
 fn register(meter: &Meter, shared: &Arc<VerifierState>, observer: &Arc<Observer>) {
     let node = &shared.node;
     node.set_timings(timings(meter, &node.name));
+    register_problems(meter, shared);
     register_issuers(meter, shared);
     register_upstreams(meter, node, shared.upstreams.values().map(Arc::downgrade).collect());
     register_rechecks(meter, shared);
@@ -162,6 +164,22 @@ fn register_counters(meter: &Meter, node: &Arc<Node>) {
             })
             .build();
     }
+}
+
+/// Reports 0 for kinds without a problem, so that an alert's series exists before it is needed.
+fn register_problems(meter: &Meter, shared: &Arc<VerifierState>) {
+    let shared = Arc::downgrade(shared);
+    with_description(meter.u64_observable_gauge("authmesh.problems"))
+        .with_callback(move |observer| {
+            let Some(shared) = shared.upgrade() else { return };
+            let (node, (problems, _)) = (&shared.node, review_problems(&shared));
+            for kind in node.problems.kind_names() {
+                let count = problems.iter().filter(|problem| problem.kind == kind).count();
+                let labels = [KeyValue::new("node", node.name.clone()), KeyValue::new("kind", kind)];
+                observer.observe(count as u64, &labels);
+            }
+        })
+        .build();
 }
 
 /// JWKS metrics. Skips issuers that are `on_trial` (known only from unverified tokens), so forgeries create no labels.

@@ -161,24 +161,6 @@ impl Upstream {
         answer.unwrap_or_else(|_| Err(ProviderError::could_not_ask("the call was aborted without a result")))
     }
 
-    fn log_outage(&self, node: &Node, error: &UpstreamError) {
-        let should_log = self.outage.lock().failed(node.monotonic_now(), &error.what);
-        if let Some(suppressed) = should_log {
-            let suppressed = Some(suppressed).filter(|suppressed| *suppressed > 0);
-            let effect = match self.is_for_rechecks {
-                true => "rechecks are overdue, so signatures decide and sensitive routes return 503",
-                false => "uncached tokens get 503",
-            };
-            tracing::warn!(
-                target: "authmesh::upstream::ask",
-                issuer = self.issuer(),
-                failures_left_out = suppressed,
-                "{}. Requests to the provider are throttled until it responds; {effect}",
-                upstream::full_message(&error.what)
-            );
-        }
-    }
-
     /// Sends one request to the provider, and reports the result to the circuit breaker through `permit`.
     async fn call_provider(
         &self,
@@ -226,15 +208,7 @@ impl Upstream {
         match answer {
             Ok(answer) => {
                 permit.succeeded();
-                *self.last_error.lock() = None;
-                if let Some(outage) = self.outage.lock().succeeded(node.monotonic_now()) {
-                    tracing::info!(
-                        target: "authmesh::upstream::ask",
-                        issuer = self.issuer(),
-                        after_seconds = outage.as_secs(),
-                        "the provider is responding to token checks again"
-                    );
-                }
+                self.monitor.record_call(None);
                 if answer.is_some() {
                     node.counters.upstream_active.add();
                     self.record_active(node);
@@ -249,12 +223,7 @@ impl Upstream {
                 permit.failed(&error, node.monotonic_now(), jitter);
                 node.counters.upstream_failed.add();
                 tracing::debug!(target: "authmesh::upstream::ask", issuer = self.issuer(), %error, "no usable response to a token check");
-                // A single failure is not an outage.
-                let (_, is_breaker_open) = self.gate.breaker_state();
-                if is_breaker_open {
-                    self.log_outage(node, &error);
-                }
-                *self.last_error.lock() = Some(error.what.clone());
+                self.monitor.record_call(Some(&error));
                 Err(ProviderError::CouldNotAsk {
                     what: error.what,
                     retry_after: error.retry_after.unwrap_or(MIN_RETRY_DELAY),
@@ -334,7 +303,7 @@ impl Loader<ProviderAnswer, ProviderError> for ProviderRequest {
         Err(match rejection {
             GateError::Full => ProviderError::could_not_ask("too many concurrent calls to the provider"),
             GateError::BreakerOpen { retry_after } => {
-                let last_error = self.upstream.last_error.lock().clone().unwrap_or_default();
+                let last_error = self.upstream.monitor.last_error().unwrap_or_default();
                 ProviderError::CouldNotAsk {
                     what: format!("requests to the provider are paused after repeated failures: {last_error}"),
                     retry_after,

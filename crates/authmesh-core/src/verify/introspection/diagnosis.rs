@@ -2,7 +2,6 @@
 //!
 //! A provider gives the same response for an invalid token and for a valid token that our client may not see (RFC 7662
 //! section 2.2), so only a series of responses reveals a wrong setup. The diagnosis never changes a decision.
-//! It does not degrade the node's health either, because anyone can send made-up tokens to an idle node.
 
 use std::time::Duration;
 
@@ -35,20 +34,18 @@ impl InactiveStreak {
         (self.last_active, self.is_suspect) = (Some(now), false);
     }
 
-    /// Adds an inactive token. Returns whether this has made the streak suspect.
+    /// Adds an inactive token.
     ///
     /// A streak is not suspect within `lifetime` after an active token. Valid tokens are cached for that long, so even
     /// with a correct setup, all calls in that time may be about invalid tokens.
-    fn add(&mut self, token: EntryName, now: Moment, lifetime: Duration) -> bool {
+    fn add(&mut self, token: EntryName, now: Moment, lifetime: Duration) {
         if self.tokens.len() < MIN_TOKENS && !self.tokens.contains(&token) {
             self.tokens.push(token);
         }
         let was_active_recently = self
             .last_active
             .is_some_and(|at| now.since(at) < lifetime.max(MIN_GRACE_PERIOD));
-        let becomes_suspect = !self.is_suspect && !was_active_recently && self.tokens.len() == MIN_TOKENS;
-        self.is_suspect |= becomes_suspect;
-        becomes_suspect
+        self.is_suspect |= !was_active_recently && self.tokens.len() == MIN_TOKENS;
     }
 }
 
@@ -57,7 +54,7 @@ impl Upstream {
         self.streak.lock().reset(node.monotonic_now());
     }
 
-    /// Records that the provider has reported a token as inactive, and warns once if it does so for every token.
+    /// Records that the provider has reported a token as inactive.
     pub(super) fn record_inactive(&self, node: &Node, token: &[u8]) {
         let now = node.now();
         // An expired JWT is rightly inactive, so it says nothing about the setup.
@@ -65,10 +62,7 @@ impl Upstream {
             return;
         }
         let name = self.entry_name(token);
-        let becomes_suspect = self.streak.lock().add(name, now.boot, self.rules.lifetime);
-        if becomes_suspect && let Some(diagnosis) = self.diagnosis() {
-            tracing::warn!(target: "authmesh::upstream::ask", issuer = self.issuer(), "{diagnosis}");
-        }
+        self.streak.lock().add(name, now.boot, self.rules.lifetime);
     }
 
     /// Advice for the operator, if the provider currently reports every token as inactive.
@@ -102,7 +96,11 @@ mod tests {
         let now = Moment::ORIGIN.plus(Duration::from_secs(seconds));
         let tokens = tokens.into_iter();
         tokens
-            .filter(|token| streak.add(EntryName([*token; 32]), now, LIFETIME))
+            .filter(|token| {
+                let was_suspect = streak.is_suspect;
+                streak.add(EntryName([*token; 32]), now, LIFETIME);
+                streak.is_suspect && !was_suspect
+            })
             .collect()
     }
 

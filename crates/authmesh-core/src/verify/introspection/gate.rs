@@ -107,6 +107,10 @@ impl Gate {
         let breaker = self.unknown_tokens.breaker.lock();
         (breaker.failures(), breaker.is_open())
     }
+
+    pub(crate) fn is_open_for_known_tokens(&self) -> bool {
+        self.known_tokens.breaker.lock().is_open()
+    }
 }
 
 impl Lane {

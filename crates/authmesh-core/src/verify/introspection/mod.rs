@@ -14,6 +14,7 @@ mod breaker;
 mod diagnosis;
 mod gate;
 mod inactive;
+mod monitor;
 mod packed;
 mod rules;
 
@@ -26,10 +27,10 @@ use authmesh_proto::time::{Now, Unix};
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use crate::base::reports::Outage;
 use crate::cluster::cache::{Cache, Caches, Namespace};
 use crate::cluster::node::{Node, WhenBlind};
 use crate::ports::TokenSource;
+use crate::verify::issuer::SpellingCheck;
 use crate::verify::policy::ClaimNames;
 
 pub(crate) use answer::{AnswerTimes, ProviderAnswer};
@@ -37,6 +38,7 @@ pub(crate) use ask::{Freshness, ProviderError};
 use diagnosis::InactiveStreak;
 use gate::Gate;
 use inactive::InactiveTokens;
+use monitor::Monitor;
 pub use rules::UpstreamRules;
 
 /// The name of the cache for the provider's responses (*answers*). Applications cannot declare a cache with this name.
@@ -59,10 +61,7 @@ pub(crate) struct Upstream {
     streak: Mutex<InactiveStreak>,
     /// The concurrency limit and the circuit breaker.
     gate: Gate,
-    /// The error of the last call, if it failed.
-    last_error: Mutex<Option<String>>,
-    /// Rate-limits the log lines about failures.
-    outage: Mutex<Outage>,
+    monitor: Monitor,
     /// Whether the responses only confirm tokens that have a valid signature.
     is_for_rechecks: bool,
     /// Runs the background refreshes, since hits can occur outside the runtime.
@@ -78,6 +77,7 @@ pub(crate) struct Provider {
     /// Lets a verdict reach the node through its provider.
     node: Weak<Node>,
     highest_iat: AtomicU64,
+    pub(crate) spelling: SpellingCheck,
 }
 
 /// The state of an identity provider that the node calls to validate tokens.
@@ -131,6 +131,7 @@ impl Upstream {
                 claims: rules.tokens.claims.clone(),
                 node: Arc::downgrade(node),
                 highest_iat: AtomicU64::new(0),
+                spelling: SpellingCheck::default(),
             }),
             source,
             prefix,
@@ -138,8 +139,7 @@ impl Upstream {
             inactive: InactiveTokens::new(&rules),
             streak: Mutex::default(),
             gate: Gate::new(&rules),
-            last_error: Mutex::default(),
-            outage: Mutex::default(),
+            monitor: Monitor::default(),
             is_for_rechecks: false,
             runtime: tokio::runtime::Handle::current(),
             rules,
@@ -163,7 +163,7 @@ impl Upstream {
 
     pub(crate) fn status(&self) -> UpstreamStatus {
         let (failures, open) = self.gate.breaker_state();
-        let last_error = self.last_error.lock().clone();
+        let last_error = self.monitor.last_error();
         let diagnosis = self.diagnosis().filter(|_| last_error.is_none());
         UpstreamStatus {
             issuer: self.issuer().to_owned(),

@@ -9,8 +9,10 @@
 
 mod clock;
 mod pattern;
+mod problems;
 mod refresh;
 mod registry;
+mod spelling;
 mod templates;
 
 use std::collections::BTreeMap;
@@ -28,8 +30,7 @@ use authmesh_proto::time::{Moment, Unix};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 
-use crate::base::error::{VerifyError, upstream};
-use crate::base::reports::Outage;
+use crate::base::error::VerifyError;
 use crate::cluster::node::Node;
 use crate::jose::{Algorithm, KeyIdentity, KeySet, KeySetError, KeySetLimits, SkipReason, SkippedKey, VerificationKey};
 use crate::ports::{KeySource, KeyStore, PortError, UpstreamError, UpstreamFault};
@@ -38,6 +39,7 @@ use crate::verify::policy::ClaimNames;
 pub(crate) use pattern::escape_regex;
 use refresh::{IssuerNames, Refresh};
 pub(crate) use registry::Registry;
+pub(crate) use spelling::SpellingCheck;
 pub use templates::IssuerTemplate;
 use templates::LearnedState;
 pub(crate) use templates::{Factory, Template};
@@ -69,8 +71,7 @@ pub(crate) struct Issuer {
     completed: watch::Sender<CompletedRefresh>,
     /// The error of the last refresh, if it failed.
     last_error: Mutex<Option<UpstreamError>>,
-    /// Rate-limits the log lines about failures.
-    outage: Mutex<Outage>,
+    pub(crate) spelling: SpellingCheck,
     /// Wakes the background task when its next timeout may have changed.
     schedule_changed: Notify,
     /// The highest `iat` of the accepted tokens.
@@ -116,7 +117,7 @@ impl Issuer {
             trusted_until: AtomicU64::new(0),
             completed: watch::Sender::default(),
             last_error: Mutex::new(None),
-            outage: Mutex::default(),
+            spelling: SpellingCheck::default(),
             schedule_changed: Notify::new(),
             highest_iat: AtomicU64::new(0),
             last_date: Mutex::default(),
@@ -404,39 +405,6 @@ impl Issuer {
     fn spawn_refresh(self: &Arc<Self>, node: &Arc<Node>, refresh: RefreshRequest, may_ask_owners: bool) {
         let refresh = Refresh::new(self, node, refresh, may_ask_owners);
         node.tasks.spawn(refresh.run());
-    }
-
-    fn log_fetch_failure(&self, now: Moment, error: &UpstreamError) {
-        let suppressed_if_due = self.outage.lock().failed(now, &error.what);
-        if let Some(suppressed) = suppressed_if_due {
-            let trusted_seconds = self.trusted_until().since(now).as_secs();
-            let suppressed = Some(suppressed).filter(|suppressed| *suppressed > 0);
-            tracing::warn!(
-                target: "authmesh::issuer",
-                issuer = &*self.url,
-                trusted_seconds,
-                failures_left_out = suppressed,
-                "JWKS refresh failed: {}. {}",
-                upstream::full_message(&error.what),
-                match trusted_seconds {
-                    0 if self.is_for_logout_only => "The issuer's logout tokens get 503 until a fetch succeeds",
-                    0 => "The issuer's tokens get 503 until a fetch succeeds",
-                    _ => "The last valid JWKS stays in use for as long as it is trusted",
-                }
-            );
-        }
-    }
-
-    fn log_recovery(&self, now: Moment) {
-        let outage = self.outage.lock().succeeded(now);
-        if let Some(outage) = outage {
-            tracing::info!(
-                target: "authmesh::issuer",
-                issuer = &*self.url,
-                after_seconds = outage.as_secs(),
-                "the issuer's JWKS is available again"
-            );
-        }
     }
 
     /// Reports a completed refresh to the machine, then wakes the callers. Returns when the next refresh may begin.

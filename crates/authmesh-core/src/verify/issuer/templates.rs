@@ -463,6 +463,7 @@ impl Issuer {
 
     /// Ends the trial of a learned issuer, and updates its `last_used`.
     pub(crate) fn record_valid_token(&self, node: &Node) {
+        self.spelling.confirm();
         let Some(learned) = &self.learned else { return };
         learned
             .last_used

@@ -28,6 +28,7 @@ use authmesh_proto::ident::ScopeId;
 use authmesh_proto::time::Moment;
 use serde::Serialize;
 
+use crate::base::problems::{Review, kinds};
 use crate::cluster::cache::Caches;
 use crate::cluster::node::Node;
 use crate::ports::TokenSource;
@@ -130,17 +131,23 @@ impl Rechecker {
         }
     }
 
-    /// Counts a token that the provider cannot check, and warns about the first one.
+    /// Counts a token that the provider cannot check.
     pub(crate) fn count_unsupported(&self, node: &Node) {
         node.counters.rechecks_unsupported.add();
-        if self.unsupported.fetch_add(1, Ordering::Relaxed) == 0 {
-            tracing::warn!(
-                target: TARGET,
-                issuer = self.upstream.issuer(),
-                "the provider cannot recheck some tokens, so their signature alone decides. A userinfo endpoint only \
-                 accepts bearer tokens with the scope `openid`. Use introspection to recheck all tokens"
+        self.unsupported.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn find_problems(&self, review: &mut Review<'_>) {
+        let status = self.status(review.now.boot);
+        let is_failing = self.upstream.find_problems(review);
+        if !is_failing && status.lag_seconds > status.lifetime_seconds {
+            let cause = format!(
+                "a token was accepted {} s after its recheck was due",
+                status.lag_seconds
             );
+            review.raise(kinds::RECHECKS_BEHIND, Some(&status.issuer), &cause);
         }
+        self.upstream.find_unsupported_tokens(review, status.unsupported);
     }
 
     pub(crate) fn status(&self, now: Moment) -> RecheckStatus {

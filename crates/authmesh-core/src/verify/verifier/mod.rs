@@ -23,6 +23,7 @@ mod recall;
 mod recheck;
 mod refusals;
 mod shared;
+mod spelling;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -577,7 +578,8 @@ impl Verifier {
         let payload = claims::parse(&jws)?;
         // Keys are only ever fetched from the issuer in `iss`.
         let issuer_url = claims::issuer(&payload)?;
-        let matched = self.shared.find_issuer(issuer_url).ok_or(VerifyError::WrongIssuer)?;
+        let matched = self.shared.find_issuer(issuer_url);
+        let matched = matched.ok_or_else(|| self.reject_issuer(issuer_url, &jws, &payload))?;
         let rules = self.rules_for(issuer_url, &matched).ok_or(VerifyError::WrongIssuer)?;
         if !rules.algorithms.contains(jws.header().algorithm()) {
             return Err(JwsError::AlgorithmNotAllowed(jws.header().algorithm()).into());

@@ -265,6 +265,7 @@ impl Verifier {
             issuer: upstream.issuer(),
             claims: &json,
         })?;
+        upstream.provider.spelling.confirm();
         if let Some(iat) = claims.issued_at {
             upstream.provider.record_issued_at(iat);
         }
@@ -388,6 +389,8 @@ fn check_answer(
 ) -> Result<AcceptedClaims, VerifyError> {
     let (issuer, rules) = (query.upstream.issuer(), query.rules);
     if answer.issuer.as_deref().is_some_and(|iss| iss != issuer) {
+        let is_misspelled = || answer.issuer.as_deref() == Some(&*other_spelling(issuer));
+        query.upstream.provider.spelling.contradict_if(is_misspelled);
         return Err(VerifyError::WrongIssuer);
     }
     let mut response = parse_object(answer.claims.as_bytes())

@@ -9,14 +9,16 @@ use serde_json::{Value, json};
 
 use super::cache::describe_limit;
 use super::members::{Member, MemberList};
+use super::problems::Problem;
 use crate::cli::common::client::{AdminClient, ClientArgs};
 use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::text::{
-    TextTable, count, format_duration, format_size, format_time, or_dash, row, sanitize, thousands, yes_or_no,
+    TextTable, count, format_duration, format_size, format_time, or_dash, row, sanitize, sanitize_up_to, thousands,
+    yes_or_no,
 };
 
-/// A clock skew of at least this many seconds causes a warning.
-pub(crate) const SKEW_WARNING_SECONDS: u64 = 5;
+/// A node shortens causes to this length.
+const MAX_CAUSE_CHARS: usize = 1024;
 
 const AFTER_HELP: &str = "\
 A node is coherent while it can prove that it has every revocation, and blind while it cannot.
@@ -24,7 +26,7 @@ A node is coherent while it can prove that it has every revocation, and blind wh
 The admin credential comes from AUTHMESH_ADMIN_TOKEN or --token-file.
 
 Exit codes:
-  0  the node is healthy
+  0  the node has no problems, or only warnings
   1  the node is degraded or blind
   2  usage error, or the request to the node failed
 
@@ -33,7 +35,7 @@ Examples:
   authmesh status --admin-url https://authmesh-0.prod.example:8500 --token-file /run/secrets/authmesh-admin
   authmesh status --json | jq .health.issuers";
 
-/// Show the state of a node, its issuers and the members of its cluster
+/// Show the problems and the state of a node, its issuers and the members of its cluster
 #[derive(Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct StatusArgs {
@@ -109,8 +111,6 @@ struct Stats {
     /// Number of revocations and cache invalidations that are waiting to be committed.
     #[serde(default)]
     outbox: u64,
-    /// How far the node's clock is ahead of the Redis clock. Negative if it is behind.
-    clock_ahead_seconds: Option<i64>,
     gossip: Option<GossipStats>,
 }
 
@@ -154,9 +154,13 @@ struct Counts {
 #[derive(Deserialize)]
 pub(crate) struct Health {
     /// `ok` if the node is healthy.
-    status: String,
-    pub(crate) coherent: bool,
-    pub(crate) blind_for_seconds: Option<u64>,
+    pub(super) status: String,
+    /// `None` if the node is of an earlier version. Read [`Health::problems`] instead.
+    pub(super) problems: Option<Vec<Problem>>,
+    pub(super) coherent: bool,
+    blind_for_seconds: Option<u64>,
+    /// Set while Redis is unavailable and the node is still coherent.
+    blind_in_seconds: Option<u64>,
     #[serde(default)]
     ready: bool,
     #[serde(default)]
@@ -165,7 +169,7 @@ pub(crate) struct Health {
     pub(crate) upstreams: Vec<UpstreamHealth>,
     #[serde(default)]
     pub(crate) rechecks: Vec<RecheckHealth>,
-    gossip: Option<GossipHealth>,
+    pub(crate) gossip: Option<GossipHealth>,
     /// The current error with Redis or with loading the revocations.
     pub(crate) trouble: Option<String>,
     /// Whether the node reaches Redis: connected, unavailable or not_used.
@@ -185,27 +189,15 @@ pub(crate) struct FileHealth {
     pub(crate) trouble: Option<String>,
 }
 
-impl FileHealth {
-    pub(crate) fn problem(&self) -> Option<String> {
-        let error = self.trouble.as_ref()?;
-        Some(format!(
-            "{error} ({}). The node keeps using the file's previous content",
-            self.file
-        ))
-    }
-}
-
 #[derive(Deserialize, Default)]
 #[serde(default)]
-struct GossipHealth {
+pub(crate) struct GossipHealth {
     /// Whether all other members have added this node to their member lists. `waits_for` names those that have not.
     joined: bool,
-    /// Whether this node was removed from the cluster.
-    forgotten: bool,
     coherent_by_redis: bool,
-    coherent_by_gossip: bool,
+    pub(crate) coherent_by_gossip: bool,
     /// Number of other members.
-    members: u64,
+    pub(crate) members: u64,
     waits_for: Vec<String>,
     /// *Evidence* proves that this node had all of one member's revocations at some time. This is the age of the
     /// oldest proof. `None` if the node is alone or lacks a proof.
@@ -230,13 +222,13 @@ pub(crate) struct IssuerHealth {
     /// Source of the JWKS: issuer, l2 or member.
     source: Option<String>,
     #[serde(default)]
-    pub(crate) trusted: bool,
+    trusted: bool,
     /// How much longer the keys are trusted if the issuer stays unreachable.
-    pub(crate) trusted_seconds: Option<u64>,
+    trusted_seconds: Option<u64>,
     #[serde(default)]
-    pub(crate) failures: u64,
+    failures: u64,
     #[serde(default)]
-    pub(crate) circuit_open: bool,
+    circuit_open: bool,
     pub(crate) trouble: Option<String>,
 }
 
@@ -245,13 +237,10 @@ pub(crate) struct IssuerHealth {
 pub(crate) struct UpstreamHealth {
     pub(crate) issuer: String,
     #[serde(default)]
-    pub(crate) failures: u64,
+    failures: u64,
     /// Whether the circuit breaker is open.
     #[serde(default)]
-    pub(crate) open: bool,
-    /// Whether the provider reports every token as inactive. `trouble` then says what to check.
-    #[serde(default)]
-    pub(crate) all_inactive: bool,
+    open: bool,
     pub(crate) trouble: Option<String>,
 }
 
@@ -260,11 +249,11 @@ pub(crate) struct UpstreamHealth {
 pub(crate) struct RecheckHealth {
     #[serde(flatten)]
     pub(crate) calls: UpstreamHealth,
-    pub(crate) lifetime_seconds: u64,
+    lifetime_seconds: u64,
     /// The longest recent delay of a recheck.
-    pub(crate) lag_seconds: u64,
+    lag_seconds: u64,
     /// Number of times that a token was accepted by its signature alone, because the provider cannot check it.
-    pub(crate) unsupported: u64,
+    unsupported: u64,
 }
 
 /// `members` is an error message if the node could not list them.
@@ -287,23 +276,39 @@ fn print(
             format!("{live} of {} live", count(members.len() as u64, "node", "nodes"))
         },
     );
+    let problems = health.problems();
+    let has_problem = |issuer: &String| problems.iter().any(|problem| problem.subject.as_ref() == Some(issuer));
     // An issuer with introspection is in both lists if it also needs a JWKS, to verify its logout tokens.
     let mut is_ok: BTreeMap<&str, bool> = BTreeMap::new();
     for issuer in &health.issuers {
-        is_ok.insert(&issuer.issuer, issuer.trusted);
+        // The list of problems is bounded, and a node can have thousands of issuers.
+        let has_current_keys = issuer.trusted && issuer.trouble.is_none();
+        is_ok.insert(&issuer.issuer, has_current_keys && !has_problem(&issuer.issuer));
     }
     for upstream in &health.upstreams {
-        *is_ok.entry(&upstream.issuer).or_insert(true) &= !upstream.open && !upstream.all_inactive;
+        *is_ok.entry(&upstream.issuer).or_insert(true) &= !has_problem(&upstream.issuer);
     }
+    let deadline = health
+        .blind_in_seconds
+        .map(|seconds| format!(", blind in {}", format_duration(seconds)));
     writeln!(
         out,
-        "node {}   {}, {coherence}, {}   {member_summary}   issuers {} of {} ok",
+        "node {}   {}, {coherence}, {}{}   {member_summary}   issuers {} of {} ok",
         sanitize(&stats.node),
         sanitize(&health.status),
         if health.ready { "ready" } else { "not ready" },
+        deadline.unwrap_or_default(),
         is_ok.values().filter(|is_ok| **is_ok).count(),
         is_ok.len(),
     )?;
+    for problem in &problems {
+        row(out, &sanitize(&problem.severity), &sanitize(&problem.title()))?;
+        for (label, text) in [("cause", &problem.cause), ("remedy", &problem.remedy)] {
+            if !text.is_empty() {
+                row(out, "", &format!("{label}: {}", sanitize_up_to(text, MAX_CAUSE_CHARS)))?;
+            }
+        }
+    }
     let counts = &stats.counts;
     let requests = format!(
         "{}, {} verified, {} rejected, {} revoked, {} while blind, {} failed (issuer unavailable)",
@@ -348,26 +353,19 @@ fn print(
         let update_count = count(stats.outbox, "update is", "updates are");
         row(out, "outbox", &format!("{update_count} waiting to be committed"))?;
     }
-    let ahead = stats.clock_ahead_seconds;
-    if let Some(ahead) = ahead.filter(|ahead| ahead.unsigned_abs() >= SKEW_WARNING_SECONDS) {
-        let direction = if ahead < 0 { "behind" } else { "ahead of" };
-        let message = format!(
-            "{} {direction} the Redis clock. Synchronize both clocks with NTP",
-            format_duration(ahead.unsigned_abs())
-        );
-        row(out, "clock", &message)?;
-    }
-    if let Some(error) = &health.trouble {
-        row(out, "error", &sanitize(error))?;
-    }
-    for problem in health.files.iter().filter_map(FileHealth::problem) {
-        row(out, "file", &sanitize(&problem))?;
-    }
-    if let Some(error) = &health.database_trouble {
-        row(out, "database", &sanitize(error))?;
-    }
     if let Some(gossip) = &health.gossip {
-        print_gossip(out, gossip, stats.gossip.as_ref().unwrap_or(&GossipStats::default()))?;
+        // Nodes in development mode share their revocation log in memory.
+        let log = if health.redis == "not_used" {
+            "shared memory"
+        } else {
+            "Redis"
+        };
+        print_gossip(
+            out,
+            log,
+            gossip,
+            stats.gossip.as_ref().unwrap_or(&GossipStats::default()),
+        )?;
     }
 
     match members {
@@ -390,33 +388,19 @@ fn print(
         writeln!(out)?;
         rechecks_table(&health.rechecks).print(out)?;
     }
-    let issuer_errors = health.issuers.iter().map(|issuer| (&issuer.issuer, &issuer.trouble));
-    let upstream_errors = health
-        .upstreams
-        .iter()
-        .chain(health.rechecks.iter().map(|recheck| &recheck.calls))
-        .map(|upstream| (&upstream.issuer, &upstream.trouble));
-    for (issuer, error) in issuer_errors.chain(upstream_errors) {
-        if let Some(error) = error {
-            row(out, "error", &format!("{}: {}", sanitize(issuer), sanitize(error)))?;
-        }
-    }
     Ok(())
 }
 
-fn print_gossip(out: &mut dyn Write, health: &GossipHealth, stats: &GossipStats) -> io::Result<()> {
-    if health.forgotten {
-        let message = "this node was removed from the cluster and stays blind until you restart it";
-        row(out, "error", message)?;
-    }
+/// `log` names the place of the revocation log.
+fn print_gossip(out: &mut dyn Write, log: &str, health: &GossipHealth, stats: &GossipStats) -> io::Result<()> {
     let transports = match (health.coherent_by_redis, health.coherent_by_gossip) {
-        (true, true) => "held through Redis and gossip",
-        (true, false) => "held through Redis",
-        (false, true) => "held through gossip",
-        (false, false) => "none",
+        (true, true) => format!("held through {log} and gossip"),
+        (true, false) => format!("held through {log}"),
+        (false, true) => "held through gossip".to_owned(),
+        (false, false) => "none".to_owned(),
     };
     let proof = health.redis_proof_age_seconds.map_or_else(String::new, |age| {
-        format!(", last proof from Redis {} ago", format_duration(age))
+        format!(", last proof from {log} {} ago", format_duration(age))
     });
     row(out, "lease", &format!("{transports}{proof}"))?;
     let evidence = match health.evidence_age_ms {

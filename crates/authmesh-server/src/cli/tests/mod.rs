@@ -81,6 +81,16 @@ fn authmesh(args: &[&str]) -> Cmd {
     }
 }
 
+/// Runs a command against the admin API at `url`. Returns whether it succeeded, and its standard output.
+pub(crate) fn run_at(url: &str, credential: &str, args: &[&str]) -> (bool, String) {
+    let output = authmesh(args)
+        .env("AUTHMESH_ADMIN_URL", url)
+        .env("AUTHMESH_ADMIN_TOKEN", credential)
+        .run();
+    assert_eq!(output.stderr, "");
+    (output.exit == Exit::Yes, output.stdout)
+}
+
 /// A JSON object with these members added or replaced.
 fn changed(mut object: Value, changes: Value) -> Value {
     for (name, value) in changes.as_object().unwrap() {

@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use authmesh::keyring::RingFile;
-use authmesh::{KeyRing, text};
+use authmesh::{AuthMesh, KeyRing, text};
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
+use super::problems::FILE_UNUSABLE;
 use crate::config::{
     Config, Operator, Secret, check_certificate, check_private_key, file_content, read_certificates, read_password,
 };
@@ -24,6 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) struct WatchedFiles {
     /// Keyed by setting name.
     statuses: Arc<Mutex<BTreeMap<String, FileStatus>>>,
+    /// The node whose list of problems has the unusable files. Files are watched before the node exists.
+    mesh: Arc<OnceLock<AuthMesh>>,
     stop: CancellationToken,
 }
 
@@ -68,7 +71,7 @@ impl FileContent for () {}
 
 impl WatchedFiles {
     /// Watches a file until [`stop`](Self::stop), and calls `on_change` when its content changes. Unusable content is
-    /// logged once and ignored. Must be called within the runtime.
+    /// a problem of the node, and is ignored. Must be called within the runtime.
     pub(crate) fn watch<T: FileContent>(
         &self,
         file: WatchedFile<T>,
@@ -109,11 +112,36 @@ impl WatchedFiles {
                 // The only error is that the runtime is shutting down.
                 let Ok(returned_watcher) = check.await else { return };
                 watcher = returned_watcher;
-                if let Some(status) = files.statuses.lock().get_mut(&watcher.file.setting) {
-                    status.trouble.clone_from(&watcher.last_error);
-                }
+                files.record(&watcher.file, watcher.last_error.as_deref());
             }
         });
+    }
+
+    pub(crate) fn report_to(&self, mesh: &AuthMesh) {
+        self.mesh.get_or_init(|| mesh.clone());
+    }
+
+    fn record<T>(&self, file: &WatchedFile<T>, error: Option<&str>) {
+        let mut statuses = self.statuses.lock();
+        let Some(status) = statuses.get_mut(&file.setting) else {
+            return;
+        };
+        status.trouble = error.map(str::to_owned);
+        let (path, cause) = (
+            status.file.clone(),
+            error.map(|error| format!("{error}. Keeping the current {}", file.label)),
+        );
+        // Several settings can name one file. The first that cannot use it speaks for all.
+        let failing = statuses
+            .values()
+            .find(|other| other.file == path && other.trouble.is_some());
+        if let Some(mesh) = self
+            .mesh
+            .get()
+            .filter(|_| failing.is_none_or(|first| first.setting == file.setting))
+        {
+            mesh.set_problem(FILE_UNUSABLE, Some(&path), cause.as_deref());
+        }
     }
 
     /// Watches the files that are read again for each use. They need no reload, so this only reports unusable content.
@@ -183,7 +211,6 @@ struct Watcher<T, F> {
     /// A hash of the last content, so that an unchanged file is not parsed again.
     content_hash: Option<u64>,
     hasher: RandomState,
-    /// The error of the last check, so that it is logged only once.
     last_error: Option<String>,
 }
 
@@ -211,7 +238,7 @@ impl<T: FileContent, F: Fn(&T) -> Result<(), String>> Watcher<T, F> {
                 tracing::info!(target: "authmesh::audit", %file, setting, seals = key_id, keys = key_count, "the {label} was reloaded");
                 self.file.content = new_content;
             }
-            Ok((_, false)) if is_sighup || self.last_error.is_some() => {
+            Ok((_, false)) if is_sighup => {
                 tracing::info!(
                     target: "authmesh::serve::rotation",
                     %file, setting, "the {label} was reloaded and has not changed"
@@ -220,8 +247,8 @@ impl<T: FileContent, F: Fn(&T) -> Result<(), String>> Watcher<T, F> {
             Ok((_, false)) => {}
             Err(error) => {
                 let error = format!("{setting} {error}");
-                if is_sighup || self.last_error.as_ref() != Some(&error) {
-                    tracing::error!(target: "authmesh::audit", %file, "{error}. Keeping the current {label}");
+                if is_sighup && self.last_error.is_some() {
+                    tracing::warn!(target: "authmesh::audit", %file, error, "the {label} still cannot be reloaded");
                 }
                 // Forget the hash, so that the next check retries: the error may go away without a change to the file.
                 self.content_hash = None;

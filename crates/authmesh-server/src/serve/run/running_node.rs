@@ -14,6 +14,7 @@ use crate::serve::listener::accept;
 use crate::serve::listener::service::ListenerService;
 use crate::serve::listener::startup::Startup;
 use crate::serve::node::bootstrap::Node;
+use crate::serve::node::database;
 
 #[derive(Debug)]
 pub(crate) struct RunningNode {
@@ -32,6 +33,10 @@ impl RunningNode {
         // `sign_out` is the service that revokes tokens and sessions. It owns `mesh`, the SDK's handle of the node.
         let mesh = sign_out.mesh.clone();
         let stop = CancellationToken::new();
+        files.report_to(&mesh);
+        if let Some(tokens) = sign_out.tokens.clone() {
+            tokio::spawn(database::keep_checking(mesh.clone(), tokens, stop.clone()));
+        }
         let startup = Startup::begin(&mesh, &stop);
         let service = forward::service(sign_out.clone(), settings, metrics, limits);
         // The "fast path" is the forward-auth handler, which bypasses the router.

@@ -117,8 +117,8 @@ async fn redis_outages_log_one_line_at_start_and_end() {
     // A node that has not read the log yet cannot notice that it lost data.
     coherent(&world).await;
     world.cluster.set_up(false);
-    let blind = log.line("cause=\"unavailable").await;
-    assert!(blind.contains(" WARN ") && blind.contains("blind"), "{blind}");
+    let blind = log.line("problem=\"blind\" cause=\"unavailable").await;
+    assert!(blind.contains(" WARN "), "{blind}");
     // It comes back empty, like a Redis without persistence.
     world.cluster.wipe();
     world.cluster.set_up(true);
@@ -127,13 +127,11 @@ async fn redis_outages_log_one_line_at_start_and_end() {
     coherent(&world).await;
     // On a machine that stalls, the node is blind more than once.
     let mut changes = log.with("authmesh::reports::coherence");
-    changes.retain(|line| !line.contains("still blind"));
+    changes.retain(|line| !(line.contains(" WARN ") && line.contains("seconds=")));
     for (n, line) in changes.iter().enumerate() {
         let (level, text) = [(" WARN ", "is blind"), (" INFO ", "is coherent again")][n % 2];
         assert!(line.contains(level) && line.contains(text), "line {n}:\n{}", log.text());
     }
-    let outage = |line: &String| line.contains("blind_seconds=") && line.contains("cause=\"unavailable");
-    assert!(changes.iter().any(outage), "{}", log.text());
     assert!(
         log.with("channel").len() <= 3,
         "expected summaries instead of one line per channel:\n{}",

@@ -8,6 +8,7 @@ mod forward;
 mod issuers;
 mod listener;
 mod logs;
+mod problems;
 mod telemetry;
 mod tokens;
 

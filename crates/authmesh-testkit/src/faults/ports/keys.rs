@@ -11,4 +11,8 @@ impl<T: KeySource + ?Sized> KeySource for Faulty<T> {
         let forward = move || self.inner.fetch(request.clone());
         Box::pin(self.faults.request(call, forward))
     }
+
+    fn other_issuer_name(&self) -> Option<String> {
+        self.inner.other_issuer_name()
+    }
 }

@@ -23,6 +23,14 @@ impl<T: TokenSource + ?Sized> TokenSource for Faulty<T> {
         self.inner.time()
     }
 
+    fn needs_credentials(&self) -> bool {
+        self.inner.needs_credentials()
+    }
+
+    fn other_issuer_name(&self) -> Option<String> {
+        self.inner.other_issuer_name()
+    }
+
     fn inactive_advice(&self) -> Option<String> {
         self.inner.inactive_advice()
     }

@@ -316,7 +316,7 @@ impl Refresh {
             Err(error) => {
                 node.counters.key_fetches_failed.add();
                 let error = upstream::describe_jwks_error(error);
-                self.issuer.log_fetch_failure(node.monotonic_now(), &error);
+                self.issuer.log_trial_failure(&error);
                 let transient = matches!(error.fault, UpstreamFault::Unreachable | UpstreamFault::Timeout);
                 let retry_after = error.retry_after;
                 self.error = Some(error);
@@ -329,7 +329,6 @@ impl Refresh {
             }
         };
         node.counters.key_fetches_ok.add();
-        self.issuer.log_recovery(node.monotonic_now());
         let current = self.issuer.current_keys();
         let set = &response.parsed.set;
         let changed = current.as_ref().is_none_or(|keys| *keys.set != **set);

@@ -3,7 +3,6 @@
 use authmesh::keyring;
 
 use super::report::Findings;
-use crate::cli::remote::status::Health;
 use crate::config::Config;
 use crate::serve::database;
 
@@ -24,16 +23,5 @@ pub(super) async fn check(config: &Config, report: &mut Findings) {
             }
         }
         Err(error) => report.fail(error.to_string(), "Token records do not work until you fix this."),
-    }
-}
-
-/// Reports the database error of the running node, whose files, credentials or network may differ from this command's.
-pub(super) fn check_node(health: &Health, report: &mut Findings) {
-    if let Some(error) = &health.database_trouble {
-        report.fail(
-            format!("the node cannot use its token records: {error}"),
-            "If the database check above passed, compare the node's user, network and environment with those of this \
-             shell.",
-        );
     }
 }

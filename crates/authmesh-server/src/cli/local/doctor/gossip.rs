@@ -35,14 +35,12 @@ pub(super) async fn check(config: &Config, report: &mut Findings) {
     if can_bind {
         check_advertised_address(gossip, &seeds, report).await;
     }
-    match gossip.expect.filter(|_| config.redis.is_none()) {
-        Some(expected_nodes) => report.info(format!(
+    if let Some(expected_nodes) = gossip.expect.filter(|_| config.redis.is_none()) {
+        report.info(format!(
             "no Redis: the cluster forms when {} have discovered each other. Without snapshots, revocations are lost \
              if all nodes stop",
             count(expected_nodes as u64, "node", "nodes")
-        )),
-        None => report
-            .ok("nodes stay coherent while Redis is unavailable, and can detect a Redis that withholds revocations"),
+        ));
     }
 }
 
@@ -235,7 +233,8 @@ mod tests {
             "advertise 192.0.2.1:7946: not an address of this machine",
         );
         assert_finding(&found, "warn", "seed unknown.invalid:7946");
-        assert_finding(&found, "ok", "can detect a Redis that withholds");
+        let promises = |(_, text): &(String, String)| text.contains("coherent");
+        assert!(!found.iter().any(promises), "no packet was sent: {found:?}");
     }
 
     #[tokio::test]

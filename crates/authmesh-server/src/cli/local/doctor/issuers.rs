@@ -181,6 +181,8 @@ struct JwksResponse {
     keys: KeySet,
     /// How far the issuer's clock is ahead, and the uncertainty, in milliseconds. `None` without a `Date` header.
     clock: Option<(i64, u64)>,
+    /// The issuer in the discovery document, if it differs from the configured one.
+    other_issuer_name: Option<String>,
 }
 
 async fn fetch_jwks(issuer: &Issuer, allow_http: bool) -> Result<JwksResponse, String> {
@@ -211,7 +213,11 @@ async fn fetch_jwks(issuer: &Issuer, allow_http: bool) -> Result<JwksResponse, S
         let ahead = issuer_millis.checked_sub(start_millis + i64::try_from(half_round_trip).ok()?)?;
         Some((ahead, half_round_trip.saturating_add(DATE_UNCERTAINTY_MILLIS)))
     });
-    Ok(JwksResponse { keys, clock })
+    Ok(JwksResponse {
+        keys,
+        clock,
+        other_issuer_name: source.other_issuer_name(),
+    })
 }
 
 /// Names the setting to change if `error` says that the issuer's certificate is not trusted. Otherwise empty.
@@ -257,6 +263,12 @@ fn report_keys(issuer: &Issuer, response: Result<JwksResponse, String>, report: 
             return;
         }
     };
+    if let Some(name) = &response.other_issuer_name {
+        report.warn(
+            format!("issuer {}: the discovery document has the issuer {name}", issuer.url),
+            "Tokens with that spelling get 401. Configure the issuer exactly as it appears in their iss claim.",
+        );
+    }
     let (usable, skipped) = (response.keys.len(), response.keys.skipped().len());
     if usable == 0 {
         report.fail(

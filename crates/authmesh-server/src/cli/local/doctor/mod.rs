@@ -14,13 +14,12 @@ use clap::Args;
 
 use self::report::Findings;
 use crate::cli::common::io::{Exit, Failure, Io, runtime};
-use crate::cli::remote::status::SKEW_WARNING_SECONDS;
 use crate::config::Config;
 
 const AFTER_HELP: &str = "\
 The checks change no data of your nodes. To test Redis, the command runs the scripts of a node on a few
 scratch keys, which it then deletes. To test the database, it writes a record in a transaction that it
-rolls back.
+rolls back. If a node with this configuration is running, the command also shows its problems.
 
 Exit codes:
   0  no check failed
@@ -31,6 +30,7 @@ Examples:
   authmesh doctor --config authmesh.toml
   authmesh doctor --config authmesh.toml --json | jq '.checks[] | select(.level == \"fail\")'";
 
+const SKEW_WARNING_SECONDS: u64 = 5;
 /// With a larger clock skew, the guarantees in docs/guarantees.md do not hold.
 const MAX_SKEW_SECONDS: u64 = 30;
 

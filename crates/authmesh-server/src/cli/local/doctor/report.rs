@@ -5,7 +5,10 @@ use std::io::{self, Write};
 use serde_json::{Value, json};
 
 use crate::cli::common::io::Exit;
-use crate::cli::common::text::sanitize;
+use crate::cli::common::text::{sanitize, sanitize_up_to};
+
+/// Enough for a problem of a node, with its cause.
+const MAX_MESSAGE_CHARS: usize = 2048;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Level {
@@ -79,7 +82,7 @@ impl Findings {
         self.findings.push(Finding {
             level,
             topic: self.topic,
-            message: sanitize(&message),
+            message: sanitize_up_to(&message, MAX_MESSAGE_CHARS),
             advice: sanitize(advice),
         });
     }

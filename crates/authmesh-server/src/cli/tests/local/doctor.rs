@@ -12,7 +12,7 @@ fn findings(status: u16, health: &Value) -> Vec<String> {
     let file = folder.path().join("authmesh.toml");
     // The issuer is unreachable, which is reported under another topic.
     let text = format!(
-        "[admin]\nlisten = \"{}\"\n[[issuers]]\nurl = \"http://127.0.0.1:1\"\naudience = \"x\"\nkeys.max_trust_age = \"8h\"\n\
+        "[admin]\nlisten = \"{}\"\n[[issuers]]\nurl = \"http://127.0.0.1:1\"\naudience = \"x\"\n\
          [danger]\nallow_http = true\n",
         stub.url.trim_start_matches("http://")
     );
@@ -28,15 +28,6 @@ fn findings(status: u16, health: &Value) -> Vec<String> {
         .filter(|check| check["topic"] == "node")
         .map(|check| format!("{} {}", word(check, "level"), word(check, "what")))
         .collect()
-}
-
-fn health(trusted: bool, seconds: u64, open: bool) -> Value {
-    json!({
-        "status": "ok", "coherent": true, "blind_for_seconds": null,
-        "issuers": [{ "issuer": "http://127.0.0.1:1", "trusted": trusted, "trusted_seconds": seconds, "failures": 6,
-                      "circuit_open": open, "trouble": "HTTP 500" }],
-        "upstreams": [{ "issuer": "https://b", "failures": 7, "open": open, "trouble": "HTTP 501" }],
-    })
 }
 
 #[test]
@@ -68,46 +59,6 @@ fn doctor_fails_if_a_proxy_hides_a_sign_out_request() {
 }
 
 #[test]
-fn doctor_warns_before_trusted_keys_expire() {
-    for (health, expected) in [
-        (
-            health(true, 7_200, false),
-            [
-                "warn issuer http://127.0.0.1:1: the node's last JWKS fetch failed (HTTP 500)",
-                "ok issuer https://b: token checks work",
-            ],
-        ),
-        (
-            health(true, 7_199, false),
-            [
-                "warn issuer http://127.0.0.1:1: the node stops trusting the cached JWKS in 1 h (HTTP 500)",
-                "ok ",
-            ],
-        ),
-        (
-            health(true, 20_000, true),
-            [
-                "warn issuer http://127.0.0.1:1: 6 JWKS fetches in a row failed",
-                "warn issuer https://b: 7 token checks in a row failed, so the circuit breaker is open: HTTP 501",
-            ],
-        ),
-        (
-            health(false, 0, false),
-            [
-                "fail issuer http://127.0.0.1:1: the node has no trusted keys (HTTP 500)",
-                "ok ",
-            ],
-        ),
-    ] {
-        let found = findings(200, &health);
-        assert_eq!(found.len(), 2, "{found:#?}");
-        for (found, expected) in found.iter().zip(expected) {
-            assert!(found.starts_with(expected), "{found}\n{expected}");
-        }
-    }
-}
-
-#[test]
 fn refused_admin_credentials_are_a_warning() {
     let refused = json!({ "title": "admin-credential", "detail": "wrong" });
     let found = findings(401, &refused);
@@ -115,47 +66,39 @@ fn refused_admin_credentials_are_a_warning() {
 }
 
 #[test]
-fn doctor_fails_for_a_node_that_cannot_commit_or_stays_blind() {
-    for (health, expected) in [
-        (
-            json!({ "status": "degraded", "coherent": true, "redis": "connected", "trouble": "NOPERM" }),
-            "fail the node reports: NOPERM",
-        ),
-        (
-            json!({ "status": "blind", "coherent": false, "blind_for_seconds": 15 }),
-            "fail the node has been blind for 15 s",
-        ),
-        (
-            json!({ "status": "blind", "coherent": false, "blind_for_seconds": 14 }),
-            "warn the node is blind",
-        ),
-    ] {
-        let found = findings(200, &health);
-        assert!(found[0].starts_with(expected), "{found:?}");
-    }
+fn doctor_adds_no_judgement_to_the_problems_of_a_node() {
+    let problem = |severity| {
+        json!({ "kind": "new_kind", "subject": "x", "severity": severity, "for_seconds": 90, "summary": "it fails",
+                "cause": "refused", "remedy": "Fix it." })
+    };
+    let health = |problems: Value| {
+        json!({ "status": "ok", "coherent": true, "problems": problems,
+                "upstreams": [{ "issuer": "http://127.0.0.1:1", "failures": 2, "trouble": "HTTP 401" }] })
+    };
+    assert_eq!(findings(200, &health(json!([]))), ["ok the node reports no problems"]);
+    assert_eq!(
+        findings(200, &health(json!([problem("a new severity"), problem("warning")]))),
+        ["fail", "warn"].map(|level| format!("{level} the node reports: x: it fails (new_kind, for 1 min): refused"))
+    );
 }
 
-/// `doctor` reads files and connects to servers itself, so it may succeed where the node fails.
 #[test]
-fn doctor_says_what_the_node_sees() {
-    let file =
-        |trouble: Option<&str>| json!({ "setting": "admin.operators_file", "file": "/run/ops", "trouble": trouble });
-    let health = |redis: &str, files: Value| json!({ "status": "ok", "coherent": true, "redis": redis, "trouble": (redis == "unavailable").then_some("refused"), "issuers": [], "upstreams": [], "files": files });
-    let unknown = "warn issuer http://127.0.0.1:1: not configured on the running node";
+fn doctor_shows_the_errors_of_a_node_without_a_list_of_problems() {
+    let file = |trouble: Option<&str>| json!({ "file": "/run/ops", "trouble": trouble });
+    let health = json!({
+        "status": "blind", "coherent": false, "redis": "unavailable", "trouble": "refused", "database_trouble": "down",
+        "files": [file(None), file(Some("entry 2 has no role"))],
+        "upstreams": [{ "issuer": "https://b", "failures": 2, "trouble": "HTTP 401" }],
+    });
     assert_eq!(
-        findings(200, &health("unavailable", json!([file(None), file(None)]))),
+        findings(200, &health),
         [
-            "fail the node cannot reach Redis: refused",
-            "ok the node has loaded the current version of 2 files",
-            unknown,
-        ]
-    );
-    let wrong = file(Some("admin.operators_file entry 2 has no role"));
-    assert_eq!(
-        findings(200, &health("not_used", json!([wrong]))),
-        [
-            "fail admin.operators_file entry 2 has no role (/run/ops). The node keeps using the file's previous content",
-            unknown,
+            "fail the node reports: this node is blind: refused",
+            "fail the node reports: the database fails: down",
+            "fail the node reports: /run/ops: the file cannot be used: entry 2 has no role",
+            "warn the node reports: https://b: token checks fail: HTTP 401",
+            "ok the node has loaded the current version of 1 file",
+            "warn issuer http://127.0.0.1:1: not configured on the running node",
         ]
     );
 }

@@ -146,7 +146,6 @@ fn unhealthy_nodes_give_exit_code_1() {
         json!({ "issuer": "https://partner.example.com", "failures": 7, "open": true, "trouble": "HTTP 500" });
     let mut late = stats();
     late["outbox"] = 2.into();
-    late["clock_ahead_seconds"] = (-300).into();
     late["hit_rate"] = Value::Null;
     for status in [200, 503] {
         let stub = node((200, &late), (status, &ill), (200, &members()));
@@ -157,11 +156,10 @@ fn unhealthy_nodes_give_exit_code_1() {
             "issuers 0 of 2 ok",
             "  no        -             3 ",
             "https://partner.example.com   open      7\n",
-            "  error    https://partner.example.com: HTTP 500\n",
+            "  warning  https://partner.example.com: token checks fail\n           cause: HTTP 500\n",
             "  hit rate -\n",
             "  outbox   2 updates are waiting to be committed\n",
-            "  clock    5 min behind the Redis clock. Synchronize both clocks with NTP\n",
-            "  error    https://login.example.com: connection refused\n",
+            "  warning  https://login.example.com: the last JWKS fetch failed\n           cause: connection refused\n",
         ] {
             ran.prints(says);
         }
@@ -211,10 +209,29 @@ fn status_explains_coherence_by_gossip() {
         both.contains("  lease    held through Redis and gossip, last"),
         "{both}"
     );
-    let forgotten = output(&gossip(json!({ "forgotten": true })));
+    let mut in_development = gossip(json!({ "coherent_by_redis": true }));
+    in_development["redis"] = "not_used".into();
+    let text = output(&in_development);
     assert!(
-        forgotten.contains("  error    this node was removed from the cluster"),
-        "{forgotten}"
+        text.contains("shared memory and gossip") && !text.contains("Redis"),
+        "{text}"
+    );
+}
+
+#[test]
+fn problems_follow_the_headline() {
+    let problem = json!({
+        "kind": "rechecks_failing", "subject": "https://login.example.com", "severity": "degraded", "for_seconds": 70,
+        "summary": "rechecks fail", "cause": "HTTP 500\u{1b}", "remedy": "Check the provider.",
+    });
+    let changes = json!({ "status": "degraded", "problems": [problem], "blind_in_seconds": 3_500 });
+    let stub = node((200, &stats()), (200, &changed(health(), changes)), (200, &members()));
+    stub.run(&["status"]).exits(Exit::No).prints(
+        "node orders-5d   degraded, coherent, ready, blind in 58 min   1 of 2 nodes live   issuers 1 of 2 ok\n\
+         \x20 degraded https://login.example.com: rechecks fail (rechecks_failing, for 1 min)\n\
+         \x20          cause: HTTP 500?\n\
+         \x20          remedy: Check the provider.\n\
+         \x20 uptime ",
     );
 }
 

@@ -1,6 +1,6 @@
 //! Read-only reports about a node: counters, health, and the recent events of its audit trail.
 
-use authmesh::{Health, MissReport, Stats, Status};
+use authmesh::{Health, MissReport, Stats};
 use axum::Json;
 use axum::extract::State;
 use schemars::JsonSchema;
@@ -10,6 +10,7 @@ use super::AdminState;
 use super::page::history::LastHour;
 use crate::serve::api::rest::handler_types::Params;
 use crate::serve::base::reload::FileStatus;
+use crate::serve::node::database;
 use crate::serve::observe::trail::{self, NumberedEntry};
 
 pub(super) async fn stats(State(app): State<AdminState>) -> Json<Stats> {
@@ -37,8 +38,7 @@ pub(super) struct NodeHealth {
     node: Health,
     /// The configured files that the node reloads when they change.
     files: Vec<FileStatus>,
-    /// The error of the token records database. Present from a failed call until the database works again. The status
-    /// is then `degraded`, unless it is `blind`.
+    /// The error of the token records database. Present from a failed call until the database works again.
     #[serde(skip_serializing_if = "Option::is_none")]
     database_trouble: Option<String>,
 }
@@ -47,14 +47,11 @@ pub(super) async fn health(
     State(app): State<AdminState>,
     Params(HealthQuery { troubled }): Params<HealthQuery>,
 ) -> Json<NodeHealth> {
-    let (mut node, mut files) = (app.node.mesh.health(), app.files.status());
     let database_trouble = match &app.node.tokens {
-        Some(tokens) => tokens.database_error().await.map(|error| error.to_string()),
+        Some(tokens) => database::check(&app.node.mesh, tokens).await,
         None => None,
     };
-    if database_trouble.is_some() && node.status == Status::Ok {
-        node.status = Status::Degraded;
-    }
+    let (mut node, mut files) = (app.node.mesh.health(), app.files.status());
     if troubled {
         // `on_trial`: the issuer matches a URL template, and the node has not seen a valid token from it yet.
         // `trusted`: the node has a JWKS of the issuer that is not too old. `trouble`: the current error.

@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::manual::{cell, check_generated, check_generated_part, pages};
 use crate::serve::api::admin::DOCUMENT;
 use crate::serve::api::rest::problem;
+use crate::serve::base::problems::SERVER_PROBLEM_KINDS;
 
 #[test]
 fn reference_of_problems_is_up_to_date() {
@@ -32,6 +33,18 @@ fn reference_of_problems_is_up_to_date() {
         }
     }
     check_generated("errors.md", "Error responses", &page);
+}
+
+#[test]
+fn reference_of_the_problems_of_a_node_is_up_to_date() {
+    let mut part = String::new();
+    for kind in authmesh::PROBLEM_KINDS.iter().chain(SERVER_PROBLEM_KINDS) {
+        let (name, severity) = (kind.name, serde_json::to_value(kind.severity).unwrap());
+        let (severity, (first, rest)) = (severity.as_str().unwrap(), kind.summary.split_at(1));
+        let summary = format!("{}{rest}", first.to_uppercase());
+        writeln!(part, "### {name}\n\n**{severity}:** {summary}. {}\n", kind.remedy).unwrap();
+    }
+    check_generated_part("run/troubleshooting.md", &part);
 }
 
 /// Follows a reference inside the document.
@@ -116,7 +129,7 @@ fn reference_of_the_admin_api_is_up_to_date() {
             }
         }
     }
-    check_generated_part("http-api.md", &page);
+    check_generated_part("reference/http-api.md", &page);
 }
 
 #[test]

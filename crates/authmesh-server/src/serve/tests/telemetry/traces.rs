@@ -105,7 +105,13 @@ async fn traces_continue_from_the_caller_to_the_provider() {
         ("baggage", "user=alice"),
     ];
     assert_eq!(world.verify(OPAQUE, &headers).await, StatusCode::OK);
-    let received = world.provider.received();
+    let mut received = world.provider.received();
+    // The node also tests its credentials when it starts.
+    received.retain(|headers| {
+        headers
+            .get("traceparent")
+            .is_some_and(|parent| parent.to_str().unwrap().contains(TRACE))
+    });
     assert_eq!(received.len(), 1);
     let sent = received[0]["traceparent"].to_str().unwrap();
     assert_eq!(received[0]["tracestate"], "shop=1");

@@ -1,0 +1,235 @@
+//! The table of the kinds of problems. `docs/run/troubleshooting.md` lists its rows, and those of the server's table.
+
+use std::time::Duration;
+
+use super::Severity;
+
+/// A row of a table of problems. For authmesh's own crates.
+#[derive(Debug)]
+pub struct ProblemKind {
+    /// The stable name in JSON, logs and metrics.
+    pub name: &'static str,
+    /// The effect on the node's status.
+    pub severity: Severity,
+    /// How long the condition must last before it is a problem.
+    pub delay: Duration,
+    /// What is wrong, and its effect.
+    pub summary: &'static str,
+    /// What an operator should do.
+    pub remedy: &'static str,
+    /// Writes a line with the kind's log target.
+    pub log: fn(&ProblemLine<'_>),
+}
+
+/// A log line about a problem.
+#[derive(Debug)]
+pub struct ProblemLine<'a> {
+    /// What the problem concerns.
+    pub subject: Option<&'a str>,
+    /// `None`: the problem has ended.
+    pub cause: Option<&'a str>,
+    /// How long the problem has lasted. `None` in its first line.
+    pub seconds: Option<u64>,
+    /// The number of problems of this kind that ended without a line, because of the rate limit.
+    pub left_out: Option<u64>,
+}
+
+/// Declares a constant for each kind of problem, and a list of them all. `log` has the level, the target, and the name
+/// of the field for the subject. This is a macro, because `tracing` needs all three as constants.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! problem_kinds {
+    ($(#[$attribute:meta])* $visibility:vis const $all:ident; $($constant:ident {
+        name: $name:literal,
+        severity: $severity:ident,
+        $(delay_seconds: $delay:literal,)?
+        log: ($level:ident, $target:literal $(, $field:ident)?),
+        summary: $summary:literal,
+        remedy: $remedy:literal,
+        recovery: $recovery:literal,
+    })*) => {
+        $(#[$attribute])*
+        $visibility const $all: &[&$crate::ProblemKind] = &[$($constant),*];
+
+        $(pub(crate) const $constant: &$crate::ProblemKind = &$crate::ProblemKind {
+            name: $name,
+            severity: $crate::Severity::$severity,
+            delay: ::std::time::Duration::from_secs(0 $(+ $delay)?),
+            summary: $summary,
+            remedy: $remedy,
+            log: |line| match line.cause {
+                Some(cause) => ::tracing::event!(
+                    target: $target, ::tracing::Level::$level,
+                    problem = $name, $($field = line.subject,)? cause, seconds = line.seconds,
+                    problems_left_out = line.left_out, remedy = $remedy, $summary
+                ),
+                None => ::tracing::info!(
+                    target: $target, problem = $name, $($field = line.subject,)? seconds = line.seconds, $recovery
+                ),
+            },
+        };)*
+    };
+}
+
+problem_kinds! {
+    /// Every kind of problem that the SDK raises. For authmesh's own crates.
+    pub const PROBLEM_KINDS;
+
+    BLIND {
+        name: "blind",
+        severity: Blind,
+        log: (WARN, "authmesh::reports::coherence"),
+        summary: "this node is blind: it cannot prove that it has every revocation",
+        remedy: "Restore the node's connection to Redis or to the other nodes. Until then, sensitive routes return \
+            503.",
+        recovery: "this node is coherent again: it has every revocation",
+    }
+    REDIS_UNAVAILABLE {
+        name: "redis_unavailable",
+        severity: Degraded,
+        log: (WARN, "authmesh::reports::redis"),
+        summary: "this node cannot use Redis",
+        remedy: "Check that Redis is running and writable, and that the node can reach it. Until then, do not restart \
+            nodes.",
+        recovery: "this node can use Redis again",
+    }
+    COMMITS_FAILING {
+        name: "commits_failing",
+        severity: Degraded,
+        log: (ERROR, "authmesh::reports::commits"),
+        summary: "commits to Redis fail, so other nodes may accept tokens that were revoked on this node",
+        remedy: "Check the memory of Redis and the permissions of its user. Do not restart the node, which retries the \
+            commits.",
+        recovery: "commits to Redis no longer fail",
+    }
+    GOSSIP_UNREACHABLE {
+        name: "gossip_unreachable",
+        severity: Warning,
+        delay_seconds: 10,
+        log: (WARN, "authmesh::node::gossip::road", member),
+        summary: "gossip does not reach a member, so this node is blind whenever Redis is unavailable",
+        remedy: "If the member is running, check its gossip settings, and allow both UDP and TCP between the nodes.",
+        recovery: "gossip reaches the member again, or the member has left",
+    }
+    SNAPSHOT_FAILING {
+        name: "snapshot_failing",
+        severity: Degraded,
+        log: (ERROR, "authmesh::snapshot", path),
+        summary: "the revocation snapshot could not be written",
+        remedy: "Check that the volume is writable and has free space. Until then, a restart loses the revocations \
+            that only this node has.",
+        recovery: "the revocation snapshot was written again",
+    }
+    CLOCK_WRONG {
+        name: "clock_wrong",
+        severity: Degraded,
+        log: (WARN, "authmesh::node::clock"),
+        summary: "other clocks contradict this machine's clock",
+        remedy: "Synchronize the clocks with NTP.",
+        recovery: "this machine's clock is confirmed again",
+    }
+    CLOCK_SKEW {
+        name: "clock_skew",
+        severity: Warning,
+        log: (WARN, "authmesh::node::members"),
+        summary: "the clocks of this node and of Redis differ",
+        remedy: "Synchronize both clocks with NTP.",
+        recovery: "the clocks of this node and of Redis agree again",
+    }
+    KEYS_MISSING {
+        name: "keys_missing",
+        severity: Degraded,
+        log: (WARN, "authmesh::issuer", issuer),
+        summary: "this node has no trusted keys of an issuer, so tokens that need them get 503",
+        remedy: "Check the issuer's URL, and that the node can fetch the issuer's JWKS.",
+        recovery: "this node has trusted keys of the issuer again",
+    }
+    KEYS_REFRESH_FAILING {
+        name: "keys_refresh_failing",
+        severity: Degraded,
+        log: (WARN, "authmesh::issuer", issuer),
+        summary: "JWKS refresh failed, so tokens that are signed with a new key get 503",
+        remedy: "Restore the connection to the issuer while the cached keys are still trusted. To gain time, raise \
+            `keys.max_trust_age`.",
+        recovery: "this node no longer uses a JWKS that it could not refresh",
+    }
+    ISSUER_MISMATCH {
+        name: "issuer_mismatch",
+        severity: Degraded,
+        log: (WARN, "authmesh::issuer", issuer),
+        summary: "the provider spells its issuer differently, and no token of the configured issuer has been accepted",
+        remedy: "Configure the issuer exactly as it appears in the `iss` claim of its tokens, with or without the \
+            trailing slash. Tokens with the other spelling get 401.",
+        recovery: "a token with the configured spelling of the issuer was accepted",
+    }
+    CREDENTIALS_REJECTED {
+        name: "credentials_rejected",
+        severity: Degraded,
+        log: (WARN, "authmesh::upstream::ask", issuer),
+        summary: "this node has no credentials that the provider accepts, so it cannot introspect or recheck tokens",
+        remedy: "Check `upstream.client_id` and its secret or key. Until then, uncached tokens that need introspection \
+            get 503, and rechecks do not detect disabled users.",
+        recovery: "the provider no longer rejects this node's credentials",
+    }
+    PROVIDER_FAILING {
+        name: "provider_failing",
+        severity: Degraded,
+        log: (WARN, "authmesh::upstream::ask", issuer),
+        summary: "calls to the provider fail, so uncached tokens get 503",
+        remedy: "Check the provider, and the node's connection to it. Cached tokens are served stale for \
+            `upstream.stale_for`.",
+        recovery: "the provider is responding to token checks again",
+    }
+    TOKEN_CHECKS_FAILING {
+        name: "token_checks_failing",
+        severity: Warning,
+        delay_seconds: 2,
+        log: (WARN, "authmesh::upstream::ask", issuer),
+        summary: "the last call to the provider about a token failed",
+        remedy: "Check the provider's log. Some providers respond to malformed tokens with an error, and anyone can \
+            send such tokens.",
+        recovery: "single calls to the provider no longer fail",
+    }
+    TOKENS_INACTIVE {
+        name: "tokens_inactive",
+        severity: Warning,
+        log: (WARN, "authmesh::upstream::ask", issuer),
+        summary: "the provider has confirmed none of the recent tokens",
+        remedy: "If valid tokens get 401, check `upstream.client_id` and `upstream.endpoint`. Otherwise, someone is \
+            sending made-up tokens to an idle node.",
+        recovery: "the provider has confirmed a token",
+    }
+    RECHECKS_FAILING {
+        name: "rechecks_failing",
+        severity: Degraded,
+        log: (WARN, "authmesh::upstream::ask", issuer),
+        summary: "rechecks fail, so signatures decide and sensitive routes return 503",
+        remedy: "Check the provider, and the node's connection to it. Until then, also revoke each user that you \
+            disable at the provider.",
+        recovery: "the provider is responding to rechecks again",
+    }
+    RECHECKS_REJECT_ALL {
+        name: "rechecks_reject_all",
+        severity: Degraded,
+        log: (WARN, "authmesh::upstream::ask", issuer),
+        summary: "rechecks reject every token, although the signatures are valid",
+        remedy: "Check `upstream.client_id` and `upstream.endpoint`. Until then, these tokens get 401.",
+        recovery: "a recheck has confirmed a token",
+    }
+    RECHECKS_BEHIND {
+        name: "rechecks_behind",
+        severity: Warning,
+        log: (WARN, "authmesh::recheck", issuer),
+        summary: "rechecks are overdue, so disabled users keep their access for longer",
+        remedy: "If the provider cannot keep up, raise `upstream.lifetime`.",
+        recovery: "rechecks are on time again",
+    }
+    RECHECKS_UNSUPPORTED {
+        name: "rechecks_unsupported",
+        severity: Warning,
+        log: (WARN, "authmesh::recheck", issuer),
+        summary: "the provider cannot recheck some tokens, so they pass without a recheck",
+        remedy: "Use introspection to recheck all tokens.",
+        recovery: "no recent token has passed without a recheck",
+    }
+}

@@ -1,0 +1,103 @@
+//! Finds the problems with the node's coherence, Redis, gossip and clock.
+
+use std::time::Duration;
+
+use authmesh_proto::ident::{CHANNELS, ChannelId};
+use authmesh_proto::time::Moment;
+
+use super::{Coherence, Node};
+use crate::base::problems::{Review, kinds};
+
+/// A starting node is not logged as blind during this time.
+const STARTUP_GRACE: Duration = Duration::from_secs(3);
+
+impl Node {
+    /// Returns the coherence on which the problems are based.
+    pub(crate) fn find_problems(&self, review: &mut Review<'_>) -> Coherence {
+        let now = review.now.boot;
+        let coherence = self.coherence_at(now);
+        let is_starting = !self.was_coherent() && now.since(self.validity.started_at) < STARTUP_GRACE;
+        if !coherence.is_coherent() {
+            review.raise_at_startup(kinds::BLIND, None, &self.blind_cause(now), is_starting);
+        }
+        if let Some(error) = self.redis_error(now) {
+            review.raise_at_startup(kinds::REDIS_UNAVAILABLE, None, &error, is_starting);
+        }
+        if self.log_error().is_some() {
+            // An outage does not show that commits work again.
+            review.keep(kinds::COMMITS_FAILING);
+        } else if let Some(failure) = self.commit_failure() {
+            review.raise(kinds::COMMITS_FAILING, None, &failure.error);
+        }
+        self.find_unreachable_members(review);
+        if let Some(cause) = self.ports.clock.problem() {
+            review.raise(kinds::CLOCK_WRONG, None, &cause);
+        }
+        if let Some(ahead) = self.ports.shared_clock.skew() {
+            let direction = if ahead < 0 { "behind" } else { "ahead of" };
+            let cause = format!("this node is {} s {direction} Redis", ahead.unsigned_abs());
+            review.raise(kinds::CLOCK_SKEW, None, &cause);
+        }
+        coherence
+    }
+
+    /// Why Redis does not renew the lease. Even if reading the log works, Redis may reject another command.
+    fn redis_error(&self, now: Moment) -> Option<String> {
+        let has_redis_lease = || match self.gossip_health() {
+            Some(gossip) => gossip.coherent_by_redis,
+            None => self.coherence_at(now).is_coherent(),
+        };
+        let call_error = || self.reports.call_error(now).filter(|_| !has_redis_lease());
+        self.log_error().or_else(call_error)
+    }
+
+    /// How long the node stays coherent if Redis stays unavailable. `None` if Redis works, or the node is blind.
+    pub(crate) fn time_until_blind(&self) -> Option<Duration> {
+        let (now, lease_end) = (self.monotonic_now(), self.validity.coherent_until());
+        self.redis_error(now).filter(|_| now < lease_end)?;
+        let gossip_end = self.machine().gossip().and_then(|gossip| gossip.end_without_redis(now));
+        Some(gossip_end.map_or(lease_end, |end| end.max(lease_end)).since(now))
+    }
+
+    fn find_unreachable_members(&self, review: &mut Review<'_>) {
+        let machine = self.machine();
+        let members = machine.gossip().into_iter().flat_map(|gossip| gossip.members());
+        for (peer, ..) in members.filter(|(_, is_up, _)| !is_up) {
+            let cause = match peer.address.as_str() {
+                "" => "the member does not use gossip".to_owned(),
+                address => format!("{address} does not respond to UDP"),
+            };
+            review.raise(kinds::GOSSIP_UNREACHABLE, Some(&peer.name), &cause);
+        }
+    }
+
+    fn blind_cause(&self, now: Moment) -> String {
+        let mut causes: Vec<String> = self.trouble(self.redis_error(now)).into_iter().collect();
+        if let Some(gossip) = self.gossip_health() {
+            if gossip.forgotten {
+                return "the other nodes have removed this node from the cluster: restart it".to_owned();
+            } else if !gossip.waits_for.is_empty() {
+                causes.push(format!(
+                    "waiting for {} to add this node to the member list",
+                    gossip.waits_for.join(", ")
+                ));
+            } else if gossip.members > 0 && !gossip.coherent_by_gossip {
+                causes.push("some members do not respond to gossip".to_owned());
+            }
+        }
+        if !causes.is_empty() {
+            return causes.join("; ");
+        }
+        if !self.ports.has_log {
+            return "the node has not found the other members of its cluster yet".to_owned();
+        }
+        let machine = self.machine();
+        let unsettled = ChannelId::all().filter(|channel| machine.follower().settled(*channel).is_none());
+        match unsettled.count() {
+            0 => {
+                "the lease was not renewed in time: check whether this machine or the network is overloaded".to_owned()
+            }
+            count => format!("{count} of {CHANNELS} channels of the revocation log are still being read or repaired"),
+        }
+    }
+}

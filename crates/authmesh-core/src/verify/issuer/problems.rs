@@ -1,0 +1,63 @@
+//! Finds the problems with an issuer's name and its JWKS.
+
+use std::time::Duration;
+
+use super::Issuer;
+use crate::base::error::upstream;
+use crate::base::problems::{Review, kinds};
+use crate::ports::UpstreamError;
+
+impl Issuer {
+    pub(crate) fn find_problems(&self, review: &mut Review<'_>) {
+        // An issuer on trial is known only from unverified tokens, so anyone may have made it up.
+        if self.on_trial() {
+            return;
+        }
+        if self.learned.is_none() && !self.is_for_logout_only {
+            let discovered = || self.source.other_issuer_name();
+            self.spelling.find_problem(review, &self.url, discovered);
+        }
+        let (now, subject) = (review.now.boot, Some(&*self.url));
+        let is_first_fetch = self.completed.borrow().number == 0;
+        let error = self.last_error.lock().clone();
+        match (
+            self.is_trusted(now),
+            error.map(|error| upstream::full_message(&error.what)),
+        ) {
+            (true, None) => {}
+            (true, Some(error)) => {
+                let time_left = round_down(self.trusted_until().since(now));
+                let cause = format!("{error} (the cached keys are trusted for another {time_left})");
+                review.raise(kinds::KEYS_REFRESH_FAILING, subject, &cause);
+            }
+            (false, Some(error)) => review.raise(kinds::KEYS_MISSING, subject, &error),
+            (false, None) => {
+                review.raise_at_startup(
+                    kinds::KEYS_MISSING,
+                    subject,
+                    "the JWKS is being fetched",
+                    is_first_fetch,
+                );
+            }
+        }
+    }
+
+    /// Logs the first failed fetch for an issuer on trial. The failures of other issuers are problems.
+    pub(super) fn log_trial_failure(&self, error: &UpstreamError) {
+        if self.on_trial() && self.last_error.lock().is_none() {
+            let error = upstream::full_message(&error.what);
+            tracing::warn!(
+                target: "authmesh::issuer", issuer = &*self.url, error,
+                "JWKS fetch failed for an issuer that only an unverified token has named"
+            );
+        }
+    }
+}
+
+/// The unit is coarse, because each change of a problem's cause is logged.
+fn round_down(time: Duration) -> String {
+    match time.as_secs() / 60 {
+        minutes @ ..120 => format!("{minutes} min"),
+        minutes => format!("{} h", minutes / 60),
+    }
+}

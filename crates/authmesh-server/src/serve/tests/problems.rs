@@ -1,0 +1,510 @@
+//! Causes every kind of problem, and checks that every view shows it until its cause is removed. Time is virtual, and
+//! stands still while a command runs.
+
+use std::path::PathBuf;
+
+use authmesh::memory::{self, Hub, HubGossip};
+use authmesh::ports::{
+    ActiveToken, BoxFuture, ChannelId, Clock, Commit, Committed, Digests, Epoch, Fetched, Gossip as _, Head, KeyFetch,
+    KeySource, Log, LogSlice, MarkTable, Nonce, PortError, Position, StoredMark, TokenSource, TokenState,
+    UpstreamError, UpstreamFault,
+};
+use authmesh::proto::time::{Moment, Now, Unix};
+use authmesh::{PROBLEM_KINDS, ProblemKind, Rules, Severity, Status, UpstreamRules};
+use authmesh_tokens::{MemoryStore, New, Row, Store, StoreError, Sweep, Table, TokenId, Tokens, WithTokens as _};
+use parking_lot::Mutex;
+use tempfile::TempDir;
+use tokio::time::{Instant, sleep};
+
+use super::logs::CapturedLog;
+use super::*;
+use crate::cli::tests::run_at;
+use crate::config::read_password;
+use crate::serve::base::problems::SERVER_PROBLEM_KINDS;
+use crate::serve::base::reload::WatchedFile;
+use crate::serve::{Node, RunningNode, Sockets};
+
+const PARTNER: &str = "https://partner.test";
+const RECHECK_LIFETIME: Duration = Duration::from_secs(10);
+const STEP: Duration = Duration::from_millis(500);
+
+/// The state of everything around a node. The default is healthy.
+#[derive(Debug, Clone, Default)]
+struct Conditions {
+    is_redis_down: bool,
+    are_commits_refused: bool,
+    is_gossip_cut: bool,
+    is_snapshot_folder_gone: bool,
+    is_password_file_empty: bool,
+    is_database_down: bool,
+    clock_lead_seconds: u64,
+    is_jwks_down: bool,
+    has_discovery_a_slash: bool,
+    introspection: Response,
+    rechecks: Response,
+}
+
+/// How a provider responds.
+#[derive(Debug, Clone, Copy, Default)]
+enum Response {
+    #[default]
+    Active,
+    Inactive,
+    Declines,
+    Fails(UpstreamFault),
+    /// Fails only for the tokens of clients, and not for the node's test calls.
+    FailsForClients(UpstreamFault),
+}
+
+/// Whether a case begins when the node starts, and which tokens arrive meanwhile.
+#[derive(Clone, Copy, PartialEq)]
+enum Traffic {
+    NoneSinceStart,
+    OpaqueSinceStart,
+    SignedSinceStart,
+    None,
+    Signed,
+    /// A single token whose recheck is long overdue.
+    OneSigned,
+    Revocations,
+    KeyRefreshes,
+    ApiKeys,
+}
+
+/// The kind of problem, a part of its cause, the traffic, and what goes wrong.
+type Case = (&'static str, &'static str, Traffic, fn(&mut Conditions));
+
+#[rustfmt::skip]
+const CASES: &[Case] = &[
+    ("blind", "unavailable", Traffic::None, |c| (c.is_redis_down, c.is_gossip_cut) = (true, true)),
+    ("redis_unavailable", "unavailable", Traffic::None, |c| c.is_redis_down = true),
+    ("commits_failing", "NOPERM", Traffic::Revocations, |c| c.are_commits_refused = true),
+    ("gossip_unreachable", "UDP", Traffic::None, |c| c.is_gossip_cut = true),
+    ("snapshot_failing", "No such file", Traffic::Revocations, |c| c.is_snapshot_folder_gone = true),
+    ("clock_wrong", "differ by", Traffic::None, |c| c.clock_lead_seconds = 600),
+    ("clock_skew", "ahead of Redis", Traffic::None, |c| c.clock_lead_seconds = 10),
+    ("keys_missing", "no route", Traffic::NoneSinceStart, |c| c.is_jwks_down = true),
+    ("keys_refresh_failing", "trusted for another", Traffic::KeyRefreshes, |c| c.is_jwks_down = true),
+    ("issuer_mismatch", "discovery document", Traffic::NoneSinceStart, |c| c.has_discovery_a_slash = true),
+    ("credentials_rejected", "no route", Traffic::NoneSinceStart, |c| c.rechecks = Response::Fails(UpstreamFault::Configuration)),
+    ("provider_failing", "no route", Traffic::NoneSinceStart, |c| c.introspection = Response::Fails(UpstreamFault::Unreachable)),
+    // Anyone can cause these two with invalid tokens.
+    ("token_checks_failing", "no route", Traffic::OpaqueSinceStart, |c| c.introspection = Response::FailsForClients(UpstreamFault::Configuration)),
+    ("tokens_inactive", "every token as inactive", Traffic::OpaqueSinceStart, |c| c.introspection = Response::Inactive),
+    ("rechecks_failing", "no route", Traffic::Signed, |c| c.rechecks = Response::FailsForClients(UpstreamFault::Answer)),
+    ("rechecks_reject_all", "every token as inactive", Traffic::SignedSinceStart, |c| c.rechecks = Response::Inactive),
+    ("rechecks_behind", "after its recheck was due", Traffic::OneSigned, |c| c.rechecks = Response::FailsForClients(UpstreamFault::Timeout)),
+    ("rechecks_unsupported", "openid", Traffic::Signed, |c| c.rechecks = Response::Declines),
+    ("file_unusable", "Keeping the current password", Traffic::None, |c| c.is_password_file_empty = true),
+    ("database_failing", "no route", Traffic::ApiKeys, |c| c.is_database_down = true),
+];
+
+/// A clock, a JWKS endpoint, a provider, a revocation log or a database that follows the conditions.
+#[derive(Debug)]
+struct Mock<T>(Arc<Mutex<Conditions>>, T);
+
+impl Clock for Mock<(Instant, Unix)> {
+    fn now(&self) -> Now {
+        let (elapsed, started_at) = (self.1.0.elapsed(), self.1.1);
+        Now {
+            boot: Moment::ORIGIN.plus(Duration::from_secs(1000) + elapsed),
+            wall: started_at + elapsed.as_secs() + self.0.lock().clock_lead_seconds,
+        }
+    }
+}
+
+impl KeySource for Mock<FixedKeys> {
+    fn fetch(&self, request: KeyFetch) -> BoxFuture<'_, Result<Fetched, UpstreamError>> {
+        match self.0.lock().is_jwks_down {
+            true => Box::pin(async { Err(UpstreamError::new(UpstreamFault::Unreachable, "no route")) }),
+            false => self.1.fetch(request),
+        }
+    }
+
+    fn other_issuer_name(&self) -> Option<String> {
+        self.0.lock().has_discovery_a_slash.then(|| "the same/".to_owned())
+    }
+}
+
+type SelectResponse = fn(&Conditions) -> Response;
+
+impl TokenSource for Mock<SelectResponse> {
+    fn ask<'a>(&'a self, token: &'a str) -> BoxFuture<'a, Result<TokenState, UpstreamError>> {
+        let is_from_client = token.contains('.') || token.starts_with("opaque-");
+        let result = match self.1(&self.0.lock()) {
+            Response::Fails(fault) => Err(UpstreamError::new(fault, "no route")),
+            Response::FailsForClients(fault) if is_from_client => Err(UpstreamError::new(fault, "no route")),
+            Response::Active if is_from_client => Ok(TokenState::Active(Box::new(ActiveToken {
+                claims: b"{}".to_vec(),
+                ..ActiveToken::default()
+            }))),
+            _ => Ok(TokenState::Inactive),
+        };
+        Box::pin(std::future::ready(result))
+    }
+
+    fn recheck<'a>(&'a self, token: &'a str) -> BoxFuture<'a, Result<Option<TokenState>, UpstreamError>> {
+        let declines = matches!(self.1(&self.0.lock()), Response::Declines);
+        Box::pin(async move { Ok(Some(self.ask(token).await?).filter(|_| !declines)) })
+    }
+
+    fn identity(&self) -> String {
+        "a mock".to_owned()
+    }
+
+    fn needs_credentials(&self) -> bool {
+        true
+    }
+
+    fn inactive_advice(&self) -> Option<String> {
+        Some("check the mock".to_owned())
+    }
+}
+
+type LogResult<'a, T> = BoxFuture<'a, Result<T, PortError>>;
+
+impl Log for Mock<Arc<Cluster>> {
+    fn commit(&self, commit: Commit) -> LogResult<'_, Committed> {
+        match self.0.lock().are_commits_refused {
+            true => Box::pin(async { Err(PortError::Refused("NOPERM".into())) }),
+            false => self.1.commit(commit),
+        }
+    }
+
+    fn heads(&self) -> LogResult<'_, Vec<Option<Head>>> {
+        self.1.heads()
+    }
+
+    fn read(&self, channel: ChannelId, from: Position, limit: usize) -> LogResult<'_, LogSlice> {
+        Log::read(&*self.1, channel, from, limit)
+    }
+
+    fn load(&self, channel: ChannelId, known: Option<Digests>) -> LogResult<'_, MarkTable> {
+        self.1.load(channel, known)
+    }
+
+    fn mint(&self, channel: ChannelId, expected: Option<Epoch>, epoch: Epoch, nonce: Nonce) -> LogResult<'_, bool> {
+        self.1.mint(channel, expected, epoch, nonce)
+    }
+
+    fn purge(&self, channel: ChannelId, elements: Vec<StoredMark>) -> LogResult<'_, ()> {
+        self.1.purge(channel, elements)
+    }
+}
+
+macro_rules! fail_while_down {
+    ($($method:ident$(<$lifetime:lifetime>)?($($name:ident: $type:ty),*) -> $output:ty;)*) => {$(
+        fn $method$(<$lifetime>)?(&$($lifetime)? self, $($name: $type),*) -> $output {
+            match self.0.lock().is_database_down {
+                true => Box::pin(async { Err(StoreError::Unavailable("no route".into())) }),
+                false => self.1.$method($($name),*),
+            }
+        }
+    )*};
+}
+
+type StoreResult<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
+
+impl Store for Mock<MemoryStore> {
+    fail_while_down! {
+        insert<'a>(row: &'a Row) -> StoreResult<'a, bool>;
+        get(id: TokenId) -> StoreResult<'_, Option<Row>>;
+        list<'a>(owner: &'a str, kind: Option<&'a str>, limit: u32) -> StoreResult<'a, Vec<Row>>;
+        page(after: TokenId, limit: u32) -> StoreResult<'_, Vec<Row>>;
+        swap<'a>(row: &'a Row) -> StoreResult<'a, bool>;
+        end<'a>(owner: &'a str, kinds: [&'a str; 2], now: Unix) -> StoreResult<'a, Vec<TokenId>>;
+        touch(id: TokenId, used_at: Unix) -> StoreResult<'_, ()>;
+        sweep<'a>(filter: Sweep<'a>, limit: u32) -> StoreResult<'a, u64>;
+    }
+}
+
+/// The surroundings of a node and of a second member of its cluster.
+struct Surroundings {
+    conditions: Arc<Mutex<Conditions>>,
+    started: (Instant, Unix),
+    redis: Arc<Cluster>,
+    hub: Hub,
+    gossip: [Arc<HubGossip>; 2],
+    folder: TempDir,
+}
+
+impl Surroundings {
+    fn new() -> Self {
+        // The nodes' clocks start ahead of the issuer's, so that every token needs a recheck.
+        let (started, hub) = ((Instant::now(), now() + 300), Hub::new());
+        let redis_clock = Arc::new(Mock(Arc::default(), started));
+        let this = Self {
+            conditions: Arc::default(),
+            started,
+            redis: Arc::new(Cluster::with(memory::Limits::default(), redis_clock)),
+            gossip: [(); 2].map(|()| Arc::new(hub.node())),
+            hub,
+            folder: tempfile::tempdir().unwrap(),
+        };
+        std::fs::create_dir(this.path("state")).unwrap();
+        this.change(|_| {});
+        this
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    fn mock<T>(&self, inner: T) -> Mock<T> {
+        Mock(Arc::clone(&self.conditions), inner)
+    }
+
+    fn change(&self, change: fn(&mut Conditions)) {
+        let mut new = Conditions::default();
+        change(&mut new);
+        let old = std::mem::replace(&mut *self.conditions.lock(), new.clone());
+        self.redis.set_up(!new.is_redis_down);
+        if let [Some(a), Some(b)] = self.gossip.each_ref().map(|gossip| gossip.address()) {
+            self.hub.cut(a, b, new.is_gossip_cut);
+        }
+        let password = if new.is_password_file_empty { "" } else { "a-password" };
+        std::fs::write(self.path("password"), password).unwrap();
+        let folder = |is_gone| self.path(if is_gone { "elsewhere" } else { "state" });
+        std::fs::rename(folder(old.is_snapshot_folder_gone), folder(new.is_snapshot_folder_gone)).unwrap();
+    }
+}
+
+struct Fixture {
+    node: RunningNode,
+    member: AuthMesh,
+    tokens: Tokens,
+    issuer: DevIssuer,
+    metrics: Metrics,
+    files: WatchedFiles,
+    admin: Router,
+    admin_url: String,
+    config_file: String,
+}
+
+impl Fixture {
+    async fn start(around: &Surroundings) -> Self {
+        let bind = async || tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        // `doctor` fetches the JWKS itself.
+        let issuer_listener = bind().await;
+        let issuer_url = &format!("http://{}", issuer_listener.local_addr().unwrap());
+        let issuer = DevIssuer::with_shared_keys(issuer_url);
+        let app = issuer.router();
+        tokio::spawn(async move { axum::serve(issuer_listener, app).await.unwrap() });
+
+        let (metrics, files, jwks) = (
+            Metrics::new().unwrap(),
+            WatchedFiles::default(),
+            fetch_jwks(&issuer).await,
+        );
+        let ring = || KeyRing::new([1; 32], [[2; 32]]).unwrap();
+        let redis = || Arc::clone(&around.redis);
+        let builder = |name, index: usize| {
+            let builder = AuthMesh::builder().name(name).key_ring(ring());
+            builder
+                .join_through(Arc::new(around.mock(redis())), redis(), redis(), redis())
+                .gossip(Arc::clone(&around.gossip[index]) as _)
+        };
+        let (rules, keys) = (Rules::for_audiences(["dev-api"]), || FixedKeys::new(jwks.clone()));
+        let provider = |select: SelectResponse| Arc::new(around.mock(select));
+        let table = Table::new(around.mock(MemoryStore::default())).ring(ring());
+        let table = table.clock(Arc::new(Mock(Arc::default(), around.started)));
+        let mesh = builder("a", 0)
+            .clock(Arc::new(around.mock(around.started)))
+            .snapshot(around.path("state/marks"))
+            .issuer(issuer_url, Arc::new(around.mock(keys())), rules.clone())
+            .recheck(
+                issuer_url,
+                provider(|c| c.rechecks),
+                UpstreamRules::recheck_every(RECHECK_LIFETIME),
+            )
+            .upstream(
+                PARTNER,
+                provider(|c| c.introspection),
+                UpstreamRules::new(rules.clone().opaque(true)),
+            )
+            .tokens(&table, "https://own.test", "dev-api")
+            .meter(metrics.meter());
+        let mesh = mesh.start().await.unwrap();
+        let member = builder("b", 1)
+            .clock(Arc::new(Mock(Arc::default(), around.started)))
+            .issuer("https://other.test", Arc::new(keys()), rules);
+        let (member, tokens) = (member.start().await.unwrap(), table.on(&mesh).await.unwrap());
+        let password_file = WatchedFile {
+            setting: "redis.password_file".to_owned(),
+            path: around.path("password"),
+            label: "password",
+            read: |path| read_password(path).map(drop),
+            content: (),
+        };
+        files.watch(password_file, |()| Ok(()));
+
+        let (forward_listener, admin_listener) = (bind().await, bind().await);
+        let address = admin_listener.local_addr().unwrap();
+        let config = format!(
+            "admin.listen = \"{address}\"\ndanger.allow_http = true\n\
+             [[issuers]]\nurl = \"{issuer_url}\"\naudience = \"x\"\n"
+        );
+        std::fs::write(around.path("authmesh.toml"), config).unwrap();
+        let settings = ForwardSettings::for_dev(&mesh, &[]);
+        let node = Node {
+            sign_out: SignOutService::new(mesh, Some(tokens.clone()), Providers::default()),
+            metrics: metrics.clone(),
+            files: files.clone(),
+        };
+        let sockets = Sockets::new(forward_listener, Some((admin_listener, admin_access(CREDENTIAL))));
+        Self {
+            admin: admin_router(node.sign_out.clone(), admin_access(CREDENTIAL), files.clone()),
+            node: RunningNode::start(node, sockets, settings.unwrap(), Limits::default()),
+            admin_url: format!("http://{address}"),
+            config_file: around.path("authmesh.toml").display().to_string(),
+            issuer,
+            member,
+            tokens,
+            metrics,
+            files,
+        }
+    }
+
+    /// Sends the traffic of one step. Its results do not matter.
+    async fn send(&self, traffic: Traffic, step: u32) {
+        let (mesh, name) = (
+            &self.node.mesh,
+            format!("opaque-{}", crate::random::hex::<8>().unwrap()),
+        );
+        let signed = || self.issuer.issue(&DevClaims::default(), DevAlg::Es256).unwrap();
+        match traffic {
+            Traffic::OpaqueSinceStart => drop(mesh.verifier().verify(&name).await),
+            Traffic::Signed | Traffic::SignedSinceStart => drop(mesh.verifier().verify(&signed()).await),
+            Traffic::OneSigned if step == 0 => drop(mesh.verifier().verify(&signed()).await),
+            Traffic::Revocations if step == 0 => drop(mesh.revoke(Subject::new(PARTNER, name)).await),
+            Traffic::KeyRefreshes if step == 0 => {
+                drop(send(&self.admin, "POST", "/v1/keys/refresh", "{}".into()).await)
+            }
+            Traffic::ApiKeys if step == 0 => drop(self.tokens.create(New::api_key(name)).await),
+            _ => {}
+        }
+    }
+
+    /// Whether each view shows the problem: `Health`, the two requests for JSON, the metric, `status` and `doctor`.
+    async fn views(&self, kind: &ProblemKind, cause: &str) -> [bool; 6] {
+        let name = kind.name;
+        let command = |args: Vec<String>| {
+            let url = self.admin_url.clone();
+            tokio::task::spawn_blocking(move || {
+                run_at(&url, CREDENTIAL, &args.iter().map(String::as_str).collect::<Vec<_>>())
+            })
+        };
+        let status = command(vec!["status".into()]);
+        let doctor = command(vec!["doctor".into(), "--config".into(), self.config_file.clone()]);
+        let commands = [status.await.unwrap(), doctor.await.unwrap()];
+
+        let health = self.node.mesh.health();
+        let problem = health.problems.iter().find(|problem| problem.kind == name);
+        let expected_status = match problem.map(|problem| problem.severity) {
+            None | Some(Severity::Warning) => Status::Ok,
+            Some(Severity::Blind) => Status::Blind,
+            Some(_) => Status::Degraded,
+        };
+        assert_eq!(health.status, expected_status, "{name}: {:#?}", health.problems);
+        let has_deadline = health
+            .blind_in_seconds
+            .is_some_and(|seconds| (3500..=3600).contains(&seconds));
+        assert_eq!(
+            has_deadline,
+            problem.is_some() && name == "redis_unavailable",
+            "{health:#?}"
+        );
+
+        let in_json = async |path| {
+            let (_, json) = send(&self.admin, "GET", path, String::new()).await;
+            assert_eq!(json["status"], json!(expected_status), "{json}");
+            let mut listed = json["problems"].as_array().unwrap().iter();
+            listed.any(|listed| listed["kind"] == name && listed["remedy"] == kind.remedy)
+        };
+        let [in_status, in_doctor] = commands.map(|(has_succeeded, text)| {
+            assert_eq!(has_succeeded, expected_status == Status::Ok, "{name}: {text}");
+            [&format!("({name}, for "), cause, kind.remedy]
+                .iter()
+                .all(|part| text.contains(part))
+        });
+        let series = format!("authmesh_problems{{kind=\"{name}\",node=\"a\"}} 1");
+        [
+            problem.is_some_and(|problem| problem.cause.contains(cause)),
+            in_json("/v1/health").await,
+            // The status page's request.
+            in_json("/v1/health?troubled=true").await,
+            self.metrics.text().unwrap().contains(&series),
+            in_status,
+            in_doctor,
+        ]
+    }
+}
+
+async fn check(kind: &ProblemKind, (name, cause, traffic, fault): Case) {
+    let (around, (log, _guard)) = (Surroundings::new(), CapturedLog::begin());
+    let is_since_start = [
+        Traffic::NoneSinceStart,
+        Traffic::OpaqueSinceStart,
+        Traffic::SignedSinceStart,
+    ]
+    .contains(&traffic);
+    if is_since_start {
+        around.change(fault);
+    }
+    let fixture = Fixture::start(&around).await;
+    // Waiting for the log shows that the node finds the problem without being asked.
+    let until_logged = async |traffic, level: &[&str], part: &str| {
+        let is_match = |line: &String| line.contains(part) && level.iter().any(|level| line.contains(level));
+        for step in 0..1000 {
+            if log.with(&format!("problem=\"{name}\"")).iter().any(is_match) {
+                return;
+            }
+            fixture.send(traffic, step).await;
+            sleep(STEP).await;
+        }
+        panic!("{name} was not logged at {level:?}:\n{}", log.text());
+    };
+    sleep(Duration::from_secs(5)).await;
+    if !is_since_start {
+        assert_eq!(log.with("problem="), Vec::<String>::new(), "a healthy start");
+        around.change(fault);
+    }
+    until_logged(traffic, &[" WARN ", " ERROR "], cause).await;
+    // The second member has the same problems with Redis and gossip, and may have logged them first.
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(fixture.views(kind, cause).await, [true; 6], "{name}:\n{}", log.text());
+
+    around.change(|_| {});
+    until_logged(traffic, &[" INFO "], "").await;
+    for step in 0..1000 {
+        if fixture.node.mesh.health().problems.is_empty() {
+            break;
+        }
+        fixture.send(traffic, step).await;
+        sleep(STEP).await;
+    }
+    assert_eq!(fixture.views(kind, cause).await, [false; 6], "{name}:\n{}", log.text());
+    fixture.files.stop();
+    tokio::join!(fixture.node.stop(), fixture.member.shutdown());
+}
+
+#[test]
+fn every_problem_is_in_every_view_until_its_cause_is_removed() {
+    let kinds: Vec<_> = PROBLEM_KINDS.iter().chain(SERVER_PROBLEM_KINDS).collect();
+    let names: Vec<_> = kinds.iter().map(|kind| kind.name).collect();
+    assert_eq!(
+        names,
+        CASES.iter().map(|case| case.0).collect::<Vec<_>>(),
+        "each kind needs a case"
+    );
+
+    // A failing case panics in its own thread, so that it does not hide the other cases.
+    let fails = |(kind, case): &(&&'static ProblemKind, &Case)| {
+        let (kind, case, mut runtime) = (**kind, **case, tokio::runtime::Builder::new_current_thread());
+        let runtime = runtime.enable_all().start_paused(true).build().unwrap();
+        let thread = std::thread::spawn(move || runtime.block_on(Box::pin(check(kind, case))));
+        thread.join().is_err()
+    };
+    let failed = kinds.into_iter().zip(CASES).filter(fails).map(|(kind, _)| kind.name);
+    assert_eq!(failed.collect::<Vec<_>>(), [""; 0]);
+}
