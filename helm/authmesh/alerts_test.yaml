@@ -230,6 +230,38 @@ tests:
         eval_time: 28m
         exp_alerts:
           - exp_labels: {severity: "warning"}
+  - name: the rechecks of a quiet issuer fail, beside those of a busy issuer
+    interval: 15s
+    input_series:
+      - {series: 'authmesh_rechecks_total{job="orders-authmesh", node="a", result="active"}', values: '0+1000x80'}
+      - {series: 'authmesh_rechecks_total{job="orders-authmesh", node="a", result="failed"}', values: '0+5x80'}
+      - {series: 'authmesh_problems{job="orders-authmesh", node="a", kind="rechecks_failing"}', values: '0x20 1x60'}
+      - {series: 'authmesh_problems{job="orders-authmesh", node="a", kind="clock_skew"}', values: '1x80'}
+    alert_rule_test:
+      - alertname: AuthmeshRechecksFail
+        eval_time: 14m
+        exp_alerts: []
+      - alertname: AuthmeshRechecksFail
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {severity: "warning"}
+  - name: rechecks reject every token on two nodes, a node has a kind that the chart does not know, and one is blind for a minute
+    interval: 15s
+    input_series:
+      - {series: 'authmesh_problems{job="orders-authmesh", node="a", kind="rechecks_reject_all"}', values: '0x4 1x40'}
+      - {series: 'authmesh_problems{job="orders-authmesh", node="b", kind="rechecks_reject_all"}', values: '0x4 1x40'}
+      - {series: 'authmesh_problems{job="orders-authmesh", node="b", kind="a_later_kind"}', values: '0x4 2x40'}
+      - {series: 'authmesh_problems{job="orders-authmesh", node="b", kind="blind"}', values: '0x28 1x4 0x10'}
+      - {series: 'authmesh_problems{job="other", node="x", kind="clock_skew"}', values: '1x44'}
+    alert_rule_test:
+      - alertname: AuthmeshProblem
+        eval_time: 6m
+        exp_alerts: []
+      - alertname: AuthmeshProblem
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: "warning", kind: "rechecks_reject_all"}
+          - exp_labels: {severity: "warning", kind: "a_later_kind"}
   - name: trust in a JWKS ends in a few hours; another issuer has no JWKS yet
     interval: 15s
     input_series:

@@ -45,6 +45,14 @@
     Redis responds, but the node's commits have been failing for {{ "{{ $value }}" }} s. Other nodes may accept tokens that were revoked
     on this node.
 
+- alert: AuthmeshProblem
+  severity: warning
+  for: 5m
+  expr: max by (kind) (authmesh_problems{ {{- .job -}} }) > 0
+  summary: "A node has the problem {{ "{{ $labels.kind }}" }}"
+  description: >-
+    Run `authmesh status` on a node that has the problem. The command shows the cause and the remedy.
+
 - alert: AuthmeshRedisAway
   severity: warning
   for: 2m
@@ -132,10 +140,11 @@
   expr: >-
     sum(rate(authmesh_rechecks_total{ {{- .job -}} , result="failed"}[2m]))
     > sum(rate(authmesh_rechecks_total{ {{- .job -}} , result="active"}[2m]))
+    or max(authmesh_problems{ {{- .job -}} , kind="rechecks_failing"}) > 0
   summary: "Rechecks have failed for ten minutes"
   description: >-
-    The provider does not answer most rechecks in time, so signatures decide. Users who are disabled at the provider keep their access,
-    and sensitive routes return 503.
+    The rechecks of an issuer fail, so signatures decide. Users who are disabled at the provider keep their access, and sensitive routes
+    return 503.
 
 - alert: AuthmeshKeysTrustEnding
   severity: critical
