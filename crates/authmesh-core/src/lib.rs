@@ -64,7 +64,7 @@
 #![cfg_attr(not(feature = "opentelemetry"), allow(dead_code))]
 
 // The layers, from the top. A module imports only from the modules after it, which `cargo xtask lint` checks.
-//   mesh:    meter, builder, handle, observer, problems, cleanup
+//   mesh:    meter, builder, handle, observer, review, cleanup
 //   revoke:  logout, revoker, follow
 //   verify:  verifier, possession, misses, verdict, recheck, introspection, issuer, offline, claims, policy
 //   cluster: snapshot, cache, capacity, node, l1
@@ -78,7 +78,7 @@ mod mesh {
     #[cfg(feature = "opentelemetry")]
     pub(crate) mod meter;
     pub(crate) mod observer;
-    pub(crate) mod problems;
+    pub(crate) mod review;
 }
 
 /// Revokes tokens on every node. [`revoker`](revoke::revoker) submits revocations to the node.

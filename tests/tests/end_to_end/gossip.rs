@@ -235,7 +235,8 @@ async fn gossip_keeps_nodes_coherent_without_redis() {
         all
     })
     .await;
-    let status = expect_exit(b, 0, &["status"]);
+    let status = expect_exit(b, 1, &["status"]);
+    assert_has(&status, &["degraded, coherent, ready, blind in 5", "redis_unavailable"]);
     assert_has(&status, &["  lease    held through gossip, last proof from Redis"]);
 
     let receipt = a

@@ -265,7 +265,7 @@ impl Cluster<'_> {
         log_line(&mut node, cause).await;
         eventually(&format!("`status` has {cause}"), async || {
             let (code, output, _) = node.command(&["status"]);
-            let mut errors = output.lines().filter(|line| line.trim_start().starts_with("error"));
+            let mut errors = output.lines().filter(|line| line.trim_start().starts_with("cause:"));
             code == 1 && errors.any(|line| line.contains(cause))
         })
         .await;

@@ -32,7 +32,7 @@ use crate::memory;
 use crate::mesh::cleanup::keep_clean;
 use crate::mesh::handle::{AuthMesh, Inner};
 use crate::mesh::observer::{Observer, ObserverResponder};
-use crate::mesh::problems::keep_reviewing_problems;
+use crate::mesh::review::keep_reviewing_problems;
 use crate::ports::{Gossip, GossipStream};
 use crate::revoke::revoker::Revoker;
 use crate::verify::claims::IdFormats;

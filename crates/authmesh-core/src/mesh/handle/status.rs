@@ -10,7 +10,7 @@ use super::AuthMesh;
 use crate::base::problems::{Problem, ProblemKind, Severity, kinds};
 use crate::base::telemetry::{Counts, Latency};
 use crate::cluster::node::{Coherence, GossipHealth, GossipStats};
-use crate::mesh::problems::review_problems;
+use crate::mesh::review::review_problems;
 use crate::verify::introspection::UpstreamStatus;
 use crate::verify::issuer::IssuerStatus;
 use crate::verify::misses::{MissReport, Usage};

@@ -14,7 +14,7 @@ use crate::Builder;
 use crate::base::telemetry::{Counts, Metric, MetricKind, Timing, Timings};
 use crate::cluster::node::Node;
 use crate::mesh::observer::Observer;
-use crate::mesh::problems::review_problems;
+use crate::mesh::review::review_problems;
 use crate::verify::introspection::Upstream;
 use crate::verify::issuer::IssuerStatus;
 use crate::verify::verifier::VerifierState;
