@@ -279,6 +279,21 @@ async fn refused_credentials_are_a_configuration_fault() {
 }
 
 #[tokio::test]
+async fn client_secret_post_is_suggested_only_for_credentials_that_basic_encodes() {
+    let provider = Provider::start(|_| status("401 Unauthorized", "")).await;
+    for (auth, is_suggested) in [
+        (ClientAuth::client_secret_basic("gateway@example.com", "0f3b"), true),
+        (ClientAuth::client_secret_basic("gateway", "0f3b+8c/1d="), true),
+        (ClientAuth::client_secret_basic("gateway", "0f3b"), false),
+        (ClientAuth::client_secret_post("gateway@example.com", "0f3b"), false),
+    ] {
+        let error = ask(&at(&provider, auth.unwrap(), local())).await.unwrap_err();
+        let advice = "auth_method = \"client_secret_post\"";
+        assert_eq!(error.what.contains(advice), is_suggested, "{error:?}");
+    }
+}
+
+#[tokio::test]
 async fn an_unsupported_auth_method_explains_the_refusal() {
     let provider = Provider::start(|request| match request.path.as_str() {
         OPENID => json(

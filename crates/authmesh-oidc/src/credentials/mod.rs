@@ -177,6 +177,18 @@ impl ClientAuth {
         }
     }
 
+    /// A sentence to append to the advice about rejected credentials. Empty unless encoding changes them.
+    pub(crate) fn encoding_advice(&self) -> &'static str {
+        let is_changed = |text: &str| form::encode(text).as_str() != text;
+        match &self.0 {
+            AuthMethod::Basic { client_id, secret } if is_changed(client_id) || is_changed(&secret.0) => {
+                ". If the credentials are correct, the provider may not decode their special characters, which \
+                 client_secret_basic percent-encodes: set auth_method = \"client_secret_post\""
+            }
+            _ => "",
+        }
+    }
+
     pub(crate) fn needs_discovery(&self) -> bool {
         matches!(&self.0, AuthMethod::PrivateKeyJwt(assertion) if assertion.needs_discovery())
     }

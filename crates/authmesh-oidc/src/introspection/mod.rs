@@ -253,8 +253,9 @@ impl Introspection {
             failure.error.fault = UpstreamFault::Configuration;
             failure.error.what.push_str(&format!(
                 ". The provider rejects the credentials of {}, sent as {method}{method_hint}. Check the client ID, \
-                 its secret or key, and that the client may introspect tokens",
-                quoted(auth.name())
+                 its secret or key, and that the client may introspect tokens{}",
+                quoted(auth.name()),
+                auth.encoding_advice()
             ));
         } else if self.signed.is_some() && metadata.is_some_and(|metadata| !metadata.supports_signed_introspection()) {
             failure.error.what.push_str(

@@ -123,7 +123,7 @@ impl OAuthClient {
         fields.extend(self.audience.as_deref().map(|audience| ("audience", audience)));
         let request = credentials.post(&http.inner, &target.endpoint, fields);
         let response = exchange::send(&http.inner, request, &target.endpoint, Document::AccessToken).await;
-        let response = response.map_err(add_advice)?;
+        let response = response.map_err(|failure| add_advice(failure, &self.auth()))?;
         let body = Zeroizing::new(response.body.unwrap_or_default());
         let no_token_error = || {
             let message = format!(
@@ -154,14 +154,16 @@ impl OAuthClient {
 }
 
 /// Says what to change if the token endpoint rejects the client.
-fn add_advice(failure: Failure) -> UpstreamError {
+fn add_advice(failure: Failure, auth: &ClientAuth) -> UpstreamError {
     let advice = if failure.has_code(&["invalid_dpop_proof", "use_dpop_nonce"]) {
         "The provider requires DPoP from this client, and authmesh sends no DPoP proofs. At Okta, turn off \"Require \
          Demonstrating Proof of Possession (DPoP) header in token requests\" in the app's general settings"
+            .to_owned()
     } else if matches!(failure.status, Some(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN))
         || failure.has_code(&["invalid_client", "unauthorized_client", "invalid_scope"])
     {
-        "Check the client's credentials, and the scope and audience that it requests"
+        let encoding = auth.encoding_advice();
+        format!("Check the client's credentials, and the scope and audience that it requests{encoding}")
     } else {
         return failure.error;
     };
