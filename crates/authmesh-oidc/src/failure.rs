@@ -52,30 +52,35 @@ impl Failure {
     pub(crate) fn transport(error: &reqwest::Error, endpoint: &Endpoint, http: &ClientState) -> Self {
         // The error of `PublicOnlyResolver`, if it rejected the address.
         let non_public: Option<&NonPublicAddress> = causes(error).find_map(|cause| cause.downcast_ref());
+        let proxy = http.describe_proxy(&endpoint.url);
+        let target = format!("{endpoint}{}", proxy.as_deref().unwrap_or_default());
         let (fault, message) = if let Some(non_public) = non_public {
             let message = format!("no request was sent to {endpoint}: {non_public}");
             (UpstreamFault::Configuration, message)
         } else if error.is_timeout() && error.is_connect() {
             let timeout = http.settings.connect_timeout;
-            let message = format!("no connection to {endpoint} within {timeout:?}");
+            let message = format!("no connection to {target} within {timeout:?}");
             (UpstreamFault::Timeout, message)
         } else if error.is_timeout() {
             let timeout = http.settings.request_timeout;
-            let message = format!("{endpoint} sent no complete response within the request timeout of {timeout:?}");
+            let message = format!("{target} sent no complete response within the request timeout of {timeout:?}");
             (UpstreamFault::Timeout, message)
         } else if error.is_builder() {
             let message = format!("cannot build a request to {endpoint}: {}", root_cause(error));
             (UpstreamFault::Configuration, message)
         } else if error.is_connect() {
+            let advice = match proxy {
+                Some(_) => "Check the proxy, or bypass it with NO_PROXY. Also check",
+                None => "Check the address and the network, and",
+            };
             let message = format!(
-                "no connection to {endpoint}: {}. Check the address, the network and the proxy settings, and that a \
-                 known authority signed its certificate",
+                "no connection to {target}: {}. {advice} that a known authority signed the provider's certificate",
                 root_cause(error)
             );
             (UpstreamFault::Unreachable, message)
         } else {
             let message = format!(
-                "the connection to {endpoint} broke before the response was complete: {}",
+                "the connection to {target} broke before the response was complete: {}",
                 root_cause(error)
             );
             (UpstreamFault::Unreachable, message)

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use authmesh::text;
+use hyper_util::client::proxy::matcher::Matcher;
 use parking_lot::RwLock;
 use reqwest::Certificate;
 use reqwest::header::HeaderValue;
@@ -217,11 +218,16 @@ impl HttpClientBuilder {
                 pool_created_at: Mutex::new(Instant::now()),
                 unpooled_client: Mutex::default(),
                 extra_roots: RwLock::new(std::mem::take(&mut self.extra_roots)),
+                proxies: self.uses_proxies().then(Matcher::from_system),
                 settings: self,
                 jwks_bearer_token: TokenFileCache::default(),
                 public_only_client: OnceLock::new(),
             }),
         })
+    }
+
+    const fn uses_proxies(&self) -> bool {
+        self.environment_proxy && !self.url_policy.public_only
     }
 
     pub(super) fn build_client(
@@ -268,7 +274,7 @@ impl HttpClientBuilder {
         } else {
             builder.tls_certs_only(roots)
         };
-        if !self.environment_proxy || self.url_policy.public_only {
+        if !self.uses_proxies() {
             builder = builder.no_proxy();
         }
         if self.url_policy.public_only {

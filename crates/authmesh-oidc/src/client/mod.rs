@@ -7,7 +7,9 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use hyper_util::client::proxy::matcher::Matcher;
 use parking_lot::RwLock;
+use reqwest::Url;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
@@ -38,6 +40,8 @@ pub(crate) struct ClientState {
     unpooled_client: Mutex<Option<UnpooledClient>>,
     /// Additional root certificates in PEM. They are kept outside `settings`, because they can be replaced.
     extra_roots: RwLock<Vec<Vec<u8>>>,
+    /// The matcher with which reqwest selects a proxy. Its errors do not say whether it used one.
+    proxies: Option<Matcher>,
     pub(crate) settings: HttpClientBuilder,
     /// The bearer token for discovery and JWKS requests, from [`HttpClientBuilder::key_token_file`].
     pub(crate) jwks_bearer_token: TokenFileCache,
@@ -110,6 +114,17 @@ impl HttpClient {
 impl ClientState {
     pub(crate) fn client(&self) -> reqwest::Client {
         self.client.read().clone()
+    }
+
+    /// Words to put after `url` in an error message. `None` if requests to it use no proxy.
+    pub(crate) fn describe_proxy(&self, url: &Url) -> Option<String> {
+        let proxy = self.proxies.as_ref()?.intercept(&url.as_str().parse().ok()?)?;
+        // The matcher removes credentials only up to the first `@`, and a password may contain another.
+        let address = proxy.uri().authority()?.as_str().rsplit('@').next()?;
+        let scheme = url.scheme().to_ascii_uppercase();
+        Some(format!(
+            " through the proxy at {address} (set by {scheme}_PROXY or ALL_PROXY)"
+        ))
     }
 
     /// Sends a request that is safe to send twice.

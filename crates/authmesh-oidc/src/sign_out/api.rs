@@ -85,7 +85,10 @@ impl Api {
             None => request.header(CONTENT_LENGTH, 0),
         };
         let response = async { http.execute_repeatable(request.build()?).await }.await;
-        let mut response = response.map_err(|error| transport_failure(&error, template))?;
+        let mut response = response.map_err(|error| {
+            let proxy = http.describe_proxy(&call.url).unwrap_or_default();
+            transport_failure(&error, &format!("{template}{proxy}"))
+        })?;
         if response.status().is_success() {
             return Ok(Some(response));
         }
@@ -99,15 +102,15 @@ impl Api {
     }
 }
 
-fn transport_failure(error: &reqwest::Error, template: &Request) -> FailedAttempt {
+fn transport_failure(error: &reqwest::Error, target: &str) -> FailedAttempt {
     let (message, recovery) = if error.is_timeout() {
-        (format!("no response in time from {template}"), Recovery::Retry)
+        (format!("no response in time from {target}"), Recovery::Retry)
     } else if error.is_connect() {
         let cause = root_cause(error);
-        (format!("no connection to {template}: {cause}"), Recovery::Retry)
+        (format!("no connection to {target}: {cause}"), Recovery::Retry)
     } else {
         // The HTTP client (`execute_repeatable`) has already retried on a new connection.
-        (format!("the connection broke during {template}"), Recovery::None)
+        (format!("the connection broke during {target}"), Recovery::None)
     };
     let error = UpstreamError::new(UpstreamFault::Unreachable, message);
     FailedAttempt { error, recovery }
