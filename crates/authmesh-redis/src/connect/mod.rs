@@ -2,6 +2,7 @@
 
 mod names;
 mod rejection;
+mod resp3;
 mod scheme;
 mod tls;
 
@@ -20,6 +21,7 @@ use redis::{
     AsyncConnectionConfig, Client, Cmd, ConnectionAddr, IntoConnectionInfo, Pipeline, ProtocolVersion,
     RedisConnectionInfo, RedisError, RedisFuture, RedisResult, Value,
 };
+use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio_rustls::rustls::ClientConfig;
 use zeroize::Zeroizing;
@@ -104,7 +106,7 @@ async fn connect(
                 name_error.get_or_insert(error);
             }
             Err(error) if error.is_timeout() => return Err(timeout_error(config, address)),
-            Err(error) => return Err(diagnose(config, address, &peer, &error).await),
+            Err(error) => return Err(diagnose(&connector, address, &host, &peer, &error).await),
         }
     }
     Err(match name_error {
@@ -114,15 +116,19 @@ async fn connect(
 }
 
 /// Finds out why a connection failed. If the server accepted and then closed it, this probes the server for the reason.
-async fn diagnose(config: &RedisConfig, address: &Address, peer: &str, error: &RedisError) -> PortError {
+async fn diagnose(connector: &Connector, address: &Address, host: &str, peer: &str, error: &RedisError) -> PortError {
     let fallback = error::from_connect(peer, error);
     if matches!(fallback, PortError::Refused(_)) || error.is_connection_refusal() || !error.is_connection_dropped() {
         return fallback;
     }
-    let mut diagnosis = scheme::mismatch(address, config.tls).await;
-    if diagnosis.is_none() && !config.tls {
+    let uses_tls = connector.tls.is_some();
+    let mut diagnosis = scheme::mismatch(address, uses_tls).await;
+    if diagnosis.is_none() && !uses_tls {
         // Redis may send an error before it closes a connection.
         diagnosis = rejection::read(address).await;
+    }
+    if diagnosis.is_none() && connector.is_resp3_rejected(address, host).await {
+        return error::no_resp3(peer, "it answers PING, but closes the connection on HELLO");
     }
     diagnosis.unwrap_or(fallback)
 }
@@ -181,6 +187,17 @@ impl Connector {
         let (redis, driver) = MultiplexedConnection::new_with_config(&self.redis, stream, settings.clone()).await?;
         let driver = Some(Arc::new(AbortOnDrop(tokio::spawn(driver))));
         Ok(Connection { redis, driver })
+    }
+
+    async fn is_resp3_rejected(&self, address: &Address, host: &str) -> bool {
+        let probe = async {
+            std::io::Result::Ok(match &self.tls {
+                Some(tls) => resp3::is_rejected_by(tls::connect(address, host, tls, &self.tcp).await?).await,
+                None => resp3::is_rejected_by(TcpStream::connect((address.host.as_str(), address.port)).await?).await,
+            })
+        };
+        // Boxed, because the TLS stream would enlarge the future of every request.
+        Box::pin(probe).await.unwrap_or(false)
     }
 }
 

@@ -66,7 +66,7 @@ fn explain_missing_command(command: &str, details: &str) -> String {
 
 /// The words that follow "it has no command": the command's name or, inside a script, where Redis does not report the
 /// name, a description.
-fn missing_command(details: &str) -> Option<String> {
+pub(super) fn missing_command(details: &str) -> Option<String> {
     let message = details.to_ascii_lowercase();
     // Redis writes "Unknown Redis command", and Valkey "Unknown command".
     if message.starts_with("unknown ") && message.contains(" command called from script") {

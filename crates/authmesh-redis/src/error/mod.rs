@@ -119,11 +119,7 @@ pub(crate) fn from_connect(peer: &str, error: &RedisError) -> PortError {
                  redis.url"
             ));
         }
-        ErrorKind::RESP3NotSupported => {
-            return PortError::Refused(format!(
-                "{peer} does not support RESP3: authmesh needs Redis 7.0 or newer"
-            ));
-        }
+        ErrorKind::RESP3NotSupported => return no_resp3(peer, "it rejects HELLO"),
         _ if error.is_connection_refusal() => {
             "the connection was refused; check redis.url, and that Redis listens there".to_owned()
         }
@@ -139,6 +135,14 @@ pub(crate) fn from_connect(peer: &str, error: &RedisError) -> PortError {
         _ => error.category().to_owned(),
     };
     PortError::Unavailable(format!("{peer} cannot be reached: {reason}"))
+}
+
+/// The error for a peer that supports only RESP2. `evidence` says what the peer did.
+pub(crate) fn no_resp3(peer: &str, evidence: &str) -> PortError {
+    PortError::Refused(format!(
+        "{peer} does not support RESP3 ({evidence}): use Redis 7.0 or newer, directly or through a proxy that supports \
+         RESP3"
+    ))
 }
 
 /// The error for a peer that responds in another protocol.
@@ -213,6 +217,8 @@ pub(crate) fn refusal(peer: &str, code: &str, details: &str) -> PortError {
     let text = format!("{peer}: {}", advice::explain(code, details));
     match code {
         "OOM" => PortError::Full(text),
+        "NOPROTO" => no_resp3(peer, "it replied NOPROTO"),
+        _ if advice::missing_command(details).as_deref() == Some("HELLO") => no_resp3(peer, "it has no command HELLO"),
         // These conditions are temporary, whereas `Refused` needs an operator to change something.
         "CLUSTERDOWN" | "MASTERDOWN" | "READONLY" | "NOREPLICAS" | "MISCONF" => PortError::Unavailable(text),
         _ => PortError::Refused(text),

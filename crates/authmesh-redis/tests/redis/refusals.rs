@@ -8,7 +8,7 @@ use authmesh_redis::survey::{Missing, survey};
 use authmesh_redis::{ConnectError, RedisAdapter, RedisConfig};
 use authmesh_tests::certificates::Authority;
 use authmesh_tests::ports::Port;
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
 use crate::fixture::{commits, dropping, eventually, notifies_again, subscribe};
@@ -77,6 +77,38 @@ async fn the_reason_for_a_closed_connection_is_reported() {
         "-DENIED Redis is running in protected mode because protected mode is enabled and no password is set.\r\n";
     fails_with(greeting(protected).await, &["protected mode", "password"]).await;
     fails_with(greeting("HTTP/1.1 400 Bad Request\r\n\r\n").await, &["not Redis"]).await;
+}
+
+/// A proxy that answers `PING`. To anything else it sends `reply`, and closes the connection.
+async fn resp2_proxy(reply: &'static str) -> RedisConfig {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            tokio::spawn(async move {
+                let mut request = [0; 4096];
+                while let Ok(length) = client.read(&mut request).await
+                    && request[..length].ends_with(b"PING\r\n")
+                {
+                    let _ = client.write_all(b"+PONG\r\n").await;
+                }
+                // The client sends its setup as a pipeline of up to three commands.
+                let _ = client.write_all(reply.repeat(3).as_bytes()).await;
+            });
+        }
+    });
+    RedisConfig::new(&format!("redis://{address}")).unwrap()
+}
+
+#[tokio::test]
+async fn a_proxy_without_resp3_is_named() {
+    for reply in [
+        "",
+        "-NOPROTO unsupported protocol version\r\n",
+        "-ERR unknown command 'HELLO', with args beginning with: '3'\r\n",
+    ] {
+        fails_with(resp2_proxy(reply).await, &["does not support RESP3"]).await;
+    }
 }
 
 /// A TCP proxy without a backend accepts connections, and closes them or says nothing.
