@@ -47,7 +47,7 @@ pub(crate) fn run(
     tokens::check(settings, problems, warnings);
     routes::check(settings, problems, warnings);
     cache_api::check(settings, problems, warnings);
-    claims::check(settings, problems);
+    claims::check(settings, problems, warnings);
     warn_about_dangers(settings, warnings);
     token
 }

@@ -12,7 +12,7 @@ use crate::config::settings::preset;
 const CLAIM_HEADERS_SETTING: &str = "server.claim_headers";
 
 /// Rejects claim names that no issuer defines: the header would always be empty, or the route would reject all tokens.
-pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics) {
+pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
     let mut claim_names = BTreeSet::from([ClaimNames::ROLES.to_owned()]);
     for index in 0..settings.count("issuers") {
         let path = format!("issuers[{index}].claims");
@@ -22,7 +22,13 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics) {
         }
         let mut issuer_names = BTreeSet::new();
         let names = settings.list(&path).iter().filter_map(|text| text.split_once('='));
-        for (number, (name, _)) in names.enumerate() {
+        for (number, (name, pointer)) in names.enumerate() {
+            // RFC 6901 allows the empty name between two slashes, but tokens have no such claims.
+            if pointer.contains("//") {
+                let message = "will match nothing, because each \"/\" begins a nested claim. Within the name of a claim, \
+                               write \"~1\" for \"/\", as in \"roles=/https:~1~1example.com~1roles\".";
+                warnings.push(settings.location(&path), format!("{path}[{number}]"), message);
+            }
             if !issuer_names.insert(name) {
                 let message = "names a claim twice: use another name, or remove one.";
                 problems.push(settings.location(&path), format!("{path}[{number}]"), message);

@@ -16,6 +16,9 @@ use crate::config::engine::value_map::{ValueEntry, ValueMap};
 use crate::config::settings::catalog::{self, GROUPS, SETTINGS};
 use crate::config::settings::preset::Preset;
 
+const NO_FILE_ADVICE: &str = "no file was read, and no variable sets an issuer. Pass --config FILE or set \
+    AUTHMESH_CONFIG. To run without a file, set AUTHMESH_ISSUERS_0_URL and AUTHMESH_ISSUERS_0_AUDIENCE.";
+
 /// Where the value of a setting came from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
@@ -83,12 +86,14 @@ pub(crate) fn resolve(
         // With a token database, the node issues its own tokens, so it needs no `[[issuers]]` section.
         let is_own_issuer = group.name == "issuers" && resolver.resolved.is_set("tokens.database");
         if instances.len() < group.min && !is_own_issuer && !inputs.malformed.contains(group.name) {
-            let location = file.map_or(Location::Missing, |file| Location::File {
-                path: Arc::clone(&file.name),
-                line: None,
-                column: None,
-            });
-            resolver.problems.push(location, group.name, group.advice);
+            match file {
+                Some(file) => {
+                    let (path, line, column) = (Arc::clone(&file.name), None, None);
+                    let location = Location::File { path, line, column };
+                    resolver.problems.push(location, group.name, group.advice);
+                }
+                None => resolver.problems.push(Location::Missing, "", NO_FILE_ADVICE),
+            }
         }
         resolver.resolved.counts.insert(group.name, instances.len());
         for (index, section_location) in instances.iter().enumerate() {

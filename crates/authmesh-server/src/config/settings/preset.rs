@@ -141,10 +141,16 @@ fn describe_error(error: &PresetError) -> (String, String) {
             parameter,
             pattern,
             example,
-        } => (
-            parameter.clone(),
-            format!("must be {pattern}, such as \"{example}\", for the preset {preset}"),
-        ),
+        } => {
+            let mut message = format!("must be {pattern}, such as \"{example}\", for the preset {preset}");
+            if presets::Preset::named(preset).is_ok_and(|preset| preset.is_multi_tenant()) {
+                message.push_str(
+                    ". To accept several tenants, add one [[issuers]] section for each. Only the Rust SDK can accept \
+                     all tenants",
+                );
+            }
+            (parameter.clone(), message)
+        }
         PresetError::Missing {
             preset,
             parameter,

@@ -101,7 +101,7 @@ fn addresses() {
 fn issuers_are_checked() {
     Setup::new("").refuses(" issuers is missing: ");
     let no_file = Config::load(None, vars(&[])).unwrap_err().to_string();
-    assert!(no_file.starts_with("configuration: issuers is missing: "), "{no_file}");
+    assert!(no_file.starts_with("configuration: no file was read"), "{no_file}");
 
     file("[[issuers]]\nurl = \"https://login.example.com\"\naudience = \"x\"")
         .refuses("5: issuers[1].url is the same as issuers[0].url");

@@ -23,6 +23,15 @@ fn claims_have_names_and_places() {
 }
 
 #[test]
+fn a_claim_that_is_named_by_a_url_needs_escaped_slashes() {
+    let roles = |pointer: &str| file(&format!("claims = \"roles={pointer}\""));
+    roles("/https://example.com/roles").warns("4: issuers[0].claims[0] will match nothing");
+    for pointer in ["/https:~1~1example.com~1roles", "/realm_access/roles"] {
+        assert_eq!(roles(pointer).warnings(&[]), [""; 0]);
+    }
+}
+
+#[test]
 fn headers_and_routes_use_names_that_an_issuer_has() {
     let issuer = "claims = \"tenant=/org\"\n";
     let server = |headers: &str| file(&format!("{issuer}[server]\nclaim_headers = {headers}"));

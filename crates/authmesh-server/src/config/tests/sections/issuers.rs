@@ -103,6 +103,15 @@ fn explicit_settings_override_the_preset() {
 }
 
 #[test]
+fn several_tenants_need_a_section_each() {
+    let entra = |tenant: &str| format!("preset = {{ name = \"entra\", tenant = \"{tenant}\" }}\n");
+    preset(&entra("organizations")).refuses_with(&[], "add one [[issuers]] section for each");
+    let [first, second] = [1, 2].map(|number| entra(&format!("8eaef023-2b34-4da1-9baa-8bc8c9d6a49{number}")));
+    let both = preset(&format!("{first}[[issuers]]\naudience = \"orders-api\"\n{second}"));
+    assert_eq!(both.loaded(&[]).config.issuers.len(), 2);
+}
+
+#[test]
 fn preset_problems_are_reported_once() {
     preset("[issuers.preset]\nname = \"auth1\"")
         .refuses("4: issuers[0].preset.name is not a preset. Available: oidc, auth0, ");
