@@ -1,6 +1,7 @@
 //! The log and `token explain` name the cause of a rejection.
 
 use authmesh_tests::client::REQUEST_TIMEOUT;
+use authmesh_tests::ports::Port;
 use authmesh_tests::{forge, raw};
 use serde_json::{Value, json};
 
@@ -180,4 +181,33 @@ async fn oversized_headers_get_a_reason_and_a_log_line() {
         }
         assert_has(&log_line(&mut node, "headers-too-large").await, &[limit]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_audience_is_shown_with_the_accepted_ones() {
+    let idp = IdpDouble::start().await;
+    let signed = idp.token_with(json!({ "sub": "alice", "aud": "account" }));
+    idp.activate("opaque", json!({ "sub": "alice", "aud": "account" }));
+    for (issuer, token) in [("", signed.as_str()), (INTROSPECTION, "opaque")] {
+        let (_, text) = explain(&start(&idp, issuer, "").await, &[], token);
+        assert_has(&text, &["rejected: wrong_audience", "accepts  orders-api"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failing_outbound_proxy_is_named_without_its_password() {
+    let (idp, closed_port) = (IdpDouble::start().await, Port::reserve());
+    let proxy = closed_port.address();
+    let settings = NodeSettings {
+        shell: &format!("HTTP_PROXY=http://me:p@hunter2@{proxy} NO_PROXY= exec \"$@\""),
+        unready: true,
+        ..NodeSettings::default()
+    };
+    let node = Authmesh::start_with_settings(&idp.issuer(), settings).await;
+    let (_, text) = explain(&node, &[], &idp.token("alice"));
+    assert_has(
+        &text,
+        &[&format!("through the proxy at {proxy}"), "HTTP_PROXY", "NO_PROXY"],
+    );
+    assert!(!text.contains("hunter2"), "{text}");
 }

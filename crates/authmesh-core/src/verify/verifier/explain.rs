@@ -43,6 +43,8 @@ pub struct Explanation {
     pub issuer: Option<ExplainedIssuer>,
     /// The issuers and issuer templates that the policy accepts. Empty unless it rejects the token's issuer.
     pub accepted_issuers: Vec<String>,
+    /// The audiences that the policy accepts for the token's issuer. Empty unless it rejects the token's audience.
+    pub accepted_audiences: Vec<String>,
     /// The signing key that the token's header names.
     pub key: Option<ExplainedKey>,
     /// The token's timestamps. They may be forged unless the token is accepted.
@@ -56,6 +58,14 @@ pub struct Explanation {
     pub recheck: Option<ExplainedRecheck>,
     /// The revocation that covers the token.
     pub revoked: Option<ExplainedMark>,
+}
+
+impl Explanation {
+    fn add_accepted_audiences(&mut self, rules: &crate::Rules) {
+        if self.code == Some(VerifyError::WrongAudience.code()) {
+            self.accepted_audiences = rules.audiences().unwrap_or_default().to_vec();
+        }
+    }
 }
 
 /// Whether a node would accept a token.
@@ -214,6 +224,7 @@ impl Verifier {
             blind_for_seconds: blind_for.map(|duration| duration.as_secs()),
             issuer: None,
             accepted_issuers: Vec::new(),
+            accepted_audiences: Vec::new(),
             key: None,
             time: None,
             binding: binding.map(|binding| ExplainedBinding {
@@ -247,6 +258,7 @@ impl Verifier {
             keys_age_seconds: None,
             generation: None,
         });
+        explanation.add_accepted_audiences(query.rules);
         let is_inactive = explanation.code == Some(VerifyError::Inactive.code());
         // If the provider reports all tokens as inactive, `trouble` already says what to check.
         if is_inactive && !status.all_inactive {
@@ -310,6 +322,7 @@ impl Verifier {
             && let Some(configured_issuer) = self.shared.find_issuer(url)
             && let Some(rules) = self.rules_for(url, &configured_issuer)
         {
+            explanation.add_accepted_audiences(rules);
             // `None` if the issuer matches a template, but this node has not loaded its keys yet.
             let issuer = self.shared.issuer(url);
             let status = issuer.as_ref().map(|issuer| issuer.status(now.boot));

@@ -143,6 +143,9 @@ struct Explanation {
     /// The issuers that the node accepts. Empty unless it rejects the token's issuer.
     #[serde(default)]
     accepted_issuers: Vec<String>,
+    /// The audiences that the node accepts. Empty unless it rejects the token's audience.
+    #[serde(default)]
+    accepted_audiences: Vec<String>,
     key: Option<KeyDetails>,
     time: Option<TimeDetails>,
     binding: Option<Binding>,
@@ -247,6 +250,9 @@ impl Explanation {
                 row(io.stdout, "subject", subject)?;
             }
             row(io.stdout, "audience", &claims.audience)?;
+        }
+        if !self.accepted_audiences.is_empty() {
+            row(io.stdout, "accepts", &sanitize(&self.accepted_audiences.join(", ")))?;
         }
         if let Some(key) = &self.key {
             let has_jwks = |issuer: &IssuerDetails| issuer.known && issuer.keys_age_seconds.is_some();
