@@ -31,9 +31,9 @@ pub struct Member {
     pub node: String,
     /// The ID of this run of the member, in hexadecimal. It changes at every restart.
     pub incarnation: String,
-    /// The member's address. Empty if the member has no listener, or is known only through gossip.
+    /// The member's address. Empty if the member has no listener, or this node has never read its registration.
     pub address: String,
-    /// The member's version of authmesh. Empty if the member is known only through gossip.
+    /// The member's version of authmesh. Empty if this node has never read the member's registration.
     pub version: String,
     /// Seconds since the member's registration in Redis last changed, by this node's clock. Members renew their
     /// registration every 10 s. 0 if the member is known only through gossip.
@@ -61,6 +61,15 @@ pub struct Member {
     #[cfg_attr(feature = "schemars", schemars(with = "Option<figures::FiguresJson>"))]
     pub figures: Option<Figures>,
 }
+
+/// What a member's registration says about it, and gossip does not.
+#[derive(Debug, Clone, Default)]
+pub(super) struct MemberDetails {
+    address: String,
+    version: String,
+}
+
+pub(super) type DetailsByOrigin = BTreeMap<Origin, MemberDetails>;
 
 impl Node {
     /// Records the time that Redis reported for a request sent at `sent_at`. Logs changes of the clock skew.
@@ -107,6 +116,11 @@ impl Node {
             }
         }
         if let Some(port) = self.gossip().filter(|_| self.ports.has_log) {
+            let details = members.records.iter().map(|(origin, record)| {
+                let (address, version) = (record.address.clone(), record.version.clone());
+                (*origin, MemberDetails { address, version })
+            });
+            *self.member_details.lock() = details.collect();
             let others = members.records.iter().filter(|(origin, _)| *origin != self.origin);
             let peers = others.map(|(origin, record)| Peer {
                 origin: *origin,
@@ -197,11 +211,23 @@ impl Node {
         let own_evidence = (!gossip.forgotten()).then_some(now);
         for (peer, is_up, evidence) in gossip.members().chain([(this_peer, true, own_evidence)]) {
             let is_self = peer.origin == self.origin;
+            let MemberDetails { address, version } = match is_self {
+                true => MemberDetails {
+                    address: self.address.clone(),
+                    version: env!("CARGO_PKG_VERSION").into(),
+                },
+                false => self
+                    .member_details
+                    .lock()
+                    .get(&peer.origin)
+                    .cloned()
+                    .unwrap_or_default(),
+            };
             let member = members.entry(peer.origin).or_insert_with(|| Member {
                 node: peer.name.clone(),
                 incarnation: hex::encode(peer.origin.0),
-                address: if is_self { self.address.clone() } else { String::new() },
-                version: if is_self { env!("CARGO_PKG_VERSION") } else { "" }.into(),
+                address,
+                version,
                 age_seconds: 0,
                 live: false,
                 this: is_self,

@@ -97,6 +97,8 @@ pub(crate) struct Node {
     pub(crate) counters: Counters,
     /// The statistics that the node publishes for operators, such as request rates.
     figures: Mutex<Figures>,
+    /// The members' details from the last read of their registrations, for an outage of Redis.
+    member_details: Mutex<members::DetailsByOrigin>,
     /// Latency histograms. Set if metrics are enabled.
     timings: OnceLock<Timings>,
     /// Events and errors that wait to be logged.
@@ -196,6 +198,7 @@ impl Node {
             extensions: parts.extensions,
             counters: Counters::default(),
             figures: Mutex::default(),
+            member_details: Mutex::default(),
             timings: OnceLock::new(),
             reports: Reports::default(),
             rotation: rotation::Rotation::default(),
