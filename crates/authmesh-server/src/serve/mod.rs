@@ -6,7 +6,7 @@
 //   routing:  routes, path_aliases, method_overrides, resources, original, interpretations
 //   listener: accept, idle, header_limit, slots, service, startup, wake
 //   node:     bootstrap, sign_out, mesh, issuer, token_table, database, state_dir, redis_note
-//   observe:  rejection_log, logging, trail, telemetry
+//   observe:  rejection_log, logging, trail, telemetry, followers
 //   base:     credential, reload, replies, limits, peer, error
 
 /// Starts and stops the server.
@@ -63,6 +63,7 @@ mod node {
 
 /// Logs, the audit trail, metrics and traces.
 mod observe {
+    pub(crate) mod followers;
     pub(crate) mod logging;
     pub(crate) mod rejection_log;
     pub(crate) mod telemetry;

@@ -81,7 +81,10 @@ async fn guard(State(app): SharedState, request: Request, next: Next) -> Respons
         let timed_out = |_| Problem::new(problem::TIMED_OUT, "the request timed out").into_response();
         return no_store(response.unwrap_or_else(timed_out));
     }
-    let detail = "the cache API requires its own credential: send `Authorization: Bearer <cache_api.token>`";
+    let detail = match bearer(request.headers()) {
+        Some(_) => "the credential is not this node's cache_api.token",
+        None => "the cache API requires its own credential: send `Authorization: Bearer <cache_api.token>`",
+    };
     let response = Problem::new(problem::CACHE_CREDENTIAL, detail).into_response();
     no_store(with_challenge(response, "Bearer realm=\"authmesh cache\""))
 }

@@ -38,6 +38,9 @@ pub(crate) struct RouteRule {
 #[derive(Debug)]
 pub(crate) struct Routes {
     rules: Vec<RouteRule>,
+    /// The settings from which `rules` were built, for the admin API.
+    pub(crate) configured: Vec<Route>,
+    pub(crate) fallback: Route,
     /// Whether any rule depends on the path. Otherwise, the path is ignored.
     differ_by_path: bool,
     /// Whether any rule depends on the method. Otherwise, method overrides are ignored.
@@ -62,7 +65,8 @@ impl Routes {
         guard: impl Fn(Verifier) -> Guard,
     ) -> Result<Self, ServeError> {
         let base_verifier = mesh.verifier();
-        let routes = [routes, &[fallback]].concat();
+        let configured = routes.to_vec();
+        let routes = [routes, std::slice::from_ref(&fallback)].concat();
         let canonical_index = |route: &Route| {
             routes
                 .iter()
@@ -86,6 +90,8 @@ impl Routes {
             differ_by_path: routes.iter().any(|route| route.path != "/"),
             differ_by_method: rules.iter().any(|rule| !rule.methods.is_empty()),
             rules,
+            configured,
+            fallback,
             resources,
             modes: path_aliases::modes(ignore_case),
             default_path: None,

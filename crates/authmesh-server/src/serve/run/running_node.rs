@@ -62,7 +62,7 @@ impl RunningNode {
             tokio::spawn(history.clone().record(mesh.clone(), stop.clone()));
             let mut router = admin::router(sign_out.clone(), access, history, files, limits);
             if let Some(state) = forward_state {
-                // `/v1/explain` needs the route policies of forward auth.
+                // The admin API shows the routes and followers, and explains tokens by the routes.
                 router = router.layer(Extension(state));
             }
             serve(socket, router, limits.other_connections);

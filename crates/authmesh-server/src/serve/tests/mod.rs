@@ -73,9 +73,10 @@ impl World {
             .unwrap();
         assert!(mesh.wait_for_keys(Duration::from_secs(5)).await);
         let settings = ForwardSettings::from_config(&config, &mesh).unwrap();
+        let forward = super::api::forward::service(service_for(&mesh), settings, metrics, Limits::default());
         Self {
-            forward: super::api::forward::service(service_for(&mesh), settings, metrics, Limits::default()).router,
-            admin: admin_api(mesh.clone(), CREDENTIAL),
+            admin: admin_api(mesh.clone(), CREDENTIAL).layer(axum::Extension(forward.fast_path().unwrap())),
+            forward: forward.router,
             issuer,
             cluster,
             mesh,

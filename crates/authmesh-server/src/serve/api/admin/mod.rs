@@ -2,6 +2,7 @@
 
 pub(crate) mod auth;
 mod cache;
+mod forward_auth;
 mod keys;
 mod members;
 mod observations;
@@ -31,6 +32,7 @@ use super::rest::problem::{self, Problem};
 use super::tokens::{Caller, TokensState};
 use crate::config::Role;
 use crate::serve::Limits;
+use crate::serve::base::credential::bearer;
 use crate::serve::base::peer::PeerAddr;
 use crate::serve::base::reload::WatchedFiles;
 use crate::serve::base::replies::{no_store, with_challenge};
@@ -127,8 +129,13 @@ async fn guard(State(app): State<AdminState>, request: Request, next: Next) -> R
     if let Some(sender) = app.access.sender(&request) {
         return no_store(authorize_and_run(&app, sender, request, next).await);
     }
-    audit::log_rejected_request(&app.node.mesh, &request);
-    let detail = "the admin API requires an admin credential: send `Authorization: Bearer <admin token>`";
+    if !app.access.is_sign_in_check(&request) {
+        audit::log_rejected_request(&app.node.mesh, &request);
+    }
+    let detail = match bearer(request.headers()) {
+        Some(_) => "the credential is neither this node's admin token nor an operator's credential",
+        None => "the admin API requires an admin credential: send `Authorization: Bearer <admin token>`",
+    };
     let response = Problem::new(problem::ADMIN_CREDENTIAL, detail).into_response();
     no_store(with_challenge(response, "Bearer realm=\"authmesh admin\""))
 }

@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use super::auth::sessions;
 use super::revocations::requests::MAX_DEADLINE;
 use super::revocations::{self, bulk, list};
-use super::{AdminState, cache, keys, members, observations, reports, verdicts, warm};
+use super::{AdminState, cache, forward_auth, keys, members, observations, reports, verdicts, warm};
 use crate::config::Role::{self, Admin, Read};
 use crate::serve::api::rest::endpoint::{Endpoint, Permission, endpoints};
 use crate::serve::api::rest::handler_types::OpenApiJson;
@@ -66,6 +66,12 @@ pub(super) fn endpoints() -> Vec<Endpoint<AdminState>> {
 
         /// Returns the 1,000 most recent audit events and rejected requests of this process.
         GET "/v1/trail", Read, reports::trail;
+
+        /// Lists the routes that this node has loaded, in the order in which they are matched.
+        GET "/v1/routes", Read, forward_auth::routes;
+
+        /// Lists the followers whose revocation streams are open on this node.
+        GET "/v1/followers", Read, forward_auth::followers;
 
         /// Lists the members of the cluster that are registered in Redis or known through gossip.
         GET "/v1/members" as members, Read, members::list, problems [STORE];

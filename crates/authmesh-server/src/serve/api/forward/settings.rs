@@ -24,7 +24,7 @@ pub(crate) struct ForwardSettings {
     pub(super) public_origins: Vec<String>,
     /// The header in which the proxy forwards the client's TLS certificate.
     pub(super) cert_header: Option<HeaderName>,
-    pub(super) routes: Routes,
+    pub(crate) routes: Routes,
     /// The services that may call `/introspect`, `/revoke` and `/follow` (the stream of revocations).
     pub(super) clients: Clients,
 }

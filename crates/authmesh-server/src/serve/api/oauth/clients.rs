@@ -94,10 +94,10 @@ impl Clients {
         !self.followers.is_empty()
     }
 
-    pub(super) fn authenticate_follower(&self, headers: &HeaderMap) -> Result<(), ClientAuthError> {
+    pub(super) fn authenticate_follower(&self, headers: &HeaderMap) -> Result<String, ClientAuthError> {
         let (name, secret) = parse_basic(headers)?.ok_or(ClientAuthError::Unauthorized("no client credentials"))?;
         let decoy = self.followers.values().next();
-        check_secret(self.followers.get(&name), decoy, &secret)
+        check_secret(self.followers.get(&name), decoy, &secret).map(|()| name)
     }
 
     /// Authenticates a client by the credentials in the `Authorization` header or in the form.

@@ -34,9 +34,10 @@ pub(super) async fn not_configured() -> Response {
 }
 
 pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request) -> Response {
-    if let Err(error) = app.clients.authenticate_follower(request.headers()) {
-        return error.to_response(&app.node.mesh, PATH, request.extensions().get::<PeerAddr>());
-    }
+    let name = match app.clients.authenticate_follower(request.headers()) {
+        Ok(name) => name,
+        Err(error) => return error.to_response(&app.node.mesh, PATH, request.extensions().get::<PeerAddr>()),
+    };
     if request.uri().query() != Some("v=1") {
         let description = "this node supports only version 1 of the follow protocol: send `GET /follow?v=1`";
         return oauth_error(StatusCode::BAD_REQUEST, "invalid_request", description);
@@ -54,6 +55,8 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
     let Some(permit) = app.endpoint_metrics.try_admit_long_request() else {
         return unavailable(RETRY_AFTER, "this node has too many followers: connect to another node");
     };
+    let address = request.extensions().get().map(|PeerAddr(address)| *address);
+    let listing = app.endpoint_metrics.followers.add(&name, address);
     let (sender, receiver) = mpsc::channel(1);
     tokio::spawn(async move {
         while let Some(message) = stream.next().await {
@@ -63,7 +66,7 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
                 break;
             }
         }
-        drop(permit);
+        drop((permit, listing));
     });
     let headers = [
         (CONTENT_TYPE, "text/event-stream"),

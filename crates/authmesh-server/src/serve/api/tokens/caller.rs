@@ -156,8 +156,13 @@ impl CallerError {
             let address = PeerAddr::for_audit(request);
             tracing::warn!(target: "authmesh::audit", reason, from = address, "rejected a request to the token records API");
         }
-        let detail = "this API requires a service's API key: send `Authorization: Bearer <key>`. Create a key with \
-            `authmesh tokens create`";
+        let detail = match bearer(request.headers()) {
+            Some(_) => "the credential is not a valid API key of a service. Create a key with `authmesh tokens create`",
+            None => {
+                "this API requires a service's API key: send `Authorization: Bearer <key>`. Create a key with \
+                 `authmesh tokens create`"
+            }
+        };
         let response = Problem::new(problem::TOKEN_CREDENTIAL, detail).into_response();
         with_challenge(response, "Bearer realm=\"authmesh tokens\"")
     }

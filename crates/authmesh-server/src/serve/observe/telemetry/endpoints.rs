@@ -8,6 +8,8 @@ use opentelemetry::KeyValue;
 use opentelemetry::metrics::{AsyncInstrumentBuilder, Meter};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::serve::observe::followers::ConnectedFollowers;
+
 /// Maximum number of long-lived requests: long polls (`/introspect` with `wait`) and revocation streams (`/follow`).
 const MAX_LONG_POLLS: usize = 4096;
 /// There is one counter for each HTTP status from 100 to 599.
@@ -35,6 +37,7 @@ pub(crate) struct EndpointMetrics {
     /// By endpoint and status.
     counts: Box<[[AtomicU64; STATUS_COUNT]]>,
     long_polls: Arc<Semaphore>,
+    pub(crate) followers: ConnectedFollowers,
 }
 
 impl EndpointMetrics {
@@ -45,6 +48,7 @@ impl EndpointMetrics {
             node: node.to_owned(),
             counts: LABELS.iter().map(|_| zeros()).collect(),
             long_polls: Arc::new(Semaphore::new(MAX_LONG_POLLS)),
+            followers: ConnectedFollowers::default(),
         });
         let weak = Arc::downgrade(&endpoints);
         with_metadata(meter.u64_observable_counter("authmesh.requests"))

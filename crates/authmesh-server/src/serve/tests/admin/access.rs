@@ -1,5 +1,6 @@
 //! Tests operators, their roles, and browser sessions.
 
+use crate::serve::tests::logs::CapturedLog;
 use crate::serve::tests::*;
 
 const READER: &str = "the-credential-of-a-dashboard";
@@ -75,6 +76,35 @@ async fn a_session_counts_only_for_the_status_page() {
 
     assert_eq!(status("DELETE", "/v1/session", &[cookie]).await, 204);
     assert_eq!(status("GET", "/v1/stats", &[cookie, page]).await, 401);
+}
+
+#[tokio::test]
+async fn a_wrong_credential_is_told_from_a_missing_one() {
+    let (_, router) = with_operators().await;
+    for (headers, start) in [
+        (&[][..], "the admin API requires"),
+        (&[("Authorization", "Bearer wrong")], "the credential is neither"),
+    ] {
+        let problem = json_body(call(&router, "GET", "/v1/stats", headers, "").await).await;
+        assert!(problem["detail"].as_str().unwrap().starts_with(start), "{problem}");
+    }
+}
+
+#[tokio::test]
+async fn only_the_check_of_the_sign_in_page_is_not_audited() {
+    let (_, router) = with_operators().await;
+    let page = ("X-Authmesh-Page", "1");
+    for (path, headers, is_audited) in [
+        ("/v1/session", &[page][..], false),
+        ("/v1/session", &[page, ("Authorization", "Bearer wrong")], true),
+        ("/v1/session", &[], true),
+        ("/v1/stats", &[page], true),
+    ] {
+        let (log, _guard) = CapturedLog::begin();
+        assert_eq!(call(&router, "GET", path, headers, "").await.status(), 401);
+        let has_warning = log.text().contains("rejected a request to the admin API");
+        assert_eq!(has_warning, is_audited, "{path} {headers:?}");
+    }
 }
 
 #[tokio::test]

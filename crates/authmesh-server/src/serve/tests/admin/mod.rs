@@ -8,5 +8,6 @@ mod members;
 mod misses;
 mod observations;
 mod openapi;
+mod routes;
 mod sign_outs;
 mod warm;

@@ -70,6 +70,27 @@ impl EventStream {
     }
 }
 
+#[tokio::test]
+async fn a_follower_is_listed_while_its_stream_is_open() {
+    let fixture = FollowFixture::new().await;
+    let names = async || {
+        let listed = fixture.world.get("/v1/followers").await.1;
+        let followers = listed["followers"].as_array().unwrap().iter();
+        followers.map(|follower| follower["name"].clone()).collect::<Vec<_>>()
+    };
+    assert_eq!(fixture.get("/follow?v=1", "stock-api", "wrong").await.status(), 401);
+    let streams = [fixture.follow().await, fixture.follow().await];
+    assert_eq!(names().await, ["orders-api", "orders-api"]);
+    drop(streams);
+    let closing = async {
+        while !names().await.is_empty() {
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
+    };
+    let result = tokio::time::timeout(std::time::Duration::from_secs(30), closing).await;
+    result.expect("closed streams leave the list");
+}
+
 fn marks(messages: &[Value]) -> Vec<&Value> {
     let lists = messages.iter().filter_map(|message| message["marks"].as_array());
     lists.flatten().collect()

@@ -122,6 +122,13 @@ impl AdminAccess {
         is_open.then(|| self.find_sender(session.credential.expose()))?
     }
 
+    /// Whether a status page that has just been opened checks for a session, and presents no credential of any kind.
+    pub(crate) fn is_sign_in_check(&self, request: &Request) -> bool {
+        let headers = request.headers();
+        let has_credential = headers.contains_key(AUTHORIZATION) || self.session_id(headers).is_some();
+        request.uri().path() == "/v1/session" && is_from_status_page(headers) && !has_credential
+    }
+
     fn find_sender(&self, presented: &str) -> Option<Sender> {
         // Compare with every credential, so that the timing does not reveal which one matched.
         self.credentials.read().all().fold(None, |matched, (sender, secret)| {
