@@ -33,6 +33,8 @@ try {
 
   // A cache that an operator has turned off shows.
   await ask("cache/limit", { max_age_seconds: 0, for_seconds: 600 });
+  await page.getByText("cache limited to 0 s").waitFor();
+  await page.getByRole("navigation").getByRole("link", { name: "Cache misses" }).click();
   await page.getByText("this node verifies every token on every request").waitFor();
 
   // In an emergency, all caches are emptied from here.
@@ -77,7 +79,7 @@ try {
   assert.equal(await page.getByLabel("Token").inputValue(), "");
 
   // Which client costs most? And how are the others?
-  await page.getByRole("link", { name: "Cache misses" }).click();
+  await page.getByRole("navigation").getByRole("link", { name: "Cache misses" }).click();
   await page.getByText("of all cache misses").waitFor();
   await page.getByRole("link", { name: "Nodes" }).click();
   await page.getByText("2 of 2 nodes are live").waitFor();

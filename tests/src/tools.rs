@@ -13,11 +13,12 @@ const DEBIAN_RELEASE: &str = "bookworm";
 const DEBIAN_PACKAGES: &str = "--include=ca-certificates,systemd";
 const NPM_LOCK_FILE: &str = include_str!("../npm/package-lock.json");
 const NPM_MANIFEST: &str = include_str!("../npm/package.json");
-const NODE_SCRIPTS: [(&str, &str); 7] = [
+const NODE_SCRIPTS: [(&str, &str); 8] = [
     ("browser.mjs", include_str!("../npm/browser.mjs")),
     ("client.mjs", include_str!("../npm/client.mjs")),
     ("idp.mjs", include_str!("../npm/idp.mjs")),
     ("keys.mjs", include_str!("../npm/keys.mjs")),
+    ("layout.mjs", include_str!("../npm/layout.mjs")),
     ("page.mjs", include_str!("../npm/page.mjs")),
     ("receipts.mjs", include_str!("../npm/receipts.mjs")),
     ("views.mjs", include_str!("../npm/views.mjs")),

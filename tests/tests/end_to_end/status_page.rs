@@ -47,6 +47,12 @@ async fn run_script(name: &str, setup: &Value) -> Result<(), String> {
     output.status.success().then_some(()).ok_or_else(error)
 }
 
+fn process_id(redis: &RedisServer) -> u32 {
+    let info = redis.cli(&["INFO", "server"]);
+    let id = info.lines().find_map(|line| line.strip_prefix("process_id:"));
+    id.unwrap().trim().parse().unwrap()
+}
+
 /// Revokes in the page of a node. `receipts.mjs` describes the steps. `SCREENSHOTS` names a folder for pictures.
 async fn check_receipts(node: &Authmesh, steps: Value) {
     let (url, screenshots) = (
@@ -109,9 +115,6 @@ async fn the_page_is_green_only_for_a_complete_sign_out() {
         a.verify(token).await.expect(200, "before");
     }
 
-    let redis_info = redis.cli(&["INFO", "server"]);
-    let redis_id = redis_info.lines().find_map(|line| line.strip_prefix("process_id:"));
-    let redis_id: u32 = redis_id.unwrap().trim().parse().unwrap();
     let steps = json!([
         { "target": "jti", "value": "token-1", "issuer": web, "colour": "green", "says": ["on all nodes"] },
         {
@@ -135,7 +138,7 @@ async fn the_page_is_green_only_for_a_complete_sign_out() {
             "colour": "amber", "says": ["have not confirmed", "missing"],
         },
         {
-            "freeze": redis_id, "target": "jti", "value": "frozen-redis", "issuer": web,
+            "freeze": process_id(&redis), "target": "jti", "value": "frozen-redis", "issuer": web,
             "colour": "red", "says": ["is incomplete", "not yet confirmed"],
         },
     ]);
@@ -143,4 +146,73 @@ async fn the_page_is_green_only_for_a_complete_sign_out() {
     for (token, status) in tokens.iter().zip([200, 401, 401]) {
         a.verify(token).await.expect(status, "after");
     }
+}
+
+const ROUTES: &str = r#"
+[[routes]]
+host = "payments.eu-central.example.com"
+path = "/v2/merchants/refunds"
+methods = ["POST", "PUT", "DELETE"]
+scopes = ["payments:write"]
+roles_any = ["finance-approver", "administrator"]
+sensitive = true
+max_age = "30s"
+
+[[routes]]
+path = "/docs"
+access = "public"
+"#;
+
+/// `layout.mjs` causes a day's ordinary events, and then stops Redis. `SCREENSHOTS` names a folder for pictures.
+#[tokio::test(flavor = "multi_thread")]
+async fn every_view_fits_a_phone_and_a_desktop() {
+    tools::require("chromium");
+    let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
+    let (folder, gossip_ports) = (TempDir::new().unwrap(), [Port::reserve(), Port::reserve()]);
+    let (ring, redis_urls, issuer) = (key_ring(folder.path()), [redis.url()], idp.issuer());
+    let tenant = "https://login.microsoftonline.com/8eaef023-2b34-4da1-9baa-8bc8c9d6a490/v2.0";
+    let second_issuer = format!(
+        "[[issuers]]\nurl = {tenant:?}\naudience = \"orders-api\"\njwks_url = {:?}\n\
+         claims = [\"tenant=/client_id\", \"username=/sub\"]\n",
+        idp.jwks_url()
+    );
+    let start = async |node, gossip: &Port| {
+        let settings = NodeSettings {
+            node,
+            redis: &redis_urls,
+            key_ring: ring.to_str().unwrap(),
+            server: "followers = [\"orders-api\"]\n",
+            issuer: &second_issuer,
+            more: &format!("\n[gossip]\nbind = \"{}\"\n{ROUTES}", gossip.address()),
+            ..NodeSettings::default()
+        };
+        Authmesh::start_with_settings(&issuer, settings).await
+    };
+    let a = start("authmesh-7c9f8d6b54-x2kqp", &gossip_ports[0]).await;
+    let b = start("authmesh-7c9f8d6b54-m8zrt", &gossip_ports[1]).await;
+    for node in [&a, &b] {
+        eventually("the nodes have accepted each other", async || {
+            let gossip = &node.admin_json("/v1/health").await["gossip"];
+            gossip["members"] == 1 && gossip["coherent_by_gossip"] == true
+        })
+        .await;
+    }
+    let clients = ["storefront-web", "3f1c9a52-7be4-4d0e-9a41-6c2f0d8e5b77", "mobile-app"];
+    let token = |user: usize| json!({ "sub": format!("user-{user}"), "iss": tenant, "client_id": clients[user % 3] });
+    let (code, secret, error) = a.command(&["client-secret", "orders-api", "--follower"]);
+    assert_eq!(code, 0, "{error}");
+    let setup = json!({
+        "url": format!("http://{}", a.admin_address()),
+        "credential": ADMIN_TOKEN,
+        "forwardAuth": format!("http://{}", a.address()),
+        "follower": format!("orders-api:{}", secret.trim()),
+        "issuer": tenant,
+        "tokens": (0..20).map(|user| idp.token_with(token(user))).collect::<Vec<_>>(),
+        "wrongAudience": idp.token_with(json!({ "sub": "alice", "iss": tenant, "aud": "account" })),
+        "redis": process_id(&redis),
+        "peerAddress": b.address(),
+        "screenshots": std::env::var("SCREENSHOTS").ok(),
+    });
+    let result = run_script("layout.mjs", &setup).await;
+    result.unwrap_or_else(|error| panic!("{error}"));
 }

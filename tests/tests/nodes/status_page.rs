@@ -167,7 +167,7 @@ async fn an_open_status_page_costs_little_and_stays_responsive() {
         );
     }
     assert_eq!(measured.errors, Vec::<String>::new());
-    assert_eq!(measured.views.len(), 7);
+    assert_eq!(measured.views.len(), 8);
     let is_optimized = !tools::authmesh_binary().iter().any(|folder| folder == "debug");
     let share = if is_optimized { SHARE } else { SHARE * UNOPTIMIZED };
     for (name, view) in &measured.views {

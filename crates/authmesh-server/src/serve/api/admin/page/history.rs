@@ -26,13 +26,19 @@ const MAX_CHECKPOINTS: usize = 6;
 pub(crate) struct Sample {
     /// Seconds since the Unix epoch.
     at: u64,
-    // Requests by outcome, in this order: L1 hits, full verifications, L2 hits, rejections, and 503 responses.
+    // Token checks by outcome, in this order: L1 hits, full verifications, L2 hits, stale-serve, rejections, and 503
+    // responses.
     hits: u64,
     verified: u64,
     l2: u64,
+    stale: u64,
     refused: u64,
     could_not_answer: u64,
+    /// Unlike `refused`, this includes requests without a token, and those whose token does not satisfy the route.
+    rejected_requests: u64,
     key_fetches: u64,
+    /// Calls to introspection and userinfo endpoints.
+    provider_calls: u64,
     // The current sizes of L1 (verdicts, and entries of general caches) and of the revocation table (`marks`).
     verdict_bytes: u64,
     entry_bytes: u64,
@@ -134,9 +140,12 @@ impl HistoryState {
             hits: counts.hits + counts.blind_hits,
             verified: counts.verified + counts.blind_verified,
             l2: counts.l2,
+            stale: counts.stale,
             refused: counts.refused + counts.revoked,
             could_not_answer: counts.could_not_ask + counts.blind_denied,
+            rejected_requests: stats.refusals.values().sum(),
             key_fetches: counts.key_fetches_ok + counts.key_fetches_failed,
+            provider_calls: counts.upstream_active + counts.upstream_inactive + counts.upstream_failed,
             verdict_bytes: stats.verdict_bytes,
             entry_bytes: stats.entry_bytes,
             marks: stats.marks,

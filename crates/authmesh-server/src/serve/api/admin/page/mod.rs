@@ -33,9 +33,11 @@ files! {
     "misses.js": "text/javascript; charset=utf-8",
     "nodes.js": "text/javascript; charset=utf-8",
     "issuers.js": "text/javascript; charset=utf-8",
+    "problems.js": "text/javascript; charset=utf-8",
     "receipt.js": "text/javascript; charset=utf-8",
     "refused.js": "text/javascript; charset=utf-8",
     "revocations.js": "text/javascript; charset=utf-8",
+    "routes.js": "text/javascript; charset=utf-8",
     "target.js": "text/javascript; charset=utf-8",
     "trail.js": "text/javascript; charset=utf-8",
 }

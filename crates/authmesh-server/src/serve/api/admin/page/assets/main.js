@@ -7,10 +7,20 @@ import nodes from "./nodes.js";
 import overview from "./overview.js";
 import refused from "./refused.js";
 import revocations from "./revocations.js";
+import routes from "./routes.js";
 import trail from "./trail.js";
 
-const VIEWS = { overview, refused, revocations, misses, nodes, issuers, trail };
-const NAMES = { overview: "Overview", refused: "Rejections", revocations: "Revocations", misses: "Cache misses", nodes: "Nodes", issuers: "Issuers", trail: "Audit trail" };
+const VIEWS = { overview, refused, revocations, misses, nodes, issuers, routes, trail };
+const NAMES = {
+  overview: "Overview",
+  refused: "Rejections",
+  revocations: "Revocations",
+  misses: "Cache misses",
+  nodes: "Nodes",
+  issuers: "Issuers",
+  routes: "Routes and followers",
+  trail: "Audit trail",
+};
 
 const main = document.getElementById("main");
 const nav = document.getElementById("nav");
@@ -18,8 +28,8 @@ const signOut = document.getElementById("sign-out");
 let stopView = () => {};
 let operator = null;
 
-/** Creates a view's context: its container, the operator's permissions, and error reporting. */
-function createContext(container) {
+/** Creates a view's context: its elements, the operator's permissions, and error reporting. */
+function createContext(container, heading) {
   const roles = ["read", "revoke", "admin"];
   const [loadError, error] = [h("p", { class: "bad", role: "alert" }), h("p", { class: "bad", role: "alert" })];
   container.append(loadError, error);
@@ -32,6 +42,8 @@ function createContext(container) {
   };
   return {
     container,
+    /** The row with the title, to which a view can add its main action. */
+    heading,
     /** The default issuer, or `null` if requests must specify one. */
     defaultIssuer: operator.issuer,
     may: (role) => roles.indexOf(operator.role) >= roles.indexOf(role),
@@ -69,16 +81,23 @@ function show() {
     } else link.removeAttribute("aria-current");
   }
   document.title = `${NAMES[name]} – authmesh`;
-  const container = h("section", {}, h("h1", {}, NAMES[name]));
+  const heading = h("div", { class: "heading" }, h("h1", {}, NAMES[name]));
+  const container = h("section", {}, heading);
   main.replaceChildren(container);
-  stopView = VIEWS[name](createContext(container)) ?? (() => {});
+  stopView = VIEWS[name](createContext(container, heading)) ?? (() => {});
 }
 
 function signIn(message = "") {
   stopView();
   stopView = () => {};
   nav.hidden = signOut.hidden = true;
-  const input = h("input", { type: "password", name: "credential", autocomplete: "current-password", required: true, autofocus: true });
+  const input = h("input", {
+    type: "password",
+    name: "credential",
+    autocomplete: "current-password",
+    required: true,
+    autofocus: true,
+  });
   const problem = h("p", { class: "bad", role: "alert" }, message);
   const submit = async (event) => {
     event.preventDefault();
@@ -89,10 +108,21 @@ function signIn(message = "") {
       input.select();
     }
   };
-  main.replaceChildren(h("div", { class: "card sign-in" },
-    h("h1", {}, "Sign in"),
-    h("p", { class: "dim" }, "Enter your operator credential or this node’s admin token. The admin token is in AUTHMESH_ADMIN_TOKEN or in the file set by admin.token_file."),
-    h("form", { onsubmit: submit }, field("Credential", input, true), h("button", { class: "primary" }, "Sign in")), problem));
+  main.replaceChildren(
+    h(
+      "div",
+      { class: "card sign-in" },
+      h("h1", {}, "Sign in"),
+      h(
+        "p",
+        { class: "dim" },
+        "Enter your operator credential or this node’s admin token. " +
+          "The admin token is in AUTHMESH_ADMIN_TOKEN or in the file set by admin.token_file.",
+      ),
+      h("form", { onsubmit: submit }, field("Credential", input, true), h("button", { class: "primary" }, "Sign in")),
+      problem,
+    ),
+  );
   input.focus();
 }
 
@@ -100,8 +130,16 @@ function onSignedIn(signedIn) {
   operator = signedIn;
   nav.hidden = signOut.hidden = false;
   signOut.title = operator.name ? `Signed in as ${operator.name} (${operator.role})` : "";
-  if (nav.children.length === 0) nav.append(...Object.entries(NAMES).map(([id, name]) => h("a", { href: `#${id}` }, name)));
-  api("stats").then((stats) => { document.getElementById("node").textContent = `node ${stats.node}, version ${stats.version}, times in ${zone()}`; }, () => {});
+  if (nav.children.length === 0)
+    nav.append(...Object.entries(NAMES).map(([id, name]) => h("a", { href: `#${id}` }, name)));
+  api("stats").then(
+    (stats) => {
+      document
+        .getElementById("node")
+        .replaceChildren(h("b", {}, stats.node), h("span", {}, `version ${stats.version}, times in ${zone()}`));
+    },
+    () => {},
+  );
   show();
 }
 
@@ -114,9 +152,14 @@ async function start() {
   // The link that `serve --dev` prints ends with a one-time sign-in code, which must not stay in the URL.
   const code = /^#[0-9a-f]{64}$/.test(location.hash) ? location.hash.slice(1) : null;
   if (code) history.replaceState(null, "", location.pathname);
-  window.addEventListener("hashchange", () => { if (operator) show(); });
-  const session = code ? api("session", { method: "POST", body: { credential: code } }) : api("session");
-  await session.catch(() => api("session")).then(onSignedIn, (error) => signIn(error.status === 401 ? "" : error.message));
+  window.addEventListener("hashchange", () => {
+    if (operator) show();
+  });
+  // A code that was already used is no error if the browser still has the session.
+  const redeem = () => api("session", { method: "POST", body: { credential: code } }).catch(() => api("session"));
+  await (code ? redeem() : api("session")).then(onSignedIn, (error) =>
+    signIn(error.status === 401 ? "" : error.message),
+  );
 }
 
 start();

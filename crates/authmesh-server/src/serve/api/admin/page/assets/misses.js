@@ -1,40 +1,84 @@
 // The view of the clients, issuers and user agents that cause cache misses.
 import { api, repeat } from "./api.js";
-import { bytes, duration, h, number, share, table, text } from "./dom.js";
+import { bytes, confirm, duration, h, note, number, numberCell, share, table } from "./dom.js";
 
-export const nameCell = (cause) => text(cause.name || "(none)");
+const INTRODUCTION =
+  "This node verifies a token when it first sees it (a cache miss), and then serves it from the L1 (in-process) " +
+  "cache. The usual cause of many misses is a client that fetches a new token for every request.";
+const EFFECT_OF_CLEARING =
+  "Every node evicts all cached tokens, and verifies each token again on its next use. Users stay signed in, and " +
+  "revocations remain in effect. Introspection and userinfo endpoints will receive a burst of requests.";
 
-/** The cell with the recommendation for a client. */
-export const advice = (client) => text(client.advice ?? "No recommendation.");
+export const clientName = (cause) => cause.name || "(none)";
 
 /** A sentence about the client that causes the most misses. */
 export function topClientSummary(report) {
   const first = report.clients[0];
-  if (!first) return "No cache misses.";
+  if (!first) return "No cache misses in the last hour.";
   return `${first.name || "Clients without an ID"} caused ${share(first.misses, report.misses)} of all cache misses.`;
 }
 
-export default function misses({ container, read }) {
-  const list = h("div", {});
-  container.append(h("p", { class: "dim" }, "This node verifies a token the first time it sees the token (a cache miss). Later requests with the same token are served from the L1 (in-process) cache. The usual cause of many misses is a client that fetches a new token for every request."), list);
-  return repeat(5, () => read(async () => {
-    const report = await api("misses");
-    if (report.misses === 0) {
-      list.replaceChildren(h("div", { class: "state" }, h("strong", {}, "No cache misses in the last hour."), h("span", { class: "dim" }, "When requests arrive, this page shows which clients cause the most misses.")));
-      return;
-    }
-    const advisedClient = report.clients.find((client) => client.advice);
-    const rows = report.clients.map((client) => [nameCell(client), number(client.misses), share(client.misses, report.misses), number(client.users), client.calls_per_miss.toFixed(1),
-      duration(client.lifetime_seconds), advice(client)]);
-    const causeRows = (causes) => causes.map((cause) => [nameCell(cause), number(cause.misses), share(cause.misses, report.misses)]);
-    list.replaceChildren(
-      h("div", { class: `state ${advisedClient ? "warn" : ""}` }, h("strong", {}, topClientSummary(report)),
-        h("span", { class: "dim" }, `${number(report.misses)} misses for about ${number(Math.min(report.tokens, report.misses))} distinct tokens in the last ${duration(report.covers_seconds)}.`),
-        advisedClient && h("p", {}, `${advisedClient.name || "Clients without an ID"}: ${advisedClient.advice}`),
-        report.suggested_verdict_bytes && h("p", {}, `The L1 token cache is full. To fit all tokens, set cache.verdict_bytes = "${bytes(report.suggested_verdict_bytes).replace(".0 ", "")}".`)),
-      h("h2", {}, "Clients"), table(["Client", "Misses", "Share", "Users", "Requests per miss", "Token lifetime", "Recommendation"], rows),
-      h("div", { class: "halves" },
-        h("div", {}, h("h2", {}, "Issuers"), table(["Issuer", "Misses", "Share"], causeRows(report.issuers))),
-        h("div", {}, h("h2", {}, "User agents"), table(["User agent", "Misses", "Share"], causeRows(report.user_agents), { empty: "No request had a User-Agent header." }))));
-  }));
+function describeLimit({ max_age_seconds: age }) {
+  const effect = age === 0 ? "every token on every request" : `cached tokens again after ${duration(age)}`;
+  return `An operator has limited the cache, so this node verifies ${effect}. To end the limit, run: authmesh cache on`;
+}
+
+function renderReport(report, limit) {
+  const tokens = `about ${number(Math.min(report.tokens, report.misses))} distinct tokens`;
+  const size = report.suggested_verdict_bytes && bytes(report.suggested_verdict_bytes).replace(".0 ", "");
+  const summary = h(
+    "div",
+    { class: "state neutral" },
+    h("strong", {}, topClientSummary(report)),
+    report.misses > 0 &&
+      note(`${number(report.misses)} misses for ${tokens} in the last ${duration(report.covers_seconds)}.`),
+    size && h("p", {}, `The L1 token cache is full. To fit all tokens, set cache.verdict_bytes = "${size}".`),
+    limit && h("p", {}, describeLimit(limit)),
+  );
+  if (report.misses === 0) return [summary];
+  const causeRow = (cause) => [
+    clientName(cause),
+    numberCell(number(cause.misses)),
+    numberCell(share(cause.misses, report.misses)),
+  ];
+  const clientRow = (client) => [
+    ...causeRow(client),
+    ...[number(client.users), client.calls_per_miss.toFixed(1), duration(client.lifetime_seconds)].map(numberCell),
+    client.advice,
+  ];
+  const causes = (title, column, list, empty) =>
+    h("div", {}, h("h2", {}, title), table([column, "Misses", "Share"], list.map(causeRow), { empty, layout: "grid" }));
+  const columns = ["Client", "Misses", "Share", "Users", "Requests/miss", "Token lifetime", "Advice"];
+  return [
+    summary,
+    h("h2", {}, "Clients"),
+    table(columns, report.clients.map(clientRow)),
+    h(
+      "div",
+      { class: "halves" },
+      causes("Issuers", "Issuer", report.issuers),
+      causes("User agents", "User agent", report.user_agents, "No request had a User-Agent header."),
+    ),
+  ];
+}
+
+export default function misses({ container, heading, may, attempt, read }) {
+  const [list, clearStatus] = [h("div", {}), h("p", { role: "status" })];
+  const clear = () =>
+    attempt(async () => {
+      if (!(await confirm("Clear the caches of all nodes?", EFFECT_OF_CLEARING, "Clear"))) return;
+      const { state } = await api("clear", { method: "POST" });
+      clearStatus.textContent =
+        state === "committed"
+          ? "Caches cleared: every node verifies each token again."
+          : "Cache cleared on this node. The other nodes will follow when Redis or the network recovers.";
+    });
+  if (may("admin")) heading.append(h("button", { type: "button", onclick: clear }, "Clear caches…"));
+  container.append(h("p", { class: "dim lead" }, INTRODUCTION), clearStatus, list);
+  return repeat(5, () =>
+    read(async () => {
+      const [report, stats] = await Promise.all([api("misses"), api("stats")]);
+      list.replaceChildren(...renderReport(report, stats.verdict_age_limit));
+    }),
+  );
 }

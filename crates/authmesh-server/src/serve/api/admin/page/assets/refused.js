@@ -1,31 +1,62 @@
 // The view that explains why a user or token is rejected. The API calls a stored revocation a "mark".
 import { api, repeat } from "./api.js";
-import { duration, facts, field, h, sentence, text, table, time } from "./dom.js";
+import { duration, facts, field, h, note, sentence, table, time, timeCell } from "./dom.js";
 import { issuerField } from "./target.js";
 
 const MAX_ROWS = 10;
 
-const REVOKED = { subject: "This user was revoked", session: "A session was revoked", client: "A client was revoked", claim: "Tokens with a specific claim were revoked", issuer: "All tokens of the issuer were revoked" };
+const REVOKED = {
+  subject: "This user was revoked",
+  session: "A session was revoked",
+  client: "A client was revoked",
+  claim: "Tokens with a specific claim were revoked",
+  issuer: "All tokens of the issuer were revoked",
+};
 
 /** One revocation as a sentence. */
-const describeRevocation = (mark) => `${REVOKED[mark.kind] ?? "A token was revoked"} by ${mark.by || "an unknown caller"} on ${time(mark.at)}.`;
+const describeRevocation = (mark) =>
+  `${REVOKED[mark.kind] ?? "A token was revoked"} by ${mark.by || "an unknown caller"} on ${time(mark.at)}.`;
 
 function renderUser(user, marks) {
   if (marks.length === 0) {
-    return h("div", { class: "state", role: "status" }, h("strong", {}, `No revocations affect ${user}.`),
-      h("p", {}, "The ID must match exactly and is case-sensitive. If the ID is correct and requests still fail, check the token: paste it above, or find the request in the table below."));
+    return h(
+      "div",
+      { class: "state", role: "status" },
+      h("strong", {}, `No revocations affect ${user}.`),
+      h(
+        "p",
+        {},
+        "The ID must match exactly and is case-sensitive. If it is correct and requests still fail, " +
+          "paste the token above, or find the request in the table below.",
+      ),
+    );
   }
-  const rows = marks.map((mark) => [text(describeRevocation(mark)), text(mark.why || "no reason given"), time(mark.expires)]);
-  return h("div", { role: "status" },
-    h("div", { class: "state bad" }, h("strong", {}, `${user} is revoked.`), h("p", {}, "All nodes reject tokens that were issued before the revocation. The user regains access by signing in again.")),
-    table(["Revocation", "Reason", "Expires"], rows));
+  const rows = marks.map((mark) => [describeRevocation(mark), mark.why || "no reason given", timeCell(mark.expires)]);
+  return h(
+    "div",
+    { role: "status" },
+    h(
+      "div",
+      { class: "state bad" },
+      h("strong", {}, `${user} is revoked.`),
+      h(
+        "p",
+        {},
+        "All nodes reject tokens that were issued before the revocation. " +
+          "The user regains access by signing in again.",
+      ),
+    ),
+    table(["Revocation", "Reason", "Expires"], rows),
+  );
 }
 
 /** Converts the explanation of a token to the labels that the page shows. */
-function details({ issuer, key, time: times, age_seconds: age, ...rest }) {
+function details({ issuer, key, time: times, age_seconds: age, accepted_issuers, accepted_audiences, ...rest }) {
   return {
     issuer: issuer && (issuer.known ? issuer.url : `${issuer.url}, which this node does not trust`),
-    key: key && `${key.kid ?? "without an ID"} (${key.alg}), ${key.in_current_set ? "in" : "not in"} the issuer’s current JWKS`,
+    accepted_issuers: accepted_issuers.join(", ") || null,
+    accepted_audiences: accepted_audiences.join(", ") || null,
+    key: key && `${key.kid ?? "without an ID"} (${key.alg}), ${key.in_current_set ? "in" : "not in"} the current JWKS`,
     issued: times?.issued_at && time(times.issued_at),
     expires: times?.expires_at && time(times.expires_at),
     verified: age > 0 ? `${duration(age)} ago` : null,
@@ -36,29 +67,60 @@ function details({ issuer, key, time: times, age_seconds: age, ...rest }) {
 const ACCEPTED = "The token comes from a trusted issuer, has not expired, and has not been revoked.";
 
 function renderExplanation({ decision, reason, code, revoked, outcome, level, ...rest }) {
-  const explanation = revoked ? `Revoked by ${revoked.by || "an unknown caller"} on ${time(revoked.at)}: ${revoked.why || "no reason given"}.` : reason === "accepted" ? ACCEPTED : sentence(reason);
-  const headline = { accepted: "This node accepts the token.", refused: "This node rejects the token." }[decision] ?? "This node cannot verify the token at the moment.";
+  const explanation = revoked
+    ? `Revoked by ${revoked.by || "an unknown caller"} on ${time(revoked.at)}: ${revoked.why || "no reason given"}.`
+    : reason === "accepted"
+      ? ACCEPTED
+      : sentence(reason);
+  const headline =
+    { accepted: "This node accepts the token.", refused: "This node rejects the token." }[decision] ??
+    "This node cannot verify the token at the moment.";
   return [
-    h("div", { class: `state ${decision === "accepted" ? "" : "bad"}`, role: "status" }, h("strong", {}, headline),
+    h(
+      "div",
+      { class: `state ${decision === "accepted" ? "" : "bad"}`, role: "status" },
+      h("strong", {}, headline),
       h("p", {}, explanation),
-      code && h("p", { class: "dim" }, `Code: ${code}`)),
+      code && h("p", { class: "dim" }, `Code: ${code}`),
+    ),
     (rest.issuer || rest.key) && h("div", { class: "card" }, facts(details(rest))),
   ].filter(Boolean);
 }
 
 /** Renders rejected requests, newest first. */
 function requests(events) {
-  const rows = events.map(({ at, message, fields: { method, host, path, client, from } }) =>
-    [time(at), text(sentence(message.replace(/^[^:]*\brequest\b[^:]*: /, ""))), text(`${method ?? ""} ${host ?? ""}${path ?? ""}`.trim()), text(client), text(from)]);
-  return [h("h2", {}, "Recently rejected requests"), table(["Time", "Reason", "Request", "Client", "Source address"], rows, { empty: "No rejected requests have been recorded. The log.refusals setting limits how many are recorded per minute for each reason." }),
-    rows.length > 0 && h("p", { class: "dim" }, "This table is a sample of the requests that this node rejected. For more, see the ", h("a", { href: "#trail" }, "audit trail"), ".")].filter(Boolean);
+  const rows = events.map(({ at, message, fields: { method, host, path, client, from } }) => {
+    const reason = sentence(message.replace(/^[^:]*\brequest\b[^:]*: /, ""));
+    return [reason, timeCell(at), `${method ?? ""} ${host ?? ""}${path ?? ""}`.trim(), client, from];
+  });
+  const empty = "No rejected requests have been recorded. The setting log.refusals limits how many are.";
+  return h(
+    "div",
+    {},
+    h("h2", {}, "Recently rejected requests"),
+    table(["Reason", "Time", "Request", "Client", "From"], rows, { empty }),
+    rows.length > 0 &&
+      note("This table is a sample. For more, see the ", h("a", { href: "#trail" }, "audit trail"), "."),
+  );
 }
 
 export default function refused(context) {
   const { container, attempt, read } = context;
-  const user = h("input", { name: "user", required: true, autocomplete: "off", spellcheck: "false", placeholder: "alice" });
+  const user = h("input", {
+    name: "user",
+    required: true,
+    autocomplete: "off",
+    spellcheck: "false",
+    placeholder: "alice",
+  });
   const issuer = issuerField(context);
-  const token = h("textarea", { name: "token", required: true, spellcheck: "false", autocomplete: "off", placeholder: "eyJ…" });
+  const token = h("textarea", {
+    name: "token",
+    required: true,
+    spellcheck: "false",
+    autocomplete: "off",
+    placeholder: "eyJ…",
+  });
   const [result, recentRejections] = [h("div", {}), h("div", {})];
   const show = (...answer) => {
     result.replaceChildren(...answer);
@@ -68,7 +130,10 @@ export default function refused(context) {
   const lookUp = (event) => {
     event.preventDefault();
     return attempt(async () => {
-      const { marks } = await api("marks/explain", { method: "POST", body: { subject: user.value.trim(), ...issuer.chosen() } });
+      const { marks } = await api("marks/explain", {
+        method: "POST",
+        body: { subject: user.value.trim(), ...issuer.chosen() },
+      });
       show(renderUser(user.value.trim().slice(0, 60), marks));
     });
   };
@@ -82,19 +147,39 @@ export default function refused(context) {
     });
   };
   container.append(
-    h("div", { class: "halves" },
-      h("form", { class: "card", onsubmit: lookUp }, h("h2", {}, "Look up a user"), h("p", { class: "dim" }, "Enter the user’s ID at the identity provider (the sub claim). The ID may differ from the user’s email address."),
-        field("User", user, true), issuer.field, h("button", { class: "primary" }, "Look up")),
-      h("form", { class: "card", onsubmit: explain }, h("h2", {}, "Explain a token"), h("p", { class: "dim" }, "The token is sent only to this node. It is not stored or logged."),
-        field("Token", token, true), h("button", { class: "primary" }, "Explain"))),
-    result, recentRejections);
+    h(
+      "div",
+      { class: "halves" },
+      h(
+        "form",
+        { class: "card", onsubmit: lookUp },
+        h("h2", {}, "Look up a user"),
+        note("Enter the user’s ID at the provider (the sub claim)."),
+        field("User", user, true),
+        issuer.field,
+        h("button", { class: "primary" }, "Look up"),
+      ),
+      h(
+        "form",
+        { class: "card", onsubmit: explain },
+        h("h2", {}, "Explain a token"),
+        h("p", { class: "dim" }, "The token is sent only to this node. It is not stored or logged."),
+        field("Token", token, true),
+        h("button", { class: "primary" }, "Explain"),
+      ),
+    ),
+    result,
+    recentRejections,
+  );
 
   let [events, lastNumber] = [[], 0];
-  return repeat(5, () => read(async () => {
-    const newEvents = (await api(`trail?after=${lastNumber}`)).events;
-    if (newEvents.length === 0 && recentRejections.hasChildNodes()) return;
-    lastNumber = newEvents.at(-1)?.number ?? lastNumber;
-    events = [...newEvents.filter((event) => event.kind === "refused").reverse(), ...events].slice(0, MAX_ROWS);
-    recentRejections.replaceChildren(...requests(events));
-  }));
+  return repeat(5, () =>
+    read(async () => {
+      const newEvents = (await api(`trail?after=${lastNumber}`)).events;
+      if (newEvents.length === 0 && recentRejections.hasChildNodes()) return;
+      lastNumber = newEvents.at(-1)?.number ?? lastNumber;
+      events = [...newEvents.filter((event) => event.kind === "refused").reverse(), ...events].slice(0, MAX_ROWS);
+      recentRejections.replaceChildren(requests(events));
+    }),
+  );
 }

@@ -1,10 +1,14 @@
 // The view that lists, finds and creates revocations. The API calls a stored revocation a "mark".
 import { api, repeat } from "./api.js";
-import { confirm, count, field, h, number, table, text, time } from "./dom.js";
+import { confirm, count, field, h, note, number, table, timeCell } from "./dom.js";
 import { renderReceipts } from "./receipt.js";
 import { NAMES, targetFields } from "./target.js";
 
 const MAX_ROWS = 100;
+/** As in `authmesh revocations list`. */
+const SHOWN_HASH_CHARS = 12;
+const HASH_NOTE =
+  "A revocation stores only a keyed hash of the ID. To find a user’s revocations, look up the ID above. The ";
 
 function describeTarget(mark) {
   const name = NAMES[mark.kind] ?? mark.kind;
@@ -12,8 +16,17 @@ function describeTarget(mark) {
   return mark.only ? `${name}, limited to one ${NAMES[mark.only_kind] ?? mark.only_kind}` : name;
 }
 
-const toRows = (marks) => marks.map((mark) => [time(mark.at), describeTarget(mark), text(mark.by), text(mark.why), time(mark.expires)]);
-const COLUMNS = ["Time", "Target", "Revoked by", "Reason", "Expires"];
+function toRow(mark) {
+  const target = h(
+    "div",
+    {},
+    `${describeTarget(mark)} `,
+    h("code", { title: "Hash of the ID" }, mark.scope.slice(0, SHOWN_HASH_CHARS)),
+  );
+  return [target, timeCell(mark.at), mark.by, mark.why, timeCell(mark.expires)];
+}
+
+const COLUMNS = ["Target and ID hash", "Revoked", "By", "Reason", "Expires"];
 
 export default function revocations(context) {
   const { container, may, attempt, read } = context;
@@ -29,43 +42,72 @@ export default function revocations(context) {
       const orders = isEverywhere ? target.issuers().map((issuer) => ({ ...order, issuer })) : [order];
       const responses = await Promise.all(orders.map((body) => api("marks/explain", { method: "POST", body })));
       const marks = responses.flatMap((response) => response.marks);
-      const content = marks.length === 0 ? h("p", {}, "No revocations affect this target.") : table(COLUMNS, toRows(marks));
+      const content = table(COLUMNS, marks.map(toRow), { empty: "No revocations affect this target." });
       result.replaceChildren(h("h2", {}, `Revocations that affect ${target.name()}`), content);
     });
   };
 
-  const revoke = () => attempt(async () => {
-    if (!target.isValid()) return;
-    const order = { ...target.order(), ...(why.value.trim() && { why: why.value.trim() }) };
-    const targetName = target.name();
-    // For a revocation that affects more than one user, the node responds with 409 and asks for confirmation.
-    let confirmation = null;
-    if (order.client || order.claims) confirmation = await api("revocations", { method: "POST", body: order }).catch((error) => { if (error.status === 409) return error.problem; throw error; });
-    const effect = confirmation?.verdicts === undefined ? "Every node will reject the matching tokens. Users regain access by signing in again." : `At least ${count(confirmation.verdicts, "token")} in this node’s cache will be rejected. Other nodes may have cached more.`;
-    const apiKeysNote = order.all_issuers ? " The user’s API keys in the token records, if any, are revoked permanently." : "";
-    if (!(await confirm(`Revoke ${targetName}?`, effect + apiKeysNote, "Revoke"))) return;
-    result.replaceChildren(h("p", { class: "dim", role: "status" }, "Waiting for all nodes to confirm…"));
-    const start = performance.now();
-    const body = { ...order, ...(confirmation?.confirm && { confirm: confirmation.confirm }) };
-    const response = await api("revocations?count=true", { method: "POST", body }).finally(() => result.replaceChildren());
-    result.replaceChildren(renderReceipts(targetName, response.receipts ?? [response], performance.now() - start));
-    await load();
-  });
+  const revoke = () =>
+    attempt(async () => {
+      if (!target.isValid()) return;
+      const order = { ...target.order(), ...(why.value.trim() && { why: why.value.trim() }) };
+      const targetName = target.name();
+      // For a revocation that affects more than one user, the node responds with 409 and asks for confirmation.
+      let confirmation = null;
+      if (order.client || order.claims)
+        confirmation = await api("revocations", { method: "POST", body: order }).catch((error) => {
+          if (error.status === 409) return error.problem;
+          throw error;
+        });
+      const effect =
+        confirmation?.verdicts === undefined
+          ? "Every node will reject the matching tokens. Users regain access by signing in again."
+          : `At least ${count(confirmation.verdicts, "token")} in this node’s cache will be rejected. ` +
+            "Other nodes may have cached more.";
+      const apiKeysNote = order.all_issuers
+        ? " The user’s API keys in the token records, if any, are revoked permanently."
+        : "";
+      if (!(await confirm(`Revoke ${targetName}?`, effect + apiKeysNote, "Revoke"))) return;
+      result.replaceChildren(h("p", { class: "dim", role: "status" }, "Waiting for all nodes to confirm…"));
+      const start = performance.now();
+      const body = { ...order, ...(confirmation?.confirm && { confirm: confirmation.confirm }) };
+      const response = await api("revocations?count=true", { method: "POST", body }).finally(() =>
+        result.replaceChildren(),
+      );
+      result.replaceChildren(renderReceipts(targetName, response.receipts ?? [response], performance.now() - start));
+      await load();
+    });
 
   container.append(
-    h("form", { class: "card", onsubmit: lookUp }, target.fields, h("button", { class: "primary" }, "Find"),
-      may("revoke") && [h("span", { class: "break" }), field("Reason", why, true), h("button", { type: "button", class: "danger", onclick: revoke }, "Revoke…")]),
-    result, h("h2", {}, "Active revocations"), list);
+    h(
+      "form",
+      { class: "card", onsubmit: lookUp },
+      target.fields,
+      h("button", {}, "Look up"),
+      may("revoke") && [
+        h("span", { class: "break" }),
+        field("Reason", why, true),
+        h("button", { type: "button", class: "danger", onclick: revoke }, "Revoke…"),
+      ],
+    ),
+    result,
+    h("h2", {}, "Active revocations"),
+    list,
+  );
 
   let lastSignature = "";
-  const load = () => read(async () => {
-    const [{ marks }, stats] = await Promise.all([api(`marks?newest=true&limit=${MAX_ROWS}`), api("stats")]);
-    const signature = JSON.stringify([marks, stats.marks]);
-    if (signature === lastSignature) return;
-    lastSignature = signature;
-    const truncationNote = stats.marks > marks.length && `Showing the newest ${marks.length} of ${number(stats.marks)}. `;
-    list.replaceChildren(table(COLUMNS, toRows(marks), { empty: "No active revocations." }),
-      marks.length > 0 && h("p", { class: "dim" }, truncationNote, "Revocations do not store user IDs. To see the revocations that affect a user, search for the user above. The ", h("a", { href: "#trail" }, "audit trail"), " lists the IDs that were revoked through this node."));
-  });
+  const load = () =>
+    read(async () => {
+      const [{ marks }, stats] = await Promise.all([api(`marks?newest=true&limit=${MAX_ROWS}`), api("stats")]);
+      const signature = JSON.stringify([marks, stats.marks]);
+      if (signature === lastSignature) return;
+      lastSignature = signature;
+      const truncationNote =
+        stats.marks > marks.length && `Showing the newest ${marks.length} of ${number(stats.marks)}. `;
+      list.replaceChildren(table(COLUMNS, marks.map(toRow), { empty: "No active revocations." }));
+      const trailLink = h("a", { href: "#trail" }, "audit trail");
+      if (marks.length > 0)
+        list.append(note(truncationNote, HASH_NOTE, trailLink, " lists the IDs that were revoked through this node."));
+    });
   return repeat(5, load);
 }
