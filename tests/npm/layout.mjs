@@ -24,7 +24,7 @@ async function verify(token, path, status) {
   const headers = {
     "X-Forwarded-Method": "POST",
     "X-Forwarded-Host": "payments.eu-central.example.com",
-    "X-Forwarded-Uri": path,
+    ...(path && { "X-Forwarded-Uri": path }),
     "X-Forwarded-For": "2001:db8:85a3:8d3:1319:8a2e:370:7348",
     "User-Agent": USER_AGENT,
     ...(token && { Authorization: `Bearer ${token}` }),
@@ -54,6 +54,7 @@ async function causeEvents() {
     [tokens[1], "/v2/orders", 401],
     [setup.wrongAudience, "/v2/orders/48213/items", 401],
     [tokens[19], "/v2/merchants/refunds", 403],
+    [tokens[19], null, 400],
     [null, "/v2/orders", 401],
     ["undefined", "/v2/customers/me", 401],
   ];
