@@ -184,13 +184,20 @@ try {
   );
 
   // The page shows the node's list, whatever else the report says, and also kinds that it does not know.
+  // Its charts count stale-serve.
   const health = await admin("health");
   const problem = { ...health.problems[0], kind: "new", subject: issuer, summary: "something new is wrong" };
   let problems = [];
   await page.route("**/v1/health*", (route) =>
     route.fulfill({ json: { ...health, status: "ok", blind_in_seconds: null, problems } }),
   );
+  const history = await admin("history");
+  const first = history.samples[0];
+  const samples = [first, { ...first, at: first.at + 10, stale: first.stale + 50 }];
+  await page.route("**/v1/history?after=0", (route) => route.fulfill({ json: { ...history, samples } }));
+  await page.route(/v1\/history\?after=[1-9]/, (route) => route.fulfill({ json: { ...history, samples: [] } }));
   await page.reload();
+  await page.locator(".tile", { hasText: "Checks per second" }).getByText("50 in the last hour").waitFor();
   await main.getByText("This node is healthy.").waitFor();
   assert.equal(await page.locator(".problem").count(), 0);
   problems = [{ ...problem, severity: "warning" }];

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use authmesh::clock::SystemClock;
 use authmesh::ports::Clock as _;
-use authmesh::{AuthMesh, Durations, Latency};
+use authmesh::{AuthMesh, Durations, Latency, Stats};
 use authmesh_tower::rejection::problem_types;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
@@ -100,7 +100,7 @@ impl History {
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
-                _ = timer.tick() => self.0.lock().take_sample(&mesh),
+                _ = timer.tick() => self.0.lock().take_sample(mesh.stats()),
             }
         }
     }
@@ -128,8 +128,7 @@ impl History {
 }
 
 impl HistoryState {
-    fn take_sample(&mut self, mesh: &AuthMesh) {
-        let stats = mesh.stats();
+    fn take_sample(&mut self, stats: Stats) {
         let counts = &stats.counts;
         let p99 = |current: &Durations, previous: &Durations| {
             let latency = current.since(previous).quantile(0.99)?;
@@ -171,4 +170,28 @@ fn push_bounded<T>(queue: &mut VecDeque<T>, capacity: usize, item: T) {
         queue.pop_front();
     }
     queue.push_back(item);
+}
+
+#[cfg(test)]
+mod tests {
+    use authmesh::memory::FixedKeys;
+    use authmesh::{KeyRing, Rules};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_sample_counts_stale_serve_and_every_rejected_request() {
+        let (keys, rules) = (FixedKeys::new(r#"{"keys":[]}"#), Rules::for_audiences(["orders-api"]));
+        let builder = AuthMesh::builder().key_ring(KeyRing::new([1; 32], [[2; 32]]).unwrap());
+        let builder = builder.issuer("https://issuer.test", Arc::new(keys), rules);
+        let mut stats = builder.start().await.unwrap().stats();
+        (stats.counts.stale, stats.counts.revoked, stats.counts.upstream_failed) = (50, 4, 2);
+        stats.refusals = [("revoked", 4), ("no-credential", 3)].into();
+        let history = History::default();
+        history.0.lock().take_sample(stats);
+        let LastHour { samples, refusals, .. } = history.last_hour(0);
+        assert_eq!((samples[0].stale, samples[0].provider_calls), (50, 2));
+        assert_eq!(samples[0].rejected_requests, 7);
+        assert_eq!(refusals.iter().map(|refusal| refusal.count).sum::<u64>(), 7);
+    }
 }
