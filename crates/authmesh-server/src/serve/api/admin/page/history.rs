@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use authmesh::clock::SystemClock;
 use authmesh::ports::Clock as _;
-use authmesh::{AuthMesh, Durations, Latency};
+use authmesh::{AuthMesh, Durations, Latency, Stats};
 use authmesh_tower::rejection::problem_types;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
@@ -26,13 +26,19 @@ const MAX_CHECKPOINTS: usize = 6;
 pub(crate) struct Sample {
     /// Seconds since the Unix epoch.
     at: u64,
-    // Requests by outcome, in this order: L1 hits, full verifications, L2 hits, rejections, and 503 responses.
+    // Token checks by outcome, in this order: L1 hits, full verifications, L2 hits, stale-serve, rejections, and 503
+    // responses.
     hits: u64,
     verified: u64,
     l2: u64,
+    stale: u64,
     refused: u64,
     could_not_answer: u64,
+    /// Unlike `refused`, this includes requests without a token, and those whose token does not satisfy the route.
+    rejected_requests: u64,
     key_fetches: u64,
+    /// Calls to introspection and userinfo endpoints.
+    provider_calls: u64,
     // The current sizes of L1 (verdicts, and entries of general caches) and of the revocation table (`marks`).
     verdict_bytes: u64,
     entry_bytes: u64,
@@ -94,7 +100,7 @@ impl History {
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
-                _ = timer.tick() => self.0.lock().take_sample(&mesh),
+                _ = timer.tick() => self.0.lock().take_sample(mesh.stats()),
             }
         }
     }
@@ -122,8 +128,7 @@ impl History {
 }
 
 impl HistoryState {
-    fn take_sample(&mut self, mesh: &AuthMesh) {
-        let stats = mesh.stats();
+    fn take_sample(&mut self, stats: Stats) {
         let counts = &stats.counts;
         let p99 = |current: &Durations, previous: &Durations| {
             let latency = current.since(previous).quantile(0.99)?;
@@ -134,9 +139,12 @@ impl HistoryState {
             hits: counts.hits + counts.blind_hits,
             verified: counts.verified + counts.blind_verified,
             l2: counts.l2,
+            stale: counts.stale,
             refused: counts.refused + counts.revoked,
             could_not_answer: counts.could_not_ask + counts.blind_denied,
+            rejected_requests: stats.refusals.values().sum(),
             key_fetches: counts.key_fetches_ok + counts.key_fetches_failed,
+            provider_calls: counts.upstream_active + counts.upstream_inactive + counts.upstream_failed,
             verdict_bytes: stats.verdict_bytes,
             entry_bytes: stats.entry_bytes,
             marks: stats.marks,
@@ -162,4 +170,28 @@ fn push_bounded<T>(queue: &mut VecDeque<T>, capacity: usize, item: T) {
         queue.pop_front();
     }
     queue.push_back(item);
+}
+
+#[cfg(test)]
+mod tests {
+    use authmesh::memory::FixedKeys;
+    use authmesh::{KeyRing, Rules};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_sample_counts_stale_serve_and_every_rejected_request() {
+        let (keys, rules) = (FixedKeys::new(r#"{"keys":[]}"#), Rules::for_audiences(["orders-api"]));
+        let builder = AuthMesh::builder().key_ring(KeyRing::new([1; 32], [[2; 32]]).unwrap());
+        let builder = builder.issuer("https://issuer.test", Arc::new(keys), rules);
+        let mut stats = builder.start().await.unwrap().stats();
+        (stats.counts.stale, stats.counts.revoked, stats.counts.upstream_failed) = (50, 4, 2);
+        stats.refusals = [("revoked", 4), ("no-credential", 3)].into();
+        let history = History::default();
+        history.0.lock().take_sample(stats);
+        let LastHour { samples, refusals, .. } = history.last_hour(0);
+        assert_eq!((samples[0].stale, samples[0].provider_calls), (50, 2));
+        assert_eq!(samples[0].rejected_requests, 7);
+        assert_eq!(refusals.iter().map(|refusal| refusal.count).sum::<u64>(), 7);
+    }
 }
