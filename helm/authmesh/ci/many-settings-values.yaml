@@ -37,7 +37,14 @@ networkPolicy:
   logoutSenders: [{ipBlock: {cidr: 203.0.113.0/24}}]
   cacheClients: [{podSelector: {matchLabels: {app: orders}}}]
 config:
-  server: {explain: true, drain: 10s, max_connections: 1000000, cookie: auth_token, headers: {email: ""}}
+  server:
+    explain: true
+    drain: 10s
+    max_connections: 1000000
+    cookie: auth_token
+    headers: {email: ""}
+    followers: [orders-api, billing=billing-api]
+    followers_may_sign_out: [billing]
   possession: {origins: ["https://api.example.com"], require_nonce: true}
   cache: {verdict_bytes: 256MiB, max_verdict_age: 1m}
   logout: {per_second: 50}

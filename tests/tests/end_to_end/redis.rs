@@ -188,7 +188,9 @@ async fn revocations_apply_to_all_processes() {
 pub(crate) async fn is_blind(node: &Authmesh, good: &str, revoked: &str) {
     eventually("the node is blind", async || {
         node.verify(revoked).await.expect(401, "revoked tokens");
-        node.verify_path("/refund", good).await.status == 503
+        let sensitive = node.verify_path("/refund", good).await;
+        assert!([200, 503].contains(&sensitive.status), "{sensitive:?}");
+        sensitive.status == 503
     })
     .await;
     let sensitive = node.verify_path("/refund", good).await;

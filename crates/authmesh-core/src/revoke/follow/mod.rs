@@ -1,4 +1,4 @@
-//! The revocation stream for services that verify tokens themselves (followers). It carries revocations and leases.
+//! The revocation stream for followers, which check tokens in their own process. It carries revocations and leases.
 //!
 //! `docs/reference/stream.md` describes the messages. A *lease* tells the follower until when it may trust its
 //! revocations to be complete. It never outlasts the node's own lease, which is read before the revocations and sent

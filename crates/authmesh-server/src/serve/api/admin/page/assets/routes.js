@@ -5,7 +5,7 @@ import { duration, h, note, number, table } from "./dom.js";
 const MAX_ADDRESSES = 10;
 const ROUTE_COLUMNS = ["Route", "Methods", "Requires", "While blind", "Options"];
 const ROUTES_NOTE = "The first route that matches a request applies. A path also covers the paths below it.";
-const FOLLOWERS_NOTE = "Services that verify tokens themselves, and stream the revocations from this node.";
+const FOLLOWERS_NOTE = "Services that use a package, and stream the revocations from this node.";
 
 /** The node limits the number of routes and of streams, and this view has no filter, so its tables show all rows. */
 const maxRows = Infinity;
