@@ -76,6 +76,6 @@ var defaultTiming = timing{
 	shortCall: 3 * time.Second,
 	// A node may wait 10 s for its provider.
 	longCall:   12 * time.Second,
-	signOut:    15 * time.Second,
+	signOut:    20 * time.Second,
 	firstRetry: time.Second,
 }

@@ -193,13 +193,13 @@ it('reports a sign-out that is incomplete, unconfirmed or refused', async (t) =>
   assert.equal(await ask('alice'), 'revoked');
 });
 
-it('signs out at the next node after 15 s', async (t) => {
+it('signs out at the next node after 20 s', async (t) => {
   const { clock, nodes, mesh } = await setUpPair(t);
   nodes[0].hold();
   nodes[1].onCall = (call) => call.signOut([], { issuer: 'second' });
   const receipts = Promise.all(['slow', 'hung'].map((subject) => mesh.signOut({ subject })));
   await nodes[0].call(2);
-  await clock.advance(15 * SECOND - 1);
+  await clock.advance(20 * SECOND - 1);
   nodes[0].calls.find(({ body }) => body.subject === 'slow').signOut([mark('slow')], { issuer: 'first' });
   await until(() => mesh.status().revocations === 1);
   await clock.advance(1);

@@ -11,7 +11,8 @@ const { isSignOutResult, isVerifyResult, toFailure } = require('./responses.js')
 const SHORT_TIMEOUT = 3000;
 /** A node may wait 10 s for its provider. */
 const LONG_TIMEOUT = 12_000;
-const SIGN_OUT_TIMEOUT = 15_000;
+/** A node may wait 16 s for the sign-out at the provider. */
+const SIGN_OUT_TIMEOUT = 20_000;
 const PROBE_INTERVAL = 1000;
 const MAX_RUNNING = 16;
 const MAX_WAITING = 1000;

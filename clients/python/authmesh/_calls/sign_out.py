@@ -16,8 +16,8 @@ from .._stream.state import State
 from .._threads import PoolFull, ThreadPool
 from .nodes import Failure, Nodes, printable
 
-#: For each node, in seconds.
-_TIMEOUT = 15.0
+#: For each node, in seconds. A node may wait 16 s for the sign-out at the provider.
+_TIMEOUT = 20.0
 _MAX_CONNECTIONS = 4
 _MAX_WAITING_CALLS = 10_000
 
