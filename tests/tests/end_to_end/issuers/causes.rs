@@ -187,7 +187,7 @@ async fn oversized_headers_get_a_reason_and_a_log_line() {
 async fn a_wrong_audience_is_shown_with_the_accepted_ones() {
     let idp = IdpDouble::start().await;
     let signed = idp.token_with(json!({ "sub": "alice", "aud": "account" }));
-    idp.activate("opaque", json!({ "sub": "alice", "aud": "account" }));
+    idp.activate("opaque", forge::claims(&signed));
     for (issuer, token) in [("", signed.as_str()), (INTROSPECTION, "opaque")] {
         let (_, text) = explain(&start(&idp, issuer, "").await, &[], token);
         assert_has(&text, &["rejected: wrong_audience", "accepts  orders-api"]);
