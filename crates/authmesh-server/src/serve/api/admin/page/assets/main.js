@@ -136,7 +136,10 @@ function onSignedIn(signedIn) {
     (stats) => {
       document
         .getElementById("node")
-        .replaceChildren(h("b", {}, stats.node), h("span", {}, `version ${stats.version}, times in ${zone()}`));
+        .replaceChildren(
+          h("b", {}, `node ${stats.node}`),
+          h("span", {}, `version ${stats.version}, times in ${zone()}`),
+        );
     },
     () => {},
   );

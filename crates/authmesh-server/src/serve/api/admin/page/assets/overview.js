@@ -38,7 +38,8 @@ function tile(name, value, detail, values) {
 
 function tiles(samples, { latency, refusals }, stats) {
   const [last, first] = [samples.at(-1), samples[0]];
-  const hourTotal = (count) => (first === last ? count(last) : count(last) - count(first));
+  // In a node's first hour, the total includes what happened before the first sample.
+  const hourTotal = (count) => count(last) - (samples.length < MAX_SAMPLES ? 0 : count(first));
   const rateTile = (name, count, total = hourTotal(count)) => {
     const values = rates(samples, count);
     return tile(name, rate(values.at(-1) ?? 0), `${number(total)} in the last hour`, values);

@@ -3,7 +3,7 @@ import { api, repeat } from "./api.js";
 import { field, h, table, timeCell } from "./dom.js";
 
 const MAX_EVENTS = 1000;
-const MAX_ROWS = 200;
+const MAX_ROWS = 100;
 const KINDS = { "": "All events", audit: "Audit events", refused: "Rejected requests" };
 const TONES = { ERROR: "bad", WARN: "warn" };
 const INTRODUCTION =
@@ -13,20 +13,16 @@ const INTRODUCTION =
 const LEADING_FIELDS = ["whom", "action", "about", "method", "host", "path", "by", "why", "client", "from"];
 
 function renderRow({ at, level, message, fields }) {
-  const names = new Set([...LEADING_FIELDS.filter((name) => name in fields), ...Object.keys(fields)]);
-  const pair = (name) =>
-    h(
-      "span",
-      { class: !LEADING_FIELDS.includes(name) && "dim" },
-      h("span", { class: "dim" }, `${name}: `),
-      String(fields[name]),
-    );
+  const pair = (name) => h("span", {}, h("span", { class: "dim" }, `${name}: `), String(fields[name]));
+  const leading = LEADING_FIELDS.filter((name) => name in fields).map(pair);
+  // One string, because an element for each field of each row would block the browser.
+  const others = Object.entries(fields)
+    .filter(([name]) => !LEADING_FIELDS.includes(name))
+    .map((entry) => entry.join(": "))
+    .join(", ");
   const title = message.replace(/^[a-z]/, (first) => first.toUpperCase());
-  return [
-    timeCell(at),
-    h("td", { class: `event ${TONES[level] ?? ""}` }, title),
-    h("div", { class: "pairs" }, [...names].map(pair)),
-  ];
+  const details = h("div", { class: "pairs" }, leading, others && h("span", { class: "dim" }, others));
+  return [timeCell(at), h("td", { class: `event ${TONES[level] ?? ""}` }, title), details];
 }
 
 export default function trail({ container, read }) {
