@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use authmesh::ports::{BoxFuture, TokenSource, TokenState, UpstreamError, UpstreamFault};
 use authmesh::{AuthMesh, Rules, Status, UpstreamRules};
+use authmesh_testkit::TestClock;
 
 use super::provider::{ISSUER, Provider, S, Says, active};
 use crate::support::{outcome, pass};
@@ -31,7 +32,7 @@ async fn start(says: Says) -> (Arc<Provider>, AuthMesh) {
     provider.says_of_all(says);
     let rules = UpstreamRules::new(Rules::for_audiences(["orders-api"]).opaque(true));
     let builder = AuthMesh::builder().upstream(ISSUER, Arc::new(WithCredentials(Arc::clone(&provider))), rules);
-    let mesh = builder.start().await.unwrap();
+    let mesh = builder.clock(Arc::new(TestClock::new())).start().await.unwrap();
     pass(S / 10).await;
     (provider, mesh)
 }

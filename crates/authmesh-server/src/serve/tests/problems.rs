@@ -64,7 +64,7 @@ enum Traffic {
     SignedSinceStart,
     None,
     Signed,
-    /// A single token whose recheck is long overdue.
+    /// The same token every 15 s, which is too rare to open the circuit breaker.
     OneSigned,
     Revocations,
     KeyRefreshes,
@@ -274,6 +274,7 @@ struct Fixture {
     member: AuthMesh,
     tokens: Tokens,
     issuer: DevIssuer,
+    token: String,
     metrics: Metrics,
     files: WatchedFiles,
     admin: Router,
@@ -357,6 +358,7 @@ impl Fixture {
             node: RunningNode::start(node, sockets, settings.unwrap(), Limits::default()),
             admin_url: format!("http://{address}"),
             config_file: around.path("authmesh.toml").display().to_string(),
+            token: issuer.issue(&DevClaims::default(), DevAlg::Es256).unwrap(),
             issuer,
             member,
             tokens,
@@ -375,7 +377,7 @@ impl Fixture {
         match traffic {
             Traffic::OpaqueSinceStart => drop(mesh.verifier().verify(&name).await),
             Traffic::Signed | Traffic::SignedSinceStart => drop(mesh.verifier().verify(&signed()).await),
-            Traffic::OneSigned if step == 0 => drop(mesh.verifier().verify(&signed()).await),
+            Traffic::OneSigned if step.is_multiple_of(30) => drop(mesh.verifier().verify(&self.token).await),
             Traffic::Revocations if step == 0 => drop(mesh.revoke(Subject::new(PARTNER, name)).await),
             Traffic::KeyRefreshes if step == 0 => {
                 drop(send(&self.admin, "POST", "/v1/keys/refresh", "{}".into()).await)
