@@ -73,8 +73,8 @@ fn brief_conditions_and_steps_of_the_startup_are_not_logged() {
         review.raise(SLOW, None, "late");
         review.raise_at_startup(OUTAGE, None, "loading", true);
     };
-    assert_eq!(review(&problems, 0..5, find).len(), 1);
-    review(&problems, 5..6, |_| {});
+    assert_eq!(review(&problems, 0..4, find).len(), 1);
+    review(&problems, 4..5, |_| {});
     assert_eq!(LINES.take(), []);
     let list = review(&problems, 6..2000, find);
     assert_eq!([list[0].kind, list[1].kind], ["outage", "slow"]);
