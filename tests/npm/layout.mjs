@@ -45,7 +45,7 @@ async function causeEvents() {
     await admin("revocations", {
       subject: `user-${user}`,
       issuer,
-      by: "maria.lindqvist@example.com",
+      by: "security-on-call@example.com",
       why: reasons[user % 3],
     });
   }
