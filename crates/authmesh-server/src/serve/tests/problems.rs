@@ -64,7 +64,7 @@ enum Traffic {
     SignedSinceStart,
     None,
     Signed,
-    /// The same token every 15 s, which is too rare to open the circuit breaker.
+    /// The same token in every step.
     OneSigned,
     Revocations,
     KeyRefreshes,
@@ -306,6 +306,9 @@ impl Fixture {
                 .gossip(Arc::clone(&around.gossip[index]) as _)
         };
         let (rules, keys) = (Rules::for_audiences(["dev-api"]), || FixedKeys::new(jwks.clone()));
+        let mut recheck_rules = UpstreamRules::recheck_every(RECHECK_LIFETIME);
+        // The rechecks of a single token fall behind long before they open the circuit breaker.
+        recheck_rules.failures = 20;
         let provider = |select: SelectResponse| Arc::new(around.mock(select));
         let table = Table::new(around.mock(MemoryStore::default())).ring(ring());
         let table = table.clock(Arc::new(Mock(Arc::default(), around.started)));
@@ -313,11 +316,7 @@ impl Fixture {
             .clock(Arc::new(around.mock(around.started)))
             .snapshot(around.path("state/marks"))
             .issuer(issuer_url, Arc::new(around.mock(keys())), rules.clone())
-            .recheck(
-                issuer_url,
-                provider(|c| c.rechecks),
-                UpstreamRules::recheck_every(RECHECK_LIFETIME),
-            )
+            .recheck(issuer_url, provider(|c| c.rechecks), recheck_rules)
             .upstream(
                 PARTNER,
                 provider(|c| c.introspection),
@@ -377,7 +376,7 @@ impl Fixture {
         match traffic {
             Traffic::OpaqueSinceStart => drop(mesh.verifier().verify(&name).await),
             Traffic::Signed | Traffic::SignedSinceStart => drop(mesh.verifier().verify(&signed()).await),
-            Traffic::OneSigned if step.is_multiple_of(30) => drop(mesh.verifier().verify(&self.token).await),
+            Traffic::OneSigned => drop(mesh.verifier().verify(&self.token).await),
             Traffic::Revocations if step == 0 => drop(mesh.revoke(Subject::new(PARTNER, name)).await),
             Traffic::KeyRefreshes if step == 0 => {
                 drop(send(&self.admin, "POST", "/v1/keys/refresh", "{}".into()).await)
