@@ -188,7 +188,7 @@ problem_kinds! {
         summary: "the last call to the provider about a token failed",
         remedy: "Check the provider's log. Some providers respond to malformed tokens with an error, and anyone can \
             send such tokens.",
-        recovery: "single calls to the provider no longer fail",
+        recovery: "a call to the provider has succeeded, or a more severe problem replaces this one",
     }
     TOKENS_INACTIVE {
         name: "tokens_inactive",
