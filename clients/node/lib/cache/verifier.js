@@ -3,6 +3,7 @@
 const { digestOf } = require('../digest.js');
 const { Refused } = require('../errors.js');
 const { requireScopes } = require('../scopes.js');
+const { Instant } = require('../stream/instant.js');
 const { parseJwtPart } = require('../stream/names.js');
 
 /** @import { Claims } from '../../types/index.js' */
@@ -42,13 +43,14 @@ class Verifier {
   verify(token, policy) {
     const digest = digestOf(token);
     const entry = this.#store.get(digest, policy.maxAge);
-    if (entry && entry.deadline.elapsed() < 0) {
+    const now = new Instant();
+    if (entry && entry.deadline.elapsed(now) < 0) {
       const standing = this.#state.assess(entry);
       if (standing === 'revoked') {
         this.hits += 1;
         throw new Refused('revoked');
       }
-      const blindTime = this.#state.blindTime();
+      const blindTime = this.#state.blindTime(now);
       if (standing === 'current' && blindTime < policy.maxBlindTime) {
         this.hits += 1;
         if (blindTime >= 0) this.stale += 1;

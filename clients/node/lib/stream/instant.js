@@ -1,5 +1,8 @@
 'use strict';
 
+// The global of this name is a getter, which would be a measurable part of a hit.
+const { performance } = require('node:perf_hooks');
+
 /** A time on two clocks, because the monotonic clock can stop while a machine sleeps, and the wall clock can jump. */
 class Instant {
   /**
@@ -16,9 +19,12 @@ class Instant {
     return new Instant(this.monotonic + milliseconds, this.wall + milliseconds);
   }
 
-  /** The milliseconds since this instant, on the clock that shows more. Negative if it is in the future on both. */
-  elapsed() {
-    return Math.max(performance.now() - this.monotonic, Date.now() - this.wall);
+  /**
+   * The milliseconds since this instant, on the clock that shows more. Negative if it is in the future on both.
+   * @param {Instant} now
+   */
+  elapsed(now = new Instant()) {
+    return Math.max(now.monotonic - this.monotonic, now.wall - this.wall);
   }
 }
 

@@ -98,8 +98,8 @@ class State {
   }
 
   /** For how many milliseconds revocations may have been missing. Negative while the lease lasts. */
-  blindTime() {
-    return this.#leaseEnd.elapsed();
+  blindTime(now = new Instant()) {
+    return this.#leaseEnd.elapsed(now);
   }
 
   blindSince() {
