@@ -46,7 +46,10 @@ async fn an_opaque_token_is_cached_until_it_is_revoked() {
         let verdict = verifier.verify("good").await.unwrap();
         assert_eq!(verdict.subject(), Some("alice"));
     }
-    assert_eq!(provider.paths(), [OPENID, "/introspect"]);
+    // The node also tests its credentials, with a random token.
+    let mut calls = provider.requests();
+    calls.retain(|call| call.field("token").as_deref() == Some("good"));
+    assert_eq!(calls.len(), 1);
     assert_eq!(verifier.verify("other").await.unwrap_err().code(), "wrong_audience");
     let unknown = verifier.verify("unknown").await.unwrap_err();
     assert_eq!(unknown.fault(), Fault::Token, "{unknown}");
