@@ -56,7 +56,7 @@ impl<'a> Launcher<'a> {
         let text = example
             .replace("listen(3000", &format!("listen({port}, '127.0.0.1'"))
             .replace("port: 3000", &format!("port: {port}, host: '127.0.0.1'"))
-            .replace("http://127.0.0.1:8400", &self.url)
+            .replace("http://authmesh:8400", &self.url)
             .replace("https://login.example.com", &self.issuer);
         fs::write(self.packages.app().join(file), text).unwrap();
     }

@@ -72,7 +72,9 @@ func readKey() *rsa.PublicKey {
 	if err := json.Unmarshal([]byte(os.Getenv("JWK")), &jwk); err != nil {
 		log.Fatal(err)
 	}
-	number := func(text string) *big.Int { return new(big.Int).SetBytes(must(base64.RawURLEncoding.DecodeString(text))) }
+	number := func(text string) *big.Int {
+		return new(big.Int).SetBytes(must(base64.RawURLEncoding.DecodeString(text)))
+	}
 	return &rsa.PublicKey{N: number(jwk.N), E: int(number(jwk.E).Int64())}
 }
 

@@ -40,13 +40,15 @@ impl Deployment {
         std::fs::create_dir(folder.path().join("tokens")).unwrap();
         let tokens_ring = key_ring(&folder.path().join("tokens"));
         std::fs::write(folder.path().join("secret"), "a-secret-at-the-provider").unwrap();
+        let tokens = format!(
+            "[tokens]\ndatabase = \"sqlite://{path}/tokens.db\"\nkey_ring_file = {tokens_ring:?}\n\
+             issuer = {OWN_ISSUER:?}\naudience = {NAME:?}\n"
+        );
         let sections = format!(
             "[cluster]\nkey_ring_file = {ring:?}\n[redis]\nurl = {:?}\n\
              [[issuers]]\nurl = {:?}\naudience = {NAME:?}\nvalidate = \"introspection\"\n\
              [issuers.upstream]\nclient_id = \"authmesh\"\nclient_secret_file = \"{path}/secret\"\n\
-             lifetime = {lifetime:?}\n\
-             [tokens]\ndatabase = \"sqlite://{path}/tokens.db\"\nkey_ring_file = {tokens_ring:?}\n\
-             issuer = {OWN_ISSUER:?}\naudience = {NAME:?}\n",
+             lifetime = {lifetime:?}\n{tokens}",
             redis.url(),
             introspected.issuer(),
         );
@@ -56,7 +58,7 @@ impl Deployment {
             base_config.replace("explain = true\n", &server) + &sections
         };
         let file = folder.path().join("migrate.toml");
-        std::fs::write(&file, config(&NodeSite::on_loopback(0))).unwrap();
+        std::fs::write(&file, tokens).unwrap();
         run(command(tools::authmesh_binary())
             .args(["tokens", "migrate", "--config"])
             .arg(file));
