@@ -141,7 +141,7 @@ async fn a_revocation_takes_as_much_of_redis_as_documented() {
     let [before, after] = sizes[..] else {
         panic!("{printed}")
     };
-    let bytes = (after - before) / 1_000;
+    let bytes = (after - before) / 10_000;
     assert!(
         (350..=650).contains(&bytes),
         "docs/benchmarks.md says about 500 bytes: {bytes}"
