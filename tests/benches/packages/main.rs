@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use authmesh_tests::authmesh::{Authmesh, NodeSite};
 use authmesh_tests::bench::cpu::CpuTimes;
 use authmesh_tests::bench::issuer::{ISSUER, Issuer};
-use authmesh_tests::bench::{self, Figure, Options};
+use authmesh_tests::bench::{self, Figure, Options, median};
 use authmesh_tests::chart::root;
 use authmesh_tests::fleet::{Fleet, Program, key_ring};
 use authmesh_tests::idp_double::IdpDouble;
@@ -190,10 +190,11 @@ impl Load<'_> {
             .zip(&times)
             .map(|((variant, description, reference), own)| {
                 let index = variants.iter().position(|(other, ..)| other == reference).unwrap();
-                let ratio = median(own.iter().zip(&times[index]).map(|(own, reference)| own / reference));
+                let ratios = own.iter().zip(&times[index]).map(|(own, reference)| own / reference);
+                let ratio = median(&ratios.collect::<Vec<_>>());
                 let name = format!("{}: {description}", self.service.name);
-                let figure = Figure::new(name, median(own.iter().copied()), "µs of CPU");
-                let figure = figure.share_of(variants[index].1, median(times[index].iter().copied()), ratio);
+                let figure = Figure::new(name, median(own), "µs of CPU");
+                let figure = figure.share_of(variants[index].1, median(&times[index]), ratio);
                 match *variant {
                     "hit" | "dependency" => figure.at_most_times(MAX_HIT_RATIO),
                     _ => figure,
@@ -281,11 +282,5 @@ async fn revocation_time(workers: &[Service], node: &Authmesh, issuer: &Issuer, 
         times.push(began.elapsed().as_secs_f64() * 1e3);
     }
     let name = format!("{}: from a revocation until 8 workers reject", workers[0].name);
-    Figure::new(name, median(times), "ms")
-}
-
-fn median(values: impl IntoIterator<Item = f64>) -> f64 {
-    let mut values: Vec<f64> = values.into_iter().collect();
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
+    Figure::new(name, median(&times), "ms")
 }
