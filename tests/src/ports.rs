@@ -36,6 +36,19 @@ impl Port {
         }
     }
 
+    /// Reserves this port of 127.0.0.1, unless any socket has it.
+    pub fn try_reserve(number: u16) -> Option<Self> {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, number));
+        let reservation = TcpSocket::new_v4().expect("no sockets left: increase `ulimit -n`");
+        // With `SO_REUSEADDR`, binding would succeed despite another reservation.
+        reservation.bind(address).ok()?;
+        reservation.set_reuseaddr(true).expect("SO_REUSEADDR on a new socket");
+        Some(Self {
+            address,
+            _reservation: reservation,
+        })
+    }
+
     /// The address, for example `127.0.0.1:40123`.
     pub fn address(&self) -> SocketAddr {
         self.address

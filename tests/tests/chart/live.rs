@@ -142,7 +142,15 @@ async fn wait_until_ready(shape: &Shape, files: &Files, servers: &mut [Process],
                 *process = started.unwrap_or_else(|error| panic!("{error}"));
             }
         }
-        assert!(Instant::now() < deadline, "a server is not ready:\n{}", manager.log());
+        let logs = || {
+            servers
+                .iter()
+                .chain([manager])
+                .map(Process::log)
+                .collect::<Vec<_>>()
+                .join("\n")
+        };
+        assert!(Instant::now() < deadline, "a server is not ready:\n{}", logs());
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
 }
@@ -172,14 +180,14 @@ async fn releases_with_valkey_verify_tokens() {
     let shape = &rendered().shapes["valkey"];
     let files = Files::of(shape);
 
-    let (mut servers, ports) = started(async || {
-        let ports: Vec<Port> = (0..SERVERS).map(|_| port_with_bus()).collect();
+    let (mut servers, (ports, _bus_ports)) = started(async || {
+        let (ports, bus_ports): (Vec<Port>, Vec<Port>) = (0..SERVERS).map(|_| port_with_bus()).unzip();
         let peers = peers(&ports);
         let mut servers = Vec::new();
         for (index, port) in ports.iter().enumerate() {
             servers.push(server(shape, &files, index, port, &peers).await?);
         }
-        Ok((servers, ports))
+        Ok((servers, (ports, bus_ports)))
     })
     .await;
     let peers = peers(&ports);
@@ -318,16 +326,16 @@ async fn releases_with_valkey_verify_tokens() {
     drop(servers);
 }
 
-/// Reserves a port to which 10,000 can be added, because the servers use that port for the cluster bus.
-fn port_with_bus() -> Port {
-    // Keep ports that are too high reserved, to get different ones.
-    let mut high = Vec::new();
+/// Reserves a port, and the port of its cluster bus, which is 10,000 higher.
+fn port_with_bus() -> (Port, Port) {
+    // Keep unsuitable ports reserved, to get different ones.
+    let mut unsuitable = Vec::new();
     loop {
         let port = Port::reserve();
-        if port.number() <= 55_535 {
-            return port;
+        match port.number().checked_add(10_000).and_then(Port::try_reserve) {
+            Some(bus) => return (port, bus),
+            None => unsuitable.push(port),
         }
-        high.push(port);
     }
 }
 
