@@ -6,7 +6,7 @@
 //! | signal | `serve` | other commands |
 //! | --- | --- | --- |
 //! | SIGTERM, SIGINT | stops gracefully, with exit code 0 | exit immediately |
-//! | SIGHUP | immediately reloads the files with keys, credentials and certificates | continue |
+//! | SIGHUP | immediately reloads the configuration, keys, credentials and certificates | continue |
 
 use std::io;
 use std::sync::Arc;

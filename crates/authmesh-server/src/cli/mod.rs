@@ -13,8 +13,11 @@ mod common {
     pub(super) mod args;
     pub(super) mod bare_config;
     pub(super) mod client;
+    pub(super) mod endpoint;
+    pub(super) mod help;
     pub(super) mod input_file;
     pub(super) mod io;
+    pub(super) mod local_node;
     pub(super) mod target;
     pub(super) mod text;
     pub(super) mod usage;
@@ -74,7 +77,7 @@ Examples:
 Commands read tokens from standard input, and the admin credential from AUTHMESH_ADMIN_TOKEN or a file.
 They never accept a secret as an argument, because other users can see arguments in the process list.";
 
-/// A distributed, cluster-aware auth cache with fast token checks and cluster-wide revocation
+/// A distributed, cluster-aware auth cache with cluster-wide revocation
 #[derive(Parser)]
 #[command(name = "authmesh", version = VERSION, color = ColorChoice::Never, after_help = EXAMPLES)]
 struct Cli {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::config::{self, Config};
-use crate::serve::{self, ServeError, StopReason};
+use crate::config;
+use crate::serve::{self, ConfigSource, ServeError, StopReason};
 use crate::signals::Signals;
 use crate::{dev, files, output};
 
@@ -21,6 +21,9 @@ Examples:
   authmesh serve --dev --nodes 3                       Start a local cluster and print commands to try
   authmesh serve --dev --redis redis://127.0.0.1:6379  Run in development mode with a real Redis
   authmesh serve --config authmesh.toml                Run in production (`authmesh config default` prints a template)
+  authmesh serve authmesh.toml --state-dir state       Run a single node that keeps its revocations on disk
+
+The node applies new routes, clients and followers when the configuration file changes, and on SIGHUP.
 
 Exit codes:
   0  The server stopped on request.
@@ -30,6 +33,10 @@ pub(super) struct ServeArgs {
     /// Configuration file (TOML) [env: AUTHMESH_CONFIG]. Every setting can be overridden by an AUTHMESH_... variable.
     #[arg(long, value_name = "FILE", conflicts_with = "dev")]
     config: Option<PathBuf>,
+    /// Directory in which the node keeps its revocations, its key ring and its admin credential. It is created if
+    /// necessary. Other commands find the node with the same option.
+    #[arg(long, value_name = "DIR", conflicts_with = "dev")]
+    state_dir: Option<PathBuf>,
     /// Run in development mode, with an embedded identity provider, an in-memory cluster and temporary keys. Listens on
     /// loopback only.
     #[arg(long)]
@@ -96,7 +103,11 @@ fn run_until_stopped(args: &ServeArgs, max_open_files: usize, signals: &Signals)
                 .await
                 .map(|()| StopReason::Signal);
         }
-        let loaded = Config::load(args.config.as_deref(), config::process_environment()).map_err(ServeError::new)?;
-        serve::run(loaded, max_open_files, signals).await
+        let source = ConfigSource {
+            file: args.config.clone(),
+            env: config::process_environment().collect(),
+            state_dir: args.state_dir.clone(),
+        };
+        serve::run(source, max_open_files, signals).await
     })
 }

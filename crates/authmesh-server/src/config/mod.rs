@@ -15,7 +15,7 @@
 // The layers, from the top, each with its modules. A module imports only from those after it. `cargo xtask lint` reads this list.
 //   output:   print, describe, shape
 //   load:     build, resolve, order, file, env
-//   checks:   all, blanks, cache_api, certificates, claims, clients, routes, gossip, tokens, redis, issuers, common
+//   checks:   all, blanks, cache_api, certificates, claims, clients, routes, gossip, tokens, tls, redis, issuers, common
 //   settings: typed, operators, preset, catalog, table, fields
 //   engine:   declare, value_map, inputs, alias, schema, kind, value
 //   base:     secret, rules, source, problem, units, suggest
@@ -49,6 +49,7 @@ mod checks {
     pub(crate) mod issuers;
     pub(crate) mod redis;
     pub(crate) mod routes;
+    pub(crate) mod tls;
     pub(crate) mod tokens;
 }
 
@@ -93,10 +94,13 @@ pub(crate) use base::rules::identity::{client_name, parse_claim_header as claim_
 pub use base::secret::Secret;
 pub(crate) use base::source::file_content;
 pub(crate) use base::units::parse_duration;
-pub(crate) use checks::certificates::{check_certificate, check_private_key, read_certificates};
+pub(crate) use checks::certificates::{
+    check_certificate, check_private_key, read_certificate_chain, read_certificates, read_private_key,
+};
 pub(crate) use checks::issuers::{read_key, read_secret};
 pub(crate) use checks::redis::read_password;
 pub(crate) use checks::routes::covers;
+pub(crate) use engine::kind::parse_address;
 pub use engine::value::WhenBlind;
 pub use load::env::process_environment;
 pub use load::resolve::{Effective, Source};
@@ -109,11 +113,12 @@ pub(crate) use settings::operators::read_operators;
 pub use settings::operators::{Operator, Role};
 pub use settings::table::{
     Admin, Audit, Cache, CacheApi, Cluster, Danger, Gossip, Headers, Issuer, IssuerHttp, IssuerKeys, IssuerLogout,
-    IssuerSignOut, IssuerUpstream, Log, Logout, Marks, Possession, Redis, Route, Server, Telemetry, Tokens,
+    IssuerSignOut, IssuerUpstream, Log, Logout, Marks, Possession, Redis, Route, Server, Telemetry, Tls, Tokens,
 };
 pub use settings::typed::Config;
+pub(crate) use settings::typed::local_url;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use base::{problem::Diagnostics, source};
 use engine::inputs::Inputs;
@@ -123,6 +128,8 @@ use load::{build, env, file, resolve};
 #[derive(Debug, Clone)]
 pub struct LoadedConfig {
     pub config: Config,
+    /// The file that was read, if any.
+    pub file: Option<PathBuf>,
     /// Warnings, such as enabled `danger` options. Log them at startup.
     pub warnings: Vec<ConfigProblem>,
     /// Every setting with its value and its source, in the order of the documentation. Secrets are redacted.
@@ -171,6 +178,7 @@ impl Config {
 
         Ok(LoadedConfig {
             config: build::config(&values, admin_token, operators).map_err(Problems::one)?,
+            file: path.map(Path::to_owned),
             warnings: warnings.into_list(),
             effective,
         })

@@ -303,6 +303,9 @@ fn banner(
          curl -i -H \"Authorization: Bearer $K\" {last_url}/verify     # 200, X-Authmesh-Outcome: verified\n  \
          curl -i -X DELETE -H \"Authorization: Bearer {credential}\" '{admin_url}/v1/tokens?owner=bob&kind=api-key'     # 200, rows: 1\n  \
          curl -i -H \"Authorization: Bearer $K\" {last_url}/verify     # 401 revoked{on_last_node}\n\n\
+         For commands such as `authmesh status` and `authmesh revoke`:\n  \
+         export AUTHMESH_ADMIN_URL={admin_url}\n  \
+         export AUTHMESH_ADMIN_TOKEN={credential}\n\n\
          For a service that uses the package for Python, Node.js or Go:\n  \
          export AUTHMESH_URL={first_url} AUTHMESH_CLIENT={CLIENT}\n  \
          export AUTHMESH_SECRET={follower_secret}\n\n\

@@ -66,7 +66,7 @@ pub(crate) fn use_json(is_json: bool) {
 pub(crate) fn write(kind: LineKind, line: &[u8]) {
     match STDERR.get() {
         Some(queue) => {
-            if queue.push(kind, line).is_err() {
+            if !queue.push(kind, line) {
                 count_dropped(kind);
             }
         }
@@ -78,6 +78,11 @@ pub(crate) fn write(kind: LineKind, line: &[u8]) {
 /// Writes a message with the prefix `authmesh:`, regardless of the log's level and format.
 pub(crate) fn say(message: impl Display) {
     write(LineKind::Log, format!("authmesh: {message}\n").as_bytes());
+}
+
+/// The queue of standard error, after [`start`].
+pub(crate) fn stderr_queue() -> Option<LineQueue> {
+    STDERR.get().cloned()
 }
 
 /// Makes [`finish`] also wait for this queue.
@@ -141,7 +146,7 @@ impl Destination for StandardError {
         }
     }
 
-    fn failed(&mut self, kind: LineKind, _: &[u8], _: &io::Error) {
+    fn failed(&mut self, kind: LineKind, _: &[u8]) {
         count_dropped(kind);
     }
 }

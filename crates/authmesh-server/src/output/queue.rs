@@ -44,7 +44,7 @@ pub(crate) trait Destination {
     /// Returns the line that reports dropped lines.
     fn notice(&self, drops: DropCounts) -> String;
     /// Handles a line that could not be written.
-    fn failed(&mut self, kind: LineKind, line: &[u8], error: &io::Error);
+    fn failed(&mut self, kind: LineKind, line: &[u8]);
 }
 
 /// A bounded queue. Its writer thread runs until the process exits.
@@ -65,6 +65,10 @@ struct QueueState {
     is_writing: bool,
     /// Lines dropped since the last queued line of the same kind.
     drops: DropCounts,
+    /// Why lines are lost. It is cleared when the notice about them has been written.
+    failure: Option<String>,
+    /// Makes the writer try that notice again, without waiting for the next line.
+    is_retry_due: bool,
 }
 
 #[derive(Debug)]
@@ -82,15 +86,14 @@ impl QueuedLine {
 }
 
 impl QueueState {
-    fn has_lines_or_drops(&self) -> bool {
-        !self.lines.is_empty() || !self.drops.is_zero()
+    fn has_work(&self) -> bool {
+        !self.lines.is_empty() || !self.drops.is_zero() || self.is_retry_due
     }
 }
 
 impl LineQueue {
-    /// Queues a newline-terminated line. If the queue is full, drops the line and returns how many lines of this kind
-    /// were dropped in a row.
-    pub(crate) fn push(&self, kind: LineKind, text: &[u8]) -> Result<(), u64> {
+    /// Queues a newline-terminated line. If the queue is full, drops the line and returns `false`.
+    pub(crate) fn push(&self, kind: LineKind, text: &[u8]) -> bool {
         let mut state = self.0.state.lock();
         let limit = match kind {
             LineKind::Log => MAX_QUEUED_BYTES_FOR_LOG,
@@ -111,10 +114,22 @@ impl LineQueue {
             state.lines.push_back(line);
         } else {
             *state.drops.counter(kind) += 1;
+            state
+                .failure
+                .get_or_insert_with(|| "writes are stalled, and the queue is full".to_owned());
         }
         drop(state);
         self.0.changed.notify_all();
-        if fits { Ok(()) } else { Err(drops + 1) }
+        fits
+    }
+
+    /// Returns why lines are lost at the moment. If they are, the writer tests the destination again.
+    pub(crate) fn check(&self) -> Option<String> {
+        let mut state = self.0.state.lock();
+        let failure = state.failure.clone()?;
+        state.is_retry_due = true;
+        self.0.changed.notify_all();
+        Some(failure)
     }
 
     /// Runs the writer loop on the current thread.
@@ -122,20 +137,24 @@ impl LineQueue {
         let mut drops = DropCounts::default();
         loop {
             let line = self.next(&mut drops);
-            let mut result = Ok(());
-            if !drops.is_zero() {
+            let (mut result, has_gap) = (Ok(()), !drops.is_zero());
+            if has_gap {
                 result = destination.write(destination.notice(drops).as_bytes());
                 if result.is_ok() {
                     drops = DropCounts::default();
                 }
             }
-            if let Some(line) = &line
-                && let Err(error) = result.and_then(|()| destination.write(&line.text))
-            {
-                *drops.counter(line.kind) += 1;
-                destination.failed(line.kind, &line.text, &error);
+            if let Some(line) = &line {
+                result = result.and_then(|()| destination.write(&line.text));
+                if result.is_err() {
+                    *drops.counter(line.kind) += 1;
+                    destination.failed(line.kind, &line.text);
+                }
             }
             let mut state = self.0.state.lock();
+            if has_gap || result.is_err() {
+                state.failure = result.err().map(|error| error.to_string());
+            }
             state.bytes -= line.as_ref().map_or(0, QueuedLine::bytes);
             state.is_writing = false;
             drop(state);
@@ -143,13 +162,11 @@ impl LineQueue {
         }
     }
 
-    /// Waits for the next line, and adds the lines dropped before it to `drops`. `None` if there are only drops.
+    /// Waits for the next line, and adds the lines dropped before it to `drops`. `None` if only a notice is due.
     fn next(&self, drops: &mut DropCounts) -> Option<QueuedLine> {
         let mut state = self.0.state.lock();
-        self.0
-            .changed
-            .wait_while(&mut state, |state| !state.has_lines_or_drops());
-        state.is_writing = true;
+        self.0.changed.wait_while(&mut state, |state| !state.has_work());
+        (state.is_writing, state.is_retry_due) = (true, false);
         let line = state.lines.pop_front();
         match &line {
             Some(line) => *drops.counter(line.kind) += line.drops,
@@ -163,7 +180,7 @@ impl LineQueue {
 
     /// Waits until all lines are written or the timeout expires. Returns whether all were written.
     pub(crate) fn finish(&self, timeout: Duration) -> bool {
-        let is_busy = |state: &mut QueueState| state.is_writing || state.has_lines_or_drops();
+        let is_busy = |state: &mut QueueState| state.is_writing || state.has_work();
         let mut state = self.0.state.lock();
         self.0.changed.wait_while_for(&mut state, is_busy, timeout);
         !is_busy(&mut state)

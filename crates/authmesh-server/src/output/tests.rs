@@ -33,7 +33,7 @@ impl Destination for Gate {
         format!("{missing:?}")
     }
 
-    fn failed(&mut self, kind: LineKind, line: &[u8], _: &io::Error) {
+    fn failed(&mut self, kind: LineKind, line: &[u8]) {
         let line = String::from_utf8(line.to_vec()).unwrap();
         self.failed.send((kind, line)).unwrap();
     }
@@ -80,23 +80,25 @@ fn lines_that_do_not_fit_are_counted_where_they_are_missing() {
     let reader = Reader::new();
     let push = |kind, first| reader.queue.push(kind, long(first).as_bytes());
     for first in ['1', '2', '3', '4'] {
-        assert_eq!(push(LineKind::Log, first), Ok(()));
+        assert!(push(LineKind::Log, first));
     }
-    assert_eq!(push(LineKind::Log, '5'), Err(1));
-    assert_eq!(push(LineKind::Log, '6'), Err(2));
-    assert_eq!(push(LineKind::Audit, 'a'), Ok(()), "the trail has room of its own");
+    assert_eq!(reader.queue.check(), None);
+    assert!(!push(LineKind::Log, '5'));
+    assert!(!push(LineKind::Log, '6'));
+    assert!(reader.queue.check().unwrap().contains("the queue is full"));
+    assert!(push(LineKind::Audit, 'a'), "the trail has room of its own");
     assert!(!reader.queue.finish(Duration::from_millis(1)));
 
     for first in ['1', '2'] {
         assert_eq!(reader.next(), long(first));
     }
-    assert_eq!(push(LineKind::Log, '7'), Err(3), "half has to be written first");
+    assert!(!push(LineKind::Log, '7'), "half has to be written first");
     for first in ['3', '4'] {
         assert_eq!(reader.next(), long(first));
     }
     let mut lost = 3;
     // The thread may not have counted the last line as written yet.
-    while push(LineKind::Log, '8').is_err() {
+    while !push(LineKind::Log, '8') {
         lost += 1;
     }
     assert_eq!(reader.next(), long('a'));
@@ -109,7 +111,7 @@ fn lines_that_do_not_fit_are_counted_where_they_are_missing() {
 fn the_last_gap_is_reported_without_a_further_line() {
     let reader = Reader::new();
     let too_long = " ".repeat(17 << 20);
-    assert!(reader.queue.push(LineKind::Audit, too_long.as_bytes()).is_err());
+    assert!(!reader.queue.push(LineKind::Audit, too_long.as_bytes()));
     assert_eq!(reader.next(), missing(0, 1));
     assert!(reader.queue.finish(Duration::MAX));
 }
@@ -118,7 +120,7 @@ fn the_last_gap_is_reported_without_a_further_line() {
 fn what_cannot_be_written_is_returned() {
     let reader = Reader::new();
     for line in ["one", "two", "three"] {
-        reader.queue.push(LineKind::Audit, line.as_bytes()).unwrap();
+        assert!(reader.queue.push(LineKind::Audit, line.as_bytes()));
     }
     for line in ["one", "two"] {
         reader.allow.send(false).unwrap();

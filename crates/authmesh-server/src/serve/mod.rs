@@ -1,16 +1,17 @@
 //! The server: a node of the SDK behind HTTP and gRPC endpoints. Start reading at [`run()`].
 
 // The layers, from the top, each with its modules. A module imports only from those after it. `cargo xtask lint` reads this list.
-//   run:      server, running_node, sockets, systemd
+//   run:      server, config_reload, running_node, sockets, systemd
 //   api:      admin, forward, oauth, logout, cache, tokens, revocation_request, rest
 //   routing:  routes, path_aliases, method_overrides, resources, original, interpretations
-//   listener: accept, idle, header_limit, slots, service, startup, wake
-//   node:     bootstrap, sign_out, mesh, issuer, token_table, database, state_dir, redis_note
+//   listener: accept, idle, transport, certificate, header_limit, slots, service, startup, wake
+//   node:     bootstrap, sign_out, mesh, issuer, token_table, database, node_file, state_dir, redis_note
 //   observe:  rejection_log, logging, trail, telemetry, followers
 //   base:     credential, reload, problems, replies, limits, peer, error
 
 /// Starts and stops the server.
 mod run {
+    pub(crate) mod config_reload;
     pub(crate) mod running_node;
     pub(crate) mod server;
     pub(crate) mod sockets;
@@ -42,11 +43,13 @@ mod routing {
 /// Accepts connections and enforces their limits, for any service.
 mod listener {
     pub(crate) mod accept;
+    pub(crate) mod certificate;
     pub(crate) mod header_limit;
     pub(crate) mod idle;
     pub(crate) mod service;
     pub(crate) mod slots;
     pub(crate) mod startup;
+    pub(crate) mod transport;
     pub(crate) mod wake;
 }
 
@@ -56,6 +59,7 @@ mod node {
     pub(crate) mod database;
     pub(crate) mod issuer;
     pub(crate) mod mesh;
+    pub(crate) mod node_file;
     pub(crate) mod redis_note;
     pub(crate) mod sign_out;
     pub(crate) mod state_dir;
@@ -91,15 +95,17 @@ pub(crate) use api::tokens::parse_revoked_keys;
 pub(crate) use base::error::ServeError;
 pub(crate) use base::limits::Limits;
 pub(crate) use base::reload::WatchedFiles;
+pub(crate) use listener::certificate::ServerCertificate;
 pub(crate) use node::bootstrap::Node;
 pub(crate) use node::database;
 pub(crate) use node::issuer::IssuerClients;
+pub(crate) use node::node_file::NodeFile;
 pub(crate) use node::sign_out::{Effect, EffectStatus, Providers, SignOutResult, SignOutService, join_names};
-pub(crate) use node::state_dir::{GENERATED_CREDENTIAL_PATH, generated_ring_path};
+pub(crate) use node::state_dir::{GENERATED_CREDENTIAL_FILE, GENERATED_CREDENTIAL_PATH, generated_ring_path};
 pub(crate) use observe::logging;
 pub(crate) use observe::telemetry::Metrics;
 pub(crate) use run::running_node::RunningNode;
-pub(crate) use run::server::{StopReason, run};
+pub(crate) use run::server::{ConfigSource, StopReason, run};
 pub(crate) use run::sockets::{Sockets, bind};
 #[cfg(test)]
 pub(crate) use tests::admin_api;

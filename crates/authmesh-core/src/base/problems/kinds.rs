@@ -120,6 +120,15 @@ problem_kinds! {
             that only this node has.",
         recovery: "the revocation snapshot was written again",
     }
+    REVOCATIONS_NEAR_LIMIT {
+        name: "revocations_near_limit",
+        severity: Degraded,
+        log: (WARN, "authmesh::revoke"),
+        summary: "the number of revocations is near its limit, at which new revocations fail",
+        remedy: "Find the client that makes them with `authmesh revocations list`. Revoke by subject or session \
+            instead of token by token.",
+        recovery: "the number of revocations is no longer near its limit",
+    }
     CLOCK_WRONG {
         name: "clock_wrong",
         severity: Degraded,
@@ -152,6 +161,14 @@ problem_kinds! {
         remedy: "Restore the connection to the issuer while the cached keys are still trusted. To gain time, raise \
             `keys.max_trust_age`.",
         recovery: "this node no longer uses a JWKS that it could not refresh",
+    }
+    KEY_STORE_FAILING {
+        name: "key_store_failing",
+        severity: Degraded,
+        log: (WARN, "authmesh::issuer", issuer),
+        summary: "the signing keys could not be copied into the key store, so its readers may have outdated keys",
+        remedy: "Check the store that was passed to `Builder::publish_keys`. The node retries every 30 s.",
+        recovery: "the signing keys were copied into the key store",
     }
     ISSUER_MISMATCH {
         name: "issuer_mismatch",

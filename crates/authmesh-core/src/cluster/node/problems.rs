@@ -1,4 +1,4 @@
-//! Finds the problems with the node's coherence, Redis, gossip and clock.
+//! Finds the problems with the node's coherence, Redis, gossip, revocation table and clock.
 
 use std::time::Duration;
 
@@ -30,6 +30,7 @@ impl Node {
             review.raise(kinds::COMMITS_FAILING, None, &failure.error);
         }
         self.find_unreachable_members(review);
+        self.find_full_table(review);
         if let Some(cause) = self.ports.clock.problem() {
             review.raise(kinds::CLOCK_WRONG, None, &cause);
         }
@@ -39,6 +40,16 @@ impl Node {
             review.raise(kinds::CLOCK_SKEW, None, &cause);
         }
         coherence
+    }
+
+    fn find_full_table(&self, review: &mut Review<'_>) {
+        let revocations = self.revocations();
+        let (count, limit) = (revocations.len(), revocations.cap());
+        if count >= limit - limit / 10 {
+            // The cause omits the count, because each new cause is logged.
+            let cause = format!("at least 90 % of the limit of {limit} revocations is in use");
+            review.raise(kinds::REVOCATIONS_NEAR_LIMIT, None, &cause);
+        }
     }
 
     /// Why Redis does not renew the lease. Even if reading the log works, Redis may reject another command.

@@ -31,6 +31,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::base::error::VerifyError;
+use crate::base::problems::kinds;
 use crate::cluster::node::Node;
 use crate::jose::{Algorithm, KeyIdentity, KeySet, KeySetError, KeySetLimits, SkipReason, SkippedKey, VerificationKey};
 use crate::ports::{KeySource, KeyStore, PortError, UpstreamError, UpstreamFault};
@@ -764,14 +765,11 @@ impl Issuer {
         loop {
             completed.mark_unchanged();
             let Some(this) = issuer.upgrade() else { return };
-            let pause = match this.copy_keys_once(&node, &*store, &mut copied_keys).await {
-                Ok(()) => Duration::MAX,
-                Err(error) => {
-                    tracing::warn!(target: "authmesh::issuer", issuer = &*this.url, %error,
-                        "the signing keys could not be copied into the key store; trying again in 30 s");
-                    KEY_STORE_RETRY_DELAY
-                }
-            };
+            let result = this.copy_keys_once(&node, &*store, &mut copied_keys).await;
+            let error = result.err().map(|error| error.to_string());
+            node.problems
+                .set(node.now(), kinds::KEY_STORE_FAILING, Some(&this.url), error.as_deref());
+            let pause = error.map_or(Duration::MAX, |_| KEY_STORE_RETRY_DELAY);
             drop(this);
             tokio::select! {
                 () = node.tasks.shutdown.cancelled() => return,

@@ -1,26 +1,24 @@
 //! A client for the admin API of a running node.
 
-use std::error::Error as _;
 use std::fs::File;
 use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use authmesh::text;
 use clap::Args;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
-use reqwest::redirect::Policy;
 use reqwest::{Client, Method, Request, Url};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use super::args::CONFIG_VARIABLE;
+use super::endpoint::{Endpoint, INVALID_URL_MESSAGE, TlsArgs, root_cause};
 use super::io::{Failure, Io, read_up_to, runtime};
+use super::local_node::LocalNode;
 use super::text::{HIDDEN, path_name, sanitize};
-use crate::config::{Config, Secret};
+use crate::config::{Config, LoadedConfig, Secret, local_url, parse_address};
 use crate::serve::GENERATED_CREDENTIAL_PATH;
 
 const DEFAULT_URL: &str = "http://127.0.0.1:8500";
@@ -40,14 +38,19 @@ const MAX_RESPONSE_BYTES: usize = 4 * 1024 * 1024;
 pub(crate) struct ClientArgs {
     /// Base URL of the node's admin API [env: AUTHMESH_ADMIN_URL] [default: the address in the file AUTHMESH_CONFIG or
     /// in AUTHMESH_ADMIN_LISTEN, otherwise http://127.0.0.1:8500]
-    #[arg(long, visible_alias = "url", value_name = "URL", conflicts_with = "config")]
+    #[arg(long, visible_alias = "url", value_name = "URL", conflicts_with_all = ["config", "state_dir"])]
     admin_url: Option<String>,
     /// Read the admin API's address and credential from this configuration file
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// Find the node and its credential through the directory that was passed to `authmesh serve --state-dir`
+    #[arg(long, value_name = "DIR")]
+    state_dir: Option<PathBuf>,
     /// Read the admin credential from this file instead of AUTHMESH_ADMIN_TOKEN
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) tls: TlsArgs,
 }
 
 /// A client for the admin API of one node. It contains the credential, so it has no `Debug`.
@@ -63,10 +66,12 @@ pub(crate) struct AdminClient {
 impl AdminClient {
     /// Determines the node and the credential, without sending anything.
     pub(crate) fn new(args: &ClientArgs, io: &mut Io<'_>) -> Result<Self, Failure> {
-        let (url, config_credential) = match &args.config {
-            Some(path) => config_file_endpoint(path, io)?,
-            None => match args.admin_url.as_deref().or_else(|| io.var(URL_VARIABLE)) {
-                Some(url) => (parse_base_url(url)?, None),
+        let config = args.config.as_deref();
+        let (endpoint, config_credential) = match (LocalNode::find(args.state_dir.as_deref())?, config) {
+            (Some(node), _) => node.admin_api(config, io)?,
+            (None, Some(path)) => config_file_endpoint(path, io)?,
+            (None, None) => match args.admin_url.as_deref().or_else(|| io.var(URL_VARIABLE)) {
+                Some(url) => (Endpoint::parse(url)?, None),
                 None => local_endpoint(io)?,
             },
         };
@@ -76,7 +81,7 @@ impl AdminClient {
             (None, None, Some(credential)) => credential.to_owned(),
             (None, None, None) => match io.var(TOKEN_FILE_VARIABLE) {
                 Some(path) => read_credential(Path::new(path), TOKEN_FILE_VARIABLE)?,
-                None => generated_credential(&url).map_err(|error| {
+                None => generated_credential(&endpoint).map_err(|error| {
                     let hint = match error.kind() {
                         ErrorKind::PermissionDenied => {
                             format!(", or run the command as root to use {GENERATED_CREDENTIAL_PATH}")
@@ -84,48 +89,47 @@ impl AdminClient {
                         _ => String::new(),
                     };
                     Failure::new(format!(
-                        "the admin API needs a credential: set {TOKEN_VARIABLE} or use --token-file{hint}"
+                        "the admin API needs a credential: set {TOKEN_VARIABLE} or use --token-file or --state-dir{hint}"
                     ))
                 })?,
             },
         };
-        Self::with_url(url, credential, io)
+        Self::with_endpoint(endpoint, credential, &args.tls, io)
     }
 
-    /// Creates a client for the admin API of a configuration, if it is enabled there. Sends nothing.
-    pub(crate) fn from_config(config: &Config, io: &mut Io<'_>) -> Result<Option<Self>, Failure> {
-        match config_endpoint(config)? {
-            Some((url, credential)) => Self::with_url(url, credential, io).map(Some),
-            None => Ok(None),
-        }
+    /// Creates a client for the admin API of `node`, or else of a configuration. `None` if the API is disabled, or if
+    /// its credential is unknown. Sends nothing.
+    pub(crate) fn for_node(
+        node: Option<&LocalNode>,
+        loaded: &LoadedConfig,
+        io: &mut Io<'_>,
+    ) -> Result<Option<Self>, Failure> {
+        let api = match node {
+            Some(node) if node.file.admin_url.is_none() => None,
+            Some(node) => {
+                let (endpoint, credential) = node.admin_api(loaded.file.as_deref(), io)?;
+                Some(endpoint).zip(credential)
+            }
+            None => config_endpoint(&loaded.config)?,
+        };
+        api.map(|(endpoint, credential)| Self::with_endpoint(endpoint, credential, &TlsArgs::NONE, io))
+            .transpose()
     }
 
-    fn with_url(url: Url, credential: String, io: &mut Io<'_>) -> Result<Self, Failure> {
+    fn with_endpoint(endpoint: Endpoint, credential: String, tls: &TlsArgs, io: &mut Io<'_>) -> Result<Self, Failure> {
         let bearer_header = bearer_header(&credential)?;
-        if url.scheme() == "http" && !is_loopback(&url) {
+        if endpoint.url.scheme() == "http" && !endpoint.is_loopback() {
             io.note(&format!(
                 "warning: the connection to {} uses plain http, so anyone on the network can read the admin \
                  credential. Use https, or run the command on the node's host",
-                sanitize(url.host_str().unwrap_or_default())
+                sanitize(endpoint.url.host_str().unwrap_or_default())
             ))?;
         }
-
-        let client = Client::builder()
-            .user_agent(concat!("authmesh/", env!("CARGO_PKG_VERSION")))
-            .timeout(TIMEOUT)
-            // A proxy or a redirect target would receive the credential.
-            .no_proxy()
-            .redirect(Policy::none())
-            .referer(false)
-            // A repeated revocation would be harmless, but the receipt would describe only the second one.
-            .retry(reqwest::retry::never())
-            .build()
-            .map_err(|error| Failure::new(format!("could not create the HTTP client: {}", root_cause(&error))))?;
         Ok(Self {
-            base_url: url,
+            client: endpoint.client(tls, io)?,
+            base_url: endpoint.url,
             bearer_header,
             credential,
-            client,
             runtime: runtime()?,
         })
     }
@@ -172,6 +176,7 @@ impl AdminClient {
         let url = self.base_url.join(path);
         let url = url.map_err(|_| Failure::new(INVALID_URL_MESSAGE))?;
         let mut request = Request::new(method, url);
+        *request.timeout_mut() = Some(TIMEOUT);
         request.headers_mut().insert(AUTHORIZATION, self.bearer_header.clone());
         Ok(request)
     }
@@ -302,93 +307,56 @@ impl AdminResponse {
     }
 }
 
-/// Returns the URL and the credential of the admin API that a configuration file describes.
-fn config_file_endpoint(path: &Path, io: &Io<'_>) -> Result<(Url, Option<String>), Failure> {
+/// Returns the admin API that a configuration file describes, and its credential.
+fn config_file_endpoint(path: &Path, io: &Io<'_>) -> Result<(Endpoint, Option<String>), Failure> {
     let loaded = io.load_config(Some(path))?;
-    let Some((url, credential)) = config_endpoint(&loaded.config)? else {
+    let Some((endpoint, credential)) = config_endpoint(&loaded.config)? else {
         return Err(Failure::new(format!(
-            "{}: the admin API is disabled because it has no credential: set admin.token_file or {TOKEN_VARIABLE}",
+            "{}: the admin API is disabled because it has no credential: set admin.token_file or {TOKEN_VARIABLE}. If \
+             the node has a state directory, pass --state-dir",
             path_name(path)
         )));
     };
-    Ok((url, Some(credential)))
+    Ok((endpoint, Some(credential)))
 }
 
-/// Returns the URL, and the credential if available, of the local node, from the environment variables that it uses.
-fn local_endpoint(io: &Io<'_>) -> Result<(Url, Option<String>), Failure> {
-    let file = io.var(CONFIG_VARIABLE).map(Path::new);
+/// Returns the admin API of the local node, and its credential if available, from the variables that the node uses.
+fn local_endpoint(io: &Io<'_>) -> Result<(Endpoint, Option<String>), Failure> {
     // Ignore errors, because only the node's user may be able to read the configuration and its secrets.
-    let loaded = file.and_then(|file| io.load_config(Some(file)).ok());
-    let (listen, token) = match loaded {
-        Some(loaded) => (loaded.config.admin.listen, loaded.config.admin.token),
-        None => (io.var(LISTEN_VARIABLE).and_then(|listen| listen.parse().ok()), None),
+    let (listen, uses_tls, token) = match io.load_config(None) {
+        Ok(LoadedConfig { config, .. }) => (config.admin.listen, config.uses_tls("admin"), config.admin.token),
+        Err(_) => {
+            let listen = io
+                .var(LISTEN_VARIABLE)
+                .and_then(|listen| parse_address(listen, true).ok()?);
+            (listen, false, None)
+        }
     };
-    let url = listen.map(|listen| format!("http://{}", connect_address(listen)));
-    let url = parse_base_url(url.as_deref().unwrap_or(DEFAULT_URL))?;
-    Ok((url, token.map(|token| token.expose().to_owned())))
+    let url = listen.map(|listen| local_url(listen, uses_tls));
+    let endpoint = Endpoint::of_listener(url.as_deref().unwrap_or(DEFAULT_URL))?;
+    Ok((endpoint, token.map(|token| token.expose().to_owned())))
 }
 
-/// Returns the URL and the credential of the admin API, or `None` if the API is disabled.
-fn config_endpoint(config: &Config) -> Result<Option<(Url, String)>, Failure> {
+/// Returns the admin API and its credential, or `None` if the API is disabled.
+fn config_endpoint(config: &Config) -> Result<Option<(Endpoint, String)>, Failure> {
     let Some(listen) = config.admin.listen else {
         return Ok(None);
     };
-    let url = parse_base_url(&format!("http://{}", connect_address(listen)))?;
+    let endpoint = Endpoint::of_listener(&local_url(listen, config.uses_tls("admin")))?;
     let credential = match &config.admin.token {
         Some(token) => Some(token.expose().to_owned()),
-        None => generated_credential(&url).ok(),
+        None => generated_credential(&endpoint).ok(),
     };
-    Ok(credential.map(|credential| (url, credential)))
+    Ok(credential.map(|credential| (endpoint, credential)))
 }
 
-/// Reads the admin credential that a node on this machine has generated for itself. Fails unless `url` is loopback, to
-/// keep the secret local.
-fn generated_credential(url: &Url) -> std::io::Result<String> {
-    if !is_loopback(url) {
+/// Reads the admin credential that a node on this machine has generated for itself. Fails unless `endpoint` is on
+/// loopback, to keep the secret local.
+fn generated_credential(endpoint: &Endpoint) -> std::io::Result<String> {
+    if !endpoint.is_loopback() {
         return Err(ErrorKind::NotFound.into());
     }
     std::fs::read_to_string(GENERATED_CREDENTIAL_PATH).map(|text| text.trim().to_owned())
-}
-
-/// The address at which programs on the same machine reach a listener.
-pub(crate) fn connect_address(listen: SocketAddr) -> SocketAddr {
-    let ip = match listen.ip() {
-        // The node listens on all addresses.
-        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
-        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
-        ip => ip,
-    };
-    SocketAddr::new(ip, listen.port())
-}
-
-const INVALID_URL_MESSAGE: &str = "the URL of the admin API is invalid. Use http://HOST:PORT or \
-                                   https://HOST:PORT. A path is allowed, but a user name, query or fragment is not";
-
-/// Checks a base URL and adds a final slash, so that paths can be joined to it. The error does not repeat the URL,
-/// which may contain a password.
-fn parse_base_url(text: &str) -> Result<Url, Failure> {
-    let invalid = || Failure::new(INVALID_URL_MESSAGE);
-    let mut url = Url::parse(text).map_err(|_| invalid())?;
-    let is_valid = matches!(url.scheme(), "http" | "https")
-        && url.has_host()
-        && url.username().is_empty()
-        && url.password().is_none()
-        && url.query().is_none()
-        && url.fragment().is_none();
-    if !is_valid {
-        return Err(invalid());
-    }
-    if !url.path().ends_with('/') {
-        let path = format!("{}/", url.path());
-        url.set_path(&path);
-    }
-    Ok(url)
-}
-
-fn is_loopback(url: &Url) -> bool {
-    let host = url.host_str().unwrap_or_default();
-    let ip = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
-    ip.map_or(host == "localhost", |ip| ip.to_canonical().is_loopback())
 }
 
 /// Reads the admin credential. Errors name the `option` but not the path, because the user may have passed the
@@ -428,14 +396,4 @@ fn bearer_header(credential: &str) -> Result<HeaderValue, Failure> {
              sent in an HTTP header",
         )),
     }
-}
-
-/// Describes the innermost cause of an error. Unlike the error's own message, it omits the URL.
-pub(crate) fn root_cause(error: &reqwest::Error) -> String {
-    let mut cause = error.source();
-    while let Some(next) = cause.and_then(|cause| cause.source()) {
-        cause = Some(next);
-    }
-    let cause = cause.map_or_else(|| "unknown cause".to_owned(), ToString::to_string);
-    sanitize(&authmesh::text::tls_in_words(&cause))
 }

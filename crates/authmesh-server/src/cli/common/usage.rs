@@ -4,9 +4,10 @@ use std::ffi::OsString;
 use std::io::{self, Write};
 
 use clap::error::ErrorKind;
-use clap::{CommandFactory as _, Parser as _};
+use clap::{CommandFactory as _, FromArgMatches as _};
 
 use super::bare_config::parse_with_bare_config;
+use super::help::grouped_command;
 use super::io::Exit;
 use super::text::{HIDDEN, looks_like_token};
 use crate::cli::{Cli, Command};
@@ -36,7 +37,7 @@ impl UsageOutput {
 /// `args` includes the program name. A *bare config* is a configuration file that is given without `--config`.
 pub(in crate::cli) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, UsageOutput> {
     let args: Vec<OsString> = args.into_iter().collect();
-    let error = match parse_with_bare_config(&attach_hyphen_values(&args), |args| Cli::try_parse_from(args)) {
+    let error = match parse_with_bare_config(&attach_hyphen_values(&args), parse_exactly) {
         Ok(cli) => return Ok(cli.command),
         Err(error) => error,
     };
@@ -49,6 +50,10 @@ pub(in crate::cli) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<
             exit: Exit::Unknown,
         },
     })
+}
+
+fn parse_exactly(args: &[OsString]) -> Result<Cli, clap::Error> {
+    Cli::from_arg_matches_mut(&mut grouped_command().try_get_matches_from(args)?)
 }
 
 /// Rewrites `--session -x1` as `--session=-x1`, because IDs in base64url can start with a hyphen. With clap's

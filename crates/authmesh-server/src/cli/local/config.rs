@@ -10,6 +10,7 @@ use clap::{Args, Subcommand};
 use crate::cli::common::args::CONFIG_VARIABLE;
 use crate::cli::common::io::{Exit, Failure, Io};
 use crate::config::{Config, LoadedConfig, Source, default_file, settings_as_json};
+use crate::serve::ServerCertificate;
 
 const EXIT_CODES: &str = "\
 Environment variables override the file, as they do for `authmesh serve`. Error messages do not include
@@ -57,13 +58,16 @@ pub(crate) fn run(command: &ConfigCommand, io: &mut Io<'_>) -> Result<Exit, Fail
             if let Some(problem) = check_key_ring(loaded) {
                 return print_problems(&problem, 1, io);
             }
+            if let Some(Err(problem)) = loaded.config.tls.as_ref().map(ServerCertificate::load) {
+                return print_problems(&locate(loaded, "tls.cert_file", &problem), 1, io);
+            }
             // Without a key ring file, a node generates a key ring beside its snapshot of revocations (`marks`).
             let has_ring = loaded.config.cluster.key_ring_file.is_some() || loaded.config.marks.snapshot.is_some();
             // The secrets of `server.clients` and `server.followers` are derived from the key ring.
             if !has_ring && loaded.config.server.has_secrets() {
                 io.note(
                     "warning: cluster.key_ring_file is not set, so server.clients and server.followers work only if \
-                     the node generates a key ring in its state directory",
+                     the node generates a key ring in its state directory (`serve --state-dir`)",
                 )?;
             }
             let setting_count = loaded
@@ -135,12 +139,16 @@ fn print_problems(lines: &dyn Display, count: usize, io: &mut Io<'_>) -> Result<
 fn check_key_ring(loaded: &LoadedConfig) -> Option<String> {
     let error = RingFile::read(loaded.config.cluster.key_ring_file.as_deref()?).err()?;
     let setting = "cluster.key_ring_file";
-    let entry = loaded.effective.iter().find(|effective| effective.setting == setting)?;
-    let location = match &entry.source {
-        Source::File { path, line } => format!("{path}:{line}"),
-        other => other.to_string(),
-    };
-    Some(format!("{location}: {setting} cannot be used: {error}"))
+    Some(locate(loaded, setting, &format!("{setting} cannot be used: {error}")))
+}
+
+/// Prefixes a problem with the place where its setting is set.
+fn locate(loaded: &LoadedConfig, setting: &str, problem: &str) -> String {
+    let entry = loaded.effective.iter().find(|effective| effective.setting == setting);
+    match entry.map_or(&Source::Default, |entry| &entry.source) {
+        Source::File { path, line } => format!("{path}:{line}: {problem}"),
+        other => format!("{other}: {problem}"),
+    }
 }
 
 fn is_unreadable(path: &Path) -> bool {

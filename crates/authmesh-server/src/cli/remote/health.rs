@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use reqwest::Client;
-use reqwest::redirect::Policy;
 
-use crate::cli::common::client::{connect_address, root_cause};
+use crate::cli::common::endpoint::{Endpoint, TlsArgs, root_cause};
 use crate::cli::common::io::{Exit, Failure, Io, runtime};
+use crate::cli::common::local_node::LocalNode;
+use crate::config::local_url;
 
 /// Shorter than the time that container engines usually allow.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -25,26 +25,34 @@ Exit codes:
 Examples:
   authmesh health --config /etc/authmesh/authmesh.toml";
 
-/// Check whether the node on this machine is ready
+/// Check whether a node is ready
 #[derive(Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct HealthArgs {
     /// The node's configuration file [env: AUTHMESH_CONFIG] [default: use environment variables only]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// Find the node through the directory that was passed to `authmesh serve --state-dir`
+    #[arg(long, value_name = "DIR")]
+    state_dir: Option<PathBuf>,
+    /// Base URL of the node's listener at server.listen, such as https://authmesh.internal:8400
+    #[arg(long, value_name = "URL", conflicts_with_all = ["config", "state_dir"])]
+    url: Option<String>,
+    #[command(flatten)]
+    tls: TlsArgs,
 }
 
 pub(crate) fn run(args: &HealthArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
-    let loaded = io.load_config(args.config.as_deref())?;
-    let url = format!("http://{}/readyz", connect_address(loaded.config.server.listen));
-    let result = runtime()?.block_on(async {
-        let client = Client::builder()
-            .timeout(TIMEOUT)
-            .no_proxy()
-            .redirect(Policy::none())
-            .build()?;
-        client.get(&url).send().await
-    });
+    let endpoint = match (&args.url, LocalNode::find(args.state_dir.as_deref())?) {
+        (Some(url), _) => Endpoint::parse(url)?,
+        (None, Some(node)) => Endpoint::of_listener(&node.file.url)?,
+        (None, None) => {
+            let config = io.load_config(args.config.as_deref())?.config;
+            Endpoint::of_listener(&local_url(config.server.listen, config.uses_tls("server")))?
+        }
+    };
+    let (client, url) = (endpoint.client(&args.tls, io)?, format!("{}readyz", endpoint.url));
+    let result = runtime()?.block_on(async { client.get(&url).timeout(TIMEOUT).send().await });
     match result {
         Ok(response) if response.status().is_success() => {
             writeln!(io.stdout, "ready")?;

@@ -8,7 +8,7 @@ use clap::{Arg, Command, CommandFactory as _, Parser as _};
 use crate::cli::Cli;
 use crate::manual::{cell, check_generated, pages};
 
-const CONNECTION_OPTIONS: [&str; 3] = ["admin_url", "config", "token_file"];
+const CONNECTION_OPTIONS: [&str; 5] = ["admin_url", "config", "state_dir", "token_file", "ca_file"];
 
 /// The start of the page, up to the table of the options in [`CONNECTION_OPTIONS`].
 const INTRODUCTION: &str = "\

@@ -62,6 +62,26 @@ fn help_and_version_succeed() {
 }
 
 #[test]
+fn help_lists_every_command_under_one_task() {
+    use clap::CommandFactory as _;
+    let (short, long) = (authmesh(&["-h"]).run().stdout, authmesh(&["--help"]).run().stdout);
+    assert!(
+        short.lines().count() <= 24 && short.lines().all(|line| line.len() <= 80),
+        "{short}"
+    );
+    let tasks: Vec<_> = long.lines().filter_map(|line| line.strip_suffix(':')).collect();
+    assert_eq!(tasks, ["Run", "Sign out", "Diagnose", "More", "Options", "Examples"]);
+    for command in crate::cli::Cli::command().get_subcommands() {
+        let name = command.get_name();
+        assert_eq!(long.matches(&format!("\n  {name} ")).count(), 1, "{name}: {long}");
+        assert!(
+            short.split([' ', ',', '\n']).any(|word| word == name),
+            "{name}: {short}"
+        );
+    }
+}
+
+#[test]
 fn wrong_usage_gives_exit_code_2() {
     for args in [
         &[][..],

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 /// Each unit with its length in milliseconds.
 const DURATION_UNITS: [(&str, u64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
+/// Days are parsed but never printed, so that earlier versions can read a printed configuration.
+const DAY: (&str, u64) = ("d", 86_400_000);
 const SIZE_UNITS: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
-/// Parses `30s`, `5m`, `2h`, `500ms`. The error continues a sentence that begins with the name of the setting.
+/// Parses `30s`, `5m`, `2h`, `7d`, `500ms`. The error continues a sentence that begins with the name of the setting.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     let (number, unit) = split_unit(text, "a duration such as \"30s\"")?;
     if unit.is_empty() {
@@ -14,14 +16,10 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     }
     let millis = DURATION_UNITS
         .iter()
+        .chain([&DAY])
         .find(|(name, _)| *name == unit)
         .map(|(_, millis)| *millis)
-        .ok_or_else(|| match unit {
-            "d" | "day" | "days" => "is in days: use hours, such as \"24h\" for one day".to_owned(),
-            _ => "is not a whole number with one of the units ms, s, m, h, such as \"500ms\", \"30s\", \
-            \"90m\" or \"2h\""
-                .to_owned(),
-        })?;
+        .ok_or("is not a whole number with one of the units ms, s, m, h, d, such as \"30s\", \"90m\" or \"7d\"")?;
     multiply(number, millis).map(Duration::from_millis)
 }
 
@@ -46,7 +44,7 @@ pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
 
 pub(crate) fn missing_duration_unit(number: &str) -> String {
     let number = short_number_or(number, "30");
-    format!("has no unit: use \"{number}s\" for seconds (units: ms, s, m, h)")
+    format!("has no unit: use \"{number}s\" for seconds (units: ms, s, m, h, d)")
 }
 
 pub(crate) fn missing_size_unit(number: &str) -> String {
@@ -128,6 +126,7 @@ mod tests {
         }
         assert_eq!(format_duration(Duration::from_secs(90)), "90s");
         assert_eq!(format_duration(Duration::from_secs(3600)), "1h");
+        assert_eq!(parse_duration("7d").map(format_duration).as_deref(), Ok("168h"));
     }
 
     #[test]
@@ -150,7 +149,7 @@ mod tests {
             ("", "is empty"),
             ("30", "has no unit: use \"30s\""),
             ("123456", "use \"30s\""),
-            ("1d", "24h"),
+            ("7days", "\"7d\""),
             ("1h30m", "a whole number"),
             ("1.5s", "a whole number"),
             ("-5s", "does not begin with a number"),

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::common::check_port;
-use super::{cache_api, certificates, claims, clients, gossip, issuers, redis, routes, tokens};
+use super::{cache_api, certificates, claims, clients, gossip, issuers, redis, routes, tls, tokens};
 use crate::config::base::problem::Diagnostics;
 use crate::config::base::rules::identity;
 use crate::config::base::secret::Secret;
@@ -42,6 +42,7 @@ pub(crate) fn run(
     clients::check(settings, problems);
     check_issuers(settings, problems, warnings);
     certificates::check(settings, problems);
+    tls::check(settings, problems);
     redis::check(settings, problems, warnings);
     gossip::check(settings, problems, warnings);
     tokens::check(settings, problems, warnings);
@@ -94,16 +95,24 @@ fn check_admin_listener(
             && !settings.is_invalid("admin.token")
             && !settings.is_invalid("admin.token_file")
         {
-            let message = "is set, but the admin API is disabled because it has no credential: set admin.token_file or \
-                           AUTHMESH_ADMIN_TOKEN.";
+            let message = match admin.ip().is_loopback() {
+                true => {
+                    "is set, but the admin API has no credential unless the node has a state directory: start it with \
+                     --state-dir, or set admin.token_file or AUTHMESH_ADMIN_TOKEN."
+                }
+                false => {
+                    "is set, but the admin API is disabled because it has no credential: set admin.token_file or \
+                     AUTHMESH_ADMIN_TOKEN."
+                }
+            };
             warnings.report(settings, "admin.listen", message);
         }
         return;
     }
     check_port(settings, "admin.listen", &["server.listen"], "the admin API", problems);
-    if !admin.ip().is_loopback() {
-        let message = "is reachable from other machines over plain HTTP: restrict access to operators, and put TLS in \
-                       front.";
+    if tls::is_exposed_without_tls(settings, "admin") {
+        let message = "is reachable from other machines over plain HTTP: restrict access to operators, and set \
+                       tls.cert_file or put a TLS proxy in front.";
         warnings.report(settings, "admin.listen", message);
     }
 }

@@ -32,12 +32,20 @@ fn read_pem(path: &Path, extract_blocks: fn(&[u8]) -> Result<String, String>) ->
     extract_blocks(&bytes).map_err(|error| format!("names a file that {error}"))
 }
 
+pub(crate) fn read_certificate_chain(path: &Path) -> Result<String, String> {
+    read_pem(path, text::certificates)
+}
+
+pub(crate) fn read_private_key(path: &Path) -> Result<String, String> {
+    read_pem(path, text::private_key)
+}
+
 pub(crate) fn check_certificate(path: &Path) -> Result<(), String> {
-    read_pem(path, text::certificates).map(drop)
+    read_certificate_chain(path).map(drop)
 }
 
 pub(crate) fn check_private_key(path: &Path) -> Result<(), String> {
-    read_pem(path, text::private_key).map(drop)
+    read_private_key(path).map(drop)
 }
 
 pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics) {
@@ -58,7 +66,7 @@ fn check_pair(settings: &ValueMap, problems: &mut Diagnostics) {
         return;
     };
     // `check_file` has already reported files that cannot be read.
-    let (Ok(cert), Ok(key)) = (read_pem(cert, text::certificates), read_pem(key, text::private_key)) else {
+    let (Ok(cert), Ok(key)) = (read_certificate_chain(cert), read_private_key(key)) else {
         return;
     };
     if let Err(reason) = check_client_certificate(&cert, &key) {

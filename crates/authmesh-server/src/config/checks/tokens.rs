@@ -4,6 +4,7 @@ use authmesh_tokens::PostgresUrl;
 
 use super::common::{check_port, reject_if_set};
 use super::redis::check_password;
+use super::tls;
 use crate::config::base::problem::{Diagnostics, printable_name};
 use crate::config::base::source;
 use crate::config::engine::value_map::ValueMap;
@@ -103,14 +104,11 @@ fn check_key_ring(settings: &ValueMap, problems: &mut Diagnostics) {
 
 fn check_listener(settings: &ValueMap, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
     let setting = "tokens.listen";
-    let Some(listen) = settings.address(setting) else {
-        return;
-    };
     let others = ["server.listen", "admin.listen", "logout.listen", "cache_api.listen"];
     check_port(settings, setting, &others, "the API of token records", problems);
-    if !listen.ip().is_loopback() {
-        let message = "is reachable from other machines over plain HTTP: restrict access to your services, and put TLS \
-                       in front.";
+    if tls::is_exposed_without_tls(settings, "tokens") {
+        let message = "is reachable from other machines over plain HTTP: restrict access to your services, and set \
+                       tls.cert_file or put a TLS proxy in front.";
         warnings.report(settings, setting, message);
     }
 }

@@ -8,7 +8,7 @@ use authmesh::text;
 
 use super::value::{Value, WhenBlind};
 use crate::config::base::problem::{Diagnostics, Location};
-use crate::config::base::rules::RuleResult;
+use crate::config::base::rules::{self, RuleResult};
 use crate::config::base::secret::Secret;
 use crate::config::base::suggest;
 use crate::config::base::units::{self, format_duration, format_size};
@@ -36,6 +36,8 @@ pub(crate) enum ValueKind {
     },
     /// A file that exists and can be read.
     File,
+    /// A file that the node writes. It need not exist.
+    OutputFile,
     /// A string that must pass `rule`. `description` is what error messages call such a string.
     Text {
         description: &'static str,
@@ -214,6 +216,7 @@ impl ValueKind {
                 Err("is empty: set the path of a file, or remove the setting".into())
             }
             (Self::File, RawValue::Text(text)) => Ok(Value::File(PathBuf::from(text))),
+            (Self::OutputFile, RawValue::Text(text)) => rules::output_file(text).map(|()| Value::File(text.into())),
             (Self::Text { rule, .. }, RawValue::Text(text)) => rule(text).map(|()| Value::Text(text.clone())),
             (Self::OneOf(words), RawValue::Text(text)) => parse_choice(words, text),
             (Self::Fraction, RawValue::Text(text)) => parse_fraction(text.parse().ok()),
@@ -271,7 +274,7 @@ impl ValueKind {
             Self::Address { allow_off: true } => {
                 "an address with a port in quotes, such as \"127.0.0.1:8500\", or \"off\"".to_owned()
             }
-            Self::File => "the path of a file in quotes".to_owned(),
+            Self::File | Self::OutputFile => "the path of a file in quotes".to_owned(),
             Self::Text { description, .. } => format!("{description} in quotes"),
             Self::OneOf(words) => format!("one of {} in quotes", words.join(", ")),
             Self::Fraction => "a number from 0 to 1".to_owned(),
@@ -344,11 +347,17 @@ fn parse_duration_within(text: &str, min: Duration, max: Duration) -> Result<Dur
     }
 }
 
-fn parse_address(text: &str, allow_off: bool) -> Result<Option<SocketAddr>, String> {
+/// Also accepts `:8400` for all IPv4 interfaces, and `localhost:8400`.
+pub(crate) fn parse_address(text: &str, allow_off: bool) -> Result<Option<SocketAddr>, String> {
     if allow_off && (text.is_empty() || text == "off") {
         return Ok(None);
     }
-    if let Ok(address) = text.parse() {
+    let with_ip = match text.split_once(':') {
+        Some(("", port)) => format!("0.0.0.0:{port}"),
+        Some((host, port)) if host.eq_ignore_ascii_case("localhost") => format!("127.0.0.1:{port}"),
+        _ => text.to_owned(),
+    };
+    if let Ok(address) = with_ip.parse() {
         return Ok(Some(address));
     }
     Err(if text.is_empty() {
@@ -357,12 +366,9 @@ fn parse_address(text: &str, allow_off: bool) -> Result<Option<SocketAddr>, Stri
         "is a URL: use only an address with a port, as in \"127.0.0.1:8400\"".into()
     } else if text.parse::<std::net::IpAddr>().is_ok() {
         "has no port: add one, as in \"127.0.0.1:8400\" or \"[::1]:8400\"".into()
-    } else if text.starts_with(':') {
-        "has no address: add \"0.0.0.0\" before the port for all interfaces, or \"127.0.0.1\" for only this machine"
-            .into()
     } else {
-        "is not an IP address with a port, as in \"127.0.0.1:8400\" or \"[::1]:8400\" (names such as \
-         \"localhost\" are not supported)"
+        "is not an IP address with a port, as in \"127.0.0.1:8400\" or \"[::1]:8400\" (the only \
+         supported host name is \"localhost\")"
             .to_owned()
     })
 }

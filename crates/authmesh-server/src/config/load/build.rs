@@ -23,6 +23,7 @@ pub(crate) fn config(
     Ok(Config {
         cluster: section(settings)?,
         server: section(settings)?,
+        tls: section_if(settings, "tls.cert_file")?,
         possession: section(settings)?,
         admin: Admin {
             token: admin_token,

@@ -20,10 +20,11 @@ const PREFIX: &str = "AUTHMESH_";
 const CONFIG_VARIABLE: &str = "AUTHMESH_CONFIG";
 
 /// `AUTHMESH_` variables that select the file, or configure the CLI, logging, or services that use the packages.
-pub(crate) const NON_SETTING_VARIABLES: [&str; 6] = [
+pub(crate) const NON_SETTING_VARIABLES: [&str; 7] = [
     CONFIG_VARIABLE,
     "AUTHMESH_URL",
     "AUTHMESH_ADMIN_URL",
+    "AUTHMESH_CA_FILE",
     "AUTHMESH_LOG",
     "AUTHMESH_CLIENT",
     "AUTHMESH_SECRET",

@@ -9,7 +9,7 @@ use super::order;
 use crate::config::base::problem::{Diagnostics, Location};
 use crate::config::base::source::{self, ConfigFile};
 use crate::config::engine::inputs::Inputs;
-use crate::config::engine::kind::InputValue;
+use crate::config::engine::kind::{InputValue, ValueKind};
 use crate::config::engine::schema::{DefaultContext, Fallback, Setting};
 use crate::config::engine::value::Value;
 use crate::config::engine::value_map::{ValueEntry, ValueMap};
@@ -152,7 +152,7 @@ impl Resolver<'_> {
         } else if let Some(input) = input {
             let written_path = self.inputs.written_path(&path);
             let value = setting.kind.check(written_path, input, self.problems);
-            value.and_then(|value| self.resolve_file(written_path, value, &location))
+            value.and_then(|value| self.resolve_file(written_path, setting.kind, value, &location))
         } else if let Some(text) = &preset_value {
             let input = setting.kind.read(text, location.clone());
             setting.kind.check(&path, &input, self.problems)
@@ -200,8 +200,8 @@ impl Resolver<'_> {
         setting.kind.check(path, &input, self.problems)
     }
 
-    /// Resolves the path of a file and checks that it can be read. Returns other values unchanged.
-    fn resolve_file(&mut self, setting: &str, value: Value, location: &Location) -> Option<Value> {
+    /// Resolves the path of a file and checks that an input file can be read. Returns other values unchanged.
+    fn resolve_file(&mut self, setting: &str, kind: ValueKind, value: Value, location: &Location) -> Option<Value> {
         let Value::File(path) = value else {
             return Some(value);
         };
@@ -209,6 +209,10 @@ impl Resolver<'_> {
             (Location::File { .. }, Some(file)) => file.folder.join(path),
             _ => path,
         };
+        if matches!(kind, ValueKind::OutputFile) {
+            // The node creates other files in the parent directory, which a bare file name lacks.
+            return Some(Value::File(std::path::absolute(&path).unwrap_or(path)));
+        }
         match source::open_regular(&path) {
             Ok(_) => Some(Value::File(path)),
             Err(error) => {

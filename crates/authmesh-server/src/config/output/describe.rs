@@ -4,7 +4,7 @@ use authmesh_oidc::presets::{self, Preset};
 use serde_json::{Map, Value, json};
 
 use super::shape;
-use crate::config::base::rules::RuleResult;
+use crate::config::base::rules::{self, RuleResult};
 use crate::config::engine::alias;
 use crate::config::engine::kind::{BLIND_SERVE_LIMITS, ValueKind};
 use crate::config::engine::schema::{self, Fallback, Setting};
@@ -93,6 +93,7 @@ fn kind_and_limits(setting: &Setting) -> (&'static str, Value) {
         ValueKind::Size { min, max } => ("size", json!({"min": min, "max": max})),
         ValueKind::Address { .. } => ("address", json!({})),
         ValueKind::File => ("file", json!({})),
+        ValueKind::OutputFile => ("text", string_limits(setting, rules::output_file)),
         ValueKind::Text { rule, .. } => ("text", string_limits(setting, rule)),
         ValueKind::OneOf(words) => ("choice", json!({"words": words})),
         ValueKind::Fraction => ("share", json!({"pattern": shape::FRACTION})),

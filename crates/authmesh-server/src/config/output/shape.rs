@@ -7,7 +7,7 @@
 
 use crate::config::base::rules::conditions::METHODS;
 use crate::config::base::rules::{
-    ALGORITHMS, FORWARDED_PREFIX, QUOTES, REQUEST_HEADERS, RESERVED_HEADERS, RESERVED_PREFIXES, RuleResult,
+    ALGORITHMS, FORWARDED_PREFIX, LISTENERS, QUOTES, REQUEST_HEADERS, RESERVED_HEADERS, RESERVED_PREFIXES, RuleResult,
 };
 
 /// `tchar` of RFC 9110 section 5.6.2, for a character class.
@@ -76,6 +76,7 @@ pub(crate) fn for_setting(setting: &str) -> Option<Shape> {
             appended(printable(), must_match("(?s)^[A-Za-z0-9._-]{1,64}(?:=.+)?$", "a b")),
         ),
         "server.followers_may_sign_out" => (64, vec![must_match("^[A-Za-z0-9._-]{1,64}$", "a b")]),
+        "tls.listeners" => (16, vec![must_match(format!("^(?:{})$", LISTENERS.join("|")), "a")]),
         "possession.client_cert_header" => (128, certificate_header()),
         _ if setting.starts_with("server.headers.") => (128, header_name()),
         "possession.origins" => (2048, appended(url(), must_match("^https?://[^/?]*/*$", "https://a/v1"))),
@@ -86,7 +87,7 @@ pub(crate) fn for_setting(setting: &str) -> Option<Shape> {
         "tokens.database" => (2048, database()),
         "tokens.prefix" => (20, vec![must_not_match("[^a-z0-9]", "A")]),
         // No operating system allows longer paths.
-        "revocations.snapshot" | "audit.file" => (4096, vec![must_match("(?s)^/.*[^/]$", "marks")]),
+        "revocations.snapshot" | "audit.file" => (4096, vec![must_not_match("^~", "~/a"), must_not_match("/$", "a/")]),
         "issuers[].url" => (2048, issuer()),
         "tokens.issuer" => (2048, issuer_url()),
         "routes[].resource" => (2048, appended(url(), must_not_match(r"\?", "https://a?x"))),

@@ -6,7 +6,8 @@ use authmesh::{KeyPolicy, UpstreamRules};
 
 use super::table::{
     Admin, Audit, Cache, CacheApi, Cluster, Danger, Gossip, Headers, Issuer, IssuerHttp, IssuerKeys, IssuerLogout,
-    IssuerSignOut, IssuerUpstream, Log, Logout, Marks, PRESET, Possession, Redis, Route, Server, Telemetry, Tokens,
+    IssuerSignOut, IssuerUpstream, Log, Logout, Marks, PRESET, Possession, Redis, Route, Server, Telemetry, Tls,
+    Tokens,
 };
 use crate::config::engine::alias;
 use crate::config::engine::declare::HasSection;
@@ -34,6 +35,7 @@ pub(crate) static SECTIONS: &[Section] = &[
     Cluster::SECTION,
     Server::SECTION,
     Headers::SECTION,
+    Tls::SECTION,
     Possession::SECTION,
     Admin::SECTION,
     Logout::SECTION,

@@ -108,7 +108,11 @@ pub(crate) fn read_operators(path: &Path) -> Result<Vec<Operator>, String> {
 /// Returns the valid operators, and an error for each invalid line.
 fn parse(text: &str) -> (Vec<Operator>, Vec<String>) {
     let (mut operators, mut errors) = (Vec::<Operator>::new(), Vec::new());
-    let lines = text.lines().map(str::trim).enumerate();
+    let lines = text
+        .lines()
+        .flat_map(|line| line.split('\r'))
+        .map(str::trim)
+        .enumerate();
     for (number, line) in lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')) {
         let parsed = Operator::parse(line).and_then(|operator| {
             match operators
@@ -130,6 +134,25 @@ fn parse(text: &str) -> (Vec<Operator>, Vec<String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lines_can_end_in_any_way() {
+        for end in ["\n", "\r\n", "\r"] {
+            let lines = [
+                "# operators",
+                "jo:admin:3f9c0a7be21d4c58",
+                "al:read:85c4d12eb7a0c9f3",
+                "",
+            ];
+            let (operators, errors) = parse(&lines.join(end));
+            let credentials: Vec<_> = operators.iter().map(|operator| operator.credential.expose()).collect();
+            assert_eq!(
+                (credentials, errors),
+                (vec!["3f9c0a7be21d4c58", "85c4d12eb7a0c9f3"], vec![]),
+                "{end:?}"
+            );
+        }
+    }
 
     #[test]
     fn entries_are_read_as_people_copy_them() {

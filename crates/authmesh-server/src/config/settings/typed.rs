@@ -1,12 +1,14 @@
 //! The typed configuration, which contains only checked values.
 
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
 use authmesh::possession::DpopRules;
 
 use super::fields::Access;
 use super::operators::Operator;
 use super::table::{
     Admin, Audit, Cache, CacheApi, Cluster, Danger, Gossip, Issuer, Log, Logout, Marks, Possession, Redis, Route,
-    Server, Telemetry, Tokens,
+    Server, Telemetry, Tls, Tokens,
 };
 use crate::config::base::rules::identity::parse_claim_header;
 use crate::config::engine::value::WhenBlind;
@@ -17,6 +19,8 @@ pub struct Config {
     pub cluster: Cluster,
     /// The forward-auth listener.
     pub server: Server,
+    /// The certificate of the listeners. Default: none, so they use plain HTTP.
+    pub tls: Option<Tls>,
     /// Tokens that are bound to a key or a client certificate.
     pub possession: Possession,
     pub admin: Admin,
@@ -46,6 +50,25 @@ pub struct Config {
     pub telemetry: Telemetry,
     /// Options that weaken security.
     pub danger: Danger,
+}
+
+impl Config {
+    /// Whether a listener uses TLS. `listener` is the name of its section, such as `admin`.
+    pub(crate) fn uses_tls(&self, listener: &str) -> bool {
+        let mut listeners = self.tls.iter().flat_map(|tls| &tls.listeners);
+        listeners.any(|name| name == listener)
+    }
+}
+
+/// The URL at which programs on the same machine reach a listener.
+pub(crate) fn local_url(listen: SocketAddr, uses_tls: bool) -> String {
+    let ip = match listen.ip() {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
+        ip => ip,
+    };
+    let scheme = if uses_tls { "https" } else { "http" };
+    format!("{scheme}://{}", SocketAddr::new(ip, listen.port()))
 }
 
 impl Server {

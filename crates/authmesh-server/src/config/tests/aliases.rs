@@ -87,10 +87,10 @@ fn empty_sections_and_variables_do_not_conflict() {
 #[test]
 fn errors_use_the_name_that_the_user_wrote() {
     for (section, variable) in NAMES {
-        let relative = format!("{section}.snapshot is not the absolute path");
-        with_snapshot(section, "relative").refuses(&format!("7: {relative}"));
+        let message = format!("{section}.snapshot is not the path of a file");
+        with_snapshot(section, "folder/").refuses(&format!("7: {message}"));
         for (in_file, _) in NAMES {
-            with_snapshot(in_file, "/file").refuses_with(&[(variable, "relative")], &format!("{variable}: {relative}"));
+            with_snapshot(in_file, "/file").refuses_with(&[(variable, "folder/")], &format!("{variable}: {message}"));
         }
         let found = clustered("").problems(&[(variable, "/env # ours")]);
         assert_one(&found, &format!("{variable}: {section}.snapshot ends with a comment"));

@@ -38,6 +38,7 @@ fn all_constraints() -> Vec<StringConstraints> {
     let all: Value = serde_json::from_str(&settings_as_json()).unwrap();
     let texts = SETTINGS.iter().filter_map(|setting| match setting.kind {
         ValueKind::Text { rule, .. } | ValueKind::List { rule, .. } => Some((setting, rule)),
+        ValueKind::OutputFile => Some((setting, crate::config::base::rules::output_file as _)),
         _ => None,
     });
     texts

@@ -32,6 +32,7 @@ fn non_default_value(setting: &Setting, file: &str) -> (String, String) {
         ValueKind::Size { max, .. } => quoted(&format_size(max)),
         ValueKind::Address { .. } => quoted("127.0.0.2:1"),
         ValueKind::File => quoted(file),
+        ValueKind::OutputFile => quoted("/other"),
         ValueKind::OneOf(words) => quoted(words[words.len() - 1]),
         ValueKind::Fraction => ("0.5".into(), "0.5".into()),
         ValueKind::WhenBlind => quoted("serve 30m"),
@@ -45,7 +46,7 @@ fn non_default_value(setting: &Setting, file: &str) -> (String, String) {
             "routes[].resource" | "tokens.issuer" => "https://other.example.com",
             "tokens.database" => "sqlite:///other.db",
             "issuers[].sign_out.body" => "{}",
-            "routes[].path" | "revocations.snapshot" | "audit.file" => "/other",
+            "routes[].path" => "/other",
             "cache.memory" => "96MiB",
             _ => "other",
         }),
@@ -56,6 +57,7 @@ fn non_default_value(setting: &Setting, file: &str) -> (String, String) {
             path if path.ends_with("algorithms") => "ES256",
             path if path.ends_with("methods") => "PUT, GET",
             "redis.url" => "rediss://b",
+            "tls.listeners" => "admin, logout",
             "gossip.seeds" => "a:1, b:2",
             "possession.origins" => "https://a, https://b",
             "telemetry.attributes" => "a=1, b=2",
@@ -80,6 +82,7 @@ fn variables_of_all_settings_override_the_file() {
         let required = match setting.section() {
             "redis" => "[cluster]\nkey_ring_file = \"content\"\n[redis]\nurl = \"rediss://a\"\n",
             "gossip" => "[cluster]\nkey_ring_file = \"content\"\n[gossip]\nbind = \"127.0.0.1:1\"\nexpect = 2\n",
+            "tls" => "[tls]\ncert_file = \"ring\"\nkey_file = \"ring\"\n",
             "revocations" => "[cluster]\nkey_ring_file = \"content\"\n",
             "tokens" => {
                 "[tokens]\ndatabase = \"postgres://a/b\"\nkey_ring_file = \"ring\"\nissuer = \"https://a\"\naudience = [\"one\"]\n"

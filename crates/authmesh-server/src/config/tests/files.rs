@@ -104,3 +104,18 @@ fn special_files_do_not_block_the_start() {
     let _socket = std::os::unix::net::UnixListener::bind(setup.folder.path().join("socket")).unwrap();
     setup.refuses_exactly("2: admin.token_file names a file that is not a regular file.");
 }
+
+#[test]
+fn files_that_the_node_writes_are_relative_to_the_configuration_file() {
+    let setup = Setup::new(format!("{MINIMAL}[revocations]\nsnapshot = \"state/snapshot\"\n"));
+    let config = setup.loaded(&[("AUTHMESH_AUDIT_FILE", "audit.jsonl")]).config;
+    assert_eq!(config.marks.snapshot, Some(setup.path("state/snapshot").into()));
+    assert_eq!(
+        config.audit.file,
+        std::env::current_dir().ok().map(|folder| folder.join("audit.jsonl"))
+    );
+    setup.refuses_with(
+        &[("AUTHMESH_AUDIT_FILE", "~/audit.jsonl")],
+        "AUTHMESH_AUDIT_FILE: audit.file begins with \"~\"",
+    );
+}

@@ -16,6 +16,7 @@ mod sections {
     mod logout;
     mod redis;
     mod routes;
+    mod tls;
     mod tokens;
 }
 

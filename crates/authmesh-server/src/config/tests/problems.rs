@@ -86,13 +86,21 @@ fn durations_sizes_and_numbers_have_units_and_limits() {
 fn addresses() {
     for (text, part) in [
         ("", "is empty"),
-        ("localhost:8400", "is not an IP address with a port"),
+        ("example.com:8400", "is not an IP address with a port"),
         ("127.0.0.1", "has no port"),
-        (":8400", "has no address"),
+        (":http", "is not an IP address with a port"),
         ("http://127.0.0.1:8400", "is a URL"),
         ("127.0.0.1:70000", "is not an IP address with a port"),
     ] {
         file(&format!("[server]\nlisten = \"{text}\"")).refuses(&format!("5: server.listen {part}"));
+    }
+    for (text, address) in [
+        (":8400", "0.0.0.0:8400"),
+        ("localhost:8400", "127.0.0.1:8400"),
+        ("[::]:1", "[::]:1"),
+    ] {
+        let listen = load(&format!("[server]\nlisten = \"{text}\"")).config.server.listen;
+        assert_eq!(listen.to_string(), address);
     }
     assert_eq!(load("[admin]\nlisten = \"\"\n").config.admin.listen, None);
 }
@@ -232,7 +240,7 @@ fn listeners_are_checked() {
     file("[server]\nlisten = \"127.0.0.1:1\"\n[admin]\nlisten = \"[::]:1\"\n")
         .refuses_with(&token, "is the same port as server.listen");
     // Without a credential, there is no admin listener.
-    assert_one(&same.warnings(&[]), "the admin API is disabled");
+    assert_one(&same.warnings(&[]), "the admin API has no credential");
     let both_free = file("[server]\nlisten = \"127.0.0.1:0\"\n[admin]\nlisten = \"127.0.0.1:0\"\n");
     assert!(both_free.warnings(&token).is_empty());
     assert_one(

@@ -41,7 +41,17 @@ bind = "0.0.0.0:7946"
 
 Some defaults adjust to related settings. For example, if you set `soft_lifetime = "2h"`, the default of `lifetime_ceiling` rises to 2h.
 
-SIGHUP reloads the key ring. SIGTERM and SIGINT shut the node down gracefully.
+## Reloading
+
+A node checks its configuration file every 5 s, and at once on SIGHUP. Changes to `[[routes]]`, `server.clients`,
+`server.followers` and `server.followers_may_sign_out` take effect without a dropped request. The stream of a removed
+follower is closed. The node checks the files with its keys, credentials and certificates in the same way.
+
+An invalid file changes nothing, and is a [problem](../run/troubleshooting.md#file_unusable) until you fix it. A change to
+any other setting is a [problem](../run/troubleshooting.md#restart_needed) until you restart the node. To be sure that
+the node never reads half a file, write a new file and rename it.
+
+SIGTERM and SIGINT shut the node down gracefully.
 
 ## Environment variables
 

@@ -52,13 +52,9 @@ impl Credential {
 }
 
 pub(crate) fn credential_file(setting: &str, path: PathBuf, content: Secret) -> WatchedFile<Secret> {
-    WatchedFile {
-        setting: setting.to_owned(),
-        path,
-        label: "credential",
-        read: |path| read_secret(path, Secret::MIN_BYTES),
-        content,
-    }
+    WatchedFile::new(setting, path, "credential", content, |path| {
+        read_secret(path, Secret::MIN_BYTES)
+    })
 }
 
 /// Runs in constant time for a given length. The length is not secret.

@@ -1,10 +1,14 @@
-//! The remote address of a request.
+//! Facts about the connection of a request.
 
 use std::net::SocketAddr;
 
 /// Request extension with the remote address of the connection. Behind a proxy, this is the proxy.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PeerAddr(pub(crate) SocketAddr);
+
+/// Request extension that is present if the connection uses TLS.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct OverTls;
 
 impl PeerAddr {
     /// Formats the request's remote address for the audit trail.

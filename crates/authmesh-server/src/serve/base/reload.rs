@@ -1,4 +1,4 @@
-//! Reloads files when they change, so that keys, credentials and certificates can be rotated without a restart.
+//! Reloads files when they change, so that keys, credentials, certificates and routes change without a restart.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -44,15 +44,44 @@ pub(crate) struct FileStatus {
 
 /// Reads a file. An error is the end of a sentence that begins with the setting's name.
 pub(crate) type ReadFn<T> = fn(&Path) -> Result<T, String>;
+type BoxedReadFn<T> = Box<dyn Fn(&Path) -> Result<T, String> + Send>;
 
 pub(crate) struct WatchedFile<T> {
-    pub(crate) setting: String,
-    pub(crate) path: PathBuf,
+    setting: String,
+    path: PathBuf,
+    /// Another file that `read` reads, such as the key of a certificate.
+    companion: Option<PathBuf>,
     /// Names the content in log messages, such as "key ring".
-    pub(crate) label: &'static str,
-    pub(crate) read: ReadFn<T>,
+    label: &'static str,
+    read: BoxedReadFn<T>,
     /// The content that is in use.
-    pub(crate) content: T,
+    content: T,
+}
+
+impl<T> WatchedFile<T> {
+    /// `read` is like a [`ReadFn`].
+    pub(crate) fn new(
+        setting: impl Into<String>,
+        path: impl Into<PathBuf>,
+        label: &'static str,
+        content: T,
+        read: impl Fn(&Path) -> Result<T, String> + Send + 'static,
+    ) -> Self {
+        Self {
+            setting: setting.into(),
+            path: path.into(),
+            companion: None,
+            label,
+            read: Box::new(read),
+            content,
+        }
+    }
+
+    /// Also reloads the file when the file at `path` changes.
+    pub(crate) fn with_companion(mut self, path: PathBuf) -> Self {
+        self.companion = Some(path);
+        self
+    }
 }
 
 pub(crate) trait FileContent: PartialEq + Send + 'static {
@@ -148,14 +177,7 @@ impl WatchedFiles {
     pub(crate) fn watch_for_errors(&self, config: &Config) {
         let check = |setting: String, path: &Option<PathBuf>, label, read: ReadFn<()>| {
             if let Some(path) = path.clone() {
-                let file = WatchedFile {
-                    setting,
-                    path,
-                    label,
-                    read,
-                    content: (),
-                };
-                self.watch(file, |()| Ok(()));
+                self.watch(WatchedFile::new(setting, path, label, (), read), |()| Ok(()));
             }
         };
         let check_password: fn(&Path) -> _ = |path| read_password(path).map(drop);
@@ -218,9 +240,14 @@ impl<T: FileContent, F: Fn(&T) -> Result<(), String>> Watcher<T, F> {
     /// Compares the content instead of the modification time, which is unreliable for mounted secrets.
     fn check(&mut self, is_sighup: bool) {
         let WatchedFile {
-            setting, path, label, ..
+            setting,
+            path,
+            companion,
+            label,
+            ..
         } = &self.file;
-        let content_hash = file_content(path).map(|bytes| self.hasher.hash_one(bytes));
+        let companion = companion.as_deref().map(file_content);
+        let content_hash = file_content(path).map(|bytes| self.hasher.hash_one((bytes, companion)));
         if content_hash.is_some() && content_hash == self.content_hash && !is_sighup {
             return;
         }
@@ -266,17 +293,11 @@ pub(crate) struct Ring(pub(crate) KeyRing);
 
 impl Ring {
     pub(crate) fn file(setting: &str, path: &Path, ring: KeyRing) -> WatchedFile<Self> {
-        WatchedFile {
-            setting: setting.to_owned(),
-            path: path.to_owned(),
-            label: "key ring",
-            read: |path| {
-                let ring = RingFile::read(path).map_err(|error| error.to_string());
-                let ring = ring.and_then(|file| file.ring());
-                ring.map(Self).map_err(|error| format!("cannot be used: {error}"))
-            },
-            content: Self(ring),
-        }
+        WatchedFile::new(setting, path, "key ring", Self(ring), |path| {
+            let ring = RingFile::read(path).map_err(|error| error.to_string());
+            let ring = ring.and_then(|file| file.ring());
+            ring.map(Self).map_err(|error| format!("cannot be used: {error}"))
+        })
     }
 }
 

@@ -17,21 +17,25 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::certificate::ServerCertificate;
 use super::header_limit::{HeaderLimit, MAX_HEADERS};
 use super::idle::{Activity, Close, TrackedStream};
 use super::service::{FastPath, ListenerService};
 use super::slots::{self, Slots};
 use super::startup::Startup;
+use super::transport::Transport;
 use super::wake::poll_on_wake;
 use crate::serve::Limits;
-use crate::serve::base::peer::PeerAddr;
+use crate::serve::base::peer::{OverTls, PeerAddr};
 
 /// Pause after a failed accept, which usually means that the process has no file descriptors left.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Accepts connections until `stop`, then waits up to the drain time for open requests.
+/// Accepts connections until `stop`, then waits up to the drain time for open requests. With a `certificate`, the
+/// connections use TLS.
 pub(crate) async fn serve<F: FastPath>(
     listener: TcpListener,
+    certificate: Option<Arc<ServerCertificate>>,
     service: ListenerService<F>,
     mesh: AuthMesh,
     limits: Limits,
@@ -52,6 +56,7 @@ pub(crate) async fn serve<F: FastPath>(
         .timer(TokioTimer::new())
         .max_concurrent_streams(256)
         .max_header_list_size(u32::try_from(limits.max_header_bytes()).unwrap_or(u32::MAX));
+    let (builder, uses_tls) = (Arc::new(builder), certificate.is_some());
     let header_limit = Arc::new(HeaderLimit::new(mesh, &limits));
     let slots = Arc::new(Slots::new(&limits));
     let serve_overflow = middleware::from_fn_with_state(Arc::clone(&slots), slots::serve_overflow::<F>);
@@ -102,6 +107,9 @@ pub(crate) async fn serve<F: FastPath>(
             async move {
                 let add_extensions = |extensions: &mut Extensions| {
                     extensions.insert(PeerAddr(peer));
+                    if uses_tls {
+                        extensions.insert(OverTls);
+                    }
                     if let Some(slot) = overflow {
                         extensions.insert(slot);
                     }
@@ -115,12 +123,28 @@ pub(crate) async fn serve<F: FastPath>(
                 Ok::<_, Infallible>(response)
             }
         });
-        let stream = TrackedStream::new(stream, Arc::clone(&activity)).with_header_limit(Arc::clone(&header_limit));
-        let connection = builder.serve_connection(TokioIo::new(stream), handler).into_owned();
+        let (builder, header_limit, certificate) =
+            (Arc::clone(&builder), Arc::clone(&header_limit), certificate.clone());
         let (stop, slots) = (stop.clone(), Arc::clone(&slots));
         connections.spawn(async move {
             // An overflow slot expires unless it becomes a regular one in time.
-            let (mut connection, mut slot_expiry) = (pin!(connection), pin!(slot.expired()));
+            let mut slot_expiry = pin!(slot.expired());
+            let transport = match certificate {
+                None => Transport::Plain(stream),
+                // The box keeps the handshake's large state out of the tasks of plain connections.
+                Some(certificate) => tokio::select! {
+                    () = slot_expiry.as_mut() => return,
+                    result = Box::pin(Transport::accept_tls(stream, &certificate)) => match result {
+                        Ok(transport) => transport,
+                        Err(error) => {
+                            return tracing::debug!(target: "authmesh::serve::tls", %peer, %error, "a handshake failed");
+                        }
+                    },
+                    () = async { stop.cancelled().await; activity.wait_for_shutdown().await } => return,
+                },
+            };
+            let stream = TrackedStream::new(transport, Arc::clone(&activity)).with_header_limit(header_limit);
+            let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), handler));
             let mut is_closing = false;
             loop {
                 // Every request wakes this task. To save time, `poll_on_wake` polls the futures below only if one of

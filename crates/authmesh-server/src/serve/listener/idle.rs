@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::header_limit::HeaderLimit;
 use super::slots::Slots;
+use super::transport::Transport;
 
 /// For HTTP/1 connections. Longer than Envoy's idle timeout of one hour.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3900);
@@ -120,7 +120,7 @@ impl Drop for RequestGuard {
 
 /// Records in [`Activity`] when the first request begins and when the server writes.
 pub(crate) struct TrackedStream {
-    stream: TcpStream,
+    stream: Transport,
     activity: Arc<Activity>,
     awaits_first_bytes: bool,
     /// Writes a 431 response with a body, in place of the empty one that hyper sends if the headers are too large.
@@ -130,7 +130,7 @@ pub(crate) struct TrackedStream {
 }
 
 impl TrackedStream {
-    pub(crate) const fn new(stream: TcpStream, activity: Arc<Activity>) -> Self {
+    pub(crate) const fn new(stream: Transport, activity: Arc<Activity>) -> Self {
         Self {
             stream,
             activity,

@@ -89,13 +89,13 @@ impl IssuerClients {
         }
         let http = http.build().map_err(|error| issuer_error(issuer, &error))?;
         if let (Some((files, section)), Some((path, pem))) = (&files, ca_certificates) {
-            let file = WatchedFile {
-                setting: format!("{section}.http.ca_file"),
-                path: path.clone(),
-                label: "list of certificates",
-                read: read_certificates,
-                content: pem,
-            };
+            let file = WatchedFile::new(
+                format!("{section}.http.ca_file"),
+                path,
+                "list of certificates",
+                pem,
+                read_certificates,
+            );
             let http = http.clone();
             files.watch(file, move |pem: &String| {
                 let result = http.set_extra_roots_pem(pem.as_str());
@@ -267,13 +267,13 @@ impl IssuerClients {
             }),
             (None, None) => return,
         };
-        let file = WatchedFile {
-            setting: format!("{section}.{}.{name}", client.section),
-            path: path.to_owned(),
+        let file = WatchedFile::new(
+            format!("{section}.{}.{name}", client.section),
+            path,
             label,
+            credential,
             read,
-            content: credential,
-        };
+        );
         files.watch(file, move |credential| {
             let auth = client.auth(credential);
             auth.map(&set_auth).map_err(|error| format!("cannot be used: {error}"))

@@ -14,15 +14,20 @@ use crate::serve::{Metrics, ServeError};
 use crate::{gossip, redis};
 
 pub(crate) fn key_ring(config: &Config) -> Result<Option<KeyRing>, ServeError> {
+    require_ring_for_secrets(config)?;
     let ring = config.cluster.key_ring_file.as_deref().map(keyring::load);
-    if ring.is_none() && config.server.has_secrets() {
+    ring.transpose().map_err(ServeError::new)
+}
+
+pub(crate) fn require_ring_for_secrets(config: &Config) -> Result<(), ServeError> {
+    if config.cluster.key_ring_file.is_none() && config.server.has_secrets() {
         return Err(ServeError::new(
             "the secrets of server.clients and server.followers are derived from the key ring, but this node has no \
-             key ring. Give the node a state directory, or create a key ring with `authmesh keyring generate FILE` \
-             and set cluster.key_ring_file",
+             key ring. Start the node with `--state-dir DIR`, or create a key ring with `authmesh keyring generate \
+             FILE` and set cluster.key_ring_file",
         ));
     }
-    ring.transpose().map_err(ServeError::new)
+    Ok(())
 }
 
 /// Configures the node. Reads files, but opens no connections. `config.danger` has the settings that weaken security.

@@ -3,9 +3,9 @@
 //! file is called `marks`.
 
 use std::ffi::OsStr;
-use std::fs::{self, OpenOptions};
+use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use authmesh::keyring::{self, RingFile};
@@ -20,11 +20,16 @@ const VOLUME: &str = "/var/lib/authmesh";
 /// Where CLI commands on the same machine find the admin credential that a node generated.
 pub(crate) const GENERATED_CREDENTIAL_PATH: &str = "/var/lib/authmesh/admin-token";
 
+pub(crate) const GENERATED_CREDENTIAL_FILE: &str = "admin-token";
+
+const SNAPSHOT_FILE: &str = "marks";
+
 /// The name of the key ring that a single node creates beside its snapshot.
 const GENERATED_RING_FILE: &str = "key-ring.toml";
 
 #[derive(Debug, Default)]
 pub(crate) struct StateDirStatus {
+    pub(crate) folder: Option<PathBuf>,
     pub(crate) has_generated_credential: bool,
     /// Why the snapshot cannot be read, and how to fix that.
     pub(crate) snapshot_error: Option<String>,
@@ -32,13 +37,42 @@ pub(crate) struct StateDirStatus {
 
 /// Fills in unset settings from the state directory. A single node without that directory still serves requests, but
 /// warns that it will lose its revocations.
-pub(crate) fn apply_defaults(config: &mut Config) -> StateDirStatus {
-    let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    let folder = find_state_dir(std::env::var_os("STATE_DIRECTORY").as_deref(), &mounts);
-    StateDirStatus {
+///
+/// `chosen` is the value of `--state-dir`. That directory is created if necessary, and must be usable.
+pub(crate) fn apply_defaults(config: &mut Config, chosen: Option<&Path>) -> Result<StateDirStatus, ServeError> {
+    let folder = match chosen {
+        Some(folder) => Some(create(folder, config).map_err(|error| {
+            ServeError::new(format!(
+                "--state-dir cannot be used: {error}. Choose a directory that is writable for the user that runs the \
+                 server"
+            ))
+        })?),
+        None => {
+            let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+            find_state_dir(std::env::var_os("STATE_DIRECTORY").as_deref(), &mounts)
+        }
+    };
+    Ok(StateDirStatus {
         snapshot_error: apply_defaults_in(config, folder.as_deref()).err(),
-        has_generated_credential: folder.is_some_and(|folder| use_generated_credential(config, &folder)),
-    }
+        has_generated_credential: folder
+            .as_ref()
+            .is_some_and(|folder| use_generated_credential(config, folder)),
+        folder,
+    })
+}
+
+/// Returns the directory's absolute path.
+fn create(folder: &Path, config: &Config) -> Result<PathBuf, String> {
+    let describe = |error: io::Error| format!("{}: {error}", folder.display());
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(folder)
+        .map_err(describe)?;
+    // A new key ring could not decrypt an existing snapshot.
+    let needs_ring = config.cluster.key_ring_file.is_none() && !folder.join(SNAPSHOT_FILE).exists();
+    prepare(folder, needs_ring)?;
+    std::path::absolute(folder).map_err(describe)
 }
 
 /// Gives a node that has a configured snapshot, but no configured key ring, a key ring beside the snapshot.
@@ -101,13 +135,13 @@ fn apply_defaults_in(config: &mut Config, folder: Option<&Path>) -> Result<(), S
         if config.redis.is_none() && config.gossip.is_none() {
             tracing::warn!(
                 target: "authmesh::serve::state",
-                "this node will lose its revocations when it stops, because it has no persistent storage: mount a \
-                 volume at {VOLUME}, or set revocations.snapshot"
+                "this node will lose its revocations when it stops, because it has no persistent storage: start it \
+                 with `--state-dir DIR`, mount a volume at {VOLUME}, or set revocations.snapshot"
             );
         }
         return Ok(());
     };
-    let (snapshot, ring) = (folder.join("marks"), folder.join(GENERATED_RING_FILE));
+    let (snapshot, ring) = (folder.join(SNAPSHOT_FILE), folder.join(GENERATED_RING_FILE));
     let needs_ring = config.cluster.key_ring_file.is_none();
     // An error counts as an existing snapshot, because an inaccessible directory may contain one.
     if !snapshot.try_exists().unwrap_or(true) {
@@ -178,7 +212,7 @@ fn create_ring(folder: &Path) -> Result<(), String> {
 
 fn load_or_create_credential(folder: &Path) -> Result<Secret, String> {
     let describe = |path: &Path, error: io::Error| format!("{}: {error}", path.display());
-    let path = create_if_missing(folder, "admin-token", |temp| {
+    let path = create_if_missing(folder, GENERATED_CREDENTIAL_FILE, |temp| {
         let credential = random::hex::<32>().map_err(|error| error.to_string())?;
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(temp);
         let result = file.and_then(|mut file| writeln!(file, "{credential}"));

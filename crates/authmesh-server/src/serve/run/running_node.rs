@@ -1,5 +1,7 @@
 //! Serves the APIs of a node on its sockets.
 
+use std::sync::Arc;
+
 use authmesh::AuthMesh;
 use axum::Extension;
 use tokio::task::JoinHandle;
@@ -8,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use super::sockets::Sockets;
 use crate::serve::Limits;
 use crate::serve::api::admin::page::history::History;
-use crate::serve::api::forward::{self, ForwardSettings};
+use crate::serve::api::forward::{self, ForwardSettings, ForwardState};
 use crate::serve::api::{admin, cache, logout, tokens};
 use crate::serve::listener::accept;
 use crate::serve::listener::service::ListenerService;
@@ -19,6 +21,7 @@ use crate::serve::node::database;
 #[derive(Debug)]
 pub(crate) struct RunningNode {
     pub(crate) mesh: AuthMesh,
+    pub(crate) forward_state: Option<Arc<ForwardState>>,
     stop: CancellationToken,
     listeners: Vec<JoinHandle<()>>,
 }
@@ -37,12 +40,22 @@ impl RunningNode {
         if let Some(tokens) = sign_out.tokens.clone() {
             tokio::spawn(database::keep_checking(mesh.clone(), tokens, stop.clone()));
         }
+        if let Some(certificate) = &sockets.certificate {
+            certificate.watch(&files, &mesh);
+        }
+        let certificate_for = |listener| {
+            sockets
+                .certificate
+                .clone()
+                .filter(|certificate| certificate.is_for(listener))
+        };
         let startup = Startup::begin(&mesh, &stop);
         let service = forward::service(sign_out.clone(), settings, metrics, limits);
         // The "fast path" is the forward-auth handler, which bypasses the router.
         let forward_state = service.fast_path();
         let forward_auth = accept::serve(
             sockets.forward,
+            certificate_for("server"),
             service,
             mesh.clone(),
             limits,
@@ -50,10 +63,11 @@ impl RunningNode {
             stop.clone(),
         );
         let mut listeners = vec![tokio::spawn(forward_auth)];
-        let mut serve = |socket, router, connections| {
+        let mut serve = |name, socket, router, connections| {
             let (service, limits) = (<ListenerService>::new(router), limits.without_overflow(connections));
             listeners.push(tokio::spawn(accept::serve(
                 socket,
+                certificate_for(name),
                 service,
                 mesh.clone(),
                 limits,
@@ -66,26 +80,31 @@ impl RunningNode {
             let history = History::default();
             tokio::spawn(history.clone().record(mesh.clone(), stop.clone()));
             let mut router = admin::router(sign_out.clone(), access, history, files, limits);
-            if let Some(state) = forward_state {
+            if let Some(state) = forward_state.clone() {
                 // The admin API shows the routes and followers, and explains tokens by the routes.
                 router = router.layer(Extension(state));
             }
-            serve(socket, router, limits.other_connections);
+            serve("admin", socket, router, limits.other_connections);
         }
         // Back-channel logout. `budget` has the limits of its listener.
         if let Some((socket, budget)) = sockets.logout {
             let router = logout::router(sign_out.clone(), budget, limits);
-            serve(socket, router, budget.connections);
+            serve("logout", socket, router, budget.connections);
         }
         if let Some((socket, credential)) = sockets.cache {
             let router = cache::router(mesh.clone(), credential, limits);
-            serve(socket, router, limits.other_connections);
+            serve("cache_api", socket, router, limits.other_connections);
         }
         if let Some((socket, tokens)) = sockets.tokens.zip(sign_out.tokens) {
             let router = tokens::for_services(mesh.clone(), tokens, limits);
-            serve(socket, router, limits.other_connections);
+            serve("tokens", socket, router, limits.other_connections);
         }
-        Self { mesh, stop, listeners }
+        Self {
+            mesh,
+            forward_state,
+            stop,
+            listeners,
+        }
     }
 
     /// Stops accepting connections, waits up to the drain time for open requests, and leaves the cluster.

@@ -1,16 +1,21 @@
 //! Runs a server from its configuration until it has to stop.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use authmesh::AuthMesh;
 
+use super::config_reload::ConfigReloader;
 use super::running_node::RunningNode;
 use super::sockets::Sockets;
 use super::systemd;
-use crate::config::LoadedConfig;
+use crate::config::Config;
+use crate::output;
 use crate::serve::api::forward::ForwardSettings;
+use crate::serve::base::problems::{AUDIT_FILE_FAILING, LOG_LINES_DROPPED, watch_queue};
 use crate::serve::base::reload::WatchedFiles;
 use crate::serve::node::bootstrap::NodeBuilder;
+use crate::serve::node::node_file::NodeFile;
 use crate::serve::node::state_dir;
 use crate::serve::observe::logging;
 use crate::serve::observe::telemetry::Exporters;
@@ -24,39 +29,86 @@ pub(crate) enum StopReason {
     RemovedFromCluster,
 }
 
+/// Where a node gets its configuration and its defaults. It has no `Debug`, because `env` may contain secrets.
+pub(crate) struct ConfigSource {
+    pub(crate) file: Option<PathBuf>,
+    pub(crate) env: Vec<(String, String)>,
+    pub(crate) state_dir: Option<PathBuf>,
+}
+
 /// `max_files` is the process's limit on open file descriptors.
-pub(crate) async fn run(loaded: LoadedConfig, max_files: usize, signals: &Signals) -> Result<StopReason, ServeError> {
+pub(crate) async fn run(source: ConfigSource, max_files: usize, signals: &Signals) -> Result<StopReason, ServeError> {
+    let mut loaded = Config::load(source.file.as_deref(), source.env.iter().cloned()).map_err(ServeError::new)?;
     let exporters = Exporters::new(&loaded.config, |name| std::env::var(name).ok())?;
-    logging::init(&loaded.config.log, &exporters, Sinks::new(&loaded.config, &exporters)?);
+    let sinks = Sinks::new(&loaded.config, &exporters)?;
+    let queues = [
+        (AUDIT_FILE_FAILING, sinks.file_queue()),
+        (LOG_LINES_DROPPED, output::stderr_queue()),
+    ];
+    logging::init(&loaded.config.log, &exporters, sinks);
+    state_dir::use_ring_beside_snapshot(&mut loaded.config)?;
+    let state = state_dir::apply_defaults(&mut loaded.config, source.state_dir.as_deref())?;
+    // The only warning about a loopback address of the admin API is that it may have no credential.
+    loaded
+        .warnings
+        .retain(|warning| !state.has_generated_credential || warning.setting != "admin.listen");
     for warning in &loaded.warnings {
         tracing::warn!(target: "authmesh::serve", "{warning}");
     }
     for warning in exporters.warnings() {
         tracing::warn!(target: "authmesh::serve", "{warning}");
     }
-    let mut config = loaded.config;
-    state_dir::use_ring_beside_snapshot(&mut config)?;
-    let state_dir_status = state_dir::apply_defaults(&mut config);
+    let config = &loaded.config;
 
     let metrics = Metrics::with_exporters(&exporters)?;
     let watched = WatchedFiles::default();
     exporters.watch(&watched);
-    watched.watch_for_errors(&config);
-    let sockets = Sockets::bind(&config, state_dir_status.has_generated_credential, &watched).await?;
+    watched.watch_for_errors(config);
+    let sockets = Sockets::bind(config, state.has_generated_credential, &watched).await?;
     // The addresses of the listeners for forward auth, the admin API and back-channel logout.
-    let address = sockets.forward.local_addr().map_err(ServeError::new)?;
+    let address = sockets.forward_address()?;
     let (admin, logout) = (sockets.admin_address(), sockets.logout_address());
-    let limits = Limits::new(&config, max_files, sockets.optional_listener_count());
+    let limits = Limits::new(config, max_files, sockets.optional_listener_count());
 
-    let builder = NodeBuilder::new(&config, address, state_dir_status.snapshot_error, &metrics, &watched).await?;
+    let builder = NodeBuilder::new(config, address, state.snapshot_error, &metrics, &watched).await?;
     // From here on, other nodes may know this node, so it has to leave the cluster before it exits.
     let stop = signals.enable_graceful_stop();
     let node = builder.start().await?;
     // The SDK's handle of this node, which the sign-out service holds. It must outlive the listeners, because the last
     // export of the metrics reads them through it.
     let mesh = node.sign_out.mesh.clone();
-    let settings = ForwardSettings::from_config(&config, &mesh)?;
+    let settings = ForwardSettings::from_config(config, &mesh)?;
+    exporters.report_to(&mesh);
+    for (kind, queue) in queues {
+        if let Some(queue) = queue {
+            watch_queue(&mesh, watched.stop_token(), kind, queue);
+        }
+    }
+    // The node now holds the lock of its snapshot, so this does not overwrite the file of another running node.
+    if let Some(folder) = &state.folder {
+        let file = NodeFile::new(
+            config,
+            loaded.file.as_deref(),
+            (address, admin),
+            state.has_generated_credential,
+        );
+        if let Err(error) = file.write(folder) {
+            tracing::warn!(
+                target: "authmesh::serve::state",
+                folder = %folder.display(), %error, "commands will not find this node with --state-dir"
+            );
+        }
+    }
     let running_node = RunningNode::start(node, sockets, settings, limits);
+    if let Some((path, forward)) = loaded.file.as_deref().zip(running_node.forward_state.clone()) {
+        let (started_with, mesh) = (loaded.clone(), mesh.clone());
+        ConfigReloader {
+            started_with,
+            forward,
+            mesh,
+        }
+        .watch(path, source.env, &watched);
+    }
     tracing::info!(
         target: "authmesh::serve",
         %address, admin = admin.map(tracing::field::display), logout = logout.map(tracing::field::display),

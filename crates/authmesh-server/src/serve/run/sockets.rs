@@ -12,6 +12,7 @@ use crate::serve::api::admin::auth::access::{AdminAccess, load_access};
 use crate::serve::api::logout::Budget;
 use crate::serve::base::credential::Credential;
 use crate::serve::base::reload::WatchedFiles;
+use crate::serve::listener::certificate::ServerCertificate;
 
 /// The bound sockets of a node, each with its listener's credential or rate limit ([`Budget`]).
 #[derive(Debug)]
@@ -22,6 +23,7 @@ pub(crate) struct Sockets {
     pub(super) logout: Option<(TcpListener, Budget)>,
     pub(super) cache: Option<(TcpListener, Credential)>,
     pub(super) tokens: Option<TcpListener>,
+    pub(super) certificate: Option<Arc<ServerCertificate>>,
 }
 
 impl Sockets {
@@ -32,17 +34,21 @@ impl Sockets {
             logout: None,
             cache: None,
             tokens: None,
+            certificate: None,
         }
     }
 
     /// With `is_admin_optional` (no admin token was configured), the node starts even if the admin port is taken.
-    pub(super) async fn bind(
+    pub(crate) async fn bind(
         config: &Config,
         is_admin_optional: bool,
         files: &WatchedFiles,
     ) -> Result<Self, ServeError> {
+        let certificate = config.tls.as_ref().map(ServerCertificate::load);
+        let certificate = certificate.transpose().map_err(ServeError::new)?;
         let forward = bind(config.server.listen).await?;
         let mut sockets = Self::new(forward, bind_admin(config, is_admin_optional, files).await?);
+        sockets.certificate = certificate.map(Arc::new);
         if let Some(address) = config.logout.listen {
             sockets.logout = Some((bind(address).await?, logout_budget(config)));
         }
@@ -55,7 +61,11 @@ impl Sockets {
         Ok(sockets)
     }
 
-    pub(super) fn admin_address(&self) -> Option<SocketAddr> {
+    pub(crate) fn forward_address(&self) -> Result<SocketAddr, ServeError> {
+        self.forward.local_addr().map_err(ServeError::new)
+    }
+
+    pub(crate) fn admin_address(&self) -> Option<SocketAddr> {
         self.admin.as_ref()?.0.local_addr().ok()
     }
 

@@ -21,13 +21,13 @@ const ANN: &str = "ann:admin:the-credential-of-ann";
 const BEN: &str = "ben:revoke:the-credential-of-ben";
 
 /// A file in a Kubernetes volume. Kubernetes updates it by replacing a symlink to its directory.
-struct MountedFile {
+pub(super) struct MountedFile {
     folder: TempDir,
     version: u32,
 }
 
 impl MountedFile {
-    fn new(text: &str) -> Self {
+    pub(super) fn new(text: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         std::os::unix::fs::symlink("..data/file", folder.path().join("file")).unwrap();
         let mut mounted = Self { folder, version: 0 };
@@ -35,7 +35,7 @@ impl MountedFile {
         mounted
     }
 
-    fn path(&self) -> PathBuf {
+    pub(super) fn path(&self) -> PathBuf {
         self.folder.path().join("file")
     }
 
@@ -49,7 +49,7 @@ impl MountedFile {
     }
 
     /// Replaces the file, and waits for the documented reload time.
-    async fn replace(&mut self, text: &str) {
+    pub(super) async fn replace(&mut self, text: &str) {
         self.publish(text);
         tokio::time::pause();
         tokio::time::sleep(Duration::from_secs(10)).await;

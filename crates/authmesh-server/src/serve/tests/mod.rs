@@ -9,6 +9,7 @@ mod issuers;
 mod listener;
 mod logs;
 mod problems;
+mod reload;
 mod telemetry;
 mod tokens;
 
@@ -26,6 +27,7 @@ use serde_json::{Value, json};
 use tower::ServiceExt as _;
 
 use super::api::admin::page::history::History;
+use super::api::forward::ForwardState;
 use super::base::reload::WatchedFiles;
 use super::{AdminAccess, ForwardSettings, Limits, Metrics, Providers, SignOutService};
 use crate::config::{Config, Secret};
@@ -39,6 +41,7 @@ struct World {
     cluster: Arc<Cluster>,
     mesh: AuthMesh,
     forward: Router,
+    forward_state: Arc<ForwardState>,
     admin: Router,
 }
 
@@ -77,6 +80,7 @@ impl World {
         let forward = super::api::forward::service(service_for(&mesh), settings, metrics, Limits::default());
         Self {
             admin: admin_api(mesh.clone(), CREDENTIAL).layer(axum::Extension(forward.fast_path().unwrap())),
+            forward_state: forward.fast_path().unwrap(),
             forward: forward.router,
             issuer,
             cluster,
@@ -219,6 +223,15 @@ async fn json_body(response: Response<Body>) -> Value {
 async fn text_body(response: Response<Body>) -> String {
     let bytes = response.into_body().collect().await.unwrap().to_bytes();
     String::from_utf8(bytes.to_vec()).unwrap()
+}
+
+/// The causes of the node's problems of one kind.
+fn causes(mesh: &AuthMesh, kind: &str) -> Vec<String> {
+    let problems = mesh.health().problems.into_iter();
+    problems
+        .filter(|problem| problem.kind == kind)
+        .map(|problem| problem.cause)
+        .collect()
 }
 
 fn names(object: &Value) -> BTreeSet<&str> {

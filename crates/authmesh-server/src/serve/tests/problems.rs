@@ -6,23 +6,29 @@ use std::path::PathBuf;
 use authmesh::memory::{self, Hub, HubGossip};
 use authmesh::ports::{
     ActiveToken, BoxFuture, ChannelId, Clock, Commit, Committed, Digests, Epoch, Fetched, Gossip as _, Head, KeyFetch,
-    KeySource, Log, LogSlice, MarkTable, Nonce, PortError, Position, StoredMark, TokenSource, TokenState,
+    KeySource, KeyStore, Log, LogSlice, MarkTable, Nonce, PortError, Position, StoredMark, TokenSource, TokenState,
     UpstreamError, UpstreamFault,
 };
 use authmesh::proto::time::{Moment, Now, Unix};
-use authmesh::{PROBLEM_KINDS, ProblemKind, Rules, Severity, Status, UpstreamRules};
+use authmesh::{PROBLEM_KINDS, ProblemKind, Rules, Severity, Status, Token, UpstreamRules};
 use authmesh_tokens::{MemoryStore, New, Row, Store, StoreError, Sweep, Table, TokenId, Tokens, WithTokens as _};
 use parking_lot::Mutex;
+use rcgen::KeyPair;
 use tempfile::TempDir;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, advance, sleep};
 
+use super::listener::tls::certificate;
 use super::logs::CapturedLog;
+use super::telemetry::collector::export_span;
 use super::*;
 use crate::cli::tests::run_at;
 use crate::config::read_password;
-use crate::serve::base::problems::SERVER_PROBLEM_KINDS;
+use crate::output::{Destination, DropCounts, LineKind, LineQueue};
+use crate::serve::base::problems::{SERVER_PROBLEM_KINDS, watch_queue};
 use crate::serve::base::reload::WatchedFile;
-use crate::serve::{Node, RunningNode, Sockets};
+use crate::serve::observe::telemetry::Exporters;
+use crate::serve::run::config_reload::ConfigReloader;
+use crate::serve::{Node, RunningNode, ServerCertificate, Sockets};
 
 const PARTNER: &str = "https://partner.test";
 const RECHECK_LIFETIME: Duration = Duration::from_secs(10);
@@ -37,6 +43,12 @@ struct Conditions {
     is_snapshot_folder_gone: bool,
     is_password_file_empty: bool,
     is_database_down: bool,
+    is_key_store_down: bool,
+    is_flooded_with_revocations: bool,
+    has_config_changed: bool,
+    days_until_expiry: Option<i64>,
+    is_output_broken: bool,
+    is_collector_down: bool,
     clock_lead_seconds: u64,
     is_jwks_down: bool,
     has_discovery_a_slash: bool,
@@ -69,6 +81,9 @@ enum Traffic {
     Revocations,
     KeyRefreshes,
     ApiKeys,
+    TokenRevocations,
+    Lines,
+    Spans,
 }
 
 /// The kind of problem, a part of its cause, the traffic, and what goes wrong.
@@ -81,10 +96,12 @@ const CASES: &[Case] = &[
     ("commits_failing", "NOPERM", Traffic::Revocations, |c| c.are_commits_refused = true),
     ("gossip_unreachable", "UDP", Traffic::None, |c| c.is_gossip_cut = true),
     ("snapshot_failing", "No such file", Traffic::Revocations, |c| c.is_snapshot_folder_gone = true),
+    ("revocations_near_limit", "limit of 10", Traffic::TokenRevocations, |c| c.is_flooded_with_revocations = true),
     ("clock_wrong", "differ by", Traffic::None, |c| c.clock_lead_seconds = 600),
     ("clock_skew", "ahead of Redis", Traffic::None, |c| c.clock_lead_seconds = 10),
     ("keys_missing", "no route", Traffic::NoneSinceStart, |c| c.is_jwks_down = true),
     ("keys_refresh_failing", "trusted for another", Traffic::KeyRefreshes, |c| c.is_jwks_down = true),
+    ("key_store_failing", "no route", Traffic::NoneSinceStart, |c| c.is_key_store_down = true),
     ("issuer_mismatch", "discovery document", Traffic::NoneSinceStart, |c| c.has_discovery_a_slash = true),
     ("credentials_rejected", "no route", Traffic::NoneSinceStart, |c| c.rechecks = Response::Fails(UpstreamFault::Configuration)),
     ("provider_failing", "no route", Traffic::NoneSinceStart, |c| c.introspection = Response::Fails(UpstreamFault::Unreachable)),
@@ -96,10 +113,16 @@ const CASES: &[Case] = &[
     ("rechecks_behind", "after its recheck was due", Traffic::OneSigned, |c| c.rechecks = Response::FailsForClients(UpstreamFault::Timeout)),
     ("rechecks_unsupported", "openid", Traffic::Signed, |c| c.rechecks = Response::Declines),
     ("file_unusable", "Keeping the current password", Traffic::None, |c| c.is_password_file_empty = true),
+    ("restart_needed", "server.drain", Traffic::None, |c| c.has_config_changed = true),
+    ("certificate_expiring", "expires at", Traffic::None, |c| c.days_until_expiry = Some(13)),
+    ("certificate_invalid", "expired at", Traffic::NoneSinceStart, |c| c.days_until_expiry = Some(-1)),
+    ("audit_file_failing", "no space", Traffic::Lines, |c| c.is_output_broken = true),
+    ("log_lines_dropped", "no space", Traffic::Lines, |c| c.is_output_broken = true),
+    ("telemetry_failing", "HTTP 401", Traffic::Spans, |c| c.is_collector_down = true),
     ("database_failing", "no route", Traffic::ApiKeys, |c| c.is_database_down = true),
 ];
 
-/// A clock, a JWKS endpoint, a provider, a revocation log or a database that follows the conditions.
+/// A clock, a JWKS endpoint, a provider, a revocation log, a store or a log file that follows the conditions.
 #[derive(Debug)]
 struct Mock<T>(Arc<Mutex<Conditions>>, T);
 
@@ -218,6 +241,37 @@ impl Store for Mock<MemoryStore> {
     }
 }
 
+impl KeyStore for Mock<()> {
+    fn get<'a>(&'a self, _: &'a str, _: &'a str) -> LogResult<'a, Option<String>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    fn put<'a>(&'a self, issuer: &'a str, kid: &'a str, _: String, _: Duration) -> LogResult<'a, ()> {
+        self.remove(issuer, kid)
+    }
+
+    fn remove<'a>(&'a self, issuer: &'a str, _: &'a str) -> LogResult<'a, ()> {
+        let error = (self.0.lock().is_key_store_down && issuer.starts_with("http:"))
+            .then(|| PortError::Refused("no route".into()));
+        Box::pin(std::future::ready(error.map_or(Ok(()), Err)))
+    }
+}
+
+impl Destination for Mock<()> {
+    fn write(&mut self, _: &[u8]) -> std::io::Result<()> {
+        match self.0.lock().is_output_broken {
+            true => Err(std::io::Error::other("no space")),
+            false => Ok(()),
+        }
+    }
+
+    fn notice(&self, _: DropCounts) -> String {
+        String::new()
+    }
+
+    fn failed(&mut self, _: LineKind, _: &[u8]) {}
+}
+
 /// The surroundings of a node and of a second member of its cluster.
 struct Surroundings {
     conditions: Arc<Mutex<Conditions>>,
@@ -226,6 +280,7 @@ struct Surroundings {
     hub: Hub,
     gossip: [Arc<HubGossip>; 2],
     folder: TempDir,
+    tls_key: KeyPair,
 }
 
 impl Surroundings {
@@ -240,6 +295,7 @@ impl Surroundings {
             gossip: [(); 2].map(|()| Arc::new(hub.node())),
             hub,
             folder: tempfile::tempdir().unwrap(),
+            tls_key: KeyPair::generate().unwrap(),
         };
         std::fs::create_dir(this.path("state")).unwrap();
         this.change(|_| {});
@@ -248,6 +304,12 @@ impl Surroundings {
 
     fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
+    }
+
+    /// Replaces a file atomically, because the node may be reading it.
+    fn write(&self, name: &str, content: &str) {
+        std::fs::write(self.path("new"), content).unwrap();
+        std::fs::rename(self.path("new"), self.path(name)).unwrap();
     }
 
     fn mock<T>(&self, inner: T) -> Mock<T> {
@@ -263,7 +325,15 @@ impl Surroundings {
             self.hub.cut(a, b, new.is_gossip_cut);
         }
         let password = if new.is_password_file_empty { "" } else { "a-password" };
-        std::fs::write(self.path("password"), password).unwrap();
+        self.write("password", password);
+        let certificate = certificate(&self.tls_key, [-9, new.days_until_expiry.unwrap_or(15)]);
+        self.write("tls.pem", &(certificate.pem() + &self.tls_key.serialize_pem()));
+        let drain = if new.has_config_changed { "1s" } else { "5s" };
+        let config = format!(
+            "server.drain = \"{drain}\"\ntls = {{ cert_file = \"tls.pem\", key_file = \"tls.pem\" }}\n\
+             [[issuers]]\nurl = \"{PARTNER}\"\naudience = \"x\"\n"
+        );
+        self.write("watched.toml", &config);
         let folder = |is_gone| self.path(if is_gone { "elsewhere" } else { "state" });
         std::fs::rename(folder(old.is_snapshot_folder_gone), folder(new.is_snapshot_folder_gone)).unwrap();
     }
@@ -280,6 +350,9 @@ struct Fixture {
     admin: Router,
     admin_url: String,
     config_file: String,
+    conditions: Arc<Mutex<Conditions>>,
+    lines: LineQueue,
+    exporters: Arc<Exporters>,
 }
 
 impl Fixture {
@@ -314,6 +387,8 @@ impl Fixture {
         let table = table.clock(Arc::new(Mock(Arc::default(), around.started)));
         let mesh = builder("a", 0)
             .clock(Arc::new(around.mock(around.started)))
+            .mark_cap(10)
+            .publish_keys(Arc::new(around.mock(())))
             .snapshot(around.path("state/marks"))
             .issuer(issuer_url, Arc::new(around.mock(keys())), rules.clone())
             .recheck(issuer_url, provider(|c| c.rechecks), recheck_rules)
@@ -329,13 +404,9 @@ impl Fixture {
             .clock(Arc::new(Mock(Arc::default(), around.started)))
             .issuer("https://other.test", Arc::new(keys()), rules);
         let (member, tokens) = (member.start().await.unwrap(), table.on(&mesh).await.unwrap());
-        let password_file = WatchedFile {
-            setting: "redis.password_file".to_owned(),
-            path: around.path("password"),
-            label: "password",
-            read: |path| read_password(path).map(drop),
-            content: (),
-        };
+        let password_file = WatchedFile::new("redis.password_file", around.path("password"), "password", (), |path| {
+            read_password(path).map(drop)
+        });
         files.watch(password_file, |()| Ok(()));
 
         let (forward_listener, admin_listener) = (bind().await, bind().await);
@@ -363,6 +434,47 @@ impl Fixture {
             tokens,
             metrics,
             files,
+            conditions: Arc::clone(&around.conditions),
+            lines: LineQueue::default(),
+            exporters: Arc::new(Exporters::none()),
+        }
+    }
+
+    /// Starts the part of the server that has problems of this kind. Its threads and waits would slow down other cases.
+    async fn start_part(&mut self, around: &Surroundings, kind: &'static ProblemKind) {
+        let (mesh, path) = (self.node.mesh.clone(), around.path("watched.toml"));
+        let started_with = Config::load(Some(&path), std::iter::empty()).unwrap();
+        match kind.name {
+            "restart_needed" => {
+                let forward = self.node.forward_state.clone().unwrap();
+                ConfigReloader {
+                    started_with,
+                    forward,
+                    mesh,
+                }
+                .watch(&path, Vec::new(), &self.files);
+            }
+            "certificate_expiring" | "certificate_invalid" => {
+                let certificate = ServerCertificate::load(&started_with.config.tls.unwrap());
+                Arc::new(certificate.unwrap()).watch(&self.files, &mesh);
+            }
+            "audit_file_failing" | "log_lines_dropped" => {
+                let (lines, destination) = (self.lines.clone(), around.mock(()));
+                std::thread::spawn(move || lines.write_to(destination));
+                watch_queue(&mesh, self.files.stop_token(), kind, self.lines.clone());
+            }
+            "telemetry_failing" => {
+                let conditions = Arc::clone(&self.conditions);
+                let respond = async move || match conditions.lock().is_collector_down {
+                    true => StatusCode::UNAUTHORIZED,
+                    false => StatusCode::OK,
+                };
+                let mut config = started_with.config;
+                config.telemetry.endpoint = Some(serve(Router::new().fallback(respond)).await);
+                self.exporters = Arc::new(Exporters::new(&config, |_| None).unwrap());
+                self.exporters.report_to(&mesh);
+            }
+            _ => {}
         }
     }
 
@@ -382,6 +494,21 @@ impl Fixture {
                 drop(send(&self.admin, "POST", "/v1/keys/refresh", "{}".into()).await)
             }
             Traffic::ApiKeys if step == 0 => drop(self.tokens.create(New::api_key(name)).await),
+            Traffic::TokenRevocations if step < 9 && self.conditions.lock().is_flooded_with_revocations => {
+                drop(mesh.revoke(Token::new(signed())).await);
+            }
+            // Lets the revocations expire.
+            Traffic::TokenRevocations if step == 0 && mesh.stats().marks >= 9 => {
+                advance(Duration::from_secs(3 * 3600)).await
+            }
+            Traffic::Lines => {
+                // No further line is needed to notice the recovery.
+                if self.conditions.lock().is_output_broken {
+                    self.lines.push(LineKind::Audit, b"line\n");
+                }
+                self.lines.finish(Duration::MAX);
+            }
+            Traffic::Spans => export_span(&self.exporters).await,
             _ => {}
         }
     }
@@ -441,8 +568,8 @@ impl Fixture {
     }
 }
 
-async fn check(kind: &ProblemKind, (name, cause, traffic, fault): Case) {
-    let (around, (log, _guard)) = (Surroundings::new(), CapturedLog::begin());
+async fn check(kind: &'static ProblemKind, (name, cause, traffic, fault): Case, log: &CapturedLog) {
+    let around = Surroundings::new();
     let is_since_start = [
         Traffic::NoneSinceStart,
         Traffic::OpaqueSinceStart,
@@ -452,7 +579,8 @@ async fn check(kind: &ProblemKind, (name, cause, traffic, fault): Case) {
     if is_since_start {
         around.change(fault);
     }
-    let fixture = Fixture::start(&around).await;
+    let mut fixture = Fixture::start(&around).await;
+    fixture.start_part(&around, kind).await;
     // Waiting for the log shows that the node finds the problem without being asked.
     let until_logged = async |traffic, level: &[&str], part: &str| {
         let is_match = |line: &String| line.contains(part) && level.iter().any(|level| line.contains(level));
@@ -501,9 +629,16 @@ fn every_problem_is_in_every_view_until_its_cause_is_removed() {
 
     // A failing case panics in its own thread, so that it does not hide the other cases.
     let fails = |(kind, case): &(&&'static ProblemKind, &Case)| {
-        let (kind, case, mut runtime) = (**kind, **case, tokio::runtime::Builder::new_current_thread());
-        let runtime = runtime.enable_all().start_paused(true).build().unwrap();
-        let thread = std::thread::spawn(move || runtime.block_on(Box::pin(check(kind, case))));
+        let (kind, case) = (**kind, **case);
+        let thread = std::thread::spawn(move || {
+            let (log, _guard) = CapturedLog::begin();
+            // Files are reloaded on the runtime's other threads, whose lines belong to the log too.
+            let subscriber = tracing::dispatcher::get_default(Clone::clone);
+            let mut runtime = tokio::runtime::Builder::new_current_thread();
+            runtime.on_thread_start(move || std::mem::forget(tracing::dispatcher::set_default(&subscriber)));
+            let runtime = runtime.enable_all().start_paused(true).build().unwrap();
+            runtime.block_on(Box::pin(check(kind, case, &log)));
+        });
         thread.join().is_err()
     };
     let failed = kinds.into_iter().zip(CASES).filter(fails).map(|(kind, _)| kind.name);

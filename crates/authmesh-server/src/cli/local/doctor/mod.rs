@@ -7,6 +7,7 @@ mod keyring;
 mod node;
 mod redis;
 mod report;
+mod tls;
 
 use std::path::PathBuf;
 
@@ -14,7 +15,7 @@ use clap::Args;
 
 use self::report::Findings;
 use crate::cli::common::io::{Exit, Failure, Io, runtime};
-use crate::config::Config;
+use crate::cli::common::local_node::LocalNode;
 
 const AFTER_HELP: &str = "\
 The checks change no data of your nodes. To test Redis, the command runs the scripts of a node on a few
@@ -41,26 +42,37 @@ pub(crate) struct DoctorArgs {
     /// Configuration file [env: AUTHMESH_CONFIG] [default: use environment variables only]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// Find the node and its configuration through the directory that was passed to `authmesh serve --state-dir`
+    #[arg(long, value_name = "DIR")]
+    state_dir: Option<PathBuf>,
     /// Print one JSON object: {"result": "ok" | "fail" | "unknown", "checks": [{"level", "topic", "what", "advice"}]}
     #[arg(long)]
     json: bool,
 }
 
 pub(crate) fn run(args: &DoctorArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
-    let loaded = Config::load(args.config.as_deref(), io.env.iter().cloned())
-        .map_err(|problems| Failure::new(format!("the configuration has problems:\n{problems}")))?;
+    let local_node = LocalNode::find(args.state_dir.as_deref())?;
+    let loaded = match &local_node {
+        Some(node) => node.load_config(args.config.as_deref(), io),
+        None => io.load_config(args.config.as_deref()),
+    };
+    let loaded = loaded.map_err(|failure| match failure {
+        Failure::Message(problems) => Failure::new(format!("the configuration has problems:\n{problems}")),
+        other => other,
+    })?;
     let mut report = Findings::new("configuration");
     for warning in &loaded.warnings {
         report.warn(warning.to_string(), "");
     }
     runtime()?.block_on(async {
         let ring = keyring::check(&loaded.config, &mut report);
+        tls::check(&loaded.config, io.now, &mut report);
         redis::check(&loaded.config, ring.as_ref(), io.now, &mut report).await;
         gossip::check(&loaded.config, &mut report).await;
         issuers::check(&loaded.config, &mut report).await;
         database::check(&loaded.config, &mut report).await;
     });
-    node::check(&loaded.config, io, &mut report)?;
+    node::check(local_node.as_ref(), &loaded, io, &mut report)?;
     if args.json {
         writeln!(io.stdout, "{}", report.json())?;
     } else {

@@ -3,15 +3,22 @@
 use super::report::Findings;
 use crate::cli::common::client::AdminClient;
 use crate::cli::common::io::{Failure, Io};
+use crate::cli::common::local_node::LocalNode;
 use crate::cli::common::text::count;
 use crate::cli::remote::status::Health;
-use crate::config::Config;
+use crate::config::{Config, LoadedConfig};
 
 /// Queries the configured admin API. The node's results can differ from this command's, because the node has its own
 /// environment and may still use an older version of a file.
-pub(super) fn check(config: &Config, io: &mut Io<'_>, report: &mut Findings) -> Result<(), Failure> {
+pub(super) fn check(
+    node: Option<&LocalNode>,
+    loaded: &LoadedConfig,
+    io: &mut Io<'_>,
+    report: &mut Findings,
+) -> Result<(), Failure> {
     report.topic = "node";
-    let Some(admin) = AdminClient::from_config(config, io)? else {
+    let config = &loaded.config;
+    let Some(admin) = AdminClient::for_node(node, loaded, io)? else {
         report.info(
             "no running node was checked, because the admin API has no credential. All checks ran from this machine",
         );

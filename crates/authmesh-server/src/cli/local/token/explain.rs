@@ -42,7 +42,7 @@ pub(crate) struct TokenExplainArgs {
     #[command(flatten)]
     client: ClientArgs,
     /// Verify offline, against the JWKS in this file
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["admin_url", "config", "token_file"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["admin_url", "config", "state_dir", "token_file", "ca_file"])]
     jwks: Option<PathBuf>,
     /// Also apply the node's routes for a request to this path, to explain a 403
     #[arg(long, value_name = "PATH", conflicts_with = "jwks")]

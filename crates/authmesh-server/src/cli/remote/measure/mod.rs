@@ -87,7 +87,7 @@ pub(crate) fn run(args: &MeasureArgs, io: &mut Io<'_>) -> Result<Exit, Failure> 
     let mut outcomes = Vec::new();
     for run in 1..=args.runs {
         let token = fetch_token(&args.token)?;
-        let prober = Prober::new(&args.address, location, &token)?;
+        let prober = Prober::new(&args.address, location, &token, args.client.tls.private_roots(io)?)?;
         let measurement = prober.measure(time_left, || revoker.revoke(&token))?;
         time_left = time_left.saturating_sub(measurement.duration);
         let outcome = measurement.outcome;

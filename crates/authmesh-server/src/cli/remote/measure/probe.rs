@@ -6,14 +6,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use reqwest::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderName, HeaderValue};
-use reqwest::redirect::Policy;
-use reqwest::{Client, Url};
+use reqwest::{Certificate, Client, Url};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
 use super::series::{ProbeResult, RunOutcome, Series};
-use crate::cli::common::client::root_cause;
+use crate::cli::common::endpoint::{client_builder, client_failure, root_cause};
 use crate::cli::common::io::{Failure, Token, runtime};
 use crate::cli::common::text::sanitize;
 
@@ -46,7 +45,12 @@ pub(super) struct Prober {
 }
 
 impl Prober {
-    pub(super) fn new(address: &Url, location: TokenLocation<'_>, token: &Token) -> Result<Self, Failure> {
+    pub(super) fn new(
+        address: &Url,
+        location: TokenLocation<'_>,
+        token: &Token,
+        private_roots: Vec<Certificate>,
+    ) -> Result<Self, Failure> {
         if !matches!(address.scheme(), "http" | "https") || !address.username().is_empty() {
             return Err(Failure::new(
                 "the address must begin with https:// or http://, without a user name",
@@ -59,15 +63,10 @@ impl Prober {
         let mut value = HeaderValue::from_str(&value)
             .map_err(|_| Failure::new("--cookie: the name may contain only letters, digits, \"-\" and \"_\""))?;
         value.set_sensitive(true);
-        let client = Client::builder()
-            .user_agent(concat!("authmesh/", env!("CARGO_PKG_VERSION")))
+        let client = client_builder(private_roots)
             .timeout(TIMEOUT)
-            // Disable proxies and redirects, so that the token goes to no other address.
-            .no_proxy()
-            .redirect(Policy::none())
-            .retry(reqwest::retry::never())
             .build()
-            .map_err(|error| Failure::new(format!("could not create the HTTP client: {}", root_cause(&error))))?;
+            .map_err(client_failure)?;
         Ok(Self {
             client,
             address: address.clone(),

@@ -226,7 +226,7 @@ fn invalid_urls_are_refused_without_repeating_them() {
         "secret",
     ] {
         let ran = authmesh(&["token", "explain", "--admin-url", url]).at("").run();
-        ran.fails("the URL of the admin API is invalid").hides("secret");
+        ran.fails("the URL of the node is invalid").hides("secret");
     }
 }
 

@@ -84,6 +84,16 @@ pub(crate) fn is_node_name_byte(b: u8) -> bool {
     b.is_ascii_alphanumeric() || b".-_".contains(&b)
 }
 
+/// The sections that have the setting `listen`.
+pub(crate) const LISTENERS: [&str; 5] = ["server", "admin", "logout", "cache_api", "tokens"];
+
+pub(crate) fn listener(text: &str) -> RuleResult {
+    match LISTENERS.contains(&text) {
+        true => Ok(()),
+        false => Err(format!("is not one of {}", LISTENERS.join(", "))),
+    }
+}
+
 pub(crate) fn cookie_name(text: &str) -> RuleResult {
     check_length(text, 128)?;
     if is_token(text) {
@@ -319,11 +329,13 @@ pub(crate) fn printable(text: &str) -> RuleResult {
     Ok(())
 }
 
-pub(crate) fn absolute_path(text: &str) -> RuleResult {
-    if text.starts_with('/') && !text.ends_with('/') {
-        Ok(())
+pub(crate) fn output_file(text: &str) -> RuleResult {
+    if text.starts_with('~') {
+        Err("begins with \"~\", which only a shell expands: write the full path".into())
+    } else if text.is_empty() || text.ends_with('/') {
+        Err("is not the path of a file: write it as in \"/var/lib/authmesh/marks\"".into())
     } else {
-        Err("is not the absolute path of a file: write it as in \"/var/lib/authmesh/marks\"".into())
+        Ok(())
     }
 }
 

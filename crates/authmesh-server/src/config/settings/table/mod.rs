@@ -2,7 +2,7 @@
 //!
 //! | file | settings of |
 //! | --- | --- |
-//! | `node` | the node: `cluster`, `server`, `possession`, `admin`, `logout`, `redis`, `gossip`, `revocations`, `cache`, `cache_api` |
+//! | `node` | the node: `cluster`, `server`, `tls`, `possession`, `admin`, `logout`, `redis`, `gossip`, `revocations`, `cache`, `cache_api` |
 //! | `issuers` | issuers: their identity, requests to them, and their keys |
 //! | `tokens` | token records |
 //! | `rest` | `routes`, `log`, `audit`, `telemetry`, `danger` |
@@ -26,7 +26,7 @@ use crate::config::engine::value_map::ValueMap;
 
 pub(crate) use issuers::PRESET;
 pub use issuers::{Issuer, IssuerHttp, IssuerKeys, IssuerLogout, IssuerSignOut, IssuerUpstream};
-pub use node::{Admin, Cache, CacheApi, Cluster, Gossip, Headers, Logout, Marks, Possession, Redis, Server};
+pub use node::{Admin, Cache, CacheApi, Cluster, Gossip, Headers, Logout, Marks, Possession, Redis, Server, Tls};
 pub use rest::{Audit, Danger, Log, Route, Telemetry};
 pub use tokens::Tokens;
 

@@ -130,6 +130,23 @@ settings! {
 }
 
 settings! {
+    /// TLS for the listeners that serve HTTP and gRPC. They use plain HTTP unless cert_file is set. Gossip is always
+    /// encrypted with the key ring.
+    pub struct Tls in "tls" {
+        /// PEM file with the node's certificate, followed by any intermediate certificates. The certificate and its key
+        /// are reloaded when their files change, and on SIGHUP.
+        pub cert_file: PathBuf = Unset { example: "/run/secrets/authmesh-tls/tls.crt" }, ValueKind::File;
+        /// PEM file with the certificate's private key, which must not be encrypted.
+        pub key_file: PathBuf = Unset { example: "/run/secrets/authmesh-tls/tls.key" }, ValueKind::File;
+        /// The listeners that use TLS, by the names of their sections: server, admin, logout, cache_api and tokens.
+        pub listeners: Vec<String> = Is("server,admin,logout,cache_api,tokens"),
+            list("names of listeners", 1, 5, rules::listener);
+        /// How long before the certificate expires the node reports a problem. Lower it for short-lived certificates.
+        pub expiry_warning: Duration = Is("14d"), seconds(0, 365 * 24 * HOUR);
+    }
+}
+
+settings! {
     /// Sender-constrained tokens, which are bound to the client's key (DPoP, RFC 9449) or certificate (mutual TLS, RFC
     /// 8705). These tokens are verified and cached like any other token, but every request also needs a proof of
     /// possession.
@@ -162,7 +179,7 @@ settings! {
     /// is a loopback address, a node that uses a state directory (such as /var/lib/authmesh) generates a credential
     /// there. The CLI on the same machine finds that credential automatically.
     pub struct Admin in "admin" {
-        /// Address of the admin API. The API uses plain HTTP, so keep it on loopback or put a TLS proxy in front of it.
+        /// Address of the admin API. Keep it on loopback, or enable TLS with tls.cert_file.
         pub listen: Option<SocketAddr> = Is("127.0.0.1:8500"), ValueKind::Address { allow_off: true };
         /// File that contains only the admin credential: 16 to 4096 visible ASCII characters. Surrounding whitespace is
         /// ignored. The file is reloaded when it changes.
@@ -185,8 +202,8 @@ settings! {
     /// Logout 1.0). It is disabled unless listen is set. It accepts logout tokens only from issuers that have
     /// logout.client_ids. Allow only your providers to reach it.
     pub struct Logout in "logout" {
-        /// Address on which the node receives logout tokens. The listener uses plain HTTP, so put a TLS proxy in front
-        /// of it.
+        /// Address on which the node receives logout tokens. Providers need HTTPS, so set tls.cert_file or put a
+        /// TLS proxy in front of it.
         pub listen: Option<SocketAddr> = Is(""), ValueKind::Address { allow_off: true };
         /// Maximum number of connections. Additional connections wait to be accepted.
         pub max_connections: usize = Is("256"), count(1, 10_000);
@@ -274,10 +291,10 @@ settings! {
         /// the snapshot when it starts, so revocations survive even if Redis was emptied while no node was running.
         /// Every node needs its own file. The file is written 1 s after a change, or within 30 s if there are very many
         /// revocations. Without Redis, the node that receives a revocation request writes the file before it responds.
-        /// If not set, the node uses its state directory, if it has one: systemd's STATE_DIRECTORY, or a volume mounted
-        /// at /var/lib/authmesh. Without cluster.key_ring_file, the node creates key-ring.toml beside the snapshot.
-        pub snapshot: Option<PathBuf> = Unset { example: "/var/lib/authmesh/marks" },
-            text("an absolute path", rules::absolute_path);
+        /// If not set, the node uses its state directory, if it has one: `serve --state-dir`, systemd's
+        /// STATE_DIRECTORY, or a volume mounted at /var/lib/authmesh. Without cluster.key_ring_file, the node creates
+        /// key-ring.toml beside the snapshot.
+        pub snapshot: Option<PathBuf> = Unset { example: "/var/lib/authmesh/marks" }, ValueKind::OutputFile;
     }
 }
 
@@ -307,7 +324,7 @@ settings! {
     /// The cache API, which lets services in any language cache their own data over HTTP. It is disabled unless both
     /// listen and a credential are set. Set the credential with token_file or AUTHMESH_CACHE_API_TOKEN.
     pub struct CacheApi in "cache_api" {
-        /// Address of the cache API. The API uses plain HTTP, so keep it on your private network.
+        /// Address of the cache API. Keep it on your private network.
         pub listen: Option<SocketAddr> = Is(""), ValueKind::Address { allow_off: true };
         /// File that contains only the credential: 16 to 4096 visible ASCII characters. Surrounding whitespace is
         /// ignored. The file is reloaded when it changes.

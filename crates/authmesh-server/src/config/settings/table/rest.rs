@@ -96,8 +96,7 @@ settings! {
         /// Whether the audit trail is written to standard error as JSON, instead of as ordinary log lines.
         pub stderr: bool = Is("false"), ValueKind::Bool;
         /// File to which the audit trail is appended. If logrotate moves the file, the next event creates a new file.
-        pub file: Option<PathBuf> = Unset { example: "/var/log/authmesh/audit.jsonl" },
-            text("an absolute path", rules::absolute_path);
+        pub file: Option<PathBuf> = Unset { example: "/var/log/authmesh/audit.jsonl" }, ValueKind::OutputFile;
         /// Whether the audit trail is sent as OTLP logs to the collector at telemetry.endpoint.
         pub otlp: bool = Is("false"), ValueKind::Bool;
     }

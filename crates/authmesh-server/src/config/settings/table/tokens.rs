@@ -46,7 +46,7 @@ settings! {
         /// the node queries the database for every opaque token that is not in L1.
         pub imported: bool = Is("false"), ValueKind::Bool;
         /// Address of the token records API. To call the API, a service needs an API key with a scope such as
-        /// tokens:issue. The API uses plain HTTP, so keep it on your private network and never expose it to browsers.
+        /// tokens:issue. Keep the API on your private network, and never expose it to browsers.
         pub listen: Option<SocketAddr> = Unset { example: "127.0.0.1:8450" }, ValueKind::Address { allow_off: true };
     }
 }

@@ -79,7 +79,7 @@ impl From<Route> for LoadedRoute {
 }
 
 pub(super) async fn routes(Extension(forward): Extension<Arc<ForwardState>>) -> Json<RoutesResponse> {
-    let loaded = &forward.settings.routes;
+    let loaded = forward.settings.routes.load();
     Json(RoutesResponse {
         routes: loaded.configured.iter().cloned().map(LoadedRoute::from).collect(),
         fallback: loaded.fallback.clone().into(),

@@ -16,7 +16,7 @@ use super::settings::ForwardSettings;
 use crate::serve::observe::rejection_log;
 use crate::serve::observe::telemetry::requests;
 use crate::serve::routing::original::OriginalRequest;
-use crate::serve::routing::routes::RouteRule;
+use crate::serve::routing::routes::{RouteRule, Routes};
 
 /// Envoy-based gateways that do not send the certificate attribute forward the client's certificate in this header.
 const FORWARDED_CERTIFICATE: &str = "x-forwarded-client-cert";
@@ -51,7 +51,8 @@ impl ForwardState {
         route: &'static str,
     ) -> (Result<AllowHeaders, Rejection>, Span) {
         let mut span = Span::none();
-        let decision = match parse_result.and_then(|()| AuthRequest::parse(&self.settings, head)) {
+        let routes = self.settings.routes.load();
+        let decision = match parse_result.and_then(|()| AuthRequest::parse(&self.settings, &routes, head)) {
             Ok(request) => match request.try_decide() {
                 Some(decision) => decision,
                 None => {
@@ -84,9 +85,9 @@ struct AuthRequest<'a> {
 }
 
 impl<'a> AuthRequest<'a> {
-    fn parse(settings: &'a ForwardSettings, head: &'a RequestHead<'a>) -> Result<Self, Rejection> {
+    fn parse(settings: &'a ForwardSettings, routes: &'a Routes, head: &'a RequestHead<'a>) -> Result<Self, Rejection> {
         let original = OriginalRequest::parse(head.headers).map_err(|error| Rejection::bad_request(error.0))?;
-        let rules = settings.routes.rules_for(&original, head.headers);
+        let rules = routes.rules_for(&original, head.headers);
         Ok(Self {
             rules: rules.map_err(Rejection::bad_request)?,
             settings,

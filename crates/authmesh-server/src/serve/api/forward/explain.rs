@@ -23,7 +23,8 @@ impl ForwardState {
         let original = OriginalRequest::parse(&headers).map_err(|error| error.0)?;
         let mut last_acceptance = None;
         // The request may match several routes. The token must then satisfy the rule of each, which its `guard` checks.
-        for rule in self.settings.routes.rules_for(&original, &headers)? {
+        let routes = self.settings.routes.load_full();
+        for rule in routes.rules_for(&original, &headers)? {
             let verifier = rule.guard.policy_verifier();
             let (mut explanation, verdict) = verifier.explain_with_verdict(token.as_bytes()).await;
             if let Some(Err(rejection)) = verdict.map(|verdict| self.check_rule(&rule.guard, &verdict)) {
@@ -48,7 +49,7 @@ impl ForwardState {
     fn forwarded_headers(&self, request: RequestLine<'_>) -> Result<HeaderMap, &'static str> {
         let host = match request.host {
             Some(host) => host,
-            None if self.settings.routes.differ_by_host() => {
+            None if self.settings.routes.load().differ_by_host() => {
                 return Err("the routes depend on the host, so specify one");
             }
             None => "localhost",

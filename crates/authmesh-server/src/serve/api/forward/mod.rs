@@ -52,14 +52,14 @@ pub(crate) struct ForwardState {
 /// Builds the listener's service. `sign_out` holds the node (`mesh`) and its token records (`tokens`).
 pub(crate) fn service(
     sign_out: SignOutService,
-    mut settings: ForwardSettings,
+    settings: ForwardSettings,
     metrics: Metrics,
     limits: Limits,
 ) -> ListenerService<ForwardState> {
     let (mesh, tokens) = (sign_out.mesh.clone(), sign_out.tokens.clone());
     let node_name = mesh.stats().node;
     let endpoint_metrics = EndpointMetrics::new(&metrics.meter(), &node_name);
-    let clients = std::mem::take(&mut settings.clients);
+    let clients = settings.clients.subscribe();
     let oauth = oauth::router(sign_out, clients, Arc::clone(&endpoint_metrics), limits);
     let jwks_router = tokens.map(tokens::public_router);
     let encoded_removals = ext_authz::encode_removals(&settings.empty_identity_headers());
@@ -150,7 +150,8 @@ async fn resource(State(app): State<Arc<ForwardState>>, request: Request) -> Res
     let host = headers.get("x-forwarded-host").or_else(|| headers.get(HOST));
     let authority = request.uri().authority().map(|authority| authority.as_str());
     let host = host.and_then(|host| host.to_str().ok()).or(authority);
-    let (resources, path) = (&app.settings.routes.resources, request.uri().path());
+    let routes = app.settings.routes.load();
+    let (resources, path) = (&routes.resources, request.uri().path());
     // Many proxies replace the client's host with the address of authmesh, so also look up the path alone.
     let metadata = resources.lookup(path, host).or_else(|| resources.lookup(path, None));
     respond(metadata.unwrap_or_else(|| Rejection::not_found().into_response()))

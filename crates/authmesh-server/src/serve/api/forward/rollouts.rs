@@ -11,18 +11,16 @@ use opentelemetry::metrics::Meter;
 use super::ForwardState;
 use crate::serve::observe::telemetry::endpoints::with_metadata;
 
-/// Registers the metric, unless no route has a rollout.
+/// Registers the metric, which has a series only for routes with a rollout.
 pub(crate) fn export(app: &Arc<ForwardState>, node: &str, meter: &Meter) {
-    if app.settings.routes.rollouts().next().is_none() {
-        return;
-    }
     // `app` owns the meter, which owns this callback, so a strong reference would form a cycle.
     let (app, node) = (Arc::downgrade(app), node.to_owned());
     with_metadata(meter.u64_observable_counter("authmesh.rollout"))
         .with_callback(move |observer| {
             let Some(app) = app.upgrade() else { return };
+            let routes = app.settings.routes.load();
             let mut sums: BTreeMap<(&str, &'static str), u64> = BTreeMap::new();
-            for (path, stats) in app.settings.routes.rollouts() {
+            for (path, stats) in routes.rollouts() {
                 for (result, count) in results(stats) {
                     *sums.entry((path, result)).or_default() += count;
                 }

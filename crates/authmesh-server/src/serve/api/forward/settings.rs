@@ -1,12 +1,15 @@
 //! The settings of the forward-auth listener.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use authmesh::AuthMesh;
 use authmesh_tower::bearer::TokenSource;
 use authmesh_tower::guard::Guard;
 use authmesh_tower::identity::{ClaimHeaders, IdentityHeaders};
 use http::{HeaderMap, HeaderName};
+use tokio::sync::watch;
 
 use crate::config::{Client, Config, Route, WhenBlind, claim_header};
 use crate::serve::ServeError;
@@ -24,9 +27,9 @@ pub(crate) struct ForwardSettings {
     pub(super) public_origins: Vec<String>,
     /// The header in which the proxy forwards the client's TLS certificate.
     pub(super) cert_header: Option<HeaderName>,
-    pub(crate) routes: Routes,
+    pub(crate) routes: ArcSwap<Routes>,
     /// The services that may call `/introspect`, `/revoke` and `/follow` (the stream of revocations).
-    pub(super) clients: Clients,
+    pub(super) clients: watch::Sender<Arc<Clients>>,
 }
 
 impl ForwardSettings {
@@ -65,22 +68,33 @@ impl ForwardSettings {
             },
             claims: claim_headers(&config.server.claim_headers)?,
             public_origins: config.possession.origins.clone(),
-            routes: Routes::new(
+            routes: ArcSwap::from_pointee(Routes::new(
                 mesh,
                 &config.issuers,
                 &config.routes,
                 Route::fallback(config.cluster.when_blind),
                 config.server.ignore_path_case,
                 new_guard,
-            )?,
+            )?),
             source,
             cert_header,
-            clients: Clients::new(mesh, &config.server.clients)?.with_followers(
+            clients: watch::Sender::new(Arc::new(Clients::new(mesh, &config.server.clients)?.with_followers(
                 mesh,
                 &config.server.followers,
                 &config.server.followers_may_sign_out,
-            )?,
+            )?)),
         })
+    }
+
+    /// Replaces the routes, clients and followers, or nothing if that fails. Requests in flight keep the old ones.
+    pub(crate) fn reload(&self, config: &Config, mesh: &AuthMesh) -> Result<(), ServeError> {
+        let Self { routes, clients, .. } = Self::from_config(config, mesh)?;
+        // Routes that have not changed keep the counters of their rollouts.
+        if self.routes.load().configured != config.routes {
+            self.routes.store(routes.into_inner());
+        }
+        self.clients.send_replace(Arc::clone(&clients.borrow()));
+        Ok(())
     }
 
     /// All identity and claim headers, with empty values.
@@ -108,11 +122,15 @@ impl ForwardSettings {
             claims: claim_headers(&["roles".to_owned(), "tenant".to_owned()])?,
             public_origins: Vec::new(),
             cert_header: None,
-            routes: Routes::new(mesh, &[], &[admin], fallback, None, |verifier| {
-                Guard::new(verifier).explain(true)
-            })?
-            .with_default_path("/"),
-            clients: Clients::new(mesh, clients)?.with_followers(mesh, clients, &names)?,
+            routes: ArcSwap::from_pointee(
+                Routes::new(mesh, &[], &[admin], fallback, None, |verifier| {
+                    Guard::new(verifier).explain(true)
+                })?
+                .with_default_path("/"),
+            ),
+            clients: watch::Sender::new(Arc::new(
+                Clients::new(mesh, clients)?.with_followers(mesh, clients, &names)?,
+            )),
         })
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use authmesh::{AuthMesh, Topic, Verifier};
 use base64::Engine as _;
@@ -46,10 +47,9 @@ pub(super) struct Follower {
 }
 
 /// By name, the clients of `/introspect` and `/revoke`, and the followers.
-#[derive(Default)]
 pub(crate) struct Clients {
-    clients: BTreeMap<String, OAuthClient>,
-    followers: BTreeMap<String, Follower>,
+    clients: BTreeMap<String, Arc<OAuthClient>>,
+    followers: BTreeMap<String, Arc<Follower>>,
 }
 
 impl fmt::Debug for Clients {
@@ -76,7 +76,7 @@ impl Clients {
                 secret: mesh.client_secret(name),
                 verifier: restrict_to_audiences(mesh, &mesh.verifier(), &audiences)?,
             };
-            Ok((name.to_owned(), client))
+            Ok((name.to_owned(), Arc::new(client)))
         });
         Ok(Self {
             clients: clients.collect::<Result<_, _>>()?,
@@ -99,7 +99,7 @@ impl Clients {
                 verifier: verifier.transpose().map_err(ServeError::new)?,
                 may_sign_out: may_sign_out.iter().any(|allowed| allowed == name),
             };
-            self.followers.insert(name.to_owned(), follower);
+            self.followers.insert(name.to_owned(), Arc::new(follower));
         }
         Ok(self)
     }
@@ -112,16 +112,20 @@ impl Clients {
         !self.followers.is_empty()
     }
 
-    pub(super) fn authenticate_follower(&self, headers: &HeaderMap) -> Result<&Follower, ClientAuthError> {
+    pub(super) fn has_follower(&self, name: &str) -> bool {
+        self.followers.contains_key(name)
+    }
+
+    pub(super) fn authenticate_follower(&self, headers: &HeaderMap) -> Result<Arc<Follower>, ClientAuthError> {
         let (name, secret) = parse_basic(headers)?.ok_or(ClientAuthError::Unauthorized("no client credentials"))?;
         let follower = self.followers.get(&name);
         let decoy = self.followers.values().next().map(|follower| &follower.secret);
         check_secret(follower.map(|follower| &follower.secret), decoy, &secret)?;
-        follower.ok_or(ClientAuthError::Unauthorized("unknown client"))
+        follower.cloned().ok_or(ClientAuthError::Unauthorized("unknown client"))
     }
 
     /// Authenticates a client by the credentials in the `Authorization` header or in the form.
-    pub(super) fn authenticate(&self, headers: &HeaderMap, form: &Form) -> Result<&OAuthClient, ClientAuthError> {
+    pub(super) fn authenticate(&self, headers: &HeaderMap, form: &Form) -> Result<Arc<OAuthClient>, ClientAuthError> {
         let basic = parse_basic(headers)?;
         let (name, secret) = match (&basic, &form.client_id, &form.client_secret) {
             (Some(_), _, Some(_)) => {
@@ -141,7 +145,7 @@ impl Clients {
         let client = self.clients.get(name);
         let decoy = self.clients.values().next().map(|client| &client.secret);
         check_secret(client.map(|client| &client.secret), decoy, secret)?;
-        client.ok_or(ClientAuthError::Unauthorized("unknown client"))
+        client.cloned().ok_or(ClientAuthError::Unauthorized("unknown client"))
     }
 }
 

@@ -27,15 +27,15 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 const LAST_EVENT_ID: &str = "last-event-id";
 
 /// The response of a node without followers.
-pub(super) async fn not_configured() -> Response {
-    let description =
-        "this node has no followers: add the name of the service to server.followers, and restart the node";
+pub(super) fn not_configured() -> Response {
+    let description = "this node has no followers: add the name of the service to server.followers";
     oauth_error(StatusCode::NOT_FOUND, "invalid_request", description)
 }
 
 pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request) -> Response {
-    let name = match app.clients.authenticate_follower(request.headers()) {
-        Ok(follower) => &follower.name,
+    let follower = app.clients.borrow().authenticate_follower(request.headers());
+    let name = match follower {
+        Ok(follower) => follower.name.clone(),
         Err(error) => return error.to_response(&app.node.mesh, PATH, request.extensions().get::<PeerAddr>()),
     };
     if request.uri().query() != Some("v=1") {
@@ -56,15 +56,22 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
         return unavailable(RETRY_AFTER, "this node has too many followers: connect to another node");
     };
     let address = request.extensions().get().map(|PeerAddr(address)| *address);
-    let listing = app.endpoint_metrics.followers.add(name, address);
+    let listing = app.endpoint_metrics.followers.add(&name, address);
     let (sender, receiver) = mpsc::channel(1);
-    tokio::spawn(async move {
+    let send_messages = async move {
         while let Some(message) = stream.next().await {
             let event = Ok::<_, Infallible>(format!("data: {message}\n\n"));
             // The follower has disconnected or stopped reading.
             if !matches!(timeout(SEND_TIMEOUT, sender.send(event)).await, Ok(Ok(()))) {
                 break;
             }
+        }
+    };
+    let mut clients = app.clients.clone();
+    tokio::spawn(async move {
+        tokio::select! {
+            () = send_messages => {}
+            _ = clients.wait_for(|clients| !clients.has_follower(&name)) => {}
         }
         drop((permit, listing));
     });

@@ -14,16 +14,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh::{Answer, Refusal, Verifier, VerifyError};
+use authmesh_tower::rejection::Rejection;
 use axum::Router;
-use axum::extract::DefaultBodyLimit;
-use axum::middleware::{Next, from_fn};
+use axum::extract::{DefaultBodyLimit, Request, State};
+use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::Response;
-use axum::routing::{MethodRouter, any, get, post};
+use axum::routing::{MethodRouter, get, post};
 use http::{HeaderMap, Method, StatusCode};
+use tokio::sync::watch;
 use tracing::{Instrument as _, Span};
 
 use crate::serve::Limits;
-use crate::serve::base::replies::{oauth_error, oauth_no_store, unavailable};
+use crate::serve::base::replies::{oauth_error, oauth_no_store, respond, unavailable};
 use crate::serve::node::sign_out::SignOutService;
 use crate::serve::observe::telemetry::endpoints::{EndpointLabel, EndpointMetrics};
 use crate::serve::observe::telemetry::requests::{self, traced};
@@ -36,70 +38,67 @@ const BODY_LIMIT: usize = 64 << 10;
 struct OAuthState {
     /// The node, with its token records and the means to sign users out at their providers.
     node: SignOutService,
-    clients: Clients,
+    /// They change when the configuration is reloaded.
+    clients: watch::Receiver<Arc<Clients>>,
     endpoint_metrics: Arc<EndpointMetrics>,
     limits: Limits,
 }
 
-/// Serves the followers' endpoints, and `/introspect` and `/revoke` if OAuth clients are configured.
+/// The followers' endpoints return 404 while there are no followers, and the others while there are no OAuth clients.
 pub(crate) fn router(
     node: SignOutService,
-    clients: Clients,
+    clients: watch::Receiver<Arc<Clients>>,
     endpoint_metrics: Arc<EndpointMetrics>,
     limits: Limits,
 ) -> Router {
-    let (has_clients, has_followers) = (clients.has_clients(), clients.has_followers());
     let app = Arc::new(OAuthState {
         node,
         clients,
-        endpoint_metrics: Arc::clone(&endpoint_metrics),
+        endpoint_metrics,
         limits,
     });
-    let with_metrics = |endpoint, method: MethodRouter<Arc<OAuthState>>| {
-        let endpoint_metrics = Arc::clone(&endpoint_metrics);
-        let hint = match endpoint {
-            EndpointLabel::Follow => "use GET",
-            _ => "use POST",
-        };
-        let method = method
-            .fallback(move || async move { oauth_error(StatusCode::METHOD_NOT_ALLOWED, "invalid_request", hint) });
-        method.layer(from_fn(move |request, next: Next| {
-            let endpoint_metrics = Arc::clone(&endpoint_metrics);
-            async move {
-                let response = oauth_no_store(next.run(request).await).await;
-                endpoint_metrics.count(endpoint, response.status());
-                response
-            }
-        }))
-    };
     let revoke = post(revoke::handle).layer(from_fn(|request, next| traced("/revoke", request, next)));
-    let mut router = Router::new();
-    if has_clients {
-        router = router
-            .route(
-                "/introspect",
-                with_metrics(EndpointLabel::Introspect, post(introspect::handle)),
-            )
-            .route("/revoke", with_metrics(EndpointLabel::Revoke, revoke));
-    }
     let body_limit = DefaultBodyLimit::max(follower_api::BODY_LIMIT);
     let verify = post(follower_api::verify::handle).layer(body_limit);
     let sign_out: MethodRouter<_> = post(follower_api::sign_out::handle).layer(from_fn(|request, next| {
         traced(follower_api::sign_out::PATH, request, next)
     }));
     let sign_out = sign_out.layer(body_limit);
+    let mut router = Router::new();
     for (path, label, method) in [
+        ("/introspect", EndpointLabel::Introspect, post(introspect::handle)),
+        ("/revoke", EndpointLabel::Revoke, revoke),
         (follow::PATH, EndpointLabel::Follow, get(follow::handle)),
         (follower_api::verify::PATH, EndpointLabel::FollowVerify, verify),
         (follower_api::sign_out::PATH, EndpointLabel::FollowSignOut, sign_out),
     ] {
-        let method = match has_followers {
-            true => with_metrics(label, method),
-            false => any(follow::not_configured),
+        let hint = match label {
+            EndpointLabel::Follow => "use GET",
+            _ => "use POST",
         };
-        router = router.route(path, method);
+        let wrong_method = move || async move { oauth_error(StatusCode::METHOD_NOT_ALLOWED, "invalid_request", hint) };
+        let middleware = from_fn_with_state((Arc::clone(&app), label), serve_if_enabled);
+        router = router.route(path, method.fallback(wrong_method).layer(middleware));
     }
     router.layer(DefaultBodyLimit::max(BODY_LIMIT)).with_state(app)
+}
+
+/// Middleware that also counts the responses of an enabled endpoint.
+async fn serve_if_enabled(
+    State((app, endpoint)): State<(Arc<OAuthState>, EndpointLabel)>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let is_for_clients = matches!(endpoint, EndpointLabel::Introspect | EndpointLabel::Revoke);
+    if is_for_clients && !app.clients.borrow().has_clients() {
+        return respond(Rejection::not_found().into_response());
+    }
+    if !is_for_clients && !app.clients.borrow().has_followers() {
+        return follow::not_configured();
+    }
+    let response = oauth_no_store(next.run(request).await).await;
+    app.endpoint_metrics.count(endpoint, response.status());
+    response
 }
 
 /// The result of verifying a token, or the error response if the request has timed out.

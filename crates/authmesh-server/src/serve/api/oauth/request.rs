@@ -1,5 +1,7 @@
 //! Parses the form of an `/introspect` or `/revoke` request, and authenticates its client.
 
+use std::sync::Arc;
+
 use axum::extract::{Form as UrlEncoded, FromRequest as _, Request};
 use axum::response::Response;
 use http::{HeaderMap, StatusCode};
@@ -33,8 +35,8 @@ fn not_empty<'de, D: Deserializer<'de>>(value: D) -> Result<Option<String>, D::E
     Ok(Some(text).filter(|text| !text.is_empty()))
 }
 
-pub(super) struct OAuthRequest<'a> {
-    pub(super) client: &'a OAuthClient,
+pub(super) struct OAuthRequest {
+    pub(super) client: Arc<OAuthClient>,
     pub(super) token: String,
     pub(super) form: Form,
     pub(super) headers: HeaderMap,
@@ -46,7 +48,7 @@ impl OAuthState {
         &self,
         endpoint: &'static str,
         request: Request,
-    ) -> Result<OAuthRequest<'_>, Response> {
+    ) -> Result<OAuthRequest, Response> {
         let reject = |description: &str| oauth_error(StatusCode::BAD_REQUEST, "invalid_request", description);
         if request.uri().query().is_some_and(|query| !query.is_empty()) {
             return Err(reject("send all parameters in the body, because URLs are often logged"));
@@ -67,7 +69,7 @@ impl OAuthState {
             }
             Err(_) => return Err(timed_out()),
         };
-        let client = self.clients.authenticate(&headers, &form);
+        let client = self.clients.borrow().authenticate(&headers, &form);
         let client = client.map_err(|error| error.to_response(&self.node.mesh, endpoint, peer.as_ref()))?;
         let token = form
             .token

@@ -29,7 +29,7 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
     // refresh token from that database, and such a token has no audience to check.
     let is_own_refresh_token = records.issuer.is_some();
     if !is_own_refresh_token {
-        let check = app.is_for_other_service(request.client, &request.token);
+        let check = app.is_for_other_service(&request.client, &request.token);
         match timeout(app.limits.request_timeout, check).await {
             Ok(false) => {}
             Ok(true) => {

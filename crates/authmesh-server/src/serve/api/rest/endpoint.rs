@@ -206,3 +206,4 @@ impl_describe_handler!(A);
 impl_describe_handler!(A B);
 impl_describe_handler!(A B C);
 impl_describe_handler!(A B C D);
+impl_describe_handler!(A B C D E);

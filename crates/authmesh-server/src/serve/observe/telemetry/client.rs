@@ -1,29 +1,26 @@
 //! Sends telemetry with reqwest, so that the binary has only one TLS stack.
 
-use std::collections::HashMap;
 use std::error::Error;
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use async_trait::async_trait;
-use authmesh::proto::time::Moment;
 use authmesh::text::tls_in_words;
-use authmesh::{Outage, without_tokens};
+use authmesh::{AuthMesh, without_tokens};
 use http::HeaderMap;
 use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use tokio::runtime::Handle;
 
 use super::ServeError;
 use crate::config::read_certificates;
+use crate::serve::base::problems::TELEMETRY_FAILING;
 use crate::serve::base::reload::{WatchedFile, WatchedFiles};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 const MAX_QUOTED_CHARS: usize = 200;
-/// The `tracing` target of the log lines.
-const TARGET: &str = "authmesh::serve::telemetry::exporters";
 
 /// A file with additional root certificates for a collector.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,7 +48,8 @@ impl CaFile {
 pub(super) struct CollectorClient {
     http: Arc<RwLock<reqwest::Client>>,
     ca_file: Option<CaFile>,
-    export_log: Arc<ExportLog>,
+    /// The node whose list of problems has the failing exports, which the OpenTelemetry SDK does not report.
+    mesh: Arc<OnceLock<AuthMesh>>,
     runtime: Handle,
 }
 
@@ -64,14 +62,10 @@ impl CollectorClient {
                 .map_or("the client for the collector", |file| &file.setting);
             ServeError::new(format!("{subject} {reason}"))
         })?;
-        let export_log = ExportLog {
-            started_at: Instant::now(),
-            outages: Mutex::default(),
-        };
         Ok(Self {
             http: Arc::new(RwLock::new(http)),
             ca_file,
-            export_log: Arc::new(export_log),
+            mesh: Arc::default(),
             runtime: Handle::current(),
         })
     }
@@ -81,18 +75,22 @@ impl CollectorClient {
         self.ca_file.as_ref() == ca_file
     }
 
+    pub(super) fn report_to(&self, mesh: &AuthMesh) {
+        self.mesh.get_or_init(|| mesh.clone());
+    }
+
     /// Rebuilds the client whenever its CA file changes.
     pub(super) fn watch(&self, files: &WatchedFiles) {
         let Some(ca_file) = self.ca_file.clone() else {
             return;
         };
-        let file = WatchedFile {
-            setting: ca_file.setting,
-            path: ca_file.path,
-            label: "list of certificates",
-            read: read_certificates,
-            content: ca_file.certificates,
-        };
+        let file = WatchedFile::new(
+            ca_file.setting,
+            ca_file.path,
+            "list of certificates",
+            ca_file.certificates,
+            read_certificates,
+        );
         let client = Arc::clone(&self.http);
         files.watch(file, move |ca_certificates: &String| {
             *client.write() = build_client(Some(ca_certificates))?;
@@ -119,7 +117,7 @@ fn build_client(ca_certificates: Option<&str>) -> Result<reqwest::Client, String
 #[async_trait]
 impl HttpClient for CollectorClient {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
-        let (http, export_log) = (self.http.read().clone(), Arc::clone(&self.export_log));
+        let (http, mesh) = (self.http.read().clone(), self.mesh.get().cloned());
         let call = self.runtime.spawn(async move {
             // Without the user name, the password and the query, which may be credentials.
             let authority = request.uri().authority().map_or("", |authority| authority.as_str());
@@ -132,7 +130,9 @@ impl HttpClient for CollectorClient {
                 Ok(response) => Some(describe_rejection(response, &headers)),
                 Err(error) => Some(describe_error(&**error)),
             };
-            export_log.record(&endpoint, error.as_deref());
+            if let Some(mesh) = mesh {
+                mesh.set_problem(TELEMETRY_FAILING, Some(&endpoint), error.as_deref());
+            }
             result
         });
         call.await?
@@ -186,32 +186,5 @@ fn describe_rejection(response: &Response<Bytes>, request_headers: &HeaderMap) -
     match quote.is_empty() {
         true => format!("HTTP {}", response.status()),
         false => format!("HTTP {}: {quote}", response.status()),
-    }
-}
-
-/// Logs when exports begin to fail and when they work again. The OpenTelemetry SDK does not report such errors.
-#[derive(Debug)]
-struct ExportLog {
-    started_at: Instant,
-    /// Keyed by endpoint. Traces, metrics and logs each have their own.
-    outages: Mutex<HashMap<String, Outage>>,
-}
-
-impl ExportLog {
-    fn record(&self, endpoint: &str, error: Option<&str>) {
-        let now = Moment::ORIGIN.plus(self.started_at.elapsed());
-        let mut outages = self.outages.lock();
-        let outage = outages.entry(endpoint.to_owned()).or_default();
-        if let Some(error) = error {
-            // `Some`: a log line is due. It has the number of failures that were not logged.
-            if let Some(omitted) = outage.failed(now, error) {
-                tracing::warn!(
-                    target: TARGET, endpoint, error, failures_left_out = Some(omitted).filter(|omitted| *omitted > 0),
-                    "cannot export telemetry to the collector"
-                );
-            }
-        } else if let Some(duration) = outage.succeeded(now) {
-            tracing::info!(target: TARGET, endpoint, seconds = duration.as_secs(), "the collector accepts telemetry again");
-        }
     }
 }

@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use authmesh::AuthMesh;
 use opentelemetry::KeyValue;
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_otlp::{
@@ -131,6 +132,13 @@ impl Exporters {
     pub(crate) fn watch(&self, files: &WatchedFiles) {
         for client in &self.clients {
             client.watch(files);
+        }
+    }
+
+    /// Makes failing exports a problem of this node.
+    pub(crate) fn report_to(&self, mesh: &AuthMesh) {
+        for client in &self.clients {
+            client.report_to(mesh);
         }
     }
 

@@ -18,8 +18,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Appends lines in a separate thread. Lines that cannot be written go to standard error.
 #[derive(Debug)]
 pub(super) struct LogFile {
-    path: PathBuf,
-    lines: LineQueue,
+    pub(super) lines: LineQueue,
 }
 
 impl LogFile {
@@ -32,7 +31,6 @@ impl LogFile {
             node: node.to_owned(),
             stderr_has_copy,
             file: None,
-            is_failing: false,
         };
         let (sender, receiver) = mpsc::channel();
         let queue = lines.clone();
@@ -50,24 +48,12 @@ impl LogFile {
             )),
         }
         output::register_queue(lines.clone());
-        Ok(Self {
-            path: path.to_owned(),
-            lines,
-        })
+        Ok(Self { lines })
     }
 
     /// Queues a line, which must end with a line break. Returns `false` if the queue is full.
     pub(super) fn append(&self, line: &str) -> bool {
-        let result = self.lines.push(LineKind::Audit, line.as_bytes());
-        // The error counts the lines that were dropped in a row. Only the first of them causes a message.
-        if result == Err(1) {
-            output::say(format_args!(
-                "audit.file {} is not accepting writes, and its queue is full. Audit lines go to standard error until \
-                 the file is writable again",
-                self.path.display()
-            ));
-        }
-        result.is_ok()
+        self.lines.push(LineKind::Audit, line.as_bytes())
     }
 }
 
@@ -78,8 +64,6 @@ struct FileWriter {
     node: String,
     stderr_has_copy: bool,
     file: Option<Appender<File>>,
-    /// Whether the last write failed. Only the first failure in a row is reported.
-    is_failing: bool,
 }
 
 impl FileWriter {
@@ -97,9 +81,7 @@ impl FileWriter {
 
 impl Destination for FileWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<()> {
-        self.file()?.append(line)?;
-        self.is_failing = false;
-        Ok(())
+        self.file()?.append(line)
     }
 
     /// The line that marks a gap in the file, where lines were dropped.
@@ -115,14 +97,7 @@ impl Destination for FileWriter {
         format!("{line}\n")
     }
 
-    fn failed(&mut self, kind: LineKind, line: &[u8], error: &io::Error) {
-        if !std::mem::replace(&mut self.is_failing, true) {
-            output::say(format_args!(
-                "could not write to audit.file {}: {error}. Audit lines go to standard error until the file is \
-                 writable again",
-                self.path.display()
-            ));
-        }
+    fn failed(&mut self, kind: LineKind, line: &[u8]) {
         if !self.stderr_has_copy {
             output::write(kind, line);
         }

@@ -10,7 +10,7 @@ use tracing::Level;
 use super::event::TrailEntry;
 use super::file::LogFile;
 use crate::config::Config;
-use crate::output::{self, LineKind};
+use crate::output::{self, LineKind, LineQueue};
 use crate::serve::ServeError;
 use crate::serve::observe::telemetry::{Exporters, TrailLogger};
 
@@ -41,6 +41,11 @@ impl Sinks {
             file: file.transpose()?,
             collector: exporters.trail_logger(),
         })
+    }
+
+    /// The queue of `audit.file`, if that is set.
+    pub(crate) fn file_queue(&self) -> Option<LineQueue> {
+        self.file.as_ref().map(|file| file.lines.clone())
     }
 
     /// If true, the server's log, which also goes to standard error, omits audit events to avoid duplicates.

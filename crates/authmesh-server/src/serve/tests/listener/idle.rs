@@ -8,6 +8,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::serve::listener::idle::{Activity, Close, TrackedStream};
 use crate::serve::listener::slots::Slots;
+use crate::serve::listener::transport::Transport;
 use crate::serve::tests::*;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -45,7 +46,10 @@ async fn a_request_that_begins_must_go_on() {
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         client.write_all(begin.as_bytes()).await.unwrap();
         let activity = Arc::new(Activity::default());
-        let mut stream = TrackedStream::new(listener.accept().await.unwrap().0, Arc::clone(&activity));
+        let mut stream = TrackedStream::new(
+            Transport::Plain(listener.accept().await.unwrap().0),
+            Arc::clone(&activity),
+        );
         assert!(stream.read(&mut [0; 64]).await.unwrap() > 2);
         assert_eq!(
             timeout(HOUR, activity.wait_for_close(&slots)).await.ok(),
@@ -62,7 +66,10 @@ async fn an_hour_passes_before_a_kept_connection_ends() {
     let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     client.write_all(b"GET /ver").await.unwrap();
     let activity = Arc::new(Activity::default());
-    let mut stream = TrackedStream::new(listener.accept().await.unwrap().0, Arc::clone(&activity));
+    let mut stream = TrackedStream::new(
+        Transport::Plain(listener.accept().await.unwrap().0),
+        Arc::clone(&activity),
+    );
     assert!(stream.read(&mut [0; 64]).await.unwrap() > 2);
     let request = activity.begin_request();
     let mut end = std::pin::pin!(activity.wait_for_close(&slots));

@@ -2,3 +2,4 @@
 
 mod idle;
 mod slots;
+pub(super) mod tls;

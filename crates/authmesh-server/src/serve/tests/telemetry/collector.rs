@@ -158,7 +158,7 @@ fn from_variables(variables: &[(&str, &str)]) -> Exporters {
 }
 
 /// Exports one span, and waits until the export has ended.
-async fn export_span(exporters: &Arc<Exporters>) {
+pub(crate) async fn export_span(exporters: &Arc<Exporters>) {
     let subscriber = tracing_subscriber::registry().with(exporters.trace_layer());
     tracing::subscriber::with_default(subscriber, || {
         drop(tracing::info_span!(target: "authmesh::trace", "test"))
@@ -217,6 +217,7 @@ async fn rejected_exports_are_logged_once_and_without_the_api_key() {
         ("OTEL_EXPORTER_OTLP_HEADERS", "api-key=s3cret"),
         ("OTEL_EXPORTER_OTLP_TRACES_HEADERS", ""),
     ]));
+    exporters.report_to(&World::new(&[]).await.mesh);
     let (log, _guard) = CapturedLog::begin();
     for _ in 0..3 {
         export_span(&exporters).await;
@@ -242,6 +243,7 @@ async fn the_certificate_variable_names_the_collector_s_authority() {
         ("OTEL_EXPORTER_OTLP_CERTIFICATE", true),
     ] {
         let exporters = Arc::new(from_variables(&[("OTEL_EXPORTER_OTLP_ENDPOINT", &url), (name, root)]));
+        exporters.report_to(&World::new(&[]).await.mesh);
         let (log, _guard) = CapturedLog::begin();
         export_span(&exporters).await;
         let text = log.text();

@@ -1,6 +1,6 @@
 //! Tests the traces and metrics of a running node.
 
-mod collector;
+pub(super) mod collector;
 mod double;
 mod metrics;
 mod traces;

@@ -212,13 +212,13 @@ pub(crate) fn load_access(config: &Config, files: &WatchedFiles) -> Option<Arc<A
     }
     if let Some(path) = operators_file.clone() {
         let access = Arc::clone(&access);
-        let file = WatchedFile {
-            setting: "admin.operators_file".to_owned(),
+        let file = WatchedFile::new(
+            "admin.operators_file",
             path,
-            label: "list of operators",
-            read: read_operators,
-            content: config.operators.clone(),
-        };
+            "list of operators",
+            config.operators.clone(),
+            read_operators,
+        );
         files.watch(file, move |operators: &Vec<Operator>| {
             // Removed operators immediately lose their rights and their sessions.
             access.credentials.write().operators = operators.clone();

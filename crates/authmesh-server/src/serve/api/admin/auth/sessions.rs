@@ -13,7 +13,7 @@ use super::audit;
 use crate::serve::api::admin::AdminState;
 use crate::serve::api::rest::handler_types::JsonBody;
 use crate::serve::api::rest::problem::{self, Problem};
-use crate::serve::base::peer::PeerAddr;
+use crate::serve::base::peer::{OverTls, PeerAddr};
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -49,6 +49,7 @@ fn cookie_headers(cookie: String) -> CookieHeaders {
 pub(crate) async fn sign_in(
     State(app): State<AdminState>,
     peer: Option<Extension<PeerAddr>>,
+    tls: Option<Extension<OverTls>>,
     headers: HeaderMap,
     JsonBody(SignInRequest { credential }): JsonBody<SignInRequest>,
 ) -> Result<(CookieHeaders, Json<SessionResponse>), Problem> {
@@ -60,7 +61,7 @@ pub(crate) async fn sign_in(
             "this endpoint only accepts sign-ins from this node's status page",
         ));
     }
-    let is_https = headers.get("x-forwarded-proto").is_some_and(|proto| proto == "https");
+    let is_https = tls.is_some() || headers.get("x-forwarded-proto").is_some_and(|proto| proto == "https");
     let Some((sender, set_cookie)) = app.access.sign_in(&credential, is_https) else {
         audit::log_rejected_sign_in(&app.node.mesh, address.as_deref());
         return Err(unauthorized("the credential is not an admin credential of this node"));

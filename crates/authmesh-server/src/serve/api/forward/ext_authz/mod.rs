@@ -245,7 +245,12 @@ fn allow(app: &ForwardState, client: &ClientHeaders<'_>, output: &AllowHeaders) 
 fn resource_metadata(app: &ForwardState, headers: &HeaderMap) -> Option<http::Response<String>> {
     let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let path = header("x-forwarded-uri")?.split('?').next()?;
-    let response = app.settings.routes.resources.lookup(path, header("x-forwarded-host"))?;
+    let response = app
+        .settings
+        .routes
+        .load()
+        .resources
+        .lookup(path, header("x-forwarded-host"))?;
     match header("x-forwarded-method")? {
         "GET" | "HEAD" => Some(response),
         "OPTIONS" => Some(resources::preflight()),

@@ -4,6 +4,8 @@
 pub(super) mod sign_out;
 pub(super) mod verify;
 
+use std::sync::Arc;
+
 use authmesh::Verifier;
 use axum::body::Bytes;
 use axum::extract::{FromRequest as _, Request};
@@ -19,10 +21,10 @@ use crate::serve::base::replies::oauth_error;
 
 pub(super) const BODY_LIMIT: usize = 1 << 20;
 
-struct FollowerRequest<'a, T> {
-    follower: &'a Follower,
+struct FollowerRequest<T> {
+    follower: Arc<Follower>,
     /// Accepts only tokens for the follower's audiences.
-    verifier: &'a Verifier,
+    verifier: Verifier,
     headers: HeaderMap,
     body: T,
 }
@@ -33,12 +35,12 @@ impl OAuthState {
         &self,
         path: &'static str,
         mut request: Request,
-    ) -> Result<FollowerRequest<'_, T>, Response> {
+    ) -> Result<FollowerRequest<T>, Response> {
         let headers = std::mem::take(request.headers_mut());
-        let follower = self.clients.authenticate_follower(&headers);
+        let follower = self.clients.borrow().authenticate_follower(&headers);
         let peer = request.extensions().get::<PeerAddr>();
         let follower = follower.map_err(|error| error.to_response(&self.node.mesh, path, peer))?;
-        let Some(verifier) = &follower.verifier else {
+        let Some(verifier) = follower.verifier.clone() else {
             let name = &follower.name;
             return Err(forbidden(&format!(
                 "no issuer accepts the audience of this follower: in server.followers, write {name}=AUDIENCE with an \

@@ -34,7 +34,7 @@ pub(in crate::serve::api::oauth) async fn handle(State(app): State<Arc<OAuthStat
 }
 
 impl OAuthState {
-    async fn sign_out_for(&self, request: FollowerRequest<'_, UserRequest>) -> Result<Response, Response> {
+    async fn sign_out_for(&self, request: FollowerRequest<UserRequest>) -> Result<Response, Response> {
         let FollowerRequest {
             follower,
             verifier,
@@ -48,10 +48,10 @@ impl OAuthState {
             )));
         }
         match (&body.token, &body.session, &body.subject) {
-            (Some(token), None, None) => self.check_own_token(verifier, token).await?,
+            (Some(token), None, None) => self.check_own_token(&verifier, token).await?,
             (None, Some(_), None) | (None, None, Some(_)) => {
                 body.issuer = Some(
-                    self.choose_issuer(verifier, body.issuer.take())
+                    self.choose_issuer(&verifier, body.issuer.take())
                         .map_err(|error| *error)?,
                 );
             }

@@ -68,8 +68,7 @@ pub(in crate::serve::api::oauth) async fn handle(State(app): State<Arc<OAuthStat
 
 impl VerifyRequest {
     /// A follower can make the node's rules stricter, but not weaker.
-    fn restrict(&self, verifier: &Verifier) -> Verifier {
-        let mut verifier = verifier.clone();
+    fn restrict(&self, mut verifier: Verifier) -> Verifier {
         if let Some(max_age) = self.max_age_ms {
             verifier = verifier.max_age(Duration::from_millis(max_age));
         }

@@ -12,8 +12,9 @@ export function issuerField({ attempt, defaultIssuer }, lastOption) {
   label.hidden = true;
   let urls = [];
   attempt(async () => {
-    const { issuers } = await api("health");
-    urls = issuers.filter((issuer) => !issuer.template).map((issuer) => issuer.issuer);
+    const { issuers, upstreams } = await api("health");
+    const configured = [...issuers, ...upstreams].filter((issuer) => !issuer.template);
+    urls = [...new Set(configured.map((issuer) => issuer.issuer))];
     select.replaceChildren(...urls.map((url) => h("option", { selected: url === defaultIssuer }, url)));
     if (lastOption && urls.length > 1) select.append(lastOption);
     label.hidden = urls.length < 2;

@@ -1,0 +1,77 @@
+//! Finds a node on this machine by its state directory.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use super::endpoint::Endpoint;
+use super::io::{Failure, Io};
+use super::text::{path_name, sanitize};
+use crate::config::LoadedConfig;
+use crate::serve::{GENERATED_CREDENTIAL_FILE, NodeFile};
+
+/// The node that was last started with a state directory.
+pub(crate) struct LocalNode {
+    state_dir: PathBuf,
+    pub(crate) file: NodeFile,
+}
+
+impl LocalNode {
+    /// `state_dir` is the value of `--state-dir`.
+    pub(crate) fn find(state_dir: Option<&Path>) -> Result<Option<Self>, Failure> {
+        let Some(state_dir) = state_dir else { return Ok(None) };
+        let file = NodeFile::read(state_dir).map_err(|error| match error.kind() {
+            ErrorKind::NotFound => Failure::new(format!(
+                "no node has been started with --state-dir {}. Check the path, or start one with `authmesh serve`",
+                path_name(state_dir)
+            )),
+            _ => unreadable(state_dir, &error),
+        })?;
+        let state_dir = state_dir.to_owned();
+        Ok(Some(Self { state_dir, file }))
+    }
+
+    /// Loads the node's configuration, or the one in `file`, with the key ring that the node uses.
+    pub(crate) fn load_config(&self, file: Option<&Path>, io: &Io<'_>) -> Result<LoadedConfig, Failure> {
+        let mut loaded = io.load_config(file.or(self.file.config_file.as_deref()))?;
+        let ring = &mut loaded.config.cluster.key_ring_file;
+        *ring = ring.take().or_else(|| self.file.key_ring_file.clone());
+        if self.file.has_generated_credential {
+            loaded.warnings.retain(|warning| warning.setting != "admin.listen");
+        }
+        Ok(loaded)
+    }
+
+    /// Returns the admin API, and its credential unless this user cannot read the configuration that has it.
+    pub(crate) fn admin_api(&self, config: Option<&Path>, io: &Io<'_>) -> Result<(Endpoint, Option<String>), Failure> {
+        let Some(url) = &self.file.admin_url else {
+            return Err(Failure::new(format!(
+                "the node with --state-dir {} has no admin API. Check admin.listen, and the node's log of its start",
+                path_name(&self.state_dir)
+            )));
+        };
+        let credential = if self.file.has_generated_credential {
+            let text = std::fs::read_to_string(self.state_dir.join(GENERATED_CREDENTIAL_FILE));
+            Some(
+                text.map_err(|error| unreadable(&self.state_dir, &error))?
+                    .trim()
+                    .to_owned(),
+            )
+        } else {
+            let token = self
+                .load_config(config, io)
+                .ok()
+                .and_then(|loaded| loaded.config.admin.token);
+            token.map(|token| token.expose().to_owned())
+        };
+        Ok((Endpoint::of_listener(url)?, credential))
+    }
+}
+
+fn unreadable(state_dir: &Path, error: &std::io::Error) -> Failure {
+    let advice = match error.kind() {
+        ErrorKind::PermissionDenied => ". Run the command as the user that runs the node",
+        _ => "",
+    };
+    let (path, error) = (path_name(state_dir), sanitize(&error.to_string()));
+    Failure::new(format!("cannot read the files in --state-dir {path}: {error}{advice}"))
+}

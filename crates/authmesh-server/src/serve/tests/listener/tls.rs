@@ -1,0 +1,210 @@
+//! Tests listeners with TLS on real sockets.
+
+use std::net::SocketAddr;
+
+use rcgen::{CertificateParams, KeyPair};
+use reqwest::tls::TlsInfo;
+use time::OffsetDateTime;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use crate::serve::tests::files::MountedFile;
+use crate::serve::tests::*;
+use crate::serve::{Node, RunningNode, ServerCertificate, Sockets};
+
+/// A self-signed certificate for 127.0.0.1 that is valid between two days, counted from today.
+pub(in crate::serve::tests) fn certificate(key: &KeyPair, [first_day, last_day]: [i64; 2]) -> rcgen::Certificate {
+    let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    let day = |number| OffsetDateTime::now_utc() + time::Duration::days(number);
+    (params.not_before, params.not_after) = (day(first_day), day(last_day));
+    params.self_signed(key).unwrap()
+}
+
+const VALID: [i64; 2] = [-1, 90];
+
+struct TlsFixture {
+    node: RunningNode,
+    address: SocketAddr,
+    admin: SocketAddr,
+    key: KeyPair,
+    cert_file: MountedFile,
+    key_file: MountedFile,
+}
+
+fn tls_config(cert_file: &MountedFile, key_file: &MountedFile, more: &[(&str, &str)]) -> Config {
+    let paths = [cert_file, key_file].map(|file| file.path().display().to_string());
+    let settings = [
+        ("ISSUERS_0_URL", "https://login.example.com"),
+        ("ISSUERS_0_AUDIENCE", "dev-api"),
+        ("SERVER_LISTEN", "127.0.0.1:0"),
+        ("ADMIN_LISTEN", "127.0.0.1:0"),
+        ("ADMIN_TOKEN", CREDENTIAL),
+        ("TLS_CERT_FILE", &paths[0]),
+        ("TLS_KEY_FILE", &paths[1]),
+    ];
+    config(&[&settings[..], more].concat())
+}
+
+impl TlsFixture {
+    async fn start(more: &[(&str, &str)]) -> Self {
+        let key = KeyPair::generate().unwrap();
+        let cert_file = MountedFile::new(&certificate(&key, VALID).pem());
+        let key_file = MountedFile::new(&key.serialize_pem());
+        let (mesh, files) = (World::new(&[]).await.mesh, WatchedFiles::default());
+        let config = tls_config(&cert_file, &key_file, more);
+        let sockets = Sockets::bind(&config, false, &files).await.unwrap();
+        let (address, admin) = (sockets.forward_address().unwrap(), sockets.admin_address().unwrap());
+        let (sign_out, metrics) = (service_for(&mesh), Metrics::new().unwrap());
+        let settings = ForwardSettings::for_dev(&mesh, &[]).unwrap();
+        let node = RunningNode::start(
+            Node {
+                sign_out,
+                metrics,
+                files,
+            },
+            sockets,
+            settings,
+            Limits::default(),
+        );
+        Self {
+            node,
+            address,
+            admin,
+            key,
+            cert_file,
+            key_file,
+        }
+    }
+
+    /// The certificate that a new connection gets.
+    async fn presented(&self) -> Vec<u8> {
+        let response = client()
+            .get(format!("https://{}/livez", self.address))
+            .send()
+            .await
+            .unwrap();
+        assert_eq!(response.status(), 200);
+        let info = response.extensions().get::<TlsInfo>().unwrap();
+        info.peer_certificate().unwrap().to_vec()
+    }
+}
+
+/// Accepts any certificate, which the tests then compare.
+fn client() -> reqwest::Client {
+    let builder = reqwest::Client::builder().no_proxy().tls_info(true);
+    builder.tls_danger_accept_invalid_certs(true).build().unwrap()
+}
+
+#[tokio::test]
+async fn a_certificate_is_replaced_only_by_a_usable_one() {
+    let mut tls = TlsFixture::start(&[]).await;
+    let (first, new_key) = (tls.presented().await, KeyPair::generate().unwrap());
+    let renewed = certificate(&new_key, VALID);
+    for (content, cause) in [
+        (String::new(), "contains no certificate"),
+        (certificate(&tls.key, [-9, -1]).pem(), "expired at"),
+        (certificate(&tls.key, [1, 90]).pem(), "is not valid before"),
+        (
+            renewed.pem(),
+            "does not begin with the certificate for the key in tls.key_file",
+        ),
+    ] {
+        tls.cert_file.replace(&content).await;
+        assert_eq!(tls.presented().await, first, "{cause}");
+        let causes = causes(&tls.node.mesh, "file_unusable");
+        assert!(matches!(&causes[..], [only] if only.contains(cause)), "{causes:?}");
+    }
+    tls.key_file.replace(&new_key.serialize_pem()).await;
+    assert_eq!(tls.presented().await, renewed.der().to_vec());
+    assert_eq!(causes(&tls.node.mesh, "file_unusable"), [""; 0]);
+
+    // The next restart would fail, so a broken key is a problem even if the certificate has not changed.
+    tls.key_file.replace("").await;
+    assert!(causes(&tls.node.mesh, "file_unusable")[0].contains("tls.key_file names a file that contains no"));
+}
+
+#[tokio::test]
+async fn stalled_handshakes_hold_up_no_one_and_time_out() {
+    let tls = TlsFixture::start(&[]).await;
+    let mut stalled = Vec::new();
+    // Nothing, the start of a handshake, and a record that is not one.
+    for start in [&[][..], &[22, 3, 1, 2, 0, 1], &[23, 3, 3, 0, 1, 0]].repeat(10) {
+        let mut stream = TcpStream::connect(tls.address).await.unwrap();
+        stream.write_all(start).await.unwrap();
+        stalled.push(stream);
+    }
+    tls.presented().await;
+    let error = stalled[0].try_read(&mut [0]).unwrap_err();
+    assert_eq!(
+        error.kind(),
+        std::io::ErrorKind::WouldBlock,
+        "the first handshake is still open"
+    );
+    tokio::time::pause();
+    tokio::time::sleep(Duration::from_secs(11)).await;
+    tokio::time::resume();
+    for mut stream in stalled {
+        let closed = tokio::time::timeout(Duration::from_secs(60), stream.read_to_end(&mut Vec::new())).await;
+        assert!(closed.is_ok());
+    }
+}
+
+#[tokio::test]
+async fn plain_http_is_told_to_use_https() {
+    let tls = TlsFixture::start(&[("TLS_LISTENERS", "server")]).await;
+    let response = client()
+        .get(format!("http://{}/livez", tls.address))
+        .send()
+        .await
+        .unwrap();
+    assert_eq!(response.status(), 400);
+    assert!(response.text().await.unwrap().contains("https://"));
+    let request = client().get(format!("http://{}/v1/stats", tls.admin));
+    assert_eq!(request.bearer_auth(CREDENTIAL).send().await.unwrap().status(), 200);
+}
+
+#[tokio::test]
+async fn the_cookie_of_the_status_page_is_secure() {
+    let tls = TlsFixture::start(&[]).await;
+    let request = client()
+        .post(format!("https://{}/v1/session", tls.admin))
+        .header("x-authmesh-page", "1");
+    let response = request
+        .body(json!({ "credential": CREDENTIAL }).to_string())
+        .send()
+        .await
+        .unwrap();
+    assert!(response.headers()["set-cookie"].to_str().unwrap().ends_with("; Secure"));
+}
+
+#[test]
+fn the_dates_of_a_certificate_are_read_to_the_second() {
+    let key = KeyPair::generate().unwrap();
+    let mut params = CertificateParams::new(["a.test".to_owned()]).unwrap();
+    // X.509 has another format for dates after 2049.
+    let (not_before, not_after) = (1_700_000_000, 2_600_000_000);
+    let date = |unix: u64| OffsetDateTime::from_unix_timestamp(unix.try_into().unwrap()).unwrap();
+    (params.not_before, params.not_after) = (date(not_before), date(not_after));
+    // `openssl req -x509` makes such a certificate.
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let both = MountedFile::new(&(params.self_signed(&key).unwrap().pem() + &key.serialize_pem()));
+    let settings = tls_config(&both, &both, &[("TLS_EXPIRY_WARNING", "1h")]).tls.unwrap();
+    let certificate = ServerCertificate::load(&settings).unwrap();
+    let problems_at = |now| [certificate.date_error(now), certificate.expiry_warning(now)].map(|text| text.is_some());
+    for (now, expected) in [
+        (not_before - 1, [true, false]),
+        (not_before, [false, false]),
+        (not_after - 3600, [false, false]),
+        (not_after - 3599, [false, true]),
+        (not_after, [false, true]),
+        (not_after + 1, [true, false]),
+    ] {
+        assert_eq!(problems_at(now), expected, "{now}");
+    }
+    assert!(
+        certificate
+            .expiry_warning(not_after)
+            .unwrap()
+            .ends_with("expires at 2052-05-22 14:13 UTC")
+    );
+}

@@ -1,0 +1,173 @@
+//! Tests changes of the configuration file while the node runs.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use tokio_stream::StreamExt as _;
+
+use super::files::MountedFile;
+use super::*;
+use crate::serve::run::config_reload::ConfigReloader;
+
+const ADMIN_ROUTE: &str = "[[routes]]\npath = \"/admin\"\nscopes = \"admin\"\n";
+
+struct ReloadFixture {
+    world: World,
+    file: MountedFile,
+}
+
+fn config_text(more: &str) -> String {
+    format!("danger.allow_http = true\n{more}\n[[issuers]]\nurl = \"{ISSUER}\"\naudience = \"dev-api\"\n")
+}
+
+impl ReloadFixture {
+    async fn new(has_key_ring: bool) -> Self {
+        let (world, file) = (World::new(&[]).await, MountedFile::new(&config_text("")));
+        let mut started_with = Config::load(Some(&file.path()), std::iter::empty()).unwrap();
+        // As if it came from the state directory.
+        started_with.config.cluster.key_ring_file = has_key_ring.then(|| "key-ring.toml".into());
+        let (forward, mesh, files) = (
+            Arc::clone(&world.forward_state),
+            world.mesh.clone(),
+            WatchedFiles::default(),
+        );
+        files.report_to(&mesh);
+        ConfigReloader {
+            started_with,
+            forward,
+            mesh,
+        }
+        .watch(&file.path(), Vec::new(), &files);
+        Self { world, file }
+    }
+
+    async fn change(&mut self, more: &str) {
+        self.file.replace(&config_text(more)).await;
+    }
+
+    async fn admin_status(&self) -> u16 {
+        let token = self.world.token("alice", "read");
+        self.world.code_for(Some(&token), "GET", "shop.example", "/admin").await
+    }
+
+    async fn follow(&self, name: &str) -> Response<Body> {
+        let basic = basic(name, &self.world.mesh.follower_secret(name));
+        call(
+            &self.world.forward,
+            "GET",
+            "/follow?v=1",
+            &[("Authorization", &basic)],
+            "",
+        )
+        .await
+    }
+
+    async fn introspect(&self, name: &str) -> u16 {
+        let basic = basic(name, &self.world.mesh.client_secret(name));
+        let headers = [
+            ("Authorization", &*basic),
+            ("Content-Type", "application/x-www-form-urlencoded"),
+        ];
+        let response = call(&self.world.forward, "POST", "/introspect", &headers, "token=x").await;
+        response.status().as_u16()
+    }
+
+    #[track_caller]
+    fn assert_problem(&self, kind: &str, part: &str) {
+        let causes = causes(&self.world.mesh, kind);
+        assert!(matches!(&causes[..], [cause] if cause.contains(part)), "{causes:?}");
+    }
+}
+
+fn basic(name: &str, secret: &str) -> String {
+    format!("Basic {}", STANDARD.encode(format!("{name}:{secret}")))
+}
+
+#[tokio::test]
+async fn routes_change_unless_the_file_is_invalid() {
+    let mut node = ReloadFixture::new(true).await;
+    assert_eq!(node.admin_status().await, 200);
+    node.change(ADMIN_ROUTE).await;
+    assert_eq!(node.admin_status().await, 403);
+    assert_eq!(node.world.get("/v1/routes").await.1["routes"][0]["path"], "/admin");
+
+    for (mistake, named) in [
+        ("[[routes]", "is not valid TOML"),
+        ("[[routes]]\npath = 7", "routes[0].path"),
+    ] {
+        node.change(mistake).await;
+        assert_eq!(node.admin_status().await, 403, "{mistake}");
+        node.assert_problem("file_unusable", named);
+    }
+    node.change("").await;
+    assert_eq!(node.admin_status().await, 200);
+    assert_eq!(causes(&node.world.mesh, "file_unusable"), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_change_that_needs_a_restart_does_not_hold_up_routes() {
+    let mut node = ReloadFixture::new(true).await;
+    node.change(&format!(
+        "server.drain = \"1s\"\ncluster.when_blind = \"deny\"\n{ADMIN_ROUTE}"
+    ))
+    .await;
+    assert_eq!(node.admin_status().await, 403);
+    node.assert_problem("restart_needed", "for cluster.when_blind, server.drain");
+    let routes = node.world.get("/v1/routes").await.1;
+    assert_eq!(routes["routes"][0]["serves_blind_seconds"], Value::Null, "{routes}");
+
+    // The same value as the default is not a change.
+    node.change("server.drain = \"5s\"").await;
+    assert_eq!(causes(&node.world.mesh, "restart_needed"), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_route_that_needs_a_new_issuer_changes_nothing() {
+    let mut node = ReloadFixture::new(true).await;
+    let issuer = "[[issuers]]\nurl = \"https://other.test\"\naudience = \"other\"\n";
+    let text = format!("{}{issuer}{ADMIN_ROUTE}audience = \"other\"\n", config_text(""));
+    node.file.replace(&text).await;
+    assert_eq!(node.admin_status().await, 200);
+    node.assert_problem(
+        "file_unusable",
+        "a restart is needed for issuers[1].audience, issuers[1].url",
+    );
+}
+
+#[tokio::test]
+async fn clients_come_and_go() {
+    let mut node = ReloadFixture::new(true).await;
+    assert_eq!(node.introspect("billing").await, 404);
+    node.change("server.clients = \"billing=dev-api\"").await;
+    assert_eq!(node.introspect("billing").await, 200);
+    node.change("server.clients = \"stock=dev-api\"").await;
+    assert_eq!(
+        [node.introspect("billing").await, node.introspect("stock").await],
+        [401, 200]
+    );
+}
+
+#[tokio::test]
+async fn secrets_need_a_key_ring_that_outlives_the_node() {
+    let mut node = ReloadFixture::new(false).await;
+    node.change("server.followers = \"orders\"").await;
+    assert_eq!(node.follow("orders").await.status(), 404);
+    node.assert_problem("file_unusable", "--state-dir");
+}
+
+#[tokio::test]
+async fn only_the_stream_of_a_removed_follower_is_closed() {
+    let mut node = ReloadFixture::new(true).await;
+    assert_eq!(node.follow("orders").await.status(), 404);
+    node.change("server.followers = [\"orders\", \"stock\"]").await;
+    let mut readers = Vec::new();
+    for name in ["orders", "stock"] {
+        let response = node.follow(name).await;
+        assert_eq!(response.status(), 200);
+        let mut messages = response.into_body().into_data_stream();
+        readers.push(tokio::spawn(async move { while messages.next().await.is_some() {} }));
+    }
+    node.change("server.followers = \"stock\"").await;
+    assert_eq!([readers[0].is_finished(), readers[1].is_finished()], [true, false]);
+    assert_eq!(node.follow("orders").await.status(), 401);
+    assert_eq!(node.world.get("/v1/followers").await.1["followers"][0]["name"], "stock");
+}
