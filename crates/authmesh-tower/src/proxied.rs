@@ -8,9 +8,9 @@ use std::sync::Arc;
 use authmesh::possession::{RequestProof, RequestUri};
 use authmesh::{Answer, VerifyError};
 use http::HeaderValue;
-use http::header::USER_AGENT;
+use http::header::{SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION, USER_AGENT};
 
-use crate::bearer::{CredentialError, Rivals};
+use crate::bearer::{CredentialError, Rivals, TokenSource};
 use crate::guard::{Guard, ResponseChanges};
 use crate::head::RequestHead;
 use crate::policy::ClaimCache;
@@ -49,9 +49,10 @@ pub fn try_admit<'g>(
     proof: &RequestProof,
 ) -> Option<Result<Admitted, Rejection>> {
     let mut guards = guards.into_iter().peekable();
-    let credentials = match RequestCredentials::find(head, guards.peek()?.source()) {
+    let source = guards.peek()?.source();
+    let credentials = match RequestCredentials::find(head, source) {
         Ok(Some(credentials)) => credentials.with_client(client),
-        Ok(None) => return Some(Err(Rejection::no_credential())),
+        Ok(None) => return Some(Err(reject_missing_token(head, source))),
         // The request has several tokens, in cookies or other places. Only `admit` can wait to verify them all.
         Err(CredentialError::TwoCookies | CredentialError::TwoPlaces) => return None,
         Err(error) => return Some(Err(error.into())),
@@ -81,7 +82,7 @@ pub async fn admit<'g>(
     let guards: Vec<&Guard> = guards.into_iter().collect();
     let guard = guards.first().ok_or_else(Rejection::no_credential)?;
     let credentials = match RequestCredentials::find(head, guard.source()) {
-        Ok(credentials) => credentials.ok_or_else(Rejection::no_credential)?,
+        Ok(credentials) => credentials.ok_or_else(|| reject_missing_token(head, guard.source()))?,
         Err(conflict) => {
             // The request has several tokens (*rivals*). Verify all of them, and then choose one.
             let rivals = Rivals::of(head, guard.source(), conflict)?;
@@ -112,6 +113,21 @@ pub async fn admit<'g>(
         results.add(guard, answer)?;
     }
     results.into_admission()
+}
+
+/// A browser cannot set `Authorization` on a WebSocket, so a handshake gets other advice.
+#[cold]
+fn reject_missing_token(head: &RequestHead<'_>, source: &TokenSource) -> Rejection {
+    // Proxies do not forward `Upgrade`, which is a hop-by-hop header.
+    if !head.headers.contains_key(SEC_WEBSOCKET_PROTOCOL) && !head.headers.contains_key(SEC_WEBSOCKET_VERSION) {
+        return Rejection::no_credential();
+    }
+    Rejection::no_credential_with_detail(if source.has_websocket() {
+        "the WebSocket handshake has no bearer token; offer the subprotocol bearer, followed by the token"
+    } else {
+        "the WebSocket handshake has no bearer token that is accepted; a browser can send it as a subprotocol if \
+         server.websocket_subprotocol is true, or in the cookie that server.cookie names"
+    })
 }
 
 /// Checks the results of the guards one after another.

@@ -120,6 +120,11 @@ impl Rejection {
         )
     }
 
+    /// As [`Rejection::no_credential`], for a client that needs other advice than the `Authorization` header.
+    pub(crate) fn no_credential_with_detail(detail: &str) -> Self {
+        Self::new(problems::NO_CREDENTIAL, detail, Challenge::Plain)
+    }
+
     /// The request is ambiguous or malformed: 400. The client sees `reason`, so it must not quote the request.
     #[must_use]
     pub fn bad_request(reason: &str) -> Self {

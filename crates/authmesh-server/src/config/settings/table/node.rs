@@ -71,6 +71,9 @@ settings! {
         /// Whether a token in the Authorization header takes precedence over the cookie, which browsers send
         /// automatically. If false, a request that carries valid tokens of two different users is rejected.
         pub header_first: bool = Is("false"), ValueKind::Bool;
+        /// Whether a WebSocket handshake may carry the token in Sec-WebSocket-Protocol, after the subprotocol "bearer".
+        /// Browsers cannot set the Authorization header on a WebSocket.
+        pub websocket_subprotocol: bool = Is("false"), ValueKind::Bool;
         /// Whether your services treat paths as case-insensitive, as Express, ASP.NET and IIS do. If true, /ADMIN
         /// matches the route for /admin. If false, paths match only in their exact case. If not set, the node
         /// looks up the route twice, with and without regard to case. If it finds two different routes, the token must

@@ -42,6 +42,9 @@ impl ForwardSettings {
         if let Some(header) = header_name(&config.server.token_header) {
             source = source.or_header(header);
         }
+        if config.server.websocket_subprotocol {
+            source = source.or_websocket();
+        }
         let cert_header: Option<HeaderName> = header_name(&config.possession.client_cert_header);
         // A guard enforces the policy of one route. `explain` adds diagnostic headers to the responses.
         let new_guard = |verifier| {

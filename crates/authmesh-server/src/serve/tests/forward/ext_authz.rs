@@ -121,6 +121,35 @@ async fn a_gateway_that_shows_all_headers_removes_only_those_that_are_there() {
 }
 
 #[tokio::test]
+async fn a_websocket_offers_its_token_as_a_subprotocol_if_configured() {
+    for (setting, protocols, expected, advice) in [
+        ("true", "bearer, TOKEN, feed.v1", 200, ""),
+        ("true", "bearer, TOKENx, feed.v1", 401, "invalid_token"),
+        ("true", "bearer, TOKEN, bearer", 400, "more than once"),
+        ("true", "TOKEN, feed.v1", 401, "offer the subprotocol bearer"),
+        ("false", "bearer, TOKEN", 401, "server.websocket_subprotocol"),
+        ("false", "feed.v1", 401, "server.cookie"),
+    ] {
+        let world = World::new(&[("SERVER_WEBSOCKET_SUBPROTOCOL", setting)]).await;
+        let token = world.token("alice", "read");
+        let offer = protocols.replace("TOKEN", &token);
+        let headers = [("sec-websocket-protocol", &*offer)];
+
+        let response = world.verify(None, &headers).await;
+        let (http_status, http_headers) = (response.status().as_u16(), response.headers().clone());
+        let over_http = format!("{http_headers:?} {}", text_body(response).await);
+        let over_grpc = check(&world.forward, rpc(get("shop.example", "/feed", &headers), "")).await;
+        let statuses = (i32::from(http_status), status(&over_grpc));
+        assert_eq!(statuses, (expected, expected), "{setting}: {protocols}");
+        let over_grpc = String::from_utf8_lossy(&over_grpc.encode_to_vec()).into_owned();
+        for response in [over_http, over_grpc] {
+            assert!(response.contains(advice), "{setting}: {protocols}: {response}");
+            assert!(!response.contains(&token), "{setting}: {protocols}: {response}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn envoy_sets_and_removes_headers_without_own_rules() {
     let world = World::new(&[("ROUTES_0_PATH", "/admin"), ("ROUTES_0_SCOPES", "admin")]).await;
     let bearer = format!("Bearer {}", world.token("alice", "read"));
