@@ -5,7 +5,7 @@ local url = "http://" .. os.getenv("AUTHMESH") .. "/verify"
 local timeout_ms = 10000
 
 -- The client's headers that can carry a token or a proof. If you set `server.token_header`, add it here in lower case.
-local credentials = { "authorization", "cookie", "dpop" }
+local credentials = { "authorization", "cookie", "dpop", "sec-websocket-protocol" }
 -- The last line lists headers from `server.claim_headers`. Add yours there.
 local identity = {
     "x-auth-subject", "x-auth-issuer", "x-auth-client", "x-auth-scopes", "x-auth-session", "x-auth-email", "x-auth-expires",

@@ -33,6 +33,7 @@ spec:
       responseTimeout: 10s
       failOpen: false
   routes:
-    - services:
+    - enableWebsockets: true
+      services:
         - name: shop
           port: 80

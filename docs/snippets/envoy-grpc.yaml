@@ -26,6 +26,8 @@ static_resources:
                 normalize_path: true
                 merge_slashes: true
                 path_with_escaped_slashes_action: KEEP_UNCHANGED
+                # Allow upgrades to WebSocket only: another protocol could tunnel requests past authmesh.
+                upgrade_configs: [{ upgrade_type: websocket }]
                 route_config:
                   name: service
                   virtual_hosts:
@@ -34,7 +36,22 @@ static_resources:
                       routes:
                         - match: { prefix: "/" }
                           route: { cluster: service }
+                      # Optional: CORS for a web page at another origin. It also needs the first filter below.
+                      #cors typed_per_filter_config:
+                      #cors   envoy.filters.http.cors:
+                      #cors     "@type": type.googleapis.com/envoy.extensions.filters.http.cors.v3.CorsPolicy
+                      #cors     allow_origin_string_match: [{ exact: "https://app.example.com" }]
+                      #cors     allow_credentials: true
+                      #cors     allow_methods: GET, POST, PUT, PATCH, DELETE
+                      #cors     allow_headers: Authorization, Content-Type, DPoP
+                      #cors     expose_headers: WWW-Authenticate, Retry-After, DPoP-Nonce
+                      #cors     max_age: "600"
+                      #cors response_headers_to_remove: [access-control-allow-origin]
+                      #cors response_headers_to_add: [{ header: { key: vary, value: Origin } }]
                 http_filters:
+                  #cors - name: envoy.filters.http.cors
+                  #cors   typed_config:
+                  #cors     "@type": type.googleapis.com/envoy.extensions.filters.http.cors.v3.Cors
                   - name: envoy.filters.http.ext_authz
                     typed_config:
                       "@type": type.googleapis.com/envoy.extensions.filters.http.ext_authz.v3.ExtAuthz

@@ -25,7 +25,9 @@ var authmesh = &http.Client{
 // The lists have header names in the form that normalize returns.
 var (
 	// The client's headers that authmesh reads.
-	inputHeaders = []string{"authorization", "cookie", "dpop", "traceparent", "tracestate", "user-agent"}
+	inputHeaders = []string{
+		"authorization", "cookie", "dpop", "sec-websocket-protocol", "traceparent", "tracestate", "user-agent",
+	}
 	// Routers and frameworks let these headers replace the method.
 	methodOverrides = []string{"x-http-method-override", "x-http-method", "x-method-override"}
 	// With these headers, a handler could act on another request than the one that authmesh checked.

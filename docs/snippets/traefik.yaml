@@ -16,6 +16,15 @@ spec:
       X-Original-URL: ""
       X-Rewrite-URL: ""
       Forwarded: ""
+    # Optional: CORS for a web page at another origin.
+    #cors accessControlAllowOriginList: ["https://app.example.com"]
+    #cors accessControlAllowCredentials: true
+    #cors accessControlAllowMethods: [GET, POST, PUT, PATCH, DELETE]
+    #cors accessControlAllowHeaders: [Authorization, Content-Type, DPoP]
+    #cors accessControlExposeHeaders: [WWW-Authenticate, Retry-After, DPoP-Nonce]
+    #cors accessControlMaxAge: 600
+    #cors addVaryHeader: true
+    #cors customResponseHeaders: { Access-Control-Allow-Origin: "" }
 ---
 apiVersion: traefik.io/v1alpha1
 kind: Middleware

@@ -1,4 +1,4 @@
-//! Runs nginx, Caddy, HAProxy, Envoy and a Go service with the snippets of the documentation.
+//! Runs nginx, Caddy, HAProxy, Envoy, Traefik and a Go service with the snippets of the documentation.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -7,15 +7,30 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
+use crate::client::{http, try_send};
 use crate::envoy::Setup;
 use crate::ports::Port;
 use crate::process::{self, Process, command, started};
-use crate::{chart, nginx, tools};
+use crate::{chart, eventually, nginx, tools};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The rest of Caddy's configuration, which disables the admin API and certificates.
-const CADDY_BASE_CONFIG: &str = "{\n\tadmin off\n\tauto_https off\n}\n\nimport snippet\n";
+/// Replaces the start of Caddy's global options, to disable the admin API and certificates.
+const CADDY_GLOBAL_OPTIONS: &str = "\n{\n\tadmin off\n\tauto_https off\n";
+
+/// Converts the manifests in `snippet.yaml` for Traefik's file provider, as the manual says. The argument is the
+/// service's URL.
+const TRAEFIK_CONVERTER: &str = r#"
+import json, sys, yaml
+*middlewares, ingress = yaml.safe_load_all(open("snippet.yaml"))
+names = [middleware["name"] for middleware in ingress["spec"]["routes"][0]["middlewares"]]
+config = {
+    "middlewares": {middleware["metadata"]["name"]: middleware["spec"] for middleware in middlewares},
+    "routers": {"service": {"rule": "PathPrefix(`/`)", "middlewares": names, "service": "service"}},
+    "services": {"service": {"loadBalancer": {"servers": [{"url": sys.argv[1]}]}}},
+}
+json.dump({"http": config}, open("dynamic.yaml", "w"))
+"#;
 
 /// Replaces `main` of the Go middleware. The service sees exactly the request that a handler would see.
 const GO_MAIN: &str = r#"package main
@@ -51,6 +66,8 @@ pub enum Kind {
     Envoy,
     /// `ext_authz` of Envoy, over gRPC.
     EnvoyGrpc,
+    /// `forwardAuth` of Traefik.
+    Traefik,
     /// The Go middleware, in front of a handler that forwards requests.
     Go,
 }
@@ -70,12 +87,12 @@ impl Gateway {
         Self::start_edited(kind, authmesh, upstream, None).await
     }
 
-    /// Like [`start`](Self::start). `edit` is a string in the proxy's configuration, and its replacement.
-    pub async fn start_edited(
+    /// Like [`start`](Self::start). Each edit is a string in the proxy's configuration, and its replacement.
+    pub async fn start_edited<'a>(
         kind: Kind,
         authmesh: SocketAddr,
         upstream: SocketAddr,
-        edit: Option<(&str, &str)>,
+        edits: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Self {
         let make_command: fn(&TempDir, &Port, SocketAddr, SocketAddr) -> Command = match kind {
             Kind::Nginx => {
@@ -89,18 +106,35 @@ impl Gateway {
             Kind::EnvoyGrpc => {
                 |scratch, port, authmesh, upstream| envoy("envoy-grpc.yaml", scratch, port, authmesh, upstream)
             }
+            Kind::Traefik => |scratch, port, authmesh, _| traefik(scratch, port, authmesh),
             Kind::Go => go,
         };
-        Self::run(&format!("{kind:?}"), |scratch, port| {
+        let edits: Vec<_> = edits.into_iter().collect();
+        let gateway = Self::run(&format!("{kind:?}"), |scratch, port| {
             let command = make_command(scratch, port, authmesh, upstream);
             for file in fs::read_dir(scratch.path()).expect("the scratch folder").flatten() {
-                if let (Some((old, new)), Ok(text)) = (edit, fs::read_to_string(file.path())) {
-                    fs::write(file.path(), text.replace(old, new)).expect("the edited file");
+                if let Ok(text) = fs::read_to_string(file.path()) {
+                    let text = edits.iter().fold(text, |text, (old, new)| text.replace(old, new));
+                    fs::write(file.path(), text).expect("the edited file");
                 }
+            }
+            if kind == Kind::Traefik {
+                let mut convert = Command::new(tools::python());
+                convert.args(["-c", TRAEFIK_CONVERTER, &format!("http://{upstream}")]);
+                process::run(convert.current_dir(scratch.path()));
             }
             command
         })
-        .await
+        .await;
+        if kind == Kind::Traefik {
+            // Traefik listens before it has loaded its routes.
+            eventually("Traefik has its route", async || {
+                let answer = try_send(http().get(gateway.url("/"))).await;
+                answer.is_ok_and(|answer| answer.status != 404)
+            })
+            .await;
+        }
+        gateway
     }
 
     /// Starts Envoy with another gateway's settings in front of `upstream`. It checks every request with `authmesh`.
@@ -178,8 +212,12 @@ impl Gateway {
 fn caddy(scratch: &TempDir, port: &Port, authmesh: SocketAddr, upstream: SocketAddr) -> Command {
     tools::require("caddy");
     let folder = scratch.path();
-    fs::write(folder.join("snippet"), chart::read("docs/snippets/Caddyfile")).expect("the snippet");
-    fs::write(folder.join("Caddyfile"), CADDY_BASE_CONFIG).expect("Caddyfile");
+    let config = chart::read("docs/snippets/Caddyfile").replacen("\n{\n", CADDY_GLOBAL_OPTIONS, 1);
+    assert!(
+        config.contains(CADDY_GLOBAL_OPTIONS),
+        "the snippet has no global options"
+    );
+    fs::write(folder.join("Caddyfile"), config).expect("Caddyfile");
     let mut caddy = command("caddy");
     caddy
         .args(["run", "--config", "Caddyfile", "--adapter", "caddyfile"])
@@ -197,17 +235,32 @@ fn haproxy(lua: &str, scratch: &TempDir, port: &Port, authmesh: SocketAddr, upst
     tools::require("haproxy");
     let folder = scratch.path();
     fs::write(folder.join("authmesh.lua"), lua).expect("authmesh.lua");
+    fs::write(folder.join("haproxy.cfg"), chart::read("docs/snippets/haproxy.cfg")).expect("haproxy.cfg");
     let mut haproxy = command("haproxy");
     haproxy
-        .arg("-db")
-        .arg("-f")
-        .arg(chart::root().join("docs/snippets/haproxy.cfg"))
+        .args(["-db", "-f", "haproxy.cfg"])
         .current_dir(folder)
         .env("LISTEN", port.address().to_string())
         .env("AUTHMESH", authmesh.to_string())
         .env("UPSTREAM", upstream.to_string())
         .env("LUA", folder.join("authmesh.lua"));
     haproxy
+}
+
+fn traefik(scratch: &TempDir, port: &Port, authmesh: SocketAddr) -> Command {
+    let folder = scratch.path();
+    let snippet = chart::read("docs/snippets/traefik.yaml");
+    let (before, after) = snippet
+        .split_once("authmesh.auth.svc:8400")
+        .expect("the node's address");
+    fs::write(folder.join("snippet.yaml"), format!("{before}{authmesh}{after}")).expect("snippet.yaml");
+    let mut traefik = command(tools::conda("traefik"));
+    traefik
+        .arg(format!("--entrypoints.clients.address={}", port.address()))
+        .args(["--providers.file.filename=dynamic.yaml", "--providers.file.watch=false"])
+        .args(["--global.checknewversion=false", "--global.sendanonymoususage=false"])
+        .current_dir(folder);
+    traefik
 }
 
 fn go(scratch: &TempDir, port: &Port, authmesh: SocketAddr, upstream: SocketAddr) -> Command {

@@ -13,9 +13,10 @@ const DEBIAN_RELEASE: &str = "bookworm";
 const DEBIAN_PACKAGES: &str = "--include=ca-certificates,systemd";
 const NPM_LOCK_FILE: &str = include_str!("../npm/package-lock.json");
 const NPM_MANIFEST: &str = include_str!("../npm/package.json");
-const NODE_SCRIPTS: [(&str, &str); 8] = [
+const NODE_SCRIPTS: [(&str, &str); 9] = [
     ("browser.mjs", include_str!("../npm/browser.mjs")),
     ("client.mjs", include_str!("../npm/client.mjs")),
+    ("cross-origin.mjs", include_str!("../npm/cross-origin.mjs")),
     ("idp.mjs", include_str!("../npm/idp.mjs")),
     ("keys.mjs", include_str!("../npm/keys.mjs")),
     ("layout.mjs", include_str!("../npm/layout.mjs")),

@@ -5,6 +5,7 @@
 mod abuse;
 mod behind_nginx;
 mod broken_redis;
+mod browsers;
 mod clients;
 mod dev_mode;
 mod forward_auth;

@@ -33,7 +33,7 @@ async fn an_operator_works_with_the_status_page() {
 }
 
 /// The error is what the script printed.
-async fn run_script(name: &str, setup: &Value) -> Result<(), String> {
+pub(super) async fn run_script(name: &str, setup: &Value) -> Result<(), String> {
     let scratch = TempDir::new().unwrap();
     let project = tools::node_project(scratch.path());
     let output = Command::from(command("node"))
