@@ -126,12 +126,8 @@ mod base {
     pub(crate) mod thread;
 }
 
-/// The protocol crate. It is wrapped in a module, because rustdoc would show a re-exported crate in the documentation
-/// of `authmesh` despite `doc(hidden)`.
 #[doc(hidden)]
-pub mod proto {
-    pub use authmesh_proto::*;
-}
+pub mod proto;
 
 #[doc(inline)]
 pub use authmesh_jose as jose;

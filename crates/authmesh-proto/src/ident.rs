@@ -91,9 +91,6 @@ byte_id!(
     /// writes. A log that was emptied or lost writes therefore cannot be mistaken for the original log.
     Epoch, 16
 );
-/// An alias of [`Epoch`].
-#[doc(hidden)]
-pub use Epoch as Incarnation;
 byte_id!(
     /// The random ID of one run of a node, from its start to its exit. Statements are numbered per origin and channel.
     Origin, 16

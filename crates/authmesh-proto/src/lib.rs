@@ -1,5 +1,7 @@
 //! The pure core of authmesh.
 //!
+//! **This crate has no stable API.** Use the types that `authmesh` re-exports.
+//!
 //! This crate contains the protocol's data types, wire format and state machines. They do no I/O, read no clock,
 //! generate no random numbers and use no unordered maps: time and random numbers are arguments. A whole cluster can
 //! therefore run inside a unit test, and the same seed gives the same trace.

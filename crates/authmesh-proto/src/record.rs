@@ -28,7 +28,7 @@ use crate::wire::{self, Reader, VERSION, WireError};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Stored {
     /// The epoch of the channel's log when this value was written.
-    pub incarnation: Epoch,
+    pub epoch: Epoch,
     /// The L2 generation of the channel when this value was written.
     pub generation: u64,
     /// The lease, the record or the hold.
@@ -75,7 +75,7 @@ impl Stored {
             Content::Record { .. } => 2,
             Content::Hold(_) => 3,
         });
-        out.extend_from_slice(self.incarnation.as_bytes());
+        out.extend_from_slice(self.epoch.as_bytes());
         out.extend_from_slice(&self.generation.to_be_bytes());
         match &self.content {
             Content::Lease(nonce) => out.extend_from_slice(nonce.as_bytes()),
@@ -109,7 +109,7 @@ impl Stored {
         if version != VERSION {
             return Err(WireError::Version(version));
         }
-        let (incarnation, generation) = (Epoch(reader.take()?), reader.take_u64()?);
+        let (epoch, generation) = (Epoch(reader.take()?), reader.take_u64()?);
         let content = match kind {
             1 => Content::Lease(Nonce(reader.0.try_into().map_err(|_| WireError::Malformed)?)),
             2 => Content::Record {
@@ -120,7 +120,7 @@ impl Stored {
             _ => return Err(WireError::Malformed),
         };
         Ok(Self {
-            incarnation,
+            epoch,
             generation,
             content,
         })
@@ -200,7 +200,7 @@ impl Record {
 
 fn context(name: &EntryName, (epoch, generation): (Epoch, u64), expires: Unix) -> Context {
     let context = Context::new().entry(name);
-    context.incarnation(epoch, generation).expires(expires)
+    context.epoch(epoch, generation).expires(expires)
 }
 
 /// Encrypts an L2 value with the encryption key for this `kind` of data, bound to its name, place and expiry.
@@ -216,7 +216,7 @@ pub(crate) fn seal_as<T: Encode>(
     let sealed = sealer.seal(kind, &context(name, place, expires), nonce, &wire::encode(value));
     let (epoch, generation) = place;
     Stored {
-        incarnation: epoch,
+        epoch,
         generation,
         content: Content::Record { expires, sealed },
     }

@@ -122,7 +122,7 @@ fn stream_id(text: &[u8]) -> Option<StreamId> {
 #[cfg(test)]
 mod tests {
 
-    use authmesh_proto::ident::{Digest, Incarnation};
+    use authmesh_proto::ident::{Digest, Epoch};
     use authmesh_proto::log::Payload;
 
     use super::*;
@@ -131,7 +131,7 @@ mod tests {
         LogEntry {
             channel: ChannelId::new(3).unwrap(),
             head: Head {
-                incarnation: Incarnation([1; 16]),
+                incarnation: Epoch([1; 16]),
                 generation: 2,
                 position: Position {
                     id: StreamId { millis, sequence: 4 },

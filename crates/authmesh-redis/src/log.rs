@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use authmesh::ports::{BoxFuture, Commit, Committed, Effect, Log, LogSlice, MarkTable, PortError, StoredMark};
-use authmesh_proto::ident::{ChannelId, Digest, Incarnation, Nonce, Position};
+use authmesh_proto::ident::{ChannelId, Digest, Epoch, Nonce, Position};
 use authmesh_proto::log::{Head, LogEntry, MAX_PAYLOAD};
 use authmesh_proto::marks::{Buckets, Digests, bucket_of_hour};
 use redis::{Cmd, Value};
@@ -78,8 +78,8 @@ impl Log for RedisAdapter {
     fn mint(
         &self,
         channel: ChannelId,
-        expected: Option<Incarnation>,
-        epoch: Incarnation,
+        expected: Option<Epoch>,
+        epoch: Epoch,
         nonce: Nonce,
     ) -> BoxFuture<'_, Result<bool, PortError>> {
         Box::pin(async move {

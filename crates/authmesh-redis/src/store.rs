@@ -217,13 +217,13 @@ fn check_length(value: &[u8]) -> Result<(), PortError> {
 }
 
 /// Whether the entry still contains the lease with this nonce. A lease is void once the log has another epoch
-/// (`incarnation`), because Redis lost writes, or another generation, because the whole channel was invalidated.
+/// (`epoch`), because Redis lost writes, or another generation, because the whole channel was invalidated.
 fn is_leased(read: &StoreRead, nonce: Nonce) -> bool {
     let (Some(head), Some(value)) = (&read.head, &read.value) else {
         return false;
     };
     Stored::decode(value).is_ok_and(|stored| {
-        (stored.incarnation, stored.generation) == (head.incarnation, head.generation)
+        (stored.epoch, stored.generation) == (head.incarnation, head.generation)
             && stored.content == Content::Lease(nonce)
     })
 }

@@ -146,7 +146,8 @@ fn declared_modules(root_text: &str) -> BTreeSet<(&str, &str)> {
         };
         match module.strip_suffix(" {") {
             Some(name) => layer = name,
-            None if module == "tests;" => {}
+            // These belong to no layer. `proto` only re-exports another crate.
+            None if matches!(module, "tests;" | "proto;") => {}
             None => drop(modules.insert((layer, module.trim_end_matches(';')))),
         }
     }

@@ -91,7 +91,7 @@ pub(super) fn root<'a>(marks: impl IntoIterator<Item = &'a StoredMark>) -> Diges
 /// Encodes a cached value for a channel with this head. The store reads only its unencrypted part.
 pub(super) fn record(head: &Head, content: impl Into<Vec<u8>>) -> Vec<u8> {
     let stored = Stored {
-        incarnation: head.incarnation,
+        epoch: head.incarnation,
         generation: head.generation,
         content: Content::Record {
             expires: 4_000_000_000,

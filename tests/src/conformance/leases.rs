@@ -82,7 +82,7 @@ async fn leases_contain_the_epoch_and_generation(env: TestEnv) {
         assert_eq!(outcome, LeaseOutcome::Taken(head.incarnation, head.generation));
         let bytes = env.b.value(name).await.expect("the lease is stored as the value");
         let lease = Stored {
-            incarnation: head.incarnation,
+            epoch: head.incarnation,
             generation: head.generation,
             content: Content::Lease(nonce),
         };

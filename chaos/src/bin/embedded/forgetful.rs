@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use authmesh::ports::{BoxFuture, Commit, Committed, Effect, Log, LogSlice, MarkTable, PortError, StoredMark};
-use authmesh::proto::ident::{ChannelId, EntryName, Incarnation, Nonce, Position};
+use authmesh::proto::ident::{ChannelId, EntryName, Epoch, Nonce, Position};
 use authmesh::proto::log::Head;
 use authmesh::proto::marks::Digests;
 
@@ -58,8 +58,8 @@ impl<L: Log> Log for ForgetfulLog<L> {
     fn mint(
         &self,
         channel: ChannelId,
-        expected: Option<Incarnation>,
-        incarnation: Incarnation,
+        expected: Option<Epoch>,
+        incarnation: Epoch,
         nonce: Nonce,
     ) -> BoxFuture<'_, Result<bool, PortError>> {
         self.0.mint(channel, expected, incarnation, nonce)

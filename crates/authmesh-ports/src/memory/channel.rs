@@ -3,7 +3,7 @@
 //! - A *mark* is a revocation. The table has `BUCKETS` *buckets*, and a revocation's expiry hour selects its bucket.
 //! - A *lease* is the single-flight lock of an L2 entry. A *hold* keeps an entry out of L2 during a database write.
 //! - The log's *head* is its state after the last entry. A channel without a log is `Unborn`.
-//! - The head's *epoch* (`incarnation`) changes when writes were lost. A `Mint` entry starts an epoch.
+//! - The head's *epoch* (`epoch`) changes when writes were lost. A `Mint` entry starts an epoch.
 //! - A commit's *effect* adds a revocation to the table (`Mark`), or deletes an L2 value (`Drop`).
 //! - A `Bare` entry is in the log without its effect. It increments the head's *generation*, as a `Mint` entry does.
 //! - An L2 value is valid only while it has the head's epoch and generation.
@@ -26,7 +26,7 @@ type MarkId = (u64, [u8; 33]);
 
 fn encode_value(head: Head, content: Content) -> Vec<u8> {
     Stored {
-        incarnation: head.incarnation,
+        epoch: head.incarnation,
         generation: head.generation,
         content,
     }
@@ -286,7 +286,7 @@ impl Channel {
     fn current_value(&self, name: &EntryName, now: Moment) -> Option<Stored> {
         let stored = Stored::decode(self.value(name, now)?).ok()?;
         let head = self.head()?;
-        (stored.incarnation == head.incarnation && stored.generation == head.generation).then_some(stored)
+        (stored.epoch == head.incarnation && stored.generation == head.generation).then_some(stored)
     }
 
     pub(super) fn has_fill_lease(&self, name: &EntryName, nonce: Nonce, now: Moment) -> bool {
@@ -332,9 +332,7 @@ impl Channel {
         let stored = Stored::decode(&self.values.get(name)?.0).ok()?;
         let head = self.head()?;
         match stored.content {
-            Content::Hold(holders)
-                if (stored.incarnation, stored.generation) == (head.incarnation, head.generation) =>
-            {
+            Content::Hold(holders) if (stored.epoch, stored.generation) == (head.incarnation, head.generation) => {
                 Some(holders)
             }
             _ => None,

@@ -108,7 +108,7 @@ impl Context {
     /// Binds the epoch (or incarnation) of a channel's log, an ID that changes when Redis loses writes, and its
     /// generation, a counter. A change of either invalidates all L2 values of the channel.
     #[must_use]
-    pub fn incarnation(self, epoch: Epoch, generation: u64) -> Self {
+    pub fn epoch(self, epoch: Epoch, generation: u64) -> Self {
         self.field(3, epoch.as_bytes()).field(4, &generation.to_be_bytes())
     }
 

@@ -256,10 +256,6 @@ pub enum Response {
     },
 }
 
-// An alias, kept for compatibility.
-#[doc(hidden)]
-pub use Response as Answer;
-
 /// The variant index of [`Response::Buckets`] on the wire.
 const BUCKETS_VARIANT_INDEX: u32 = 3;
 type BucketsCursor = Option<(u32, Option<MarkKey>)>;

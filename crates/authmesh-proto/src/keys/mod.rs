@@ -29,9 +29,6 @@ mod tests;
 pub use machine::{End, KeyMachine, Need, RefreshRequest, Why};
 pub use policy::{KeyPolicy, PolicyConflict};
 pub use refresh::{Action, FetchEnd, Input, KeyRefresh, LeaseEnd, RefreshConfig, SharedSet, Source, TicketState};
-// Former names, kept for compatibility.
-#[doc(hidden)]
-pub use refresh::{SharedSet as Told, TicketState as Held};
 pub use set::{KeyAnswer, KeyQuestion, KeySet, MAX_DOCUMENT_BYTES, MAX_ETAG_BYTES, Ticket};
 
 /// The longest `kid` that is looked up, in bytes. A longer one counts as an unknown key.

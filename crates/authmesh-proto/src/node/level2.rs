@@ -3,7 +3,7 @@
 //! A *statement* carries an invalidation of one cache entry, or of a *tag*, which labels a group of entries. It has a
 //! *position* once the *follower*, which applies the channels' logs, has read it there. A channel is *settled* while
 //! the follower has nothing to catch up on. A value is read together with the *head* (last entry) of its channel's log.
-//! A head's *place* is the log's epoch (`incarnation`), which changes when Redis loses writes, and a counter
+//! A head's *place* is the log's epoch (`epoch`), which changes when Redis loses writes, and a counter
 //! (`generation`). A change of either invalidates the channel's values. Only the simulator turns a safety `Rule` off.
 
 use alloc::vec::Vec;
@@ -110,7 +110,7 @@ pub fn judge<S: Rules, M: Deref<Target = NodeMachine<S>>>(
 ) -> Judgement {
     let (expires, sealed) = match Stored::decode(value) {
         // A value from another epoch or generation is outdated. Not `Void`: Redis lets a fill replace it anyway.
-        Ok(stored) if (stored.incarnation, stored.generation) != head.place() => return Judgement::Nothing,
+        Ok(stored) if (stored.epoch, stored.generation) != head.place() => return Judgement::Nothing,
         // A hold (a writer is changing the source) needs no check against the log, since it only delays caching.
         Ok(stored) if matches!(stored.content, Content::Hold(_)) => return Judgement::OnHold,
         _ if !machine().is_caught_up_for(read, head) => return Judgement::Nothing,

@@ -67,8 +67,6 @@ pub use level2::{Judgement, L2Read, judge};
 use registration::Registration;
 pub use registration::STALE_AFTER;
 pub use rules::{AllOn, Rule, Rules};
-#[doc(hidden)]
-pub use shared::StatementSource as Source;
 pub use shared::{Invalidation, SharedState, Standing, StatementSource};
 pub use startup::RevocationSummary;
 use startup::Wait;

@@ -1,7 +1,7 @@
 //! Vectors of encoded values, before they are sealed or where they are not encrypted.
 
 use authmesh_proto::crypto::ScopeKind;
-use authmesh_proto::ident::{Incarnation, Nonce};
+use authmesh_proto::ident::{Epoch, Nonce};
 use authmesh_proto::log::{LogEntry, Payload};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::record::{Content, Holder, Record, Stored};
@@ -175,7 +175,7 @@ const HOLD: &str = "
 #[test]
 fn stored_values() {
     let stored = |content| Stored {
-        incarnation: Incarnation(seq(0x40)),
+        epoch: Epoch(seq(0x40)),
         generation: 3,
         content,
     };

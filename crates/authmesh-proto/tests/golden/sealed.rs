@@ -1,7 +1,7 @@
 //! Vectors of keyed names, digests and sealed envelopes, each computed a second time from the cryptographic primitives.
 
 use authmesh_proto::crypto::{Context, Kind, Namer, ScopeKind, Sealer};
-use authmesh_proto::ident::{ChannelId, Incarnation};
+use authmesh_proto::ident::{ChannelId, Epoch};
 use authmesh_proto::keys::{KeySet, Ticket};
 use authmesh_proto::marks::element_digest;
 use authmesh_proto::record::{Content, Record, Stored};
@@ -155,7 +155,7 @@ const RECORD: &str = "
 #[test]
 fn a_sealed_record() {
     let sealer = Sealer::new(&values::ring(), values::CLUSTER);
-    let (place, expires) = ((Incarnation(seq(0x40)), 3), 1_700_000_600);
+    let (place, expires) = ((Epoch(seq(0x40)), 3), 1_700_000_600);
     let stored = values::record().seal(&sealer, &values::name(), place, expires, seq(0xd0));
     let Content::Record { sealed, .. } = &stored.content else {
         panic!("a record was sealed")
@@ -200,7 +200,7 @@ fn envelope(stored: &Stored) -> &[u8] {
 #[test]
 fn a_sealed_key_set_and_its_ticket() {
     let sealer = Sealer::new(&values::ring(), values::CLUSTER);
-    let (name, place, expires) = (values::name(), (Incarnation(seq(0x40)), 3), 1_700_000_600);
+    let (name, place, expires) = (values::name(), (Epoch(seq(0x40)), 3), 1_700_000_600);
     let fields = [
         field(2, &seq::<32>(0x0e)),
         field(3, &seq::<16>(0x40)),
@@ -209,7 +209,7 @@ fn a_sealed_key_set_and_its_ticket() {
     ];
 
     let stored = values::key_set().seal(&sealer, &name, place, expires, seq(0xe0));
-    assert_eq!((stored.incarnation, stored.generation), place);
+    assert_eq!((stored.epoch, stored.generation), place);
     assert_bytes(envelope(&stored), KEY_SET);
     let bytes = hex(KEY_SET);
     assert_eq!(
@@ -240,7 +240,7 @@ fn all_kinds_and_fields_of_the_associated_data() {
     let context = Context::new()
         .channel(ChannelId::new(63).unwrap())
         .entry(&values::name())
-        .incarnation(Incarnation(seq(0x40)), 7)
+        .epoch(Epoch(seq(0x40)), 7)
         .expires(8)
         .policy(&seq(0x80))
         .name(b"a member");

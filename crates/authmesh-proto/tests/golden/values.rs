@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use authmesh_proto::crypto::{KeyRing, ScopeKind};
 use authmesh_proto::ident::{
-    ChannelId, Digest, EntryName, Incarnation, Nonce, Origin, Position, ScopeId, StatementName, StreamId,
+    ChannelId, Digest, EntryName, Epoch, Nonce, Origin, Position, ScopeId, StatementName, StreamId,
 };
 use authmesh_proto::keys::{KeySet, Ticket};
 use authmesh_proto::log::{Head, LogEntry, Payload};
@@ -138,7 +138,7 @@ pub fn entry(previous: Option<Position>, payload: Payload) -> LogEntry {
     LogEntry {
         channel: ChannelId::new(63).unwrap(),
         head: Head {
-            incarnation: Incarnation(seq(0x40)),
+            incarnation: Epoch(seq(0x40)),
             generation: 0x0102,
             position: position(2),
             previous,
@@ -154,7 +154,7 @@ pub fn record() -> Record {
         tags: vec![
             TagPosition {
                 tag: ScopeId(seq(0x30)),
-                applied: Some((Incarnation(seq(0x40)), position(1))),
+                applied: Some((Epoch(seq(0x40)), position(1))),
             },
             TagPosition {
                 tag: ScopeId(seq(0x50)),

@@ -87,7 +87,7 @@ fn any_stored() -> impl Strategy<Value = Stored> {
         }),
     ];
     (any::<[u8; 16]>(), any::<u64>(), content).prop_map(|(epoch, generation, content)| Stored {
-        incarnation: Epoch(epoch),
+        epoch: Epoch(epoch),
         generation,
         content,
     })

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use authmesh::ports::{Bus, BusEvent, BusStream, Commit, Effect, Log, PortError, StoredMark};
-use authmesh_proto::ident::{ChannelId, Digest, EntryName, Incarnation, Nonce};
+use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce};
 use authmesh_proto::log::{Head, LogEntry};
 use authmesh_redis::RedisAdapter;
 pub(crate) use authmesh_tests::eventually;
@@ -55,7 +55,7 @@ fn commit(effect: Effect) -> Commit {
     Commit {
         channel: channel(),
         nonce: nonce(),
-        birth: Incarnation(unique()),
+        birth: Epoch(unique()),
         now: 0,
         effect,
         statement: b"a sealed statement".to_vec(),
@@ -88,8 +88,8 @@ pub(crate) async fn commits(adapter: &RedisAdapter, commit: Commit) -> LogEntry 
 }
 
 /// Starts a new epoch of the log after the expected one.
-pub(crate) async fn start_epoch(adapter: &RedisAdapter, expected: Option<Incarnation>) -> Result<bool, PortError> {
-    adapter.mint(channel(), expected, Incarnation(unique()), nonce()).await
+pub(crate) async fn start_epoch(adapter: &RedisAdapter, expected: Option<Epoch>) -> Result<bool, PortError> {
+    adapter.mint(channel(), expected, Epoch(unique()), nonce()).await
 }
 
 pub(crate) async fn head(adapter: &RedisAdapter) -> Option<Head> {

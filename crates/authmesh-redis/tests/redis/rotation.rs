@@ -6,7 +6,7 @@ use authmesh::ports::Log as _;
 use authmesh::proto::follower::FollowerConfig;
 use authmesh::{AuthMesh, KeyRing, Subject};
 use authmesh_proto::crypto::{Context, Kind, NONCE_BYTES, SealKeyId, Sealer, key_of};
-use authmesh_proto::ident::{ChannelId, Digest, Incarnation, Origin, Position, StatementName, StreamId};
+use authmesh_proto::ident::{ChannelId, Digest, Epoch, Origin, Position, StatementName, StreamId};
 use authmesh_proto::log::{Head, LogEntry, Payload};
 use authmesh_proto::statement::{Body, Statement};
 use authmesh_redis::RedisAdapter;
@@ -118,7 +118,7 @@ async fn log_only_entries_do_not_keep_a_key_in_the_ring() {
     let log_only = LogEntry {
         channel: channel(),
         head: Head {
-            incarnation: Incarnation(unique()),
+            incarnation: Epoch(unique()),
             generation: 1,
             position: Position { id, nonce: nonce() },
             previous: None,

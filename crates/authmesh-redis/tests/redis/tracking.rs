@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh::ports::{Log, Members};
-use authmesh_proto::ident::{CHANNELS, ChannelId, Digest, Incarnation};
+use authmesh_proto::ident::{CHANNELS, ChannelId, Digest, Epoch};
 use authmesh_redis::{RedisAdapter, Secret};
 
 use crate::fixture::{channel, commits, dropping, eventually, head, mark, marking, nonce, subscribe, unique};
@@ -16,7 +16,7 @@ const LOG: &str = "authmesh:1:authmesh:{14}:log";
 
 pub(crate) async fn create_logs(adapter: &RedisAdapter) {
     for channel in ChannelId::all() {
-        let started = adapter.mint(channel, None, Incarnation(unique()), nonce()).await;
+        let started = adapter.mint(channel, None, Epoch(unique()), nonce()).await;
         assert_eq!(started, Ok(true));
     }
 }

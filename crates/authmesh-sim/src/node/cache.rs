@@ -1,17 +1,17 @@
 //! A model of the SDK's cache: L1, single-flight fills, and the validation of L2 records.
 //!
 //! A *stamp* is the value of an invalidation counter from before a fill. An entry is invalid once the counter changes.
-//! A *fill lease* is the lock in Redis that lets one node load a key. An *epoch* (or `Incarnation`) is a stretch of a
-//! log without lost writes. A *tag* names a group of keys that can be invalidated together. The *slot* of a key or tag
-//! selects its counter in `shared.versions`, and its log. A `version` is unrelated: every simulated value is just its
-//! own version number. A key is an index into `Node::keys`, and its *name* is its hash. A *record* is a value as L2
-//! stores it. `now.boot` is the monotonic clock.
+//! A *fill lease* is the lock in Redis that lets one node load a key. An *epoch* is a stretch of a log without lost
+//! writes. A *tag* names a group of keys that can be invalidated together. The *slot* of a key or tag selects its
+//! counter in `shared.versions`, and its log. A `version` is unrelated: every simulated value is just its own version
+//! number. A key is an index into `Node::keys`, and its *name* is its hash. A *record* is a value as L2 stores it.
+//! `now.boot` is the monotonic clock.
 
 use std::time::Duration;
 
 use authmesh_proto::fill::{self, Action, Fill, FillConfig, Input};
 use authmesh_proto::freshness::{Captured, Stamp};
-use authmesh_proto::ident::{ChannelId, Incarnation, Nonce, Position};
+use authmesh_proto::ident::{ChannelId, Epoch, Nonce, Position};
 use authmesh_proto::log::Head;
 use authmesh_proto::node::{self, Judgement, L2Read};
 use authmesh_proto::record::{Content, Record, Stored, TagPosition};
@@ -39,7 +39,7 @@ pub(super) struct Flight {
     pub(super) fill: Fill,
     /// The node's invalidation counters, and its position in each log, from before the last L2 read.
     counters: Captured,
-    log_positions: Vec<Option<(Incarnation, Position)>>,
+    log_positions: Vec<Option<(Epoch, Position)>>,
     /// For each caller: the oldest versions that the checker allows, and whether it joined a running fill.
     waiters: Vec<(Expectation, bool)>,
     /// The loaded value.
@@ -238,7 +238,7 @@ impl Node {
 
     /// The record is valid only while the log has this `epoch` and `generation`. The generation rises when all L2
     /// values of the channel are invalidated.
-    fn encode_record(&self, now: Now, flight: &Flight, (epoch, generation): (Incarnation, u64)) -> Vec<u8> {
+    fn encode_record(&self, now: Now, flight: &Flight, (epoch, generation): (Epoch, u64)) -> Vec<u8> {
         let tags = self.keys[flight.key].tags.iter().map(|tag| TagPosition {
             tag: *tag,
             applied: flight.log_positions[tag.slot().channel.index()],
@@ -253,7 +253,7 @@ impl Node {
             sealed: wire::encode(&record),
         };
         Stored {
-            incarnation: epoch,
+            epoch,
             generation,
             content,
         }

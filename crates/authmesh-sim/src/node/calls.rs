@@ -1,13 +1,13 @@
 //! Executes the calls of a node's state machine against the model of Redis.
 //!
 //! A *head* is the last entry of a channel's log, and the *watermark* is the last entry that the node has applied. An
-//! *epoch* (`Incarnation`) is the ID of a log; a log that has lost writes gets a new one. A *statement* is a revocation
-//! or an invalidation. An *origin* identifies one run of a node. A *defect* is a bug that the simulation injects on
-//! purpose. The *follower* is the part of the state machine that reads the logs. A *log-only* entry was appended to a
-//! log without updating the revocation table. A node *registers* in Redis to show that it is alive.
+//! *epoch* is the ID of a log; a log that has lost writes gets a new one. A *statement* is a revocation or an
+//! invalidation. An *origin* identifies one run of a node. A *defect* is a bug that the simulation injects on purpose.
+//! The *follower* is the part of the state machine that reads the logs. A *log-only* entry was appended to a log
+//! without updating the revocation table. A node *registers* in Redis to show that it is alive.
 
 use authmesh_proto::follower::{OpenedEntry, OpenedPayload, Slice};
-use authmesh_proto::ident::{CHANNELS, ChannelId, Incarnation, Nonce, StatementName};
+use authmesh_proto::ident::{CHANNELS, ChannelId, Epoch, Nonce, StatementName};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::node::{self, Answer, CALL_TIMEOUT, Call, CallId, Input, Members};
 use authmesh_proto::statement::Body;
@@ -45,7 +45,7 @@ impl Node {
             Call::Commit { statement, announced } => Op::Commit {
                 statement,
                 nonce: Nonce(rng.bytes()),
-                first_epoch: Incarnation(rng.bytes()),
+                first_epoch: Epoch(rng.bytes()),
                 announced,
                 wall: now.wall,
                 key: self.sealing.first(), // The key of the key ring that encrypts.
@@ -53,7 +53,7 @@ impl Node {
             Call::StartEpoch(channel, expected) => Op::StartEpoch {
                 channel,
                 expected,
-                epoch: Incarnation(rng.bytes()),
+                epoch: Epoch(rng.bytes()),
                 nonce: Nonce(rng.bytes()),
             },
             Call::Register { sequence, view } => {

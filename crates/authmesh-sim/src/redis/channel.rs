@@ -4,16 +4,16 @@
 //! at a time.
 //!
 //! A *statement* carries a revocation (`Mark`) or an invalidation of a cache key (`Drop`). The *head* describes the
-//! last entry of the log. It has an *epoch* (`Incarnation`), which changes after lost writes, a *generation*, which
-//! rises when the whole channel is invalidated, and the *root* digest of the table. An L2 value counts only if it has
-//! the head's epoch and generation. A *log-only entry* was appended during a slot migration, without updating the
-//! table or L2. An `Origin` identifies one run of a node (a *member*). Its `MemberRecord` is its registration.
+//! last entry of the log. It has an *epoch*, which changes after lost writes, a *generation*, which rises when the
+//! whole channel is invalidated, and the *root* digest of the table. An L2 value counts only if it has the head's epoch
+//! and generation. A *log-only entry* was appended during a slot migration, without updating the table or L2. An
+//! `Origin` identifies one run of a node (a *member*). Its `MemberRecord` is its registration.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use authmesh_proto::fill::LeaseOutcome;
-use authmesh_proto::ident::{ChannelId, Digest, EntryName, Incarnation, Nonce, Origin, Position, StreamId};
+use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce, Origin, Position, StreamId};
 use authmesh_proto::log::Head;
 use authmesh_proto::marks::bucket_of_hour;
 use authmesh_proto::member::MemberRecord;
@@ -187,7 +187,7 @@ impl State {
     fn current_value(&self, name: &EntryName, now: Nanos) -> Option<Stored> {
         let stored = Stored::decode(self.value(name, now)?).ok()?;
         let head = self.head()?;
-        (stored.incarnation == head.incarnation && stored.generation == head.generation).then_some(stored)
+        (stored.epoch == head.incarnation && stored.generation == head.generation).then_some(stored)
     }
 
     /// Whether `nonce` holds the single-flight lock (the *fill lease*) of a cache entry.
@@ -338,7 +338,7 @@ impl State {
     fn commit(
         &self,
         statement: &Statement,
-        (nonce, first_epoch): (Nonce, Incarnation),
+        (nonce, first_epoch): (Nonce, Epoch),
         has_log_only_entry: bool,
         key: SealingKey,
         script: ScriptContext,
@@ -415,8 +415,8 @@ impl State {
     fn start_epoch(
         &self,
         channel: ChannelId,
-        expected: Option<Incarnation>,
-        epoch: Incarnation,
+        expected: Option<Epoch>,
+        epoch: Epoch,
         nonce: Nonce,
         script: ScriptContext,
     ) -> (Answer, Vec<Effect>) {
@@ -461,7 +461,7 @@ impl State {
             Some(_) | None => {}
         }
         let lease = Stored {
-            incarnation: head.incarnation,
+            epoch: head.incarnation,
             generation: head.generation,
             content: Content::Lease(nonce),
         };

@@ -4,10 +4,10 @@
 //! a cluster: a replica that takes over without the newest writes, a deposed primary that responds for a while,
 //! migrating slots, and lost data.
 //!
-//! A *statement* carries a revocation or an invalidation. The *head* of a log is its last entry, an *epoch*
-//! (`Incarnation`) is an unbroken stretch of a log, and a *fill lease* is a single-flight lock on a cache entry. A
-//! lease's `nonce` identifies its holder. A *member* is a node, its `Origin` is its ID, and its *record* is its
-//! registration. An `Element` is a revocation in a table, and an `EntryName` is a hashed cache key.
+//! A *statement* carries a revocation or an invalidation. The *head* of a log is its last entry, an *epoch* is an
+//! unbroken stretch of a log, and a *fill lease* is a single-flight lock on a cache entry. A lease's `nonce` identifies
+//! its holder. A *member* is a node, its `Origin` is its ID, and its *record* is its registration. An `Element` is a
+//! revocation in a table, and an `EntryName` is a hashed cache key.
 
 mod channel;
 
@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use authmesh_proto::fill::LeaseOutcome;
-use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Incarnation, Nonce, Origin, Position};
+use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Epoch, Nonce, Origin, Position};
 use authmesh_proto::log::Head;
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::statement::Statement;
@@ -44,7 +44,7 @@ pub enum Op {
         /// A random value that identifies the new log entry.
         nonce: Nonce,
         /// The epoch of the log if this is its first entry.
-        first_epoch: Incarnation,
+        first_epoch: Epoch,
         /// Whether an earlier attempt appended a *log-only entry*, because a slot migration kept it from updating the
         /// table.
         announced: bool,
@@ -64,8 +64,8 @@ pub enum Op {
     StartEpoch {
         channel: ChannelId,
         /// The epoch that the log must still have.
-        expected: Option<Incarnation>,
-        epoch: Incarnation,
+        expected: Option<Epoch>,
+        epoch: Epoch,
         nonce: Nonce,
     },
     /// Read an L2 value, and the head of its channel.

@@ -18,6 +18,10 @@ use crate::{Error, Exit, Result, previous};
 const SEMVER_TOOL: &str = "cargo-semver-checks";
 const SEMVER_TOOL_VERSION: &str = "0.51.0";
 
+/// Has no stable API, so that the protocol's names can improve. The compiler checks those of its types that users see:
+/// `tests/old-programs` names them. [`paths`] still checks the re-exports of other crates.
+const UNSTABLE_CRATE: &str = "authmesh_proto";
+
 pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     let tools = Tools::installed()?;
     let tool = install_tool(workspace, &tools)?;
@@ -26,7 +30,9 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     let (old, new) = (paths::Docs::read(&old_folder)?, paths::Docs::read(&new_folder)?);
     let mut steps = Steps::default();
     steps.run("paths", "every public path exists, including re-exports", || {
-        match old.paths_missing_from(&new).as_slice() {
+        let mut missing = old.paths_missing_from(&new);
+        missing.retain(|path| path.split("::").next() != Some(UNSTABLE_CRATE));
+        match missing.as_slice() {
             [] => Ok(()),
             missing => Err(Error(format!("these paths are gone: {}", missing.join(", ")))),
         }
@@ -41,7 +47,8 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
             compare.arg("--current-rustdoc").arg(new_folder.join(&file));
             run_command(&mut compare).is_err()
         };
-        match old.crate_names().filter(is_incompatible).collect::<Vec<_>>().as_slice() {
+        let stable_crates = old.crate_names().filter(|name| *name != UNSTABLE_CRATE);
+        match stable_crates.filter(is_incompatible).collect::<Vec<_>>().as_slice() {
             [] => Ok(()),
             crates => Err(Error(format!("see above for {}", crates.join(", ")))),
         }

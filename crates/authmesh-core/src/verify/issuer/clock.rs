@@ -64,7 +64,7 @@ impl Issuer {
         let Content::Record { expires, sealed } = stored.content else {
             return None;
         };
-        let place = (stored.incarnation, stored.generation);
+        let place = (stored.epoch, stored.generation);
         let offset = IssuerOffset::open(&node.codec.sealer(), &name, place, expires, &sealed).ok()?;
         let redis_time = node.confirmed_redis_time().filter(|time| *time < expires)?;
         self.record_date(node, redis_time.saturating_add_signed(offset.ahead_secs));

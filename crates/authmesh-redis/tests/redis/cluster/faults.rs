@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use authmesh::ports::{Bus, BusEvent, Commit, LeaseOutcome, Log, Members, PortError, Store};
-use authmesh_proto::ident::Incarnation;
+use authmesh_proto::ident::Epoch;
 use authmesh_proto::log::Payload;
 use authmesh_redis::{ConnectError, RedisAdapter, RedisConfig};
 use tokio_stream::StreamExt;
@@ -246,7 +246,7 @@ async fn a_moving_slot_takes_revocations_and_loses_none() {
             other => panic!("{step}: {other:?}"),
         }
         adapter.increment(entry(3), 1, LONG).await.unwrap();
-        let started = start_epoch(&adapter, Some(Incarnation(unique()))).await;
+        let started = start_epoch(&adapter, Some(Epoch(unique()))).await;
         assert_eq!(started, Ok(false), "{step}");
     }
     let started = start_epoch(&adapter, Some(born.incarnation)).await;

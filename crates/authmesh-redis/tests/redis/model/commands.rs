@@ -163,9 +163,9 @@ impl Commands {
 
     /// Stores a valid record, an outdated one, or bytes that are no record.
     fn store(&mut self, model: &State, name: EntryName, nonce: Nonce, ttl: u64) -> Op {
-        let (incarnation, generation) = model.head().map_or((Epoch([9; 16]), 0), |head| head.place());
+        let (epoch, generation) = model.head().map_or((Epoch([9; 16]), 0), |head| head.place());
         let record = Stored {
-            incarnation,
+            epoch,
             generation: generation + u64::from(self.rng.per_mille(100)),
             content: Content::Record {
                 expires: self.rng.next(),

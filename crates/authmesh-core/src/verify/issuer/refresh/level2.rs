@@ -151,7 +151,7 @@ impl Issuer {
 
     fn decrypt_jwks(&self, node: &Node, bytes: &[u8]) -> Option<keys::KeySet> {
         let Ok(Stored {
-            incarnation: log_id,
+            epoch: log_id,
             generation: l2_version,
             content: Content::Record { expires, sealed },
         }) = Stored::decode(bytes)
@@ -179,7 +179,7 @@ impl Issuer {
             // `Nothing` means that there is no valid entry. Its bytes let a compare-and-swap replace the invalid one.
             return TicketState::Nothing(Some(bytes));
         };
-        let place = (stored.incarnation, stored.generation);
+        let place = (stored.epoch, stored.generation);
         if place != head.place() {
             // The entry predates a reset of the log or of L2, so taking the lease will overwrite it.
             return TicketState::Nothing(None);

@@ -1,0 +1,11 @@
+//! The protocol crate, which has no stable API, and aliases for those of its types that public signatures name.
+//!
+//! This is a module, because rustdoc would show a re-exported crate in the documentation of `authmesh` despite
+//! `doc(hidden)`.
+
+pub use authmesh_proto::*;
+
+#[doc(hidden)]
+pub mod ident {
+    pub use authmesh_proto::ident::{Epoch as Incarnation, *};
+}
