@@ -9,3 +9,13 @@ pub use authmesh_proto::*;
 pub mod ident {
     pub use authmesh_proto::ident::{Epoch as Incarnation, *};
 }
+
+#[doc(hidden)]
+pub mod marks {
+    pub use authmesh_proto::revocations::{Buckets, Digests, StoredMark};
+}
+
+#[doc(hidden)]
+pub mod statement {
+    pub use authmesh_proto::statement::{Revocation as Mark, RevocationKey as MarkKey, *};
+}

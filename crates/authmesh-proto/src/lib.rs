@@ -15,7 +15,7 @@
 //! | [`wire`] | how values are encoded: bincode with limits |
 //! | [`statement`] | the messages that carry revocations and cache invalidations |
 //! | [`log`] | the entries of a channel's revocation log, and the log's state after each entry |
-//! | [`marks`] | the in-memory revocation table |
+//! | [`revocations`] | the in-memory revocation table |
 //! | [`lifetimes`] | how long revocations live |
 //! | [`freshness`] | whether a cached entry may still be served |
 //! | [`follower`] | whether this node has applied everything that the logs in Redis hold |
@@ -55,7 +55,6 @@ pub mod ident;
 pub mod keys;
 pub mod lifetimes;
 pub mod log;
-pub mod marks;
 pub mod member;
 pub mod node;
 pub mod notice;
@@ -63,6 +62,7 @@ pub mod observe;
 pub mod outage;
 mod queue;
 pub mod record;
+pub mod revocations;
 pub mod snapshot;
 pub mod statement;
 pub mod time;

@@ -2,8 +2,8 @@
 //!
 //! Each member knows only its own maximum token lifetime. To make all members keep revocations long enough, a member
 //! publishes a [`Guarantee`]: "since T, every revocation lives at least N hours". A guarantee is encoded as a
-//! revocation ([`Mark`]) that matches no token. It therefore reaches Redis, each node's memory and snapshots, and even
-//! members of older releases, which do not understand guarantees, store and forward it.
+//! [`Revocation`] that matches no token. It therefore reaches Redis, each node's memory and snapshots, and even members
+//! of older releases, which do not understand guarantees, store and forward it.
 //!
 //! When the maximum token lifetime is raised, earlier revocations may expire before the tokens that they cover. Tokens
 //! issued before the new guarantee therefore keep the previous limit. All such tokens expire within 7 days.
@@ -14,8 +14,8 @@ use core::time::Duration;
 use crate::announced::LONGEST_HOURS;
 use crate::crypto::{Namer, ScopeKind};
 use crate::ident::ScopeId;
-use crate::marks::Revocations;
-use crate::statement::{Condition, Mark, MarkKey, Note, to_full_hour};
+use crate::revocations::RevocationTable;
+use crate::statement::{Condition, Note, Revocation, RevocationKey, to_full_hour};
 use crate::time::Unix;
 
 const HOUR: u64 = 3600;
@@ -83,9 +83,9 @@ pub const fn expires(from: Unix, hours: u16) -> Unix {
 /// The inverse of [`expires`]: the `hours` and `from` of a revocation. `from` is the later of its creation time
 /// (`note.at`) and the last `iat` that it covers (`not_before`).
 #[must_use]
-pub fn hours_of(mark: &Mark) -> (u16, Unix) {
-    let from = mark.note.at.max(mark.not_before);
-    let hours = mark.expires.saturating_sub(from.saturating_add(CLOCK_SKEW_SECS)) / HOUR;
+pub fn hours_of(revocation: &Revocation) -> (u16, Unix) {
+    let from = revocation.note.at.max(revocation.not_before);
+    let hours = revocation.expires.saturating_sub(from.saturating_add(CLOCK_SKEW_SECS)) / HOUR;
     (u16::try_from(hours).unwrap_or(u16::MAX), from)
 }
 
@@ -98,9 +98,11 @@ pub const fn is_guarantee(kind: ScopeKind, condition: &Condition) -> bool {
 
 /// The guarantees in a revocation table, including expired ones. `scope` is the result of [`scope()`].
 #[must_use]
-pub fn known(table: &Revocations, scope: ScopeId) -> Vec<Guarantee> {
-    let marks = table.of_scope(scope);
-    marks.filter_map(|mark| Guarantee::from_mark(&mark)).collect()
+pub fn known(table: &RevocationTable, scope: ScopeId) -> Vec<Guarantee> {
+    let revocations = table.of_scope(scope);
+    revocations
+        .filter_map(|revocation| Guarantee::from_revocation(&revocation))
+        .collect()
 }
 
 /// The scope (the lookup key in the revocation table) under which all guarantees are stored.
@@ -122,7 +124,7 @@ pub fn limit(guarantees: &[Guarantee], issued_at: Option<Unix>, now: Unix) -> Du
 
 /// The guarantee that a member with a maximum token lifetime of `hours` must publish now; `None` if the known
 /// `guarantees` suffice. `shorter_at` is when the newest revocation that lives for less than `hours` was made
-/// ([`Revocations::revoked_for_less`]). Such a revocation breaks the guarantee, which then begins again after it.
+/// ([`RevocationTable::revoked_for_less`]). Such a revocation breaks the guarantee, which then begins again after it.
 /// `term` selects how long the new guarantee stays valid.
 #[must_use]
 pub fn due(guarantees: &[Guarantee], hours: u16, now: Civil, shorter_at: Unix, term: Remembered) -> Option<Guarantee> {
@@ -151,14 +153,14 @@ pub fn due(guarantees: &[Guarantee], hours: u16, now: Civil, shorter_at: Unix, t
 }
 
 impl Guarantee {
-    /// Encodes the guarantee as a [`Mark`]. The table merges marks with equal keys, so the hours go into the key's
-    /// condition: only guarantees with equal hours merge.
+    /// Encodes the guarantee as a [`Revocation`]. The table merges revocations with equal keys, so the hours go into
+    /// the key's condition: only guarantees with equal hours merge.
     #[must_use]
-    pub fn mark(&self, scope: ScopeId, now: Unix) -> Mark {
+    pub fn revocation(&self, scope: ScopeId, now: Unix) -> Revocation {
         let mut hours = [0; 16];
         hours[..2].copy_from_slice(&self.hours.to_be_bytes());
-        Mark {
-            key: MarkKey {
+        Revocation {
+            key: RevocationKey {
                 scope,
                 condition: Condition::Except(ScopeId(hours)),
             },
@@ -174,15 +176,15 @@ impl Guarantee {
         }
     }
 
-    fn from_mark(mark: &Mark) -> Option<Self> {
-        let Condition::Except(ScopeId([high, low, ..])) = mark.key.condition else {
+    fn from_revocation(revocation: &Revocation) -> Option<Self> {
+        let Condition::Except(ScopeId([high, low, ..])) = revocation.key.condition else {
             return None;
         };
         let hours = u16::from_be_bytes([high, low]);
         (1..=LONGEST_HOURS).contains(&hours).then_some(Self {
             hours,
-            since: mark.not_before,
-            until: mark.expires,
+            since: revocation.not_before,
+            until: revocation.expires,
         })
     }
 }
@@ -220,16 +222,16 @@ mod tests {
             for from in [NOW, NOW + 1, NOW + 3599] {
                 let ends = expires(from, lifetime);
                 assert!(ends.is_multiple_of(HOUR) && ends >= from + u64::from(lifetime) * HOUR + CLOCK_SKEW_SECS);
-                let mark = Mark {
+                let revocation = Revocation {
                     not_before: from,
                     ..Guarantee {
                         hours: 1,
                         since: 0,
                         until: ends,
                     }
-                    .mark(ScopeId([1; 16]), from)
+                    .revocation(ScopeId([1; 16]), from)
                 };
-                assert_eq!(hours_of(&mark), (lifetime, from));
+                assert_eq!(hours_of(&revocation), (lifetime, from));
             }
         }
         assert_eq!(

@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
 use crate::ident::{CHANNELS, ChannelId, Digest, EntryName};
-use crate::marks::{BUCKETS, Digests};
+use crate::revocations::{BUCKETS, Digests};
 use crate::time::Unix;
 use crate::wire::{self, WireError};
 
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn marks_that_one_side_lacks_count_until_they_expire() {
+    fn revocations_that_one_side_lacks_count_until_they_expire() {
         let own = [element(1, 7200), element(2, 7200), element(3, 3600)];
         let theirs = [element(1, 7200), element(4, 7200), element(5, 3600)];
         assert_eq!(

@@ -1,4 +1,4 @@
-//! The snapshot: a node's revocations (*marks*) on disk, for its next start.
+//! The snapshot: a node's revocations on disk, for its next start.
 //!
 //! ```text
 //! "authmesh marks" (14) | version (1) | snapshot ID (16) | parts
@@ -6,10 +6,10 @@
 //! ```
 //!
 //! Sizes are in bytes. An *envelope* is an encrypted and authenticated value: *sealing* creates it, and *opening*
-//! decrypts it. Each envelope contains up to [`MARKS`] revocations and a flag for the last part. It is bound to the
-//! cluster, the snapshot ID and the part number, so parts of different snapshots cannot be mixed, and a missing part is
-//! detected. If a file is truncated, the complete parts are still used: only a node of this cluster can have written
-//! them, and each revocation is valid by itself.
+//! decrypts it. Each envelope contains up to [`MAX_PART_REVOCATIONS`] revocations and a flag for the last part. It is
+//! bound to the cluster, the snapshot ID and the part number, so parts of different snapshots cannot be mixed, and a
+//! missing part is detected. If a file is truncated, the complete parts are still used: only a node of this cluster can
+//! have written them, and each revocation is valid by itself.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -17,11 +17,11 @@ use core::fmt;
 use bincode::{Decode, Encode};
 
 use crate::crypto::{Context, ENVELOPE_OVERHEAD, Kind, NONCE_BYTES, OpenError, Sealer};
-use crate::statement::{Mark, Version2};
+use crate::statement::{Revocation, Version2};
 use crate::wire::{self, DECODE_LIMIT, VERSION, WireError};
 
 /// Maximum number of revocations in one part.
-pub const MARKS: usize = 512;
+pub const MAX_PART_REVOCATIONS: usize = 512;
 /// Length of the header, in bytes.
 pub const HEADER: usize = 31;
 /// Maximum length of a part's envelope, in bytes.
@@ -38,7 +38,7 @@ pub struct Part {
     /// Whether this is the last part.
     pub last: bool,
     /// The revocations of this part.
-    pub marks: Vec<Mark>,
+    pub revocations: Vec<Revocation>,
 }
 
 /// Why a snapshot could not be read to its end. The revocations of the preceding parts are still valid.
@@ -102,10 +102,15 @@ impl Part {
     /// snapshot. The part is encoded in wire version 1 (`VERSION`), unless one of its revocations needs version 2.
     #[must_use]
     pub fn seal(&self, sealer: &Sealer, id: &SnapshotId, number: u64, nonce: [u8; NONCE_BYTES]) -> Vec<u8> {
-        let version = self.marks.iter().map(Mark::version).max().unwrap_or(VERSION);
+        let version = self
+            .revocations
+            .iter()
+            .map(Revocation::version)
+            .max()
+            .unwrap_or(VERSION);
         let plaintext = match version {
             VERSION => wire::encode(self),
-            _ => wire::encode(&(self.last, self.marks.iter().map(Version2).collect::<Vec<_>>())),
+            _ => wire::encode(&(self.last, self.revocations.iter().map(Version2).collect::<Vec<_>>())),
         };
         let sealed = sealer.seal_in(version, Kind::Snapshot, &context(id, number), nonce, &plaintext);
         // The length is at most `MAX_PART`, so it fits.
@@ -126,14 +131,18 @@ impl Part {
         // The envelope's first byte is the wire version of its content, which may be newer than the file's version.
         let part = match envelope.first() {
             Some(&VERSION) => wire::decode(&plaintext),
-            _ => wire::decode::<(bool, Vec<Version2<Mark>>)>(&plaintext).map(|(last, marks)| Self {
+            _ => wire::decode::<(bool, Vec<Version2<Revocation>>)>(&plaintext).map(|(last, revocations)| Self {
                 last,
-                marks: marks.into_iter().map(|Version2(mark)| mark).collect(),
+                revocations: revocations.into_iter().map(|Version2(revocation)| revocation).collect(),
             }),
         };
         let part = part.map_err(SnapshotError::Wire)?;
         // Expiry times (Unix seconds) are always rounded up to a full hour, so any other value is malformed.
-        if part.marks.iter().all(|mark| mark.expires.is_multiple_of(3600)) {
+        if part
+            .revocations
+            .iter()
+            .all(|revocation| revocation.expires.is_multiple_of(3600))
+        {
             Ok(part)
         } else {
             Err(SnapshotError::Wire(WireError::Malformed))
@@ -152,7 +161,7 @@ mod tests {
     use super::*;
     use crate::crypto::{KeyRing, ScopeKind};
     use crate::ident::ScopeId;
-    use crate::statement::{Condition, MAX_NOTE_BYTES, MarkKey, Note};
+    use crate::statement::{Condition, MAX_NOTE_BYTES, Note, RevocationKey};
 
     const ID: SnapshotId = [7; 16];
 
@@ -162,8 +171,8 @@ mod tests {
 
     fn largest() -> Part {
         let text = || "x".repeat(MAX_NOTE_BYTES);
-        let mark = |n: usize| Mark {
-            key: MarkKey {
+        let revocation = |n: usize| Revocation {
+            key: RevocationKey {
                 scope: ScopeId([n as u8; 16]),
                 condition: Condition::Except(ScopeId([0xff; 16])),
             },
@@ -179,7 +188,7 @@ mod tests {
         };
         Part {
             last: true,
-            marks: (0..MARKS).map(mark).collect(),
+            revocations: (0..MAX_PART_REVOCATIONS).map(revocation).collect(),
         }
     }
 

@@ -13,8 +13,8 @@ use bincode::{Decode, Encode, config, decode_from_slice, encode_to_vec};
 ///
 /// A node writes this version for every value that the version can express.
 pub const VERSION: u8 = 1;
-/// The wire version for [revocations](crate::statement::Mark) that version 1 cannot express, in tables, snapshots and
-/// gossip.
+/// The wire version for [revocations](crate::statement::Revocation) that version 1 cannot express, in tables, snapshots
+/// and gossip.
 pub const EXTENDED: u8 = 2;
 /// The versions that this node reads. Each node announces this list to the other nodes.
 pub const VERSIONS: [u8; 2] = [VERSION, EXTENDED];

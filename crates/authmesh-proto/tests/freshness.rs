@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use authmesh_proto::crypto::{KeyRing, Namer, ScopeKind};
 use authmesh_proto::freshness::{InvalidationVersions, RevocationCounter, Stamp};
 use authmesh_proto::ident::EntryName;
-use authmesh_proto::marks::{Revocations, TokenScopes};
-use authmesh_proto::statement::{Mark, MarkKey, Note};
+use authmesh_proto::revocations::{RevocationTable, TokenScopes};
+use authmesh_proto::statement::{Note, Revocation, RevocationKey};
 use authmesh_proto::time::{Moment, Now};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -36,7 +36,7 @@ struct World {
     orders: Orders,
     namer: Namer,
     revocation_counter: RevocationCounter,
-    marks: Revocations,
+    revocations: RevocationTable,
     versions: InvalidationVersions,
     /// The version of the source that fills read.
     source: u64,
@@ -62,7 +62,7 @@ impl World {
         Self {
             orders,
             revocation_counter: RevocationCounter::new(),
-            marks: Revocations::new(10),
+            revocations: RevocationTable::new(10),
             versions: InvalidationVersions::new(),
             source: 1,
             checked: AtomicU64::new(0),
@@ -75,23 +75,23 @@ impl World {
         }
     }
 
-    fn mark(&mut self, not_before: u64) {
-        let mark = Mark {
-            key: MarkKey::from(self.namer.scope(ScopeKind::Subject, "iss", b"alice")),
+    fn revocation(&mut self, not_before: u64) {
+        let revocation = Revocation {
+            key: RevocationKey::from(self.namer.scope(ScopeKind::Subject, "iss", b"alice")),
             kind: ScopeKind::Subject,
             not_before,
             expires: 1_008_000,
             note: Note::default(),
             extension: None,
         };
-        self.marks.apply(NOW, mark, None, &self.namer);
+        self.revocations.apply(NOW, revocation, None, &self.namer);
     }
 }
 
 /// One thread, between two of its steps.
 #[derive(Clone, Debug)]
 enum Thread {
-    /// Applies marks up to `not_before`.
+    /// Applies revocations up to `not_before`.
     Revoker { not_before: u64, step: u8 },
     /// Verifies the token repeatedly.
     Reader {
@@ -125,7 +125,7 @@ impl Thread {
         match self {
             Self::Revoker { not_before, step } => {
                 match (*step, turned(Orders::ApplierTurned)) {
-                    (0, false) | (1, true) => world.mark(*not_before),
+                    (0, false) | (1, true) => world.revocation(*not_before),
                     (1, false) | (0, true) => world.revocation_counter.bump(),
                     _ => return Ok(()),
                 }
@@ -153,7 +153,7 @@ impl Thread {
                     }
                 }
                 1 => {
-                    let void = world.marks.check(&world.scopes).is_some();
+                    let void = world.revocations.check(&world.scopes).is_some();
                     *step = if void { 0 } else { 2 };
                 }
                 _ => {

@@ -39,7 +39,7 @@ struct Scenario {
     /// How many statements drop the key, each after a write to the source.
     drops: u8,
     /// Whether the token is revoked.
-    mark: bool,
+    revocation: bool,
     /// Revocations of other tokens. They raise the counter, but do not concern this token.
     others: u8,
     /// Rows that are removed without a statement.
@@ -206,7 +206,7 @@ impl World {
                 },
             );
         }
-        if scenario.mark && self.marking < 2 {
+        if scenario.revocation && self.marking < 2 {
             let change = (self.marking == 0) == (scenario.off != Some(Rule::ChangeThenBump));
             let what = if change {
                 "the revocation is added to the map"
@@ -491,7 +491,7 @@ fn report_coverage(scenario: &Scenario, report: &Report) {
 const ONE_DROP: Scenario = Scenario {
     name: "one drop",
     drops: 1,
-    mark: false,
+    revocation: false,
     others: 0,
     removals: 0,
     reads: [3, 2],
@@ -503,21 +503,21 @@ const TWO_DROPS: Scenario = Scenario {
     reads: [3, 1],
     ..ONE_DROP
 };
-const ONE_MARK: Scenario = Scenario {
+const ONE_REVOCATION: Scenario = Scenario {
     name: "one revocation",
     drops: 0,
-    mark: true,
+    revocation: true,
     ..ONE_DROP
 };
-const TWO_MARKS: Scenario = Scenario {
+const TWO_REVOCATIONS: Scenario = Scenario {
     name: "one revocation, and one of another token",
     others: 1,
     reads: [3, 1],
-    ..ONE_MARK
+    ..ONE_REVOCATION
 };
 const BOTH: Scenario = Scenario {
     name: "one revocation, one drop",
-    mark: true,
+    revocation: true,
     reads: [3, 1],
     ..ONE_DROP
 };
@@ -530,7 +530,7 @@ const REMOVED: Scenario = Scenario {
 
 #[test]
 fn no_thread_cache_serves_a_row_that_was_already_void() {
-    for scenario in [ONE_DROP, TWO_DROPS, ONE_MARK, TWO_MARKS, BOTH, REMOVED] {
+    for scenario in [ONE_DROP, TWO_DROPS, ONE_REVOCATION, TWO_REVOCATIONS, BOTH, REMOVED] {
         let report = explore(&scenario);
         report_coverage(&scenario, &report);
         if let Some(way) = report.wrong {
@@ -542,7 +542,7 @@ fn no_thread_cache_serves_a_row_that_was_already_void() {
 /// Thread caches need the flag only for rows that are removed without a statement.
 #[test]
 fn stamps_alone_enforce_statements_in_thread_caches() {
-    for scenario in [ONE_DROP, TWO_DROPS, ONE_MARK, TWO_MARKS, BOTH] {
+    for scenario in [ONE_DROP, TWO_DROPS, ONE_REVOCATION, TWO_REVOCATIONS, BOTH] {
         let scenario = Scenario {
             off: Some(Rule::Gone),
             ..scenario
@@ -557,10 +557,10 @@ fn stamps_alone_enforce_statements_in_thread_caches() {
 fn the_search_finds_a_fault_without_each_rule() {
     let controls = [
         (ONE_DROP, Rule::CacheVersions),
-        (ONE_MARK, Rule::CacheRevocations),
+        (ONE_REVOCATION, Rule::CacheRevocations),
         (REMOVED, Rule::Gone),
-        (ONE_MARK, Rule::ChangeThenBump),
-        (TWO_MARKS, Rule::LoadThenCheck),
+        (ONE_REVOCATION, Rule::ChangeThenBump),
+        (TWO_REVOCATIONS, Rule::LoadThenCheck),
         (ONE_DROP, Rule::CaptureThenRead),
     ];
     for (scenario, rule) in controls {

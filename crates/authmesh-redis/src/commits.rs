@@ -1,9 +1,9 @@
 //! Runs the scripts that commit a statement (a revocation or cache invalidation), and parses their replies.
 //!
-//! A *full* commit appends to the log of a channel. It also adds a revocation (*mark*) to the channel's table, or
-//! deletes one cached value (a *drop*). The table consists of Redis hashes (*buckets*). A *log-only* commit only
-//! appends. It is the fallback while Redis Cluster migrates the channel's slot, when a script with several keys can
-//! fail. The *head* of a log is its last entry. An *epoch* identifies a stretch of a log without lost writes.
+//! A *full* commit appends to the log of a channel. It also adds a revocation to the channel's table, or deletes one
+//! cached value (a *drop*). The table consists of Redis hashes (*buckets*). A *log-only* commit only appends. It is the
+//! fallback while Redis Cluster migrates the channel's slot, when a script with several keys can fail. The *head* of a
+//! log is its last entry. An *epoch* identifies a stretch of a log without lost writes.
 
 use std::time::Duration;
 
@@ -109,7 +109,7 @@ impl RedisAdapter {
         let mut script = self.scripts().commit.call().key(keys.log(channel));
         script = script.keys(commits.iter().map(|commit| match &commit.effect {
             Effect::Drop(name) => keys.entry(name),
-            Effect::Mark(mark) => keys.bucket(channel, mark.hour),
+            Effect::Mark(revocation) => keys.bucket(channel, revocation.hour),
         }));
         if with_buckets {
             script = script.keys(keys.buckets(channel));
@@ -125,7 +125,7 @@ impl RedisAdapter {
             script = script.arg(commit.nonce.as_bytes()).arg(&commit.statement);
             script = match &commit.effect {
                 Effect::Drop(_) => script.arg("").arg(""),
-                Effect::Mark(mark) => script.arg(bucket_field(mark)).arg(bucket_value(mark)),
+                Effect::Mark(revocation) => script.arg(bucket_field(revocation)).arg(bucket_value(revocation)),
             };
         }
         let routed = self.link().commit(SlotId::for_channel(channel), &script).await?;
@@ -241,11 +241,16 @@ fn parse_reply(value: Value) -> Option<Reply> {
 }
 
 /// The hash field of a revocation. It starts with the hour of its expiry.
-pub(crate) fn bucket_field(mark: &StoredMark) -> Vec<u8> {
-    [&mark.hour.to_be_bytes()[..], &mark.field].concat()
+pub(crate) fn bucket_field(revocation: &StoredMark) -> Vec<u8> {
+    [&revocation.hour.to_be_bytes()[..], &revocation.field].concat()
 }
 
 /// The value of that hash field. Of two revocations for one field, the higher `rank` stays. `sealed` is the ciphertext.
-pub(crate) fn bucket_value(mark: &StoredMark) -> Vec<u8> {
-    [&mark.rank.to_be_bytes()[..], mark.digest.as_bytes(), &mark.sealed].concat()
+pub(crate) fn bucket_value(revocation: &StoredMark) -> Vec<u8> {
+    [
+        &revocation.rank.to_be_bytes()[..],
+        revocation.digest.as_bytes(),
+        &revocation.sealed,
+    ]
+    .concat()
 }

@@ -3,7 +3,7 @@
 //! the keyed hash of a cache key. Its `slot()` is not a Redis slot: it selects a channel and an invalidation counter.
 
 use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Origin};
-use authmesh_proto::marks::{BUCKETS, bucket_of_hour};
+use authmesh_proto::revocations::{BUCKETS, bucket_of_hour};
 
 use crate::error::ConnectError;
 
@@ -63,7 +63,7 @@ impl Keys {
         format!("{}:{{{MEMBERS_TAG}}}:identity:{nonce:016x}", self.root)
     }
 
-    /// The Redis hash (*bucket*) with the revocations (*marks*) that expire in `hour`, counted from the Unix epoch.
+    /// The Redis hash (*bucket*) with the revocations that expire in `hour`, counted from the Unix epoch.
     pub(crate) fn bucket(&self, channel: ChannelId, hour: u64) -> String {
         self.bucket_key(channel, bucket_of_hour(hour))
     }

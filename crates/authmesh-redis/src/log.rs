@@ -1,16 +1,16 @@
 //! The `Log` port. Each of the 64 *channels* (shards) has a capped stream, whose last entry is its *head*, and a table
-//! of revocations (*marks*) in 32 hashes (*buckets*). An *epoch* identifies a stretch of a log without lost writes; to
-//! *mint* is to start one. A read is *proven* if a *probe* showed that the server still accepts writes. *Sealed* means
-//! encrypted. A *log-only* entry was appended during a slot migration, so the table may lack its revocation.
-//! A *statement* is the content of a log entry. Log reads and commits go through `link()`, our own connections to the
-//! primaries. The other commands go through `values()`, the client that L2 uses.
+//! of revocations in 32 hashes (*buckets*). An *epoch* identifies a stretch of a log without lost writes; to *mint* is
+//! to start one. A read is *proven* if a *probe* showed that the server still accepts writes. *Sealed* means encrypted.
+//! A *log-only* entry was appended during a slot migration, so the table may lack its revocation. A *statement* is the
+//! content of a log entry. Log reads and commits go through `link()`, our own connections to the primaries. The other
+//! commands go through `values()`, the client that L2 uses.
 
 use std::collections::BTreeMap;
 
 use authmesh::ports::{BoxFuture, Commit, Committed, Effect, Log, LogSlice, MarkTable, PortError, StoredMark};
 use authmesh_proto::ident::{ChannelId, Digest, Epoch, Nonce, Position};
 use authmesh_proto::log::{Head, LogEntry, MAX_PAYLOAD};
-use authmesh_proto::marks::{Buckets, Digests, bucket_of_hour};
+use authmesh_proto::revocations::{Buckets, Digests, bucket_of_hour};
 use redis::{Cmd, Value};
 
 use crate::RedisAdapter;
@@ -108,9 +108,13 @@ impl Log for RedisAdapter {
 
     fn purge(&self, channel: ChannelId, elements: Vec<StoredMark>) -> BoxFuture<'_, Result<(), PortError>> {
         Box::pin(async move {
-            for mark in elements {
-                let purge = self.scripts().purge.call().key(self.keys().bucket(channel, mark.hour));
-                let purge = purge.arg(bucket_field(&mark)).arg(bucket_value(&mark));
+            for revocation in elements {
+                let purge = self
+                    .scripts()
+                    .purge
+                    .call()
+                    .key(self.keys().bucket(channel, revocation.hour));
+                let purge = purge.arg(bucket_field(&revocation)).arg(bucket_value(&revocation));
                 self.values().invoke(SlotId::for_channel(channel), &purge).await?;
             }
             Ok(())
@@ -130,9 +134,9 @@ impl Log for RedisAdapter {
                     .reseal
                     .call()
                     .key(self.keys().bucket(channel, first.hour));
-                for (mark, sealed) in elements {
-                    reseal = reseal.arg(bucket_field(&mark)).arg(bucket_value(&mark));
-                    reseal = reseal.arg(bucket_value(&StoredMark { sealed, ..mark }));
+                for (revocation, sealed) in elements {
+                    reseal = reseal.arg(bucket_field(&revocation)).arg(bucket_value(&revocation));
+                    reseal = reseal.arg(bucket_value(&StoredMark { sealed, ..revocation }));
                 }
                 self.values().invoke(SlotId::for_channel(channel), &reseal).await?;
             }
@@ -222,9 +226,9 @@ fn check_commit(commit: &Commit) -> Result<(), PortError> {
             name.slot().channel,
             commit.channel
         ))),
-        Effect::Mark(mark) if mark.sealed.len() > MAX_PAYLOAD => Err(PortError::Refused(format!(
+        Effect::Mark(revocation) if revocation.sealed.len() > MAX_PAYLOAD => Err(PortError::Refused(format!(
             "an encrypted revocation may have at most {MAX_PAYLOAD} bytes, but this one has {}",
-            mark.sealed.len()
+            revocation.sealed.len()
         ))),
         Effect::Drop(_) | Effect::Mark(_) => Ok(()),
     }
@@ -252,7 +256,7 @@ fn parse_table(channel: ChannelId, reply: Value) -> Option<MarkTable> {
         .filter_map(|item| item.entry)
         .collect();
     log_only.reverse();
-    let (mut marks, mut unchanged_buckets) = (Vec::new(), Buckets::NONE);
+    let (mut revocations, mut unchanged_buckets) = (Vec::new(), Buckets::NONE);
     for (bucket, content) in parts.enumerate() {
         // The script returns a string in place of a bucket whose digest the node already has.
         if let Value::BulkString(_) = content {
@@ -265,8 +269,8 @@ fn parse_table(channel: ChannelId, reply: Value) -> Option<MarkTable> {
             if field == SUMMARY_FIELD {
                 continue;
             }
-            match parse_mark(&field, &value) {
-                Some(mark) => marks.push(mark),
+            match parse_revocation(&field, &value) {
+                Some(revocation) => revocations.push(revocation),
                 // An invalid entry is not part of any digest, here or in the scripts.
                 None => tracing::warn!(
                     target: "authmesh::audit", %channel,
@@ -277,14 +281,14 @@ fn parse_table(channel: ChannelId, reply: Value) -> Option<MarkTable> {
     }
     Some(MarkTable {
         head,
-        marks,
+        marks: revocations,
         same: unchanged_buckets,
         bare: log_only,
     })
 }
 
 /// Sizes in bytes. `field`: expiry hour (8), revocation's key (33). `value`: rank (8), digest (16), ciphertext.
-fn parse_mark(field: &[u8], value: &[u8]) -> Option<StoredMark> {
+fn parse_revocation(field: &[u8], value: &[u8]) -> Option<StoredMark> {
     let (hour, field) = field.split_first_chunk()?;
     let (header, sealed) = value.split_first_chunk::<VALUE_HEADER_BYTES>()?;
     let (rank, digest) = header.split_first_chunk()?;
@@ -306,11 +310,11 @@ mod tests {
     fn a_revocation_is_read_as_the_script_writes_it() {
         let field = [&7_u64.to_be_bytes()[..], &[3; 33]].concat();
         let value = [&9_u64.to_be_bytes()[..], &[4; 16], b"sealed"].concat();
-        let read = parse_mark(&field, &value).unwrap();
+        let read = parse_revocation(&field, &value).unwrap();
         assert_eq!((read.hour, read.field, read.rank), (7, [3; 33], 9));
         assert_eq!((read.digest, &read.sealed[..]), (Digest([4; 16]), &b"sealed"[..]));
-        assert!(parse_mark(&field[..40], &value).is_none());
-        assert!(parse_mark(&[&field[..], &[0]].concat(), &value).is_none());
-        assert!(parse_mark(&field, &value[..23]).is_none());
+        assert!(parse_revocation(&field[..40], &value).is_none());
+        assert!(parse_revocation(&[&field[..], &[0]].concat(), &value).is_none());
+        assert!(parse_revocation(&field, &value[..23]).is_none());
     }
 }

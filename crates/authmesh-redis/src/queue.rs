@@ -101,9 +101,9 @@ fn next_batch(backlog: &mut VecDeque<QueuedCommit>) -> Vec<(Commit, oneshot::Sen
 }
 
 fn payload_bytes(commit: &Commit) -> usize {
-    // A revocation (`Mark`) also has an encrypted (`sealed`) copy for the table. An invalidation (`Drop`) has none.
+    // A revocation also has an encrypted (`sealed`) copy for the table. An invalidation has none.
     let table_bytes = match &commit.effect {
-        Effect::Mark(mark) => mark.sealed.len(),
+        Effect::Mark(revocation) => revocation.sealed.len(),
         Effect::Drop(_) => 0,
     };
     commit.statement.len() + table_bytes

@@ -1,11 +1,11 @@
-//! Simulated bearer tokens and their revocations (`Mark`). A *scope* is the hashed ID of what a revocation applies to.
+//! Simulated bearer tokens and their revocations. A *scope* is the hashed ID of what a revocation applies to.
 
 use std::sync::Arc;
 
 use authmesh_proto::crypto::{ScopeKind, claim_value};
 use authmesh_proto::ident::ScopeId;
-use authmesh_proto::marks::{Revocations, TokenScopes};
-use authmesh_proto::statement::{ClaimPlace, Condition, Extension, Mark, MarkKey, Note};
+use authmesh_proto::revocations::{RevocationTable, TokenScopes};
+use authmesh_proto::statement::{ClaimLocation, Condition, Extension, Note, Revocation, RevocationKey};
 use authmesh_proto::time::Unix;
 
 use crate::names::{self, ISSUER, namer};
@@ -59,9 +59,9 @@ impl Bearer {
     }
 
     /// `rules` may inject a `Defect`: a deliberate bug that the simulation's checker must find.
-    pub(crate) fn is_revoked(&self, revocations: &Revocations, rules: Rules) -> bool {
+    pub(crate) fn is_revoked(&self, revocations: &RevocationTable, rules: Rules) -> bool {
         if rules.has_defect(Defect::ConditionsIgnored) {
-            let covers = |mark: Mark| self.scopes.issued_at() <= Some(mark.not_before);
+            let covers = |scope_revocation: Revocation| self.scopes.issued_at() <= Some(scope_revocation.not_before);
             let mut scopes = self.scopes.iter();
             return scopes.any(|(_, scope)| revocations.of_scope(scope).any(covers));
         }
@@ -80,7 +80,14 @@ impl Bearer {
 /// - 1: targets 0 and 2 revoke only the tokens of that client.
 /// - 3: the whole organization is revoked, whatever the target.
 /// - 5: targets 0 and 2 revoke only the tokens of that organization.
-pub(crate) fn revocation(variant: u64, subject: usize, session: usize, target: u64, wall: Unix, expires: Unix) -> Mark {
+pub(crate) fn revocation(
+    variant: u64,
+    subject: usize,
+    session: usize,
+    target: u64,
+    wall: Unix,
+    expires: Unix,
+) -> Revocation {
     let (scope, condition, kind) = match (variant % 8, target) {
         (3, _) => (org(variant / 8), Condition::None, ScopeKind::Claim),
         (_, 0) => (names::subject_scope(subject), Condition::None, ScopeKind::Subject),
@@ -100,7 +107,7 @@ pub(crate) fn revocation(variant: u64, subject: usize, session: usize, target: u
         _ => (condition, None),
     };
     // A revocation that involves a claim must tell nodes where to find that claim in a token.
-    let place = ClaimPlace {
+    let place = ClaimLocation {
         issuer: namer().scope(ScopeKind::Issuer, ISSUER, b""),
         pointer: ORG_POINTER.into(),
     };
@@ -109,17 +116,23 @@ pub(crate) fn revocation(variant: u64, subject: usize, session: usize, target: u
         claims: Vec::from_iter(has_claim.then_some(place)),
         condition: only_kind,
     };
-    Mark {
-        key: MarkKey { scope, condition },
+    Revocation {
+        key: RevocationKey { scope, condition },
         extension: (extension != Extension::default()).then(|| Arc::new(extension)),
-        ..mark(scope, kind, wall, wall, expires)
+        ..scope_revocation(scope, kind, wall, wall, expires)
     }
 }
 
 /// Builds a revocation of the scope's tokens that were issued up to `not_before`. `wall` is the time of its creation.
-pub(crate) fn mark(scope: ScopeId, kind: ScopeKind, not_before: Unix, wall: Unix, expires: Unix) -> Mark {
-    Mark {
-        key: MarkKey::from(scope),
+pub(crate) fn scope_revocation(
+    scope: ScopeId,
+    kind: ScopeKind,
+    not_before: Unix,
+    wall: Unix,
+    expires: Unix,
+) -> Revocation {
+    Revocation {
+        key: RevocationKey::from(scope),
         kind,
         not_before,
         expires,

@@ -1,15 +1,15 @@
-//! The keyed hashes that identify subjects, sessions, cache keys and tags. They are the same in all simulations.
-//! A `Namer` computes them. A *scope* is the hash of what a revocation (`Mark`) applies to, and a *tag* invalidates a
-//! group of cache keys. The upper six bits of a hash's first byte select one of the 64 channels. Those of its second
-//! byte select a counter of that channel, which an invalidation increments to make L1 entries out of date.
+//! The keyed hashes that identify subjects, sessions, cache keys and tags. They are the same in all simulations. A
+//! `Namer` computes them. A *scope* is the hash of what a revocation applies to, and a *tag* invalidates a group of
+//! cache keys. The upper six bits of a hash's first byte select one of the 64 channels. Those of its second byte select
+//! a counter of that channel, which an invalidation increments to make L1 entries out of date.
 
 use std::sync::OnceLock;
 
 use authmesh_proto::crypto::{KeyRing, Namer, ScopeKind};
 use authmesh_proto::ident::{ChannelId, Digest, EntryName, ScopeId};
 use authmesh_proto::lifetimes;
-use authmesh_proto::marks::element_digest;
-use authmesh_proto::statement::Mark;
+use authmesh_proto::revocations::element_digest;
+use authmesh_proto::statement::Revocation;
 
 pub(crate) const ISSUER: &str = "https://issuer.example";
 
@@ -23,8 +23,8 @@ pub(crate) fn namer() -> &'static Namer {
 }
 
 #[must_use]
-pub(crate) fn mark_digest(mark: &Mark) -> Digest {
-    element_digest(namer(), mark)
+pub(crate) fn revocation_digest(revocation: &Revocation) -> Digest {
+    element_digest(namer(), revocation)
 }
 
 /// The scope of the special entries by which nodes announce the minimum lifetime of revocations.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use authmesh_proto::gossip::{Action, Gossip, GossipConfig, Input, Peer, Registered, Speaks};
 use authmesh_proto::ident::{EntryName, Origin, StatementName};
-use authmesh_proto::marks::Revocations;
+use authmesh_proto::revocations::RevocationTable;
 use authmesh_proto::statement::{Body, KINDS, Statement};
 use authmesh_proto::time::{Moment, Now};
 use authmesh_proto::{announced, wire};
@@ -131,7 +131,7 @@ struct Cluster {
     now: Nanos,
     nodes: Vec<SpreadNode>,
     /// The revocation table of all nodes. It stays empty, because only invalidations are sent.
-    revocations: Revocations,
+    revocations: RevocationTable,
     /// Events by time and order of creation, each with its node.
     queue: BTreeMap<(Nanos, u64), (usize, SpreadEvent)>,
     sequence: u64,
@@ -410,7 +410,7 @@ pub fn measure(nodes: usize, has_redis: bool, loss_per_mille: u64, seed: u64) ->
     let mut cluster = Cluster {
         now: 0,
         nodes: (0..nodes).map(start_node).collect(),
-        revocations: Revocations::new(1),
+        revocations: RevocationTable::new(1),
         queue: BTreeMap::new(),
         sequence: 0,
         rng,

@@ -119,6 +119,11 @@ fn draw_charts(report: &Report, options: &BenchOptions) -> Result<()> {
 }
 
 fn filter_benches<'a>(available: &'a [Bench], filter: Option<&str>) -> Vec<&'a Bench> {
+    let filter = filter.map(|filter| match filter {
+        // Aliases.
+        "marks" => "revocations",
+        _ => filter,
+    });
     available
         .iter()
         .filter(|bench| filter.is_none_or(|filter| bench.name.contains(filter)))

@@ -9,7 +9,7 @@ use authmesh_proto::log::{LogEntry, Payload};
 use authmesh_proto::record::Stored;
 use tokio_stream::StreamExt;
 
-use super::fixture::{channel, commit, entry_name, epoch, invalidation_commit, mark, nonce, revocation_commit};
+use super::fixture::{channel, commit, entry_name, epoch, invalidation_commit, nonce, revocation, revocation_commit};
 use super::log::{read_all, table};
 use super::{ClusterFactory, Peer, TestEnv, checks};
 
@@ -76,7 +76,7 @@ async fn commits_notify_with_the_bytes_of_their_entry(env: TestEnv) {
     for n in 0..4 {
         let request = || match n % 2 {
             0 => invalidation_commit(entry_name(c, n)),
-            _ => revocation_commit(c, &mark(1, n, 1)),
+            _ => revocation_commit(c, &revocation(1, n, 1)),
         };
         let (notification, committed) = expect_notification(&env, &mut notifications, async || {
             let request = request();
@@ -198,14 +198,14 @@ async fn notifications_follow_the_effect_and_the_entry(env: TestEnv) {
         }
         commit.await.expect("the commit does not panic");
 
-        let mark = mark(2, n, 1);
-        let request = revocation_commit(c, &mark);
+        let revocation = revocation(2, n, 1);
+        let request = revocation_commit(c, &revocation);
         let nonce = request.nonce;
         let peer = env.a.clone();
         let commit = tokio::spawn(async move { peer.commit(request).await });
         if wait_for_notification(&env, &mut notifications, nonce).await.is_some() {
             assert!(
-                table(&env.b, c).await.marks.contains(&mark),
+                table(&env.b, c).await.marks.contains(&revocation),
                 "the revocation must be stored before the notification"
             );
         }

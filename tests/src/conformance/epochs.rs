@@ -5,7 +5,7 @@
 use authmesh_proto::ident::{ChannelId, Digest, Epoch, Nonce};
 use authmesh_proto::log::Payload;
 
-use super::fixture::{channel, entry_name, epoch, invalidation_commit, mark, nonce, revocation_commit, root};
+use super::fixture::{channel, entry_name, epoch, invalidation_commit, nonce, revocation, revocation_commit, root};
 use super::log::{assert_chain, read_all, table};
 use super::{ClusterFactory, Peer, TestEnv, checks};
 
@@ -59,9 +59,9 @@ async fn epochs_only_start_after_the_expected_one(env: TestEnv) {
 
 async fn new_epochs_keep_the_log(env: TestEnv) {
     let c = channel(22);
-    let mark = mark(1, 1, 1);
+    let revocation = revocation(1, 1, 1);
     let old = [
-        env.a.commit(revocation_commit(c, &mark)).await.entry,
+        env.a.commit(revocation_commit(c, &revocation)).await.entry,
         env.a.commit(invalidation_commit(entry_name(c, 1))).await.entry,
     ];
     let (started, new, _) = start_epoch(&env.b, c, Some(old[0].head.incarnation)).await;
@@ -75,10 +75,10 @@ async fn new_epochs_keep_the_log(env: TestEnv) {
     let head = entries[2].head;
     assert_eq!((head.incarnation, &entries[2].payload), (new, &Payload::Mint));
     assert!(head.generation >= old[1].head.generation, "generations never decrease");
-    assert_eq!(head.root, root([&mark]), "revocations remain");
+    assert_eq!(head.root, root([&revocation]), "revocations remain");
     assert_eq!(entries[3], after);
     assert_eq!((after.head.incarnation, after.head.generation), (new, head.generation));
-    assert_eq!(table(&env.a, c).await.marks, [mark]);
+    assert_eq!(table(&env.a, c).await.marks, [revocation]);
 
     let (started, ..) = start_epoch(&env.b, c, Some(old[0].head.incarnation)).await;
     assert!(!started, "an outdated epoch is refused");

@@ -1,7 +1,7 @@
 //! Names, commits and values for the suites. All nonces and digests are unique.
 //!
 //! The log has 64 channels. A channel's head describes its newest log entry, and its epoch is a random ID that changes
-//! after a loss of writes. A mark is a stored revocation, and a statement is the payload of a log entry.
+//! after a loss of writes. A statement is the payload of a log entry.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -67,7 +67,7 @@ pub(super) fn invalidation_commit(name: EntryName) -> Commit {
 }
 
 /// Creates a revocation with a unique digest. Of two with the same `hour` and `field`, the higher `rank` is kept.
-pub(super) fn mark(hour: u64, field: u8, rank: u64) -> StoredMark {
+pub(super) fn revocation(hour: u64, field: u8, rank: u64) -> StoredMark {
     StoredMark {
         hour,
         field: [field; 33],
@@ -77,15 +77,15 @@ pub(super) fn mark(hour: u64, field: u8, rank: u64) -> StoredMark {
     }
 }
 
-pub(super) fn revocation_commit(channel: ChannelId, mark: &StoredMark) -> Commit {
-    commit(channel, Effect::Mark(mark.clone()), *b"an encrypted revocation")
+pub(super) fn revocation_commit(channel: ChannelId, revocation: &StoredMark) -> Commit {
+    commit(channel, Effect::Mark(revocation.clone()), *b"an encrypted revocation")
 }
 
 /// The digest of a channel's table: the XOR of the digests of its revocations.
-pub(super) fn root<'a>(marks: impl IntoIterator<Item = &'a StoredMark>) -> Digest {
-    marks
+pub(super) fn root<'a>(revocations: impl IntoIterator<Item = &'a StoredMark>) -> Digest {
+    revocations
         .into_iter()
-        .fold(Digest::EMPTY, |root, mark| root.toggled(mark.digest))
+        .fold(Digest::EMPTY, |root, revocation| root.toggled(revocation.digest))
 }
 
 /// Encodes a cached value for a channel with this head. The store reads only its unencrypted part.

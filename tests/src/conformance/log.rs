@@ -1,15 +1,14 @@
 //! Tests the contract of [`Log`](authmesh::ports::Log), the revocation log.
 //!
-//! Each channel has a log and a table of revocations (marks), whose digest is the root. The table is split into buckets
-//! by the hour in which a revocation expires. A statement is the payload of a log entry, and a drop invalidates a cache
-//! entry.
+//! Each channel has a log and a table of revocations, whose digest is the root. The table is split into buckets by the
+//! hour in which a revocation expires. A statement is the payload of a log entry, and a drop invalidates a cache entry.
 
 use authmesh::ports::{Commit, Committed, Effect, LogSlice, MarkTable, PortError, StoredMark};
 use authmesh_proto::ident::{CHANNELS, ChannelId, Digest, Nonce, Position, StreamId};
 use authmesh_proto::log::{LogEntry, MAX_PAYLOAD, Payload};
-use authmesh_proto::marks::{BUCKETS, Digests};
+use authmesh_proto::revocations::{BUCKETS, Digests};
 
-use super::fixture::{channel, commit, entry_name, invalidation_commit, mark, nonce, revocation_commit, root};
+use super::fixture::{channel, commit, entry_name, invalidation_commit, nonce, revocation, revocation_commit, root};
 use super::{ClusterFactory, Peer, TestEnv, checks, epochs};
 
 /// Runs all checks of the port.
@@ -194,8 +193,8 @@ async fn empty_and_long_statements_are_refused(env: TestEnv) {
     for statement in [vec![], vec![1; MAX_PAYLOAD + 1]] {
         let refused = [
             commit(existing, Effect::Drop(name), statement.clone()),
-            commit(existing, Effect::Mark(mark(1, 1, 1)), statement.clone()),
-            commit(missing, Effect::Mark(mark(1, 1, 1)), statement),
+            commit(existing, Effect::Mark(revocation(1, 1, 1)), statement.clone()),
+            commit(missing, Effect::Mark(revocation(1, 1, 1)), statement),
         ];
         for commit in refused {
             let answer = env.a.log.commit(commit).await;
@@ -272,7 +271,7 @@ async fn drops_only_delete_their_entry(env: TestEnv) {
     env.b.commit(invalidation_commit(dropped)).await;
     assert_eq!(env.a.value(dropped).await, None);
     assert_eq!(env.a.value(kept).await, Some(value));
-    env.b.commit(revocation_commit(c, &mark(1, 1, 1))).await;
+    env.b.commit(revocation_commit(c, &revocation(1, 1, 1))).await;
     assert!(env.a.value(kept).await.is_some(), "revocations do not delete values");
     let refilled = env.a.fill(dropped, "new").await;
     assert_eq!(
@@ -292,8 +291,8 @@ async fn drops_do_not_affect_counters(env: TestEnv) {
 
 /// Commits the revocations in `request`, and asserts that the table then contains exactly `expected`.
 async fn assert_merged(env: &TestEnv, c: ChannelId, request: &[StoredMark], expected: &[&StoredMark]) {
-    for mark in request {
-        let done = env.a.commit(revocation_commit(c, mark)).await;
+    for revocation in request {
+        let done = env.a.commit(revocation_commit(c, revocation)).await;
         let table = table(&env.b, c).await;
         assert_eq!(
             table.head,
@@ -311,27 +310,32 @@ async fn assert_merged(env: &TestEnv, c: ChannelId, request: &[StoredMark], expe
 }
 
 async fn revocations_merge_by_rank_within_hour_and_field(env: TestEnv) {
-    let [low, high, equal, lower] = [mark(10, 1, 5), mark(10, 1, 9), mark(10, 1, 9), mark(10, 1, 8)];
+    let [low, high, equal, lower] = [
+        revocation(10, 1, 5),
+        revocation(10, 1, 9),
+        revocation(10, 1, 9),
+        revocation(10, 1, 8),
+    ];
     assert_merged(&env, channel(10), std::slice::from_ref(&low), &[&low]).await;
     assert_merged(&env, channel(10), std::slice::from_ref(&high), &[&high]).await;
     // With equal ranks, the existing one remains, so repeated commits have no effect.
     assert_merged(&env, channel(10), &[equal, lower, low], &[&high]).await;
-    let greatest = mark(10, 1, u64::MAX);
-    let not_exact_as_f64 = mark(10, 1, (1 << 53) + 1);
+    let greatest = revocation(10, 1, u64::MAX);
+    let not_exact_as_f64 = revocation(10, 1, (1 << 53) + 1);
     assert_merged(
         &env,
         channel(10),
-        &[mark(10, 1, 1 << 53), not_exact_as_f64.clone()],
+        &[revocation(10, 1, 1 << 53), not_exact_as_f64.clone()],
         &[&not_exact_as_f64],
     )
     .await;
     assert_merged(&env, channel(10), std::slice::from_ref(&greatest), &[&greatest]).await;
-    let zero = mark(11, 1, 0);
+    let zero = revocation(11, 1, 0);
     assert_merged(&env, channel(10), std::slice::from_ref(&zero), &[&greatest, &zero]).await;
 }
 
 async fn hours_in_the_same_bucket_are_separate(env: TestEnv) {
-    let (first, later, field) = (mark(40, 1, 5), mark(40 + 32, 1, 3), mark(40, 2, 1));
+    let (first, later, field) = (revocation(40, 1, 5), revocation(40 + 32, 1, 3), revocation(40, 2, 1));
     let request = [later.clone(), first.clone(), field.clone()];
     assert_merged(&env, channel(11), &request, &[&first, &field, &later]).await;
     assert_eq!(
@@ -339,40 +343,44 @@ async fn hours_in_the_same_bucket_are_separate(env: TestEnv) {
         [],
         "channels have separate revocations"
     );
-    let fields: Vec<StoredMark> = (0..=255).map(|n| mark(41, n, 1)).collect();
+    let fields: Vec<StoredMark> = (0..=255).map(|n| revocation(41, n, 1)).collect();
     assert_merged(&env, channel(12), &fields, &fields.iter().collect::<Vec<_>>()).await;
 }
 
 async fn the_root_is_the_digest_of_the_table(env: TestEnv) {
     let c = channel(13);
-    let marks = [mark(1, 1, 1), mark(2, 1, 1), mark(2, 2, 1)];
-    for (n, mark) in marks.iter().enumerate() {
-        let done = env.a.commit(revocation_commit(c, mark)).await;
-        assert_eq!(done.entry.head.root, root(&marks[..=n]));
+    let revocations = [revocation(1, 1, 1), revocation(2, 1, 1), revocation(2, 2, 1)];
+    for (n, revocation) in revocations.iter().enumerate() {
+        let done = env.a.commit(revocation_commit(c, revocation)).await;
+        assert_eq!(done.entry.head.root, root(&revocations[..=n]));
     }
     let dropped = env.a.commit(invalidation_commit(entry_name(c, 1))).await;
-    assert_eq!(dropped.entry.head.root, root(&marks), "drops do not change the root");
-    assert_eq!(env.b.head(c).await.root, root(&marks));
+    assert_eq!(
+        dropped.entry.head.root,
+        root(&revocations),
+        "drops do not change the root"
+    );
+    assert_eq!(env.b.head(c).await.root, root(&revocations));
 }
 
 async fn repeated_revocations_have_no_effect(env: TestEnv) {
     let c = channel(14);
-    let mark = mark(3, 3, 3);
-    let first = env.a.commit(revocation_commit(c, &mark)).await.entry;
-    let again = env.b.commit(revocation_commit(c, &mark)).await.entry;
+    let revocation = revocation(3, 3, 3);
+    let first = env.a.commit(revocation_commit(c, &revocation)).await.entry;
+    let again = env.b.commit(revocation_commit(c, &revocation)).await.entry;
     assert_ne!(first.head.position, again.head.position, "each commit adds an entry");
     assert_eq!(first.head.root, again.head.root);
-    assert_eq!(table(&env.a, c).await.marks, [mark]);
+    assert_eq!(table(&env.a, c).await.marks, [revocation]);
     assert_eq!(read_all(&env.a, c).await, [first, again]);
 }
 
 async fn concurrent_commits_form_one_chain(env: TestEnv) {
     let c = channel(15);
-    let marks: Vec<StoredMark> = (0..40).map(|n| mark(5, n, 1)).collect();
+    let revocations: Vec<StoredMark> = (0..40).map(|n| revocation(5, n, 1)).collect();
     let mut tasks = tokio::task::JoinSet::new();
-    for (n, mark) in marks.iter().enumerate() {
+    for (n, revocation) in revocations.iter().enumerate() {
         let peer = if n % 2 == 0 { env.a.clone() } else { env.b.clone() };
-        let commit = revocation_commit(c, mark);
+        let commit = revocation_commit(c, revocation);
         tasks.spawn(async move { peer.commit(commit).await.entry });
     }
     let mut done = env.before_timeout("40 commits", tasks.join_all()).await;
@@ -384,14 +392,14 @@ async fn concurrent_commits_form_one_chain(env: TestEnv) {
         done.iter()
             .all(|entry| entry.head.incarnation == done[0].head.incarnation)
     );
-    assert_eq!(env.b.head(c).await.root, root(&marks));
+    assert_eq!(env.b.head(c).await.root, root(&revocations));
 }
 
 async fn full_logs_only_lose_their_oldest_entries(env: TestEnv) {
     let Some(cap) = env.abilities.log_cap else { return };
     let c = channel(16);
-    let mark = mark(1, 1, 1);
-    let first = env.a.commit(revocation_commit(c, &mark)).await.entry;
+    let revocation = revocation(1, 1, 1);
+    let first = env.a.commit(revocation_commit(c, &revocation)).await.entry;
     let mut last = first.clone();
     for _ in 0..cap {
         last = env.a.commit(invalidation_commit(entry_name(c, 1))).await.entry;
@@ -412,15 +420,15 @@ async fn full_logs_only_lose_their_oldest_entries(env: TestEnv) {
         "reads start at the oldest remaining entry"
     );
     let table = table(&env.b, c).await;
-    assert_eq!(table.marks, [mark], "revocations must outlive their log entry");
+    assert_eq!(table.marks, [revocation], "revocations must outlive their log entry");
     assert_eq!(last.head.root, root(&table.marks));
 }
 
-fn digests<'a>(marks: impl IntoIterator<Item = &'a StoredMark>) -> Digests {
+fn digests<'a>(revocations: impl IntoIterator<Item = &'a StoredMark>) -> Digests {
     let mut digests = [Digest::EMPTY; BUCKETS];
-    for mark in marks {
-        let digest = &mut digests[bucket(mark.hour)];
-        *digest = digest.toggled(mark.digest);
+    for revocation in revocations {
+        let digest = &mut digests[bucket(revocation.hour)];
+        *digest = digest.toggled(revocation.digest);
     }
     digests
 }
@@ -435,22 +443,29 @@ async fn load(peer: &Peer, channel: ChannelId, known: Option<Digests>) -> MarkTa
         .load(channel, known)
         .await
         .expect("could not load the revocations");
-    table.marks.sort_by_key(|mark| (mark.hour, mark.field));
+    table
+        .marks
+        .sort_by_key(|revocation| (revocation.hour, revocation.field));
     table
 }
 
 async fn loads_omit_known_revocations(env: TestEnv) {
     let c = channel(18);
-    let marks = [mark(1, 1, 1), mark(2, 1, 1), mark(2, 2, 1), mark(34, 1, 1)];
+    let revocations = [
+        revocation(1, 1, 1),
+        revocation(2, 1, 1),
+        revocation(2, 2, 1),
+        revocation(34, 1, 1),
+    ];
     let mut head = None;
-    for mark in &marks {
-        head = Some(env.a.commit(revocation_commit(c, mark)).await.entry.head);
+    for revocation in &revocations {
+        head = Some(env.a.commit(revocation_commit(c, revocation)).await.entry.head);
     }
     let everything = load(&env.b, c, Some([Digest([0xee; 16]); BUCKETS])).await;
-    assert_eq!((everything.head, &everything.marks[..]), (head, &marks[..]));
+    assert_eq!((everything.head, &everything.marks[..]), (head, &revocations[..]));
     assert!((0..BUCKETS).all(|bucket| !everything.same.contains(bucket)));
 
-    let nothing = load(&env.b, c, Some(digests(&marks))).await;
+    let nothing = load(&env.b, c, Some(digests(&revocations))).await;
     assert_eq!((nothing.head, nothing.marks), (head, Vec::new()));
     assert!(
         (0..BUCKETS).all(|bucket| nothing.same.contains(bucket)),
@@ -458,14 +473,14 @@ async fn loads_omit_known_revocations(env: TestEnv) {
     );
 
     // If a revocation of bucket 2 is missing, the response contains the complete bucket.
-    let part = load(&env.b, c, Some(digests(&marks[..3]))).await;
-    assert_eq!(part.marks, marks[1..]);
+    let part = load(&env.b, c, Some(digests(&revocations[..3]))).await;
+    assert_eq!(part.marks, revocations[1..]);
     assert!((0..BUCKETS).all(|bucket| part.same.contains(bucket) == (bucket != 2)));
 
     // A higher rank changes the digest.
-    let greater = mark(1, 1, 9);
+    let greater = revocation(1, 1, 9);
     env.a.commit(revocation_commit(c, &greater)).await;
-    let part = load(&env.b, c, Some(digests(&marks))).await;
+    let part = load(&env.b, c, Some(digests(&revocations))).await;
     assert_eq!(part.marks, [greater]);
 }
 
@@ -474,10 +489,10 @@ const PAST_HOUR: u64 = 1000;
 const FUTURE_HOUR: u64 = PAST_HOUR + 32 * 1_000_000;
 
 /// A commit of a revocation by a client whose clock shows this hour.
-fn revocation_commit_at(channel: ChannelId, mark: &StoredMark, hour: u64) -> Commit {
+fn revocation_commit_at(channel: ChannelId, revocation: &StoredMark, hour: u64) -> Commit {
     Commit {
         now: hour * 3600,
-        ..revocation_commit(channel, mark)
+        ..revocation_commit(channel, revocation)
     }
 }
 
@@ -485,9 +500,13 @@ fn revocation_commit_at(channel: ChannelId, mark: &StoredMark, hour: u64) -> Com
 async fn another_seal_changes_nothing_else(env: TestEnv) {
     let c = channel(27);
     // The first two revocations are in one bucket, and the third is in another.
-    let [first, second, third] = [mark(500_000, 1, 1), mark(500_032, 2, 1), mark(500_001, 3, 1)];
-    for mark in [&first, &second, &third] {
-        env.a.commit(revocation_commit(c, mark)).await;
+    let [first, second, third] = [
+        revocation(500_000, 1, 1),
+        revocation(500_032, 2, 1),
+        revocation(500_001, 3, 1),
+    ];
+    for revocation in [&first, &second, &third] {
+        env.a.commit(revocation_commit(c, revocation)).await;
     }
     let head = env.a.head(c).await;
     let newer = StoredMark {
@@ -496,17 +515,17 @@ async fn another_seal_changes_nothing_else(env: TestEnv) {
         sealed: b"newer".to_vec(),
         ..second.clone()
     };
-    let absent = mark(500_000, 4, 1);
-    let changes = [&first, &newer, &third, &absent].map(|mark| (mark.clone(), b"sealed again".to_vec()));
+    let absent = revocation(500_000, 4, 1);
+    let changes = [&first, &newer, &third, &absent].map(|revocation| (revocation.clone(), b"sealed again".to_vec()));
     let resealed = env.b.log.reseal(c, changes.into()).await;
     resealed.expect("the log answers");
 
-    let again = |mark: &StoredMark| StoredMark {
+    let again = |revocation: &StoredMark| StoredMark {
         sealed: b"sealed again".to_vec(),
-        ..mark.clone()
+        ..revocation.clone()
     };
     let mut expected = [again(&first), second.clone(), again(&third)];
-    expected.sort_by_key(|mark| (mark.hour, mark.field));
+    expected.sort_by_key(|revocation| (revocation.hour, revocation.field));
     let read = table(&env.a, c).await;
     assert_eq!(
         read.marks, expected,
@@ -524,11 +543,11 @@ async fn another_seal_changes_nothing_else(env: TestEnv) {
 
 async fn merges_delete_expired_revocations_of_the_bucket(env: TestEnv) {
     let c = channel(19);
-    let past = [mark(PAST_HOUR, 1, 1), mark(PAST_HOUR + 32, 2, 1)];
-    let other_bucket = mark(PAST_HOUR + 1, 3, 1);
-    let ahead = mark(FUTURE_HOUR, 1, 1);
-    for mark in [&past[0], &past[1], &other_bucket] {
-        env.a.commit(revocation_commit(c, mark)).await;
+    let past = [revocation(PAST_HOUR, 1, 1), revocation(PAST_HOUR + 32, 2, 1)];
+    let other_bucket = revocation(PAST_HOUR + 1, 3, 1);
+    let ahead = revocation(FUTURE_HOUR, 1, 1);
+    for revocation in [&past[0], &past[1], &other_bucket] {
+        env.a.commit(revocation_commit(c, revocation)).await;
     }
     // Revocations are kept for another hour after they expire.
     let soon = revocation_commit_at(c, &ahead, PAST_HOUR + 1);
@@ -560,7 +579,7 @@ async fn merges_delete_expired_revocations_of_the_bucket(env: TestEnv) {
 
 async fn one_fast_clock_cannot_delete_revocations(env: TestEnv) {
     let c = channel(20);
-    let (near, ahead) = (mark(FUTURE_HOUR, 1, 1), mark(FUTURE_HOUR, 2, 1));
+    let (near, ahead) = (revocation(FUTURE_HOUR, 1, 1), revocation(FUTURE_HOUR, 2, 1));
     env.a.commit(revocation_commit(c, &near)).await;
     // The clock of this client is far ahead.
     env.a.commit(revocation_commit_at(c, &ahead, FUTURE_HOUR + 1_000)).await;

@@ -68,7 +68,7 @@ async fn snapshots_preserve_revocations_without_redis() {
     let receipt = nodes[0].revoke(&json!({"token": token, "why": "stolen"})).await;
     assert_eq!(receipt["state"], "committed", "{receipt}");
     for node in &mut nodes {
-        // The other mark is the lifetime that the cluster guarantees.
+        // The other entry is the lifetime that the cluster guarantees.
         log_line(node, "wrote the revocation snapshot marks=2").await;
     }
     // Kill the nodes.

@@ -59,7 +59,7 @@ fn vectors() -> Value {
     let subject = |name_of: &str| name(ScopeKind::Subject, ISSUER, name_of.as_bytes());
     let session = name(ScopeKind::Session, ISSUER, b"s1");
     let expires = NOW + 26 * HOUR;
-    let marks = json!([
+    let revocations = json!([
         [subject("alice"), NOW, expires],
         [subject("J\u{f6}rg \u{1f600}"), NOW, expires],
         [name(ScopeKind::JwtId, ISSUER, b"7"), null, expires],
@@ -102,7 +102,7 @@ fn vectors() -> Value {
     json!({
         "messages": [
             { "key": base64url::encode(namer.scope_key()), "issuers": issuers, "past": NOW - 2 * HOUR },
-            { "marks": marks, "claims": ["/org/a~1b"] },
+            { "marks": revocations, "claims": ["/org/a~1b"] },
             { "lifetimes": [[0, 24 * HOUR]] },
             { "withdrawn": [name(ScopeKind::SigningKey, ISSUER, b"stolen")] },
             { "until": 3000 },

@@ -117,8 +117,8 @@ fn disable(defence: Defence, faults: &Faults, has_broken: &Arc<AtomicBool>) {
 }
 
 /// Rewrites a member's gossip response, so that it reports no revocations. A *statement* is the wire message of a
-/// revocation, a *mark* is its table entry, and `said` is the number of statements that the member has made itself.
-/// `Tell` is the response to a routine poll. `Everything` and `Buckets` are pages of a full sync.
+/// revocation, and `said` is the number of statements that the member has made itself. `Tell` is the response to a
+/// routine poll. `Everything` and `Buckets` are pages of a full sync.
 fn hide_revocations(bytes: &mut Vec<u8>) {
     let Ok(mut answer) = Response::decode(bytes) else {
         return;
@@ -145,9 +145,9 @@ fn hide_revocations(bytes: &mut Vec<u8>) {
             statements.clear();
             differing.clear();
         }
-        Response::Buckets { marks, next } => {
+        Response::Buckets { revocations, next } => {
             *next = None;
-            marks.clear();
+            revocations.clear();
         }
         Response::View { .. } => return,
     }

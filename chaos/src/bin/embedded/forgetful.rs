@@ -6,7 +6,7 @@ use std::sync::Arc;
 use authmesh::ports::{BoxFuture, Commit, Committed, Effect, Log, LogSlice, MarkTable, PortError, StoredMark};
 use authmesh::proto::ident::{ChannelId, EntryName, Epoch, Nonce, Position};
 use authmesh::proto::log::Head;
-use authmesh::proto::marks::Digests;
+use authmesh::proto::revocations::Digests;
 
 /// A commit of a revocation older than this must be a recommit, because the first commit happens at once.
 const RECOMMIT_AGE_SECS: u64 = 3;
@@ -22,9 +22,9 @@ impl<L: Log> Log for ForgetfulLog<L> {
     }
 
     fn commit(&self, mut commit: Commit) -> BoxFuture<'_, Result<Committed, PortError>> {
-        // A mark is a revocation. Its rank is the Unix time up to which it revokes tokens.
-        if let Effect::Mark(mark) = &commit.effect
-            && mark.rank + RECOMMIT_AGE_SECS < commit.now
+        // A revocation's rank is the Unix time up to which it revokes tokens.
+        if let Effect::Mark(revocation) = &commit.effect
+            && revocation.rank + RECOMMIT_AGE_SECS < commit.now
         {
             // Commits the invalidation of a nonexistent cache entry instead. The first six bits of the entry's name
             // select the channel, which must stay the same.

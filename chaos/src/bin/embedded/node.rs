@@ -62,7 +62,6 @@ pub(crate) async fn start(settings: &Settings, clock: Arc<ShiftedClock>) -> Resu
             ..gossip::GossipConfig::default()
         });
     }
-    // `marks` is the section for revocations.
     if let Some(path) = &settings.marks.snapshot {
         builder = builder.snapshot(path);
     }

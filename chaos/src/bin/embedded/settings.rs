@@ -21,7 +21,7 @@ pub(crate) struct Settings {
     pub(crate) redis: Option<Redis>,
     pub(crate) gossip: Option<Gossip>,
     #[serde(default)]
-    pub(crate) marks: Marks,
+    pub(crate) marks: Revocations,
 }
 
 #[derive(Debug, Deserialize)]
@@ -105,7 +105,7 @@ pub(crate) struct Gossip {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Marks {
-    /// The file in which the node saves its revocations (*marks*).
+pub(crate) struct Revocations {
+    /// The file in which the node saves its revocations.
     pub(crate) snapshot: Option<PathBuf>,
 }

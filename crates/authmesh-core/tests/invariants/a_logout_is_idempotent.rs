@@ -58,9 +58,9 @@ async fn roots(cluster: &Cluster) -> Vec<Digest> {
 }
 
 /// Every revocation as the API shows it: its key, its times and its note.
-fn marks(mesh: &AuthMesh) -> Vec<Value> {
+fn revocations(mesh: &AuthMesh) -> Vec<Value> {
     let page = mesh.marks(MarkQuery::default());
-    page.marks.iter().map(|mark| json!(mark)).collect()
+    page.marks.iter().map(|revocation| json!(revocation)).collect()
 }
 
 /// A `sid` ends that session alone. Only a token without one ends all sessions of its `sub`.
@@ -96,7 +96,7 @@ async fn a_replay_changes_nothing() {
     let token = logout_token(&issuer, json!({ "exp": START + 3 * 3600 }));
     let first = a.back_channel_logout(&token).await.unwrap();
     until("b has the revocation", || b.stats().marks == 1).await;
-    let (before, digests, statements) = (marks(&a), roots(&cluster).await, made(&a));
+    let (before, digests, statements) = (revocations(&a), roots(&cluster).await, made(&a));
     assert_eq!((first.not_before, statements), (Some(START), 1));
     assert_eq!(before[0]["at"], START);
     assert_eq!(before[0]["by"], "back-channel logout");
@@ -111,7 +111,7 @@ async fn a_replay_changes_nothing() {
     }
     assert_eq!((made(&a), made(&b)), (statements, 0), "no further statement was made");
     assert_eq!(roots(&cluster).await, digests, "the table has the same digests");
-    assert_eq!((marks(&a), marks(&b)), (before.clone(), before));
+    assert_eq!((revocations(&a), revocations(&b)), (before.clone(), before));
 }
 
 /// A node that lacks the revocation makes it again. It is the same one, so the table does not change.

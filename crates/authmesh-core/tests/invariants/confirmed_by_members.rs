@@ -102,20 +102,23 @@ async fn an_unregistered_node_cannot_confirm_by_redis_alone() {
 #[tokio::test(start_paused = true)]
 async fn no_statement_is_made_that_a_member_does_not_know() {
     const DROP: u16 = 1;
-    const MARK: u16 = 2;
+    const REVOCATION: u16 = 2;
     const NEW: u16 = 5;
     let (place, [a, _b]) = Place::with_sites().await;
-    assert!(a.mesh.may_send(DROP) && a.mesh.may_send(MARK) && !a.mesh.may_send(NEW));
+    assert!(a.mesh.may_send(DROP) && a.mesh.may_send(REVOCATION) && !a.mesh.may_send(NEW));
 
     place.announce_old_member(&a, "0.0.9", vec![DROP]).await;
-    assert!(a.mesh.may_send(DROP) && !a.mesh.may_send(MARK));
+    assert!(a.mesh.may_send(DROP) && !a.mesh.may_send(REVOCATION));
     let refused = a.mesh.revoke(Subject::new(place.issuer.url(), "alice")).await;
-    assert_eq!(refused.unwrap_err(), RevokeError::UnknownKind { kind: MARK });
+    assert_eq!(refused.unwrap_err(), RevokeError::UnknownKind { kind: REVOCATION });
     assert_eq!(a.mesh.stats().marks, 0, "nothing was revoked");
 
     pass(Duration::from_secs(40)).await;
     a.mesh.members().await.unwrap();
-    assert!(a.mesh.may_send(MARK), "its record no longer changes, so it is not live");
+    assert!(
+        a.mesh.may_send(REVOCATION),
+        "its record no longer changes, so it is not live"
+    );
 }
 
 /// Receipts without gossip wait for registered members. That of a former start goes early, and if the start still runs, it

@@ -36,8 +36,8 @@ async fn another_node_repeats_the_revocation_with_its_exception() {
     clock.advance(DELAY);
     until_revoked(&b, &refreshed).await;
     accepted(&b, &kept).await;
-    for marks in [b.marks(MarkQuery::default()).marks, b.newest_marks(10)] {
-        let reasons: Vec<_> = marks.iter().map(|mark| &*mark.why).collect();
+    for revocations in [b.marks(MarkQuery::default()).marks, b.newest_marks(10)] {
+        let reasons: Vec<_> = revocations.iter().map(|revocation| &*revocation.why).collect();
         assert_eq!(reasons, ["laptop stolen"], "reminders are not listed");
     }
 }

@@ -90,8 +90,11 @@ async fn starts(name: &str, keys: &[[u8; 32]], cluster: &Cluster, issuer: &TestI
 async fn is_needed(cluster: &Cluster, key: [u8; 32]) -> bool {
     let id = of(&[key]).key_ids().next();
     for channel in ChannelId::all() {
-        let marks = cluster.load(channel, None).await.unwrap().marks;
-        if marks.iter().any(|mark| key_of(Kind::Mark, &mark.sealed).ok() == id) {
+        let revocations = cluster.load(channel, None).await.unwrap().marks;
+        if revocations
+            .iter()
+            .any(|revocation| key_of(Kind::Revocation, &revocation.sealed).ok() == id)
+        {
             return true;
         }
     }

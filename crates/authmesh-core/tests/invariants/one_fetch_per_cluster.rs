@@ -241,13 +241,13 @@ async fn a_generation_stays_announced_while_its_keys_are_in_use() {
     };
     for hour in 1..=4 {
         pass(Duration::from_secs(3_600)).await;
-        let marks = mesh.marks(announced).marks;
+        let revocations = mesh.marks(announced).marks;
         // A set is refreshed every minute, and trusted for ten.
         let last = place.issuer.now() + 500;
-        let lasts = marks
+        let lasts = revocations
             .iter()
-            .any(|mark| mark.not_before == Some(2) && mark.expires >= last);
-        assert!(lasts, "hour {hour}: {marks:?}");
+            .any(|revocation| revocation.not_before == Some(2) && revocation.expires >= last);
+        assert!(lasts, "hour {hour}: {revocations:?}");
     }
 }
 

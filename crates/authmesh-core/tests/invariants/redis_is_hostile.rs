@@ -250,9 +250,9 @@ async fn a_damaged_table_is_repaired_before_a_node_can_join() {
     a.revoke(Subject::new(issuer.url(), "bob")).await.unwrap();
     let table = async |channel| cluster.load(channel, None).await.unwrap().marks;
     for channel in ChannelId::all() {
-        let marks = table(channel).await;
-        cluster.uproot(channel, &marks);
-        if let Some(first) = marks.first() {
+        let revocations = table(channel).await;
+        cluster.uproot(channel, &revocations);
+        if let Some(first) = revocations.first() {
             let mut altered = first.clone();
             *altered.sealed.last_mut().unwrap() ^= 1;
             cluster.plant(channel, altered);
@@ -275,7 +275,11 @@ async fn a_damaged_table_is_repaired_before_a_node_can_join() {
     until("the table is complete again and the new node is ready", || b.is_ready()).await;
     eventually("the garbage is gone", || async {
         for channel in ChannelId::all() {
-            if table(channel).await.iter().any(|mark| mark.rank == u64::MAX) {
+            if table(channel)
+                .await
+                .iter()
+                .any(|revocation| revocation.rank == u64::MAX)
+            {
                 return false;
             }
         }
@@ -330,7 +334,7 @@ async fn no_secret_leaves_the_process_in_the_clear() {
     let mut held: Vec<Vec<u8>> = calls.iter().flat_map(Call::bytes).map(<[u8]>::to_vec).collect();
     for channel in ChannelId::all() {
         let table = cluster.load(channel, None).await.unwrap();
-        held.extend(table.marks.into_iter().map(|mark| mark.sealed));
+        held.extend(table.marks.into_iter().map(|revocation| revocation.sealed));
     }
     assert!(held.len() > 20, "the test recorded what was sent");
     for needle in SECRETS.into_iter().chain(token.split('.')).chain([issuer.url(), SPACE]) {

@@ -210,12 +210,15 @@ async fn equal_combinations_merge_whichever_value_comes_first() {
         .await
         .unwrap();
     b.mesh.revoke(shop().only(alice())).await.unwrap();
-    let marks = b.mesh.marks(MarkQuery::default()).marks;
-    assert_eq!(marks.len(), 1);
-    assert_eq!((marks[0].kind, marks[0].only_kind), ("subject", Some("client")));
-    assert_eq!(marks[0].id.to_string().parse(), Ok(marks[0].id));
+    let revocations = b.mesh.marks(MarkQuery::default()).marks;
+    assert_eq!(revocations.len(), 1);
+    assert_eq!(
+        (revocations[0].kind, revocations[0].only_kind),
+        ("subject", Some("client"))
+    );
+    assert_eq!(revocations[0].id.to_string().parse(), Ok(revocations[0].id));
     let found = b.mesh.explain_marks(alice()).await.unwrap();
-    assert_eq!(found, marks);
+    assert_eq!(found, revocations);
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use authmesh::proto::ident::{ChannelId, Digest};
-use authmesh::proto::marks::BUCKETS;
 use authmesh::proto::observe::{Element, Question, Reply};
+use authmesh::proto::revocations::BUCKETS;
 use authmesh_testkit as kit;
 
 /// How an answer is altered.

@@ -147,8 +147,8 @@ async fn opaque_tokens_can_be_previewed_explained_and_revoked() {
     assert!(soon("the stream ends", ended).await.unwrap().is_verdict());
     eventually("b has the revocation", || is_revoked(&b, "good")).await;
     let explained = b.verifier().explain("good").await;
-    let mark = explained.revoked.unwrap();
-    assert_eq!((mark.scope, mark.why.as_str()), ("token", "lost laptop"));
+    let revocation = explained.revoked.unwrap();
+    assert_eq!((revocation.scope, revocation.why.as_str()), ("token", "lost laptop"));
     assert_eq!(explained.code, Some("revoked"));
     assert_eq!(b.explain_marks(Token::new("good")).await.unwrap().len(), 1);
     // Only an active token can be revoked.

@@ -1,10 +1,10 @@
 //! One channel of the in-memory cluster: its log, revocation table, L2 values and counters.
 //!
-//! - A *mark* is a revocation. The table has `BUCKETS` *buckets*, and a revocation's expiry hour selects its bucket.
+//! - The table has `BUCKETS` *buckets*, and a revocation's expiry hour selects its bucket.
 //! - A *lease* is the single-flight lock of an L2 entry. A *hold* keeps an entry out of L2 during a database write.
 //! - The log's *head* is its state after the last entry. A channel without a log is `Unborn`.
 //! - The head's *epoch* (`epoch`) changes when writes were lost. A `Mint` entry starts an epoch.
-//! - A commit's *effect* adds a revocation to the table (`Mark`), or deletes an L2 value (`Drop`).
+//! - A commit's *effect* adds a revocation to the table, or deletes an L2 value.
 //! - A `Bare` entry is in the log without its effect. It increments the head's *generation*, as a `Mint` entry does.
 //! - An L2 value is valid only while it has the head's epoch and generation.
 
@@ -14,15 +14,15 @@ use std::time::Duration;
 use authmesh_proto::fill::HoldOutcome;
 use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce, Position};
 use authmesh_proto::log::{Head, LogEntry, Payload};
-use authmesh_proto::marks::{BUCKETS, Buckets, Digests, bucket_of_hour};
 use authmesh_proto::record::{Content, Holder, MAX_HOLDERS, Stored};
+use authmesh_proto::revocations::{BUCKETS, Buckets, Digests, bucket_of_hour};
 use authmesh_proto::time::Moment;
 
 use super::values::Values;
 use crate::ports::{Effect, LeaseOutcome, LogSlice, MarkTable, StoredMark};
 
 /// Identifies a revocation in the table: its expiry hour, and an encoding of what it revokes (`field`).
-type MarkId = (u64, [u8; 33]);
+type ElementId = (u64, [u8; 33]);
 
 fn encode_value(head: Head, content: Content) -> Vec<u8> {
     Stored {
@@ -42,7 +42,7 @@ const fn millis(at: Moment) -> u64 {
 enum Undo {
     Nothing,
     /// The revocation that the entry replaced; `None` if it added a new one.
-    Mark(MarkId, Option<StoredMark>),
+    Revocation(ElementId, Option<StoredMark>),
     /// The L2 value that the entry deleted, with its expiry.
     Value(EntryName, Vec<u8>, Moment),
 }
@@ -50,10 +50,10 @@ enum Undo {
 #[derive(Default)]
 pub(super) struct Channel {
     log: VecDeque<LogEntry>,
-    marks: BTreeMap<MarkId, StoredMark>,
+    revocations: BTreeMap<ElementId, StoredMark>,
     /// One element for each entry of `log`.
     undo: VecDeque<Undo>,
-    /// The XOR (`toggled`) of the digests of all `marks`. Nodes compare it with their own to detect losses.
+    /// The XOR (`toggled`) of the digests of all `revocations`. Nodes compare it with their own to detect losses.
     root: Digest,
     pub(super) values: Values,
     /// Whether the channel belongs to a node without a cluster. There is no failover to simulate, and the node already
@@ -83,9 +83,9 @@ impl Channel {
                 _ => Undo::Nothing,
             },
             Effect::Mark(_) if self.is_single_node => Undo::Nothing,
-            Effect::Mark(mark) => {
-                let hour = mark.hour;
-                let undo = self.merge(mark);
+            Effect::Mark(revocation) => {
+                let hour = revocation.hour;
+                let undo = self.merge(revocation);
                 self.remove_expired(hour, expired_before);
                 undo
             }
@@ -93,19 +93,23 @@ impl Channel {
         self.undo.push_back(undo);
     }
 
-    /// Adds a revocation, unless the table has one with the same [`MarkId`] and an equal or later cutoff time (`rank`).
-    fn merge(&mut self, mark: StoredMark) -> Undo {
-        let id = (mark.hour, mark.field);
-        let previous = self.marks.get(&id).cloned();
-        if previous.as_ref().is_some_and(|existing| existing.rank >= mark.rank) {
+    /// Adds a revocation, unless the table has one with the same [`ElementId`] and an equal or later cutoff time
+    /// (`rank`).
+    fn merge(&mut self, revocation: StoredMark) -> Undo {
+        let id = (revocation.hour, revocation.field);
+        let previous = self.revocations.get(&id).cloned();
+        if previous
+            .as_ref()
+            .is_some_and(|existing| existing.rank >= revocation.rank)
+        {
             return Undo::Nothing;
         }
         if let Some(existing) = &previous {
             self.root = self.root.toggled(existing.digest);
         }
-        self.root = self.root.toggled(mark.digest);
-        self.marks.insert(id, mark);
-        Undo::Mark(id, previous)
+        self.root = self.root.toggled(revocation.digest);
+        self.revocations.insert(id, revocation);
+        Undo::Revocation(id, previous)
     }
 
     /// Appends an entry. `first_epoch` is used only if the log is empty. `cap` is the log's maximum length.
@@ -132,7 +136,7 @@ impl Channel {
 
     pub(super) fn start_epoch(&mut self, channel: ChannelId, position: Position, epoch: Epoch, cap: usize) -> LogEntry {
         let previous = self.head();
-        let digests = self.marks.values().map(|mark| mark.digest);
+        let digests = self.revocations.values().map(|revocation| revocation.digest);
         self.root = digests.fold(Digest::EMPTY, Digest::toggled);
         let head = Head {
             incarnation: epoch,
@@ -170,13 +174,13 @@ impl Channel {
                 Undo::Value(name, value, until) => {
                     self.values.insert(name, (value, until));
                 }
-                Undo::Mark(id, previous) => {
-                    if let Some(lost) = self.marks.remove(&id) {
+                Undo::Revocation(id, previous) => {
+                    if let Some(lost) = self.revocations.remove(&id) {
                         self.root = self.root.toggled(lost.digest);
                     }
                     if let Some(previous) = previous {
                         self.root = self.root.toggled(previous.digest);
-                        self.marks.insert(id, previous);
+                        self.revocations.insert(id, previous);
                     }
                 }
             }
@@ -213,9 +217,9 @@ impl Channel {
             return self.single_node_table(known);
         }
         let mut digests = [Digest::EMPTY; BUCKETS];
-        for mark in self.marks.values() {
-            let digest = &mut digests[bucket_of_hour(mark.hour)];
-            *digest = digest.toggled(mark.digest);
+        for revocation in self.revocations.values() {
+            let digest = &mut digests[bucket_of_hour(revocation.hour)];
+            *digest = digest.toggled(revocation.digest);
         }
         let mut same_buckets = Buckets::NONE;
         for (bucket, known) in known.into_iter().flatten().enumerate() {
@@ -223,14 +227,14 @@ impl Channel {
                 same_buckets.add(bucket);
             }
         }
-        let marks = self
-            .marks
+        let revocations = self
+            .revocations
             .values()
-            .filter(|mark| !same_buckets.contains(bucket_of_hour(mark.hour)));
+            .filter(|revocation| !same_buckets.contains(bucket_of_hour(revocation.hour)));
         let is_bare = |entry: &&LogEntry| matches!(entry.payload, Payload::Bare(_));
         MarkTable {
             head: self.head(),
-            marks: marks.cloned().collect(),
+            marks: revocations.cloned().collect(),
             same: same_buckets,
             bare: self.log.iter().filter(is_bare).cloned().collect(),
         }
@@ -238,20 +242,20 @@ impl Channel {
 
     /// Removes these revocations, except those that have changed since the caller read them. As in Redis, `root` is
     /// corrected only by the next epoch.
-    pub(super) fn purge(&mut self, marks: &[StoredMark]) {
-        for mark in marks {
-            let id = (mark.hour, mark.field);
-            if self.marks.get(&id) == Some(mark) {
-                self.marks.remove(&id);
+    pub(super) fn purge(&mut self, revocations: &[StoredMark]) {
+        for revocation in revocations {
+            let id = (revocation.hour, revocation.field);
+            if self.revocations.get(&id) == Some(revocation) {
+                self.revocations.remove(&id);
             }
         }
     }
 
     /// Replaces the ciphertext of these revocations, except those that have changed since the caller read them.
-    pub(super) fn reseal(&mut self, marks: Vec<(StoredMark, Vec<u8>)>) {
-        for (mark, sealed) in marks {
-            if let Some(existing) = self.marks.get_mut(&(mark.hour, mark.field))
-                && *existing == mark
+    pub(super) fn reseal(&mut self, revocations: Vec<(StoredMark, Vec<u8>)>) {
+        for (revocation, sealed) in revocations {
+            if let Some(existing) = self.revocations.get_mut(&(revocation.hour, revocation.field))
+                && *existing == revocation
             {
                 existing.sealed = sealed;
             }
@@ -259,20 +263,20 @@ impl Channel {
     }
 
     /// Inserts a revocation without a log entry, and without updating `root`.
-    pub(super) fn insert_unchecked(&mut self, mark: StoredMark) {
-        self.marks.insert((mark.hour, mark.field), mark);
+    pub(super) fn insert_unchecked(&mut self, revocation: StoredMark) {
+        self.revocations.insert((revocation.hour, revocation.field), revocation);
     }
 
     /// Removes the expired revocations in the bucket of `hour`.
     fn remove_expired(&mut self, hour: u64, expired_before: u64) {
         // The table is ordered by hour, so this does not scan the whole channel.
-        let expired_ids = self.marks.range(..(expired_before, [0; 33])).map(|(id, _)| *id);
-        let expired_ids: Vec<MarkId> = expired_ids
+        let expired_ids = self.revocations.range(..(expired_before, [0; 33])).map(|(id, _)| *id);
+        let expired_ids: Vec<ElementId> = expired_ids
             .filter(|(expiry, _)| bucket_of_hour(*expiry) == bucket_of_hour(hour))
             .collect();
         for id in expired_ids {
-            if let Some(mark) = self.marks.remove(&id) {
-                self.root = self.root.toggled(mark.digest);
+            if let Some(revocation) = self.revocations.remove(&id) {
+                self.root = self.root.toggled(revocation.digest);
             }
         }
     }

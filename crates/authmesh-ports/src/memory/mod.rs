@@ -4,10 +4,10 @@
 //! members. It stores the same encrypted (*sealed*) bytes, and can simulate the failures of Redis. [`Hub`] is the
 //! network between the nodes. [`ports`](crate::ports) documents each method.
 //!
-//! A *statement* carries a revocation (*mark*) or an invalidation. A *lease* here is the single-flight lock of an L2
-//! entry, and a *hold* keeps an entry out of L2 while its source is written. A log's *epoch* (`incarnation`) is a
-//! random ID, which `mint` replaces after lost writes. A log's *head* is its last entry, an *element* is a stored
-//! revocation, a *name* is a hashed cache key, and an `Origin` is the ID of a running node.
+//! A *statement* carries a revocation or an invalidation. A *lease* here is the single-flight lock of an L2 entry, and
+//! a *hold* keeps an entry out of L2 while its source is written. A log's *epoch* (`incarnation`) is a random ID, which
+//! `mint` replaces after lost writes. A log's *head* is its last entry, an *element* is a stored revocation, a *name*
+//! is a hashed cache key, and an `Origin` is the ID of a running node.
 
 mod channel;
 mod fixed;
@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Epoch, Nonce, Origin, Position, StreamId};
 use authmesh_proto::log::{Head, LogEntry, MAX_PAYLOAD, Payload};
-use authmesh_proto::marks::Digests;
+use authmesh_proto::revocations::Digests;
 use authmesh_proto::time::Moment;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{broadcast, watch};

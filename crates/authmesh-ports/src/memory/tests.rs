@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::*;
 use crate::ports::{Effect, StoredMark};
 use authmesh_proto::ident::Digest;
-use authmesh_proto::marks::BUCKETS;
+use authmesh_proto::revocations::BUCKETS;
 
 const TTL: Duration = Duration::from_secs(60);
 
@@ -60,10 +60,10 @@ async fn lost_entries_are_undone() {
 }
 
 #[tokio::test]
-async fn losing_a_mark_restores_the_table_and_its_root() {
+async fn losing_a_revocation_restores_the_table_and_its_root() {
     let cluster = Cluster::new();
     let channel = name(0).slot().channel;
-    let mark = |rank: u64, digest: u8| Commit {
+    let revocation = |rank: u64, digest: u8| Commit {
         effect: Effect::Mark(StoredMark {
             hour: 1,
             field: [0; 33],
@@ -73,9 +73,9 @@ async fn losing_a_mark_restores_the_table_and_its_root() {
         }),
         ..drop_of(name(0), digest)
     };
-    cluster.commit(mark(1, 1)).await.unwrap();
+    cluster.commit(revocation(1, 1)).await.unwrap();
     let before = cluster.load(channel, None).await.unwrap();
-    cluster.commit(mark(2, 2)).await.unwrap();
+    cluster.commit(revocation(2, 2)).await.unwrap();
     assert_ne!(cluster.load(channel, None).await.unwrap().marks, before.marks);
     cluster.lose_newest(channel, 1);
     let after = cluster.load(channel, None).await.unwrap();
@@ -91,7 +91,7 @@ async fn a_single_node_has_no_second_copy_of_its_revocations() {
     let cluster = Cluster::of_one_node(Arc::new(SystemClock), || 0);
     let channel = name(0).slot().channel;
     for n in 0..1000 {
-        let mark = StoredMark {
+        let revocation = StoredMark {
             hour: u64::from(u32::MAX),
             field: [u8::try_from(n % 250).unwrap(); 33],
             rank: n,
@@ -99,7 +99,7 @@ async fn a_single_node_has_no_second_copy_of_its_revocations() {
             sealed: vec![0; 100],
         };
         let commit = Commit {
-            effect: Effect::Mark(mark),
+            effect: Effect::Mark(revocation),
             ..drop_of(name(0), 1)
         };
         cluster.commit(commit).await.unwrap();

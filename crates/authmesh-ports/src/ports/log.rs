@@ -1,17 +1,17 @@
 //! The revocation log, which orders statements for all nodes, and the revocation table beside it.
 //!
-//! A *statement* is the wire message of a revocation or a cache invalidation. A *mark* is a revocation in the table,
-//! which is split into *buckets* by expiry hour. The *head* is the state of a log after its last entry. A log gets a
-//! new random *epoch* when Redis has lost writes. A *bare* (log-only) entry has no effect on the table; it raises the
-//! *L2 generation*, which invalidates all L2 values of the channel. An *element* is a stored mark, and the *root
-//! digest* is the checksum of all elements of a channel.
+//! A *statement* is the wire message of a revocation or a cache invalidation. The table of revocations is split into
+//! *buckets* by expiry hour. The *head* is the state of a log after its last entry. A log gets a new random *epoch*
+//! when Redis has lost writes. A *bare* (log-only) entry has no effect on the table; it raises the *L2 generation*,
+//! which invalidates all L2 values of the channel. An *element* is a stored revocation, and the *root digest* is the
+//! checksum of all elements of a channel.
 
 use std::fmt;
 
 use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce, Position};
 use authmesh_proto::log::{Head, LogEntry};
-pub use authmesh_proto::marks::StoredMark;
-use authmesh_proto::marks::{Buckets, Digests};
+pub use authmesh_proto::revocations::StoredMark;
+use authmesh_proto::revocations::{Buckets, Digests};
 use authmesh_proto::time::Unix;
 
 use super::{BoxFuture, PortError};

@@ -44,7 +44,7 @@ pub use authmesh_proto::fill::{HoldOutcome, LeaseOutcome};
 pub use authmesh_proto::gossip::Seeds as GossipSeeds;
 pub use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce, Origin, Position};
 pub use authmesh_proto::log::{Head, LogEntry};
-pub use authmesh_proto::marks::{Buckets, Digests};
+pub use authmesh_proto::revocations::{Buckets, Digests};
 pub use authmesh_proto::time::{Moment, Now, Unix};
 pub use bus::{Bus, BusEvent, BusStream};
 pub use clock::{Clock, Entropy};

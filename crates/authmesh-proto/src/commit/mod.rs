@@ -614,10 +614,11 @@ impl Voids {
     /// `None`: the statement invalidates nothing in L2.
     #[must_use]
     pub fn of(body: &Body) -> Option<Self> {
-        // `Drop` is a key invalidation. `Mark` is a revocation, or a tag invalidation.
         match body {
             Body::Drop(name) => Some(Self::Entry(*name)),
-            Body::Mark(mark) => (mark.kind == ScopeKind::Tag).then_some(Self::Tag(mark.key.scope)),
+            Body::Revocation(revocation) => {
+                (revocation.kind == ScopeKind::Tag).then_some(Self::Tag(revocation.key.scope))
+            }
         }
     }
 }

@@ -37,7 +37,7 @@ pub enum Kind {
     /// The message that carries a revocation or a cache invalidation in a channel's log.
     Statement = 1,
     /// A revocation in a channel's revocation table.
-    Mark = 2,
+    Revocation = 2,
     /// A record in L2: the value of a cache entry.
     Record = 3,
     /// A node's registration: the record in Redis that lists it as a member of the cluster.
@@ -56,7 +56,7 @@ pub enum Kind {
 
 const KINDS: [Kind; 9] = [
     Kind::Statement,
-    Kind::Mark,
+    Kind::Revocation,
     Kind::Record,
     Kind::Member,
     Kind::KeySet,
@@ -69,7 +69,7 @@ const KINDS: [Kind; 9] = [
 impl Kind {
     /// `VERSION` is wire version 1. `EXTENDED` is version 2, for the revocations that version 1 cannot express.
     const fn supports_version(self, version: u8) -> bool {
-        version == VERSION || (version == EXTENDED && matches!(self, Self::Mark | Self::Snapshot))
+        version == VERSION || (version == EXTENDED && matches!(self, Self::Revocation | Self::Snapshot))
     }
 }
 

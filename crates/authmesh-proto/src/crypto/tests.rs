@@ -20,7 +20,10 @@ fn a_value_opens_only_where_it_was_sealed() {
     assert!(!sealed.windows(6).any(|w| w == b"secret"));
 
     assert_eq!(sealer.open(Kind::Statement, &place(4), &sealed), Err(OpenError::Forged));
-    assert_eq!(sealer.open(Kind::Mark, &place(3), &sealed), Err(OpenError::Kind(1)));
+    assert_eq!(
+        sealer.open(Kind::Revocation, &place(3), &sealed),
+        Err(OpenError::Kind(1))
+    );
     let other = Sealer::new(&ring(1, &[]), "billing");
     assert_eq!(other.open(Kind::Statement, &place(3), &sealed), Err(OpenError::Forged));
     for at in 0..sealed.len() {
@@ -38,11 +41,11 @@ fn a_value_opens_only_where_it_was_sealed() {
 fn the_first_key_seals_and_every_key_opens() {
     let old = Sealer::new(&ring(1, &[]), "c");
     let rotated = Sealer::new(&ring(2, &[1]), "c");
-    let sealed_before = old.seal(Kind::Mark, &place(0), [1; 24], b"m");
-    assert_eq!(rotated.open(Kind::Mark, &place(0), &sealed_before).unwrap(), b"m");
-    let sealed_after = rotated.seal(Kind::Mark, &place(0), [2; 24], b"m");
+    let sealed_before = old.seal(Kind::Revocation, &place(0), [1; 24], b"m");
+    assert_eq!(rotated.open(Kind::Revocation, &place(0), &sealed_before).unwrap(), b"m");
+    let sealed_after = rotated.seal(Kind::Revocation, &place(0), [2; 24], b"m");
     assert!(matches!(
-        old.open(Kind::Mark, &place(0), &sealed_after),
+        old.open(Kind::Revocation, &place(0), &sealed_after),
         Err(OpenError::UnknownKey(_))
     ));
 }
@@ -50,11 +53,14 @@ fn the_first_key_seals_and_every_key_opens() {
 #[test]
 fn an_envelope_names_its_key_kind_and_version() {
     let sealer = Sealer::new(&ring(1, &[]), "c").with_ring(&ring(2, &[1]));
-    let sealed = sealer.seal(Kind::Mark, &place(0), [1; 24], b"m");
-    assert_eq!(key_of(Kind::Mark, &sealed), Ok(ring(2, &[]).key_ids().next().unwrap()));
+    let sealed = sealer.seal(Kind::Revocation, &place(0), [1; 24], b"m");
+    assert_eq!(
+        key_of(Kind::Revocation, &sealed),
+        Ok(ring(2, &[]).key_ids().next().unwrap())
+    );
     assert_eq!(key_of(Kind::Record, &sealed), Err(OpenError::Kind(2)));
-    assert_eq!(key_of(Kind::Mark, &sealed[..20]), Err(OpenError::Truncated));
-    assert_eq!(key_of(Kind::Mark, &[9; 60]), Err(OpenError::Version(9)));
+    assert_eq!(key_of(Kind::Revocation, &sealed[..20]), Err(OpenError::Truncated));
+    assert_eq!(key_of(Kind::Revocation, &[9; 60]), Err(OpenError::Version(9)));
 }
 
 #[test]

@@ -516,7 +516,7 @@ impl Follower {
                 return false;
             }
             OpenedPayload::LogOnly(statement) => {
-                if matches!(statement.body, Body::Mark(_)) {
+                if matches!(statement.body, Body::Revocation(_)) {
                     // The revocation is in the log, but not in the table (*unmerged*), as its hash slot was migrating.
                     // Its sender may die before it retries, so a later reload finds and commits what the table lacks.
                     self.channels[id.index()].schedule_reload(now.plus(self.config.mint_period));

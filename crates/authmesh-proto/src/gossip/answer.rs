@@ -1,6 +1,6 @@
 //! Responds to the gossip requests of other members. `limit` is always the maximum size of the response, in bytes.
 //!
-//! - A *statement* carries one revocation (*mark*) or invalidation. Its *origin* is the run of the node that made it.
+//! - A *statement* carries one revocation or invalidation. Its *origin* is the run of the node that made it.
 //! - A statement's `name` is its ID, which includes its *counter*: a sequence number within its origin and channel.
 //! - A *change* is anything that this node has applied, and a *version* is the sequence number of a change.
 //! - A *bucket* is a part of the revocation table with its own digest.
@@ -17,8 +17,8 @@ use super::message::{
 use super::round::LENGTH_BYTES;
 use super::{Action, Event, Gossip};
 use crate::ident::{CHANNELS, ChannelId, Digest, Origin, StatementName};
-use crate::marks::{BUCKETS, Revocations};
-use crate::statement::{Mark, MarkKey};
+use crate::revocations::{BUCKETS, RevocationTable};
+use crate::statement::{Revocation, RevocationKey};
 use crate::time::Now;
 
 const MAX_BUCKETS: usize = CHANNELS * BUCKETS;
@@ -26,7 +26,7 @@ const MAX_CHANGE_BYTES: usize = 28;
 /// The size of a response without its statements and per-member data.
 const RESPONSE_OVERHEAD_BYTES: usize = 120;
 /// The most revocations in one page. Each takes at most 640 bytes, of which up to 512 are its author and reason.
-const MAX_PAGE_MARKS: usize = PAGE_BYTES / 640;
+const MAX_PAGE_REVOCATIONS: usize = PAGE_BYTES / 640;
 
 impl Gossip {
     pub(super) fn on_request(
@@ -36,7 +36,7 @@ impl Gossip {
         from: &Peer,
         request: &[u8],
         limit: usize,
-        marks: &Revocations,
+        revocations: &RevocationTable,
     ) {
         let Ok(request) = Request::decode(request) else {
             // `Action::Tell` reports an event to the operator. It is unrelated to the response `Tell`.
@@ -54,8 +54,8 @@ impl Gossip {
                 counters,
                 digests,
                 after,
-            } => self.answer_full_sync(now, from.origin, &counters, &digests, after, limit, marks),
-            Request::Buckets { buckets, after } => self.answer_buckets(&buckets, after, marks),
+            } => self.answer_full_sync(now, from.origin, &counters, &digests, after, limit, revocations),
+            Request::Buckets { buckets, after } => self.answer_buckets(&buckets, after, revocations),
             Request::View => {
                 let (members, gone) = self.view.members_and_gone(self.me.clone());
                 Response::View { members, gone }
@@ -207,7 +207,7 @@ impl Gossip {
         digests: &[Digest],
         after: Option<Name>,
         limit: usize,
-        marks: &Revocations,
+        revocations: &RevocationTable,
     ) -> Response {
         let applied = RequesterCounters::new(counters);
         let mut space = limit.min(PAGE_BYTES).saturating_sub(RESPONSE_OVERHEAD_BYTES);
@@ -216,7 +216,7 @@ impl Gossip {
         if is_first_page {
             my_counters = self.recent.counters();
             for channel in ChannelId::all() {
-                for (bucket, digest) in marks.digests(channel).into_iter().enumerate() {
+                for (bucket, digest) in revocations.digests(channel).into_iter().enumerate() {
                     if digests.get(channel.index() * BUCKETS + bucket) != Some(&digest) {
                         differing.push((channel.number(), bucket as u8));
                     }
@@ -252,29 +252,34 @@ impl Gossip {
     /// One page of the revocations in the requested buckets, each given as (channel, bucket, the requester's digest).
     /// `after` is the last revocation of the previous page, and applies only to the first bucket. The response's `next`
     /// is the index in `buckets` at which to continue, and the `after` for that request.
-    fn answer_buckets(&self, buckets: &[(u8, u8, Digest)], after: Option<MarkKey>, marks: &Revocations) -> Response {
+    fn answer_buckets(
+        &self,
+        buckets: &[(u8, u8, Digest)],
+        after: Option<RevocationKey>,
+        revocations: &RevocationTable,
+    ) -> Response {
         let (mut page, mut after) = (Vec::new(), after);
         for (index, (channel, number, digest)) in buckets.iter().enumerate().take(MAX_BUCKETS) {
             let Some((channel, number)) = parse_bucket(*channel, *number) else {
                 continue;
             };
-            if marks.digests(channel)[number] == *digest {
+            if revocations.digests(channel)[number] == *digest {
                 after = None;
                 continue;
             }
-            for mark in marks.of_bucket(channel, number, after.take()) {
-                if page.len() >= MAX_PAGE_MARKS {
-                    let last = page.last().map(|mark: &Mark| mark.key);
+            for revocation in revocations.of_bucket(channel, number, after.take()) {
+                if page.len() >= MAX_PAGE_REVOCATIONS {
+                    let last = page.last().map(|revocation: &Revocation| revocation.key);
                     return Response::Buckets {
-                        marks: page,
+                        revocations: page,
                         next: Some((index as u32, last)),
                     };
                 }
-                page.push(mark);
+                page.push(revocation);
             }
         }
         Response::Buckets {
-            marks: page,
+            revocations: page,
             next: None,
         }
     }

@@ -146,7 +146,7 @@ impl View {
             loaded,
             // The model checker never starts a node that knows of earlier revocations.
             awaits_cluster: _,
-            has_stored_marks: _,
+            has_stored_revocations: _,
             newest_proof,
             own_proof,
             registered_at,

@@ -2,7 +2,7 @@
 //! applied: its *claim* (unrelated to JWT claims). This node fetches what it lacks over TCP (a *pull*). The claim then
 //! becomes *evidence*, which renews the lease: this node has everything that the member had when it was polled.
 //!
-//! - A *statement* carries one revocation (*mark*) or cache invalidation.
+//! - A *statement* carries one revocation or cache invalidation.
 //! - An *origin* identifies one *run* of a node, from its start to its exit. A *view* is a node's set of members.
 //! - A member numbers the *changes* that it applies, and its *version* is the newest of those numbers.
 //! - A *full sync* compares the *counters* (which statements of each origin are applied) and all *buckets* (parts) of
@@ -18,8 +18,8 @@ use super::message::{Change, Counted, Name, Request, Response, State, Tell, pars
 use super::view::View;
 use super::{Action, Event, Gossip};
 use crate::ident::{CHANNELS, ChannelId, Digest, Origin, StatementName};
-use crate::marks::{BUCKETS, Revocations};
-use crate::statement::MarkKey;
+use crate::revocations::{BUCKETS, RevocationTable};
+use crate::statement::RevocationKey;
 use crate::time::{Moment, Now};
 
 /// How many statements a member can plausibly have made since it sent its response. If this node has counted more than
@@ -71,12 +71,18 @@ pub(super) enum PullStep {
 
 impl Gossip {
     /// `exchange` is the ID of the request. `response` is `None` if the request failed.
-    pub(super) fn on_response(&mut self, now: Now, exchange: u64, response: Option<&[u8]>, marks: &Revocations) {
+    pub(super) fn on_response(
+        &mut self,
+        now: Now,
+        exchange: u64,
+        response: Option<&[u8]>,
+        revocations: &RevocationTable,
+    ) {
         if let Some((from, sent_at, to_confirm)) = self.polls.remove(&exchange) {
             match response.map(Response::decode) {
                 Some(Ok(Response::Tell(tell))) => {
                     self.note_push_answered(exchange);
-                    self.on_poll_response(now, from, sent_at, &to_confirm, tell, marks);
+                    self.on_poll_response(now, from, sent_at, &to_confirm, tell, revocations);
                 }
                 Some(_) => self.actions.push_back(Action::Tell(Event::Malformed(from))),
                 None => {}
@@ -87,7 +93,7 @@ impl Gossip {
                 member.tcp_request = None;
             }
             match response.map(Response::decode) {
-                Some(Ok(response)) => self.on_pull_response(now, pending, response, marks),
+                Some(Ok(response)) => self.on_pull_response(now, pending, response, revocations),
                 Some(Err(_)) => self.actions.push_back(Action::Tell(Event::Malformed(from))),
                 None => {}
             }
@@ -147,7 +153,7 @@ impl Gossip {
         sent_at: Moment,
         to_confirm: &[StatementName],
         tell: Tell,
-        marks: &Revocations,
+        revocations: &RevocationTable,
     ) {
         let all_applied = self.receive_all(now, Some(from), &tell.statements);
         // A response from a later run at the same address proves nothing about the polled run.
@@ -202,12 +208,12 @@ impl Gossip {
         // An older release does not list the revocations that it loaded from its snapshot as changes. So the changes
         // suffice only after a full sync, or once this node has `loaded` the cluster's revocations.
         if has_all_changes && (has_full_sync || self.view.loaded) {
-            self.finish_pull(now, pending, marks);
+            self.finish_pull(now, pending, revocations);
         } else if self.is_calm() && !to_confirm.is_empty() {
             // The node is in slow (*calm*) polling, and polled every member only to deliver new statements. It does not
             // pull from all of them at once: its routine polls catch up later.
         } else if since == 0 && !has_full_sync {
-            self.full_sync(now.boot, pending, None, marks);
+            self.full_sync(now.boot, pending, None, revocations);
         } else {
             self.pull_changes(pending, since);
         }
@@ -219,7 +225,7 @@ impl Gossip {
         for change in changes {
             match change {
                 Change::Statement(name) => all_applied &= name.parse().is_some_and(|name| self.recent.contains(&name)),
-                Change::Marks { channel, bucket } => buckets.push((*channel, *bucket)),
+                Change::Revocations { channel, bucket } => buckets.push((*channel, *bucket)),
                 // The member has invalidated all cache entries of the channel. `BumpChannel` does so in this L1.
                 Change::Void { channel, id } => {
                     if let Some(channel) = ChannelId::new(*channel)
@@ -240,14 +246,16 @@ impl Gossip {
         now: Moment,
         mut pending: PendingPull,
         after: Option<(Vec<Counted>, Name)>,
-        marks: &Revocations,
+        revocations: &RevocationTable,
     ) {
         let (baseline, after) = match after {
             Some((baseline, after)) => (baseline, Some(after)),
             None => (self.recent.counters(), None),
         };
         let digests = match after {
-            None => ChannelId::all().flat_map(|channel| marks.digests(channel)).collect(),
+            None => ChannelId::all()
+                .flat_map(|channel| revocations.digests(channel))
+                .collect(),
             Some(_) => Vec::new(),
         };
         let request = Request::Everything {
@@ -259,7 +267,13 @@ impl Gossip {
         self.start_pull(pending, &request);
     }
 
-    fn on_pull_response(&mut self, now: Now, mut pending: PendingPull, response: Response, marks: &Revocations) {
+    fn on_pull_response(
+        &mut self,
+        now: Now,
+        mut pending: PendingPull,
+        response: Response,
+        revocations: &RevocationTable,
+    ) {
         let from = pending.from;
         match (core::mem::replace(&mut pending.step, PullStep::View), response) {
             (PullStep::View, Response::View { members, gone }) => {
@@ -293,7 +307,7 @@ impl Gossip {
                 },
             ) => {
                 let Some(changes) = changes else {
-                    self.full_sync(now.boot, pending, None, marks);
+                    self.full_sync(now.boot, pending, None, revocations);
                     return;
                 };
                 let all_applied = self.receive_all(now, Some(from), &statements);
@@ -301,7 +315,7 @@ impl Gossip {
                     // Either the member no longer keeps a statement that it lists, or this node has rejected one. A
                     // full sync helps only in the first case.
                     if all_applied {
-                        self.full_sync(now.boot, pending, None, marks);
+                        self.full_sync(now.boot, pending, None, revocations);
                     }
                     return;
                 }
@@ -310,7 +324,7 @@ impl Gossip {
                 if reached < target && reached > since {
                     self.pull_changes(pending, reached);
                 } else if reached >= target {
-                    self.finish_pull(now, pending, marks);
+                    self.finish_pull(now, pending, revocations);
                 }
             }
             (
@@ -345,19 +359,25 @@ impl Gossip {
                     }
                 }
                 match next {
-                    Some(next) => self.full_sync(now.boot, pending, Some((baseline, next)), marks),
-                    None => self.finish_pull(now, pending, marks),
+                    Some(next) => self.full_sync(now.boot, pending, Some((baseline, next)), revocations),
+                    None => self.finish_pull(now, pending, revocations),
                 }
             }
-            (PullStep::Buckets { requested }, Response::Buckets { marks: new_marks, next }) => {
-                self.view.has_stored_marks |= !new_marks.is_empty();
-                self.actions.push_back(Action::Merge(new_marks));
+            (
+                PullStep::Buckets { requested },
+                Response::Buckets {
+                    revocations: new_revocations,
+                    next,
+                },
+            ) => {
+                self.view.has_stored_revocations |= !new_revocations.is_empty();
+                self.actions.push_back(Action::Merge(new_revocations));
                 match next {
                     Some((complete_buckets, after)) => {
                         let remaining: Vec<_> = requested.into_iter().skip(complete_buckets as usize).collect();
                         self.pull_buckets(pending, remaining, after);
                     }
-                    None => self.finish_pull(now, pending, marks),
+                    None => self.finish_pull(now, pending, revocations),
                 }
             }
             _ => self.actions.push_back(Action::Tell(Event::Malformed(from))),
@@ -370,7 +390,7 @@ impl Gossip {
         self.start_pull(pending, &Request::Changes { since, counters });
     }
 
-    fn pull_buckets(&mut self, mut pending: PendingPull, buckets: Vec<(u8, u8, Digest)>, after: Option<MarkKey>) {
+    fn pull_buckets(&mut self, mut pending: PendingPull, buckets: Vec<(u8, u8, Digest)>, after: Option<RevocationKey>) {
         let request = Request::Buckets {
             buckets: buckets.clone(),
             after,
@@ -380,7 +400,7 @@ impl Gossip {
     }
 
     /// Call this once all statements are applied. Fetches the buckets that still differ, then completes the pull.
-    fn finish_pull(&mut self, now: Now, mut pending: PendingPull, marks: &Revocations) {
+    fn finish_pull(&mut self, now: Now, mut pending: PendingPull, revocations: &RevocationTable) {
         let mut buckets = core::mem::take(&mut pending.missing_buckets);
         buckets.sort_unstable();
         buckets.dedup();
@@ -388,7 +408,7 @@ impl Gossip {
             .into_iter()
             .filter_map(|(channel, number)| {
                 let (id, index) = parse_bucket(channel, number)?;
-                Some((channel, number, marks.digests(id)[index]))
+                Some((channel, number, revocations.digests(id)[index]))
             })
             .take(CHANNELS * BUCKETS)
             .collect();

@@ -1,7 +1,7 @@
 //! Decides which nodes may bootstrap (*found*) a cluster for which no Redis is configured. In such a cluster, only
 //! gossip shows whether it already exists. A node's *view* is its list of the other nodes (*members*). It has *joined*,
 //! and so belongs to a cluster, once all of them know it. A node `awaits_cluster` while it lacks revocations that are
-//! known to exist, and `has_stored_marks` if it has loaded revocations (*marks*) from its snapshot.
+//! known to exist, and `has_stored_revocations` if it has loaded revocations from its snapshot.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -29,7 +29,7 @@ impl Gossip {
     /// Records that the node has applied revocations from its snapshot. They are not in the list of recent changes that
     /// members poll. Discarding that list makes every member compare its whole revocation table with this node's.
     pub(crate) fn restored(&mut self) {
-        self.view.has_stored_marks = true;
+        self.view.has_stored_revocations = true;
         self.recent.discard_changes();
     }
 
@@ -50,7 +50,7 @@ impl View {
     /// Whether this node keeps others from bootstrapping: it knows that revocations exist, but has none from its
     /// snapshot, and no member belongs to a cluster. The new cluster would be coherent, yet lack those revocations.
     pub(super) fn blocks_founding(&self) -> bool {
-        self.awaits_cluster && !self.has_stored_marks && !self.members.values().any(|member| member.joined)
+        self.awaits_cluster && !self.has_stored_revocations && !self.members.values().any(|member| member.joined)
     }
 
     /// Whether this node and the nodes that it has met may bootstrap a cluster. The expected number of nodes must be

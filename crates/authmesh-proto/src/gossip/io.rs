@@ -2,8 +2,8 @@
 //!
 //! - A *member* is another node, and the *view* is the set of known members. A *run* of a node lasts until it restarts,
 //!   and is identified by an *origin*. A *registration* is the record that each node keeps renewing in Redis.
-//! - A *statement* carries one revocation (*mark*) or cache invalidation. Its *name* is its ID. It has a *position*
-//!   (in a log) once the *follower*, the part of a node that reads the logs in Redis, has read it there.
+//! - A *statement* carries one revocation or cache invalidation. Its *name* is its ID. It has a *position* (in a log)
+//!   once the *follower*, the part of a node that reads the logs in Redis, has read it there.
 //! - A *Redis proof* shows that the node had read all logs at some instant. *Evidence* shows that the node has applied
 //!   everything that a member had applied at some instant.
 //! - An *epoch* is a stretch of a log without lost writes. Starting a new one invalidates the channel's cached entries.
@@ -15,7 +15,7 @@ use core::time::Duration;
 
 use super::message::{Peer, Speaks, VoidId};
 use crate::ident::{ChannelId, Origin, StatementName};
-use crate::statement::{Mark, Statement};
+use crate::statement::{Revocation, Statement};
 use crate::time::Moment;
 
 /// Periods and limits of gossip.
@@ -185,7 +185,7 @@ pub enum Action {
     /// cache lookups check. The statement has no position yet.
     Apply(Statement),
     /// Add these revocations to the table, then send [`Input::Merged`] for each bucket that changed.
-    Merge(Vec<Mark>),
+    Merge(Vec<Revocation>),
     /// Invalidate all of a channel's L1 entries, on this node only.
     BumpChannel(ChannelId),
     /// Start a new epoch, to invalidate the channel's cached entries on every node. This makes up for a lost

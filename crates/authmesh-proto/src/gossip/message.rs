@@ -1,7 +1,7 @@
 //! The messages of gossip: requests, their responses, and broadcast items.
 //!
 //! - A *view* is the set of nodes (*members*) that a node knows. An *origin* identifies one *run* of a node's process.
-//! - A *statement* carries one revocation (*mark*) or invalidation. Its *name* is its origin, channel and counter.
+//! - A *statement* carries one revocation or invalidation. Its *name* is its origin, channel and counter.
 //! - A member numbers the [`Change`]s that it applies. A *version* is such a number, unless it is a *wire version*.
 //! - *Evidence* of a member shows that a node has applied everything that this member had applied at some instant. A
 //!   *Redis proof* shows that a node had read all revocation logs in Redis at some instant.
@@ -18,8 +18,8 @@ use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
 use crate::ident::{ChannelId, Digest, Origin, StatementName};
-use crate::marks::BUCKETS;
-use crate::statement::{Condition, Mark, MarkKey, Version2};
+use crate::revocations::BUCKETS;
+use crate::statement::{Condition, Revocation, RevocationKey, Version2};
 use crate::wire::{self, EXTENDED, VERSION, WireError};
 
 /// Maximum number of statements in [`Ask::confirm`]. Each takes one bit of the response.
@@ -89,7 +89,7 @@ pub enum Change {
     /// A statement.
     Statement(Name),
     /// Revocations were added to a bucket without their statements.
-    Marks {
+    Revocations {
         /// The channel.
         channel: u8,
         /// The bucket.
@@ -204,7 +204,7 @@ pub enum Request {
         /// The buckets.
         buckets: Vec<(u8, u8, Digest)>,
         /// The pagination cursor: of the first bucket, send only the revocations after this one.
-        after: Option<MarkKey>,
+        after: Option<RevocationKey>,
     },
     /// The view.
     View,
@@ -242,10 +242,10 @@ pub enum Response {
     /// To [`Request::Buckets`].
     Buckets {
         /// The revocations.
-        marks: Vec<Mark>,
+        revocations: Vec<Revocation>,
         /// Where the next page begins: the number of complete buckets, and the last revocation sent from the next
         /// bucket. `None`: this is the last page.
-        next: Option<(u32, Option<MarkKey>)>,
+        next: Option<(u32, Option<RevocationKey>)>,
     },
     /// To [`Request::View`].
     View {
@@ -258,12 +258,12 @@ pub enum Response {
 
 /// The variant index of [`Response::Buckets`] on the wire.
 const BUCKETS_VARIANT_INDEX: u32 = 3;
-type BucketsCursor = Option<(u32, Option<MarkKey>)>;
+type BucketsCursor = Option<(u32, Option<RevocationKey>)>;
 
 /// The lowest wire version that can express a pagination cursor.
-const fn cursor_version(after: Option<&MarkKey>) -> u8 {
+const fn cursor_version(after: Option<&RevocationKey>) -> u8 {
     match after {
-        Some(MarkKey {
+        Some(RevocationKey {
             condition: Condition::Only(_),
             ..
         }) => EXTENDED,
@@ -306,9 +306,12 @@ impl Response {
     /// The lowest wire version that can express this response.
     fn version(&self) -> u8 {
         match self {
-            Self::Buckets { marks, next } => {
+            Self::Buckets { revocations, next } => {
                 let after = next.as_ref().and_then(|(_, after)| after.as_ref());
-                marks.iter().map(Mark::version).fold(cursor_version(after), u8::max)
+                revocations
+                    .iter()
+                    .map(Revocation::version)
+                    .fold(cursor_version(after), u8::max)
             }
             _ => VERSION,
         }
@@ -318,9 +321,9 @@ impl Response {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         match self {
-            Self::Buckets { marks, next } if self.version() == EXTENDED => {
-                let marks: Vec<_> = marks.iter().map(Version2).collect();
-                wire::frame_in(EXTENDED, NO_PREFIX, &(BUCKETS_VARIANT_INDEX, marks, next))
+            Self::Buckets { revocations, next } if self.version() == EXTENDED => {
+                let revocations: Vec<_> = revocations.iter().map(Version2).collect();
+                wire::frame_in(EXTENDED, NO_PREFIX, &(BUCKETS_VARIANT_INDEX, revocations, next))
             }
             _ => wire::frame(NO_PREFIX, self),
         }
@@ -332,9 +335,9 @@ impl Response {
     /// If the bytes are malformed or have another wire version.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let answer = match bytes.split_first() {
-            Some((&EXTENDED, rest)) => match wire::decode::<(u32, Vec<Version2<Mark>>, BucketsCursor)>(rest)? {
-                (BUCKETS_VARIANT_INDEX, marks, next) => Self::Buckets {
-                    marks: marks.into_iter().map(|Version2(mark)| mark).collect(),
+            Some((&EXTENDED, rest)) => match wire::decode::<(u32, Vec<Version2<Revocation>>, BucketsCursor)>(rest)? {
+                (BUCKETS_VARIANT_INDEX, revocations, next) => Self::Buckets {
+                    revocations: revocations.into_iter().map(|Version2(revocation)| revocation).collect(),
                     next,
                 },
                 _ => return Err(WireError::Malformed),

@@ -1,8 +1,8 @@
 //! Gossip: how nodes stay coherent when Redis is unreachable or not configured.
 //!
-//! A pure state machine, like the [`follower`](crate::follower) that reads the logs in Redis. The event loop gives it
-//! inputs ([`Gossip::handle`]), carries out its actions ([`Gossip::poll`]), and calls it again at
-//! [`Gossip::poll_timeout`]. It reads the node's revocations (*marks*), but only the event loop changes them.
+//! A pure state machine, like the [log reader](crate::follower). The event loop gives it inputs ([`Gossip::handle`]),
+//! carries out its actions ([`Gossip::poll`]), and calls it again at [`Gossip::poll_timeout`]. It reads the node's
+//! revocations, but only the event loop changes them.
 //!
 //! A *statement* carries one revocation or invalidation. An *origin* identifies one run of a node, and the *view* is
 //! the set of members that a node knows. A statement has a *position* once the node has read it from the log in Redis.
@@ -42,8 +42,8 @@ mod store;
 mod view;
 
 use crate::ident::{ChannelId, Origin, StatementName};
-use crate::marks::Revocations;
 use crate::queue::take_first;
+use crate::revocations::RevocationTable;
 use crate::statement::{Body, Statement, StatementError};
 use crate::time::{Moment, Now, Unix};
 use exchange::PendingPull;
@@ -61,7 +61,7 @@ pub use message::{Peer, Speaks, VoidId};
 mod tests;
 
 /// The longest plausible lifetime of a revocation, in seconds. Longer than any node would choose.
-const MAX_MARK_LIFETIME: Unix = 8 * 86_400 + 3600;
+const MAX_REVOCATION_LIFETIME: Unix = 8 * 86_400 + 3600;
 /// If another node's clock is at least this many seconds ahead of this node's, the operator is warned.
 const CLOCK_WARNING_THRESHOLD: Unix = 300;
 const CLOCK_WARNING_PERIOD: Duration = Duration::from_secs(60);
@@ -353,7 +353,7 @@ impl Gossip {
     }
 
     /// Handles an input.
-    pub fn handle(&mut self, now: Now, input: Input, marks: &Revocations) {
+    pub fn handle(&mut self, now: Now, input: Input, revocations: &RevocationTable) {
         let at = now.boot;
         match input {
             Input::Up(peer) => self.on_up(at, &peer),
@@ -415,8 +415,8 @@ impl Gossip {
                 from,
                 request,
                 limit,
-            } => self.on_request(now, token, &from, &request, limit, marks),
-            Input::Answered { exchange, answer } => self.on_response(now, exchange, answer.as_deref(), marks),
+            } => self.on_request(now, token, &from, &request, limit, revocations),
+            Input::Answered { exchange, answer } => self.on_response(now, exchange, answer.as_deref(), revocations),
         }
         self.tick(now);
     }
@@ -549,11 +549,15 @@ impl Gossip {
         if statement.name.counter == StatementName::RESTATED || self.recent.contains(&statement.name) {
             return true;
         }
-        if let Body::Mark(mark) = &statement.body {
+        if let Body::Revocation(revocation) = &statement.body {
             // Uses the latest of all times, because rejecting a statement for a wrong clock would make this node blind.
             // If both nodes' clocks are behind, only `not_before` has the issuer's time.
-            let made_at = mark.note.at.max(now.wall);
-            if mark.expires > made_at.max(mark.not_before).saturating_add(MAX_MARK_LIFETIME) {
+            let made_at = revocation.note.at.max(now.wall);
+            if revocation.expires
+                > made_at
+                    .max(revocation.not_before)
+                    .saturating_add(MAX_REVOCATION_LIFETIME)
+            {
                 self.actions.push_back(Action::Tell(Event::Absurd(statement.name)));
                 return false;
             }

@@ -3,9 +3,9 @@
 //! number is the statement's *counter*. Origin, channel and counter together are its *name*. A statement is
 //! *positioned* once this node has read it from the log in Redis. A *member* is another node.
 //!
-//! The changes say what was applied since a given version. The sets of counters say whether a statement was applied.
-//! A change is a statement, an update of one *bucket* (part) of a channel's revocation table (`Change::Marks`), or the
-//! *invalidation of a channel*, that is, of all cache entries whose keys hash to it (`Change::Void`).
+//! The changes say what was applied since a given version. The sets of counters say whether a statement was applied. A
+//! change is a statement, an update of one *bucket* (part) of a channel's revocation table (`Change::Revocations`), or
+//! the *invalidation of a channel*, that is, of all cache entries whose keys hash to it (`Change::Void`).
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -130,7 +130,7 @@ impl RecentStatements {
 
     fn push(&mut self, now: Moment, change: Change) {
         self.changes.push_back((now, change));
-        if let Change::Marks { channel, bucket } = change {
+        if let Change::Revocations { channel, bucket } = change {
             self.buckets.insert((channel, bucket), self.version());
         }
     }
@@ -171,7 +171,7 @@ impl RecentStatements {
     /// Records that revocations from another copy of the table were merged into a bucket.
     pub(super) fn note_merged(&mut self, now: Moment, channel: ChannelId, bucket: usize) {
         let (channel, bucket) = (channel.number(), bucket as u8);
-        self.push(now, Change::Marks { channel, bucket });
+        self.push(now, Change::Revocations { channel, bucket });
     }
 
     /// Records that a channel was invalidated. `false`: this invalidation was already known.
@@ -201,7 +201,7 @@ impl RecentStatements {
         Some(changes.filter_map(|(index, (_, change))| {
             let version = self.first + index as u64;
             let is_newest = match change {
-                Change::Marks { channel, bucket } => self.buckets.get(&(*channel, *bucket)) == Some(&version),
+                Change::Revocations { channel, bucket } => self.buckets.get(&(*channel, *bucket)) == Some(&version),
                 _ => true,
             };
             is_newest.then_some((version, *change))
@@ -333,7 +333,7 @@ impl RecentStatements {
                         self.store.remove(&name);
                     }
                 }
-                Change::Marks { channel, bucket } => {
+                Change::Revocations { channel, bucket } => {
                     if self.buckets.get(&(*channel, *bucket)) == Some(&version) {
                         self.buckets.remove(&(*channel, *bucket));
                     }

@@ -109,8 +109,8 @@ pub(super) struct View {
     pub(super) loaded: bool,
     /// This node lacks revocations that are known to exist, so it must join a cluster and may not bootstrap one.
     pub(super) awaits_cluster: bool,
-    /// This node has revocations (*marks*) from its own disk, or from the table of a member.
-    pub(super) has_stored_marks: bool,
+    /// This node has revocations from its own disk, or from the table of a member.
+    pub(super) has_stored_revocations: bool,
     /// The instant of the newest Redis proof that counts for this node's lease: its own, or one that a member relayed.
     pub(super) newest_proof: Option<Moment>,
     /// The instant of this node's own newest Redis proof.
@@ -143,7 +143,7 @@ impl View {
             is_known_to_all: false,
             loaded: false,
             awaits_cluster: false,
-            has_stored_marks: false,
+            has_stored_revocations: false,
             newest_proof: None,
             own_proof: None,
             registered_at: None,

@@ -1,7 +1,7 @@
-//! Decides how long revocations (*marks*) live and when they have expired. Expired ones are removed, and never applied
-//! again. A *guarantee* is a node's published promise that every revocation lives for at least a given time. It is
-//! stored in the revocation table, under a fixed lookup key (`scope`). A *member* is a node, and its *registration* is
-//! its record in Redis. A *statement* carries one revocation or invalidation, and the *follower* reads them from Redis.
+//! Decides how long revocations live and when they have expired. Expired ones are removed, and never applied again. A
+//! *guarantee* is a node's published promise that every revocation lives for at least a given time. It is stored in the
+//! revocation table, under a fixed lookup key (`scope`). A *member* is a node, and its *registration* is its record in
+//! Redis. A *statement* carries one revocation or invalidation, and the *follower* reads them from Redis.
 //!
 //! `now.boot` is the monotonic clock, *civil* time is wall-clock time, and `other_clock` is the clock of Redis. `GRACE`
 //! is a margin of one hour for clock skew. A `Rule` is a safety rule that only the simulator turns off.
@@ -14,7 +14,7 @@ use crate::announced::{self, LONGEST_HOURS};
 use crate::gossip::Gossip;
 use crate::ident::{CHANNELS, ChannelId, ScopeId};
 use crate::lifetimes::{self, CLOCK_SKEW_SECS, Civil, Guarantee, Remembered};
-use crate::marks::GRACE;
+use crate::revocations::GRACE;
 use crate::statement::{Body, KIND_KEY_SET, Statement};
 use crate::time::{Moment, Now, Unix};
 
@@ -127,15 +127,15 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Call before applying revocations. Without a second clock, the node cannot tell which of them have expired, so
     /// this schedules a later check of every channel.
-    pub(super) const fn note_unchecked_marks(&mut self) {
+    pub(super) const fn note_unchecked_revocations(&mut self) {
         if self.confirmed_time.readings.is_none() {
             self.confirmed_time.unchecked_channels = CHANNELS;
         }
     }
 
     pub(super) fn is_expired(&mut self, now: Now, statement: &Statement) -> bool {
-        self.note_unchecked_marks();
-        matches!(&statement.body, Body::Mark(mark) if mark.expires < self.past_before(now))
+        self.note_unchecked_revocations();
+        matches!(&statement.body, Body::Revocation(revocation) if revocation.expires < self.past_before(now))
     }
 
     /// Removes expired revocations from the channels whose turn it is.
@@ -282,7 +282,7 @@ impl<S: Rules> NodeMachine<S> {
             if let Some(guarantee) = guarantee.filter(has_safe_start) {
                 // Applies the guarantee on this node, and commits it to Redis. It is dated by the same clock as its
                 // expiry, because tables keep it for the difference between the two.
-                self.restate(now, guarantee.mark(scope, clocks.earliest), shared);
+                self.restate(now, guarantee.revocation(scope, clocks.earliest), shared);
             }
         }
     }
@@ -342,11 +342,11 @@ mod tests {
     use crate::follower;
     use crate::ident::{Digest, Epoch, Nonce, Origin, Position, StatementName, StreamId};
     use crate::log::Head;
-    use crate::marks::{Revocations, element_digest};
     use crate::node::io::{Call, Table};
     use crate::node::tables::ReadPurpose;
     use crate::node::{Action, AllOn, Invalidation, NodeConfig, Standing, StatementSource};
-    use crate::statement::{Mark, MarkKey, Note};
+    use crate::revocations::{RevocationTable, element_digest};
+    use crate::statement::{Note, Revocation, RevocationKey};
 
     type Delivery<'a> = &'a dyn Fn(&mut NodeMachine<AllOn>, &TestState);
 
@@ -354,16 +354,16 @@ mod tests {
     const NOON: Unix = 500_000 * HOUR;
 
     struct TestState {
-        held: RefCell<Revocations>,
+        held: RefCell<RevocationTable>,
         other_clock: Cell<Option<Unix>>,
         namer: Namer,
     }
 
     impl SharedState for TestState {
-        fn read<T>(&self, read: impl FnOnce(&Revocations) -> T) -> T {
+        fn read<T>(&self, read: impl FnOnce(&RevocationTable) -> T) -> T {
             read(&self.held.borrow())
         }
-        fn change<T>(&self, change: impl FnOnce(&mut Revocations) -> T) -> T {
+        fn change<T>(&self, change: impl FnOnce(&mut RevocationTable) -> T) -> T {
             change(&mut self.held.borrow_mut())
         }
         fn invalidate(&self, _what: Invalidation) {}
@@ -392,7 +392,7 @@ mod tests {
     fn node() -> (NodeMachine<AllOn>, TestState) {
         let ring = KeyRing::new([1; 32], [[2; 32]]).unwrap();
         let shared = TestState {
-            held: RefCell::new(Revocations::new(10)),
+            held: RefCell::new(RevocationTable::new(10)),
             other_clock: Cell::new(Some(NOON)),
             namer: Namer::new(&ring, "test"),
         };
@@ -404,8 +404,8 @@ mod tests {
     /// A revocation that lives for 25 hours, restated by another node.
     fn revocation(expires: Unix) -> Statement {
         let scope = ScopeId([3; 16]);
-        let mark = Mark {
-            key: MarkKey::from(scope),
+        let revocation = Revocation {
+            key: RevocationKey::from(scope),
             kind: ScopeKind::Subject,
             not_before: expires - 25 * HOUR,
             expires,
@@ -417,7 +417,7 @@ mod tests {
         };
         Statement {
             name: StatementName::restatement(Origin([2; 16]), scope.slot().channel),
-            body: Body::Mark(mark),
+            body: Body::Revocation(revocation),
         }
     }
 
@@ -432,9 +432,9 @@ mod tests {
         )
     }
 
-    fn table(marks: Vec<(Mark, Digest)>) -> Table {
+    fn table(revocations: Vec<(Revocation, Digest)>) -> Table {
         Table {
-            marks,
+            revocations,
             whole: true,
             proves: true,
             ..Table::default()
@@ -449,7 +449,9 @@ mod tests {
             (NOON - 2 * HOUR, NOON - 9 * HOUR, 1),
         ] {
             let statement = revocation(expires);
-            let Body::Mark(mark) = &statement.body else { panic!() };
+            let Body::Revocation(revocation) = &statement.body else {
+                panic!()
+            };
             let ways: [(&str, Delivery<'_>); 3] = [
                 ("the log", &|node, shared| {
                     node.apply_from_log(at(0), &statement, true, log_position(), shared)
@@ -458,7 +460,7 @@ mod tests {
                     node.apply_from_gossip(at(0), statement.clone(), shared)
                 }),
                 ("a table", &|node, shared| {
-                    let table = table(vec![(mark.clone(), element_digest(shared.namer(), mark))]);
+                    let table = table(vec![(revocation.clone(), element_digest(shared.namer(), revocation))]);
                     let reading = (statement.name.channel, ReadPurpose::Load, true);
                     node.on_table(at(0), at(0).boot, reading, Some(table), shared);
                 }),
@@ -550,7 +552,7 @@ mod tests {
             until: NOON + 100 * HOUR,
         };
         let scope = lifetimes::scope(shared.namer());
-        shared.change(|revocations| revocations.apply(at(0), shorter.mark(scope, NOON), None, shared.namer()));
+        shared.change(|revocations| revocations.apply(at(0), shorter.revocation(scope, NOON), None, shared.namer()));
         node
     }
 
@@ -596,7 +598,7 @@ mod tests {
     fn a_node_whose_clock_is_ahead_keeps_its_guarantee() {
         let (_, shared) = node();
         let mut node = with_a_longer_limit(60, &shared);
-        *shared.held.borrow_mut() = Revocations::new(10);
+        *shared.held.borrow_mut() = RevocationTable::new(10);
         let ahead = |hours| Now {
             wall: at(hours).wall + 300 * HOUR,
             ..at(hours)
@@ -621,8 +623,8 @@ mod tests {
         shared.other_clock.set(None);
         for (scope, expires) in [(3, NOON - 2 * HOUR), (4, NOON + HOUR)] {
             let mut statement = revocation(expires);
-            if let Body::Mark(mark) = &mut statement.body {
-                mark.key.scope.0[1] = scope;
+            if let Body::Revocation(revocation) = &mut statement.body {
+                revocation.key.scope.0[1] = scope;
             }
             node.apply_from_log(at(0), &statement, true, log_position(), &shared);
         }

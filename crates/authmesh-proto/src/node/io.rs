@@ -1,9 +1,9 @@
 //! The inputs and actions of a node's state machine, which the *driver* (the event loop) executes.
 //!
-//! A *statement* carries one revocation (*mark*) or cache invalidation, and its *name* is its ID. In Redis, each
-//! channel has a *log* of statements, whose last entry is its *head*, and a *table* of revocations. A new *epoch* of a
-//! log invalidates all cached entries of the channel. *Opened* means decrypted. A *member* is a node of the cluster,
-//! and an *origin* identifies one run of a node. Each node periodically rewrites its *registration* in Redis.
+//! A *statement* carries one revocation or cache invalidation, and its *name* is its ID. In Redis, each channel has a
+//! *log* of statements, whose last entry is its *head*, and a *table* of revocations. A new *epoch* of a log
+//! invalidates all cached entries of the channel. *Opened* means decrypted. A *member* is a node of the cluster, and an
+//! *origin* identifies one run of a node. Each node periodically rewrites its *registration* in Redis.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -13,10 +13,10 @@ use crate::follower::{self, OpenedEntry, Slice};
 use crate::gossip::{self, Peer};
 use crate::ident::{ChannelId, Digest, Epoch, Origin, Position, StatementName};
 use crate::log::Head;
-use crate::marks::{Buckets, Digests, StoredMark};
 use crate::member::MemberRecord;
 use crate::notice::Notice;
-use crate::statement::{Mark, Statement};
+use crate::revocations::{Buckets, Digests, StoredMark};
+use crate::statement::{Revocation, Statement};
 
 /// The timeout of a call. After that, the driver responds with `None`.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -159,11 +159,11 @@ pub struct Table {
     /// The head of the log at the same time.
     pub head: Option<Head>,
     /// The revocations, with their digests.
-    pub marks: Vec<(Mark, Digest)>,
+    pub revocations: Vec<(Revocation, Digest)>,
     /// The buckets that were left out because their digests equal this node's.
     pub same: Buckets,
     /// Revocations that were appended to the log during a slot migration, so the table may lack them.
-    pub log_only: Vec<(Mark, Epoch, Position)>,
+    pub log_only: Vec<(Revocation, Epoch, Position)>,
     /// Forged entries, which no node with the key ring has written.
     pub garbage: Vec<StoredMark>,
     /// Whether the table is complete: it matches the checksum (digest) in the head. If not, revocations are missing.
@@ -176,9 +176,9 @@ pub struct Table {
 impl Table {
     /// Whether the log has this revocation, or a later one for the same target, according to [`Table::log_only`].
     #[must_use]
-    pub fn announces(&self, mark: &Mark) -> bool {
+    pub fn announces(&self, revocation: &Revocation) -> bool {
         let mut log_only = self.log_only.iter();
-        log_only.any(|(logged, ..)| logged.key == mark.key && logged.not_before >= mark.not_before)
+        log_only.any(|(logged, ..)| logged.key == revocation.key && logged.not_before >= revocation.not_before)
     }
 }
 

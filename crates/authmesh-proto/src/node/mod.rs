@@ -3,8 +3,8 @@
 //! A pure state machine without I/O, clock or randomness of its own. The SDK, the simulator and the model checker
 //! drive the same one, so they test what ships.
 //!
-//! - A *statement* carries one revocation (*mark*) or cache invalidation, and is appended to the log of its channel.
-//!   It has a *position* once this node has read it from that log. Its `name` is its ID.
+//! - A *statement* carries one revocation or cache invalidation, and is appended to the log of its channel. It has a
+//!   *position* once this node has read it from that log. Its `name` is its ID.
 //! - A *run* lasts from a node's start until it stops. Its ID is its *origin*, and it keeps a *registration* in Redis.
 //! - The *follower* applies the logs, and its *watermark* is the last entry that it has applied. A *proof* is a read
 //!   that shows that it has missed nothing.
@@ -54,10 +54,10 @@ use crate::commit::{self, CommitConfig, Commits, Unpositioned, Voids};
 use crate::follower::{self, Follower, FollowerConfig, OpenedEntry};
 use crate::gossip::{self, Gossip, GossipConfig, Peer, Registered, VoidId};
 use crate::ident::{ChannelId, Epoch, Origin, Position, StatementName};
-use crate::marks::bucket_of;
 use crate::outage::Outage;
 use crate::queue::take_first;
-use crate::statement::{Body, Mark, Statement};
+use crate::revocations::bucket_of;
+use crate::statement::{Body, Revocation, Statement};
 use crate::time::{Moment, Now};
 
 use calls::{CallPurpose, Calls};
@@ -499,20 +499,22 @@ impl<S: Rules> NodeMachine<S> {
         // Gossip relays new statements. Of a restated one, it only learns which *bucket* (part of the table) changes.
         match &statement.body {
             _ if !is_restated => self.tell_gossip(gossip::Input::Logged(statement.clone())),
-            Body::Mark(mark) if self.gossip.is_some() && !is_expired && !shared.read(|table| table.covers(mark)) => {
-                self.tell_gossip(gossip::Input::Merged(name.channel, bucket_of(mark.expires)));
+            Body::Revocation(revocation)
+                if self.gossip.is_some() && !is_expired && !shared.read(|table| table.covers(revocation)) =>
+            {
+                self.tell_gossip(gossip::Input::Merged(name.channel, bucket_of(revocation.expires)));
             }
             _ => {}
         }
         if should_apply && !is_expired {
-            self.note_received(mark_of(statement), shared);
+            self.note_received(revocation_of(statement), shared);
             // `applies` only notifies observers. `shared::apply` makes the change.
             shared.applies(statement, StatementSource::Log);
             if let Some(invalidation) = shared::apply(now, &statement.body, Some(log_position), is_restated, shared) {
                 self.invalidate_if_missed(now, invalidation, shared);
             }
         }
-        if matches!(&statement.body, Body::Mark(mark) if mark.kind.is_about_tokens()) {
+        if matches!(&statement.body, Body::Revocation(revocation) if revocation.kind.is_about_tokens()) {
             self.queue_confirmation(&name);
         }
         if self.gossip.is_some() || name.origin == self.origin {
@@ -620,18 +622,18 @@ impl<S: Rules> NodeMachine<S> {
                 }
                 gossip::Action::Answer { token, answer } => self.send(Message::Answer { token, answer }),
                 gossip::Action::Apply(statement) => self.apply_from_gossip(now, statement, shared),
-                gossip::Action::Merge(mut marks) => {
+                gossip::Action::Merge(mut revocations) => {
                     self.read_members_clocks(now, shared);
                     // If no second clock confirms the time, this schedules a later check for expired revocations.
-                    self.note_unchecked_marks();
-                    self.note_received(&marks, shared);
+                    self.note_unchecked_revocations();
+                    self.note_received(&revocations, shared);
                     let expiry_cutoff = self.past_before(now);
-                    marks.retain(|mark| mark.expires >= expiry_cutoff);
+                    revocations.retain(|revocation| revocation.expires >= expiry_cutoff);
                     // A *bucket* is a part of a channel's table. Gossip must learn which buckets have changed.
                     let mut new_buckets = Vec::new();
-                    let mut marks = shared::filter_new(&marks, shared).into_iter();
-                    while !marks.as_slice().is_empty() {
-                        let invalidations = shared::merge(now, &mut marks, None, shared, |channel, bucket| {
+                    let mut revocations = shared::filter_new(&revocations, shared).into_iter();
+                    while !revocations.as_slice().is_empty() {
+                        let invalidations = shared::merge(now, &mut revocations, None, shared, |channel, bucket| {
                             if !new_buckets.contains(&(channel, bucket)) {
                                 new_buckets.push((channel, bucket));
                             }
@@ -677,7 +679,7 @@ impl<S: Rules> NodeMachine<S> {
             self.unpositioned.add(entry_or_tag);
         }
         if !self.is_expired(now, &statement) {
-            self.note_received(mark_of(&statement), shared);
+            self.note_received(revocation_of(&statement), shared);
             shared.applies(&statement, StatementSource::Gossip);
             let _ = shared::apply(now, &statement.body, None, false, shared);
         }
@@ -721,9 +723,9 @@ impl<S: Rules> NodeMachine<S> {
     }
 }
 
-const fn mark_of(statement: &Statement) -> Option<&Mark> {
+const fn revocation_of(statement: &Statement) -> Option<&Revocation> {
     match &statement.body {
-        Body::Mark(mark) => Some(mark),
+        Body::Revocation(revocation) => Some(revocation),
         Body::Drop(_) => None,
     }
 }

@@ -1,20 +1,20 @@
 //! The state that a node's state machine shares with the threads that serve requests.
 //!
-//! A *statement* carries one revocation (*mark*) or the invalidation of one cache entry (*drop*). A *scope* is what a
-//! revocation covers, such as a user or a cache tag, so the invalidation of a tag is a mark too. A *bucket* is a part
-//! of a channel's revocation table. A *position* is a statement's place in the channel's log, within an *epoch* (a
-//! stretch without lost writes). A *member* is another node.
+//! A *statement* carries one revocation or the invalidation of one cache entry (*drop*). A *scope* is what a revocation
+//! covers, such as a user or a cache tag, so the invalidation of a tag is a revocation too. A *bucket* is a part of a
+//! channel's revocation table. A *position* is a statement's place in the channel's log, within an *epoch* (a stretch
+//! without lost writes). A *member* is another node.
 
 use alloc::vec::Vec;
 
 use crate::crypto::{Namer, ScopeKind};
 use crate::ident::{ChannelId, Digest, EntryName, Epoch, Position, ScopeId};
-use crate::marks::{Revocations, bucket_of, element_digest};
-use crate::statement::{Body, Mark, MarkKey, Statement};
+use crate::revocations::{RevocationTable, bucket_of, element_digest};
+use crate::statement::{Body, Revocation, RevocationKey, Statement};
 use crate::time::{Moment, Now, Unix};
 
 /// Limits how long requests wait for the lock.
-const MAX_MARKS_PER_LOCK: usize = 256;
+const MAX_REVOCATIONS_PER_LOCK: usize = 256;
 
 /// The state that other threads read while the machine runs.
 ///
@@ -23,9 +23,9 @@ const MAX_MARKS_PER_LOCK: usize = 256;
 /// methods may call the machine.
 pub trait SharedState {
     /// Reads the revocations under their read lock.
-    fn read<T>(&self, read: impl FnOnce(&Revocations) -> T) -> T;
+    fn read<T>(&self, read: impl FnOnce(&RevocationTable) -> T) -> T;
     /// Changes the revocations under their write lock.
-    fn change<T>(&self, change: impl FnOnce(&mut Revocations) -> T) -> T;
+    fn change<T>(&self, change: impl FnOnce(&mut RevocationTable) -> T) -> T;
     /// Invalidates L1 entries, by incrementing the counters that lookups check.
     fn invalidate(&self, invalidation: Invalidation);
     /// Reports new revocations in these scopes, so that cached verdicts are checked against the table again.
@@ -36,9 +36,9 @@ pub trait SharedState {
     fn applies(&self, statement: &Statement, from: StatementSource);
     /// A hook for revocations of tokens that were added, or now cover more. Called after the change, and before
     /// `publish` announces a lease that relies on it.
-    fn extended(&self, _revocations: &[MarkKey]) {}
-    /// A hook that is called for each revocation (*mark*) that this node applies, even if the node already had it.
-    fn enforced(&self, _mark: &Mark) {}
+    fn extended(&self, _revocations: &[RevocationKey]) {}
+    /// A hook that is called for each revocation that this node applies, even if the node already had it.
+    fn enforced(&self, _revocation: &Revocation) {}
     /// The clock for retries and for the node's heartbeat in Redis. Unlike `now.boot`, a test cannot stop it.
     fn elapsed(&self, now: Now) -> Moment {
         now.boot
@@ -109,49 +109,51 @@ pub(super) fn apply(
 ) -> Option<Invalidation> {
     match body {
         Body::Drop(entry) => shared.invalidate(Invalidation::Entry(*entry)),
-        Body::Mark(mark) => {
-            let scope = mark.key.scope;
-            let is_known = is_restated && shared.read(|table| table.covers(mark));
-            let has_changed = shared.change(|table| table.apply(now, mark.clone(), position, shared.namer()));
-            shared.enforced(mark);
-            if mark.kind == ScopeKind::Tag && is_known {
+        Body::Revocation(revocation) => {
+            let scope = revocation.key.scope;
+            let is_known = is_restated && shared.read(|table| table.covers(revocation));
+            let has_changed = shared.change(|table| table.apply(now, revocation.clone(), position, shared.namer()));
+            shared.enforced(revocation);
+            if revocation.kind == ScopeKind::Tag && is_known {
                 return Some(Invalidation::LostTag(scope));
-            } else if mark.kind == ScopeKind::Tag {
+            } else if revocation.kind == ScopeKind::Tag {
                 shared.invalidate(Invalidation::Tag(scope));
             } else if has_changed {
                 // `reach` is the revocation's scope, or the whole issuer for a revocation by a claim.
-                shared.revoked(&[mark.reach()]);
-                shared.extended(&[mark.key]);
+                shared.revoked(&[revocation.reach()]);
+                shared.extended(&[revocation.key]);
             }
         }
     }
     None
 }
 
-/// Applies the next batch of `marks` under one lock, and calls `on_new` with the channel and bucket of each new
+/// Applies the next batch of `revocations` under one lock, and calls `on_new` with the channel and bucket of each new
 /// revocation. Like [`apply`], returns an [`Invalidation::LostTag`] for each known tag invalidation.
 pub(super) fn merge(
     now: Now,
-    marks: &mut impl Iterator<Item = (Mark, Digest)>,
+    revocations: &mut impl Iterator<Item = (Revocation, Digest)>,
     position: Option<(Epoch, Position)>,
     shared: &impl SharedState,
     mut on_new: impl FnMut(ChannelId, usize),
 ) -> Vec<Invalidation> {
-    let marks: Vec<(Mark, Digest)> = marks.take(MAX_MARKS_PER_LOCK).collect();
+    let revocations: Vec<(Revocation, Digest)> = revocations.take(MAX_REVOCATIONS_PER_LOCK).collect();
     let (mut tags, mut lost_tags, mut scopes, mut keys) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    if marks.is_empty() {
+    if revocations.is_empty() {
         return lost_tags;
     }
-    marks.iter().for_each(|(mark, _)| shared.enforced(mark));
+    revocations
+        .iter()
+        .for_each(|(revocation, _)| shared.enforced(revocation));
     shared.change(|table| {
-        for (mark, digest) in marks {
-            let (kind, key, affected_scope) = (mark.kind, mark.key, mark.reach());
+        for (revocation, digest) in revocations {
+            let (kind, key, affected_scope) = (revocation.kind, revocation.key, revocation.reach());
             let scope = key.scope;
-            let is_known = table.covers(&mark);
+            let is_known = table.covers(&revocation);
             if !is_known {
-                on_new(scope.slot().channel, bucket_of(mark.expires));
+                on_new(scope.slot().channel, bucket_of(revocation.expires));
             }
-            let has_changed = table.apply_digested(now, (mark, digest), position, shared.namer());
+            let has_changed = table.apply_digested(now, (revocation, digest), position, shared.namer());
             if kind == ScopeKind::Tag && is_known {
                 lost_tags.push(Invalidation::LostTag(scope));
             } else if kind == ScopeKind::Tag {
@@ -172,14 +174,21 @@ pub(super) fn merge(
 }
 
 /// The revocations that this node does not have, with their digests.
-pub(super) fn filter_new(marks: &[Mark], shared: &impl SharedState) -> Vec<(Mark, Digest)> {
-    let mut new_marks = Vec::new();
-    for marks in marks.chunks(MAX_MARKS_PER_LOCK) {
-        shared.read(|table| new_marks.extend(marks.iter().filter(|mark| !table.covers(mark)).cloned()));
+pub(super) fn filter_new(revocations: &[Revocation], shared: &impl SharedState) -> Vec<(Revocation, Digest)> {
+    let mut new_revocations = Vec::new();
+    for revocations in revocations.chunks(MAX_REVOCATIONS_PER_LOCK) {
+        shared.read(|table| {
+            new_revocations.extend(
+                revocations
+                    .iter()
+                    .filter(|revocation| !table.covers(revocation))
+                    .cloned(),
+            )
+        });
     }
-    let with_digests = new_marks.into_iter().map(|mark| {
-        let digest = element_digest(shared.namer(), &mark);
-        (mark, digest)
+    let with_digests = new_revocations.into_iter().map(|revocation| {
+        let digest = element_digest(shared.namer(), &revocation);
+        (revocation, digest)
     });
     with_digests.collect()
 }

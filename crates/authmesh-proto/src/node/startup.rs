@@ -16,8 +16,8 @@ use super::{NodeMachine, Rules, SharedState};
 use crate::announced::LONGEST_HOURS;
 use crate::gossip::Gossip;
 use crate::lifetimes;
-use crate::marks::{Revocations, Sample};
-use crate::statement::Mark;
+use crate::revocations::{RevocationTable, Sample};
+use crate::statement::Revocation;
 use crate::time::{Now, Unix};
 
 /// What a node remembers of its cluster's revocations for its next start, if it keeps no snapshot.
@@ -120,17 +120,22 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Call before applying revocations from Redis or a member. Those that the node already has do not count: they may
     /// be its own, or come from the readable part of its snapshot.
-    pub(super) fn note_received<'a>(&mut self, marks: impl IntoIterator<Item = &'a Mark>, shared: &impl SharedState) {
+    pub(super) fn note_received<'a>(
+        &mut self,
+        revocations: impl IntoIterator<Item = &'a Revocation>,
+        shared: &impl SharedState,
+    ) {
         if !self.wait.is_pending() {
             return;
         }
         // Tag invalidations and JWKS announcements do not count either, since a waiting node makes those too.
-        let is_history =
-            |mark: &&Mark| mark.kind.is_about_tokens() || lifetimes::is_guarantee(mark.kind, &mark.key.condition);
-        for mark in marks.into_iter().filter(is_history) {
-            let is_oldest = self.wait.oldest_received.is_none_or(|at| mark.note.at < at);
-            if is_oldest && !shared.read(|table| table.covers(mark)) {
-                self.wait.oldest_received = Some(mark.note.at);
+        let is_history = |revocation: &&Revocation| {
+            revocation.kind.is_about_tokens() || lifetimes::is_guarantee(revocation.kind, &revocation.key.condition)
+        };
+        for revocation in revocations.into_iter().filter(is_history) {
+            let is_oldest = self.wait.oldest_received.is_none_or(|at| revocation.note.at < at);
+            if is_oldest && !shared.read(|table| table.covers(revocation)) {
+                self.wait.oldest_received = Some(revocation.note.at);
             }
         }
     }
@@ -157,7 +162,7 @@ impl<S: Rules> NodeMachine<S> {
             return self.forward_wait();
         }
         let samples = self.wait.summary.as_ref().map_or(&[][..], |summary| &summary.samples);
-        let has_samples = |table: &Revocations| {
+        let has_samples = |table: &RevocationTable| {
             let mut unexpired = samples.iter().filter(|sample| sample.expires > expired_by);
             unexpired.all(|sample| table.has_sample(sample))
         };

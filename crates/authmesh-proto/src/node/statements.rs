@@ -1,7 +1,7 @@
 //! Submits this node's statements (revocations and invalidations), and tracks their commits and confirmations. A
-//! statement's *name* is its ID, and its *origin* is the run (process) of the node that made it. A `Mark` is a
-//! revocation, and a `Drop` invalidates a cache key. *Notices* are direct messages between nodes through Redis.
-//! A *member* is another node, and its *registration* is its record in Redis. A statement's *kind* is its message type.
+//! statement's *name* is its ID, and its *origin* is the run (process) of the node that made it. *Notices* are direct
+//! messages between nodes through Redis. A *member* is another node, and its *registration* is its record in Redis. A
+//! statement's *kind* is its message type.
 //!
 //! A member *confirms* (acknowledges) a statement when it has applied it. To *settle* a statement is to update its
 //! `Progress`, where `committed` means more than "written to Redis": every coherent node has it within one lease.
@@ -17,8 +17,8 @@ use super::{NodeMachine, Rule, Rules, Work};
 use crate::commit::{self, Voids};
 use crate::gossip::{self, Confirmations, Gossip};
 use crate::ident::{CHANNELS, ChannelId, Origin, StatementName};
-use crate::marks::Full;
 use crate::notice::{MAX_APPLIED, Notice};
+use crate::revocations::Full;
 use crate::statement::{Body, FIRST_KINDS, Statement};
 use crate::time::{Moment, Now};
 
@@ -127,7 +127,7 @@ impl<S: Rules> NodeMachine<S> {
             return Err(Rejected::Busy);
         }
         let keys = bodies.iter().filter_map(|body| match body {
-            Body::Mark(mark) => Some(&mark.key),
+            Body::Revocation(revocation) => Some(&revocation.key),
             Body::Drop(_) => None,
         });
         shared.read(|table| table.admit_all(keys)).map_err(Rejected::Full)?;
@@ -153,7 +153,7 @@ impl<S: Rules> NodeMachine<S> {
         self.statements.unlogged_count += 1;
         let receipt = Receipt {
             has_waiting_caller: true,
-            revokes_tokens: matches!(&statement.body, Body::Mark(mark) if mark.kind.is_about_tokens()),
+            revokes_tokens: matches!(&statement.body, Body::Revocation(revocation) if revocation.kind.is_about_tokens()),
             ..Receipt::default()
         };
         self.statements.receipts.insert(name, receipt);

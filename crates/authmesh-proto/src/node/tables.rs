@@ -2,7 +2,7 @@
 //!
 //! - Each channel has one *table* in Redis, split into *buckets* with a digest each. The *local table* is this node's
 //!   copy. An *audit* is a periodic comparison of the two, and a *repair* commits what the table in Redis lacks.
-//! - A *mark* is a revocation, or the invalidation of a *tag* (a group of cache entries). A *log-only* mark was
+//! - The invalidation of a *tag* (a group of cache entries) is stored as a revocation too. A *log-only* revocation was
 //!   appended to the log without updating the table, which happens while a Redis Cluster slot migrates.
 //! - The *follower* applies each channel's log, whose last entry is the *head*. The head has the table's digest. A
 //!   channel is *settled* while the follower has nothing to repair in it.
@@ -20,13 +20,13 @@ use crate::follower;
 use crate::gossip;
 use crate::ident::{CHANNELS, ChannelId, Digest, Epoch, Position, StatementName};
 use crate::log::Head;
-use crate::marks::{BUCKETS, Buckets, Digests, StoredMark, bucket_of};
-use crate::statement::{Body, Mark, Statement};
+use crate::revocations::{BUCKETS, Buckets, Digests, StoredMark, bucket_of};
+use crate::statement::{Body, Revocation, Statement};
 use crate::time::{Moment, Now};
 
-/// If a channel has more marks than this, an audit skips the buckets whose digests match. It still reads one bucket in
-/// full, a different one in each round.
-const MAX_FULL_AUDIT_MARKS: usize = 2000;
+/// If a channel has more revocations than this, an audit skips the buckets whose digests match. It still reads one
+/// bucket in full, a different one in each round.
+const MAX_FULL_AUDIT_REVOCATIONS: usize = 2000;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Tables {
@@ -71,7 +71,7 @@ pub(super) struct Repair {
     garbage: Vec<StoredMark>,
     /// The revocations to commit, each with `true` if the log already has it. The flag keeps the commit from appending
     /// the revocation again while a Redis Cluster slot migrates.
-    missing: VecDeque<(Mark, bool)>,
+    missing: VecDeque<(Revocation, bool)>,
     /// Whether every call so far has succeeded.
     succeeded: bool,
     /// Whether the follower waits for the result.
@@ -79,11 +79,11 @@ pub(super) struct Repair {
 }
 
 impl Repair {
-    fn new(missing: Vec<Mark>, table: &Table) -> Self {
-        let missing = missing.into_iter().map(|mark| {
-            // `announces`: the mark is among the table's log-only marks.
-            let is_in_log = table.announces(&mark);
-            (mark, is_in_log)
+    fn new(missing: Vec<Revocation>, table: &Table) -> Self {
+        let missing = missing.into_iter().map(|revocation| {
+            // `announces`: the revocation is among the table's log-only revocations.
+            let is_in_log = table.announces(&revocation);
+            (revocation, is_in_log)
         });
         Self {
             garbage: table.garbage.clone(),
@@ -102,7 +102,7 @@ struct Merge {
     /// When the read of the table was sent.
     sent_at: Moment,
     /// The revocations that are still to be applied.
-    marks: vec::IntoIter<(Mark, Digest)>,
+    revocations: vec::IntoIter<(Revocation, Digest)>,
     head: Option<Head>,
     /// The buckets that Redis omitted, because their digests equal this node's.
     equal_buckets: Buckets,
@@ -134,7 +134,7 @@ impl<S: Rules> NodeMachine<S> {
             ReadPurpose::Audit => {
                 let round = self.tables.audit_count / CHANNELS;
                 shared.read(|local_table| {
-                    (local_table.count_of(channel) > MAX_FULL_AUDIT_MARKS).then(|| {
+                    (local_table.count_of(channel) > MAX_FULL_AUDIT_REVOCATIONS).then(|| {
                         let mut digests: Digests = local_table.digests(channel);
                         // A wrong digest, so that this bucket is read in full.
                         let bucket = &mut digests[round % BUCKETS];
@@ -195,41 +195,44 @@ impl<S: Rules> NodeMachine<S> {
             return self.call(now, Call::Table(channel, None), purpose);
         }
         let mut new_buckets = Buckets::NONE;
-        // Until another machine's clock confirms the time, the node may apply expired marks, and must check them later.
-        self.note_unchecked_marks();
+        // Until another machine's clock confirms the time, the node may apply expired revocations, and must check them
+        // later.
+        self.note_unchecked_revocations();
         let expiry_cutoff = self.past_before(now);
-        // Applies the marks that may be only in the log. An audit skips them: the follower has applied them already.
+        // Applies the revocations that may be only in the log. An audit skips them: the follower has applied them
+        // already.
         let log_only = table.log_only.iter().filter(|_| read_purpose == ReadPurpose::Load);
-        let log_only = log_only.filter(|(mark, ..)| mark.expires >= expiry_cutoff);
-        for (mark, epoch, position) in log_only {
-            if !shared.read(|local_table| local_table.covers(mark)) {
-                new_buckets.add(bucket_of(mark.expires));
+        let log_only = log_only.filter(|(revocation, ..)| revocation.expires >= expiry_cutoff);
+        for (revocation, epoch, position) in log_only {
+            if !shared.read(|local_table| local_table.covers(revocation)) {
+                new_buckets.add(bucket_of(revocation.expires));
             }
             let log_position = table.proves.then_some((*epoch, *position));
-            // `is_restated`: if the mark is already known, invalidate its tag only if this node has missed a message.
-            let (body, is_restated) = (Body::Mark(mark.clone()), true);
+            // `is_restated`: if the revocation is already known, invalidate its tag only if this node has missed a
+            // message.
+            let (body, is_restated) = (Body::Revocation(revocation.clone()), true);
             if let Some(invalidation) = shared::apply(now, &body, log_position, is_restated, shared) {
                 self.invalidate_if_missed(now, invalidation, shared);
             }
         }
-        let redis_marks = table.marks.iter().map(|(mark, _)| mark);
-        self.note_received(redis_marks.clone(), shared);
-        // The marks that this node has and Redis lacks, except those that have certainly expired.
+        let redis_revocations = table.revocations.iter().map(|(revocation, _)| revocation);
+        self.note_received(redis_revocations.clone(), shared);
+        // The revocations that this node has and Redis lacks, except those that have certainly expired.
         let expired_by = self.expired_by(now);
         let missing =
-            shared.read(|local_table| local_table.lacking_in(channel, redis_marks, table.same, now, expired_by));
+            shared.read(|local_table| local_table.lacking_in(channel, redis_revocations, table.same, now, expired_by));
         let repair = Repair::new(missing, &table);
-        let mut marks = table.marks;
-        marks.retain(|(mark, _)| mark.expires >= expiry_cutoff);
+        let mut revocations = table.revocations;
+        revocations.retain(|(revocation, _)| revocation.expires >= expiry_cutoff);
         if read_purpose == ReadPurpose::Audit {
-            // Skip known marks, so that a known tag invalidation keeps its log position.
-            shared.read(|local_table| marks.retain(|(mark, _)| !local_table.covers(mark)));
+            // Skip known revocations, so that a known tag invalidation keeps its log position.
+            shared.read(|local_table| revocations.retain(|(revocation, _)| !local_table.covers(revocation)));
         }
         self.tables.merges.push_back(Merge {
             channel,
             read_purpose,
             sent_at,
-            marks: marks.into_iter(),
+            revocations: revocations.into_iter(),
             head: table.head,
             equal_buckets: table.same,
             repair,
@@ -246,13 +249,13 @@ impl<S: Rules> NodeMachine<S> {
             return;
         };
         let (position, new_buckets) = (merge.position(), &mut merge.new_buckets);
-        let invalidations = shared::merge(now, &mut merge.marks, position, shared, |_, bucket| {
+        let invalidations = shared::merge(now, &mut merge.revocations, position, shared, |_, bucket| {
             new_buckets.add(bucket)
         });
         invalidations
             .into_iter()
             .for_each(|invalidation| self.invalidate_if_missed(now, invalidation, shared));
-        if merge.marks.as_slice().is_empty() {
+        if merge.revocations.as_slice().is_empty() {
             self.on_merged(merge, shared);
         } else {
             self.tables.merges.push_front(merge);
@@ -305,17 +308,24 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Applies a mark that no caller waits for, and commits it as a *restatement*: a message with no sequence number.
-    pub(super) fn restate(&mut self, now: Now, mark: Mark, shared: &impl SharedState) {
-        let (channel, bucket) = (mark.key.scope.slot().channel, bucket_of(mark.expires));
-        // Only the commit is a restatement. This node applies the mark as a new one.
+    /// Applies a revocation that no caller waits for, and commits it as a *restatement*: a message with no sequence
+    /// number.
+    pub(super) fn restate(&mut self, now: Now, revocation: Revocation, shared: &impl SharedState) {
+        let (channel, bucket) = (revocation.key.scope.slot().channel, bucket_of(revocation.expires));
+        // Only the commit is a restatement. This node applies the revocation as a new one.
         let (log_position, is_restated) = (None, false);
-        let _ = shared::apply(now, &Body::Mark(mark.clone()), log_position, is_restated, shared);
+        let _ = shared::apply(
+            now,
+            &Body::Revocation(revocation.clone()),
+            log_position,
+            is_restated,
+            shared,
+        );
         self.work
             .push_back(Work::Gossip(gossip::Input::Merged(channel, bucket)));
         let is_in_log = false;
         let repair = Repair {
-            missing: VecDeque::from([(mark, is_in_log)]),
+            missing: VecDeque::from([(revocation, is_in_log)]),
             ..Repair::default()
         };
         self.repair(channel, repair);
@@ -336,9 +346,9 @@ impl<S: Rules> NodeMachine<S> {
     fn repair(&mut self, channel: ChannelId, mut repair: Repair) {
         let call = if !repair.garbage.is_empty() {
             Call::Purge(channel, core::mem::take(&mut repair.garbage))
-        } else if let Some((mark, is_in_log)) = repair.missing.pop_front() {
+        } else if let Some((revocation, is_in_log)) = repair.missing.pop_front() {
             let name = StatementName::restatement(self.origin, channel);
-            let body = Body::Mark(mark);
+            let body = Body::Revocation(revocation);
             Call::Commit {
                 statement: Statement { name, body },
                 announced: is_in_log,

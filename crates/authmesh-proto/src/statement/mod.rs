@@ -1,8 +1,8 @@
 //! Statements: the wire messages by which a node announces a change to the cluster.
 //!
-//! A statement carries one revocation ([`Mark`]) or one invalidation of a cache key. It is encrypted and idempotent,
-//! and may arrive on any transport, in any order, and more than once. A *restatement* repeats an existing revocation,
-//! for example for a Redis that has lost it.
+//! A statement carries one [`Revocation`] or one invalidation of a cache key. It is encrypted and idempotent, and may
+//! arrive on any transport, in any order, and more than once. A *restatement* repeats an existing revocation, for
+//! example for a Redis that has lost it.
 
 use alloc::vec::Vec;
 
@@ -12,11 +12,12 @@ use crate::crypto::ScopeKind;
 use crate::ident::{ChannelId, EntryName, Origin, Slot, StatementName};
 use crate::wire::{self, EXTENDED, VERSION, WireError};
 
-mod mark;
+mod revocation;
 
-pub(crate) use mark::Version2;
-pub use mark::{
-    ClaimPlace, Condition, Extension, MAX_NOTE_BYTES, MAX_POINTER_BYTES, Mark, MarkKey, Note, to_full_hour,
+pub(crate) use revocation::Version2;
+pub use revocation::{
+    ClaimLocation, Condition, Extension, MAX_NOTE_BYTES, MAX_POINTER_BYTES, Note, Revocation, RevocationKey,
+    to_full_hour,
 };
 
 /// The wire message for one revocation or one key invalidation.
@@ -34,8 +35,8 @@ pub enum Body {
     /// A key invalidation: removes one cache entry.
     Drop(EntryName),
     /// A revocation of all tokens in a *scope*, such as a user. The scope can also be a *tag*, which labels a group of
-    /// cache entries; the mark then invalidates these entries.
-    Mark(Mark),
+    /// cache entries; the revocation then invalidates these entries.
+    Revocation(Revocation),
 }
 
 impl Body {
@@ -44,7 +45,7 @@ impl Body {
     pub const fn kind(&self) -> u16 {
         match self {
             Self::Drop(_) => KIND_DROP,
-            Self::Mark(mark) => mark_kind(mark),
+            Self::Revocation(revocation) => revocation_kind(revocation),
         }
     }
 
@@ -54,7 +55,7 @@ impl Body {
     pub fn slot(&self) -> Slot {
         match self {
             Self::Drop(name) => name.slot(),
-            Self::Mark(mark) => mark.key.scope.slot(),
+            Self::Revocation(revocation) => revocation.key.scope.slot(),
         }
     }
 }
@@ -70,8 +71,8 @@ struct WireStatement {
 }
 
 const KIND_DROP: u16 = 1;
-const KIND_MARK: u16 = 2;
-/// A [`Mark`] that revokes nothing, but announces a new JWKS ([`ScopeKind::KeySet`]).
+const KIND_REVOCATION: u16 = 2;
+/// A [`Revocation`] that revokes nothing, but announces a new JWKS ([`ScopeKind::KeySet`]).
 /// A separate kind lets a sender check that all nodes support it.
 pub const KIND_KEY_SET: u16 = 3;
 /// A revocation that needs wire version 2 (`EXTENDED`): one by a claim, or one with a condition such as "only this
@@ -79,15 +80,15 @@ pub const KIND_KEY_SET: u16 = 3;
 pub const KIND_EXTENDED: u16 = 4;
 
 /// The statement kinds that this release knows. Each node announces this list to the other nodes.
-pub const KINDS: [u16; 4] = [KIND_DROP, KIND_MARK, KIND_KEY_SET, KIND_EXTENDED];
+pub const KINDS: [u16; 4] = [KIND_DROP, KIND_REVOCATION, KIND_KEY_SET, KIND_EXTENDED];
 /// The kinds that every release of authmesh knows, so they are always safe to send.
-pub const FIRST_KINDS: [u16; 3] = [KIND_DROP, KIND_MARK, KIND_KEY_SET];
+pub const FIRST_KINDS: [u16; 3] = [KIND_DROP, KIND_REVOCATION, KIND_KEY_SET];
 
-const fn mark_kind(mark: &Mark) -> u16 {
-    match (mark.version(), mark.kind) {
+const fn revocation_kind(revocation: &Revocation) -> u16 {
+    match (revocation.version(), revocation.kind) {
         (EXTENDED, _) => KIND_EXTENDED,
         (_, ScopeKind::KeySet) => KIND_KEY_SET,
-        _ => KIND_MARK,
+        _ => KIND_REVOCATION,
     }
 }
 
@@ -122,7 +123,7 @@ impl Statement {
     pub fn encode(&self) -> Vec<u8> {
         let (kind, body) = match &self.body {
             Body::Drop(name) => (KIND_DROP, wire::encode(name)),
-            Body::Mark(mark) => (mark_kind(mark), mark.pack()),
+            Body::Revocation(revocation) => (revocation_kind(revocation), revocation.pack()),
         };
         wire::encode(&WireStatement {
             origin: self.name.origin,
@@ -143,23 +144,23 @@ impl Statement {
         let channel = ChannelId::new(encoded.channel).ok_or(malformed)?;
         let body = match encoded.kind {
             KIND_DROP => Body::Drop(wire::decode(&encoded.body).map_err(StatementError::Wire)?),
-            kind @ (KIND_MARK | KIND_KEY_SET | KIND_EXTENDED) => {
+            kind @ (KIND_REVOCATION | KIND_KEY_SET | KIND_EXTENDED) => {
                 let version = if kind == KIND_EXTENDED { EXTENDED } else { VERSION };
-                let mark = Mark::unpack(version, &encoded.body).map_err(StatementError::Wire)?;
+                let revocation = Revocation::unpack(version, &encoded.body).map_err(StatementError::Wire)?;
                 // The note has the author and the reason. Expiry times are always rounded up to a full hour.
-                if mark.note.by.len() > MAX_NOTE_BYTES
-                    || mark.note.why.len() > MAX_NOTE_BYTES
-                    || !mark.expires.is_multiple_of(3600)
-                    || mark_kind(&mark) != kind
+                if revocation.note.by.len() > MAX_NOTE_BYTES
+                    || revocation.note.why.len() > MAX_NOTE_BYTES
+                    || !revocation.expires.is_multiple_of(3600)
+                    || revocation_kind(&revocation) != kind
                 {
                     return Err(malformed);
                 }
-                Body::Mark(mark)
+                Body::Revocation(revocation)
             }
             other => return Err(StatementError::UnknownKind(other)),
         };
-        // Only marks can be restated, because nodes do not store key invalidations after applying them.
-        let is_invalid_restatement = encoded.counter == StatementName::RESTATED && !matches!(body, Body::Mark(_));
+        // Only revocations can be restated, because nodes do not store key invalidations after applying them.
+        let is_invalid_restatement = encoded.counter == StatementName::RESTATED && !matches!(body, Body::Revocation(_));
         if body.slot().channel != channel || is_invalid_restatement {
             return Err(malformed);
         }

@@ -9,11 +9,11 @@ use authmesh_proto::crypto::{KeyRing, Namer, ScopeKind};
 use authmesh_proto::follower::FollowerConfig;
 use authmesh_proto::gossip::{GossipConfig, Peer};
 use authmesh_proto::ident::{ChannelId, Digest, Epoch, Origin, Position, ScopeId, StatementName};
-use authmesh_proto::marks::{Revocations, element_digest};
 use authmesh_proto::node::{
     CallId, Invalidation, L2Read, NodeConfig, NodeMachine, Rule, Rules, SharedState, Standing, StatementSource,
 };
-use authmesh_proto::statement::{Mark, MarkKey, Note, Statement};
+use authmesh_proto::revocations::{Revocations, element_digest};
+use authmesh_proto::statement::{Note, Revocation, RevocationKey, Statement};
 use authmesh_proto::time::{Moment, Now, Unix};
 
 use crate::explorer::redis::{Call, Log};
@@ -162,9 +162,9 @@ pub(crate) const fn scope(channel: ChannelId, number: u8) -> ScopeId {
 pub(crate) const TAG: u8 = 0xff;
 
 /// The revocation of a scope. Those of one tag are alike.
-pub(crate) fn mark(scope: ScopeId) -> Mark {
-    Mark {
-        key: MarkKey::from(scope),
+pub(crate) fn revocation(scope: ScopeId) -> Revocation {
+    Revocation {
+        key: RevocationKey::from(scope),
         kind: match scope.0[1] {
             TAG => ScopeKind::Tag,
             _ => ScopeKind::Subject,
@@ -177,16 +177,16 @@ pub(crate) fn mark(scope: ScopeId) -> Mark {
 }
 
 /// The same with its digest, which takes long to compute.
-pub(crate) fn digested(scope: ScopeId) -> (Mark, Digest) {
-    let mark = mark(scope);
+pub(crate) fn digested(scope: ScopeId) -> (Revocation, Digest) {
+    let revocation = revocation(scope);
     let digest = DIGESTS.with_borrow_mut(|digests| {
         let known = digests.iter().find(|(of, _)| *of == scope);
         known.map(|(_, digest)| *digest).unwrap_or_else(|| {
-            digests.push((scope, element_digest(namer(), &mark)));
+            digests.push((scope, element_digest(namer(), &revocation)));
             digests[digests.len() - 1].1
         })
     });
-    (mark, digest)
+    (revocation, digest)
 }
 
 impl SharedState for NodeState {
@@ -212,7 +212,7 @@ impl SharedState for NodeState {
                 for channel in ChannelId::all().take(2) {
                     let tags: Held = table.tags_of(channel).collect();
                     let position = |scope| tags.iter().find(|(tag, _)| *tag == scope).and_then(|(_, at)| *at);
-                    let scopes = table.of_channel(channel).map(|mark| mark.key.scope);
+                    let scopes = table.of_channel(channel).map(|revocation| revocation.key.scope);
                     held.extend(scopes.map(|scope| (scope, position(scope))));
                 }
                 self.held.borrow_mut().clone_from(held);

@@ -7,8 +7,8 @@ use authmesh_proto::fill::Place;
 use authmesh_proto::follower::{OpenedEntry, OpenedPayload, Slice};
 use authmesh_proto::ident::{Digest, Epoch, Nonce, Position, StreamId};
 use authmesh_proto::log::Head;
-use authmesh_proto::marks::Buckets;
 use authmesh_proto::node::{Answer, Heads, Table};
+use authmesh_proto::revocations::Buckets;
 
 use crate::explorer::node::digested;
 use crate::explorer::scenarios::{Control, Kind};
@@ -215,7 +215,7 @@ impl World<'_> {
                 scopes.dedup();
                 Answer::Table(Table {
                     head: Some(self.logs[c].entry(done[0]).head),
-                    marks: scopes.into_iter().map(digested).collect(),
+                    revocations: scopes.into_iter().map(digested).collect(),
                     same: Buckets::NONE,
                     whole: true,
                     proves: true,

@@ -13,7 +13,7 @@ use authmesh_proto::statement::{Body, KINDS, Statement};
 use authmesh_proto::time::{Moment, Now};
 
 use crate::explorer::fill::{Flight, NONCES};
-use crate::explorer::node::{Effect, Node, NodeState, TAG, Without, mark, origin, scope};
+use crate::explorer::node::{Effect, Node, NodeState, TAG, Without, origin, revocation, scope};
 use crate::explorer::redis::{Call, Log, Payload, Value};
 use crate::explorer::scenarios::{Calls, Control, Kind, Scenario};
 use crate::search::Lanes;
@@ -119,7 +119,7 @@ impl<'a> World<'a> {
 
     pub(crate) fn statement(&self, s: u8) -> Statement {
         let body = match (self.scope(s), self.scenario.kind(s)) {
-            (Some(scope), _) => Body::Mark(mark(scope)),
+            (Some(scope), _) => Body::Revocation(revocation(scope)),
             (None, Kind::Drop) => Body::Drop(NAME),
             (None, other) => {
                 let mut name = [0xff; 32];

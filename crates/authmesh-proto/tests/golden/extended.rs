@@ -1,11 +1,11 @@
-//! Vectors of version 2: marks that version 1 cannot express.
+//! Vectors of version 2: revocations that version 1 cannot express.
 
 use authmesh_proto::crypto::{Context, Kind, ScopeKind, Sealer, claim_value};
 use authmesh_proto::gossip::message::{Request, Response};
 use authmesh_proto::ident::ChannelId;
-use authmesh_proto::marks::element_digest;
+use authmesh_proto::revocations::element_digest;
 use authmesh_proto::snapshot::Part;
-use authmesh_proto::statement::{Mark, Statement};
+use authmesh_proto::statement::{Revocation, Statement};
 
 use super::reader::Reader;
 use super::sealed::{field, keyed, name_key, namer, open_in};
@@ -17,8 +17,8 @@ const STATEMENT: &str = "
     b5b6b7b8b9babbbcbdbebf072f6f72675f6964
 ";
 
-/// Reads a mark of version 2 behind the reader's position.
-fn read_mark(reader: &mut Reader<'_>) {
+/// Reads a revocation of version 2 behind the reader's position.
+fn read_revocation(reader: &mut Reader<'_>) {
     assert_eq!(reader.array(), seq::<16>(0x1c), "scope");
     assert_eq!(
         (reader.byte(), reader.array()),
@@ -48,9 +48,9 @@ fn a_statement_of_a_subject_within_a_tenant() {
     assert_eq!(reader.varint(), 4, "kind");
     let body = reader.counted();
     reader.end();
-    assert_eq!(Mark::unpack(2, body), Ok(values::extended_mark()));
+    assert_eq!(Revocation::unpack(2, body), Ok(values::extended_revocation()));
     let mut body = Reader(body);
-    read_mark(&mut body);
+    read_revocation(&mut body);
     body.end();
 }
 
@@ -67,13 +67,13 @@ fn the_name_of_a_claim() {
 
 #[test]
 fn the_digest_and_the_field_of_a_condition() {
-    let mark = values::extended_mark();
+    let revocation = values::extended_revocation();
     let field = [&seq::<16>(0x1c)[..], &[2], &seq::<16>(0x90)].concat();
-    assert_eq!(mark.key.field().as_slice(), field);
+    assert_eq!(revocation.key.field().as_slice(), field);
     let times = [1_700_000_000_u64.to_be_bytes(), 1_700_002_800_u64.to_be_bytes()];
     let parts: [&[u8]; 6] = [&seq::<16>(0x1c), &[2], &seq::<16>(0x90), &[4], &times[0], &times[1]];
     assert_eq!(
-        element_digest(&namer(), &mark).0,
+        element_digest(&namer(), &revocation).0,
         keyed(&name_key("digest"), &parts)[..16]
     );
 }
@@ -88,49 +88,55 @@ const TABLE: &str = "
 #[test]
 fn an_element_of_a_table() {
     let sealer = Sealer::new(&values::ring(), values::CLUSTER);
-    let mark = values::extended_mark();
+    let revocation = values::extended_revocation();
     let context = Context::new()
         .channel(ChannelId::new(7).unwrap())
-        .name(&mark.key.field())
-        .expires(mark.not_before);
-    let sealed = sealer.seal_in(2, Kind::Mark, &context, seq(0xc0), &mark.pack());
+        .name(&revocation.key.field())
+        .expires(revocation.not_before);
+    let sealed = sealer.seal_in(2, Kind::Revocation, &context, seq(0xc0), &revocation.pack());
     assert_bytes(&sealed, TABLE);
     let envelope = hex(TABLE);
-    assert_eq!(sealer.open(Kind::Mark, &context, &envelope).as_ref(), Ok(&mark.pack()));
+    assert_eq!(
+        sealer.open(Kind::Revocation, &context, &envelope).as_ref(),
+        Ok(&revocation.pack())
+    );
     let fields = [
         field(1, &[7]),
-        field(7, &mark.key.field()),
+        field(7, &revocation.key.field()),
         field(5, &1_700_000_000_u64.to_be_bytes()),
     ];
     let plain = open_in(2, 2, &fields, &envelope);
     let mut reader = Reader(&plain);
-    read_mark(&mut reader);
+    read_revocation(&mut reader);
     reader.end();
 }
 
 #[test]
-fn an_answer_and_a_snapshot_with_marks_of_both_versions() {
-    let marks = vec![values::extended_mark(), values::mark()];
-    // A mark of version 1 has neither a kind of its condition nor claims.
-    let plain = [authmesh_proto::wire::encode(&values::mark()), vec![0, 0]].concat();
-    let list = [&[2][..], &values::extended_mark().pack(), &plain].concat();
+fn an_answer_and_a_snapshot_with_revocations_of_both_versions() {
+    let revocations = vec![values::extended_revocation(), values::revocation()];
+    // A revocation of version 1 has neither a kind of its condition nor claims.
+    let plain = [authmesh_proto::wire::encode(&values::revocation()), vec![0, 0]].concat();
+    let list = [&[2][..], &values::extended_revocation().pack(), &plain].concat();
 
     let answer = Response::Buckets {
-        marks: marks.clone(),
+        revocations: revocations.clone(),
         next: None,
     };
     let bytes = [&[2, 3][..], &list, &[0]].concat();
-    assert_eq!(answer.encode(), bytes, "version; buckets; marks; no further page");
+    assert_eq!(answer.encode(), bytes, "version; buckets; revocations; no further page");
     assert_eq!(Response::decode(&bytes), Ok(answer));
     let request = Request::Buckets {
         buckets: Vec::new(),
-        after: Some(values::extended_mark().key),
+        after: Some(values::extended_revocation().key),
     };
     let key = [&[2, 3, 0, 1][..], &seq::<16>(0x1c), &[2], &seq::<16>(0x90)].concat();
-    assert_eq!(request.encode(), key, "version; buckets; none; after this mark");
+    assert_eq!(request.encode(), key, "version; buckets; none; after this revocation");
 
     let sealer = Sealer::new(&values::ring(), values::CLUSTER);
-    let part = Part { last: true, marks };
+    let part = Part {
+        last: true,
+        revocations,
+    };
     let sealed = part.seal(&sealer, &seq(0x10), 3, seq(0xc0));
     let fields = [field(7, &seq::<16>(0x10)), field(5, &3_u64.to_be_bytes())];
     assert_eq!(open_in(2, 7, &fields, &sealed[4..]), [&[1][..], &list].concat());

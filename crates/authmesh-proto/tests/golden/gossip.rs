@@ -4,7 +4,7 @@ use authmesh_proto::gossip::message::{
     Ask, Change, Counted, Item, Name, Peer, Request, Response, Speaks, State, Tell, VoidId,
 };
 use authmesh_proto::ident::{Digest, Origin, ScopeId};
-use authmesh_proto::statement::MarkKey;
+use authmesh_proto::statement::RevocationKey;
 
 use super::reader::Reader;
 use super::{assert_bytes, hex, seq, values};
@@ -92,7 +92,7 @@ fn the_answer_to_a_question() {
         state: state(),
         changes: Some(vec![
             Change::Statement(name),
-            Change::Marks { channel: 5, bucket: 31 },
+            Change::Revocations { channel: 5, bucket: 31 },
             Change::Void {
                 channel: 63,
                 id: VoidId(seq(0x50)),
@@ -118,7 +118,7 @@ fn the_answer_to_a_question() {
     assert_eq!(
         (reader.varint(), reader.byte(), reader.byte()),
         (1, 5, 31),
-        "marks: channel, bucket"
+        "revocations: channel, bucket"
     );
     assert_eq!(
         (reader.varint(), reader.byte(), reader.array()),
@@ -204,10 +204,10 @@ const BUCKETS: &str = "
 ";
 
 #[test]
-fn buckets_and_their_marks() {
+fn buckets_and_their_revocations() {
     let request = Request::Buckets {
         buckets: vec![(5, 31, Digest(seq(0x60)))],
-        after: Some(MarkKey::from(ScopeId(seq(0x14)))),
+        after: Some(RevocationKey::from(ScopeId(seq(0x14)))),
     };
     assert_bytes(&request.encode(), BUCKETS);
     let bytes = hex(BUCKETS);
@@ -219,12 +219,12 @@ fn buckets_and_their_marks() {
     assert_eq!(
         (reader.byte(), reader.array(), reader.byte()),
         (1, seq::<16>(0x14), 0),
-        "after this mark: scope, exception"
+        "after this revocation: scope, exception"
     );
     reader.end();
 
     let answer = Response::Buckets {
-        marks: vec![values::mark()],
+        revocations: vec![values::revocation()],
         next: Some((1, None)),
     };
     let bytes = answer.encode();
@@ -232,12 +232,12 @@ fn buckets_and_their_marks() {
     assert_eq!(
         bytes[..3],
         [1, 3, 1],
-        "version; buckets; one mark, encoded as in a table"
+        "version; buckets; one revocation, encoded as in a table"
     );
     assert_eq!(
         bytes[bytes.len() - 3..],
         [1, 1, 0],
-        "next page: one bucket is complete, no mark after it"
+        "next page: one bucket is complete, no revocation after it"
     );
 }
 

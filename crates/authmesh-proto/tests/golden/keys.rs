@@ -3,7 +3,7 @@
 use authmesh_proto::clocks::IssuerOffset;
 use authmesh_proto::ident::{Origin, ScopeId};
 use authmesh_proto::keys::{KeyAnswer, KeyQuestion, KeySet, Ticket};
-use authmesh_proto::statement::{KIND_KEY_SET, Mark, Statement};
+use authmesh_proto::statement::{KIND_KEY_SET, Revocation, Statement};
 use authmesh_proto::wire::{self, WireError};
 
 use super::reader::Reader;
@@ -148,16 +148,20 @@ fn a_statement_of_a_generation() {
     assert_eq!(Origin(reader.array()), Origin(seq(0x70)), "origin");
     assert_eq!(reader.byte(), 6, "channel");
     assert_eq!(reader.varint(), 7, "counter");
-    assert_eq!(reader.varint(), 3, "kind: mark of a key set");
+    assert_eq!(reader.varint(), 3, "kind: revocation of a key set");
     let body = reader.counted();
     reader.end();
-    assert_eq!(wire::decode::<Mark>(body), Ok(values::key_set_mark()));
+    assert_eq!(wire::decode::<Revocation>(body), Ok(values::key_set_revocation()));
 
     let mut body = Reader(body);
     assert_eq!(body.array(), seq::<16>(0x18), "scope");
     assert_eq!(body.byte(), 0, "no exception");
     assert_eq!(body.varint(), 8, "kind of the scope: key set");
-    assert_eq!(body.varint(), 300, "the generation, where other marks have a time");
+    assert_eq!(
+        body.varint(),
+        300,
+        "the generation, where other revocations have a time"
+    );
     assert_eq!(body.varint(), 1_700_002_800, "expires");
     assert_eq!(body.varint(), 1_700_000_001, "when");
     assert_eq!((body.text(), body.text()), ("", ""), "no author and no reason");
@@ -167,7 +171,7 @@ fn a_statement_of_a_generation() {
 #[test]
 fn a_generation_has_its_own_statement_kind() {
     // The kind is the byte after origin, channel and counter.
-    for (golden, at) in [(values::key_set_statement(), 18), (values::mark_statement(), 26)] {
+    for (golden, at) in [(values::key_set_statement(), 18), (values::revocation_statement(), 26)] {
         let mut bytes = golden.encode();
         assert!(matches!(bytes[at], 2 | 3), "{bytes:?}");
         bytes[at] ^= 1;

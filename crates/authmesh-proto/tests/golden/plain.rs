@@ -5,7 +5,7 @@ use authmesh_proto::ident::{Epoch, Nonce};
 use authmesh_proto::log::{LogEntry, Payload};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::record::{Content, Holder, Record, Stored};
-use authmesh_proto::statement::{FIRST_KINDS, KINDS, Mark, Statement};
+use authmesh_proto::statement::{FIRST_KINDS, KINDS, Revocation, Statement};
 use authmesh_proto::wire;
 
 use super::reader::Reader;
@@ -33,29 +33,29 @@ fn a_drop_statement() {
     reader.end();
 }
 
-const MARK: &str = "
+const REVOCATION: &str = "
     707172737475767778797a7b7c7d7e7f05fd000000000001000002441415161718191a1b1c1d1e1f2021222301909192
     939495969798999a9b9c9d9e9f02fc00f15365fcf0fb5365fc01f15365026a6f0f6c6f73742070686f6e6520f09f93b1
 ";
 
 #[test]
-fn a_mark_statement() {
-    assert_bytes(&values::mark_statement().encode(), MARK);
-    let bytes = hex(MARK);
-    assert_eq!(Statement::decode(&bytes), Ok(values::mark_statement()));
+fn a_revocation_statement() {
+    assert_bytes(&values::revocation_statement().encode(), REVOCATION);
+    let bytes = hex(REVOCATION);
+    assert_eq!(Statement::decode(&bytes), Ok(values::revocation_statement()));
 
     let mut reader = Reader(&bytes);
     assert_eq!(reader.array(), seq::<16>(0x70), "origin");
     assert_eq!(reader.byte(), 5, "channel");
     assert_eq!(reader.varint(), 1 << 40, "counter");
-    assert_eq!(reader.varint(), 2, "kind: mark");
+    assert_eq!(reader.varint(), 2, "kind: revocation");
     let body = reader.counted();
     assert_eq!(
         body,
-        wire::encode(&values::mark()),
-        "a table of marks has the same bytes"
+        wire::encode(&values::revocation()),
+        "a table of revocations has the same bytes"
     );
-    assert_eq!(wire::decode::<Mark>(body), Ok(values::mark()));
+    assert_eq!(wire::decode::<Revocation>(body), Ok(values::revocation()));
     reader.end();
 
     let mut body = Reader(body);
@@ -87,7 +87,7 @@ fn kinds_are_numbers_that_never_change() {
         (ScopeKind::Claim, 9),
     ];
     for (n, (kind, number)) in scopes.into_iter().enumerate() {
-        assert_eq!(wire::encode(&kind), [number], "{kind} in a mark");
+        assert_eq!(wire::encode(&kind), [number], "{kind} in a revocation");
         assert_eq!(kind as usize, n + 1, "{kind} in names and digests");
     }
 }

@@ -3,8 +3,8 @@
 use authmesh_proto::crypto::{Context, Kind, Namer, ScopeKind, Sealer};
 use authmesh_proto::ident::{ChannelId, Epoch};
 use authmesh_proto::keys::{KeySet, Ticket};
-use authmesh_proto::marks::element_digest;
 use authmesh_proto::record::{Content, Record, Stored};
+use authmesh_proto::revocations::element_digest;
 use authmesh_proto::statement::Condition;
 use chacha20poly1305::aead::{Aead, Payload};
 use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, XNonce};
@@ -74,23 +74,23 @@ fn a_scope_name() {
 fn a_names_first_bits_give_its_channel_and_stripe() {
     let slot = values::name().slot();
     assert_eq!((slot.channel.number(), slot.stripe), (0x0e >> 2, 0x0f >> 2));
-    let slot = values::mark().key.scope.slot();
+    let slot = values::revocation().key.scope.slot();
     assert_eq!((slot.channel.number(), slot.stripe), (0x14 >> 2, 0x15 >> 2));
 }
 
 #[test]
-fn the_digest_of_a_mark() {
-    let mut mark = values::mark();
+fn the_digest_of_a_revocation() {
+    let mut revocation = values::revocation();
     let key = name_key("digest");
-    let digest = element_digest(&namer(), &mark).0;
+    let digest = element_digest(&namer(), &revocation).0;
     assert_bytes(&digest, "e752b62743980c22c7be3fc34a66b5b0");
     let times = [1_700_000_000_u64.to_be_bytes(), 1_700_002_800_u64.to_be_bytes()];
     let parts: [&[u8]; 6] = [&seq::<16>(0x14), &[1], &seq::<16>(0x90), &[3], &times[0], &times[1]];
     assert_eq!(digest, keyed(&key, &parts)[..16]);
 
-    mark.key.condition = Condition::None;
+    revocation.key.condition = Condition::None;
     let parts: [&[u8]; 6] = [&seq::<16>(0x14), &[0], &[0; 16], &[3], &times[0], &times[1]];
-    assert_eq!(element_digest(&namer(), &mark).0, keyed(&key, &parts)[..16]);
+    assert_eq!(element_digest(&namer(), &revocation).0, keyed(&key, &parts)[..16]);
 }
 
 /// A field of the associated data: label, length, bytes.
@@ -255,7 +255,7 @@ fn all_kinds_and_fields_of_the_associated_data() {
     ];
     let kinds = [
         Kind::Statement,
-        Kind::Mark,
+        Kind::Revocation,
         Kind::Record,
         Kind::Member,
         Kind::KeySet,

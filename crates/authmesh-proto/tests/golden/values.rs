@@ -10,7 +10,9 @@ use authmesh_proto::keys::{KeySet, Ticket};
 use authmesh_proto::log::{Head, LogEntry, Payload};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::record::{Record, TagPosition};
-use authmesh_proto::statement::{Body, ClaimPlace, Condition, Extension, Mark, MarkKey, Note, Statement};
+use authmesh_proto::statement::{
+    Body, ClaimLocation, Condition, Extension, Note, Revocation, RevocationKey, Statement,
+};
 
 use super::seq;
 
@@ -25,9 +27,9 @@ pub fn name() -> EntryName {
     EntryName(seq(0x0e))
 }
 
-pub fn mark() -> Mark {
-    Mark {
-        key: MarkKey {
+pub fn revocation() -> Revocation {
+    Revocation {
+        key: RevocationKey {
             // Channel 5.
             scope: ScopeId(seq(0x14)),
             condition: Condition::Except(ScopeId(seq(0x90))),
@@ -59,37 +61,37 @@ pub fn drop_statement() -> Statement {
     named(3, 250, Body::Drop(name()))
 }
 
-pub fn mark_statement() -> Statement {
-    named(5, 1 << 40, Body::Mark(mark()))
+pub fn revocation_statement() -> Statement {
+    named(5, 1 << 40, Body::Revocation(revocation()))
 }
 
 /// A subject's tokens of one tenant: both places of a claim are in version 2 only.
-pub fn extended_mark() -> Mark {
-    Mark {
-        key: MarkKey {
+pub fn extended_revocation() -> Revocation {
+    Revocation {
+        key: RevocationKey {
             // Channel 7.
             scope: ScopeId(seq(0x1c)),
             condition: Condition::Only(ScopeId(seq(0x90))),
         },
         kind: ScopeKind::Subject,
         extension: Some(Arc::new(Extension {
-            claims: vec![ClaimPlace {
+            claims: vec![ClaimLocation {
                 issuer: ScopeId(seq(0xb0)),
                 pointer: "/org_id".into(),
             }],
             condition: Some(ScopeKind::Claim),
         })),
-        ..mark()
+        ..revocation()
     }
 }
 
 pub fn extended_statement() -> Statement {
-    named(7, 8, Body::Mark(extended_mark()))
+    named(7, 8, Body::Revocation(extended_revocation()))
 }
 
-pub fn key_set_mark() -> Mark {
-    Mark {
-        key: MarkKey::from(ScopeId(seq(0x18))),
+pub fn key_set_revocation() -> Revocation {
+    Revocation {
+        key: RevocationKey::from(ScopeId(seq(0x18))),
         kind: ScopeKind::KeySet,
         // A generation, not a time.
         not_before: 300,
@@ -103,7 +105,7 @@ pub fn key_set_mark() -> Mark {
 }
 
 pub fn key_set_statement() -> Statement {
-    named(6, 7, Body::Mark(key_set_mark()))
+    named(6, 7, Body::Revocation(key_set_revocation()))
 }
 
 pub fn key_set() -> KeySet {

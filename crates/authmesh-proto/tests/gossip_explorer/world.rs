@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use authmesh_proto::gossip::{Action, Event as Told, Gossip, GossipConfig, Input, Peer, Speaks};
 use authmesh_proto::ident::{EntryName, Origin, StatementName};
-use authmesh_proto::marks::Revocations;
+use authmesh_proto::revocations::Revocations;
 use authmesh_proto::statement::{Body, KINDS, Statement};
 use authmesh_proto::time::{Moment, Now};
 use authmesh_proto::wire::VERSION;
@@ -131,8 +131,8 @@ pub(crate) struct World {
 }
 
 thread_local! {
-    /// Statements here are drops of entries: no table of marks ever differs.
-    static MARKS: Revocations = Revocations::new(16);
+    /// Statements here are drops of entries: no table of revocations ever differs.
+    static REVOCATIONS: Revocations = Revocations::new(16);
 }
 
 pub(crate) fn body(said: Said) -> Body {
@@ -242,7 +242,7 @@ impl World {
     pub(crate) fn input(&mut self, at: At, input: Input) -> Option<Vec<u8>> {
         let now = self.now();
         let node = self.node_mut(at)?;
-        MARKS.with(|marks| node.machine.handle(now, input, marks));
+        REVOCATIONS.with(|revocations| node.machine.handle(now, input, revocations));
         self.carry_out(at)
     }
 
@@ -273,7 +273,7 @@ impl World {
                 Action::Confirmed { name, whole } => self.on_confirmed(at, name, whole),
                 Action::Tell(Told::Forgotten) => node.forgotten = true,
                 Action::Tell(Told::Malformed(_) | Told::Lied(_)) => unreachable!("a member is broken"),
-                Action::Merge(marks) => assert!(marks.is_empty(), "there are no marks here"),
+                Action::Merge(revocations) => assert!(revocations.is_empty(), "there are no revocations here"),
                 // A broadcast is a question's load that may come at any time: the question brings it too.
                 Action::Broadcast(_) | Action::InvalidateChannel(_) | Action::Forget(_) | Action::Tell(_) => {}
             }
@@ -322,7 +322,7 @@ impl World {
         let now = self.now();
         if let Some(node) = self.node_mut(at) {
             let input = Input::Answered { exchange, answer: None };
-            MARKS.with(|marks| node.machine.handle(now, input, marks));
+            REVOCATIONS.with(|revocations| node.machine.handle(now, input, revocations));
         }
     }
 
@@ -524,7 +524,7 @@ impl World {
     fn unawait(&mut self, at: At, name: StatementName) {
         let now = self.now();
         if let Some(node) = self.node_mut(at) {
-            MARKS.with(|marks| node.machine.handle(now, Input::Unawait(name), marks));
+            REVOCATIONS.with(|revocations| node.machine.handle(now, Input::Unawait(name), revocations));
         }
     }
 

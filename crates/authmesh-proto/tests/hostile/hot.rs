@@ -30,8 +30,8 @@ proptest! {
     }
 
     #[test]
-    fn decoders_of_hot_entries_survive_any_bytes(bytes in vec(any::<u8>(), 0..300), mark in any::<bool>()) {
-        let bytes = if mark { [&[1, 0xff, 0xfe], &*bytes].concat() } else { bytes };
+    fn decoders_of_hot_entries_survive_any_bytes(bytes in vec(any::<u8>(), 0..300), revocation in any::<bool>()) {
+        let bytes = if revocation { [&[1, 0xff, 0xfe], &*bytes].concat() } else { bytes };
         let _ = HotQuestion::decode(&bytes);
         if let Ok(answer) = HotAnswer::decode(&bytes, &all()) {
             prop_assert!(answer.names.len() <= MAX_HOT);

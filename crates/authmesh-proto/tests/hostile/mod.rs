@@ -2,7 +2,7 @@
 //! panic.
 mod hot;
 mod keys;
-mod marks;
+mod revocations;
 
 use authmesh_proto::crypto::{Context, ENVELOPE_OVERHEAD, KeyRing, Kind, OpenError, ScopeKind, Sealer};
 use authmesh_proto::ident::{
@@ -11,13 +11,13 @@ use authmesh_proto::ident::{
 use authmesh_proto::log::{Head, LogEntry, MAX_PAYLOAD, Payload};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::record::{Content, Holder, MAX_HOLDERS, Record, Stored, TagPosition};
-use authmesh_proto::statement::{Body, MAX_NOTE_BYTES, Mark, MarkKey, Note, Statement, StatementError};
+use authmesh_proto::statement::{Body, MAX_NOTE_BYTES, Note, Revocation, RevocationKey, Statement, StatementError};
 use authmesh_proto::wire::{self, DECODE_LIMIT, WireError};
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 
-use marks::any_mark;
+use revocations::any_revocation;
 
 fn any_channel() -> impl Strategy<Value = ChannelId> {
     (0_u8..64).prop_map(|n| ChannelId::new(n).unwrap())
@@ -33,7 +33,7 @@ fn any_position() -> impl Strategy<Value = Position> {
 fn any_statement() -> impl Strategy<Value = Statement> {
     let body = prop_oneof![
         any::<[u8; 32]>().prop_map(|name| Body::Drop(EntryName(name))),
-        any_mark().prop_map(Body::Mark),
+        any_revocation().prop_map(Body::Revocation),
     ];
     (any::<[u8; 16]>(), 1..=u64::MAX, body).prop_map(|(origin, counter, body)| Statement {
         name: StatementName {
@@ -194,8 +194,8 @@ fn feed(bytes: &[u8]) -> Result<(), TestCaseError> {
     stable!(Statement::decode, Statement::encode);
     stable!(LogEntry::decode, LogEntry::encode);
     stable!(Stored::decode, Stored::encode);
-    stable!(|bytes| Mark::unpack(1, bytes), Mark::pack);
-    stable!(|bytes| Mark::unpack(2, bytes), Mark::pack);
+    stable!(|bytes| Revocation::unpack(1, bytes), Revocation::pack);
+    stable!(|bytes| Revocation::unpack(2, bytes), Revocation::pack);
     stable!(wire::decode::<Record>, wire::encode);
     stable!(wire::decode::<MemberRecord>, wire::encode);
     stable!(wire::decode::<EntryName>, wire::encode);
@@ -264,7 +264,7 @@ proptest! {
         stored in any_stored(),
         record in any_record(),
         member in any_member(),
-        mark in any_mark(),
+        revocation in any_revocation(),
         changes in vec(any_change(), 1..4),
     ) {
         let valid = match which {
@@ -273,7 +273,7 @@ proptest! {
             2 => stored.encode(),
             3 => wire::encode(&record),
             4 => wire::encode(&member),
-            _ => mark.pack(),
+            _ => revocation.pack(),
         };
         feed(&changed(&valid, &changes))?;
     }
@@ -399,10 +399,10 @@ fn a_statement_is_valid_only_in_its_own_channel() {
         "the counters of drops begin at 1"
     );
 
-    let mark = |note: usize, expires| Statement {
+    let revocation = |note: usize, expires| Statement {
         name: drop(1, 1).name,
-        body: Body::Mark(Mark {
-            key: MarkKey::from(ScopeId([4; 16])),
+        body: Body::Revocation(Revocation {
+            key: RevocationKey::from(ScopeId([4; 16])),
             kind: ScopeKind::Subject,
             not_before: 1,
             expires,
@@ -414,16 +414,23 @@ fn a_statement_is_valid_only_in_its_own_channel() {
             extension: None,
         }),
     };
-    assert!(Statement::decode(&mark(MAX_NOTE_BYTES, 3600).encode()).is_ok());
-    assert_eq!(Statement::decode(&mark(MAX_NOTE_BYTES + 1, 3600).encode()), malformed);
-    assert_eq!(Statement::decode(&mark(0, 3601).encode()), malformed, "not a full hour");
+    assert!(Statement::decode(&revocation(MAX_NOTE_BYTES, 3600).encode()).is_ok());
+    assert_eq!(
+        Statement::decode(&revocation(MAX_NOTE_BYTES + 1, 3600).encode()),
+        malformed
+    );
+    assert_eq!(
+        Statement::decode(&revocation(0, 3601).encode()),
+        malformed,
+        "not a full hour"
+    );
 
-    let mut restated = mark(0, 3600);
+    let mut restated = revocation(0, 3600);
     restated.name = StatementName::restatement(restated.name.origin, restated.name.channel);
     assert_eq!(
         Statement::decode(&restated.encode()),
         Ok(restated),
-        "a restated mark is not counted"
+        "a restated revocation is not counted"
     );
 
     let mut unknown = drop(1, 1).encode();
@@ -442,17 +449,27 @@ fn another_version_is_not_reported_as_garbage() {
     entry[0] = 2;
     assert_eq!(LogEntry::decode(&entry), Err(WireError::Version(2)));
     assert_eq!(Stored::decode(&[2, 1, 0]), Err(WireError::Version(2)));
-    let mut envelope = sealer().seal(Kind::Mark, &Context::new(), [0; 24], b"");
+    let mut envelope = sealer().seal(Kind::Revocation, &Context::new(), [0; 24], b"");
     assert_eq!(envelope.len(), ENVELOPE_OVERHEAD);
-    assert_eq!(sealer().open(Kind::Mark, &Context::new(), &envelope), Ok(Vec::new()));
+    assert_eq!(
+        sealer().open(Kind::Revocation, &Context::new(), &envelope),
+        Ok(Vec::new())
+    );
     for (version, refused) in [(2, OpenError::Forged), (3, OpenError::Version(3))] {
         envelope[0] = version;
-        assert_eq!(sealer().open(Kind::Mark, &Context::new(), &envelope), Err(refused));
+        assert_eq!(
+            sealer().open(Kind::Revocation, &Context::new(), &envelope),
+            Err(refused)
+        );
     }
     let mut envelope = sealer().seal(Kind::Record, &Context::new(), [0; 24], b"");
     envelope[0] = 2;
     let refused = sealer().open(Kind::Record, &Context::new(), &envelope);
-    assert_eq!(refused, Err(OpenError::Version(2)), "only marks have a second version");
+    assert_eq!(
+        refused,
+        Err(OpenError::Version(2)),
+        "only revocations have a second version"
+    );
 }
 
 proptest! {

@@ -10,9 +10,9 @@ use crate::{coherent, node, revoke, spread, start};
 
 const CONCURRENCY: usize = 512;
 
-pub(crate) async fn measure(server: &Server, marks: usize, joins: usize) -> Vec<Figure> {
+pub(crate) async fn measure(server: &Server, revocations: usize, joins: usize) -> Vec<Figure> {
     let first = node(server).await;
-    spread(0..marks, CONCURRENCY, |n| {
+    spread(0..revocations, CONCURRENCY, |n| {
         let mesh = first.clone();
         async move { revoke(&mesh, n).await }
     })
@@ -30,13 +30,18 @@ pub(crate) async fn measure(server: &Server, marks: usize, joins: usize) -> Vec<
         loaded.push(begin.elapsed().as_secs_f64());
         coherent(&joined).await;
         proven.push(begin.elapsed().as_secs_f64());
-        assert_eq!(joined.stats().marks, marks);
+        assert_eq!(joined.stats().marks, revocations);
         joined.shutdown().await;
     }
     vec![
-        Figure::new(format!("join with {marks} marks from Redis"), median(&loaded), "s").at_most(2.0),
         Figure::new(
-            format!("join with {marks} marks from Redis, until coherent"),
+            format!("join with {revocations} revocations from Redis"),
+            median(&loaded),
+            "s",
+        )
+        .at_most(2.0),
+        Figure::new(
+            format!("join with {revocations} revocations from Redis, until coherent"),
             median(&proven),
             "s",
         ),

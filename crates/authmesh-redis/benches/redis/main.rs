@@ -32,7 +32,7 @@ use tokio::task::JoinSet;
 use server::Server;
 
 /// More than any part of this benchmark creates.
-const MARK_CAP: usize = 4_000_000;
+const REVOCATION_CAP: usize = 4_000_000;
 /// How long a node may take to become coherent.
 const SOON: Duration = Duration::from_secs(120);
 
@@ -41,7 +41,7 @@ struct Effort {
     reads: usize,
     statements: usize,
     commits: usize,
-    marks: usize,
+    revocations: usize,
     joins: usize,
 }
 
@@ -49,14 +49,14 @@ const FULL: Effort = Effort {
     reads: 20_000,
     statements: 3_000,
     commits: 50_000,
-    marks: 1_000_000,
+    revocations: 1_000_000,
     joins: 5,
 };
 const QUICK: Effort = Effort {
     reads: 1_000,
     statements: 200,
     commits: 4_000,
-    marks: 20_000,
+    revocations: 20_000,
     joins: 1,
 };
 
@@ -81,7 +81,7 @@ fn main() -> ExitCode {
                 figures.extend(commits::measure(&Server::start().await, effort.commits).await);
             }
             if options.wants("join") {
-                figures.extend(join::measure(&Server::start().await, effort.marks, effort.joins).await);
+                figures.extend(join::measure(&Server::start().await, effort.revocations, effort.joins).await);
             }
             figures
         })
@@ -104,7 +104,7 @@ async fn node_on(adapter: Arc<RedisAdapter>, bus: Arc<dyn Bus>) -> AuthMesh {
 async fn start(adapter: Arc<RedisAdapter>, bus: Arc<dyn Bus>) -> AuthMesh {
     builder(NO_KEYS)
         .key_ring(KeyRing::new([1; 32], [[2; 32]]).unwrap())
-        .mark_cap(MARK_CAP)
+        .mark_cap(REVOCATION_CAP)
         .join_through(Arc::clone(&adapter) as _, bus, Arc::clone(&adapter) as _, adapter as _)
         .start()
         .await

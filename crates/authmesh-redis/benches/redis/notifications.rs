@@ -39,7 +39,7 @@ pub(crate) async fn measure(server: &Server, statements: usize) -> Vec<Figure> {
     let publisher = server.raw().await;
     let before: Vec<u64> = nodes.iter().map(applied).collect();
     let turns = take_turns(nodes[0].clone(), publisher, Arc::clone(&heard), plain, statements);
-    let [marks, drops, messages] = tokio::spawn(turns).await.unwrap();
+    let [revocations, drops, messages] = tokio::spawn(turns).await.unwrap();
     for (node, before) in nodes.iter().zip(before) {
         // Otherwise the benchmark timed something else.
         assert_eq!(
@@ -53,9 +53,9 @@ pub(crate) async fn measure(server: &Server, statements: usize) -> Vec<Figure> {
         Figure::new(name, quantile(times, share), "us").beside("SPUBLISH to 16 subscribers", quantile(&messages, share))
     };
     // In milliseconds, like the goal.
-    let slowest = quantile(&marks, 0.99) / 1e3;
+    let slowest = quantile(&revocations, 0.99) / 1e3;
     vec![
-        beside("revocation to the last of 16 nodes, median", 0.5, &marks).at_most_times(2.0),
+        beside("revocation to the last of 16 nodes, median", 0.5, &revocations).at_most_times(2.0),
         Figure::new("revocation to the last of 16 nodes, p99", slowest, "ms")
             .beside("SPUBLISH to 16 subscribers", quantile(&messages, 0.99) / 1e3)
             .at_most(50.0),
@@ -83,7 +83,7 @@ async fn take_turns(
     let mut times = [const { Vec::new() }; 3];
     // The first round is a warm-up, and shows how long a notification is.
     for n in 0..=statements {
-        let mark = heard.time(revoke(&origin, n)).await;
+        let revocation = heard.time(revoke(&origin, n)).await;
         // The notification of a revocation is the longest.
         let message = vec![7_u8; heard.bytes.load(Ordering::Relaxed)];
         let drop = heard
@@ -104,7 +104,7 @@ async fn take_turns(
         });
         let message = publish.await;
         if n > 0 {
-            for (times, time) in times.iter_mut().zip([mark, drop, message]) {
+            for (times, time) in times.iter_mut().zip([revocation, drop, message]) {
                 times.push(time);
             }
         }

@@ -83,5 +83,5 @@ local function publish(notification, bytes)
 end
 
 local BAD_LOG = 'BADKEY the log of a channel is not a stream: delete the key, and the nodes start a new log'
-local BAD_MARKS = 'BADKEY a bucket of revocations is not a hash: delete the key, and the nodes commit them again'
+local BAD_BUCKET = 'BADKEY a bucket of revocations is not a hash: delete the key, and the nodes commit them again'
 local BAD_ID = 'BADKEY the last ID of a log is out of range: delete the key, and the nodes start a new log'

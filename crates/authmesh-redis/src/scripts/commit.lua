@@ -22,7 +22,7 @@ elseif #KEYS == 1 + count then
 else
   local buckets = { unpack(KEYS, 2 + count) }
   for i = 1, #buckets do
-    if not is_a(buckets[i], 'hash') then return redis.error_reply(BAD_MARKS) end
+    if not is_a(buckets[i], 'hash') then return redis.error_reply(BAD_BUCKET) end
   end
   identity, root = first_epoch .. ZEROS:sub(1, 8), root_of(buckets)
 end
@@ -49,7 +49,7 @@ local sums_of = {}
 
 local function merge(place, nonce, statement, field, value)
   if sums_of[place] == nil then
-    if not is_a(place, 'hash') then return { 'E', BAD_MARKS } end
+    if not is_a(place, 'hash') then return { 'E', BAD_BUCKET } end
     sums_of[place] = redis.call('HGET', place, 'd')
   end
   local sums, new_root = sums_of[place], root

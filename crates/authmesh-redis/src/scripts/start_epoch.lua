@@ -17,7 +17,7 @@ end
 local buckets, sums = { unpack(KEYS, 2) }, {}
 if #buckets > 0 then
   for i = 1, #buckets do
-    if not is_a(buckets[i], 'hash') then return redis.error_reply(BAD_MARKS) end
+    if not is_a(buckets[i], 'hash') then return redis.error_reply(BAD_BUCKET) end
   end
   -- Computed again: the old digest may include revocations that are gone.
   root, sums = root_of(buckets)

@@ -6,7 +6,7 @@ use authmesh::ports::{Log, PortError};
 use authmesh_redis::RedisAdapter;
 
 use crate::fixture::{
-    broken, channel, commits, dropping, eventually, head, mark, marking, notifies_again, subscribe, table,
+    broken, channel, commits, dropping, eventually, head, marking, notifies_again, revocation, subscribe, table,
 };
 use crate::proxy::Proxy;
 use crate::server::Server;
@@ -152,7 +152,7 @@ async fn an_address_that_moved_is_followed_in_time() {
 #[tokio::test]
 async fn without_enough_replicas_a_primary_proves_nothing() {
     let (server, adapter) = Server::connected().await;
-    let kept = mark(1);
+    let kept = revocation(1);
     commits(&adapter, marking(&kept)).await;
     server.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
     proves_nothing(&adapter, "min-replicas-to-write").await;

@@ -68,7 +68,7 @@ pub(crate) fn dropping(n: u8) -> Commit {
 }
 
 /// A revocation with a unique digest.
-pub(crate) fn mark(field: u8) -> StoredMark {
+pub(crate) fn revocation(field: u8) -> StoredMark {
     StoredMark {
         hour: 40,
         field: [field; 33],
@@ -78,8 +78,8 @@ pub(crate) fn mark(field: u8) -> StoredMark {
     }
 }
 
-pub(crate) fn marking(mark: &StoredMark) -> Commit {
-    commit(Effect::Mark(mark.clone()))
+pub(crate) fn marking(revocation: &StoredMark) -> Commit {
+    commit(Effect::Mark(revocation.clone()))
 }
 
 /// Commits, and expects success.
@@ -102,13 +102,13 @@ pub(crate) async fn table(adapter: &RedisAdapter) -> Vec<StoredMark> {
     let root = table
         .marks
         .iter()
-        .fold(Digest::EMPTY, |root, mark| root.toggled(mark.digest));
+        .fold(Digest::EMPTY, |root, revocation| root.toggled(revocation.digest));
     assert_eq!(
         table.head.map(|head| head.root),
         Some(root),
         "the head has the digest of this table"
     );
-    table.marks.sort_by_key(|mark| mark.field);
+    table.marks.sort_by_key(|revocation| revocation.field);
     table.marks
 }
 

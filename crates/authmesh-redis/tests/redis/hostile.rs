@@ -8,7 +8,7 @@ use authmesh_redis::{ConnectError, RedisAdapter, RedisConfig, Secret};
 use redis::aio::MultiplexedConnection;
 
 use crate::fixture::{
-    LONG, channel, commits, dropping, entry, eventually, head, mark, marking, nonce, notifies_again, start_epoch,
+    LONG, channel, commits, dropping, entry, eventually, head, marking, nonce, notifies_again, revocation, start_epoch,
     subscribe, table,
 };
 use crate::server::{Server, listed_permissions};
@@ -32,11 +32,11 @@ async fn forge(raw: &mut MultiplexedConnection, field: &str, content: &[u8]) {
 #[tokio::test]
 async fn a_log_of_another_type_is_refused_until_it_is_deleted() {
     let (server, adapter) = Server::connected().await;
-    let kept = mark(1);
+    let kept = revocation(1);
     commits(&adapter, marking(&kept)).await;
     server.cli(&["SET", LOG, "foreign"]);
     is_refused(&adapter.commit(dropping(1)).await);
-    is_refused(&adapter.commit(marking(&mark(2))).await);
+    is_refused(&adapter.commit(marking(&revocation(2))).await);
     is_refused(&start_epoch(&adapter, None).await);
     is_refused(&adapter.heads().await);
     is_refused(&adapter.load(channel(), None).await);
@@ -50,14 +50,14 @@ async fn a_bucket_of_another_type_only_refuses_its_revocations() {
     let (server, adapter) = Server::connected().await;
     let before = commits(&adapter, dropping(1)).await;
     server.cli(&["SET", BUCKET, "foreign"]);
-    is_refused(&adapter.commit(marking(&mark(1))).await);
+    is_refused(&adapter.commit(marking(&revocation(1))).await);
     assert_eq!(head(&adapter).await, Some(before.head), "nothing was appended");
     is_refused(&adapter.load(channel(), None).await);
     commits(&adapter, dropping(1)).await;
     server.cli(&["DEL", BUCKET]);
-    let mark = mark(1);
-    commits(&adapter, marking(&mark)).await;
-    assert_eq!(table(&adapter).await, [mark]);
+    let revocation = revocation(1);
+    commits(&adapter, marking(&revocation)).await;
+    assert_eq!(table(&adapter).await, [revocation]);
 }
 
 /// An entry that is invalid, or belongs to another channel or ID, is not a head. The next commit then starts a new log.
@@ -65,7 +65,7 @@ async fn a_bucket_of_another_type_only_refuses_its_revocations() {
 async fn garbage_at_the_end_of_a_log_never_blocks_the_channel() {
     let (server, adapter) = Server::connected().await;
     let mut raw = server.raw().await;
-    let kept = mark(1);
+    let kept = revocation(1);
     let genuine = commits(&adapter, marking(&kept)).await.encode();
     let mut other_channel = genuine.clone();
     other_channel[1] = 1;
@@ -106,17 +106,17 @@ async fn garbage_at_the_end_of_a_log_never_blocks_the_channel() {
 #[tokio::test]
 async fn after_a_log_is_deleted_the_new_one_has_the_tables_digest() {
     let (server, adapter) = Server::connected().await;
-    let marks = [mark(1), mark(2), mark(3)];
-    for mark in &marks[..2] {
-        commits(&adapter, marking(mark)).await;
+    let revocations = [revocation(1), revocation(2), revocation(3)];
+    for revocation in &revocations[..2] {
+        commits(&adapter, marking(revocation)).await;
     }
     server.cli(&["DEL", LOG]);
     server.cli(&["HSET", BUCKET, "garbage", "garbage"]);
-    commits(&adapter, marking(&marks[2])).await;
-    assert_eq!(table(&adapter).await, marks);
+    commits(&adapter, marking(&revocations[2])).await;
+    assert_eq!(table(&adapter).await, revocations);
     // A revocation that is committed again into a new log counts once.
     server.cli(&["DEL", LOG]);
-    commits(&adapter, marking(&marks[0])).await;
+    commits(&adapter, marking(&revocations[0])).await;
     assert_eq!(table(&adapter).await.len(), 3);
 }
 
@@ -174,10 +174,10 @@ async fn a_full_server_refuses_values_and_still_takes_revocations() {
     is_full(adapter.increment(entry(1), 1, LONG).await.map(drop));
     // Without its registration a node would be blind.
     adapter.announce(b"m".to_vec(), b"r".to_vec()).await.unwrap();
-    let mark = mark(1);
-    commits(&adapter, marking(&mark)).await;
+    let revocation = revocation(1);
+    commits(&adapter, marking(&revocation)).await;
     assert_eq!(start_epoch(&adapter, Some(born.incarnation)).await, Ok(true));
-    assert_eq!(table(&adapter).await, [mark], "reads still succeed");
+    assert_eq!(table(&adapter).await, [revocation], "reads still succeed");
     assert_eq!(Store::read(&*adapter, entry(1)).await.unwrap().value, None);
 }
 
@@ -263,14 +263,14 @@ async fn a_missing_permission_is_named_and_half_a_commit_undone() {
         server.config().username(name).password(Secret::new("s3cret"))
     };
     let user = async |name: &str, rules: &[&str]| server.adapter(settings(name, rules)).await;
-    let (old, new) = (mark(1), mark(2));
+    let (old, new) = (revocation(1), revocation(2));
     let before = commits(&full, marking(&old)).await;
 
     let no_append = user("no-append", &["-xadd"]).await;
     let mut higher = old.clone();
     higher.rank = 7;
-    for mark in [&new, &higher] {
-        let answer = no_append.commit(marking(mark)).await;
+    for revocation in [&new, &higher] {
+        let answer = no_append.commit(marking(revocation)).await;
         assert!(
             matches!(&answer, Err(PortError::Unknown(text)) if text.contains("permission")),
             "{answer:?}"
@@ -279,8 +279,8 @@ async fn a_missing_permission_is_named_and_half_a_commit_undone() {
     assert_eq!(head(&full).await, Some(before.head));
     assert_eq!(table(&full).await, std::slice::from_ref(&old));
 
-    let no_marks = user("no-marks", &["-hset"]).await;
-    let answer = no_marks.commit(marking(&new)).await;
+    let no_revocations = user("no-marks", &["-hset"]).await;
+    let answer = no_revocations.commit(marking(&new)).await;
     assert!(
         matches!(&answer, Err(PortError::Refused(text)) if text.contains("permission")),
         "{answer:?}"
@@ -316,7 +316,7 @@ async fn the_permissions_that_are_listed_are_enough() {
     assert_eq!(server.cli(&[&user, &listed_permissions()[..]].concat()), "OK");
     let config = server.config().username("least").password(Secret::new("s3cret"));
     let adapter = server.adapter(config).await;
-    let kept = mark(1);
+    let kept = revocation(1);
     commits(&adapter, marking(&kept)).await;
     let mut notifications = subscribe(&adapter).await;
     notifies_again(&adapter, &mut notifications).await;
@@ -362,7 +362,7 @@ async fn oversized_and_misplaced_values_are_never_sent() {
     name[0] = 0xff;
     elsewhere.effect = Effect::Drop(authmesh_proto::ident::EntryName(name));
     is_refused(&adapter.commit(elsewhere).await);
-    let mut long = mark(1);
+    let mut long = revocation(1);
     long.sealed = vec![0; 5000];
     is_refused(&adapter.commit(marking(&long)).await);
     is_refused(
@@ -381,7 +381,7 @@ async fn redis_shows_how_many_revocations_there_are_and_when() {
     let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
     let before = now();
     for field in 1..=3 {
-        let entry = commits(&adapter, marking(&mark(field))).await;
+        let entry = commits(&adapter, marking(&revocation(field))).await;
         assert!((before..=now()).contains(&u128::from(entry.head.position.id.millis)));
     }
     let fields = server.cli(&["HLEN", BUCKET]);

@@ -50,12 +50,12 @@ async fn encrypted_with(adapter: &RedisAdapter, key: [u8; 32]) -> usize {
     let mut count = 0;
     for channel in ChannelId::all() {
         let table = adapter.load(channel, None).await.unwrap();
-        let digests = table.marks.iter().map(|mark| mark.digest);
+        let digests = table.marks.iter().map(|revocation| revocation.digest);
         let root = digests.fold(Digest::EMPTY, Digest::toggled);
         assert_eq!(table.head.map_or(Digest::EMPTY, |head| head.root), root);
-        let marks = table.marks.iter();
-        count += marks
-            .filter(|mark| key_of(Kind::Mark, &mark.sealed).ok() == id(key))
+        let revocations = table.marks.iter();
+        count += revocations
+            .filter(|revocation| key_of(Kind::Revocation, &revocation.sealed).ok() == id(key))
             .count();
     }
     count

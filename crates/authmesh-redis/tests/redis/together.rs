@@ -5,7 +5,7 @@ use std::sync::Arc;
 use authmesh::ports::{BusEvent, Commit, Committed, Log, PortError};
 use authmesh_redis::{RedisAdapter, Secret};
 
-use crate::fixture::{commits, dropping, head, mark, marking, next, soon, subscribe, table};
+use crate::fixture::{commits, dropping, head, marking, next, revocation, soon, subscribe, table};
 use crate::server::Server;
 use crate::tracking::count_calls;
 
@@ -53,8 +53,12 @@ async fn waiting_commits_go_in_one_call_and_in_their_order() {
     let mut notifications = subscribe(&adapter).await;
     let first = commits(&adapter, dropping(1)).await;
     assert_eq!(next(&mut notifications).await, BusEvent::Bell(first.encode()));
-    let marks: Vec<_> = (0..LIMIT).map(|n| mark(u8::try_from(n).unwrap())).collect();
-    let orders: Vec<Commit> = marks.iter().map(marking).chain([dropping(2), dropping(3)]).collect();
+    let revocations: Vec<_> = (0..LIMIT).map(|n| revocation(u8::try_from(n).unwrap())).collect();
+    let orders: Vec<Commit> = revocations
+        .iter()
+        .map(marking)
+        .chain([dropping(2), dropping(3)])
+        .collect();
     let before = calls(&server);
     let outcomes = on(&server, &adapter, orders.clone()).await;
     assert_eq!(calls(&server) - before, 3, "the first, as many as fit, the rest");
@@ -68,7 +72,7 @@ async fn waiting_commits_go_in_one_call_and_in_their_order() {
         previous = entry.head;
     }
     assert_eq!(head(&adapter).await, Some(previous));
-    assert_eq!(table(&adapter).await, marks);
+    assert_eq!(table(&adapter).await, revocations);
 }
 
 #[tokio::test]
@@ -78,7 +82,7 @@ async fn commits_that_wait_for_the_first_of_a_channel_share_its_epoch() {
     let outcomes = on(
         &server,
         &adapter,
-        vec![dropping(1), marking(&mark(1)), marking(&mark(2))],
+        vec![dropping(1), marking(&revocation(1)), marking(&revocation(2))],
     )
     .await;
     let heads: Vec<_> = outcomes
@@ -95,9 +99,9 @@ async fn a_refused_statement_does_not_affect_those_beside_it() {
     commits(&adapter, dropping(1)).await;
     server.cli(&["SET", BUCKET, "foreign"]);
     let in_bucket = |field, hour| {
-        let mut mark = mark(field);
-        mark.hour = hour;
-        mark
+        let mut revocation = revocation(field);
+        revocation.hour = hour;
+        revocation
     };
     let (bad, good) = (in_bucket(1, 40), [in_bucket(2, 41), in_bucket(3, 41)]);
     let orders = vec![
@@ -118,7 +122,7 @@ async fn a_refused_statement_does_not_affect_those_beside_it() {
 #[tokio::test]
 async fn each_statement_that_stops_halfway_is_undone() {
     let (server, full) = Server::connected().await;
-    let kept = mark(1);
+    let kept = revocation(1);
     let before = commits(&full, marking(&kept)).await;
     let user = "ACL SETUSER no-append on >s3cret ~authmesh:* &authmesh:* +@all -xadd";
     assert_eq!(server.cli(&user.split(' ').collect::<Vec<_>>()), "OK");
@@ -126,7 +130,9 @@ async fn each_statement_that_stops_halfway_is_undone() {
     let adapter = server.adapter(config).await;
     let mut higher = kept.clone();
     higher.rank = 7;
-    let orders = [&mark(2), &higher, &mark(3), &mark(3)].map(marking).to_vec();
+    let orders = [&revocation(2), &higher, &revocation(3), &revocation(3)]
+        .map(marking)
+        .to_vec();
     for outcome in on(&server, &adapter, orders).await {
         assert!(
             matches!(&outcome, Err(PortError::Unknown(text)) if text.contains("permission")),

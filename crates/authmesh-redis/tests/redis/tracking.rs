@@ -7,7 +7,7 @@ use authmesh::ports::{Log, Members};
 use authmesh_proto::ident::{CHANNELS, ChannelId, Digest, Epoch};
 use authmesh_redis::{RedisAdapter, Secret};
 
-use crate::fixture::{channel, commits, dropping, eventually, head, mark, marking, nonce, subscribe, unique};
+use crate::fixture::{channel, commits, dropping, eventually, head, marking, nonce, revocation, subscribe, unique};
 use crate::proxy::{Proxy, find};
 use crate::server::{Server, listed_permissions};
 
@@ -68,7 +68,7 @@ async fn the_periodic_calls_take_few_commands() {
         count_commands(&server, "", reader.load(channel(), Some(digests))).await,
         6
     );
-    let kept = mark(1);
+    let kept = revocation(1);
     commits(&writer, marking(&kept)).await;
     let loaded = reader.load(channel(), Some(digests)).await.unwrap();
     assert_eq!(loaded.marks, std::slice::from_ref(&kept));

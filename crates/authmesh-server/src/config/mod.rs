@@ -109,7 +109,7 @@ pub(crate) use settings::operators::read_operators;
 pub use settings::operators::{Operator, Role};
 pub use settings::table::{
     Admin, Audit, Cache, CacheApi, Cluster, Danger, Gossip, Headers, Issuer, IssuerHttp, IssuerKeys, IssuerLogout,
-    IssuerSignOut, IssuerUpstream, Log, Logout, Marks, Possession, Redis, Route, Server, Telemetry, Tokens,
+    IssuerSignOut, IssuerUpstream, Log, Logout, Possession, Redis, Revocations, Route, Server, Telemetry, Tokens,
 };
 pub use settings::typed::Config;
 

@@ -1,14 +1,14 @@
 //! The true history, and the invariants that are checked after each step.
 //!
 //! The checker knows more than any node: when and where a statement was committed, and whether it still exists. A
-//! *statement* carries a revocation (a *mark*) or an invalidation of cached keys (a *drop*). A revocation covers the
-//! tokens that were issued up to its *cutoff* (`not_before`).
+//! *statement* carries a revocation or an invalidation of cached keys (a *drop*). A revocation covers the tokens that
+//! were issued up to its *cutoff* (`not_before`).
 //!
 //! A statement is *binding* once Redis has committed it or every member has confirmed it. One lease later, every
 //! coherent node must enforce it. Checks return an `Excuse` if they fail because of a documented limitation. A *scope*
 //! is the hashed ID that a revocation applies to, and a log entry is identified by its nonce. A key of type `usize` is
-//! the number of a cache key, whereas a `MarkKey` is a revocation's scope with its optional condition. A
-//! `StatementName` is a statement's ID, and a *tag* labels a group of cache keys that are invalidated together.
+//! the number of a cache key. A `StatementName` is a statement's ID, and a *tag* labels a group of cache keys that are
+//! invalidated together.
 
 mod excuses;
 
@@ -17,7 +17,7 @@ use std::rc::Rc;
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::{ChannelId, Nonce, ScopeId, StatementName};
-use authmesh_proto::statement::{Body, Condition, Mark, MarkKey};
+use authmesh_proto::statement::{Body, Condition, Revocation, RevocationKey};
 use authmesh_proto::time::Unix;
 
 use crate::clock::{MS, Nanos, SECOND};
@@ -129,7 +129,7 @@ struct DropRecord {
 }
 
 #[derive(Debug)]
-struct MarkRecord {
+struct RevocationRecord {
     kind: ScopeKind,
     /// The number of the simulated user.
     subject: usize,
@@ -156,7 +156,7 @@ struct AppliedState {
     /// The oldest valid version of each key.
     versions: Vec<u64>,
     /// The latest cutoff of each revocation.
-    marks: BTreeMap<MarkKey, Unix>,
+    revocations: BTreeMap<RevocationKey, Unix>,
 }
 
 #[derive(Debug)]
@@ -165,10 +165,10 @@ pub struct Checker {
     /// The invalidations of each key in order, each with the oldest version that remains valid.
     drops_by_key: Vec<Vec<(StatementName, u64)>>,
     /// By key and cutoff (`not_before`).
-    marks: BTreeMap<(MarkKey, Unix), MarkRecord>,
+    revocations: BTreeMap<(RevocationKey, Unix), RevocationRecord>,
     applied_states: Vec<AppliedState>,
-    /// For each statement that carries a revocation: the revocation's index into `marks`.
-    names: BTreeMap<StatementName, (MarkKey, Unix)>,
+    /// For each statement that carries a revocation: the revocation's index into `revocations`.
+    names: BTreeMap<StatementName, (RevocationKey, Unix)>,
     key_count: usize,
     /// Whether a commit is binding only once its sender has learned that it succeeded, as in a cluster with gossip.
     needs_receipt: bool,
@@ -184,7 +184,7 @@ impl Checker {
         Self {
             drops: BTreeMap::new(),
             drops_by_key: vec![Vec::new(); keys],
-            marks: BTreeMap::new(),
+            revocations: BTreeMap::new(),
             applied_states: vec![AppliedState::default(); nodes],
             key_count: keys,
             needs_receipt,
@@ -210,14 +210,14 @@ impl Checker {
     pub fn on_start(&mut self, node: usize) {
         self.applied_states[node] = AppliedState {
             versions: vec![0; self.key_count],
-            marks: BTreeMap::new(),
+            revocations: BTreeMap::new(),
         };
     }
 
     /// Records that a run has ended and lost its state.
     pub fn on_stop(&mut self, run: RunId) {
         let drops = self.drops.values_mut().map(|record| &mut record.copies);
-        for copies in drops.chain(self.marks.values_mut().map(|record| &mut record.copies)) {
+        for copies in drops.chain(self.revocations.values_mut().map(|record| &mut record.copies)) {
             if copies.holders.remove(&run) {
                 copies.unbind_if_lost();
             }
@@ -234,30 +234,33 @@ impl Checker {
     }
 
     /// Records an upcoming revocation.
-    pub fn on_revoke(&mut self, name: StatementName, mark: &Mark, subject: usize, time: RevocationTime) {
-        let record = self.marks.entry((mark.key, mark.not_before)).or_insert(MarkRecord {
-            kind: mark.kind,
-            subject,
-            expires: 0,
-            times: Vec::new(),
-            copies: Copies::default(),
-        });
-        record.expires = record.expires.max(mark.expires);
+    pub fn on_revoke(&mut self, name: StatementName, revocation: &Revocation, subject: usize, time: RevocationTime) {
+        let record = self
+            .revocations
+            .entry((revocation.key, revocation.not_before))
+            .or_insert(RevocationRecord {
+                kind: revocation.kind,
+                subject,
+                expires: 0,
+                times: Vec::new(),
+                copies: Copies::default(),
+            });
+        record.expires = record.expires.max(revocation.expires);
         record.times.push(time);
-        self.names.insert(name, (mark.key, mark.not_before));
+        self.names.insert(name, (revocation.key, revocation.not_before));
     }
 
     /// Whether a node has extended the revocation's expiry by merging it with an older revocation of the same tokens.
     #[must_use]
-    pub fn is_merged(&self, mark: &Mark) -> bool {
-        let record = self.marks.get(&(mark.key, mark.not_before));
-        record.is_some_and(|record| record.expires < mark.expires)
+    pub fn is_merged(&self, revocation: &Revocation) -> bool {
+        let record = self.revocations.get(&(revocation.key, revocation.not_before));
+        record.is_some_and(|record| record.expires < revocation.expires)
     }
 
     /// Records that all nodes have all required revocations. These stay binding even if Redis loses them.
     pub fn settle(&mut self, now: Nanos, is_alive: impl Fn(RunId) -> bool) {
-        let marks = self.marks.values_mut().map(|record| &mut record.copies);
-        for copies in marks.filter(|copies| survives(copies, &is_alive)) {
+        let revocations = self.revocations.values_mut().map(|record| &mut record.copies);
+        for copies in revocations.filter(|copies| survives(copies, &is_alive)) {
             copies.settled_at.get_or_insert(now);
         }
     }
@@ -268,15 +271,16 @@ impl Checker {
         for drops in &mut self.drops_by_key {
             drops.retain(|(name, _)| self.drops.contains_key(name));
         }
-        self.marks.retain(|(_, cutoff), _| *cutoff > not_before);
-        self.names.retain(|_, mark| self.marks.contains_key(mark));
+        self.revocations.retain(|(_, cutoff), _| *cutoff > not_before);
+        self.names
+            .retain(|_, revocation| self.revocations.contains_key(revocation));
     }
 
     /// Records that Redis, or with `by_all` every member, has confirmed a statement. `joined_at` is when the
     /// statement's sender joined the cluster.
     pub fn on_confirm(&mut self, name: StatementName, now: Nanos, by_all: bool, joined_at: Nanos) {
         let copies = match self.names.get(&name) {
-            Some(mark) => self.marks.get_mut(mark).map(|record| &mut record.copies),
+            Some(revocation) => self.revocations.get_mut(revocation).map(|record| &mut record.copies),
             None => self.drops.get_mut(&name).map(|record| &mut record.copies),
         };
         let Some(copies) = copies else { return };
@@ -314,10 +318,10 @@ impl Checker {
     }
 
     /// Records that a node has applied a revocation, from any transport.
-    pub fn on_apply_revocation(&mut self, run: RunId, key: MarkKey, not_before: Unix) {
-        let cutoff = self.applied_states[run.0].marks.entry(key).or_default();
+    pub fn on_apply_revocation(&mut self, run: RunId, key: RevocationKey, not_before: Unix) {
+        let cutoff = self.applied_states[run.0].revocations.entry(key).or_default();
         *cutoff = (*cutoff).max(not_before);
-        if let Some(record) = self.marks.get_mut(&(key, not_before)) {
+        if let Some(record) = self.revocations.get_mut(&(key, not_before)) {
             record.copies.holders.insert(run);
         }
     }
@@ -327,9 +331,12 @@ impl Checker {
             return None;
         };
         match &statement.body {
-            Body::Mark(mark) if mark.kind.is_about_tokens() => {
+            Body::Revocation(revocation) if revocation.kind.is_about_tokens() => {
                 // `whole`: the entry also updated the table. Otherwise nodes that load the table would miss it.
-                let record = self.marks.get_mut(&(mark.key, mark.not_before)).filter(|_| *whole);
+                let record = self
+                    .revocations
+                    .get_mut(&(revocation.key, revocation.not_before))
+                    .filter(|_| *whole);
                 record.map(|record| &mut record.copies)
             }
             _ => self.drops.get_mut(&statement.name).map(|record| &mut record.copies),
@@ -375,7 +382,7 @@ impl Checker {
     /// Records that the logs and tables of these channels were deleted.
     pub fn on_wipe(&mut self, is_wiped: impl Fn(ChannelId) -> bool) {
         let drops = self.drops.values_mut().map(|record| &mut record.copies);
-        for copies in drops.chain(self.marks.values_mut().map(|record| &mut record.copies)) {
+        for copies in drops.chain(self.revocations.values_mut().map(|record| &mut record.copies)) {
             let old_len = copies.entries.len();
             copies.entries.retain(|_, (channel, _)| !is_wiped(*channel));
             if copies.entries.len() < old_len {
@@ -386,8 +393,8 @@ impl Checker {
     }
 
     /// Records that a backup has restored this revocation to Redis.
-    pub fn on_restore(&mut self, channel: ChannelId, mark: &Mark, now: Nanos) {
-        if let Some(record) = self.marks.get_mut(&(mark.key, mark.not_before)) {
+    pub fn on_restore(&mut self, channel: ChannelId, revocation: &Revocation, now: Nanos) {
+        if let Some(record) = self.revocations.get_mut(&(revocation.key, revocation.not_before)) {
             // A restored revocation has no log entry of its own.
             record.copies.entries.insert(Nonce([0; 16]), (channel, now));
         }
@@ -461,7 +468,7 @@ impl Checker {
     ) -> Option<Excuse> {
         self.check_none_applied(node, token, now);
         match excuse {
-            Some(_) => excuse.filter(|_| self.find_binding_mark(token, now).is_some()),
+            Some(_) => excuse.filter(|_| self.find_binding_revocation(token, now).is_some()),
             None => {
                 self.check_none_binding(node, token, now);
                 None
@@ -478,7 +485,7 @@ impl Checker {
         now: Nanos,
         removed_at: Option<Nanos>,
     ) -> Option<Excuse> {
-        if self.covering_marks(token).next().is_none() {
+        if self.covering_revocations(token).next().is_none() {
             return self.check_cutoffs(node, token, now);
         }
         self.check_none_applied(node, token, now);
@@ -486,7 +493,8 @@ impl Checker {
         let required_since = |copies: &Copies| copies.required_since.filter(|since| *since < now);
         // A sender that joined after the node's removal never knew the node, so its receipt does not cover the node.
         let knew_node = |copies: &Copies| removed_at.is_none_or(|at| copies.sender_joined_at < at);
-        let receipt = self.find_covering_mark(token, |copies| required_since(copies).filter(|_| knew_node(copies)));
+        let receipt =
+            self.find_covering_revocation(token, |copies| required_since(copies).filter(|_| knew_node(copies)));
         if let Some((key, not_before, since)) = receipt {
             let message = format!(
                 "node {node} was coherent and accepted a token of subject {} (iat {}), but the receipt of {} for the revocation of \
@@ -499,7 +507,7 @@ impl Checker {
             let channel = Topic::Channel(key.scope.slot().channel);
             let topics = vec![Topic::Node(node), Topic::Subject(token.subject), channel];
             self.fail("2: a receipt means refused everywhere", now, topics, message);
-        } else if self.find_covering_mark(token, required_since).is_some() {
+        } else if self.find_covering_revocation(token, required_since).is_some() {
             return Some(Excuse::JoinDuringRemoval);
         }
         // The checks above skip a revocation that Redis has lost and not yet got back. Report that case as excused.
@@ -507,13 +515,13 @@ impl Checker {
             let receipt_at = copies.receipt_at.filter(|at| *at < now);
             receipt_at.or(copies.confirmed_at.filter(|_| copies.is_confirmed_a_lease_ago(now)))
         };
-        self.find_covering_mark(token, promised_since)
+        self.find_covering_revocation(token, promised_since)
             .map(|_| Excuse::LostCommit)
     }
 
     /// Checks that an accepted token did not escape a later revocation whose cutoff came from a slow clock.
     fn check_cutoffs(&mut self, node: usize, token: &Token, now: Nanos) -> Option<Excuse> {
-        let times = self.matching_marks(token).flat_map(|(_, record)| &record.times);
+        let times = self.matching_revocations(token).flat_map(|(_, record)| &record.times);
         let later_times = times.filter(|time| token.iat <= time.at);
         let time = *later_times.max_by_key(|time| time.is_correctable)?;
         if time.is_correctable {
@@ -529,29 +537,35 @@ impl Checker {
     }
 
     /// The revocations whose scope and condition match the token, whatever their cutoff.
-    fn matching_marks<'a>(&'a self, token: &'a Token) -> impl Iterator<Item = (&'a (MarkKey, Unix), &'a MarkRecord)> {
-        let marks_in_scope = |scope: &'a ScopeId| {
-            let marks = self.marks.range((MarkKey::from(*scope), 0)..);
-            marks.take_while(move |((key, _), _)| key.scope == *scope)
+    fn matching_revocations<'a>(
+        &'a self,
+        token: &'a Token,
+    ) -> impl Iterator<Item = (&'a (RevocationKey, Unix), &'a RevocationRecord)> {
+        let revocations_in_scope = |scope: &'a ScopeId| {
+            let revocations = self.revocations.range((RevocationKey::from(*scope), 0)..);
+            revocations.take_while(move |((key, _), _)| key.scope == *scope)
         };
-        let marks = token.scopes.iter().flat_map(marks_in_scope);
-        marks.filter(|((key, _), _)| match key.condition {
+        let revocations = token.scopes.iter().flat_map(revocations_in_scope);
+        revocations.filter(|((key, _), _)| match key.condition {
             Condition::None => true,
             Condition::Except(except) => !token.scopes.contains(&except),
             Condition::Only(only) => token.scopes.contains(&only),
         })
     }
 
-    fn covering_marks<'a>(&'a self, token: &'a Token) -> impl Iterator<Item = (&'a (MarkKey, Unix), &'a MarkRecord)> {
-        let marks = self.matching_marks(token);
-        marks.filter(|((_, not_before), record)| !record.kind.compares_time() || token.iat <= *not_before)
+    fn covering_revocations<'a>(
+        &'a self,
+        token: &'a Token,
+    ) -> impl Iterator<Item = (&'a (RevocationKey, Unix), &'a RevocationRecord)> {
+        let revocations = self.matching_revocations(token);
+        revocations.filter(|((_, not_before), record)| !record.kind.compares_time() || token.iat <= *not_before)
     }
 
     /// Checks that a token that a node rejected as revoked was really issued before its revocation.
     #[must_use]
     pub fn check_rejected(&mut self, node: usize, token: &Token, now: Nanos) -> Option<Excuse> {
         let mut excuse = None;
-        for (_, record) in self.covering_marks(token) {
+        for (_, record) in self.covering_revocations(token) {
             for time in &record.times {
                 if token.iat <= time.at || !record.kind.compares_time() {
                     return None;
@@ -575,19 +589,21 @@ impl Checker {
 
     /// The key and cutoff of a revocation that covers the token and for which `since` returns a time, and that time.
     /// Ignores revocations that are much older than the token, and cover it only because a clock was ahead.
-    fn find_covering_mark(
+    fn find_covering_revocation(
         &self,
         token: &Token,
         since: impl Fn(&Copies) -> Option<Nanos>,
-    ) -> Option<(MarkKey, Unix, Nanos)> {
-        let is_intended = |record: &MarkRecord| record.times.iter().any(|time| token.iat <= time.at + MAX_SKEW);
-        let mut candidates = self.covering_marks(token).filter(|(_, record)| is_intended(record));
+    ) -> Option<(RevocationKey, Unix, Nanos)> {
+        let is_intended = |record: &RevocationRecord| record.times.iter().any(|time| token.iat <= time.at + MAX_SKEW);
+        let mut candidates = self
+            .covering_revocations(token)
+            .filter(|(_, record)| is_intended(record));
         candidates.find_map(|((key, not_before), record)| Some((*key, *not_before, since(&record.copies)?)))
     }
 
     /// Finds a revocation that covers the token, and has been binding for longer than a lease.
-    fn find_binding_mark(&self, token: &Token, now: Nanos) -> Option<(MarkKey, Unix, Nanos)> {
-        self.find_covering_mark(token, |copies| {
+    fn find_binding_revocation(&self, token: &Token, now: Nanos) -> Option<(RevocationKey, Unix, Nanos)> {
+        self.find_covering_revocation(token, |copies| {
             copies
                 .binding_since(self.needs_receipt)
                 .filter(|since| since + LEASE <= now)
@@ -596,7 +612,7 @@ impl Checker {
 
     /// Reports a violation if the token's revocation has been binding for longer than a lease.
     fn check_none_binding(&mut self, node: usize, token: &Token, now: Nanos) {
-        let Some((key, not_before, since)) = self.find_binding_mark(token, now) else {
+        let Some((key, not_before, since)) = self.find_binding_revocation(token, now) else {
             return;
         };
         let message = format!(
@@ -614,10 +630,14 @@ impl Checker {
 
     /// Reports a violation if the node has applied a revocation of the token that it accepted.
     fn check_none_applied(&mut self, node: usize, token: &Token, now: Nanos) {
-        let cutoffs = &self.applied_states[node].marks;
-        let is_applied = |(key, not_before): &(MarkKey, Unix)| cutoffs.get(key).is_some_and(|at| at >= not_before);
-        let applied_mark = self.covering_marks(token).map(|(mark, _)| *mark).find(is_applied);
-        let Some((key, not_before)) = applied_mark else {
+        let cutoffs = &self.applied_states[node].revocations;
+        let is_applied =
+            |(key, not_before): &(RevocationKey, Unix)| cutoffs.get(key).is_some_and(|at| at >= not_before);
+        let applied_revocation = self
+            .covering_revocations(token)
+            .map(|(revocation, _)| *revocation)
+            .find(is_applied);
+        let Some((key, not_before)) = applied_revocation else {
             return;
         };
         let message = format!(
@@ -646,9 +666,13 @@ impl Checker {
     /// The revocations that all nodes must have once everything is repaired, each with its cutoff and subject. Omits
     /// those that have expired by the wall-clock time `wall`.
     #[must_use]
-    pub fn required_marks(&self, wall: Unix, is_alive: impl Fn(RunId) -> bool) -> BTreeMap<MarkKey, (Unix, usize)> {
-        let mut required: BTreeMap<MarkKey, (Unix, usize)> = BTreeMap::new();
-        for ((key, not_before), record) in &self.marks {
+    pub fn required_revocations(
+        &self,
+        wall: Unix,
+        is_alive: impl Fn(RunId) -> bool,
+    ) -> BTreeMap<RevocationKey, (Unix, usize)> {
+        let mut required: BTreeMap<RevocationKey, (Unix, usize)> = BTreeMap::new();
+        for ((key, not_before), record) in &self.revocations {
             if record.expires > wall && survives(&record.copies, &is_alive) {
                 let entry = required.entry(*key).or_insert((0, record.subject));
                 entry.0 = entry.0.max(*not_before);

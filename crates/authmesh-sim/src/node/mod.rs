@@ -2,8 +2,8 @@
 //!
 //! This module makes no decisions about coherence. Each Redis call that the machine requests becomes an
 //! [`Output::Send`] with a *job* number, which its response repeats. A *flight* is a single-flight fill of one cache
-//! key. A *statement* carries a revocation (*mark*) or an invalidation, and its *name* is its ID. A *run* lasts from a
-//! node's start to its stop, and its ID is an *origin*. A *defect* is a bug that the simulation injects on purpose. The
+//! key. A *statement* carries a revocation or an invalidation, and its *name* is its ID. A *run* lasts from a node's
+//! start to its stop, and its ID is an *origin*. A *defect* is a bug that the simulation injects on purpose. The
 //! *follower* is the part of the machine that reads the logs in Redis, and a log's *head* is its last entry. To *seal*
 //! is to encrypt, and to `open` is to decrypt. `now.boot` is the monotonic clock, whose zero is `Moment::ORIGIN`.
 
@@ -23,12 +23,12 @@ use authmesh_proto::follower::{Event, FollowerConfig};
 use authmesh_proto::gossip::{self, Gossip, GossipConfig, Peer};
 use authmesh_proto::ident::{ChannelId, EntryName, Nonce, Origin, ScopeId, StatementName};
 use authmesh_proto::lifetimes;
-use authmesh_proto::marks::Revocations;
 use authmesh_proto::node::{
     Action, CallId, Input, L2Read, Message, NodeConfig, NodeMachine, Progress, Rejected, Report,
 };
 use authmesh_proto::notice::Notice;
-use authmesh_proto::statement::{Body, MarkKey};
+use authmesh_proto::revocations::RevocationTable;
+use authmesh_proto::statement::{Body, RevocationKey};
 use authmesh_proto::time::{Moment, Now, Unix};
 
 use crate::bearer::Bearer;
@@ -73,7 +73,7 @@ pub struct Bounds {
     /// The TTL of a cached value, in L1 and L2.
     pub value_ttl: Duration,
     /// The maximum number of revocations.
-    pub max_marks: usize,
+    pub max_revocations: usize,
     /// How many departed members the node remembers. `None` selects the default.
     pub max_gone_runs: Option<usize>,
 }
@@ -83,7 +83,7 @@ impl Default for Bounds {
         Self {
             value_ttl: Duration::from_secs(120),
             // More than any short simulation creates.
-            max_marks: 100_000,
+            max_revocations: 100_000,
             max_gone_runs: None,
         }
     }
@@ -126,7 +126,7 @@ pub enum Output {
     },
     Applied(StatementName),
     /// A revocation of the tokens issued up to this time was applied, from any transport.
-    RevocationApplied(MarkKey, Unix),
+    RevocationApplied(RevocationKey, Unix),
     /// A lookup has returned a value.
     LookupDone {
         key: usize,
@@ -284,7 +284,7 @@ impl Node {
         }
         Self {
             machine,
-            shared: NodeState::new(rng, rules.has_defect(Defect::NoBump), bounds.max_marks),
+            shared: NodeState::new(rng, rules.has_defect(Defect::NoBump), bounds.max_revocations),
             address,
             name,
             coherent_until: Moment::ORIGIN,
@@ -316,7 +316,7 @@ impl Node {
         std::mem::take(&mut self.outputs)
     }
 
-    pub fn revocations(&self) -> Ref<'_, Revocations> {
+    pub fn revocations(&self) -> Ref<'_, RevocationTable> {
         self.shared.revocations.borrow()
     }
 
@@ -397,7 +397,7 @@ impl Node {
     /// Submits a statement. The node applies it at once, and retries the commit until it succeeds.
     /// Fails if some member may not support the statement, or if the revocation table is full.
     pub fn submit(&mut self, now: Now, body: Body) -> Result<(), Rejected> {
-        let is_revocation = matches!(&body, Body::Mark(mark) if mark.kind.is_about_tokens());
+        let is_revocation = matches!(&body, Body::Revocation(revocation) if revocation.kind.is_about_tokens());
         let names = self.machine.submit(now, vec![body], &self.shared)?;
         self.revoking
             .extend(names.into_iter().filter(|_| is_revocation).map(|name| (name, false)));

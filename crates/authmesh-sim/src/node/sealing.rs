@@ -1,4 +1,4 @@
-//! Encryption keys: which revocations (*marks*) in Redis a node can decrypt, and which it re-encrypts (*reseals*).
+//! Encryption keys: which revocations in Redis a node can decrypt, and which it re-encrypts (*reseals*).
 //!
 //! The rules match the SDK's `node/rotation.rs` and `node/calls.rs`. An *element* is an encrypted revocation. The
 //! simulation encrypts nothing, and only records the number of each element's key.
@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use authmesh_proto::ident::ChannelId;
-use authmesh_proto::marks::Buckets;
 use authmesh_proto::node;
+use authmesh_proto::revocations::Buckets;
 use authmesh_proto::statement::Body;
 use authmesh_proto::time::{Moment, Now};
 
@@ -85,28 +85,28 @@ impl Node {
 
     /// Whether this node has the element's key, or already has a revocation that covers the element.
     fn can_read(&self, element: &Element) -> bool {
-        let is_covered = || self.revocations().covers(&element.mark);
+        let is_covered = || self.revocations().covers(&element.revocation);
         self.sealing.ring.contains(&element.key) || !self.sealing.requires_all_keys && is_covered()
     }
 
     /// Decrypts a table for the state machine. Returns `None` if this node lacks a necessary key.
     pub(super) fn read_table(&mut self, now: Now, table: Table) -> Option<node::Table> {
-        let mark_count = self.revocations().count_of(table.channel);
+        let revocation_count = self.revocations().count_of(table.channel);
         // A table without a log (`head`) means that Redis was emptied, so this node writes its revocations back.
-        self.is_recommitting |= table.head.is_none() && mark_count > 0 && self.machine.config().shares_log;
+        self.is_recommitting |= table.head.is_none() && revocation_count > 0 && self.machine.config().shares_log;
         let expiry_cutoff = self.machine.past_before(now);
         let first_key = self.sealing.first();
-        let (mut marks, mut other_keys) = (Vec::with_capacity(table.marks.len()), BTreeSet::new());
-        for element in table.marks {
+        let (mut revocations, mut other_keys) = (Vec::with_capacity(table.revocations.len()), BTreeSet::new());
+        for element in table.revocations {
             if self.can_read(&element) {
                 other_keys.extend((element.key != first_key).then_some(element.key));
-                marks.push(((*element.mark).clone(), element.digest));
+                revocations.push(((*element.revocation).clone(), element.digest));
             } else if self.sealing.requires_all_keys {
                 return None;
-            } else if element.mark.key.scope == names::lifetimes_scope() {
+            } else if element.revocation.key.scope == names::lifetimes_scope() {
                 // This element only says how long revocations live. It revokes no token, so the table stays usable.
                 other_keys.insert(element.key);
-            } else if element.mark.expires >= expiry_cutoff {
+            } else if element.revocation.expires >= expiry_cutoff {
                 return None;
             }
         }
@@ -121,14 +121,14 @@ impl Node {
         // Revocations that are only in the log, because the table could not be written while its slot migrated.
         let log_only = table.log_only.iter().filter_map(|entry| match &entry.payload {
             Payload::Statement { statement, .. } => match &statement.body {
-                Body::Mark(mark) => Some((mark.clone(), entry.head.incarnation, entry.head.position)),
+                Body::Revocation(revocation) => Some((revocation.clone(), entry.head.incarnation, entry.head.position)),
                 Body::Drop(_) => None,
             },
             Payload::NewEpoch => None,
         });
         Some(node::Table {
             head: table.head,
-            marks,
+            revocations,
             // No part of the table was skipped as unchanged.
             same: Buckets::NONE,
             log_only: log_only.collect(),
@@ -159,7 +159,7 @@ impl Node {
             return;
         };
         let key = self.sealing.first();
-        let mut elements = table.marks;
+        let mut elements = table.revocations;
         elements.retain(|element| element.key != key && self.can_read(element));
         if !elements.is_empty() {
             self.start_call(Job::IgnoreResponse, Op::Reseal { channel, elements, key }, L2_TIMEOUT);

@@ -1,14 +1,14 @@
-//! The state that a simulated node's state machine writes and its lookups read. A `Mark` is a revocation, and a
-//! `Statement` is the message for a revocation or a cache invalidation. A *tag* labels a group of cache entries.
+//! The state that a simulated node's state machine writes and its lookups read. A `Statement` is the message for a
+//! revocation or a cache invalidation. A *tag* labels a group of cache entries.
 
 use std::cell::{Cell, RefCell};
 
 use authmesh_proto::crypto::Namer;
 use authmesh_proto::freshness::{InvalidationVersions, RevocationCounter};
 use authmesh_proto::ident::ScopeId;
-use authmesh_proto::marks::Revocations;
 use authmesh_proto::node::{Invalidation, SharedState, Standing, StatementSource};
-use authmesh_proto::statement::{Mark, Statement};
+use authmesh_proto::revocations::RevocationTable;
+use authmesh_proto::statement::{Revocation, Statement};
 use authmesh_proto::time::{Moment, Now, Unix};
 
 use super::Output;
@@ -28,7 +28,7 @@ pub(super) struct NodeState {
     /// Counters that rise when cached entries are invalidated. Each key or tag hashes to one of them, its *slot*.
     pub(super) versions: InvalidationVersions,
     pub(super) revocation_counter: RevocationCounter,
-    pub(super) revocations: RefCell<Revocations>,
+    pub(super) revocations: RefCell<RevocationTable>,
     /// The lease and the readiness that the machine last published.
     pub(super) standing: Cell<Standing>,
     pub(super) rng: RefCell<Rng>,
@@ -44,7 +44,7 @@ impl NodeState {
         Self {
             versions: InvalidationVersions::new(),
             revocation_counter: RevocationCounter::new(),
-            revocations: RefCell::new(Revocations::new(max_revocations)),
+            revocations: RefCell::new(RevocationTable::new(max_revocations)),
             standing: Cell::default(),
             rng: RefCell::new(rng),
             redis_clock: Cell::new(None),
@@ -55,11 +55,11 @@ impl NodeState {
 }
 
 impl SharedState for NodeState {
-    fn read<T>(&self, read: impl FnOnce(&Revocations) -> T) -> T {
+    fn read<T>(&self, read: impl FnOnce(&RevocationTable) -> T) -> T {
         read(&self.revocations.borrow())
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut Revocations) -> T) -> T {
+    fn change<T>(&self, change: impl FnOnce(&mut RevocationTable) -> T) -> T {
         change(&mut self.revocations.borrow_mut())
     }
 
@@ -87,10 +87,10 @@ impl SharedState for NodeState {
     }
 
     /// Called for each revocation that this node applies. `not_before` is its cutoff time.
-    fn enforced(&self, mark: &Mark) {
+    fn enforced(&self, revocation: &Revocation) {
         self.outputs
             .borrow_mut()
-            .push(Output::RevocationApplied(mark.key, mark.not_before));
+            .push(Output::RevocationApplied(revocation.key, revocation.not_before));
     }
 
     /// A lower bound on the current time of Redis.

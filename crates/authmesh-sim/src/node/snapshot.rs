@@ -1,11 +1,11 @@
-//! The snapshot, which is a node's revocations (`Mark`s) on its disk, and what a starting node waits for.
+//! The snapshot, which is a node's revocations on its disk, and what a starting node waits for.
 //!
 //! The rules match the SDK's `cluster/snapshot` and `cluster/node/startup.rs`. A simulated snapshot is always readable.
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::ChannelId;
 use authmesh_proto::node::RevocationSummary;
-use authmesh_proto::statement::Mark;
+use authmesh_proto::statement::Revocation;
 use authmesh_proto::time::Now;
 
 use super::{Node, Output};
@@ -15,12 +15,13 @@ use crate::rules::Defect;
 impl Node {
     /// Loads the snapshot, before the first tick. With `is_existing` (the setting `cluster.existing`), the node assumes
     /// that revocations exist, and does not serve without them.
-    pub fn start(&mut self, now: Now, snapshot: &[Mark], is_existing: bool) {
-        for mark in snapshot {
+    pub fn start(&mut self, now: Now, snapshot: &[Revocation], is_existing: bool) {
+        for revocation in snapshot {
             let mut revocations = self.shared.revocations.borrow_mut();
             // `apply_kept` is for revocations from disk, which stay in effect a while after their expiry.
-            revocations.apply_kept(now, mark.clone(), names::namer());
-            self.outputs.push(Output::RevocationApplied(mark.key, mark.not_before));
+            revocations.apply_kept(now, revocation.clone(), names::namer());
+            self.outputs
+                .push(Output::RevocationApplied(revocation.key, revocation.not_before));
         }
         self.has_snapshot = !snapshot.is_empty();
         if self.has_snapshot {
@@ -58,11 +59,11 @@ impl Node {
 
     /// What the node writes to its disk. `None` while it waits for the cluster's revocations.
     #[must_use]
-    pub fn snapshot(&self) -> Option<Vec<Mark>> {
-        let revocations = self.revocations();
-        let marks = ChannelId::all().flat_map(|channel| revocations.of_channel(channel));
+    pub fn snapshot(&self) -> Option<Vec<Revocation>> {
+        let table = self.revocations();
+        let revocations = ChannelId::all().flat_map(|channel| table.of_channel(channel));
         // A `Tag` invalidates cached data, which does not survive a restart.
-        let marks = marks.filter(|mark| mark.kind != ScopeKind::Tag);
-        (!self.machine.awaits_cluster()).then(|| marks.collect())
+        let revocations = revocations.filter(|revocation| revocation.kind != ScopeKind::Tag);
+        (!self.machine.awaits_cluster()).then(|| revocations.collect())
     }
 }

@@ -3,11 +3,11 @@
 //! A script is a pure function from a state to effects and a response. Redis replicates the effects, one whole script
 //! at a time.
 //!
-//! A *statement* carries a revocation (`Mark`) or an invalidation of a cache key (`Drop`). The *head* describes the
-//! last entry of the log. It has an *epoch*, which changes after lost writes, a *generation*, which rises when the
-//! whole channel is invalidated, and the *root* digest of the table. An L2 value counts only if it has the head's epoch
-//! and generation. A *log-only entry* was appended during a slot migration, without updating the table or L2. An
-//! `Origin` identifies one run of a node (a *member*). Its `MemberRecord` is its registration.
+//! A *statement* carries a revocation or an invalidation of a cache key (`Drop`). The *head* describes the last entry
+//! of the log. It has an *epoch*, which changes after lost writes, a *generation*, which rises when the whole channel
+//! is invalidated, and the *root* digest of the table. An L2 value counts only if it has the head's epoch and
+//! generation. A *log-only entry* was appended during a slot migration, without updating the table or L2. An `Origin`
+//! identifies one run of a node (a *member*). Its `MemberRecord` is its registration.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -15,10 +15,10 @@ use std::rc::Rc;
 use authmesh_proto::fill::LeaseOutcome;
 use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce, Origin, Position, StreamId};
 use authmesh_proto::log::Head;
-use authmesh_proto::marks::bucket_of_hour;
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::record::{Content, Stored};
-use authmesh_proto::statement::{Body, Mark, Statement};
+use authmesh_proto::revocations::bucket_of_hour;
+use authmesh_proto::statement::{Body, Revocation, Statement};
 use authmesh_proto::time::Unix;
 
 use super::{Answer, CallError, LogSlice, Op, Table};
@@ -31,7 +31,7 @@ const MAX_LOG_ONLY_AGE_MILLIS: u64 = 9 * 24 * 3600 * 1000;
 const LOG_ONLY_BEFORE_EPOCH_MILLIS: u64 = 600 * 1000;
 
 /// Identifies an element of the revocation table: the hour of its expiry, and the bytes that say what it revokes.
-pub type MarkId = (u64, [u8; 33]);
+pub type ElementId = (u64, [u8; 33]);
 
 /// The number of an encryption key. Nothing is really encrypted, but a node can only read elements whose key it has.
 pub type SealingKey = u8;
@@ -39,7 +39,7 @@ pub type SealingKey = u8;
 /// An element of the revocation table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Element {
-    pub mark: Rc<Mark>,
+    pub revocation: Rc<Revocation>,
     pub digest: Digest,
     /// The key that encrypted it.
     pub key: SealingKey,
@@ -47,16 +47,16 @@ pub struct Element {
 
 impl Element {
     #[must_use]
-    pub fn new(mark: &Mark, key: SealingKey) -> Self {
+    pub fn new(revocation: &Revocation, key: SealingKey) -> Self {
         Self {
-            mark: Rc::new(mark.clone()),
-            digest: names::mark_digest(mark),
+            revocation: Rc::new(revocation.clone()),
+            digest: names::revocation_digest(revocation),
             key,
         }
     }
 
-    fn id(&self) -> MarkId {
-        (self.mark.expires / 3600, self.mark.key.field())
+    fn id(&self) -> ElementId {
+        (self.revocation.expires / 3600, self.revocation.key.field())
     }
 }
 
@@ -90,11 +90,11 @@ pub enum Effect {
     /// Removed a member's record.
     Forget(Origin),
     /// Wrote a revocation.
-    Merge(MarkId, Element),
+    Merge(ElementId, Element),
     /// Re-encrypted a revocation.
-    Reseal(MarkId, SealingKey),
+    Reseal(ElementId, SealingKey),
     /// Removed an expired revocation.
-    Collect(MarkId),
+    Collect(ElementId),
 }
 
 #[derive(Debug, Clone, Default)]
@@ -102,7 +102,7 @@ pub struct State {
     log: VecDeque<Rc<Entry>>,
     /// The stream ID of the last append.
     last_id: Option<StreamId>,
-    marks: BTreeMap<MarkId, Element>,
+    revocations: BTreeMap<ElementId, Element>,
     /// The L2 values and single-flight locks, each with its expiry.
     values: BTreeMap<EntryName, (Vec<u8>, Nanos)>,
     members: BTreeMap<Origin, Rc<MemberRecord>>,
@@ -114,17 +114,20 @@ impl State {
     }
 
     /// The revocation table.
-    pub fn marks(&self) -> impl Iterator<Item = &Mark> + '_ {
-        self.marks.values().map(|element| &*element.mark)
+    pub fn revocations(&self) -> impl Iterator<Item = &Revocation> + '_ {
+        self.revocations.values().map(|element| &*element.revocation)
     }
 
     pub fn elements(&self) -> impl Iterator<Item = &Element> + '_ {
-        self.marks.values()
+        self.revocations.values()
     }
 
     /// The encryption keys of the revocations that expire after `wall`.
     pub fn keys(&self, wall: Unix) -> impl Iterator<Item = SealingKey> + '_ {
-        let elements = self.marks.values().filter(move |element| element.mark.expires > wall);
+        let elements = self
+            .revocations
+            .values()
+            .filter(move |element| element.revocation.expires > wall);
         elements.map(|element| element.key)
     }
 
@@ -135,7 +138,7 @@ impl State {
 
     /// The XOR of the table's digests.
     pub fn root(&self) -> Digest {
-        self.marks
+        self.revocations
             .values()
             .fold(Digest::EMPTY, |root, element| root.toggled(element.digest))
     }
@@ -162,15 +165,15 @@ impl State {
                 self.members.remove(origin);
             }
             Effect::Merge(id, element) => {
-                self.marks.insert(*id, element.clone());
+                self.revocations.insert(*id, element.clone());
             }
             Effect::Reseal(id, key) => {
-                if let Some(element) = self.marks.get_mut(id) {
+                if let Some(element) = self.revocations.get_mut(id) {
                     element.key = *key;
                 }
             }
             Effect::Collect(id) => {
-                self.marks.remove(id);
+                self.revocations.remove(id);
             }
         }
     }
@@ -249,13 +252,13 @@ impl State {
                     channel: *channel,
                     head: self.head(),
                     root_matches: self.head().map_or(Digest::EMPTY, |head| head.root) == self.root(),
-                    marks: self.elements().cloned().collect(),
+                    revocations: self.elements().cloned().collect(),
                     log_only: self.log_only_entries(script.millis),
                 };
                 Ok((Answer::Table(table), Vec::new()))
             }
             Op::Reseal { elements, key, .. } => {
-                let is_unchanged = |element: &&Element| self.marks.get(&element.id()) == Some(*element);
+                let is_unchanged = |element: &&Element| self.revocations.get(&element.id()) == Some(*element);
                 let unchanged = elements.iter().filter(is_unchanged);
                 let effects = unchanged.map(|element| Effect::Reseal(element.id(), *key));
                 Ok((Answer::Done, effects.collect()))
@@ -348,7 +351,7 @@ impl State {
         let (epoch, mut generation) = previous.map_or((first_epoch, 0), |head| (head.incarnation, head.generation));
         let mut effects = Vec::new();
         if script.is_migrating {
-            let is_repeated = has_log_only_entry && matches!(statement.body, Body::Mark(_));
+            let is_repeated = has_log_only_entry && matches!(statement.body, Body::Revocation(_));
             if is_repeated || !script.appends_log_only || previous.is_none() {
                 return Err(CallError);
             }
@@ -357,13 +360,13 @@ impl State {
         } else {
             match &statement.body {
                 Body::Drop(name) => effects.push(Effect::Delete(*name)),
-                Body::Mark(mark) => {
-                    let element = Element::new(mark, key);
+                Body::Revocation(revocation) => {
+                    let element = Element::new(revocation, key);
                     // `toggled` is XOR: it adds an element's digest to the root, or removes it again.
                     let (id, mut digest) = (element.id(), element.digest);
-                    match self.marks.get(&id) {
+                    match self.revocations.get(&id) {
                         // A revocation covers tokens issued up to `not_before`, so the later one wins.
-                        Some(old) if old.mark.not_before >= mark.not_before => digest = old.digest,
+                        Some(old) if old.revocation.not_before >= revocation.not_before => digest = old.digest,
                         old => {
                             root = old
                                 .iter()
@@ -402,10 +405,10 @@ impl State {
 
     /// The elements in the bucket of `new`, including `new`, that expired over an hour ago. A table has 32 buckets,
     /// chosen by the hour of expiry.
-    fn expired(&self, new: (MarkId, Digest), wall: Unix) -> Vec<(MarkId, Digest)> {
+    fn expired(&self, new: (ElementId, Digest), wall: Unix) -> Vec<(ElementId, Digest)> {
         let (id, digest) = new;
         let cutoff = (wall / 3600).saturating_sub(1);
-        let elements = self.marks.iter().map(|(id, element)| (*id, element.digest));
+        let elements = self.revocations.iter().map(|(id, element)| (*id, element.digest));
         let candidates = elements.filter(|(other_id, _)| *other_id != id).chain([(id, digest)]);
         candidates
             .filter(|((hour, _), _)| *hour < cutoff && bucket_of_hour(*hour) == bucket_of_hour(id.0))

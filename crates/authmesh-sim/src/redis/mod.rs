@@ -21,7 +21,7 @@ use authmesh_proto::member::MemberRecord;
 use authmesh_proto::statement::Statement;
 use authmesh_proto::time::Unix;
 
-pub use channel::{Effect, Element, Entry, MarkId, Payload, ScriptContext, SealingKey, State};
+pub use channel::{Effect, Element, ElementId, Entry, Payload, ScriptContext, SealingKey, State};
 
 use crate::clock::{MS, Nanos, START_TIME};
 
@@ -136,7 +136,7 @@ pub struct Table {
     /// Whether the table's digest equals the one in the head. If not, revocations are missing.
     pub root_matches: bool,
     /// The revocations.
-    pub marks: Vec<Element>,
+    pub revocations: Vec<Element>,
     /// The recent log-only entries, oldest first. The table may lack their revocations.
     pub log_only: Vec<Rc<Entry>>,
 }

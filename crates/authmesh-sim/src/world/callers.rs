@@ -1,9 +1,9 @@
-//! The workload: cache lookups, token checks, and *statements*, which are invalidations and revocations (`Mark`).
-//! A *run* lasts from a node's start to its stop, and a `RunId` is the node's index and the run's number. An `Excuse`
-//! is a documented limitation that explains a failed check. `source` has the version of each cache key in the database,
-//! and `month` is the state of a 30-day scenario. `keys` are cache keys, a *tag* invalidates a group of them, and a
-//! `Drop` invalidates one. A `Bearer` has a token's *scopes*, the hashes by which revocations match it. A *member* is
-//! another node, and a *shard* is a Redis primary. `tally` holds the statistics of the simulation.
+//! The workload: cache lookups, token checks, and *statements*, which are invalidations and revocations. A *run* lasts
+//! from a node's start to its stop, and a `RunId` is the node's index and the run's number. An `Excuse` is a documented
+//! limitation that explains a failed check. `source` has the version of each cache key in the database, and `month` is
+//! the state of a 30-day scenario. `keys` are cache keys, a *tag* invalidates a group of them, and a `Drop` invalidates
+//! one. A `Bearer` has a token's *scopes*, the hashes by which revocations match it. A *member* is another node, and a
+//! *shard* is a Redis primary. `tally` holds the statistics of the simulation.
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::node::Rejected;
@@ -260,8 +260,8 @@ impl World {
         }
         let now = self.local_time(run.0);
         let Some(node) = &self.hosts[run.0].node else { return };
-        let mark = bearer::mark(tag, ScopeKind::Tag, 0, now.wall, node.revocation_expires(now, 0));
-        self.submit_invalidation(run, Body::Mark(mark), keys);
+        let revocation = bearer::scope_revocation(tag, ScopeKind::Tag, 0, now.wall, node.revocation_expires(now, 0));
+        self.submit_invalidation(run, Body::Revocation(revocation), keys);
     }
 
     fn submit_invalidation(&mut self, run: RunId, body: Body, keys: Vec<usize>) {
@@ -321,12 +321,12 @@ impl World {
         // many tokens that they would hide a lost revocation. So 30-day scenarios mostly use the plain variant 0.
         let variant = match self.month.is_active && self.rng.per_mille(900) {
             true => 0,
-            false => self.tally.marks,
+            false => self.tally.revocations,
         };
-        let mut mark = bearer::revocation(variant, subject, session, target, now.wall, expires);
-        mark.not_before = not_before;
-        let (kind, scope) = (mark.kind, mark.key.scope);
-        self.tally.marks += 1;
+        let mut revocation = bearer::revocation(variant, subject, session, target, now.wall, expires);
+        revocation.not_before = not_before;
+        let (kind, scope) = (revocation.kind, revocation.key.scope);
+        self.tally.revocations += 1;
         let topics = [
             Topic::Node(run.0),
             Topic::Channel(scope.slot().channel),
@@ -339,14 +339,14 @@ impl World {
             return;
         };
         let name = node.next_name(scope.slot().channel);
-        match node.submit(now, Body::Mark(mark.clone())) {
+        match node.submit(now, Body::Revocation(revocation.clone())) {
             Ok(()) => {
-                self.checker.on_revoke(name, &mark, subject, time);
-                self.track_revocation(run.0, &mark);
+                self.checker.on_revoke(name, &revocation, subject, time);
+                self.track_revocation(run.0, &revocation);
                 self.tally.corrected_cutoffs += u64::from(clock_error < 0 && not_before >= time.at);
                 if self.month.is_active && !self.has_redis() {
                     // A node without Redis appends each of its revocations to its snapshot at once.
-                    self.hosts[run.0].snapshot.push(mark);
+                    self.hosts[run.0].snapshot.push(revocation);
                 }
             }
             Err(Rejected::Full(full)) => {

@@ -1,6 +1,6 @@
-//! Fast-forwarding by hours and days, and the checks of what must have expired afterwards.
-//! A `Mark` is a revocation. An `Excuse` is a documented limitation that explains a failed check. A *host* is the
-//! machine of a node, and a failure's name starts with the number of the violated invariant.
+//! Fast-forwarding by hours and days, and the checks of what must have expired afterwards. An `Excuse` is a documented
+//! limitation that explains a failed check. A *host* is the machine of a node, and a failure's name starts with the
+//! number of the violated invariant.
 
 use authmesh_proto::ident::{ChannelId, StatementName};
 use authmesh_proto::statement::Body;
@@ -60,8 +60,10 @@ impl World {
         let Payload::Statement { statement, .. } = &entry.payload else {
             return;
         };
-        let Body::Mark(mark) = &statement.body else { return };
-        let expired_secs = self.wall_time().saturating_sub(mark.expires);
+        let Body::Revocation(revocation) = &statement.body else {
+            return;
+        };
+        let expired_secs = self.wall_time().saturating_sub(revocation.expires);
         if statement.name.counter != StatementName::RESTATED || expired_secs == 0 {
             return;
         }
@@ -75,7 +77,7 @@ impl World {
         } else {
             let message = format!(
                 "node {node} wrote the revocation of {:?} again, {expired_secs} s after it had expired",
-                mark.key.scope
+                revocation.key.scope
             );
             let topics = vec![Topic::Node(node), Topic::Channel(entry.channel)];
             self.fail("5: what has expired is missing nowhere", topics, message);
@@ -87,8 +89,10 @@ impl World {
         for n in 0..self.hosts.len() {
             let Some(node) = &self.hosts[n].node else { continue };
             let table = node.revocations();
-            let marks = ChannelId::all().flat_map(|channel| table.of_channel(channel));
-            let oldest = marks.map(|mark| (mark.expires, mark.key.scope)).min();
+            let revocations = ChannelId::all().flat_map(|channel| table.of_channel(channel));
+            let oldest = revocations
+                .map(|revocation| (revocation.expires, revocation.key.scope))
+                .min();
             drop(table);
             let Some((expires, scope)) = oldest else { continue };
             let expired_secs = self.wall_time().saturating_sub(expires);

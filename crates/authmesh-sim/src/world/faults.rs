@@ -2,8 +2,8 @@
 //! after a failover. Nodes restart a log that has lost writes, which begins a new *epoch*. A *run* lasts from a node's
 //! start to its stop. `lose` is the number of writes that the replica lacks, and `switch_at` is when a node's link
 //! moves from the former primary to the new one. The numbers passed to `trace.record` only tell kinds of events apart.
-//! A *host* is a node's machine, and a *link* is its connection to a shard. A *notification* is a pub/sub message, a
-//! *mark* is a revocation, and a *defect* is a bug that the simulation injects on purpose.
+//! A *host* is a node's machine, and a *link* is its connection to a shard. A *notification* is a pub/sub message, and
+//! a *defect* is a bug that the simulation injects on purpose.
 
 use std::rc::Rc;
 
@@ -171,8 +171,8 @@ impl World {
             let data = self.backup.get(shard).filter(|_| from_backup).cloned();
             let data = data.unwrap_or_else(|| vec![State::default(); CHANNELS]);
             for id in ChannelId::all().filter(|id| self.shard_of[id.index()] == shard) {
-                let marks = data[id.index()].marks();
-                marks.for_each(|mark| self.checker.on_restore(id, mark, self.now));
+                let revocations = data[id.index()].revocations();
+                revocations.for_each(|revocation| self.checker.on_restore(id, revocation, self.now));
             }
             self.shards[shard].start_with(data);
             self.allow_new_epoch(shard);

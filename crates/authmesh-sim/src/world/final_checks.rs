@@ -1,15 +1,15 @@
 //! The invariants at the end of a simulation, when all faults are repaired and the writes have stopped.
 //!
-//! A *mark* is a revocation, and a *statement* carries a revocation or an invalidation. A *view* is the members that a
-//! node knows, by their IDs (`Origin`). An `Excuse` is a documented limitation that explains a failed check.
-//! A table's `root` is its digest, which the last entry (`head`) of its channel's log repeats. A *run* lasts from a
-//! node's start to its stop, and a *host* is the machine that runs a node. A `Topic` selects the trace lines that a
-//! failure shows (`Mesh`: gossip). A failure's name starts with the number or the kind of the violated invariant.
+//! A *statement* carries a revocation or an invalidation. A *view* is the members that a node knows, by their IDs
+//! (`Origin`). An `Excuse` is a documented limitation that explains a failed check. A table's `root` is its digest,
+//! which the last entry (`head`) of its channel's log repeats. A *run* lasts from a node's start to its stop, and a
+//! *host* is the machine that runs a node. A `Topic` selects the trace lines that a failure shows (`Mesh`: gossip). A
+//! failure's name starts with the number or the kind of the violated invariant.
 
 use std::collections::BTreeMap;
 
 use authmesh_proto::ident::{ChannelId, Digest, Origin};
-use authmesh_proto::statement::MarkKey;
+use authmesh_proto::statement::RevocationKey;
 
 use super::World;
 use crate::checker::Excuse;
@@ -22,7 +22,7 @@ impl World {
         self.now = self.scenario.end;
         self.check_nodes();
         self.check_values();
-        self.check_marks();
+        self.check_revocations();
         self.check_node_digests();
         self.check_expired();
         if self.scenario.gossip.is_some() {
@@ -105,44 +105,51 @@ impl World {
     }
 
     /// Checks that all nodes and Redis have every unexpired revocation of which a copy has survived.
-    pub(super) fn check_marks(&mut self) {
-        let required = self.checker.required_marks(self.wall_time(), |run| self.is_alive(run));
-        let newest_cutoffs = |marks: &mut dyn Iterator<Item = (MarkKey, u64)>| {
-            let mut cutoffs: BTreeMap<MarkKey, u64> = BTreeMap::new();
-            for (key, not_before) in marks {
+    pub(super) fn check_revocations(&mut self) {
+        let required = self
+            .checker
+            .required_revocations(self.wall_time(), |run| self.is_alive(run));
+        let newest_cutoffs = |revocations: &mut dyn Iterator<Item = (RevocationKey, u64)>| {
+            let mut cutoffs: BTreeMap<RevocationKey, u64> = BTreeMap::new();
+            for (key, not_before) in revocations {
                 let cutoff = cutoffs.entry(key).or_insert(0);
                 *cutoff = (*cutoff).max(not_before);
             }
             cutoffs
         };
-        // For each table: its name in messages, its node (`None` for Redis), and each mark's cutoff (`not_before`).
-        let mut tables: Vec<(String, Option<usize>, BTreeMap<MarkKey, u64>)> = Vec::new();
+        // For each table: its name in messages, its node (`None` for Redis), and each revocation's cutoff
+        // (`not_before`).
+        let mut tables: Vec<(String, Option<usize>, BTreeMap<RevocationKey, u64>)> = Vec::new();
         for (n, host) in self.hosts.iter().enumerate() {
             if let Some(node) = host.node.as_ref().filter(|node| is_member(node)) {
                 let table = node.revocations();
-                let mut marks = ChannelId::all()
+                let mut revocations = ChannelId::all()
                     .flat_map(|id| table.of_channel(id))
-                    .map(|mark| (mark.key, mark.not_before));
-                tables.push((format!("node {n}"), Some(n), newest_cutoffs(&mut marks)));
+                    .map(|revocation| (revocation.key, revocation.not_before));
+                tables.push((format!("node {n}"), Some(n), newest_cutoffs(&mut revocations)));
             }
         }
         if self.has_redis() {
             let states = self.channel_states();
-            let mut marks = states.flat_map(|state| state.marks().map(|mark| (mark.key, mark.not_before)));
-            tables.push(("the table".to_owned(), None, newest_cutoffs(&mut marks)));
+            let mut revocations = states.flat_map(|state| {
+                state
+                    .revocations()
+                    .map(|revocation| (revocation.key, revocation.not_before))
+            });
+            tables.push(("the table".to_owned(), None, newest_cutoffs(&mut revocations)));
         }
-        for (location, node, marks) in tables {
-            let missing_mark = required
+        for (location, node, revocations) in tables {
+            let missing_revocation = required
                 .iter()
-                .find(|(key, (not_before, _))| marks.get(key).is_none_or(|cutoff| cutoff < not_before));
-            if let Some((key, (not_before, subject))) = missing_mark {
+                .find(|(key, (not_before, _))| revocations.get(key).is_none_or(|cutoff| cutoff < not_before));
+            if let Some((key, (not_before, subject))) = missing_revocation {
                 let message = format!(
                     "after all repairs {location} lacks the revocation of {:?} up to {not_before}",
                     key.scope
                 );
                 let mut topics = vec![Topic::Subject(*subject), Topic::Channel(key.scope.slot().channel)];
                 topics.extend(node.map(Topic::Node));
-                self.fail("5: marks survive Redis", topics, message);
+                self.fail("5: revocations survive Redis", topics, message);
             }
         }
         self.check_table_digests();

@@ -7,7 +7,7 @@
 //! An *excuse* lets a failed check pass, because a documented limitation explains it.
 
 use authmesh_proto::lifetimes;
-use authmesh_proto::statement::Mark;
+use authmesh_proto::statement::Revocation;
 use authmesh_proto::time::Unix;
 
 use super::World;
@@ -92,10 +92,10 @@ impl World {
 
     /// Records a new revocation. Earlier tokens that outlive it may be rejected as too long, if no guarantee covered
     /// their lifetime yet, or if the revoking node runs an older release, which ignores guarantees.
-    pub(super) fn track_revocation(&mut self, node: usize, mark: &Mark) {
+    pub(super) fn track_revocation(&mut self, node: usize, revocation: &Revocation) {
         let (wall, host) = (self.wall_time(), &self.hosts[node]);
-        // The revocation (`mark`) lives for `hours`, and covers the tokens that were issued up to `cutoff`.
-        let (hours, cutoff) = lifetimes::hours_of(mark);
+        // The revocation lives for `hours`, and covers the tokens that were issued up to `cutoff`.
+        let (hours, cutoff) = lifetimes::hours_of(revocation);
         for (_, history) in self.lifetimes.range_mut(hours + 1..) {
             if history.guaranteed_until <= wall || host.runs_older_version {
                 let excused_until = match host.clock_error.ahead_secs > 0 {
@@ -109,7 +109,7 @@ impl World {
 
     /// Whether this lifetime guarantee of `node` begins in the future, because a clock that was ahead has made a
     /// shorter revocation whose cutoff has not passed.
-    pub(super) fn is_delayed_by_clock_ahead(&self, node: usize, guarantee: &Mark) -> bool {
+    pub(super) fn is_delayed_by_clock_ahead(&self, node: usize, guarantee: &Revocation) -> bool {
         let history = self.lifetimes.get(&self.hosts[node].max_token_hours);
         let cutoff = history.map_or(0, |history| history.cutoff_ahead);
         (guarantee.note.at + 1..=cutoff + 1).contains(&guarantee.not_before)

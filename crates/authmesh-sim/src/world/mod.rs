@@ -1,11 +1,11 @@
 //! The simulated world: hosts, Redis, the network between them, and one queue of events in virtual time.
 //!
 //! A *run* is the life of one node from its start to its end. Its `RunId` is (host, number), and its *origin* is its
-//! random ID. A *statement* is a revocation or an invalidation on the wire, and a *mark* is a revocation in a table. An
-//! *epoch* is an unbroken stretch of a log. An *excuse* is a documented limitation that explains a failed check.
-//! The *trace* records and hashes all events. The number passed to its `record` and `count` is an arbitrary code for
-//! the kind of event. A `flight` is the number of one of a node's single-flight fills. `keys` are cache keys, a *tag*
-//! labels a group of them, and a *shard* is a Redis primary. A `Defect` is a bug that is injected to test the checker.
+//! random ID. A *statement* is a revocation or an invalidation on the wire. An *epoch* is an unbroken stretch of a log.
+//! An *excuse* is a documented limitation that explains a failed check. The *trace* records and hashes all events. The
+//! number passed to its `record` and `count` is an arbitrary code for the kind of event. A `flight` is the number of
+//! one of a node's single-flight fills. `keys` are cache keys, a *tag* labels a group of them, and a *shard* is a Redis
+//! primary. A `Defect` is a bug that is injected to test the checker.
 
 mod callers;
 mod clocks;
@@ -25,7 +25,7 @@ use std::rc::Rc;
 use authmesh_proto::follower::Event as FollowerEvent;
 use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Nonce, Origin, ScopeId};
 use authmesh_proto::node::RevocationSummary;
-use authmesh_proto::statement::Mark;
+use authmesh_proto::statement::Revocation;
 use authmesh_proto::time::{Now, Unix};
 
 use crate::bearer::{Bearer, LIFETIME_HOURS};
@@ -73,7 +73,7 @@ pub struct Tally {
     /// Key and tag invalidations.
     pub invalidations: u64,
     /// Revocations.
-    pub marks: u64,
+    pub revocations: u64,
     /// New epochs, including the first ones.
     pub epochs: u64,
     /// Lost writes that nodes detected.
@@ -111,7 +111,7 @@ impl Tally {
         self.blind += other.blind;
         self.served_blind += other.served_blind;
         self.invalidations += other.invalidations;
-        self.marks += other.marks;
+        self.revocations += other.revocations;
         self.epochs += other.epochs;
         self.losses_found += other.losses_found;
         self.entries_lost += other.entries_lost;
@@ -150,7 +150,7 @@ struct Host {
     clock: Clock,
     clock_error: clocks::ClockError,
     /// The revocations on its disk. Only scenarios that last a month simulate disks.
-    snapshot: Vec<Mark>,
+    snapshot: Vec<Revocation>,
     /// The state file that its next run reads.
     state_file: Option<RevocationSummary>,
     /// Whether the workload sends requests to its node.

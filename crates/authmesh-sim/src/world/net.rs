@@ -320,13 +320,13 @@ impl World {
     }
 }
 
-/// The cache entry whose single-flight lock a call may end. `Drop` invalidates an entry, and `Mark` is a revocation.
+/// The cache entry whose single-flight lock a call may end.
 fn changed_entry(op: &Op) -> Option<EntryName> {
     match op {
         Op::Store { name, .. } | Op::Release { name, .. } => Some(*name),
         Op::Commit { statement, .. } => match &statement.body {
             authmesh_proto::statement::Body::Drop(name) => Some(*name),
-            authmesh_proto::statement::Body::Mark(_) => None,
+            authmesh_proto::statement::Body::Revocation(_) => None,
         },
         _ => None,
     }

@@ -80,12 +80,12 @@ fn every_invariant_holds_in_every_seed() {
         revoked,
         blind,
         invalidations,
-        marks,
+        revocations,
         losses_found,
         entries_lost,
         ..
     } = tally;
-    for often in [hits, from_l2, loads, accepted, revoked, invalidations, marks] {
+    for often in [hits, from_l2, loads, accepted, revoked, invalidations, revocations] {
         assert!(often > 50 * SEEDS, "{tally:?}");
     }
     for sometimes in [blind, losses_found, entries_lost] {
@@ -378,7 +378,7 @@ fn expired_revocations_stay_expired() {
         for outcome in &in_parallel(0..AGED_SEEDS, Rules::default(), |seed| Scenario::aged(seed, transports)) {
             assert_holds(outcome);
             assert!(
-                outcome.tally.marks > 20 && outcome.tally.revoked > 20,
+                outcome.tally.revocations > 20 && outcome.tally.revoked > 20,
                 "{:?}",
                 outcome.tally
             );

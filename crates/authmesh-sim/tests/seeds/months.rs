@@ -30,7 +30,7 @@ fn assert_all_hold(scenarios: &[Scenario]) {
     let Tally {
         accepted,
         revoked,
-        marks,
+        revocations,
         invalidations,
         too_long,
         starts,
@@ -41,7 +41,7 @@ fn assert_all_hold(scenarios: &[Scenario]) {
         ..
     } = tally;
     assert!(windows > 100, "{tally:?}");
-    for often in [accepted, revoked, marks, invalidations, too_long, starts] {
+    for often in [accepted, revoked, revocations, invalidations, too_long, starts] {
         assert!(often > windows, "{tally:?}");
     }
     assert!(snapshots_loaded > 0 && corrected_cutoffs > 0, "{tally:?}");

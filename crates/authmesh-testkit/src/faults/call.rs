@@ -1,15 +1,15 @@
-//! The calls and events that faults can affect, for each *port*: a trait through which a node reaches the outside.
-//! A *mark* (or *element*) is a revocation in a table. A *statement* is the wire message of a revocation or an
-//! invalidation. An `Origin` is a node's ID, and *sealed* means encrypted. A log gets a new *epoch* (a random ID) when
-//! its entries may have been lost. A `Nonce` identifies one writer, such as the holder of a lock. A *member* is a node
-//! of the cluster, and its *registration* is its record in Redis.
+//! The calls and events that faults can affect, for each *port*: a trait through which a node reaches the outside. An
+//! *element* is a revocation in a table. A *statement* is the wire message of a revocation or an invalidation. An
+//! `Origin` is a node's ID, and *sealed* means encrypted. A log gets a new *epoch* (a random ID) when its entries may
+//! have been lost. A `Nonce` identifies one writer, such as the holder of a lock. A *member* is a node of the cluster,
+//! and its *registration* is its record in Redis.
 
 use std::fmt;
 use std::time::Duration;
 
 use authmesh::ports::{BusEvent, Commit, Effect, GossipEvent, GossipPeer, KeyFetch, StoredMark};
 use authmesh::proto::ident::{ChannelId, EntryName, Epoch, Nonce, Origin, Position};
-use authmesh::proto::marks::Digests;
+use authmesh::proto::revocations::Digests;
 
 macro_rules! ops {
     ($($port:ident { $($(#[$doc:meta])* $op:ident),* $(,)? })*) => {
@@ -206,20 +206,20 @@ impl Call {
         match self {
             Self::Commit(commit) => {
                 let mut bytes = vec![&commit.statement[..]];
-                // `Drop` invalidates an L2 entry. A mark's `field` is its key in the table.
+                // `Drop` invalidates an L2 entry. A revocation's `field` is its key in the table.
                 match &commit.effect {
                     Effect::Drop(name) => bytes.push(name.as_bytes()),
-                    Effect::Mark(mark) => bytes.extend([&mark.field[..], &mark.sealed]),
+                    Effect::Mark(revocation) => bytes.extend([&revocation.field[..], &revocation.sealed]),
                 }
                 bytes
             }
             Self::Purge { elements, .. } => elements
                 .iter()
-                .flat_map(|mark| [&mark.field[..], &mark.sealed])
+                .flat_map(|revocation| [&revocation.field[..], &revocation.sealed])
                 .collect(),
             Self::Reseal { elements, .. } => elements
                 .iter()
-                .flat_map(|(mark, sealed)| [&mark.field[..], &mark.sealed, sealed])
+                .flat_map(|(revocation, sealed)| [&revocation.field[..], &revocation.sealed, sealed])
                 .collect(),
             Self::ReadValue { name }
             | Self::Renew { name, .. }

@@ -44,7 +44,7 @@ async fn an_ended_key_is_refused_by_every_node() {
     world.mesh.shutdown().await;
 }
 
-/// The mark of a key lives for a day, and its row says no for longer.
+/// The revocation of a key lives for a day, and its row says no for longer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_table_refuses_ended_and_expired_keys_by_itself() {
     let table = Table::new(MemoryStore::default());
@@ -54,7 +54,7 @@ async fn the_table_refuses_ended_and_expired_keys_by_itself() {
     let expired = world.tokens[0].create(short).await.unwrap();
     world.tokens[0].end_all("alice", "api-key").await.unwrap();
     world.mesh.shutdown().await;
-    // Another cluster has no marks.
+    // Another cluster has no revocations.
     let other = World::on_table(1, table).await;
     for key in [ended, expired] {
         let refused = other.node(0).verifier().verify(&key.value).await.unwrap_err();

@@ -31,7 +31,7 @@ use std::time::Duration;
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::freshness::{Captured, InvalidationVersions, Stamp};
 use authmesh_proto::ident::{EntryName, Epoch, Nonce, Position, ScopeId, Slot};
-use authmesh_proto::statement::{Body, Mark, MarkKey, Note, to_full_hour};
+use authmesh_proto::statement::{Body, Note, Revocation, RevocationKey, to_full_hour};
 use authmesh_proto::time::{Moment, Unix};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -380,7 +380,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// When the invalidation was rejected: too many are waiting to be committed, or the node is shutting down.
     pub async fn invalidate_tag(&self, tag: &str) -> Result<bool, RevokeError> {
         let node = &self.shared.node;
-        node.submit_and_wait(tag_mark(node, self.shared.tag(tag))).await
+        node.submit_and_wait(tag_revocation(node, self.shared.tag(tag))).await
     }
 
     /// Invalidates all entries of the namespace on every node. O(1). Returns as [`Cache::remove`].
@@ -389,7 +389,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// When the invalidation was rejected: too many are waiting to be committed, or the node is shutting down.
     pub async fn clear(&self) -> Result<bool, RevokeError> {
         let node = &self.shared.node;
-        node.submit_and_wait(tag_mark(node, self.shared.namespace_tag)).await
+        node.submit_and_wait(tag_revocation(node, self.shared.namespace_tag))
+            .await
     }
 
     /// Whether there is a value under a key, in L1 or L2.
@@ -600,16 +601,22 @@ impl FillCapture {
 }
 
 /// Builds the message that makes all nodes invalidate the entries with a tag.
-pub(crate) fn tag_mark(node: &Node, tag: ScopeId) -> Body {
-    scope_mark(node, ScopeKind::Tag, tag, 0, limits::ENTRY_LIFETIME)
+pub(crate) fn tag_revocation(node: &Node, tag: ScopeId) -> Body {
+    scope_revocation(node, ScopeKind::Tag, tag, 0, limits::ENTRY_LIFETIME)
 }
 
-/// A revocation (*mark*) of a whole scope, such as a tag or an issuer. It covers tokens issued up to the Unix time
-/// `not_before`, and expires after `lifetime`, when everything that it invalidates has expired.
-pub(crate) fn scope_mark(node: &Node, kind: ScopeKind, scope: ScopeId, not_before: u64, lifetime: Duration) -> Body {
+/// A revocation of a whole scope, such as a tag or an issuer. It covers tokens issued up to the Unix time `not_before`,
+/// and expires after `lifetime`, when everything that it invalidates has expired.
+pub(crate) fn scope_revocation(
+    node: &Node,
+    kind: ScopeKind,
+    scope: ScopeId,
+    not_before: u64,
+    lifetime: Duration,
+) -> Body {
     let now = node.now().wall;
-    Body::Mark(Mark {
-        key: MarkKey::from(scope),
+    Body::Revocation(Revocation {
+        key: RevocationKey::from(scope),
         kind,
         not_before,
         expires: to_full_hour(now.saturating_add(lifetime.as_secs() + node.max_skew.as_secs())),

@@ -1,7 +1,7 @@
 //! Encrypts (*seals*) and decrypts (*opens*) what nodes exchange: *statements* (revocations and cache invalidations in
-//! the log), *marks* (revocations in a table of Redis) and *notices* (messages to one member). A `Context` is the
-//! associated data of the encryption, and an `Origin` is the ID of a member (a running node). A mark's `scope` is the
-//! keyed hash of what it revokes, and selects its channel. It covers the tokens issued up to `not_before`.
+//! the log), the revocations in a table of Redis, and *notices* (messages to one member). A `Context` is the associated
+//! data of the encryption, and an `Origin` is the ID of a member (a running node). A revocation's `scope` is the keyed
+//! hash of what it revokes, and selects its channel. It covers the tokens issued up to `not_before`.
 
 use std::sync::Arc;
 
@@ -12,9 +12,9 @@ use authmesh_proto::crypto::{
 use authmesh_proto::follower::{OpenedEntry, OpenedPayload, Refused};
 use authmesh_proto::ident::{ChannelId, Origin};
 use authmesh_proto::log::{LogEntry, Payload};
-use authmesh_proto::marks::element_digest;
 use authmesh_proto::notice::Notice;
-use authmesh_proto::statement::{Mark, Statement};
+use authmesh_proto::revocations::element_digest;
+use authmesh_proto::statement::{Revocation, Statement};
 
 use crate::ports::{Entropy, StoredMark};
 
@@ -111,20 +111,20 @@ impl Codec {
 
     /// Encrypts a revocation for a table in Redis. Redis needs some plaintext to merge revocations: the `hour` of the
     /// expiry, the `field` of the Redis hash, and the `rank` (`not_before`), of which the higher one wins.
-    pub(crate) fn seal_mark(&self, mark: &Mark) -> StoredMark {
-        let field = mark.key.field();
-        let channel = mark.key.scope.slot().channel;
+    pub(crate) fn seal_revocation(&self, revocation: &Revocation) -> StoredMark {
+        let field = revocation.key.field();
+        let channel = revocation.key.scope.slot().channel;
         StoredMark {
-            hour: mark.expires / 3600,
+            hour: revocation.expires / 3600,
             field,
-            rank: mark.not_before,
-            digest: element_digest(&self.namer, mark),
+            rank: revocation.not_before,
+            digest: element_digest(&self.namer, revocation),
             sealed: self.sealer().seal_in(
-                mark.version(),
-                Kind::Mark,
-                &mark_context(channel, &field, mark.not_before),
+                revocation.version(),
+                Kind::Revocation,
+                &revocation_context(channel, &field, revocation.not_before),
                 self.nonce(),
-                &mark.pack(),
+                &revocation.pack(),
             ),
         }
     }
@@ -144,29 +144,33 @@ impl Codec {
 
     /// Decrypts a revocation from a channel's table. Fails if this node lacks the key, or if the revocation was
     /// altered, was moved, or contradicts its plaintext fields.
-    pub(crate) fn open_mark(&self, channel: ChannelId, stored: &StoredMark) -> Result<Mark, UnreadableMark> {
-        let context = mark_context(channel, &stored.field, stored.rank);
-        let bytes = match self.sealer().open(Kind::Mark, &context, &stored.sealed) {
+    pub(crate) fn open_revocation(
+        &self,
+        channel: ChannelId,
+        stored: &StoredMark,
+    ) -> Result<Revocation, UnreadableRevocation> {
+        let context = revocation_context(channel, &stored.field, stored.rank);
+        let bytes = match self.sealer().open(Kind::Revocation, &context, &stored.sealed) {
             Ok(bytes) => bytes,
             // Written by a newer version or with a newer key, so it may be valid.
-            Err(OpenError::UnknownKey(id)) => return Err(UnreadableMark::Foreign(Some(id))),
-            Err(OpenError::Version(_)) => return Err(UnreadableMark::Foreign(None)),
-            Err(_) => return Err(UnreadableMark::Garbage),
+            Err(OpenError::UnknownKey(id)) => return Err(UnreadableRevocation::Foreign(Some(id))),
+            Err(OpenError::Version(_)) => return Err(UnreadableRevocation::Foreign(None)),
+            Err(_) => return Err(UnreadableRevocation::Garbage),
         };
         // The first byte of the encrypted data is its format version.
         let version = stored.sealed.first().copied().unwrap_or_default();
-        let mark = Mark::unpack(version, &bytes).map_err(|_| UnreadableMark::Garbage)?;
-        let is_valid = mark.key.field() == stored.field
-            && mark.not_before == stored.rank
-            && Some(mark.expires) == stored.hour.checked_mul(3600)
-            && mark.key.scope.slot().channel == channel
-            && element_digest(&self.namer, &mark) == stored.digest;
-        is_valid.then_some(mark).ok_or(UnreadableMark::Garbage)
+        let revocation = Revocation::unpack(version, &bytes).map_err(|_| UnreadableRevocation::Garbage)?;
+        let is_valid = revocation.key.field() == stored.field
+            && revocation.not_before == stored.rank
+            && Some(revocation.expires) == stored.hour.checked_mul(3600)
+            && revocation.key.scope.slot().channel == channel
+            && element_digest(&self.namer, &revocation) == stored.digest;
+        is_valid.then_some(revocation).ok_or(UnreadableRevocation::Garbage)
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum UnreadableMark {
+pub(crate) enum UnreadableRevocation {
     /// A node with this key, or of a newer version, may be able to read the revocation.
     Foreign(Option<SealKeyId>),
     /// The revocation was not written with the cluster's key ring.
@@ -174,6 +178,6 @@ pub(crate) enum UnreadableMark {
 }
 
 /// The associated data of a revocation. `Context` has no field for a rank, so the rank goes into its `expires`.
-fn mark_context(channel: ChannelId, field: &[u8; 33], rank: u64) -> Context {
+fn revocation_context(channel: ChannelId, field: &[u8; 33], rank: u64) -> Context {
     Context::new().channel(channel).name(field).expires(rank)
 }

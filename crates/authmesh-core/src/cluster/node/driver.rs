@@ -4,8 +4,8 @@
 //! decrypted on the way back. The machine's reports become log lines and counters.
 //!
 //! Each channel has a log of *statements* (revocations and cache invalidations), whose last entry is its *head*, and a
-//! *table* of revocations (*marks*). A *log-only* entry is in a log but not in its table. An *epoch* identifies a
-//! stretch of a log without lost writes. The *follower* is the part of the machine that reads the logs.
+//! *table* of revocations. A *log-only* entry is in a log but not in its table. An *epoch* identifies a stretch of a
+//! log without lost writes. The *follower* is the part of the machine that reads the logs.
 //!
 //! A *member* is a node of the cluster, and its *origin* is the random ID of its current run. To *seal* is to encrypt,
 //! and to *open* is to decrypt. A *bell* is a pub/sub message. `boot` is the monotonic clock, and `has_log` says
@@ -21,13 +21,13 @@ use authmesh_proto::follower::{self, OpenedPayload, Refused, Slice};
 use authmesh_proto::gossip::{self, Peer};
 use authmesh_proto::ident::{ChannelId, Digest, Epoch, Nonce, Origin, Position, StatementName};
 use authmesh_proto::log::LogEntry;
-use authmesh_proto::marks::Digests;
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::node::{
     Action, Answer, CALL_TIMEOUT, Call, CallId, Heads, Input, Members, Message, Report, SharedState as _, Table,
 };
 use authmesh_proto::notice::{self, Notice};
-use authmesh_proto::statement::{self, Body, Mark, Statement};
+use authmesh_proto::revocations::Digests;
+use authmesh_proto::statement::{self, Body, Revocation, Statement};
 use authmesh_proto::{lifetimes, wire};
 use tokio::sync::oneshot;
 use tokio::task::{Id, JoinSet};
@@ -36,7 +36,7 @@ use tokio_stream::StreamExt as _;
 use tracing::{Instrument as _, Span};
 
 use super::Node;
-use super::codec::UnreadableMark;
+use super::codec::UnreadableRevocation;
 use super::gossip::{RejectionLogger, TARGET, exchange, from_gossip, open};
 use super::ports::split_result;
 use super::rotation::key_of_log_only;
@@ -508,7 +508,7 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
     }
     let effect = match &statement.body {
         Body::Drop(name) => Effect::Drop(*name),
-        Body::Mark(mark) => Effect::Mark(node.codec.seal_mark(mark)),
+        Body::Revocation(revocation) => Effect::Mark(node.codec.seal_revocation(revocation)),
     };
     let call = node.ports.log.commit(ports::Commit {
         channel: statement.name.channel,
@@ -606,7 +606,7 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
             root = root.toggled(digest);
         }
     }
-    let (mut marks, mut garbage) = (Vec::with_capacity(table.marks.len()), Vec::new());
+    let (mut revocations, mut garbage) = (Vec::with_capacity(table.marks.len()), Vec::new());
     let expiry_cutoff = node.machine().past_before(node.now());
     let current_key = node.codec.sealer().key_ids().next();
     let guarantee_scope = lifetimes::scope(&node.codec.namer);
@@ -616,30 +616,30 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
         if index % DECRYPT_BATCH_SIZE == DECRYPT_BATCH_SIZE - 1 {
             tokio::task::yield_now().await;
         }
-        match node.read_mark(channel, &stored) {
-            Ok(mark) => {
-                let key = key_of(Kind::Mark, &stored.sealed).ok();
+        match node.read_revocation(channel, &stored) {
+            Ok(revocation) => {
+                let key = key_of(Kind::Revocation, &stored.sealed).ok();
                 other_keys.extend(key.filter(|key| Some(*key) != current_key));
                 root = root.toggled(stored.digest);
-                marks.push((mark, stored.digest));
+                revocations.push((revocation, stored.digest));
             }
             // `Foreign`: only a node with another key or a newer version can read it. No node needs an expired one.
-            Err(UnreadableMark::Foreign(_)) if stored.hour.saturating_mul(3600) < expiry_cutoff => {
+            Err(UnreadableRevocation::Foreign(_)) if stored.hour.saturating_mul(3600) < expiry_cutoff => {
                 root = root.toggled(stored.digest);
             }
             // A *lifetime guarantee* only records how long revocations live, and revokes no token, so the table is
             // usable without it. It is re-encrypted once this node has the key, or has made the same guarantee.
-            Err(UnreadableMark::Foreign(Some(key))) if stored.field.starts_with(guarantee_scope.as_bytes()) => {
+            Err(UnreadableRevocation::Foreign(Some(key))) if stored.field.starts_with(guarantee_scope.as_bytes()) => {
                 root = root.toggled(stored.digest);
                 other_keys.insert(key);
             }
-            Err(UnreadableMark::Foreign(key)) => {
+            Err(UnreadableRevocation::Foreign(key)) => {
                 node.on_table_unreadable(channel, key);
                 report_unreadable(ChannelEvent::Foreign);
                 return None;
             }
             // A forged entry, which no node with the key ring has written.
-            Err(UnreadableMark::Garbage) => garbage.push(stored),
+            Err(UnreadableRevocation::Garbage) => garbage.push(stored),
         }
     }
     if !garbage.is_empty() {
@@ -653,8 +653,8 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
         let (epoch, position) = (entry.head.incarnation, entry.head.position);
         match node.codec.open_entry(entry).payload {
             OpenedPayload::LogOnly(statement) => {
-                if let Body::Mark(mark) = statement.body {
-                    log_only.push((mark, epoch, position));
+                if let Body::Revocation(revocation) = statement.body {
+                    log_only.push((revocation, epoch, position));
                 }
             }
             OpenedPayload::Refused(Refused::Sealed(OpenError::Truncated | OpenError::Kind(_) | OpenError::Forged)) => {
@@ -681,7 +681,7 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
     }
     Some(Table {
         head: table.head,
-        marks,
+        revocations,
         same: table.same,
         log_only,
         garbage,
@@ -695,9 +695,9 @@ pub(crate) struct Differences {
     /// Whether the table matches the digest in the head of its log.
     pub(crate) whole: bool,
     /// Revocations that this node has, but that are in neither the table nor the log.
-    pub(crate) lacking_there: Vec<Mark>,
+    pub(crate) lacking_there: Vec<Revocation>,
     /// Revocations in the table that this node does not have.
-    pub(crate) lacking_here: Vec<Mark>,
+    pub(crate) lacking_here: Vec<Revocation>,
 }
 
 /// Compares a channel's table with the revocations of this node: first the digests of its buckets, then the
@@ -710,15 +710,16 @@ pub(crate) async fn compare_table(node: &Node, channel: ChannelId) -> Option<Dif
     }
     let now = node.now();
     let revocations = node.revocations();
-    let table_marks = || table.marks.iter().map(|(mark, _)| mark);
+    let table_revocations = || table.revocations.iter().map(|(revocation, _)| revocation);
     // A time that both this node's clock and that of Redis have reached.
     let expired_by = node.ports.shared_clock.confirmed_time(now).unwrap_or(0);
-    let mut lacking_there = revocations.lacking_in(channel, table_marks(), table.same, now, expired_by);
+    let mut lacking_there = revocations.lacking_in(channel, table_revocations(), table.same, now, expired_by);
     // `announces`: a log-only entry has the revocation.
-    lacking_there.retain(|mark| !table.announces(mark));
+    lacking_there.retain(|revocation| !table.announces(revocation));
     // Each node forgets expired revocations by its own clocks.
     let min_expiry = now.wall.saturating_add(node.max_skew.as_secs());
-    let lacking_here = table_marks().filter(|mark| mark.expires >= min_expiry && !revocations.covers(mark));
+    let lacking_here =
+        table_revocations().filter(|revocation| revocation.expires >= min_expiry && !revocations.covers(revocation));
     Some(Differences {
         whole: table.whole,
         lacking_there,

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use authmesh_proto::statement::MarkKey;
+use authmesh_proto::statement::RevocationKey;
 use authmesh_proto::time::Now;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -21,8 +21,8 @@ pub(crate) struct RevocationFeed {
 
 #[derive(Debug, Default)]
 struct Recent {
-    /// The table keys of the newest revocations (*marks*), oldest first. Empty while there is no follower.
-    keys: VecDeque<MarkKey>,
+    /// The table keys of the newest revocations, oldest first. Empty while there is no follower.
+    keys: VecDeque<RevocationKey>,
     /// The position of the next revocation. Positions count the revocations since the node started.
     end: u64,
 }
@@ -38,7 +38,7 @@ impl RevocationFeed {
 
     /// Adds revocations that are new, or now cover more tokens or last longer. Call this after changing the table, so
     /// that a new follower finds them in the table or in the feed.
-    pub(super) fn add(&self, keys: &[MarkKey]) {
+    pub(super) fn add(&self, keys: &[RevocationKey]) {
         let mut recent = self.recent.lock();
         recent.end += keys.len() as u64;
         if self.added.receiver_count() == 0 {
@@ -61,7 +61,7 @@ impl RevocationFeed {
     }
 
     /// Up to `limit` revocations, starting at `position`. `None` if some of them have already been dropped.
-    pub(crate) fn read_from(&self, position: u64, limit: usize) -> Option<Vec<MarkKey>> {
+    pub(crate) fn read_from(&self, position: u64, limit: usize) -> Option<Vec<RevocationKey>> {
         let recent = self.recent.lock();
         let lag = usize::try_from(recent.end.saturating_sub(position)).unwrap_or(usize::MAX);
         let first_index = recent.keys.len().checked_sub(lag)?;

@@ -3,10 +3,10 @@
 //! [`NodeMachine`] makes all decisions about coherence, and the [`driver`] executes them in one task. Cache hits only
 //! read the atomics of [`Validity`].
 //!
-//! A *statement* is a revocation (a *mark*) or a cache invalidation. A *member* is a node of the cluster. A *scope* is
-//! the keyed hash of a revoked ID or of a cache tag. *Ports* are the traits for Redis, gossip, time and randomness.
-//! An *epoch* identifies a stretch of a channel's log without lost writes. The *follower* reads those logs.
-//! *Invalidation versions* are counters that invalidations increment. An L1 entry is valid while its own are unchanged.
+//! A *statement* is a revocation or a cache invalidation. A *member* is a node of the cluster. A *scope* is the keyed
+//! hash of a revoked ID or of a cache tag. *Ports* are the traits for Redis, gossip, time and randomness. An *epoch*
+//! identifies a stretch of a channel's log without lost writes. The *follower* reads those logs. *Invalidation
+//! versions* are counters that invalidations increment. An L1 entry is valid while its own are unchanged.
 
 mod clock;
 mod codec;
@@ -38,10 +38,10 @@ use authmesh_proto::follower::FollowerConfig;
 use authmesh_proto::freshness::{InvalidationVersions, RevocationCounter};
 use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce, Origin, Position, ScopeId};
 use authmesh_proto::lifetimes;
-use authmesh_proto::marks::{GRACE, Revocations, Voided};
 use authmesh_proto::member::Figures;
 use authmesh_proto::node::{AllOn, Invalidation, NodeConfig, NodeMachine, SharedState, Standing, StatementSource};
-use authmesh_proto::statement::{Mark, MarkKey, Statement};
+use authmesh_proto::revocations::{GRACE, RevocationMatch, RevocationTable};
+use authmesh_proto::statement::{Revocation, RevocationKey, Statement};
 use authmesh_proto::time::{Moment, Now, Unix};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio_util::sync::CancellationToken;
@@ -163,7 +163,7 @@ pub(crate) struct NodeParts {
     pub(crate) codec: Codec,
     pub(crate) follower: FollowerConfig,
     /// The maximum number of revocations.
-    pub(crate) mark_cap: usize,
+    pub(crate) revocation_cap: usize,
     pub(crate) max_skew: Duration,
     /// The maximum token lifetime that the node's policies accept.
     pub(crate) max_token_lifetime: Duration,
@@ -194,7 +194,7 @@ impl Node {
             lease,
             ports: parts.ports,
             codec: Arc::new(parts.codec),
-            validity: Validity::new(parts.is_alone, parts.mark_cap, now.boot),
+            validity: Validity::new(parts.is_alone, parts.revocation_cap, now.boot),
             feed: feed::RevocationFeed::new(now),
             // `AllOn` enables every rule of the protocol. Only tests turn rules off.
             machine: Mutex::new(NodeMachine::new(config, origin, AllOn, now.boot)),
@@ -454,7 +454,7 @@ pub(crate) struct Validity {
     all_verdicts: OnceLock<ScopeId>,
     clears: AtomicU64,
     pub(crate) revocation_counter: RevocationCounter,
-    revocations: RwLock<Revocations>,
+    revocations: RwLock<RevocationTable>,
     /// The end of the lease, in nanoseconds of the monotonic clock. 0: there never was one.
     coherent_until: AtomicU64,
     /// The cluster's revocations were loaded since the start.
@@ -477,7 +477,7 @@ impl Validity {
             all_verdicts: OnceLock::new(),
             clears: AtomicU64::new(0),
             revocation_counter: RevocationCounter::new(),
-            revocations: RwLock::new(Revocations::new(max_revocations)),
+            revocations: RwLock::new(RevocationTable::new(max_revocations)),
             coherent_until: AtomicU64::new(if is_alone { u64::MAX } else { 0 }),
             loaded: AtomicBool::new(false),
             cut_off: AtomicBool::new(false),
@@ -607,40 +607,40 @@ impl Node {
         self.validity.coherent_until.load(Ordering::Acquire) != 0
     }
 
-    pub(crate) fn revocations(&self) -> RwLockReadGuard<'_, Revocations> {
+    pub(crate) fn revocations(&self) -> RwLockReadGuard<'_, RevocationTable> {
         self.validity.revocations.read()
     }
 
-    pub(crate) fn revocations_mut(&self) -> RwLockWriteGuard<'_, Revocations> {
+    pub(crate) fn revocations_mut(&self) -> RwLockWriteGuard<'_, RevocationTable> {
         self.validity.revocations.write()
     }
 
     /// Describes the revocation that covers (*voids*) the token, if there is one.
-    pub(crate) fn find_revocation(&self, token: &Revocable<'_>) -> Option<Voided> {
+    pub(crate) fn find_revocation(&self, token: &Revocable<'_>) -> Option<RevocationMatch> {
         let read_claims = |pointers: &[&str]| token.claim_scopes(&self.codec.namer, pointers);
         self.revocations().check_claims(token.scopes, read_claims)
     }
 
-    pub(crate) fn apply_from_snapshot(&self, marks: Vec<Mark>) {
+    pub(crate) fn apply_from_snapshot(&self, revocations: Vec<Revocation>) {
         let now = self.now();
-        let keys: Vec<MarkKey> = marks.iter().map(|mark| mark.key).collect();
-        let mut revocations = self.revocations_mut();
-        for mark in marks {
+        let keys: Vec<RevocationKey> = revocations.iter().map(|revocation| revocation.key).collect();
+        let mut table = self.revocations_mut();
+        for revocation in revocations {
             // Also applies a revocation that has recently expired, in case the clock is wrong.
-            revocations.apply_kept(now, mark, &self.codec.namer);
+            table.apply_kept(now, revocation, &self.codec.namer);
         }
-        drop(revocations);
+        drop(table);
         self.validity.revocation_counter.bump();
         self.feed.add(&keys);
     }
 }
 
 impl SharedState for Node {
-    fn read<T>(&self, read: impl FnOnce(&Revocations) -> T) -> T {
+    fn read<T>(&self, read: impl FnOnce(&RevocationTable) -> T) -> T {
         read(&self.revocations())
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut Revocations) -> T) -> T {
+    fn change<T>(&self, change: impl FnOnce(&mut RevocationTable) -> T) -> T {
         change(&mut self.revocations_mut())
     }
 
@@ -685,7 +685,7 @@ impl SharedState for Node {
     }
 
     /// Called after these revocations were added or extended.
-    fn extended(&self, revocations: &[MarkKey]) {
+    fn extended(&self, revocations: &[RevocationKey]) {
         self.feed.add(revocations);
     }
 

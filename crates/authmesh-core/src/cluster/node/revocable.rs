@@ -2,7 +2,7 @@
 
 use authmesh_proto::crypto::{Namer, ScopeKind, claim_value};
 use authmesh_proto::ident::ScopeId;
-use authmesh_proto::marks::TokenScopes;
+use authmesh_proto::revocations::TokenScopes;
 use serde_json::Value;
 
 use crate::base::text::claim_values;

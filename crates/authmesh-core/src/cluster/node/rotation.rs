@@ -1,8 +1,8 @@
 //! Re-encrypts the revocation tables with the first key of the key ring when the ring changes, so that the other keys
 //! can be removed. To *seal* is to encrypt. The ring also has a *naming key* for keyed hashes, which never changes.
 //!
-//! Each of the 64 *channels* (shards) has a table in Redis, whose *elements* are encrypted revocations (*marks*). A
-//! running node has every revocation, so it can re-encrypt even elements whose key was removed. See
+//! Each of the 64 *channels* (shards) has a table in Redis, whose *elements* are encrypted revocations. A running node
+//! has every revocation, so it can re-encrypt even elements whose key was removed. See
 //! `docs/design/decisions/0061-key-rotation-re-encrypts-revocations.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,13 +14,13 @@ use authmesh_proto::follower::OpenedPayload;
 use authmesh_proto::ident::ChannelId;
 use authmesh_proto::lifetimes;
 use authmesh_proto::log::{LogEntry, Payload};
-use authmesh_proto::marks::element_digest;
-use authmesh_proto::statement::{Mark, MarkKey};
+use authmesh_proto::revocations::element_digest;
+use authmesh_proto::statement::{Revocation, RevocationKey};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Node;
-use super::codec::UnreadableMark;
+use super::codec::UnreadableRevocation;
 use super::driver::call_redis;
 use crate::ports::StoredMark;
 
@@ -130,29 +130,36 @@ impl Node {
     }
 
     /// Decrypts an element of a channel's table. `Foreign` means an unknown key or version, and `Garbage` a forgery.
-    pub(super) fn read_mark(&self, channel: ChannelId, stored: &StoredMark) -> Result<Mark, UnreadableMark> {
-        let opened = self.codec.open_mark(channel, stored);
+    pub(super) fn read_revocation(
+        &self,
+        channel: ChannelId,
+        stored: &StoredMark,
+    ) -> Result<Revocation, UnreadableRevocation> {
+        let opened = self.codec.open_revocation(channel, stored);
         opened.or_else(|error| match error {
-            UnreadableMark::Foreign(_) => self.reconstruct_mark(channel, stored).ok_or(error),
-            UnreadableMark::Garbage => Err(error),
+            UnreadableRevocation::Foreign(_) => self.reconstruct_revocation(channel, stored).ok_or(error),
+            UnreadableRevocation::Garbage => Err(error),
         })
     }
 
     /// Reconstructs an undecryptable element from a local revocation that covers it. The element's digest, which only
     /// needs the naming key, confirms everything but the note of who revoked and why.
-    fn reconstruct_mark(&self, channel: ChannelId, stored: &StoredMark) -> Option<Mark> {
+    fn reconstruct_revocation(&self, channel: ChannelId, stored: &StoredMark) -> Option<Revocation> {
         // These are not encrypted: `field` says what is revoked (the `scope` is a hashed ID, such as a subject), `rank`
         // is the issue time up to which tokens are revoked, and `hour` is the expiry in hours.
-        let id = MarkKey::from_field(&stored.field).filter(|id| id.scope.slot().channel == channel)?;
+        let id = RevocationKey::from_field(&stored.field).filter(|id| id.scope.slot().channel == channel)?;
         let expires = stored.hour.checked_mul(3600)?;
-        let local_mark = self.revocations().of_scope(id.scope).find(|mark| mark.key == id)?;
-        let covers = local_mark.not_before >= stored.rank && local_mark.expires >= expires;
-        let mark = Mark {
+        let local_revocation = self
+            .revocations()
+            .of_scope(id.scope)
+            .find(|revocation| revocation.key == id)?;
+        let covers = local_revocation.not_before >= stored.rank && local_revocation.expires >= expires;
+        let revocation = Revocation {
             not_before: stored.rank,
             expires,
-            ..local_mark
+            ..local_revocation
         };
-        (covers && element_digest(&self.codec.namer, &mark) == stored.digest).then_some(mark)
+        (covers && element_digest(&self.codec.namer, &revocation) == stored.digest).then_some(revocation)
     }
 }
 
@@ -202,19 +209,22 @@ async fn reencrypt_table(node: &Node, channel: ChannelId) -> Option<usize> {
     let table_len = table.marks.len();
     let current_key = node.codec.sealer().key_ids().next();
     let mut outdated = table.marks;
-    outdated.retain(|stored| key_of(Kind::Mark, &stored.sealed).ok() != current_key);
+    outdated.retain(|stored| key_of(Kind::Revocation, &stored.sealed).ok() != current_key);
     // *Lifetime guarantees* are special elements that record how long revocations live. If one of them cannot be read,
     // the table is retried later. Other unreadable elements are skipped.
     let guarantee_scope = lifetimes::scope(&node.codec.namer);
     let is_guarantee = |stored: &StoredMark| stored.field.starts_with(guarantee_scope.as_bytes());
     let needs_retry = outdated
         .iter()
-        .any(|stored| is_guarantee(stored) && node.read_mark(channel, stored).is_err());
+        .any(|stored| is_guarantee(stored) && node.read_revocation(channel, stored).is_err());
     let mut count = 0;
     while !outdated.is_empty() {
         let rest = outdated.split_off(outdated.len().min(RESEAL_BATCH_SIZE));
         let elements = outdated.into_iter().filter_map(|stored| {
-            let sealed = node.codec.seal_mark(&node.read_mark(channel, &stored).ok()?).sealed;
+            let sealed = node
+                .codec
+                .seal_revocation(&node.read_revocation(channel, &stored).ok()?)
+                .sealed;
             Some((stored, sealed))
         });
         let elements: Vec<(StoredMark, Vec<u8>)> = elements.collect();

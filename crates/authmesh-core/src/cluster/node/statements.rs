@@ -1,7 +1,6 @@
 //! Submits statements (revocations and cache key invalidations) to the state machine, and lets callers wait until they
-//! are committed to the cluster. In the protocol, a revocation is a `Mark`, and a key invalidation is a `Drop`. The
-//! *driver* is the node's event loop. A `StatementName` is a statement's ID, and an `EntryName` is the keyed hash
-//! of a cache key.
+//! are committed to the cluster. The *driver* is the node's event loop. A `StatementName` is a statement's ID, and an
+//! `EntryName` is the keyed hash of a cache key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,7 +10,7 @@ use std::time::Duration;
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::{ChannelId, EntryName, Origin, StatementName};
 use authmesh_proto::node::{NodeMachine, Progress, Rejected};
-use authmesh_proto::statement::{Body, Mark, MarkKey};
+use authmesh_proto::statement::{Body, Revocation, RevocationKey};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
@@ -151,7 +150,7 @@ impl Node {
     pub(crate) fn submit(&self, body: Body) -> Result<Ticket, RevokeError> {
         let invalidated_key = match &body {
             Body::Drop(name) => Some(*name),
-            Body::Mark(_) => None,
+            Body::Revocation(_) => None,
         };
         match (self.submit_all(vec![body]), invalidated_key) {
             (Err(RevokeError::Busy), Some(name)) => Ok(self.invalidate_whole_channel(&name)),
@@ -207,19 +206,19 @@ impl Node {
     /// Submits a revocation unless an existing one covers it, so that identical revocations cause only one statement.
     ///
     /// A revocation that is in this node's table and not in `uncommitted` is known to be in the log in Redis.
-    pub(crate) fn submit_once(&self, mark: Mark) -> Result<Deduplication, RevokeError> {
+    pub(crate) fn submit_once(&self, revocation: Revocation) -> Result<Deduplication, RevokeError> {
         if self.is_shutting_down() {
             return Err(RevokeError::ShutDown);
         }
         let mut machine = self.machine();
-        if self.revocations().covers(&mark) {
-            let pending = self.statements.uncommitted.for_key(mark.key);
+        if self.revocations().covers(&revocation) {
+            let pending = self.statements.uncommitted.for_key(revocation.key);
             return Ok(match pending.is_empty() {
                 true => Deduplication::Committed,
                 false => Deduplication::Pending(pending),
             });
         }
-        let ticket = self.submit_to(&mut machine, vec![Body::Mark(mark)])?.pop();
+        let ticket = self.submit_to(&mut machine, vec![Body::Revocation(revocation)])?.pop();
         ticket.map(Deduplication::Submitted).ok_or(RevokeError::Busy)
     }
 
@@ -240,9 +239,9 @@ impl Node {
         }
         let kinds: Vec<&'static str> = bodies.iter().map(kind_label).collect();
         // `write_queue` selects the revocations that must be written to the snapshot, and writes them as one batch.
-        let marks = self.write_queue.select(&bodies);
+        let revocations = self.write_queue.select(&bodies);
         let names = machine.submit(self.now(), bodies, self)?;
-        let batch = self.write_queue.add(marks);
+        let batch = self.write_queue.add(revocations);
         let mut awaited = self.statements.awaited.lock();
         let tickets = names.into_iter().zip(kinds).map(|(name, kind)| {
             let (progress, receiver) = watch::channel(Progress::default());
@@ -308,7 +307,7 @@ impl Node {
 const fn kind_label(body: &Body) -> &'static str {
     match body {
         Body::Drop(_) => "drop",
-        Body::Mark(_) => "mark",
+        Body::Revocation(_) => "mark",
     }
 }
 
@@ -339,41 +338,43 @@ impl Drop for WriteGuard {
 /// gossip. Their number is bounded by the commit queue and by gossip's buffer of recent statements.
 #[derive(Debug, Default)]
 pub(crate) struct PendingCommits {
-    marks: Mutex<PendingMarks>,
+    revocations: Mutex<PendingRevocations>,
     removed: Notify,
 }
 
 #[derive(Debug, Default)]
-struct PendingMarks {
-    /// A `MarkKey` says which tokens a revocation applies to. It is not a cache key.
-    by_key: BTreeSet<(MarkKey, StatementName)>,
-    by_name: BTreeMap<StatementName, MarkKey>,
+struct PendingRevocations {
+    by_key: BTreeSet<(RevocationKey, StatementName)>,
+    by_name: BTreeMap<StatementName, RevocationKey>,
 }
 
 impl PendingCommits {
     /// Adds a statement. Call it before the statement is in effect, so that callers who find its revocation also find
     /// it here.
     pub(super) fn insert(&self, name: StatementName, body: &Body) {
-        // A `Mark` can also invalidate a cache tag. `Node::submit_once` never looks for those, so they are skipped.
-        if let Body::Mark(mark) = body
-            && mark.kind != ScopeKind::Tag
+        // A `Revocation` can also invalidate a cache tag. `Node::submit_once` never looks for those, so they are
+        // skipped.
+        if let Body::Revocation(revocation) = body
+            && revocation.kind != ScopeKind::Tag
         {
-            let mut marks = self.marks.lock();
-            marks.by_key.insert((mark.key, name));
-            marks.by_name.insert(name, mark.key);
+            let mut revocations = self.revocations.lock();
+            revocations.by_key.insert((revocation.key, name));
+            revocations.by_name.insert(name, revocation.key);
         }
     }
 
     /// Removes a statement that is committed, or was replaced by a committed invalidation of its whole channel.
     pub(super) fn remove(&self, name: &StatementName) {
-        let mut marks = self.marks.lock();
-        let Some(key) = marks.by_name.remove(name) else { return };
-        marks.by_key.remove(&(key, *name));
-        drop(marks);
+        let mut revocations = self.revocations.lock();
+        let Some(key) = revocations.by_name.remove(name) else {
+            return;
+        };
+        revocations.by_key.remove(&(key, *name));
+        drop(revocations);
         self.removed.notify_waiters();
     }
 
-    pub(super) fn for_key(&self, key: MarkKey) -> Vec<StatementName> {
+    pub(super) fn for_key(&self, key: RevocationKey) -> Vec<StatementName> {
         let Some(channel) = ChannelId::new(0) else {
             return Vec::new();
         };
@@ -383,8 +384,11 @@ impl PendingCommits {
             channel,
             counter: 0,
         };
-        let marks = self.marks.lock();
-        let pairs = marks.by_key.range((key, first)..).take_while(|(next, _)| *next == key);
+        let revocations = self.revocations.lock();
+        let pairs = revocations
+            .by_key
+            .range((key, first)..)
+            .take_while(|(next, _)| *next == key);
         pairs.map(|(_, name)| *name).collect()
     }
 
@@ -396,8 +400,8 @@ impl PendingCommits {
             tokio::pin!(removed);
             removed.as_mut().enable();
             let is_pending = {
-                let marks = self.marks.lock();
-                names.iter().any(|name| marks.by_name.contains_key(name))
+                let revocations = self.revocations.lock();
+                names.iter().any(|name| revocations.by_name.contains_key(name))
             };
             if !is_pending {
                 return true;

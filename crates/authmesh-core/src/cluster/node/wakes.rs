@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::task::Poll;
 
 use authmesh_proto::ident::ScopeId;
-use authmesh_proto::marks::TokenScopes;
+use authmesh_proto::revocations::TokenScopes;
 use tokio::sync::{Notify, futures::Notified, watch};
 
 /// Waiters are sharded by *scope*: the hashed subject, session or other value that a revocation names.

@@ -1,10 +1,10 @@
-//! The revocations (*marks*) that wait to be written to the snapshot file. Without Redis, a call that revokes waits
-//! for that write.
+//! The revocations that wait to be written to the snapshot file. Without Redis, a call that revokes waits for that
+//! write.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use authmesh_proto::crypto::ScopeKind;
-use authmesh_proto::statement::{Body, Mark};
+use authmesh_proto::statement::{Body, Revocation};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
@@ -22,7 +22,7 @@ pub(crate) struct WriteQueue {
 /// Revocations that share one write.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
-    pub(crate) marks: Vec<Mark>,
+    pub(crate) revocations: Vec<Revocation>,
     /// The number of additions to the queue so far. A finished batch covers all batches with lower numbers.
     number: u64,
 }
@@ -35,9 +35,9 @@ pub(crate) struct PendingWrite {
     last_finished: watch::Receiver<u64>,
 }
 
-/// A mark can also invalidate a cache tag. Those are left out, since the caches do not survive a restart.
-pub(crate) fn belongs_in_snapshot(mark: &Mark) -> bool {
-    mark.kind != ScopeKind::Tag
+/// A `Revocation` can also invalidate a cache tag. Those are left out, since the caches do not survive a restart.
+pub(crate) fn belongs_in_snapshot(revocation: &Revocation) -> bool {
+    revocation.kind != ScopeKind::Tag
 }
 
 impl WriteQueue {
@@ -48,24 +48,24 @@ impl WriteQueue {
 
     /// Copies the revocations that belong in the snapshot out of a list of revocations and cache invalidations. Returns
     /// an empty list unless the queue is enabled.
-    pub(super) fn select(&self, bodies: &[Body]) -> Vec<Mark> {
+    pub(super) fn select(&self, bodies: &[Body]) -> Vec<Revocation> {
         if !self.is_enabled.load(Ordering::Relaxed) {
             return Vec::new();
         }
-        let marks = bodies.iter().filter_map(|body| match body {
-            Body::Mark(mark) if belongs_in_snapshot(mark) => Some(mark.clone()),
+        let revocations = bodies.iter().filter_map(|body| match body {
+            Body::Revocation(revocation) if belongs_in_snapshot(revocation) => Some(revocation.clone()),
             _ => None,
         });
-        marks.collect()
+        revocations.collect()
     }
 
     /// Queues revocations that this node has applied. Returns the batch number to wait for. `None` if there are none.
-    pub(super) fn add(&self, marks: Vec<Mark>) -> Option<u64> {
-        if marks.is_empty() {
+    pub(super) fn add(&self, revocations: Vec<Revocation>) -> Option<u64> {
+        if revocations.is_empty() {
             return None;
         }
         let mut queue = self.queue.lock();
-        queue.marks.extend(marks);
+        queue.revocations.extend(revocations);
         queue.number += 1;
         self.added.notify_one();
         Some(queue.number)
@@ -89,7 +89,7 @@ impl WriteQueue {
     pub(crate) fn take(&self) -> Batch {
         let mut queue = self.queue.lock();
         Batch {
-            marks: std::mem::take(&mut queue.marks),
+            revocations: std::mem::take(&mut queue.revocations),
             number: queue.number,
         }
     }

@@ -1,15 +1,15 @@
-//! Reads and writes the file with a node's revocations (*marks*), in the format of [`authmesh_proto::snapshot`]. The
-//! file is replaced atomically. Between replacements, new revocations are appended as further snapshots. A snapshot
-//! consists of a header and encrypted *parts*, each with up to [`MARKS`] revocations. A `Sealer` encrypts (*seals*) and
-//! decrypts (*opens*) the parts, which are bound to the snapshot's random ID and to their number.
+//! Reads and writes the file with a node's revocations, in the format of [`authmesh_proto::snapshot`]. The file is
+//! replaced atomically. Between replacements, new revocations are appended as further snapshots. A snapshot consists of
+//! a header and encrypted *parts*, each with up to [`MAX_PART_REVOCATIONS`] revocations. A `Sealer` encrypts (*seals*)
+//! and decrypts (*opens*) the parts, which are bound to the snapshot's random ID and to their number.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
 use authmesh_proto::crypto::Sealer;
-use authmesh_proto::snapshot::{self, HEADER, MARKS, MAX_PART, Part, SnapshotError};
-use authmesh_proto::statement::Mark;
+use authmesh_proto::snapshot::{self, HEADER, MAX_PART, MAX_PART_REVOCATIONS, Part, SnapshotError};
+use authmesh_proto::statement::Revocation;
 use authmesh_proto::wire::WireError;
 
 use crate::base::atomic_file::{replace_file, with_suffix};
@@ -22,15 +22,20 @@ pub(super) fn write(
     path: &Path,
     sealer: &Sealer,
     random: impl FnMut(&mut [u8]),
-    groups: impl Iterator<Item = Vec<Mark>>,
+    groups: impl Iterator<Item = Vec<Revocation>>,
 ) -> io::Result<usize> {
     replace_file(path, ".tmp", 0o600, |file| write_snapshot(file, sealer, random, groups))
 }
 
 /// Adds revocations to a complete file. After an error, the file has to be replaced before anything else is appended.
-pub(super) fn append(path: &Path, sealer: &Sealer, random: impl FnMut(&mut [u8]), marks: Vec<Mark>) -> io::Result<()> {
+pub(super) fn append(
+    path: &Path,
+    sealer: &Sealer,
+    random: impl FnMut(&mut [u8]),
+    revocations: Vec<Revocation>,
+) -> io::Result<()> {
     let file = OpenOptions::new().append(true).open(path)?;
-    write_snapshot(&file, sealer, random, [marks].into_iter())?;
+    write_snapshot(&file, sealer, random, [revocations].into_iter())?;
     file.sync_all()
 }
 
@@ -38,7 +43,7 @@ fn write_snapshot(
     file: &File,
     sealer: &Sealer,
     mut random: impl FnMut(&mut [u8]),
-    groups: impl Iterator<Item = Vec<Mark>>,
+    groups: impl Iterator<Item = Vec<Revocation>>,
 ) -> io::Result<usize> {
     let mut out = BufWriter::new(file);
     let (mut id, mut part_number, mut count) = ([0; 16], 0, 0);
@@ -51,16 +56,28 @@ fn write_snapshot(
         part_number += 1;
         io::Result::Ok(())
     };
-    for mut marks in groups {
-        count += marks.len();
-        while !marks.is_empty() {
-            let rest = marks.split_off(marks.len().min(MARKS));
-            write_part(Part { last: false, marks }, &mut out)?;
-            marks = rest;
+    for mut revocations in groups {
+        count += revocations.len();
+        while !revocations.is_empty() {
+            let rest = revocations.split_off(revocations.len().min(MAX_PART_REVOCATIONS));
+            write_part(
+                Part {
+                    last: false,
+                    revocations,
+                },
+                &mut out,
+            )?;
+            revocations = rest;
         }
     }
-    let marks = Vec::new();
-    write_part(Part { last: true, marks }, &mut out)?;
+    let revocations = Vec::new();
+    write_part(
+        Part {
+            last: true,
+            revocations,
+        },
+        &mut out,
+    )?;
     out.flush()?;
     Ok(count)
 }
@@ -83,16 +100,20 @@ impl From<io::Error> for ReadError {
     }
 }
 
-/// Passes the revocations to `on_marks`, part by part. Returns `false` if there is no file.
-pub(super) fn read(path: &Path, sealer: &Sealer, mut on_marks: impl FnMut(Vec<Mark>)) -> Result<bool, ReadError> {
+/// Passes the revocations to `on_revocations`, part by part. Returns `false` if there is no file.
+pub(super) fn read(
+    path: &Path,
+    sealer: &Sealer,
+    mut on_revocations: impl FnMut(Vec<Revocation>),
+) -> Result<bool, ReadError> {
     let mut file = match File::open(path) {
         Ok(file) => BufReader::new(file),
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
         Err(error) => return Err(error.into()),
     };
-    read_snapshot(&mut file, sealer, &mut on_marks)?;
+    read_snapshot(&mut file, sealer, &mut on_revocations)?;
     while !file.fill_buf()?.is_empty() {
-        match read_snapshot(&mut file, sealer, &mut on_marks) {
+        match read_snapshot(&mut file, sealer, &mut on_revocations) {
             // The writer crashed during an append, so no caller was told that these revocations were saved.
             Err(ReadError::Format(SnapshotError::Truncated)) => break,
             other => other?,
@@ -101,7 +122,11 @@ pub(super) fn read(path: &Path, sealer: &Sealer, mut on_marks: impl FnMut(Vec<Ma
     Ok(true)
 }
 
-fn read_snapshot(file: &mut impl Read, sealer: &Sealer, on_marks: &mut impl FnMut(Vec<Mark>)) -> Result<(), ReadError> {
+fn read_snapshot(
+    file: &mut impl Read,
+    sealer: &Sealer,
+    on_revocations: &mut impl FnMut(Vec<Revocation>),
+) -> Result<(), ReadError> {
     let mut header = [0; HEADER];
     file.read_exact(&mut header)?;
     let id = snapshot::read_header(&header)?;
@@ -115,7 +140,7 @@ fn read_snapshot(file: &mut impl Read, sealer: &Sealer, on_marks: &mut impl FnMu
         let mut sealed_part = vec![0; length];
         file.read_exact(&mut sealed_part)?;
         let part = Part::open(sealer, &id, number, &sealed_part)?;
-        on_marks(part.marks);
+        on_revocations(part.revocations);
         if part.last {
             return Ok(());
         }

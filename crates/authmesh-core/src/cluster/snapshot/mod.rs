@@ -1,4 +1,4 @@
-//! The snapshot: a node's revocations (*marks*) on its own disk, for its next start.
+//! The snapshot: a node's revocations on its own disk, for its next start.
 //!
 //! The saved revocations apply as soon as the node starts. Newer ones may exist, so the node stays blind until it has
 //! loaded the cluster's. It commits the saved revocations that Redis lacks, which restores them if Redis was emptied
@@ -90,9 +90,9 @@ impl Snapshot {
     fn load_blocking(&self, node: &Node, former: &[FormerIdentity]) -> SnapshotState {
         let mut count = 0;
         let sealer = Arc::clone(&node.codec.sealer());
-        let result = file::read(&self.0, &sealer, |marks| {
-            count += marks.len();
-            node.apply_from_snapshot(marks);
+        let result = file::read(&self.0, &sealer, |revocations| {
+            count += revocations.len();
+            node.apply_from_snapshot(revocations);
         });
         if count > 0 {
             // Makes the other nodes fetch these revocations, even if the rest of the file was unreadable.
@@ -125,8 +125,11 @@ impl Snapshot {
     /// Checks whether the file was written under a former identity, without applying anything. `None`: it was not.
     fn read_with_former_identity(&self, identity: &FormerIdentity) -> Option<SnapshotState> {
         let mut count = 0;
-        let result = file::read(&self.0, &identity.sealer, |marks| {
-            count += marks.iter().filter(|mark| mark.kind.is_about_tokens()).count();
+        let result = file::read(&self.0, &identity.sealer, |revocations| {
+            count += revocations
+                .iter()
+                .filter(|revocation| revocation.kind.is_about_tokens())
+                .count();
         });
         // A readable file without token revocations has nothing that matters, so it counts as absent.
         if count == 0 {

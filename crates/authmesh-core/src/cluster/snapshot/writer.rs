@@ -1,5 +1,5 @@
-//! The task that writes the node's revocations (*marks*) to its snapshot file. It rewrites the whole file periodically
-//! if they have changed. Without Redis, `revoke` waits until its revocation is on disk. Such revocations arrive through
+//! The task that writes the node's revocations to its snapshot file. It rewrites the whole file periodically if they
+//! have changed. Without Redis, `revoke` waits until its revocation is on disk. Such revocations arrive through
 //! `node.write_queue`, and are appended at once.
 
 use std::io;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use authmesh_proto::crypto::Sealer;
 use authmesh_proto::ident::ChannelId;
-use authmesh_proto::statement::Mark;
+use authmesh_proto::statement::Revocation;
 use tokio::time::Instant;
 
 use super::owner::Owner;
@@ -69,8 +69,9 @@ impl SnapshotWriter {
             // would assume that the file is complete.
             let may_write = !matches!(self.owner, Owner::OtherNode) && !node.awaits_cluster();
             let mut batch = node.write_queue.take();
-            if may_write && !batch.marks.is_empty() {
-                self.append_or_rewrite(&node, std::mem::take(&mut batch.marks)).await;
+            if may_write && !batch.revocations.is_empty() {
+                self.append_or_rewrite(&node, std::mem::take(&mut batch.revocations))
+                    .await;
             }
             // Releases the waiting callers, even if nothing could be written.
             node.write_queue.finish(&batch);
@@ -103,11 +104,11 @@ impl SnapshotWriter {
     }
 
     /// Writes revocations for which callers wait. An append takes the same time however large the table is.
-    async fn append_or_rewrite(&mut self, node: &Arc<Node>, marks: Vec<Mark>) {
+    async fn append_or_rewrite(&mut self, node: &Arc<Node>, revocations: Vec<Revocation>) {
         if self.last_rewrite.is_some() {
             let append = self.run_blocking(node, |path, node| {
                 let sealer = Arc::clone(&node.codec.sealer());
-                file::append(path, &sealer, |bytes| node.ports.entropy.fill(bytes), marks)
+                file::append(path, &sealer, |bytes| node.ports.entropy.fill(bytes), revocations)
             });
             if append.await.is_ok() {
                 return;
@@ -141,8 +142,8 @@ impl SnapshotWriter {
                     "renamed the unreadable revocation snapshot, and wrote a new one with the revocations that this node has loaded"
                 );
             }
-            let marks = ChannelId::all().map(|channel| marks_in(node, channel));
-            file::write(path, &sealer, |bytes| node.ports.entropy.fill(bytes), marks)
+            let revocations = ChannelId::all().map(|channel| revocations_in(node, channel));
+            file::write(path, &sealer, |bytes| node.ports.entropy.fill(bytes), revocations)
         });
         let result = result.await;
         node.on_disk.store(result.is_ok(), Ordering::Relaxed);
@@ -153,8 +154,8 @@ impl SnapshotWriter {
         node.problems
             .set(node.now(), kinds::SNAPSHOT_FAILING, Some(&path), error.as_deref());
         match result {
-            Ok(marks) => {
-                tracing::debug!(target: "authmesh::snapshot", marks, "wrote the revocation snapshot");
+            Ok(revocations) => {
+                tracing::debug!(target: "authmesh::snapshot", marks = revocations, "wrote the revocation snapshot");
                 (self.last_rewrite, self.is_readable) = (Some(rewrite), true);
                 self.next_rewrite_at = Instant::now() + began.elapsed().saturating_mul(PAUSE_FACTOR).min(MAX_PAUSE);
             }
@@ -177,7 +178,7 @@ impl SnapshotWriter {
 }
 
 /// The revocations of a channel, without the invalidations of cache tags, since caches do not survive a restart.
-fn marks_in(node: &Node, channel: ChannelId) -> Vec<Mark> {
-    let marks = node.revocations();
-    marks.of_channel(channel).filter(belongs_in_snapshot).collect()
+fn revocations_in(node: &Node, channel: ChannelId) -> Vec<Revocation> {
+    let revocations = node.revocations();
+    revocations.of_channel(channel).filter(belongs_in_snapshot).collect()
 }

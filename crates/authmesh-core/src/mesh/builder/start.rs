@@ -105,7 +105,7 @@ impl Builder {
             ports: Ports::new(adapters, self.clock, self.entropy, has_redis),
             codec,
             follower: self.follower,
-            mark_cap: self.max_revocations, // A *mark* is a revocation.
+            revocation_cap: self.max_revocations,
             max_skew: Duration::from_secs(authmesh_proto::clocks::MAX_SKEW_SECS),
             max_token_lifetime,
             is_alone,

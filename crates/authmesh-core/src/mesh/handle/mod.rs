@@ -1,4 +1,4 @@
-//! The handle of a running node. In names, a *mark* is a stored revocation, and a *member* is a node of the cluster.
+//! The handle of a running node. Some public names call a stored revocation a mark.
 
 mod keys;
 mod status;
@@ -196,7 +196,7 @@ impl AuthMesh {
     /// one page.
     #[must_use]
     pub fn marks(&self, query: MarkQuery) -> MarkPage {
-        self.0.revoker.marks(query)
+        self.0.revoker.revocations(query)
     }
 
     /// The newest active revocations, newest first. At most 1,000.
@@ -211,7 +211,7 @@ impl AuthMesh {
     /// # Errors
     /// When the issuer is unknown, or a value or token is invalid.
     pub async fn explain_marks(&self, target: impl Into<Target>) -> Result<Vec<MarkInfo>, RevokeError> {
-        self.0.revoker.marks_against(target.into()).await
+        self.0.revoker.revocations_against(target.into()).await
     }
 
     /// Whether an active revocation would cover an access token of this subject and session that was issued at
@@ -329,8 +329,8 @@ impl AuthMesh {
     /// # Errors
     /// When the invalidation was rejected: too many are waiting to be committed, or the node is shutting down.
     pub async fn clear(&self) -> Result<bool, RevokeError> {
-        // Every verdict has the cache tag `all_verdicts`. `tag_mark` builds the message that invalidates a tag.
-        let invalidation = cache::tag_mark(self.node(), self.0.shared.all_verdicts);
+        // Every verdict has the cache tag `all_verdicts`. `tag_revocation` builds the message that invalidates a tag.
+        let invalidation = cache::tag_revocation(self.node(), self.0.shared.all_verdicts);
         let confirmed = self.node().submit_and_wait(invalidation).await?;
         let remove_invalidated = true;
         clean(&self.0.shared, remove_invalidated).await;

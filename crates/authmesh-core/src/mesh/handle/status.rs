@@ -1,5 +1,6 @@
-//! A node's statistics and health. In names, *marks* are revocations. An *extended* revocation matches tokens by a
-//! claim, or by two values at once, such as a subject and a client. The *generic cache* holds the user's own data.
+//! A node's statistics and health. Some public names call a stored revocation a mark. An *extended* revocation matches
+//! tokens by a claim, or by two values at once, such as a subject and a client. The *generic cache* holds the user's
+//! own data.
 
 use std::collections::BTreeMap;
 
@@ -189,10 +190,10 @@ impl AuthMesh {
         let counts = node.counters.read();
         let uncommitted = node.machine().waiting();
         // Take the read lock only once: a second one could deadlock with a writer that waits for the first.
-        let revocations = node.revocations();
-        let (marks, mark_cap) = (revocations.len(), revocations.cap());
-        let claim_revocations_until = revocations.extended_until();
-        drop(revocations);
+        let table = node.revocations();
+        let (revocations, revocation_cap) = (table.len(), table.cap());
+        let claim_revocations_until = table.extended_until();
+        drop(table);
         let accepted = counts.accepted();
         Stats {
             node: node.name.clone(),
@@ -209,9 +210,9 @@ impl AuthMesh {
             memory_bytes_limit: shared.verdicts.limit_with(&shared.caches.entries),
             verdict_age_limit: self.verdict_age_limit(),
             latency: shared.latencies.read(),
-            marks,
+            marks: revocations,
             claim_revocations_until,
-            mark_cap,
+            mark_cap: revocation_cap,
             outbox: uncommitted,
             clock_ahead_seconds: node.clock_ahead(),
             gossip: node.gossip_stats(),

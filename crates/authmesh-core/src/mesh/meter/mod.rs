@@ -1,7 +1,7 @@
 //! Metrics for OpenTelemetry (feature `opentelemetry`). No other module of the SDK depends on OpenTelemetry.
 //!
 //! The SDK's `Observer` runs the consistency check between nodes. The `observer` of a callback is OpenTelemetry's, and
-//! receives the values. An *upstream* is a provider that validates tokens, and *marks* are revocations.
+//! receives the values. An *upstream* is a provider that validates tokens.
 
 mod gossip;
 

@@ -1,13 +1,13 @@
-//! Serves the consistency checks (the *observer*) of other nodes (members). They compare revocations (*marks*) by
-//! digests: first one per channel (its *root*), then one per *bucket* (part) of a channel, and finally one per
-//! revocation (an *element*). A request (`Question`) may also list hashed cache keys (`entries`), whose cached values
-//! are then compared.
+//! Serves the consistency checks (the *observer*) of other nodes (members). They compare revocations by digests: first
+//! one per channel (its *root*), then one per *bucket* (part) of a channel, and finally one per revocation (an
+//! *element*). A request (`Question`) may also list hashed cache keys (`entries`), whose cached values are then
+//! compared.
 
 use std::sync::Arc;
 
 use authmesh_proto::ident::{ChannelId, EntryName, ScopeId};
-use authmesh_proto::marks::element_digest;
 use authmesh_proto::observe::{Element, Held, MAX_ELEMENTS, Question, Reply};
+use authmesh_proto::revocations::element_digest;
 use authmesh_proto::time::Unix;
 use tokio::sync::Semaphore;
 
@@ -110,19 +110,19 @@ pub(super) struct BucketEntry {
 
 /// The revocations of a bucket. `None`: there are more than `limit`.
 pub(super) fn elements(node: &Node, channel: ChannelId, bucket: usize, limit: usize) -> Option<Vec<BucketEntry>> {
-    let marks: Vec<_> = node
+    let revocations: Vec<_> = node
         .revocations()
         .of_bucket(channel, bucket, None)
         .take(limit + 1)
         .collect();
-    (marks.len() <= limit).then(|| {
-        let entries = marks.iter().map(|mark| BucketEntry {
+    (revocations.len() <= limit).then(|| {
+        let entries = revocations.iter().map(|revocation| BucketEntry {
             element: Element {
-                digest: element_digest(&node.codec.namer, mark),
-                expires: mark.expires,
+                digest: element_digest(&node.codec.namer, revocation),
+                expires: revocation.expires,
             },
-            scope: mark.key.scope,
-            at: mark.note.at,
+            scope: revocation.key.scope,
+            at: revocation.note.at,
         });
         entries.collect()
     })

@@ -7,9 +7,9 @@
 
 mod answer;
 mod level2;
-mod marks;
 mod peers;
 mod report;
+mod revocations;
 mod round;
 mod sample;
 mod table;

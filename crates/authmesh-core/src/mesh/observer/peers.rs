@@ -1,8 +1,8 @@
-//! Compares this node with other nodes (members), for the consistency check. Revocations (*marks*) are compared by
-//! digests: first one per channel (its *root*), then one per *bucket* of a channel, then one per revocation (an
-//! *element*). Cached values are compared by digests too, for a `sample` of the L1 entries by their hashed keys
-//! (*names*). A difference may be a message in flight, so it is only a *suspect* until [`confirm_suspects`] finds it
-//! again. `Checked` counts what the check has compared.
+//! Compares this node with other nodes (members), for the consistency check. Revocations are compared by digests: first
+//! one per channel (its *root*), then one per *bucket* of a channel, then one per revocation (an *element*). Cached
+//! values are compared by digests too, for a `sample` of the L1 entries by their hashed keys (*names*). A difference
+//! may be a message in flight, so it is only a *suspect* until [`confirm_suspects`] finds it again. `Checked` counts
+//! what the check has compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -81,8 +81,8 @@ async fn compare_peer(
     let served: Vec<_> = served.take(MAX_ENTRIES).collect();
     let question = Question {
         roots: {
-            let marks = node.revocations();
-            ChannelId::all().map(|channel| marks.root(channel)).collect()
+            let revocations = node.revocations();
+            ChannelId::all().map(|channel| revocations.root(channel)).collect()
         },
         buckets: Vec::new(),
         entries: served.iter().map(|(name, _)| *name).collect(),
@@ -200,9 +200,9 @@ async fn recheck_peer(shared: &VerifierState, peer: &GossipPeer, differences: Ve
     let Some(reply) = ask(node, peer, &question).await else {
         return Vec::new();
     };
-    let marks = diff_buckets(node, &question, &reply).into_iter();
-    let marks = marks.filter(|missing| suspected.contains(&(missing.element, missing.lacks)));
-    let mut remaining: Vec<Difference> = marks.map(Difference::Revocation).collect();
+    let revocations = diff_buckets(node, &question, &reply).into_iter();
+    let revocations = revocations.filter(|missing| suspected.contains(&(missing.element, missing.lacks)));
+    let mut remaining: Vec<Difference> = revocations.map(Difference::Revocation).collect();
     for ((name, entry), peer_value) in entries.into_iter().zip(&reply.entries) {
         if let Some(peer_value) = peer_value
             && differs(shared, &name, &entry, peer_value)

@@ -1,5 +1,5 @@
-//! One round of consistency checks: compares this node's L1 and revocations (*marks*) with each other, with Redis and
-//! with other nodes. A difference may be an update in flight, so it counts only if it lasts for the *settle* time.
+//! One round of consistency checks: compares this node's L1 and revocations with each other, with Redis and with other
+//! nodes. A difference may be an update in flight, so it counts only if it lasts for the *settle* time.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::report::{Checked, Inconsistency, LastingDifference, Report, by_kind, millis};
-use super::{Observation, Observer, level2, marks, peers, sample, table};
+use super::{Observation, Observer, level2, peers, revocations, sample, table};
 use crate::cluster::node::Node;
 use crate::verify::verifier::VerifierState;
 
@@ -26,7 +26,7 @@ pub(super) const MAX_TRACKED: usize = 200;
 #[derive(Default)]
 struct Suspects {
     /// Verdicts that L1 still serves although they are revoked.
-    in_l1: Vec<marks::MissedRevocation>,
+    in_l1: Vec<revocations::MissedRevocation>,
     /// Between the values in L1 and those in L2.
     in_l2: Vec<level2::L2Mismatch>,
     /// Between this node's revocation table and that in Redis.
@@ -87,7 +87,7 @@ impl Observer {
         // `failure_count`: the requests to Redis and to other nodes that failed.
         let (mut checked, mut failure_count) = (Checked::default(), 0);
         let mut suspects = Suspects {
-            in_l1: marks::compare(node, &sample.verdicts, &mut checked),
+            in_l1: revocations::compare(node, &sample.verdicts, &mut checked),
             ..Suspects::default()
         };
         if coherent {
@@ -130,10 +130,10 @@ impl Observer {
         let counters = &self.shared.node.counters;
         for LastingDifference { kind, explained } in findings {
             let counter = match kind {
-                Inconsistency::Marks => &counters.inconsistent_marks,
+                Inconsistency::Marks => &counters.inconsistent_revocations,
                 Inconsistency::Level2 => &counters.inconsistent_level2,
                 Inconsistency::Table => &counters.inconsistent_table,
-                Inconsistency::PeerMarks => &counters.inconsistent_peer_marks,
+                Inconsistency::PeerMarks => &counters.inconsistent_peer_revocations,
                 Inconsistency::PeerValue => &counters.inconsistent_peer_values,
             };
             counter.add();

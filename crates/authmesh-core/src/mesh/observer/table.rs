@@ -1,13 +1,12 @@
-//! Compares this node's revocations with the table in Redis, for the consistency check. A *mark* is a revocation.
-//! A difference is only a *suspect* until [`confirm_suspects`] finds it again, because an update may still be
-//! on its way.
+//! Compares this node's revocations with the table in Redis, for the consistency check. A difference is only a
+//! *suspect* until [`confirm_suspects`] finds it again, because an update may still be on its way.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use authmesh_proto::ident::ChannelId;
 use authmesh_proto::observe::Lacks;
-use authmesh_proto::statement::{Mark, MarkKey};
+use authmesh_proto::statement::{Revocation, RevocationKey};
 use authmesh_proto::time::Unix;
 
 use super::report::{Checked, Explained, Inconsistency, LastingDifference};
@@ -21,7 +20,7 @@ struct MissingRevocation {
     /// Whether this node (`Here`) or Redis (`There`) lacks the revocation.
     lacks: Lacks,
     /// What is revoked, as a keyed hash.
-    key: MarkKey,
+    key: RevocationKey,
     /// The revocation covers tokens that were issued up to this time.
     not_before: Unix,
     expires: Unix,
@@ -67,16 +66,16 @@ async fn compare_channel(node: &Node, channel: ChannelId) -> Option<Vec<TableMis
     // `whole`: the table in Redis agrees with its log.
     let damaged = (!differences.whole).then_some(TableMismatch { channel, missing: None });
     let to_mismatch = |lacks| {
-        move |mark: Mark| {
+        move |revocation: Revocation| {
             let missing = MissingRevocation {
                 lacks,
-                key: mark.key,
-                not_before: mark.not_before,
-                expires: mark.expires,
+                key: revocation.key,
+                not_before: revocation.not_before,
+                expires: revocation.expires,
             };
             TableMismatch {
                 channel,
-                missing: Some((missing, mark.note.at)),
+                missing: Some((missing, revocation.note.at)),
             }
         }
     };

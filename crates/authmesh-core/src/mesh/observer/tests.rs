@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use authmesh_proto::crypto::{KeyRing, Namer, ScopeKind};
 use authmesh_proto::observe::{Question, Reply};
-use authmesh_proto::statement::{Mark, MarkKey, Note};
+use authmesh_proto::statement::{Note, Revocation, RevocationKey};
 use authmesh_testkit::{ISSUER, TestClock, TestIssuer, eventually};
 use tokio::sync::oneshot;
 
@@ -125,8 +125,8 @@ async fn a_served_verdict_that_is_revoked_is_found() {
 
     let node = site.node();
     let now = node.now();
-    let mark = Mark {
-        key: MarkKey::from(namer().scope(ScopeKind::Subject, ISSUER, b"alice")),
+    let revocation = Revocation {
+        key: RevocationKey::from(namer().scope(ScopeKind::Subject, ISSUER, b"alice")),
         kind: ScopeKind::Subject,
         not_before: now.wall,
         expires: FAR,
@@ -137,7 +137,7 @@ async fn a_served_verdict_that_is_revoked_is_found() {
         },
         extension: None,
     };
-    node.revocations_mut().apply(now, mark, None, &node.codec.namer);
+    node.revocations_mut().apply(now, revocation, None, &node.codec.namer);
     assert!(
         site.verifier().verify(&token).await.is_ok(),
         "it is served, but revoked"
@@ -152,7 +152,7 @@ async fn a_served_verdict_that_is_revoked_is_found() {
     for secret in ["alice", "somebody", "something", token.as_str()] {
         assert!(!said.contains(secret), "{said}");
     }
-    assert_eq!(site.stats().counts.inconsistent_marks, 1);
+    assert_eq!(site.stats().counts.inconsistent_revocations, 1);
     assert_eq!(site.0.observer.oldest_seconds(), report.oldest_seconds.unwrap());
 
     // The next revocation makes hits check them again.

@@ -1,12 +1,11 @@
 //! Tells a follower (a service that verifies tokens itself) about revoked signing keys. A follower sees only a token's
-//! `kid`, and not the node's JWKS. A *mark* is a revocation. Its *scope* is the keyed hash of the revoked key's `kid`
-//! or thumbprint.
+//! `kid`, and not the node's JWKS. A revocation's *scope* is the keyed hash of the revoked key's `kid` or thumbprint.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::ScopeId;
-use authmesh_proto::statement::{Mark, MarkKey};
+use authmesh_proto::statement::{Revocation, RevocationKey};
 use serde_json::{Value, json};
 
 use super::{encode_scope, row};
@@ -15,22 +14,21 @@ use crate::verify::verifier::Verifier;
 /// The revocations of signing keys that were sent to one follower.
 #[derive(Default)]
 pub(super) struct KeyRevocations {
-    /// By `MarkKey`: the scope and an optional condition, not a signing key.
-    marks: BTreeMap<MarkKey, Mark>,
+    revocations: BTreeMap<RevocationKey, Revocation>,
     /// The sum of all issuers' JWKS change counters (editions) at the last update. `None`: an update is due.
     jwks_changes: Option<u64>,
 }
 
 impl KeyRevocations {
-    pub(super) fn add(&mut self, mark: &Mark) {
-        self.marks.insert(mark.key, mark.clone());
+    pub(super) fn add(&mut self, revocation: &Revocation) {
+        self.revocations.insert(revocation.key, revocation.clone());
         self.jwks_changes = None;
     }
 
     /// A message for the follower, at the start of a stream and whenever the revocations or a JWKS have changed. In it,
     /// `marks` has additional revocations by `kid`, and `withdrawn` the scopes of revoked keys that no JWKS has.
     pub(super) fn update(&mut self, verifier: &Verifier) -> Option<Value> {
-        if self.marks.is_empty() {
+        if self.revocations.is_empty() {
             let is_first = self.jwks_changes.replace(0).is_none();
             return is_first.then(|| json!({ "withdrawn": [] }));
         }
@@ -55,14 +53,17 @@ impl KeyRevocations {
                 };
                 published.insert(by_kid);
                 // A follower can match only a `kid`, so each revocation by thumbprint is also sent as one by `kid`.
-                let marks = self.marks.values().filter(|mark| mark.key.scope == by_thumbprint);
-                rows.extend(marks.map(|mark| row(mark, by_kid)));
+                let revocations = self
+                    .revocations
+                    .values()
+                    .filter(|revocation| revocation.key.scope == by_thumbprint);
+                rows.extend(revocations.map(|revocation| row(revocation, by_kid)));
             }
         }
         // A revoked key is *withdrawn* once no JWKS has it: followers then reject its tokens whatever their `iat`.
         // While a JWKS is missing, no key counts as withdrawn.
         let is_withdrawn = |scope: &ScopeId| has_every_jwks && !published.contains(scope);
-        let scopes = self.marks.keys().map(|key| key.scope);
+        let scopes = self.revocations.keys().map(|key| key.scope);
         let withdrawn: BTreeSet<String> = scopes.filter(is_withdrawn).map(encode_scope).collect();
         Some(json!({ "marks": rows, "withdrawn": withdrawn }))
     }

@@ -3,8 +3,8 @@
 //! `docs/reference/stream.md` describes the messages. A *lease* tells the follower until when it may trust its
 //! revocations to be complete. It never outlasts the node's own lease, which is read before the revocations and sent
 //! after them. So a follower with a lease rejects every token that this node rejects. The stream sends the whole table
-//! first, and then the *feed*, the node's list of newly applied revocations (*marks*). A *cursor* lets a follower
-//! resume later. It encodes a *checkpoint*: the digest (*root*) of each channel of the table at one moment.
+//! first, and then the *feed*, the node's list of newly applied revocations. A *cursor* lets a follower resume later.
+//! It encodes a *checkpoint*: the digest (*root*) of each channel of the table at one moment.
 
 mod cursor;
 mod keys;
@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::{ChannelId, Digest, ScopeId};
-use authmesh_proto::statement::{Condition, Mark, MarkKey};
+use authmesh_proto::statement::{Condition, Revocation, RevocationKey};
 use authmesh_proto::time::{Moment, Unix};
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -60,7 +60,7 @@ pub struct Follower {
     lease: Option<(Moment, Checkpoint)>,
     feed_position: u64,
     /// `Some(after)` while the table is being sent: the next page starts after that key, or at the start for `None`.
-    pending_page: Option<Option<MarkKey>>,
+    pending_page: Option<Option<RevocationKey>>,
     /// The channels of the table that the follower already has.
     skipped_channels: Vec<ChannelId>,
     /// The digest of each channel of the table when the last cursor was sent.
@@ -248,10 +248,11 @@ impl Follower {
             .page(after, MAX_PER_MESSAGE, MAX_SCANNED, ScopeKind::is_about_tokens);
         self.pending_page = page.next.map(Some);
         // Revocations of signing keys are never skipped, because this stream has to compare them with the JWKS.
-        page.marks.retain(|mark| {
-            mark.kind == ScopeKind::SigningKey || !self.skipped_channels.contains(&mark.key.scope.slot().channel)
+        page.revocations.retain(|revocation| {
+            revocation.kind == ScopeKind::SigningKey
+                || !self.skipped_channels.contains(&revocation.key.scope.slot().channel)
         });
-        (!page.marks.is_empty()).then(|| self.revocations_message(&page.marks))
+        (!page.revocations.is_empty()).then(|| self.revocations_message(&page.revocations))
     }
 
     /// A message with the next revocations of the feed. Starts over with the table if the feed has dropped them.
@@ -269,27 +270,37 @@ impl Follower {
             }
             self.feed_position += keys.len() as u64;
             let table = node.revocations();
-            let marks = keys
+            let revocations = keys
                 .iter()
-                .filter_map(|key| table.of_scope(key.scope).find(|mark| mark.key == *key));
-            let marks: Vec<Mark> = marks.filter(|mark| mark.kind.is_about_tokens()).collect();
+                .filter_map(|key| table.of_scope(key.scope).find(|revocation| revocation.key == *key));
+            let revocations: Vec<Revocation> = revocations
+                .filter(|revocation| revocation.kind.is_about_tokens())
+                .collect();
             drop(table);
-            if !marks.is_empty() {
-                return Some(self.revocations_message(&marks));
+            if !revocations.is_empty() {
+                return Some(self.revocations_message(&revocations));
             }
         }
     }
 
-    fn revocations_message(&mut self, marks: &[Mark]) -> Value {
-        let claims = marks.iter().filter_map(|mark| mark.extension.as_ref());
+    fn revocations_message(&mut self, revocations: &[Revocation]) -> Value {
+        let claims = revocations
+            .iter()
+            .filter_map(|revocation| revocation.extension.as_ref());
         let claims = claims.flat_map(|extension| &extension.claims);
         let new_claims: BTreeSet<String> = claims
             .filter(|claim| !self.sent_claims.contains(&claim.pointer))
             .map(|claim| claim.pointer.clone())
             .collect();
-        let rows: Vec<Value> = marks.iter().map(|mark| row(mark, mark.key.scope)).collect();
-        for mark in marks.iter().filter(|mark| mark.kind == ScopeKind::SigningKey) {
-            self.key_revocations.add(mark);
+        let rows: Vec<Value> = revocations
+            .iter()
+            .map(|revocation| row(revocation, revocation.key.scope))
+            .collect();
+        for revocation in revocations
+            .iter()
+            .filter(|revocation| revocation.kind == ScopeKind::SigningKey)
+        {
+            self.key_revocations.add(revocation);
         }
         if new_claims.is_empty() {
             return json!({ "marks": rows });
@@ -310,13 +321,13 @@ fn encode_scope(scope: ScopeId) -> String {
 
 /// A revocation as the JSON array that followers get, under the keyed hash `scope`. A condition narrows it to the
 /// tokens that are outside (`-`) or inside (`+`) a second scope.
-fn row(mark: &Mark, scope: ScopeId) -> Value {
+fn row(revocation: &Revocation, scope: ScopeId) -> Value {
     // `None` if the revocation covers its tokens regardless of when they were issued.
-    let issued_up_to = mark.kind.compares_time().then_some(mark.not_before);
-    let condition = match mark.key.condition {
-        Condition::None => return json!([encode_scope(scope), issued_up_to, mark.expires]),
+    let issued_up_to = revocation.kind.compares_time().then_some(revocation.not_before);
+    let condition = match revocation.key.condition {
+        Condition::None => return json!([encode_scope(scope), issued_up_to, revocation.expires]),
         Condition::Except(other) => format!("-{}", encode_scope(other)),
         Condition::Only(other) => format!("+{}", encode_scope(other)),
     };
-    json!([encode_scope(scope), issued_up_to, mark.expires, condition])
+    json!([encode_scope(scope), issued_up_to, revocation.expires, condition])
 }

@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use authmesh_proto::ident::ScopeId;
 use authmesh_proto::node::SharedState as _;
-use authmesh_proto::statement::MarkKey;
+use authmesh_proto::statement::RevocationKey;
 use serde_json::Value;
 
 use super::Follower;
@@ -43,7 +43,7 @@ async fn a_follower_that_falls_behind_gets_the_whole_table_again() {
     assert_eq!(read_to_lease(&mut follower).await.0, 1);
     assert_eq!(read_to_lease(&mut follower).await, (0, None));
     // Revocations that are no longer in the table.
-    mesh.node().extended(&[MarkKey::from(ScopeId([0; 16])); 20_000]);
+    mesh.node().extended(&[RevocationKey::from(ScopeId([0; 16])); 20_000]);
     assert_eq!(read_to_lease(&mut follower).await.0, 2);
     mesh.shutdown().await;
     assert_eq!(follower.next().await, None);

@@ -23,7 +23,7 @@ pub enum LogoutError {
     /// The token has neither `sid` nor `sub`.
     #[error("it has neither a session (sid) nor a subject (sub)")]
     NobodyNamed,
-    /// The token is valid, but the node could not accept the revocation (*mark*).
+    /// The token is valid, but the node could not accept the revocation.
     #[error("the revocation was rejected: {0}")]
     Mark(#[from] RevokeError),
 }

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use authmesh_proto::crypto::ScopeKind;
-use authmesh_proto::statement::{Mark, MarkKey, Note};
+use authmesh_proto::statement::{Note, Revocation, RevocationKey};
 
 use crate::base::error::VerifyError;
 use crate::base::reports::Topic;
@@ -112,8 +112,8 @@ impl Revoker {
         }
     }
 
-    /// Builds the revocation (`Mark`) for a logout. Apart from its expiry, it depends only on the token.
-    fn logout_revocation(&self, issuer: &Issuer, logout: token::Logout) -> Mark {
+    /// Builds the revocation for a logout. Apart from its expiry, it depends only on the token.
+    fn logout_revocation(&self, issuer: &Issuer, logout: token::Logout) -> Revocation {
         let node = self.node();
         // The *scope* is the keyed hash that the revocation stores instead of the session's or subject's ID.
         let keyed_hasher = &node.codec.namer;
@@ -122,8 +122,8 @@ impl Revoker {
             ScopeKind::Session => "the issuer ended the session",
             _ => "the issuer ended every session of the subject",
         };
-        Mark {
-            key: MarkKey::from(scope),
+        Revocation {
+            key: RevocationKey::from(scope),
             kind: logout.kind,
             not_before: logout.issued_at,
             expires: node.logout_expires(logout.issued_at),

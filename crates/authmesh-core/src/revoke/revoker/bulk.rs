@@ -230,15 +230,15 @@ where
         !self.portion.is_empty()
     }
 
-    /// Submits the portion atomically, and returns the number of orders. An order makes one statement (in `marks`) for
-    /// each spelling of its target's ID. If there are too many statements, the last orders wait for the next portion.
+    /// Submits the portion atomically, and returns the number of orders. An order makes one statement for each spelling
+    /// of its target's ID. If there are too many statements, the last orders wait for the next portion.
     async fn submit(&mut self) -> Result<usize, BatchError> {
         let (mut orders, mut statements) = (Vec::new(), 0);
         let mut new_claims = NewClaims::default();
         for (position, (index, order)) in self.portion.iter().enumerate() {
             match order.prepare(self.revoker, &mut new_claims).await {
                 Ok(order) => {
-                    statements += order.marks.len();
+                    statements += order.revocations.len();
                     orders.push(order);
                 }
                 Err(error) => {

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sixty_fifth_live_mark_is_one_of_the_subject_up_to_the_newest_token() {
+    fn the_sixty_fifth_live_revocation_is_one_of_the_subject_up_to_the_newest_token() {
         let subjects = SubjectCounts::default();
         for n in 0..MAX_REVOKED_TOKENS_PER_SUBJECT {
             let issued_at = NOW - 1000 + n as Unix;
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn marks_that_are_past_do_not_count_and_reach_no_further() {
+    fn revocations_that_are_past_do_not_count_and_reach_no_further() {
         let subjects = SubjectCounts::default();
         for n in 0..MAX_REVOKED_TOKENS_PER_SUBJECT {
             let (issued_at, expires) = if n == 0 {

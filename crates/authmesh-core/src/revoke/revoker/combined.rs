@@ -1,10 +1,10 @@
 //! Revocations by the value of any claim, and by two targets that must both match, such as a user and a client. A
 //! *target* is what the caller wants to revoke. A *scope* is a resolved target: the keyed hash that a revocation stores
-//! instead of the revoked value. A `ClaimPlace` tells other nodes which claim of which issuer they must hash.
+//! instead of the revoked value. A `ClaimLocation` tells other nodes which claim of which issuer they must hash.
 
 use authmesh_proto::crypto::{Namer, ScopeKind, claim_value};
 use authmesh_proto::ident::ScopeId;
-use authmesh_proto::statement::{ClaimPlace, MAX_POINTER_BYTES};
+use authmesh_proto::statement::{ClaimLocation, MAX_POINTER_BYTES};
 
 use super::Revoker;
 use super::target::{Scope, Target, TargetKind};
@@ -49,7 +49,7 @@ impl Claim {
         let hash_input = claim_value(pointer, &self.value);
         let audit_id = Some(format!("{}={}", self.claim, self.value));
         let scope = Scope::new(revoker, ScopeKind::Claim, self.issuer.clone(), &hash_input, audit_id)?;
-        let location = ClaimPlace {
+        let location = ClaimLocation {
             issuer: revoker.node().codec.namer.scope(ScopeKind::Issuer, &self.issuer, b""),
             pointer: pointer.to_owned(),
         };
@@ -94,11 +94,11 @@ impl Claim {
 
 /// The claims that a batch of revocations is the first to use. The revocation table does not have them yet.
 #[derive(Debug, Default)]
-pub(super) struct NewClaims(Vec<ClaimPlace>);
+pub(super) struct NewClaims(Vec<ClaimLocation>);
 
 impl NewClaims {
     /// Adds a claim, unless its issuer's revocations would then use more than [`limits::REVOKED_CLAIMS`] claims.
-    pub(super) fn admit(&mut self, revoker: &Revoker, claim: &ClaimPlace) -> Result<(), RevokeError> {
+    pub(super) fn admit(&mut self, revoker: &Revoker, claim: &ClaimLocation) -> Result<(), RevokeError> {
         let revocations = revoker.node().revocations();
         let mut pointers = revocations.claims_of(claim.issuer);
         let of_issuer = self.0.iter().filter(|new| new.issuer == claim.issuer);

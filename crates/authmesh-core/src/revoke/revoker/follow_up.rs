@@ -1,8 +1,8 @@
 //! Follow-up revocations, which repeat a revocation later, to also cover the tokens that were issued in between.
 //!
 //! A follow-up must happen even if the node that planned it has stopped. The plan is therefore stored as a *reminder*:
-//! an entry of the revocation table (a `Mark`) that matches no token, because its scope (hashed ID) is made up. Nodes
-//! commit, distribute and save a reminder like any revocation, and every node executes the reminders that are due. See
+//! an entry of the revocation table that matches no token, because its scope (hashed ID) is made up. Nodes commit,
+//! distribute and save a reminder like any revocation, and every node executes the reminders that are due. See
 //! `docs/design/decisions/0067-follow-up-revocations-are-stored.md`.
 
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use authmesh_proto::crypto::{Namer, ScopeKind};
 use authmesh_proto::ident::ScopeId;
-use authmesh_proto::marks::Revocations;
-use authmesh_proto::statement::{Body, Condition, Mark, MarkKey, Note};
+use authmesh_proto::revocations::RevocationTable;
+use authmesh_proto::statement::{Body, Condition, Note, Revocation, RevocationKey};
 use authmesh_proto::time::{Now, Unix};
 use tokio::time::{Instant, sleep};
 
@@ -46,20 +46,20 @@ impl Reminders {
 
     /// The reminder to repeat `revocation` after `delay`. Its `not_before` is the due time, and its `why` holds the ID
     /// of the revocation.
-    pub(super) fn build(&self, node: &Node, revocation: &Mark, delay: Duration) -> Mark {
+    pub(super) fn build(&self, node: &Node, revocation: &Revocation, delay: Duration) -> Revocation {
         let now = Now {
             wall: revocation.note.at,
             ..node.now()
         };
         let due = revocation.not_before.saturating_add(delay.as_secs());
         let due = due.min(now.wall.saturating_add(MAX_DELAY.as_secs()));
-        let id = MarkId::from_mark(revocation).to_string();
+        let id = MarkId::from_revocation(revocation).to_string();
         // `Except` normally spares one session. Here its made-up hash only makes the table key unique. The hash
         // includes the due time, because a later reminder with the same key would replace this one, and so postpone it.
         let namer = &node.codec.namer;
         let hash = namer.scope(ScopeKind::Session, REMINDER_NAME, format!("{id} {due}").as_bytes());
-        Mark {
-            key: MarkKey {
+        Revocation {
+            key: RevocationKey {
                 scope: self.0[usize::from(hash.0[0])],
                 condition: Condition::Except(hash),
             },
@@ -92,10 +92,14 @@ impl Reminders {
                 continue;
             }
             let start = Instant::now();
-            let (due, later): (Vec<_>, Vec<_>) = self.scan(&node).partition(|mark| mark.not_before <= now);
+            let (due, later): (Vec<_>, Vec<_>) = self.scan(&node).partition(|revocation| revocation.not_before <= now);
             pause = POLL_INTERVAL.max(start.elapsed() * SCAN_PAUSE_FACTOR);
             scanned_revision = revision;
-            next_due = later.iter().map(|mark| mark.not_before).min().unwrap_or(Unix::MAX);
+            next_due = later
+                .iter()
+                .map(|revocation| revocation.not_before)
+                .min()
+                .unwrap_or(Unix::MAX);
             let result = submit(&node, &due);
             if let Err(error) = &result {
                 next_due = now;
@@ -108,7 +112,7 @@ impl Reminders {
     }
 
     /// The follow-up revocations that the table has reminders for, and does not contain yet.
-    fn scan<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = Mark> + 'a {
+    fn scan<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = Revocation> + 'a {
         // Lock once per scope, so that a scan cannot delay new revocations for long.
         self.0.iter().flat_map(move |scope| {
             let table = node.revocations();
@@ -123,9 +127,9 @@ impl Reminders {
 /// The original revocation, with its cutoff moved to the reminder's due time. So even a late follow-up spares the
 /// tokens that were issued after it was due. `None` if the revocation has been repeated, or has not reached this node
 /// yet. All nodes build the same follow-up, so it does no harm if several submit it.
-fn build_follow_up(table: &Revocations, reminder: &Mark) -> Option<Mark> {
+fn build_follow_up(table: &RevocationTable, reminder: &Revocation) -> Option<Revocation> {
     let MarkId(key) = reminder.note.why.parse().ok()?;
-    let mut revocation = table.of_scope(key.scope).find(|mark| mark.key == key)?;
+    let mut revocation = table.of_scope(key.scope).find(|revocation| revocation.key == key)?;
     if revocation.not_before >= reminder.not_before {
         return None;
     }
@@ -135,13 +139,13 @@ fn build_follow_up(table: &Revocations, reminder: &Mark) -> Option<Mark> {
     Some(revocation)
 }
 
-fn submit(node: &Node, follow_ups: &[Mark]) -> Result<(), RevokeError> {
+fn submit(node: &Node, follow_ups: &[Revocation]) -> Result<(), RevokeError> {
     for batch in follow_ups.chunks(MAX_BATCH_SIZE) {
-        node.submit_within(batch.iter().cloned().map(Body::Mark).collect(), MAX_UNCOMMITTED)?;
-        for mark in batch {
+        node.submit_within(batch.iter().cloned().map(Body::Revocation).collect(), MAX_UNCOMMITTED)?;
+        for revocation in batch {
             tracing::info!(
                 target: "authmesh::audit",
-                scope = mark.kind.as_str(), mark = %MarkId::from_mark(mark), "repeated a revocation"
+                scope = revocation.kind.as_str(), mark = %MarkId::from_revocation(revocation), "repeated a revocation"
             );
         }
     }

@@ -1,7 +1,7 @@
 //! Revocations, and their receipts.
 //!
-//! A [`Revocation`] resolves its target to a *scope*, the keyed hash of the revoked ID. It builds a `Mark`, the stored
-//! form of a revocation, and submits it to the node ([`Node::submit`]), where it takes effect at once. The state
+//! A [`Revocation`] resolves its target to a *scope*, the keyed hash of the revoked ID. It builds the stored form, a
+//! [`statement::Revocation`], and submits it to the node ([`Node::submit`]), where it takes effect at once. The state
 //! machine in [`authmesh_proto::node`] commits it and sends it to the other nodes (*members*). An *order* is the
 //! caller's description of a revocation, and *tickets* report its progress after it was submitted. A revocation's
 //! `not_before` is its cutoff time: it covers the tokens that were issued up to then.
@@ -11,8 +11,8 @@ mod collapse;
 mod combined;
 mod confirm;
 mod follow_up;
-mod marks;
 mod order;
+mod revocations;
 mod submission;
 mod target;
 
@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use authmesh_proto::clocks::OtherClocks;
 use authmesh_proto::crypto::ScopeKind;
-use authmesh_proto::statement::Mark;
+use authmesh_proto::statement;
 use authmesh_proto::time::{Now, Unix};
 use parking_lot::Mutex;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -46,9 +46,9 @@ use combined::NewClaims;
 pub(crate) use confirm::Wait;
 pub use confirm::{Confirm, Confirmer};
 use follow_up::Reminders;
-use marks::NewestCache;
-pub use marks::{BadMarkId, MarkId, MarkInfo, MarkPage, MarkQuery};
 pub use order::RevocationOrder;
+use revocations::NewestCache;
+pub use revocations::{BadMarkId, MarkId, MarkInfo, MarkPage, MarkQuery};
 use submission::Tickets;
 pub use target::{Client, JwtId, Session, SigningKey, Subject, Target, Token, WholeIssuer};
 
@@ -163,7 +163,7 @@ pub struct Receipt {
     #[serde(default)]
     pub single_copy: bool,
     /// The kind of scope that was revoked.
-    #[cfg_attr(feature = "schemars", schemars(extend("enum" = marks::kinds(false))))]
+    #[cfg_attr(feature = "schemars", schemars(extend("enum" = revocations::kinds(false))))]
     #[serde(deserialize_with = "deserialize_scope")]
     pub scope: &'static std::primitive::str,
     /// Tokens issued up to **and including** this second, by the issuer's clock, are revoked. Issue a replacement token
@@ -414,7 +414,7 @@ pub(crate) struct PendingReceipt {
     issuer: String,
     /// The revoked ID, for the audit log. For a token, its subject.
     audit_id: Option<String>,
-    mark: MarkId,
+    revocation: MarkId,
     by: String,
     why: String,
     scope: &'static str,
@@ -427,22 +427,27 @@ pub(crate) struct PendingReceipt {
 impl std::fmt::Debug for PendingReceipt {
     // Omits the revoked ID, which must not be logged.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "receipt for {}", self.mark)
+        write!(f, "receipt for {}", self.revocation)
     }
 }
 
 impl PendingReceipt {
-    pub(crate) fn new(issuer: String, audit_id: Option<String>, mark: &Mark, collapsed: bool) -> Self {
+    pub(crate) fn new(
+        issuer: String,
+        audit_id: Option<String>,
+        revocation: &statement::Revocation,
+        collapsed: bool,
+    ) -> Self {
         Self {
             issuer,
             audit_id,
-            mark: MarkId::from_mark(mark),
-            by: mark.note.by.clone(),
-            why: mark.note.why.clone(),
-            scope: mark.kind.as_str(),
-            not_before: mark.kind.compares_time().then_some(mark.not_before),
+            revocation: MarkId::from_revocation(revocation),
+            by: revocation.note.by.clone(),
+            why: revocation.note.why.clone(),
+            scope: revocation.kind.as_str(),
+            not_before: revocation.kind.compares_time().then_some(revocation.not_before),
             collapsed,
-            expires: mark.expires,
+            expires: revocation.expires,
         }
     }
 
@@ -452,7 +457,7 @@ impl PendingReceipt {
         tracing::info!(
             target: "authmesh::audit",
             scope = self.scope, whom = self.audit_id.as_deref().and_then(text), issuer = self.issuer.as_str(),
-            by = text(&self.by), why = text(&self.why), mark = %self.mark, collapsed = self.collapsed,
+            by = text(&self.by), why = text(&self.why), mark = %self.revocation, collapsed = self.collapsed,
             "revoked"
         );
     }

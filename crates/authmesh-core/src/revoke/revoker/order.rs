@@ -1,12 +1,12 @@
 //! An *order* is a request to revoke a *target*, such as a user, session or token. Preparing an order resolves the
-//! target to *scopes* (keyed hashes of the revoked IDs, made by the `namer`), and builds the revocations (*marks*).
+//! target to *scopes* (keyed hashes of the revoked IDs, made by the `namer`), and builds the revocations.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::ScopeId;
-use authmesh_proto::statement::{Condition, Extension, MAX_NOTE_BYTES, Mark, MarkKey, Note};
+use authmesh_proto::statement::{Condition, Extension, MAX_NOTE_BYTES, Note, Revocation, RevocationKey};
 use authmesh_proto::time::Unix;
 
 use super::collapse::TOKEN_RECORDS_SCOPE;
@@ -113,22 +113,26 @@ impl RevocationOrder {
         revoker.node().confirm_clock().await;
         let mut order = PreparedOrder::default();
         for scope in self.target.resolve_forms(revoker).await? {
-            let (receipt, mark) = self.build_mark(revoker, scope).await?;
-            for claim in mark.extension.iter().flat_map(|extension| &extension.claims) {
+            let (receipt, revocation) = self.build_revocation(revoker, scope).await?;
+            for claim in revocation.extension.iter().flat_map(|extension| &extension.claims) {
                 new_claims.admit(revoker, claim)?;
             }
             // Only a revocation that compares `iat` with a cutoff time needs repeating, unlike that of a single token.
-            if !self.repeat_after.is_zero() && mark.kind.compares_time() {
-                let reminder = revoker.reminders.build(revoker.node(), &mark, self.repeat_after);
-                order.marks.push(reminder);
+            if !self.repeat_after.is_zero() && revocation.kind.compares_time() {
+                let reminder = revoker.reminders.build(revoker.node(), &revocation, self.repeat_after);
+                order.revocations.push(reminder);
             }
-            order.marks.push(mark);
+            order.revocations.push(revocation);
             order.receipts.push(receipt);
         }
         Ok(order)
     }
 
-    async fn build_mark(&self, revoker: &Revoker, scope: Scope) -> Result<(PendingReceipt, Mark), RevokeError> {
+    async fn build_revocation(
+        &self,
+        revoker: &Revoker,
+        scope: Scope,
+    ) -> Result<(PendingReceipt, Revocation), RevokeError> {
         let by = self.by.clone().unwrap_or_default();
         let why = self.why.clone().unwrap_or_default();
         let (session, token) = (self.except_session.as_deref(), self.except_token.as_ref());
@@ -171,8 +175,8 @@ impl RevocationOrder {
                 .ok_or(RevokeError::UnknownIssuer)?,
         };
         let expires = node.revocation_expires(now, not_before);
-        let mut mark = Mark {
-            key: MarkKey {
+        let mut revocation = Revocation {
+            key: RevocationKey {
                 scope: scope.id,
                 condition,
             },
@@ -189,14 +193,14 @@ impl RevocationOrder {
             .filter(|_| is_replaceable)
             .and_then(|owner| Some((owner, revoker.subjects.add_token(now.wall, scope.id, owner, expires)?)));
         if let Some((owner, not_before)) = subject_revocation {
-            mark.key.scope = owner.subject;
+            revocation.key.scope = owner.subject;
             // The caller did not ask for a sign-out, so the subject's API keys and sessions in the database survive.
-            mark.key.condition = Condition::Except(TOKEN_RECORDS_SCOPE);
-            mark.kind = ScopeKind::Subject;
-            mark.not_before = not_before;
+            revocation.key.condition = Condition::Except(TOKEN_RECORDS_SCOPE);
+            revocation.kind = ScopeKind::Subject;
+            revocation.not_before = not_before;
         }
-        let receipt = PendingReceipt::new(scope.issuer, scope.audit_id, &mark, subject_revocation.is_some());
-        Ok((receipt, mark))
+        let receipt = PendingReceipt::new(scope.issuer, scope.audit_id, &revocation, subject_revocation.is_some());
+        Ok((receipt, revocation))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Submits revocation orders (targets with their options). An order makes one revocation for each form (spelling) of
 //! its IDs: as given, unquoted and percent-decoded. The order gets one receipt for all of them.
 
-use authmesh_proto::statement::{Body, Mark};
+use authmesh_proto::statement::{Body, Revocation};
 use tokio::time::Instant;
 
 use super::{Confirmer, PendingReceipt, confirm};
@@ -15,9 +15,9 @@ const MAX_WARNINGS_PER_MINUTE: u32 = 10;
 pub(super) struct PreparedOrder {
     /// One for each form of the order's IDs. There is at least one.
     pub(super) receipts: Vec<PendingReceipt>,
-    /// The entries (*marks*) for the revocation table: the revocations, and any *reminders*. A reminder makes the nodes
-    /// repeat a revocation later, to also cover the tokens that were issued in between.
-    pub(super) marks: Vec<Mark>,
+    /// The entries for the revocation table: the revocations, and any *reminders*. A reminder makes the nodes repeat a
+    /// revocation later, to also cover the tokens that were issued in between.
+    pub(super) revocations: Vec<Revocation>,
 }
 
 /// Handles that report how far each revocation of one order has been committed and confirmed.
@@ -32,8 +32,8 @@ pub(super) fn submit(
 ) -> Result<Vec<(PendingReceipt, Tickets)>, RevokeError> {
     let (mut receipts, mut bodies) = (Vec::with_capacity(orders.len()), Vec::new());
     for order in orders {
-        receipts.push((order.receipts, order.marks.len()));
-        bodies.extend(order.marks.into_iter().map(Body::Mark));
+        receipts.push((order.receipts, order.revocations.len()));
+        bodies.extend(order.revocations.into_iter().map(Body::Revocation));
     }
     let mut tickets = submit_all(bodies)?.into_iter();
     let submitted = receipts.into_iter().filter_map(|(form_receipts, entry_count)| {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::ScopeId;
-use authmesh_proto::statement::ClaimPlace;
+use authmesh_proto::statement::ClaimLocation;
 
 use super::Revoker;
 use super::collapse::{API_KEYS_SUFFIX, TokenSubject};
@@ -349,7 +349,7 @@ pub(crate) struct Scope {
     /// For a combination of two targets: the second scope, which a token must also match.
     pub(super) only: Option<(ScopeKind, ScopeId)>,
     /// The issuers and JSON pointers of the claims that the target uses.
-    pub(super) claims: Vec<ClaimPlace>,
+    pub(super) claims: Vec<ClaimLocation>,
 }
 
 const BAD_LENGTH: RevokeError = RevokeError::BadValue("the value to revoke must have 1 to 1,024 bytes");

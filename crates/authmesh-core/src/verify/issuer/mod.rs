@@ -2,10 +2,10 @@
 //!
 //! [`authmesh_proto::keys`] decides when and how to refresh, and this module executes those decisions. A refresh runs
 //! in its own task, and continues if the waiting callers give up. Each distinct JWKS has a *generation*, a cluster-wide
-//! version number. Nodes announce a new generation by storing it in an entry (*mark*) of the revocation table, in the
-//! field `not_before`. Without Redis, an issuer's *owners* are the nodes that fetch its JWKS for the cluster.
-//! `now.boot` is the node's monotonic clock. The *machine* is the `KeyMachine`, and a `keys::KeySet` is an unparsed
-//! JWKS with its generation, whereas a plain `KeySet` is a parsed one.
+//! version number. Nodes announce a new generation by storing it in an entry of the revocation table, in the field
+//! `not_before`. Without Redis, an issuer's *owners* are the nodes that fetch its JWKS for the cluster. `now.boot` is
+//! the node's monotonic clock. The *machine* is the `KeyMachine`, and a `keys::KeySet` is an unparsed JWKS with its
+//! generation, whereas a plain `KeySet` is a parsed one.
 
 mod clock;
 mod pattern;
@@ -25,7 +25,7 @@ use arc_swap::ArcSwapOption;
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::ScopeId;
 use authmesh_proto::keys::{self, End, KeyMachine, KeyPolicy, Need, RefreshRequest, Source};
-use authmesh_proto::marks::TokenScopes;
+use authmesh_proto::revocations::TokenScopes;
 use authmesh_proto::time::{Moment, Unix};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -605,8 +605,10 @@ impl Issuer {
 
     /// The newest generation in the cluster, as far as this node knows.
     fn announced_generation(&self, node: &Node) -> u64 {
-        let marks = node.revocations();
-        let generations = marks.of_scope(self.names.scope).map(|mark| mark.not_before);
+        let revocations = node.revocations();
+        let generations = revocations
+            .of_scope(self.names.scope)
+            .map(|revocation| revocation.not_before);
         generations.max().unwrap_or(0)
     }
 

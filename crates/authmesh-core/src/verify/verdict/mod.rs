@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_proto::marks::TokenScopes;
+use authmesh_proto::revocations::TokenScopes;
 use authmesh_proto::time::Unix;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

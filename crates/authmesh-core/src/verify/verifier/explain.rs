@@ -1,11 +1,11 @@
-//! Explains whether the node would accept a token and why, for operators who debug a rejection. A *mark* is a
-//! revocation, and `Voided` describes the one that covers a token. A *scope* is a revocable ID, not an OAuth scope.
-//! An `upstream` is a provider that the node calls to validate tokens. An issuer *template* is a URL pattern that
-//! matches many issuers. A JWKS's *generation* is its version in the cluster. `now.boot` is the monotonic clock.
+//! Explains whether the node would accept a token and why, for operators who debug a rejection. A *scope* is a
+//! revocable ID, not an OAuth scope. An `upstream` is a provider that the node calls to validate tokens. An issuer
+//! *template* is a URL pattern that matches many issuers. A JWKS's *generation* is its version in the cluster.
+//! `now.boot` is the monotonic clock.
 
 use std::sync::Arc;
 
-use authmesh_proto::marks::Voided;
+use authmesh_proto::revocations::RevocationMatch;
 use authmesh_proto::time::Unix;
 use serde::Serialize;
 
@@ -161,8 +161,8 @@ pub struct ExplainedMark {
     pub not_before: Unix,
 }
 
-impl From<Voided> for ExplainedMark {
-    fn from(revocation: Voided) -> Self {
+impl From<RevocationMatch> for ExplainedMark {
+    fn from(revocation: RevocationMatch) -> Self {
         Self {
             scope: revocation.kind.as_str(),
             at: revocation.note.at,

@@ -33,7 +33,7 @@ use std::time::{Duration, Instant};
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::freshness::Stamp;
 use authmesh_proto::ident::{EntryName, Slot};
-use authmesh_proto::marks::TokenScopes;
+use authmesh_proto::revocations::TokenScopes;
 use authmesh_proto::statement::Body;
 use authmesh_proto::time::{Moment, Now};
 use tracing::Instrument as _;

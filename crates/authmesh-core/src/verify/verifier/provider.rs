@@ -1,15 +1,16 @@
 //! Verifies tokens through a provider: calls it, applies the policy to its response, and serves a stale verdict while
 //! the provider is slow or unavailable. A `ProviderAnswer` is the provider's response, and an `Answer` is the result
 //! for the caller. In `Now`, `boot` is the monotonic clock and `wall` is the Unix time. A token's `TokenScopes` are the
-//! hashed IDs by which it can be revoked, not its OAuth scopes. `Voided` describes the revocation that covers a token.
-//! `Level::Source` means that the provider was called. A verdict's `from` and `until` bound when its token is valid.
+//! hashed IDs by which it can be revoked, not its OAuth scopes. `RevocationMatch` describes the revocation that covers
+//! a token. `Level::Source` means that the provider was called. A verdict's `from` and `until` bound when its token is
+//! valid.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use authmesh_proto::freshness::Stamp;
 use authmesh_proto::ident::EntryName;
-use authmesh_proto::marks::{TokenScopes, Voided};
+use authmesh_proto::revocations::{RevocationMatch, TokenScopes};
 use authmesh_proto::time::{Now, Unix};
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
@@ -181,7 +182,7 @@ impl Verifier {
         query: &ProviderQuery<'_>,
         answer: &ProviderAnswer,
         now: Now,
-    ) -> Option<Voided> {
+    ) -> Option<RevocationMatch> {
         let (node, issuer) = (&self.shared.node, query.upstream.issuer());
         let AcceptedClaims { claims, json } = check_answer(node, query, answer, now).ok()?;
         node.find_revocation(&Revocable {

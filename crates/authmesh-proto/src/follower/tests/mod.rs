@@ -8,7 +8,7 @@ use crate::crypto::OpenError;
 use crate::crypto::ScopeKind;
 use crate::ident::ScopeId;
 use crate::ident::{Digest, EntryName, Nonce, Origin, StatementName, StreamId};
-use crate::statement::{Body, Mark, MarkKey, Note};
+use crate::statement::{Body, Note, Revocation, RevocationKey};
 
 mod epochs;
 
@@ -53,9 +53,9 @@ fn entry(epoch: u8, n: u64) -> OpenedEntry {
     }
 }
 
-fn mark() -> Mark {
-    Mark {
-        key: MarkKey::from(ScopeId([0; 16])),
+fn revocation() -> Revocation {
+    Revocation {
+        key: RevocationKey::from(ScopeId([0; 16])),
         kind: ScopeKind::Subject,
         not_before: 1,
         expires: 3600,
@@ -199,7 +199,7 @@ fn a_log_only_revocation_applies_at_once_and_is_recommitted() {
     let OpenedPayload::Statement(mut statement) = log_only.payload else {
         panic!("a statement")
     };
-    statement.body = Body::Mark(mark());
+    statement.body = Body::Revocation(revocation());
     let name = statement.name;
     log_only.head.generation = 1;
     log_only.payload = OpenedPayload::LogOnly(statement);

@@ -68,7 +68,7 @@ fn an_old_answer_does_not_confirm_a_lapsed_node() {
     let ask = |net: &mut Net| {
         let now = net.now;
         let node = net.node_mut(1);
-        node.gossip.handle(now, Input::Up(peer(2)), &node.marks);
+        node.gossip.handle(now, Input::Up(peer(2)), &node.revocations);
         let mut exchanges = Vec::new();
         for _ in 0..20 {
             let at = crate::time::Now {

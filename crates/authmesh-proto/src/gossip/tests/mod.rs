@@ -69,14 +69,14 @@ fn questions_deliver_statements_without_broadcasts() {
     let mut net = Net::connected(8, &GossipConfig { push_to: 0, ..config() });
     net.secs(3);
     net.broadcasts = false;
-    let mark = net.revoke(1, "alice");
+    let revocation = net.revoke(1, "alice");
     let drop = net.drop_entry(3, 9);
     net.node_mut(1).gossip.awaited.clear();
     net.node_mut(3).gossip.awaited.clear();
     net.secs(3);
     for number in 1..=8 {
         assert!(net.has(number, "alice"), "node {number}");
-        assert!(net.node(number).applied.contains(&mark) && net.node(number).applied.contains(&drop));
+        assert!(net.node(number).applied.contains(&revocation) && net.node(number).applied.contains(&drop));
     }
 }
 
@@ -215,8 +215,8 @@ fn a_node_cut_off_for_long_invalidates_what_it_missed() {
 #[test]
 fn revocations_without_statements_reach_all_members() {
     let mut net = Net::after_secs(4, 3);
-    let mark = net.mark("bob");
-    net.merge(2, mark);
+    let revocation = net.revocation("bob");
+    net.merge(2, revocation);
     net.secs(2);
     assert!((1..=4).all(|number| net.has(number, "bob")));
 }
@@ -361,16 +361,16 @@ fn a_lapsed_registration_ends_the_lease_by_redis() {
 #[test]
 fn an_implausible_expiry_is_refused() {
     let mut net = Net::after_secs(2, 2);
-    let mut mark = net.mark("alice");
-    mark.expires += 400 * 24 * net::HOUR;
+    let mut revocation = net.revocation("alice");
+    revocation.expires += 400 * 24 * net::HOUR;
     let name = StatementName {
         origin: Origin([8; 16]),
-        channel: mark.key.scope.slot().channel,
+        channel: revocation.key.scope.slot().channel,
         counter: 1,
     };
     let statement = Statement {
         name,
-        body: crate::statement::Body::Mark(mark),
+        body: crate::statement::Body::Revocation(revocation),
     };
     net.input(1, broadcast_of(&statement));
     assert!(!net.has(1, "alice"));
@@ -382,11 +382,11 @@ fn an_implausible_expiry_is_refused() {
 fn a_clock_that_is_ahead_makes_no_member_blind() {
     for ahead in [2 * net::HOUR, 30 * 24 * net::HOUR] {
         let mut net = Net::after_secs(3, 2);
-        let mut mark = net.mark("alice");
-        mark.not_before += ahead;
-        mark.expires += ahead;
-        mark.note.at = mark.not_before;
-        net.state(1, crate::statement::Body::Mark(mark));
+        let mut revocation = net.revocation("alice");
+        revocation.not_before += ahead;
+        revocation.expires += ahead;
+        revocation.note.at = revocation.not_before;
+        net.state(1, crate::statement::Body::Revocation(revocation));
         for _ in 0..10 {
             net.secs(1);
             for node in 1..=3 {
@@ -403,10 +403,10 @@ fn a_clock_that_is_ahead_makes_no_member_blind() {
 fn a_cutoff_that_is_ahead_of_all_clocks_makes_no_member_blind() {
     for behind in [2 * net::HOUR, 30 * 24 * net::HOUR] {
         let mut net = Net::after_secs(3, 2);
-        let mut mark = net.mark("alice");
-        mark.not_before += behind;
-        mark.expires += behind;
-        net.state(1, crate::statement::Body::Mark(mark));
+        let mut revocation = net.revocation("alice");
+        revocation.not_before += behind;
+        revocation.expires += behind;
+        net.state(1, crate::statement::Body::Revocation(revocation));
         net.secs(10);
         for node in 1..=3 {
             assert!(net.coherent(node) && net.has(node, "alice"), "node {node}");

@@ -11,8 +11,8 @@ use crate::crypto::{KeyRing, Namer, ScopeKind};
 use crate::gossip::message::Response;
 use crate::gossip::{Action, Event, Gossip, GossipConfig, Input, Peer, Registered, Speaks};
 use crate::ident::{ChannelId, EntryName, Origin, ScopeId, StatementName};
-use crate::marks::{BUCKETS, Revocations};
-use crate::statement::{Body, KINDS, Mark, MarkKey, Note, Statement};
+use crate::revocations::{BUCKETS, RevocationTable};
+use crate::statement::{Body, KINDS, Note, Revocation, RevocationKey, Statement};
 use crate::time::{Moment, Now};
 use crate::wire::VERSION;
 
@@ -54,7 +54,7 @@ pub(super) fn config() -> GossipConfig {
 
 pub(super) struct GossipNode {
     pub(super) gossip: Gossip,
-    pub(super) marks: Revocations,
+    pub(super) revocations: RevocationTable,
     pub(super) peer: Peer,
     pub(super) applied: BTreeSet<StatementName>,
     pub(super) bumped: Vec<ChannelId>,
@@ -190,7 +190,7 @@ impl Net {
         gossip.view.gone.cap = self.gone_cap.unwrap_or(gossip.view.gone.cap);
         let node = GossipNode {
             gossip,
-            marks: Revocations::new(100_000),
+            revocations: RevocationTable::new(100_000),
             peer: peer.clone(),
             applied: BTreeSet::new(),
             bumped: Vec::new(),
@@ -237,7 +237,7 @@ impl Net {
         let Some(node) = self.nodes.get_mut(&number) else {
             return;
         };
-        node.gossip.handle(now, input, &node.marks);
+        node.gossip.handle(now, input, &node.revocations);
         self.settle(number);
     }
 
@@ -252,14 +252,17 @@ impl Net {
             match action {
                 Action::Apply(statement) => {
                     assert!(node.applied.insert(statement.name), "applied twice: {statement:?}");
-                    if let Body::Mark(mark) = statement.body {
-                        node.marks.apply(now, mark, None, &self.namer);
+                    if let Body::Revocation(revocation) = statement.body {
+                        node.revocations.apply(now, revocation, None, &self.namer);
                     }
                 }
-                Action::Merge(marks) => {
-                    for mark in marks {
-                        let (channel, bucket) = (mark.key.scope.slot().channel, crate::marks::bucket_of(mark.expires));
-                        if node.marks.apply(now, mark, None, &self.namer) {
+                Action::Merge(revocations) => {
+                    for revocation in revocations {
+                        let (channel, bucket) = (
+                            revocation.key.scope.slot().channel,
+                            crate::revocations::bucket_of(revocation.expires),
+                        );
+                        if node.revocations.apply(now, revocation, None, &self.namer) {
                             merged.push((channel, bucket));
                         }
                     }
@@ -417,8 +420,8 @@ impl Net {
 
     /// A node revokes a subject.
     pub(super) fn revoke(&mut self, number: u8, subject: &str) -> StatementName {
-        let mark = self.mark(subject);
-        self.state(number, Body::Mark(mark))
+        let revocation = self.revocation(subject);
+        self.state(number, Body::Revocation(revocation))
     }
 
     fn scope(&self, subject: &str) -> ScopeId {
@@ -426,9 +429,9 @@ impl Net {
             .scope(ScopeKind::Subject, "https://issuer", subject.as_bytes())
     }
 
-    pub(super) fn mark(&self, subject: &str) -> Mark {
-        Mark {
-            key: MarkKey::from(self.scope(subject)),
+    pub(super) fn revocation(&self, subject: &str) -> Revocation {
+        Revocation {
+            key: RevocationKey::from(self.scope(subject)),
             kind: ScopeKind::Subject,
             not_before: self.now.wall,
             expires: WALL + 30 * HOUR,
@@ -454,8 +457,8 @@ impl Net {
             channel,
             counter: *counter,
         };
-        if let Body::Mark(mark) = &body {
-            node.marks.apply(now, mark.clone(), None, &self.namer);
+        if let Body::Revocation(revocation) = &body {
+            node.revocations.apply(now, revocation.clone(), None, &self.namer);
         }
         node.applied.insert(name);
         let statement = Statement { name, body };
@@ -465,18 +468,25 @@ impl Net {
     }
 
     /// Adds a revocation to a node without a statement, as from a table in Redis.
-    pub(super) fn merge(&mut self, number: u8, mark: Mark) {
+    pub(super) fn merge(&mut self, number: u8, revocation: Revocation) {
         let now = self.now;
-        let (channel, bucket) = (mark.key.scope.slot().channel, crate::marks::bucket_of(mark.expires));
+        let (channel, bucket) = (
+            revocation.key.scope.slot().channel,
+            crate::revocations::bucket_of(revocation.expires),
+        );
         assert!(bucket < BUCKETS);
         if let Some(node) = self.nodes.get_mut(&number) {
-            node.marks.apply(now, mark, None, &self.namer);
+            node.revocations.apply(now, revocation, None, &self.namer);
         }
         self.input(number, Input::Merged(channel, bucket));
     }
 
     pub(super) fn has(&self, number: u8, subject: &str) -> bool {
-        self.nodes[&number].marks.of_scope(self.scope(subject)).next().is_some()
+        self.nodes[&number]
+            .revocations
+            .of_scope(self.scope(subject))
+            .next()
+            .is_some()
     }
 
     pub(super) fn coherent(&self, number: u8) -> bool {

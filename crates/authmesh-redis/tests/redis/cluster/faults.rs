@@ -10,8 +10,8 @@ use tokio_stream::StreamExt;
 
 use super::{adapter, config, shared};
 use crate::fixture::{
-    LONG, SLOT, broken, channel, commits, dropping, entry, eventually, head, mark, marking, nonce, notifies_again,
-    soon, start_epoch, subscribe, table, unique,
+    LONG, SLOT, broken, channel, commits, dropping, entry, eventually, head, marking, nonce, notifies_again,
+    revocation, soon, start_epoch, subscribe, table, unique,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -170,7 +170,7 @@ async fn a_moving_slot_takes_revocations_and_loses_none() {
     let name = crate::server::new_cluster();
     let adapter = adapter(config(&cluster).cluster(name.clone())).await;
     let key = |what: &str| format!("authmesh:1:{name}:{{14}}:{what}");
-    let kept = mark(1);
+    let kept = revocation(1);
     let born = commits(&adapter, marking(&kept)).await.head;
     let taken = adapter.lease(entry(1), nonce(), None, LONG).await.unwrap();
     assert!(matches!(taken, LeaseOutcome::Taken(..)));
@@ -212,7 +212,7 @@ async fn a_moving_slot_takes_revocations_and_loses_none() {
         notification_of(&mut notifications, &dropped.entry.encode(), step).await;
 
         // The revocation's bucket does not exist on either server.
-        let mut other = mark(u8::try_from(at + 2).unwrap());
+        let mut other = revocation(u8::try_from(at + 2).unwrap());
         other.hour = 41;
         let marked = marking(&other);
         let answer = adapter.commit(marked.clone()).await;
@@ -260,7 +260,7 @@ async fn a_moving_slot_takes_revocations_and_loses_none() {
     );
 
     cluster.end_move(SLOT, from, to).await;
-    let late = mark(2);
+    let late = revocation(2);
     eventually("commits are complete again", async || {
         adapter.commit(marking(&late)).await.is_ok()
     })
@@ -290,7 +290,7 @@ async fn a_channel_without_a_log_waits_for_its_moving_slot() {
     let from = cluster.primary_of(SLOT).await;
     let to = cluster.primaries().await.into_iter().find(|n| *n != from).unwrap();
     cluster.begin_move(SLOT, from, to).await;
-    for commit in [dropping(1), marking(&mark(1))] {
+    for commit in [dropping(1), marking(&revocation(1))] {
         let answer = soon("an answer", adapter.commit(commit)).await;
         assert!(matches!(answer, Err(PortError::Unavailable(_))), "{answer:?}");
     }

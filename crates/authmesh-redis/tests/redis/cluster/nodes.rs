@@ -214,13 +214,13 @@ impl Scene {
         eventually("the tables contain all revocations", async || {
             let mut held = 0;
             for channel in ChannelId::all() {
-                let marks = adapter
+                let elements = adapter
                     .load(channel, None)
                     .await
                     .map_or(Vec::new(), |table| table.marks);
-                let revocations = marks
+                let revocations = elements
                     .iter()
-                    .filter(|mark| !mark.field.starts_with(guarantees.as_bytes()));
+                    .filter(|revocation| !revocation.field.starts_with(guarantees.as_bytes()));
                 held += revocations.count();
             }
             held == self.revoked().len()
@@ -340,14 +340,14 @@ async fn bounded_blindness_a_primary_sleeps_under_load() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures time, on an idle machine: cargo xtask soak"]
-async fn marks_survive_redis_every_primary_is_emptied_under_load() {
+async fn revocations_survive_redis_every_primary_is_emptied_under_load() {
     bounded_under_load("FLUSHALL", async |scene| scene.cluster.flushall().await).await;
 }
 
 /// A failover loses acknowledged writes. The nodes commit them again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures time, on an idle machine: cargo xtask soak"]
-async fn marks_survive_redis_a_lagging_replica_takes_over() {
+async fn revocations_survive_redis_a_lagging_replica_takes_over() {
     bounded_under_load("promoted without the last writes", async |scene| {
         let cluster = &scene.cluster;
         let primary = serving(cluster).await;

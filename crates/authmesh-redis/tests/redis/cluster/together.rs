@@ -4,7 +4,7 @@ use authmesh::ports::{Log, PortError};
 use authmesh_proto::log::Payload;
 
 use super::{adapter, config, shared};
-use crate::fixture::{SLOT, commits, dropping, eventually, mark, marking, table};
+use crate::fixture::{SLOT, commits, dropping, eventually, marking, revocation, table};
 use crate::together::together;
 
 #[tokio::test]
@@ -28,13 +28,13 @@ async fn commits_in_one_call_wait_for_one_replica_together() {
 async fn while_a_slot_moves_each_statement_has_its_own_result() {
     let cluster = shared().await;
     let adapter = adapter(config(&cluster)).await;
-    let kept: Vec<_> = [1, 2, 3, 4].map(mark).to_vec();
+    let kept: Vec<_> = [1, 2, 3, 4].map(revocation).to_vec();
     commits(&adapter, marking(&kept[0])).await;
     let from = cluster.primary_of(SLOT).await;
     let to = cluster.primaries().await.into_iter().find(|n| *n != from).unwrap();
     cluster.begin_move(SLOT, from, to).await;
     // Its bucket is on neither server.
-    let mut late = mark(5);
+    let mut late = revocation(5);
     late.hour = 41;
     let orders = vec![
         marking(&kept[1]),

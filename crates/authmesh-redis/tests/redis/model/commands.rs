@@ -4,7 +4,7 @@ use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::{EntryName, Epoch, Nonce, Origin, Position, ScopeId, StatementName, StreamId};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::record::{Content, Stored};
-use authmesh_proto::statement::{Body, Mark, Note, Statement};
+use authmesh_proto::statement::{Body, Note, Revocation, Statement};
 use authmesh_sim::redis::{Element, Op, State};
 use authmesh_sim::rng::Rng;
 
@@ -56,8 +56,8 @@ impl Commands {
         let origin = Origin([self.rng.below(3) as u8; 16]);
         match self.rng.below(100) {
             0..24 => {
-                let mark = self.mark();
-                self.commit(Body::Mark(mark))
+                let revocation = self.revocation();
+                self.commit(Body::Revocation(revocation))
             }
             24..30 => self.commit(Body::Drop(name)),
             30..34 => {
@@ -118,11 +118,11 @@ impl Commands {
         }
     }
 
-    fn mark(&mut self) -> Mark {
+    fn revocation(&mut self) -> Revocation {
         // The first byte selects the channel.
         let mut scope = [self.rng.below(3) as u8; 16];
         scope[0] = 0;
-        Mark {
+        Revocation {
             key: ScopeId(scope).into(),
             kind: ScopeKind::Subject,
             // Lua compares ranks byte by byte.

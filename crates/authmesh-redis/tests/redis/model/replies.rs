@@ -8,8 +8,8 @@ use authmesh::ports::{
     StoredMark,
 };
 use authmesh_proto::log::{LogEntry, Payload};
-use authmesh_proto::marks::Buckets;
 use authmesh_proto::member::MemberRecord;
+use authmesh_proto::revocations::Buckets;
 use authmesh_proto::statement::Body;
 use authmesh_redis::RedisAdapter;
 use authmesh_sim::redis::{self as model, Answer, Element, Op, READ_LIMIT};
@@ -103,7 +103,7 @@ async fn send(adapter: &RedisAdapter, op: Op) -> Result<Reply, PortError> {
                 now: wall,
                 effect: match &statement.body {
                     Body::Drop(name) => Effect::Drop(*name),
-                    Body::Mark(mark) => Effect::Mark(to_stored_mark(&Element::new(mark, key))),
+                    Body::Revocation(revocation) => Effect::Mark(to_stored_revocation(&Element::new(revocation, key))),
                 },
                 statement: statement.encode(),
                 bare_done: announced,
@@ -119,11 +119,18 @@ async fn send(adapter: &RedisAdapter, op: Op) -> Result<Reply, PortError> {
         Op::Read(channel, from) => Reply::Slice(Log::read(adapter, channel, from, READ_LIMIT).await?),
         Op::Load(channel) => {
             let mut table = adapter.load(channel, None).await?;
-            table.marks.sort_by_key(|mark| (mark.hour, mark.field));
+            table
+                .marks
+                .sort_by_key(|revocation| (revocation.hour, revocation.field));
             Reply::Table(table)
         }
         Op::Reseal { channel, elements, key } => {
-            let replace = |old: Element| (to_stored_mark(&old), to_stored_mark(&Element { key, ..old }).sealed);
+            let replace = |old: Element| {
+                (
+                    to_stored_revocation(&old),
+                    to_stored_revocation(&Element { key, ..old }).sealed,
+                )
+            };
             let elements = elements.into_iter().map(replace).collect();
             adapter.reseal(channel, elements).await?;
             Reply::Done
@@ -160,7 +167,7 @@ pub(super) fn model_reply(op: &Op, answer: Answer, has_effect: bool) -> Reply {
             model::Payload::Statement {
                 statement,
                 whole: false,
-            } if matches!(statement.body, Body::Mark(_)) => Reply::LogOnly,
+            } if matches!(statement.body, Body::Revocation(_)) => Reply::LogOnly,
             _ => Reply::Committed(to_log_entry(&entry)),
         },
         Answer::Slice(slice) => Reply::Slice(LogSlice {
@@ -170,7 +177,7 @@ pub(super) fn model_reply(op: &Op, answer: Answer, has_effect: bool) -> Reply {
         }),
         Answer::Table(table) => Reply::Table(MarkTable {
             head: table.head,
-            marks: table.marks.iter().map(to_stored_mark).collect(),
+            marks: table.revocations.iter().map(to_stored_revocation).collect(),
             same: Buckets::NONE,
             bare: to_log_entries(&table.log_only),
         }),
@@ -204,13 +211,13 @@ fn to_log_entry(entry: &model::Entry) -> LogEntry {
 }
 
 /// Redis never decrypts, so the key's number and the plain revocation stand in for the ciphertext.
-fn to_stored_mark(element: &Element) -> StoredMark {
+fn to_stored_revocation(element: &Element) -> StoredMark {
     StoredMark {
-        hour: element.mark.expires / 3600,
-        field: element.mark.key.field(),
-        rank: element.mark.not_before,
+        hour: element.revocation.expires / 3600,
+        field: element.revocation.key.field(),
+        rank: element.revocation.not_before,
         digest: element.digest,
-        sealed: [vec![element.key], element.mark.pack()].concat(),
+        sealed: [vec![element.key], element.revocation.pack()].concat(),
     }
 }
 

@@ -57,8 +57,9 @@ pub(crate) fn run(command: &ConfigCommand, io: &mut Io<'_>) -> Result<Exit, Fail
             if let Some(problem) = check_key_ring(loaded) {
                 return print_problems(&problem, 1, io);
             }
-            // Without a key ring file, a node generates a key ring beside its snapshot of revocations (`marks`).
-            let has_ring = loaded.config.cluster.key_ring_file.is_some() || loaded.config.marks.snapshot.is_some();
+            // Without a key ring file, a node generates a key ring beside its snapshot of revocations.
+            let has_ring =
+                loaded.config.cluster.key_ring_file.is_some() || loaded.config.revocations.snapshot.is_some();
             // The secrets of `server.clients` and `server.followers` are derived from the key ring.
             if !has_ring && loaded.config.server.has_secrets() {
                 io.note(

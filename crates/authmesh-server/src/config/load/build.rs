@@ -34,7 +34,7 @@ pub(crate) fn config(
         logout: section(settings)?,
         redis: section_if(settings, "redis.url")?,
         gossip: section_if(settings, "gossip.bind")?,
-        marks: section(settings)?, // The section `[revocations]`.
+        revocations: section(settings)?, // The section `[revocations]`.
         cache: section(settings)?,
         cache_api: CacheApi {
             token: cache_api::read_credential(settings).map_err(|_| ConfigProblem::defect("cache_api.token_file"))?,

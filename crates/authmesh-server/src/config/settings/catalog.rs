@@ -6,7 +6,8 @@ use authmesh::{KeyPolicy, UpstreamRules};
 
 use super::table::{
     Admin, Audit, Cache, CacheApi, Cluster, Danger, Gossip, Headers, Issuer, IssuerHttp, IssuerKeys, IssuerLogout,
-    IssuerSignOut, IssuerUpstream, Log, Logout, Marks, PRESET, Possession, Redis, Route, Server, Telemetry, Tokens,
+    IssuerSignOut, IssuerUpstream, Log, Logout, PRESET, Possession, Redis, Revocations, Route, Server, Telemetry,
+    Tokens,
 };
 use crate::config::engine::alias;
 use crate::config::engine::declare::HasSection;
@@ -39,7 +40,7 @@ pub(crate) static SECTIONS: &[Section] = &[
     Logout::SECTION,
     Redis::SECTION,
     Gossip::SECTION,
-    Marks::SECTION, // `[revocations]`
+    Revocations::SECTION, // `[revocations]`
     Cache::SECTION,
     CacheApi::SECTION,
     Tokens::SECTION,

@@ -5,7 +5,7 @@ use authmesh::possession::DpopRules;
 use super::fields::Access;
 use super::operators::Operator;
 use super::table::{
-    Admin, Audit, Cache, CacheApi, Cluster, Danger, Gossip, Issuer, Log, Logout, Marks, Possession, Redis, Route,
+    Admin, Audit, Cache, CacheApi, Cluster, Danger, Gossip, Issuer, Log, Logout, Possession, Redis, Revocations, Route,
     Server, Telemetry, Tokens,
 };
 use crate::config::base::rules::identity::parse_claim_header;
@@ -28,8 +28,7 @@ pub struct Config {
     pub redis: Option<Redis>,
     /// Direct communication between nodes. Default: none.
     pub gossip: Option<Gossip>,
-    /// The section `[revocations]` (*marks* is their internal name), which configures the snapshot on disk.
-    pub marks: Marks,
+    pub revocations: Revocations,
     /// Sizes and lifetimes of data in memory.
     pub cache: Cache,
     pub cache_api: CacheApi,

@@ -22,7 +22,7 @@ fn with_snapshot(section: &str, path: &str) -> Setup {
 #[track_caller]
 fn assert_snapshot(setup: &Setup, env: &[(&str, &str)], expected: &str) -> LoadedConfig {
     let loaded = setup.loaded(env);
-    assert_eq!(loaded.config.marks.snapshot.as_deref(), Some(Path::new(expected)));
+    assert_eq!(loaded.config.revocations.snapshot.as_deref(), Some(Path::new(expected)));
     assert_eq!(loaded.warnings, []);
     loaded
 }

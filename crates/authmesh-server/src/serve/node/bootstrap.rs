@@ -87,8 +87,8 @@ impl<'a> NodeBuilder<'a> {
                     .map_err(|error| format!("cannot be used: {error}"))
             });
         }
-        // A node with a snapshot has its own copy of the revocations (`marks`).
-        let needs_note = config.redis.is_some() && config.marks.snapshot.is_none();
+        // A node with a snapshot has its own copy of the revocations.
+        let needs_note = config.redis.is_some() && config.revocations.snapshot.is_none();
         if let Some(redis_note) = self.redis_note.filter(|_| needs_note) {
             tokio::spawn(redis_note.keep_updated(mesh.clone(), files.stop_token()));
         }

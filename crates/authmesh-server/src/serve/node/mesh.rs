@@ -57,8 +57,7 @@ pub(crate) fn builder(
     if let Some(ring) = ring {
         builder = builder.key_ring(ring.clone());
     }
-    // `marks` are the stored revocations.
-    if let Some(path) = &config.marks.snapshot {
+    if let Some(path) = &config.revocations.snapshot {
         builder = builder.snapshot(path);
     }
     // A node that ran alone before it joined a cluster needs the key ring of that time to read its snapshot.

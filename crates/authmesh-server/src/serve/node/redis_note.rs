@@ -11,9 +11,9 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use authmesh::proto::marks::Sample;
 use authmesh::proto::node::RevocationSummary;
-use authmesh::proto::statement::MarkKey;
+use authmesh::proto::revocations::Sample;
+use authmesh::proto::statement::RevocationKey;
 use authmesh::proto::time::Unix;
 use authmesh::{AuthMesh, KeyRing};
 use serde::{Deserialize, Serialize};
@@ -73,7 +73,7 @@ impl StoredSample {
         let mut field = [0; 33];
         hex::decode_to_slice(&self.key, &mut field).ok()?;
         Some(Sample {
-            key: MarkKey::from_field(&field)?,
+            key: RevocationKey::from_field(&field)?,
             expires: self.expires,
         })
     }
@@ -110,7 +110,7 @@ impl RedisNote {
     /// The revocations that a starting node must wait for, and the message that explains the wait. The node decides
     /// whether they have expired, because it can compare its clock with that of Redis.
     pub(super) fn awaited_revocations(&self, config: &Config) -> Option<(RevocationSummary, String)> {
-        let has_snapshot = config.marks.snapshot.as_ref().is_some_and(|path| path.exists());
+        let has_snapshot = config.revocations.snapshot.as_ref().is_some_and(|path| path.exists());
         if has_snapshot || self.is_overruled {
             return None;
         }
@@ -258,7 +258,7 @@ mod tests {
     /// The largest summary: a sample of each channel.
     fn summary() -> RevocationSummary {
         let sample = |n: usize| Sample {
-            key: MarkKey {
+            key: RevocationKey {
                 scope: ScopeId([n as u8; 16]),
                 condition: Condition::Except(ScopeId([7; 16])),
             },
@@ -352,10 +352,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let node = note(folder.path(), "redis://old.example.com");
         node.write(&summary()).unwrap();
-        let marks = folder.path().join("marks");
-        let on_disk = config(&[("MARKS_SNAPSHOT", marks.to_str().unwrap())]);
+        let revocations = folder.path().join("marks");
+        let on_disk = config(&[("MARKS_SNAPSHOT", revocations.to_str().unwrap())]);
         assert!(node.awaited_revocations(&on_disk).is_some(), "the snapshot is new");
-        fs::write(&marks, "").unwrap();
+        fs::write(&revocations, "").unwrap();
         assert_eq!(node.awaited_revocations(&on_disk), None);
 
         let moved = |existing| {

@@ -1,6 +1,5 @@
-//! The state directory, which holds the snapshot, key ring and admin credential unless settings say otherwise.
-//! A *single node* has neither Redis nor gossip. `config.marks` is the section `[revocations]`, and the snapshot
-//! file is called `marks`.
+//! The state directory, which holds the snapshot, key ring and admin credential unless settings say otherwise. A
+//! *single node* has neither Redis nor gossip. The snapshot file is called `marks`.
 
 use std::ffi::OsStr;
 use std::fs::{self, OpenOptions};
@@ -43,7 +42,7 @@ pub(crate) fn apply_defaults(config: &mut Config) -> StateDirStatus {
 
 /// Gives a node that has a configured snapshot, but no configured key ring, a key ring beside the snapshot.
 pub(crate) fn use_ring_beside_snapshot(config: &mut Config) -> Result<(), ServeError> {
-    let (Some(snapshot), None) = (&config.marks.snapshot, &config.cluster.key_ring_file) else {
+    let (Some(snapshot), None) = (&config.revocations.snapshot, &config.cluster.key_ring_file) else {
         return Ok(());
     };
     let ring = snapshot.with_file_name(GENERATED_RING_FILE);
@@ -69,7 +68,13 @@ pub(crate) fn generated_ring_path(config: &Config, state_directory: Option<&OsSt
 
 /// The path of the key ring that the node may have generated when it was a single node.
 pub(super) fn single_node_ring(config: &Config) -> Option<PathBuf> {
-    Some(config.marks.snapshot.as_ref()?.with_file_name(GENERATED_RING_FILE))
+    Some(
+        config
+            .revocations
+            .snapshot
+            .as_ref()?
+            .with_file_name(GENERATED_RING_FILE),
+    )
 }
 
 /// Falls back to a generated admin credential, without which no one could revoke at this node. Applies only if the
@@ -94,7 +99,7 @@ fn use_generated_credential(config: &mut Config, folder: &Path) -> bool {
 
 /// Puts the snapshot and key ring into `folder`, unless configured. Fails if a snapshot there lacks its key ring.
 fn apply_defaults_in(config: &mut Config, folder: Option<&Path>) -> Result<(), String> {
-    if config.marks.snapshot.is_some() {
+    if config.revocations.snapshot.is_some() {
         return Ok(());
     }
     let Some(folder) = folder else {
@@ -129,7 +134,7 @@ fn apply_defaults_in(config: &mut Config, folder: Option<&Path>) -> Result<(), S
         folder = %folder.display(), "this node stores its revocations on disk"
     );
     config.cluster.key_ring_file.get_or_insert(ring);
-    config.marks.snapshot = Some(snapshot);
+    config.revocations.snapshot = Some(snapshot);
     Ok(())
 }
 
@@ -222,7 +227,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let mut first = config_with(&[]);
         apply_defaults_in(&mut first, Some(folder.path())).unwrap();
-        assert_eq!(first.marks.snapshot, Some(folder.path().join("marks")));
+        assert_eq!(first.revocations.snapshot, Some(folder.path().join("marks")));
         let ring = first.cluster.key_ring_file.unwrap();
         let text = fs::read(&ring).unwrap();
         let mut second = config_with(&[]);
@@ -245,7 +250,7 @@ mod tests {
             let mut config = config_with(&[]);
             apply_defaults_in(&mut config, place.as_deref()).unwrap();
             assert_eq!(
-                (config.marks.snapshot, config.cluster.key_ring_file),
+                (config.revocations.snapshot, config.cluster.key_ring_file),
                 (None, None),
                 "{place:?}"
             );
@@ -290,7 +295,7 @@ mod tests {
         ] {
             let mut config = config_with(&[("CLUSTER_KEY_RING_FILE", ring.to_str().unwrap()), more]);
             apply_defaults_in(&mut config, Some(folder.path())).unwrap();
-            assert_eq!(config.marks.snapshot.as_deref(), Some(snapshot), "{more:?}");
+            assert_eq!(config.revocations.snapshot.as_deref(), Some(snapshot), "{more:?}");
             assert_eq!(config.cluster.key_ring_file.as_deref(), Some(&*ring));
         }
     }

@@ -385,7 +385,9 @@ async fn requests_without_an_issuer_are_for_the_identity_provider() {
         for issuer in [ISSUER, super::ISSUER] {
             let named = json!({ "subject": "alice", "issuer": issuer }).to_string();
             let (_, found) = send(operators, "POST", "/v1/marks/explain", named).await;
-            let is_revoked = found["marks"].as_array().is_some_and(|marks| !marks.is_empty());
+            let is_revoked = found["marks"]
+                .as_array()
+                .is_some_and(|revocations| !revocations.is_empty());
             let (_, own) = send(operators, "GET", &format!("/v1/keys?issuer={issuer}"), String::new()).await;
             assert_eq!(own == keys, is_revoked, "{issuer}: {own}");
             revoked.push(is_revoked);

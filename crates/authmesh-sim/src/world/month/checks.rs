@@ -1,16 +1,15 @@
 //! The invariants of a 30-day simulation. They are checked after each window, which is a group of planned events.
 //!
-//! A *mark* is an entry of the revocation table. Most marks are revocations. In this simulation, one of the kind
-//! `KeySet` is a *lifetime guarantee*: it announces the minimum lifetime of revocations, and is renewed now and then.
-//! An `Excuse` is a documented limitation that explains a failed check. A *run* lasts from a node's start to its stop,
-//! and an *origin* is its ID. A node's *view* is the set of members that it knows. A *statement* is a revocation or a
-//! cache invalidation. A `Topic` selects the trace lines for a failure.
+//! In this simulation, a revocation of the kind `KeySet` is a *lifetime guarantee*: it announces the minimum lifetime
+//! of revocations, and is renewed now and then. An `Excuse` is a documented limitation that explains a failed check. A
+//! *run* lasts from a node's start to its stop, and an *origin* is its ID. A node's *view* is the set of members that
+//! it knows. A *statement* is a revocation or a cache invalidation. A `Topic` selects the trace lines for a failure.
 
 use std::collections::BTreeSet;
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::{CHANNELS, ChannelId, Origin};
-use authmesh_proto::statement::{Body, MarkKey, Statement};
+use authmesh_proto::statement::{Body, RevocationKey, Statement};
 use authmesh_proto::time::Unix;
 
 use super::super::World;
@@ -131,16 +130,16 @@ impl World {
     }
 
     /// The lifetime guarantees of each node, with their expiry.
-    fn guarantees(&self) -> BTreeSet<(usize, MarkKey, Unix)> {
+    fn guarantees(&self) -> BTreeSet<(usize, RevocationKey, Unix)> {
         let mut guarantees = BTreeSet::new();
         for node in self.running() {
             let Some(instance) = &self.hosts[node].node else {
                 continue;
             };
-            let revocations = instance.revocations();
-            let marks = ChannelId::all().flat_map(|id| revocations.of_channel(id));
-            let guarantee_marks = marks.filter(|mark| mark.kind == ScopeKind::KeySet);
-            guarantees.extend(guarantee_marks.map(|mark| (node, mark.key, mark.expires)));
+            let table = instance.revocations();
+            let revocations = ChannelId::all().flat_map(|id| table.of_channel(id));
+            let guarantee_revocations = revocations.filter(|revocation| revocation.kind == ScopeKind::KeySet);
+            guarantees.extend(guarantee_revocations.map(|revocation| (node, revocation.key, revocation.expires)));
         }
         guarantees
     }
@@ -167,21 +166,25 @@ impl World {
         if !self.month.is_idle {
             return;
         }
-        let mark = match &entry.payload {
+        let revocation = match &entry.payload {
             Payload::Statement {
-                statement: Statement {
-                    body: Body::Mark(mark), ..
-                },
+                statement:
+                    Statement {
+                        body: Body::Revocation(revocation),
+                        ..
+                    },
                 ..
-            } => Some(mark),
+            } => Some(revocation),
             _ => None,
         };
-        let excuse = match mark {
-            Some(mark) if mark.kind == ScopeKind::KeySet => Some(match self.is_delayed_by_clock_ahead(node, mark) {
-                true => Excuse::LimitAfterClockAhead,
-                false => Excuse::GuaranteeRenewal,
-            }),
-            Some(mark) if self.checker.is_merged(mark) => Some(Excuse::MergedRevocation),
+        let excuse = match revocation {
+            Some(revocation) if revocation.kind == ScopeKind::KeySet => {
+                Some(match self.is_delayed_by_clock_ahead(node, revocation) {
+                    true => Excuse::LimitAfterClockAhead,
+                    false => Excuse::GuaranteeRenewal,
+                })
+            }
+            Some(revocation) if self.checker.is_merged(revocation) => Some(Excuse::MergedRevocation),
             Some(_) if self.hosts[node].runs_older_version => Some(Excuse::OlderVersion),
             Some(_) if self.has_misleading_clock(node) => Some(Excuse::ExpiryWithWrongClock),
             _ => None,
@@ -201,18 +204,18 @@ impl World {
     /// two revocations of the same tokens has merged them, while a node that started later got only the unexpired one.
     fn check_equal(&mut self) {
         let now = self.wall_time();
-        let live_marks = |node: &usize| {
+        let live_revocations = |node: &usize| {
             let revocations = self.hosts[*node].node.as_ref()?.revocations();
-            let marks = ChannelId::all().flat_map(|id| revocations.of_channel(id));
-            let unexpired = marks.filter(|mark| mark.expires > now);
+            let revocations = ChannelId::all().flat_map(|id| revocations.of_channel(id));
+            let unexpired = revocations.filter(|revocation| revocation.expires > now);
             Some(
                 unexpired
-                    .map(|mark| (mark.key, mark.expires))
-                    .collect::<BTreeSet<(MarkKey, Unix)>>(),
+                    .map(|revocation| (revocation.key, revocation.expires))
+                    .collect::<BTreeSet<(RevocationKey, Unix)>>(),
             )
         };
         let nodes = self.running();
-        let tables: Vec<_> = nodes.iter().filter_map(live_marks).collect();
+        let tables: Vec<_> = nodes.iter().filter_map(live_revocations).collect();
         let mismatch = tables.iter().skip(1).position(|table| tables.first() != Some(table));
         if let Some(at) = mismatch {
             let example = tables[0].symmetric_difference(&tables[at + 1]).next();

@@ -299,8 +299,8 @@ impl World {
         let nodes = || self.hosts.iter().filter_map(|host| host.node.as_ref());
         let is_unreadable = |element: &Element| {
             self.is_removed_key_of_backup(element.key)
-                && element.mark.expires + EXPIRY_GRACE >= self.wall_time()
-                && !nodes().any(|node| node.revocations().covers(&element.mark))
+                && element.revocation.expires + EXPIRY_GRACE >= self.wall_time()
+                && !nodes().any(|node| node.revocations().covers(&element.revocation))
         };
         let is_needed = self.channel_states().flat_map(State::elements).any(is_unreadable);
         if is_needed {

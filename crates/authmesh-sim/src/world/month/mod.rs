@@ -203,7 +203,7 @@ impl World {
         self.month.is_idle = true;
         if let Some(node) = self.add_node(service) {
             self.await_ready(node);
-            self.check_marks();
+            self.check_revocations();
             self.remove_node(node);
         }
         self.heal();

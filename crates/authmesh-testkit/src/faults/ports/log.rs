@@ -1,13 +1,12 @@
-//! Injects faults into the `Log` port (the revocation logs and tables in Redis). [`Log`] documents the methods.
-//! A *mark* is a revocation, `mint` gives a log a new *epoch* (a random ID), and `reseal` re-encrypts.
-//! `incarnation` is another name for an epoch.
+//! Injects faults into the `Log` port (the revocation logs and tables in Redis). [`Log`] documents the methods. `mint`
+//! gives a log a new *epoch* (a random ID), and `reseal` re-encrypts. `incarnation` is another name for an epoch.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use authmesh::ports::{BoxFuture, Commit, Committed, Log, LogSlice, MarkTable, PortError, StoredMark};
 use authmesh::proto::ident::{ChannelId, Epoch, Nonce, Position};
 use authmesh::proto::log::Head;
-use authmesh::proto::marks::Digests;
+use authmesh::proto::revocations::Digests;
 
 use crate::faults::{Call, Faulty};
 

@@ -15,7 +15,7 @@ use authmesh_proto::record::{Content, RecordError, Stored};
 
 use super::super::{Issuer, ParsedJwks};
 use crate::base::reports::label_for_record_error;
-use crate::cluster::cache::scope_mark;
+use crate::cluster::cache::scope_revocation;
 use crate::cluster::node::Node;
 use crate::jose::KeySet;
 use crate::ports::StoreRead;
@@ -25,7 +25,7 @@ const TICKET_NAMESPACE: &str = "authmesh/keys/ticket";
 const BUDGET_NAMESPACE: &str = "authmesh/keys/budget";
 const OVER_BUDGET_NAMESPACE: &str = "authmesh/keys/drip";
 /// By how much the announcement of a generation may outlive the trust in its JWKS. An announcement is stored as a
-/// revocation (*mark*) with the generation in `not_before`, and nodes reject revocations that live longer than 8 days.
+/// revocation with the generation in `not_before`, and nodes reject revocations that live longer than 8 days.
 const MAX_ANNOUNCEMENT_MARGIN: Duration = Duration::from_secs(12 * 3_600);
 
 /// The keyed hashes that identify an issuer's data: `scope` in the revocation table, and the others in L2.
@@ -286,9 +286,9 @@ impl Issuer {
     fn announcement_expires_soon(&self, node: &Node, generation: u64) -> bool {
         let max_trust_age = self.machine.lock().policy().max_trust_age;
         let trusted_until = node.now().wall.saturating_add(max_trust_age.as_secs());
-        let marks = node.revocations();
-        let mut marks = marks.of_scope(self.names.scope);
-        !marks.any(|mark| mark.not_before >= generation && mark.expires >= trusted_until)
+        let revocations = node.revocations();
+        let mut revocations = revocations.of_scope(self.names.scope);
+        !revocations.any(|revocation| revocation.not_before >= generation && revocation.expires >= trusted_until)
     }
 
     /// Announces a new generation, so that no node accepts an older JWKS.
@@ -297,7 +297,7 @@ impl Issuer {
         // The announcement must outlive the trust in any older JWKS. The margin makes renewals rare.
         let max_trust_age = self.machine.lock().policy().max_trust_age;
         let lifetime = max_trust_age + (max_trust_age / 4).min(MAX_ANNOUNCEMENT_MARGIN);
-        let body = scope_mark(node, ScopeKind::KeySet, self.names.scope, generation, lifetime);
+        let body = scope_revocation(node, ScopeKind::KeySet, self.names.scope, generation, lifetime);
         // Generation 1 has no older JWKS to exclude. An issuer is *on trial* if it only matched a URL pattern and has
         // had no valid token yet, so an attacker may have invented it. `may_send` is false while some node is too old
         // to understand the message.

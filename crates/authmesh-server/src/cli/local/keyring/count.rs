@@ -1,7 +1,7 @@
 //! Counts the values in Redis by the key that encrypted them, without decrypting them.
 //!
-//! Redis holds three kinds of encrypted ("sealed") values: revocations ("marks") in the revocation table, statements
-//! (the messages that announce a revocation or an invalidation) in the log, and registrations of members (nodes).
+//! Redis holds three kinds of encrypted ("sealed") values: revocations in the revocation table, statements (the
+//! messages that announce a revocation or an invalidation) in the log, and registrations of members (nodes).
 
 use std::collections::BTreeMap;
 
@@ -103,9 +103,9 @@ pub(crate) async fn count_by_key(redis: &(impl Log + Members), now: Unix) -> Res
     let mut count = KeyCounts::default();
     for channel in ChannelId::all() {
         let table = redis.load(channel, None).await?;
-        for mark in &table.marks {
-            let expires_at = mark.hour.saturating_mul(3600); // `hour` is the expiry, in hours since 1970.
-            count.add(Kind::Mark, &mark.sealed, |usage| {
+        for revocation in &table.marks {
+            let expires_at = revocation.hour.saturating_mul(3600); // `hour` is the expiry, in hours since 1970.
+            count.add(Kind::Revocation, &revocation.sealed, |usage| {
                 match expires_at.saturating_add(EXPIRY_GRACE_SECONDS) < now {
                     true => usage.expired += 1,
                     false => usage.revocations += 1,
@@ -179,7 +179,7 @@ mod tests {
         KeyRing::new([1; 32], [[key; 32]]).unwrap().key_ids().next().unwrap()
     }
 
-    async fn mark(cluster: &Cluster, field: u8, hour: u64, key: u8, statement: Vec<u8>) {
+    async fn revocation(cluster: &Cluster, field: u8, hour: u64, key: u8, statement: Vec<u8>) {
         let commit = Commit {
             channel: ChannelId::new(5).unwrap(),
             nonce: Nonce([field; 16]),
@@ -189,7 +189,7 @@ mod tests {
                 field: [field; 33],
                 rank: 1,
                 digest: Digest([field; 16]),
-                sealed: sealed(key, Kind::Mark),
+                sealed: sealed(key, Kind::Revocation),
             }),
             statement,
             now: 0,
@@ -202,12 +202,12 @@ mod tests {
     async fn live_values_are_counted_by_key() {
         let cluster = Cluster::new();
         for field in 0..3 {
-            mark(&cluster, field, HOUR + 1, 2, sealed(3, Kind::Statement)).await;
+            revocation(&cluster, field, HOUR + 1, 2, sealed(3, Kind::Statement)).await;
         }
-        mark(&cluster, 3, HOUR + 1, 3, sealed(3, Kind::Statement)).await;
-        mark(&cluster, 4, HOUR - 2, 4, b"garbage".to_vec()).await;
+        revocation(&cluster, 3, HOUR + 1, 3, sealed(3, Kind::Statement)).await;
+        revocation(&cluster, 4, HOUR - 2, 4, b"garbage".to_vec()).await;
         cluster.announce(vec![1], sealed(2, Kind::Member)).await.unwrap();
-        cluster.announce(vec![2], sealed(2, Kind::Mark)).await.unwrap();
+        cluster.announce(vec![2], sealed(2, Kind::Revocation)).await.unwrap();
 
         let count = count_by_key(&cluster, HOUR * 3600).await.unwrap();
         let two = count.keys[&id(2)];
@@ -230,8 +230,8 @@ mod tests {
     #[tokio::test]
     async fn a_key_is_removable_when_nothing_needs_it() {
         let cluster = Cluster::new();
-        mark(&cluster, 1, HOUR, 2, sealed(9, Kind::Statement)).await;
-        mark(&cluster, 2, HOUR + 1, 3, sealed(9, Kind::Statement)).await;
+        revocation(&cluster, 1, HOUR, 2, sealed(9, Kind::Statement)).await;
+        revocation(&cluster, 2, HOUR + 1, 3, sealed(9, Kind::Statement)).await;
         cluster.forge_bare(ChannelId::new(6).unwrap(), sealed(4, Kind::Statement));
         cluster.announce(vec![1], sealed(5, Kind::Member)).await.unwrap();
         let ring = KeyRing::new([1; 32], [[9; 32]]).unwrap();
@@ -257,7 +257,7 @@ mod tests {
     async fn log_entries_are_counted_once_across_pages() {
         let cluster = Cluster::new();
         for _ in 0..(2 * PAGE_ENTRIES + 3) {
-            mark(&cluster, 0, HOUR + 1, 2, sealed(2, Kind::Statement)).await;
+            revocation(&cluster, 0, HOUR + 1, 2, sealed(2, Kind::Statement)).await;
         }
         let count = count_by_key(&cluster, 0).await.unwrap();
         assert_eq!(count.keys[&id(2)].log_entries, (2 * PAGE_ENTRIES + 3) as u64);

@@ -80,7 +80,7 @@ struct IdWarning {
     doubt: String,
 }
 
-/// The fields of `GET /v1/stats` that say how many revocations ("marks") the node has, and how many it can hold.
+/// The fields of `GET /v1/stats` that say how many revocations the node has, and how many it can hold.
 #[derive(Deserialize)]
 struct Capacity {
     marks: usize,
@@ -274,15 +274,18 @@ impl BulkRun<'_> {
             if self.args.exact {
                 query["exact"] = true.into();
             }
-            // Looks up the revocations ("marks") of the last ID that the previous run has revoked.
+            // Looks up the revocations of the last ID that the previous run has revoked.
             let response = admin.post("v1/marks/explain", &query)?;
             // Another cluster may not even know the issuer.
             let body: Value = match response.is_rejection() {
                 true => Value::Null,
                 false => response.check_status(&[])?.parse()?,
             };
-            let is_match = |mark: &Value| mark["kind"] == self.id_kind;
-            if !body["marks"].as_array().is_some_and(|marks| marks.iter().any(is_match)) {
+            let is_match = |revocation: &Value| revocation["kind"] == self.id_kind;
+            if !body["marks"]
+                .as_array()
+                .is_some_and(|revocations| revocations.iter().any(is_match))
+            {
                 io.note(
                     "this cluster does not have the revocations of the previous run, so the list starts from the \
                      beginning",

@@ -95,8 +95,8 @@ fn responses_may_lack_details() {
         "key": { "kid": null, "alg": "ES256", "in_current_set": false },
         "time": { "issued_at": null, "expires_at": NOW - 5, "now": NOW },
     });
-    let mark = json!({ "scope": "jti", "at": null, "by": null, "why": null, "not_before": null });
-    let revoked = json!({ "decision": "refused", "code": "revoked", "reason": "r", "revoked": mark });
+    let revocation = json!({ "scope": "jti", "at": null, "by": null, "why": null, "not_before": null });
+    let revoked = json!({ "decision": "refused", "code": "revoked", "reason": "r", "revoked": revocation });
     let stub = Stub::start(&[(PATH, 200, revoked.to_string())]);
     explain_at(&stub.url, "a.b.c").says(Exit::No, "rejected: revoked\n  revoked  jti\n");
 

@@ -86,7 +86,7 @@ impl TestNode {
         self.mesh.is_session_revoked(ISSUER, subject, "s1", 0)
     }
 
-    fn marks(&self) -> usize {
+    fn revocations(&self) -> usize {
         self.mesh.stats().marks
     }
 
@@ -121,13 +121,16 @@ fn a_file_is_revoked_after_one_question() {
         let ran = node.revoke(&[&list]).typed(answer).run();
         ran.says(Exit::No, "").notes("nothing was revoked");
     }
-    assert_eq!((node.requests(), node.marks()), (0, 0));
+    assert_eq!((node.requests(), node.revocations()), (0, 0));
 
     let ran = revoke.typed("yes\n").run();
     ran.says(Exit::Yes, &summary(3));
-    assert_eq!(node.marks(), 2_500);
-    let mark = node.mesh.marks(MarkQuery::default()).marks.remove(0);
-    assert_eq!((mark.kind, &*mark.why, &*mark.by), ("subject", "left", "jo"));
+    assert_eq!(node.revocations(), 2_500);
+    let revocation = node.mesh.marks(MarkQuery::default()).marks.remove(0);
+    assert_eq!(
+        (revocation.kind, &*revocation.why, &*revocation.by),
+        ("subject", "left", "jo")
+    );
     assert!(!Path::new(&format!("{list}.progress")).exists(), "the list is complete");
 }
 
@@ -169,7 +172,7 @@ fn an_interrupted_list_continues_where_it_stopped() {
     let revoke = || node.revoke(&[&list, "--yes"]).run();
 
     let ran = revoke();
-    assert_eq!((ran.exit, node.marks()), (Exit::Unknown, 1_000), "{ran:?}");
+    assert_eq!((ran.exit, node.revocations()), (Exit::Unknown, 1_000), "{ran:?}");
     assert!(ran.stdout.starts_with("revoked: 1,000 of 2,500 subjects\n"), "{ran:?}");
     ran.notes("run the same command again");
     let saved = std::fs::read_to_string(&progress).unwrap();
@@ -251,7 +254,7 @@ fn progress_of_another_cluster_does_not_count() {
     assert_eq!(staging.revoke(&[&list, "--yes"]).run().exit, Exit::Unknown);
     let production = TestNode::start(10_000, []);
     let ran = production.revoke(&[&list, "--yes"]).run();
-    assert_eq!((ran.exit, production.marks()), (Exit::Yes, 1_500), "{ran:?}");
+    assert_eq!((ran.exit, production.revocations()), (Exit::Yes, 1_500), "{ran:?}");
     ran.notes("starts from the beginning");
 }
 
@@ -261,7 +264,7 @@ fn outages_are_waited_for_with_patience() {
     let node = TestNode::start(10_000, [(1, 503, busy), (3, 502, ""), (4, 503, busy)]);
     let ran = node.revoke(&["-", "--yes"]).stdin(users(2_000)).run();
     assert_eq!(
-        (ran.exit, node.marks(), node.requests()),
+        (ran.exit, node.revocations(), node.requests()),
         (Exit::Yes, 2_000, 5),
         "{ran:?}"
     );
@@ -281,7 +284,7 @@ fn refused_lines_are_named_and_the_others_revoked() {
         r#"{"type":"https://authmesh.dev/problems/bad-value","title":"Bad Request","detail":"it is odd","at":1}"#;
     let node = TestNode::start(10, [(1, 400, rejection)]);
     let ran = node.revoke(&["-", "--yes"]).stdin("# ours\nalice\nbob\ncarol\n").run();
-    assert_eq!((ran.exit, node.marks()), (Exit::No, 2), "{ran:?}");
+    assert_eq!((ran.exit, node.revocations()), (Exit::No, 2), "{ran:?}");
     ran.prints("  failed   line 3: ").prints("it is odd");
     let ran = node
         .revoke(&["-", "--issuer", "https://elsewhere.test", "--yes"])
@@ -299,7 +302,7 @@ fn ids_that_look_like_mistakes_are_revoked_with_a_warning() {
     let node = TestNode::start(100, []);
     let list = "id\nCaseyJ@example.com\nnan\nNil\n123456789012345000\n#4712\nzo%C3%AB\n";
     let ran = node.revoke(&["-", "--yes"]).stdin(list).run();
-    assert_eq!((ran.exit, node.marks()), (Exit::Yes, 8), "{ran:?}");
+    assert_eq!((ran.exit, node.revocations()), (Exit::Yes, 8), "{ran:?}");
     ran.prints("warning  line 3: ");
 }
 
@@ -322,7 +325,7 @@ fn damaged_rows_are_reported_and_the_others_revoked() {
         let column = column.into_iter().flat_map(|column| ["--column", column]);
         let args: Vec<_> = ["-", "--yes"].into_iter().chain(column).collect();
         let ran = node.revoke(&args).stdin(list).run();
-        assert_eq!((ran.exit, node.marks()), (Exit::No, 2), "{ran:?}");
+        assert_eq!((ran.exit, node.revocations()), (Exit::No, 2), "{ran:?}");
         assert!(ran.stdout.starts_with("revoked: 2 of 6 subjects"), "{ran:?}");
         for line in lines {
             ran.prints(&format!("failed   line {line}: "));
@@ -358,7 +361,7 @@ fn nothing_is_revoked_without_room_or_from_an_invalid_file() {
         .revoke(&[&list, "--yes", "--progress", "/no/such/folder/file"])
         .run();
     unwritable.fails("Choose another file with --progress");
-    assert_eq!((node.requests(), node.marks()), (0, 0));
+    assert_eq!((node.requests(), node.revocations()), (0, 0));
 }
 
 /// The numbers of requests and of values sent grow linearly with the list.

@@ -10,7 +10,7 @@ use crate::cli::tests::{NOW, authmesh};
 const LIST: &str = "/v1/marks";
 const EXPLAIN: &str = "/v1/marks/explain";
 
-fn mark(n: u8) -> Value {
+fn revocation(n: u8) -> Value {
     let scope = format!("{n:02x}").repeat(16);
     json!({
         "id": scope, "kind": "subject", "scope": scope, "except": null, "not_before": NOW - 60,
@@ -18,19 +18,19 @@ fn mark(n: u8) -> Value {
     })
 }
 
-fn page(marks: &[Value], next: Option<u8>) -> String {
-    json!({ "marks": marks, "next": next.map(|n| format!("{n:02x}").repeat(16)) }).to_string()
+fn page(revocations: &[Value], next: Option<u8>) -> String {
+    json!({ "marks": revocations, "next": next.map(|n| format!("{n:02x}").repeat(16)) }).to_string()
 }
 
 #[test]
 fn revocations_are_listed_in_a_table() {
-    let mut spared = mark(2);
+    let mut spared = revocation(2);
     spared["except"] = "ab".repeat(16).into();
     spared["why"] = "".into();
-    let mut jti = mark(3);
+    let mut jti = revocation(3);
     jti["kind"] = "jti".into();
     jti["not_before"] = Value::Null;
-    let stub = Stub::start(&[(LIST, 200, page(&[mark(1), spared, jti], None))]);
+    let stub = Stub::start(&[(LIST, 200, page(&[revocation(1), spared, jti], None))]);
     let ran = stub.run(&["revocations", "list"]);
     ran.says(
         Exit::Yes,
@@ -50,7 +50,7 @@ jti       030303030303   -              any time       2026-11-22 13:30:40   12:
 
 #[test]
 fn pages_are_followed_but_never_in_a_loop() {
-    let first = page(&[mark(1), mark(2)], Some(2));
+    let first = page(&[revocation(1), revocation(2)], Some(2));
     let stub = Stub::start(&[(LIST, 200, first.clone())]);
     let ran = stub.run(&["revocations", "list", "--limit", "2"]);
     assert_eq!((ran.exit, ran.stdout.lines().count()), (Exit::Yes, 3), "{ran:?}");
@@ -84,7 +84,7 @@ fn exit_code_tells_whether_a_revocation_applies() {
         ),
         (&["--whole-issuer"], json!({ "whole_issuer": true })),
     ] {
-        let stub = Stub::start(&[(EXPLAIN, 200, json!({ "marks": [mark(1)] }).to_string())]);
+        let stub = Stub::start(&[(EXPLAIN, 200, json!({ "marks": [revocation(1)] }).to_string())]);
         let ran = stub.run(&[&["revocations", "explain"], args].concat());
         ran.exits(Exit::Yes).prints("lost?phone");
         assert_eq!(stub.only().body, body);
@@ -108,7 +108,7 @@ fn explained_tokens_are_not_repeated() {
             .at(&stub.url)
             .run()
     };
-    let stub = Stub::start(&[(EXPLAIN, 200, json!({ "marks": [mark(1)] }).to_string())]);
+    let stub = Stub::start(&[(EXPLAIN, 200, json!({ "marks": [revocation(1)] }).to_string())]);
     assert_eq!(explain(&stub, &token).exit, Exit::Yes);
     assert_eq!(stub.only().body, json!({ "token": token }));
     explain(&stub, " \n").fails("standard input contains no token");
@@ -142,7 +142,7 @@ fn failed_requests_give_exit_code_2() {
 
 #[test]
 fn marks_is_an_alias() {
-    let found = page(&[mark(1)], None);
+    let found = page(&[revocation(1)], None);
     let stub = Stub::start(&[(LIST, 200, found.clone()), (EXPLAIN, 200, found)]);
     for (args, exit) in [
         (&["list"][..], Exit::Yes),

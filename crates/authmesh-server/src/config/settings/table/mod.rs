@@ -26,7 +26,7 @@ use crate::config::engine::value_map::ValueMap;
 
 pub(crate) use issuers::PRESET;
 pub use issuers::{Issuer, IssuerHttp, IssuerKeys, IssuerLogout, IssuerSignOut, IssuerUpstream};
-pub use node::{Admin, Cache, CacheApi, Cluster, Gossip, Headers, Logout, Marks, Possession, Redis, Server};
+pub use node::{Admin, Cache, CacheApi, Cluster, Gossip, Headers, Logout, Possession, Redis, Revocations, Server};
 pub use rest::{Audit, Danger, Log, Route, Telemetry};
 pub use tokens::Tokens;
 

@@ -3,7 +3,7 @@
 //! In `settings!`, the doc comments are shown to users, and a field's default and accepted values follow the `=`. `Is`
 //! is a fixed default, and `Unset` means no default. Two numbers are a minimum and a maximum; for a `list`, of its
 //! length. `text` and `list` take a noun for error messages, and a function that checks a string. `allow_off` lets ""
-//! disable a listener. "Marks" is another name for revocations, and a *key generation* is the version of a JWKS.
+//! disable a listener. A *key generation* is the version of a JWKS.
 
 use std::net::SocketAddr;
 
@@ -269,7 +269,7 @@ settings! {
 settings! {
     /// Storage of revocations on disk. `[marks]` is an alias for this section, and AUTHMESH_MARKS_SNAPSHOT is an alias
     /// for its variable.
-    pub struct Marks in "revocations" {
+    pub struct Revocations in "revocations" {
         /// File in which this node stores a snapshot of all revocations, encrypted with the key ring. The node restores
         /// the snapshot when it starts, so revocations survive even if Redis was emptied while no node was running.
         /// Every node needs its own file. The file is written 1 s after a change, or within 30 s if there are very many

@@ -92,7 +92,7 @@ pub(super) fn endpoints() -> Vec<Endpoint<AdminState>> {
         POST "/v1/revocations/bulk" as revokeBulk, Role::Revoke, bulk::revoke, extra MAX_DEADLINE + PROVIDER_TIMEOUT, problems TARGET_PROBLEMS, problems REVOKE_PROBLEMS;
 
         /// Lists this node's revocations, paginated and in a stable order.
-        GET "/v1/marks" as marks, Read, list::list;
+        GET "/v1/marks" as revocations, Read, list::list;
 
         /// Lists the revocations that affect a target, including revocations of the target's whole issuer.
         POST "/v1/marks/explain" as explainMarks, Read, list::explain, problems TARGET_PROBLEMS;
@@ -163,7 +163,7 @@ const REVOKE_PROBLEMS: [ProblemKind; 8] = [
     CONFIRMATION,
     CLAIM_REVOCATIONS_OFF,
     UNKNOWN_KIND,
-    MARKS_FULL,
+    REVOCATIONS_FULL,
     BUSY,
     SHUTTING_DOWN,
     STORE,

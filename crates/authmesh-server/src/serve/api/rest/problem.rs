@@ -92,7 +92,7 @@ kinds! {
     UNKNOWN_KIND: "unknown-kind", SERVICE_UNAVAILABLE,
         "A member of the cluster runs a version that does not support this kind of revocation. Upgrade that member \
          first.";
-    MARKS_FULL: "marks-full", INSUFFICIENT_STORAGE,
+    REVOCATIONS_FULL: "marks-full", INSUFFICIENT_STORAGE,
         "The revocation table is full. Existing revocations are never evicted to make room for new ones.";
     BUSY: "busy", SERVICE_UNAVAILABLE,
         "The node is busy, and the request had no effect: too many revocations are waiting to be committed, or a \
@@ -190,7 +190,7 @@ impl From<RevokeError> for Problem {
             RevokeError::UnknownKey(_) => KEY_NOT_FOUND,
             RevokeError::Token(error) if error.fault() == Fault::Service => COULD_NOT_ASK,
             RevokeError::Token(_) => TOKEN_REFUSED,
-            RevokeError::Full { .. } => MARKS_FULL,
+            RevokeError::Full { .. } => REVOCATIONS_FULL,
             RevokeError::Busy => BUSY,
             RevokeError::AbsurdTime { .. } => ABSURD_TIME,
             RevokeError::ShutDown => SHUTTING_DOWN,

@@ -131,10 +131,10 @@ async fn invalid_deadlines_are_refused() {
     }
     let order = json!({ "subject": "alice", "wait_for": "majority" });
     assert_eq!(nodes.send(0, "POST", "/v1/revocations", order).await.0, 400);
-    let marks = nodes.send(0, "GET", "/v1/marks", Value::Null).await.1;
+    let revocations = nodes.send(0, "GET", "/v1/marks", Value::Null).await.1;
     assert!(
-        marks["marks"].as_array().unwrap().is_empty(),
-        "nothing was revoked: {marks}"
+        revocations["marks"].as_array().unwrap().is_empty(),
+        "nothing was revoked: {revocations}"
     );
 }
 

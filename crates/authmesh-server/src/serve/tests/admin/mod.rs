@@ -3,11 +3,11 @@
 mod access;
 mod bulk;
 mod cache;
-mod marks;
 mod members;
 mod misses;
 mod observations;
 mod openapi;
+mod revocations;
 mod routes;
 mod sign_outs;
 mod warm;

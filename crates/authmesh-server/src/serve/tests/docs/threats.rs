@@ -39,8 +39,8 @@ async fn the_admin_api_names_no_revoked_user() {
     assert_eq!(world.code(Some(&token), &[]).await, 200);
     let order = json!({ "subject": "alice-of-acme", "why": "laptop stolen" });
     assert_eq!(world.revoke(order).await.0, 200);
-    let (_, marks) = world.get("/v1/marks").await;
-    assert!(marks.to_string().contains("laptop stolen"), "{marks}");
+    let (_, revocations) = world.get("/v1/marks").await;
+    assert!(revocations.to_string().contains("laptop stolen"), "{revocations}");
     for path in ["marks", "misses", "stats", "history", "health", "members"] {
         let (status, answer) = world.get(&format!("/v1/{path}")).await;
         assert_eq!(status, 200, "{path}");

@@ -111,7 +111,7 @@ async fn a_follower_is_listed_while_its_stream_is_open() {
     result.expect("closed streams leave the list");
 }
 
-fn marks(messages: &[Value]) -> Vec<&Value> {
+fn revocations(messages: &[Value]) -> Vec<&Value> {
     let lists = messages.iter().filter_map(|message| message["marks"].as_array());
     lists.flatten().collect()
 }
@@ -162,8 +162,11 @@ async fn a_follower_can_test_whether_a_user_was_signed_out() {
             URL_SAFE_NO_PAD.encode(&mac.as_ref()[..16])
         })
         .into();
-    let marks: Vec<&str> = marks(&messages).iter().map(|mark| mark[0].as_str().unwrap()).collect();
-    assert_eq!(marks, [&names[0]]);
+    let revocations: Vec<&str> = revocations(&messages)
+        .iter()
+        .map(|revocation| revocation[0].as_str().unwrap())
+        .collect();
+    assert_eq!(revocations, [&names[0]]);
 }
 
 #[tokio::test]
@@ -176,7 +179,7 @@ async fn a_lease_comes_after_all_revocations_and_news_at_once() {
     }
     let mut stream = followed.follow().await;
     let first = stream.until_lease().await;
-    assert_eq!(marks(&first).len(), 1200);
+    assert_eq!(revocations(&first).len(), 1200);
     assert_eq!(first[0]["key"].as_str().unwrap().len(), 43);
     let issuer = "http\\:\\/\\/127\\.0\\.0\\.1\\:1";
     assert_eq!(first[0]["issuers"], json!([[issuer, [[5, "/cid"]]]]));
@@ -197,12 +200,12 @@ async fn a_lease_comes_after_all_revocations_and_news_at_once() {
         .unwrap();
     mesh.revoke(Session::new(ISSUER, "s2")).await.unwrap();
     let mut news = Vec::new();
-    while marks(&news).len() < 3 {
+    while revocations(&news).len() < 3 {
         news.extend(stream.until_lease().await);
     }
-    let conditions: Vec<String> = marks(&news)
+    let conditions: Vec<String> = revocations(&news)
         .iter()
-        .map(|mark| mark[3].as_str().unwrap_or("").chars().take(1).collect())
+        .map(|revocation| revocation[3].as_str().unwrap_or("").chars().take(1).collect())
         .collect();
     assert_eq!(conditions, ["+", "-", ""]);
     assert!(
@@ -241,7 +244,10 @@ async fn the_names_of_a_verified_token_are_those_of_the_stream() {
     assert_eq!(plain["key"], messages[0]["key"]);
     let matches = |response: &Value| {
         let names = response["names"].as_array().unwrap();
-        marks(&messages).iter().filter(|mark| names.contains(&mark[0])).count()
+        revocations(&messages)
+            .iter()
+            .filter(|revocation| names.contains(&revocation[0]))
+            .count()
     };
     assert_eq!((matches(&plain), matches(&with_claim)), (1, 2));
     let revoked = followed.verify(json!({ "token": token })).await;
@@ -330,7 +336,7 @@ async fn a_refused_request_of_a_follower_names_its_cause() {
             "{response}"
         );
     }
-    assert!(marks(&followed.follow().await.until_lease().await).is_empty());
+    assert!(revocations(&followed.follow().await.until_lease().await).is_empty());
 }
 
 #[tokio::test]
@@ -343,7 +349,7 @@ async fn a_sign_out_returns_its_revocations_and_names_the_follower() {
     let messages = followed.follow().await.until_lease().await;
     assert_eq!(
         (&response["marks"], &response["key"]),
-        (&json!(marks(&messages)), &messages[0]["key"])
+        (&json!(revocations(&messages)), &messages[0]["key"])
     );
     let listed = followed.world.mesh.marks(authmesh::MarkQuery::default()).marks;
     assert_eq!((&*listed[0].by, &*listed[0].why), ("follower orders-api", "left"));

@@ -61,8 +61,11 @@ pub(crate) async fn list(
         if query.kind.is_some() || query.after.is_some() {
             return Err(bad_query("`newest=true` cannot be combined with `kind` or `after`"));
         }
-        let marks = app.node.mesh.newest_marks(query.limit.unwrap_or(DEFAULT_LIMIT));
-        return Ok(Json(RevocationPage { marks, next: None }));
+        let revocations = app.node.mesh.newest_marks(query.limit.unwrap_or(DEFAULT_LIMIT));
+        return Ok(Json(RevocationPage {
+            marks: revocations,
+            next: None,
+        }));
     }
     let kind = query.kind.map(|kind| {
         ScopeKind::from_word(&kind)
@@ -89,6 +92,6 @@ pub(crate) async fn explain(
     JsonBody(body): JsonBody<ExplainRequest>,
 ) -> Result<Json<ExplainResponse>, Problem> {
     let parsed = body.parse_target(&app.node)?;
-    let marks = app.node.mesh.explain_marks(parsed.target).await?;
-    Ok(Json(ExplainResponse { marks }))
+    let revocations = app.node.mesh.explain_marks(parsed.target).await?;
+    Ok(Json(ExplainResponse { marks: revocations }))
 }

@@ -1,5 +1,5 @@
-//! Revocations ([`Mark`]), and their encoding. A revocation applies to a *scope*: a set of tokens such as those of one
-//! user or session, or the cache entries with one tag. A `ScopeId` is the keyed hash that identifies a scope.
+//! Revocations and their encoding. A revocation applies to a *scope*: a set of tokens such as those of one user or
+//! session, or the cache entries with one tag. A `ScopeId` is the keyed hash that identifies a scope.
 //!
 //! Wire version 2 encodes what version 1 cannot express: [`Condition::Only`], and revocations by an arbitrary claim.
 //! All other revocations use version 1, so that older nodes can read them.
@@ -45,7 +45,8 @@ impl Condition {
         }
     }
 
-    /// The variant's number and its scope (or zeros), as encoded in [`MarkKey::field`] and in a revocation's digest.
+    /// The variant's number and its scope (or zeros), as encoded in [`RevocationKey::field`] and in a revocation's
+    /// digest.
     #[must_use]
     pub fn parts(&self) -> (u8, [u8; 16]) {
         match self {
@@ -58,14 +59,14 @@ impl Condition {
 
 /// What a revocation applies to. Revocations with equal keys merge, and all others coexist.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Encode, Decode)]
-pub struct MarkKey {
+pub struct RevocationKey {
     /// The scope that is invalidated.
     pub scope: ScopeId,
     /// What else a token must meet.
     pub condition: Condition,
 }
 
-impl From<ScopeId> for MarkKey {
+impl From<ScopeId> for RevocationKey {
     /// The key of a revocation that invalidates a whole scope.
     fn from(scope: ScopeId) -> Self {
         Self {
@@ -75,7 +76,7 @@ impl From<ScopeId> for MarkKey {
     }
 }
 
-impl MarkKey {
+impl RevocationKey {
     /// The key as a field name of the revocation table in Redis: the scope, followed by [`Condition::parts`].
     #[must_use]
     pub fn field(&self) -> [u8; 33] {
@@ -87,7 +88,7 @@ impl MarkKey {
         field
     }
 
-    /// The inverse of [`MarkKey::field`]. `None`: the field is malformed.
+    /// The inverse of [`RevocationKey::field`]. `None`: the field is malformed.
     #[must_use]
     pub fn from_field(field: &[u8; 33]) -> Option<Self> {
         let (scope, rest) = field.split_first_chunk()?;
@@ -109,7 +110,7 @@ impl MarkKey {
 
 /// The location of a claim in the tokens of an issuer.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Encode, Decode)]
-pub struct ClaimPlace {
+pub struct ClaimLocation {
     /// The scope that contains all tokens of the issuer.
     pub issuer: ScopeId,
     /// The JSON pointer (RFC 6901) into the claims. At most [`MAX_POINTER_BYTES`].
@@ -121,7 +122,7 @@ pub struct ClaimPlace {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Extension {
     /// The claim that defines the revocation's scope, then the claim that defines its condition. Either may be absent.
-    pub claims: Vec<ClaimPlace>,
+    pub claims: Vec<ClaimLocation>,
     /// The kind of the scope in [`Condition::Only`]; `None` if the revocation has no such condition.
     pub condition: Option<ScopeKind>,
 }
@@ -129,7 +130,7 @@ pub struct Extension {
 impl Extension {
     /// The location of the claim that defines the revocation's scope; `None` unless it is a revocation by a claim.
     #[must_use]
-    pub fn of_scope(&self) -> Option<&ClaimPlace> {
+    pub fn of_scope(&self) -> Option<&ClaimLocation> {
         // If the condition is a claim, one of the entries in `claims` belongs to it.
         let condition_claims = usize::from(self.condition == Some(ScopeKind::Claim));
         self.claims.first().filter(|_| self.claims.len() > condition_claims)
@@ -139,9 +140,9 @@ impl Extension {
 /// A revocation, an invalidated cache tag, or the announcement of a new *generation* (version) of a JWKS. Until
 /// `expires`, everything in the scope that meets the condition and was issued up to `not_before` is invalid.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Mark {
+pub struct Revocation {
     /// Scope and condition.
-    pub key: MarkKey,
+    pub key: RevocationKey,
     /// The kind of the scope.
     pub kind: ScopeKind,
     /// The latest revoked `iat`, in whole seconds of the issuer's clock. A token issued in that second is revoked too.
@@ -167,13 +168,13 @@ pub struct Note {
     pub why: String,
 }
 
-/// Rounds an expiry up to a full hour, as [`Mark::expires`] requires.
+/// Rounds an expiry up to a full hour, as [`Revocation::expires`] requires.
 #[must_use]
 pub const fn to_full_hour(at: Unix) -> Unix {
     at.div_ceil(3600).saturating_mul(3600)
 }
 
-impl Mark {
+impl Revocation {
     /// The lowest wire version that can express this revocation: `VERSION` is 1, and `EXTENDED` is 2.
     #[must_use]
     pub const fn version(&self) -> u8 {
@@ -200,18 +201,18 @@ impl Mark {
         }
     }
 
-    /// Reads what [`Mark::pack`] wrote.
+    /// Reads what [`Revocation::pack`] wrote.
     ///
     /// # Errors
     /// If the bytes are malformed, or `version` is not the lowest one that can express the revocation.
     pub fn unpack(version: u8, bytes: &[u8]) -> Result<Self, WireError> {
-        let mark = match version {
+        let revocation = match version {
             VERSION => wire::decode(bytes)?,
             EXTENDED => wire::decode::<Version2<Self>>(bytes)?.0,
             other => return Err(WireError::Version(other)),
         };
-        match mark.version() == version {
-            true => Ok(mark),
+        match revocation.version() == version {
+            true => Ok(revocation),
             false => Err(WireError::Malformed),
         }
     }
@@ -224,7 +225,7 @@ impl Mark {
         let needs_version_2 = has_only_condition || claim_count > 0;
         let is_about_tokens = kinds.into_iter().flatten().all(ScopeKind::is_about_tokens);
         let has_one_issuer = extension.claims.windows(2).all(|pair| pair[0].issuer == pair[1].issuer);
-        let has_short_pointer = |claim: &ClaimPlace| claim.pointer.len() <= MAX_POINTER_BYTES;
+        let has_short_pointer = |claim: &ClaimLocation| claim.pointer.len() <= MAX_POINTER_BYTES;
         if extension.condition.is_some() != has_only_condition
             || extension.claims.len() != claim_count
             || (needs_version_2 && !is_about_tokens)
@@ -245,26 +246,26 @@ impl Mark {
 }
 
 /// The leading fields of both versions: `key`, `kind`, `not_before`, `expires` and `note`.
-type CommonFields = (MarkKey, ScopeKind, Unix, Unix, Note);
+type CommonFields = (RevocationKey, ScopeKind, Unix, Unix, Note);
 
 /// Encodes a revocation in version 1, which omits its extension.
-impl Encode for Mark {
+impl Encode for Revocation {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         (&self.key, self.kind, self.not_before, self.expires, &self.note).encode(encoder)
     }
 }
 
-impl<C> Decode<C> for Mark {
+impl<C> Decode<C> for Revocation {
     fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
         Self::from_parts(Decode::decode(decoder)?, Extension::default())
     }
 }
-bincode::impl_borrow_decode!(Mark);
+bincode::impl_borrow_decode!(Revocation);
 
 /// Encodes a revocation in version 2, which can express every revocation.
 pub(crate) struct Version2<M>(pub(crate) M);
 
-impl Encode for Version2<&Mark> {
+impl Encode for Version2<&Revocation> {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         self.0.encode(encoder)?;
         let extension = self.0.extension.as_deref();
@@ -273,10 +274,10 @@ impl Encode for Version2<&Mark> {
     }
 }
 
-impl<C> Decode<C> for Version2<Mark> {
+impl<C> Decode<C> for Version2<Revocation> {
     fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
         let (fields, condition, claims) = Decode::decode(decoder)?;
-        Mark::from_parts(fields, Extension { claims, condition }).map(Self)
+        Revocation::from_parts(fields, Extension { claims, condition }).map(Self)
     }
 }
-bincode::impl_borrow_decode!(Version2<Mark>);
+bincode::impl_borrow_decode!(Version2<Revocation>);

@@ -6,7 +6,7 @@ use std::vec;
 
 use super::*;
 use crate::crypto::claim_value;
-use crate::statement::{ClaimPlace, Extension};
+use crate::statement::{ClaimLocation, Extension};
 
 /// One value that a token may have: at most one of each kind but for claims, which are lists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,9 +64,9 @@ impl ModelRevocation {
         self.issuer == token.issuer && token.values.contains(&self.scope) && other && covered
     }
 
-    fn mark(&self, namer: &Namer) -> Mark {
+    fn revocation(&self, namer: &Namer) -> Revocation {
         let place = |value: Value| match value {
-            Value::Claim(pointer, _) => Some(ClaimPlace {
+            Value::Claim(pointer, _) => Some(ClaimLocation {
                 issuer: namer.scope(ScopeKind::Issuer, self.issuer, b""),
                 pointer: pointer.to_string(),
             }),
@@ -85,8 +85,8 @@ impl ModelRevocation {
             true => Condition::Only(value.scope(namer, self.issuer)),
             false => Condition::Except(value.scope(namer, self.issuer)),
         };
-        Mark {
-            key: MarkKey {
+        Revocation {
+            key: RevocationKey {
                 scope: self.scope.scope(namer, self.issuer),
                 condition: self.other.map_or(Condition::None, condition),
             },
@@ -140,13 +140,13 @@ prop_compose! {
 }
 
 /// Checks a token. Returns whether it is invalid, and the places of its claims that were read.
-fn is_void(marks: &Revocations, namer: &Namer, token: &Token) -> (bool, Option<Vec<String>>) {
+fn is_void(revocations: &RevocationTable, namer: &Namer, token: &Token) -> (bool, Option<Vec<String>>) {
     let named = token.values.iter().filter(|value| value.kind() != ScopeKind::Claim);
     let named: Vec<_> = named.map(|value| (value.kind(), value.bytes())).collect();
     let named = named.iter().map(|(kind, bytes)| (*kind, bytes.as_slice()));
     let scopes = TokenScopes::new(namer, token.issuer, token.iat, named);
     let read = Cell::new(None);
-    let voided = marks.check_claims(&scopes, |places| {
+    let voided = revocations.check_claims(&scopes, |places| {
         let before = read.replace(Some(places.iter().map(ToString::to_string).collect()));
         assert_eq!(before, None, "claims are read once");
         let claims = token.values.iter();
@@ -158,18 +158,18 @@ fn is_void(marks: &Revocations, namer: &Namer, token: &Token) -> (bool, Option<V
 
 proptest! {
     #[test]
-    fn a_token_is_void_exactly_if_a_living_mark_matches(
+    fn a_token_is_void_exactly_if_a_living_revocation_matches(
         revoked in prop::collection::vec(any_revocation(), 0..6),
         tokens in prop::collection::vec(any_token(), 1..12),
     ) {
         let namer = namer();
-        let mut marks = Revocations::new(100);
+        let mut revocations = RevocationTable::new(100);
         for revoked in &revoked {
-            marks.apply(NOW, revoked.mark(&namer), None, &namer);
+            revocations.apply(NOW, revoked.revocation(&namer), None, &namer);
         }
         for token in &tokens {
             let expected = revoked.iter().any(|revoked| revoked.matches(token));
-            let (void, read) = is_void(&marks, &namer, token);
+            let (void, read) = is_void(&revocations, &namer, token);
             prop_assert_eq!(void, expected, "{:?}", token);
             let needs = |revoked: &ModelRevocation| {
                 let scope = revoked.scope.kind() == ScopeKind::Claim;
@@ -180,20 +180,20 @@ proptest! {
         }
         // The table returns each revocation unchanged, and names its claims until the revocation is removed.
         for revoked in &revoked {
-            let mark = revoked.mark(&namer);
-            prop_assert!(marks.covers(&mark));
-            prop_assert!(marks.of_scope(mark.key.scope).any(|held| held.key == mark.key && held.extension == mark.extension));
+            let revocation = revoked.revocation(&namer);
+            prop_assert!(revocations.covers(&revocation));
+            prop_assert!(revocations.of_scope(revocation.key.scope).any(|held| held.key == revocation.key && held.extension == revocation.extension));
         }
         let later = Now { boot: NOW.boot.plus(MAX_LIFETIME + GRACE), wall: NOW.wall + 1_000_000 };
-        prop_assert_eq!(marks.extended_until().is_some(), revoked.iter().any(|revoked| revoked.mark(&namer).version() == 2));
-        marks.collect(later, &namer);
-        prop_assert_eq!(marks.extended_until(), None);
-        prop_assert!(marks.is_empty());
+        prop_assert_eq!(revocations.extended_until().is_some(), revoked.iter().any(|revoked| revoked.revocation(&namer).version() == 2));
+        revocations.collect(later, &namer);
+        prop_assert_eq!(revocations.extended_until(), None);
+        prop_assert!(revocations.is_empty());
         for issuer in ["one", "two"] {
-            prop_assert!(marks.claims_of(namer.scope(ScopeKind::Issuer, issuer, b"")).is_empty());
+            prop_assert!(revocations.claims_of(namer.scope(ScopeKind::Issuer, issuer, b"")).is_empty());
         }
         for token in &tokens {
-            prop_assert_eq!(is_void(&marks, &namer, token), (false, None));
+            prop_assert_eq!(is_void(&revocations, &namer, token), (false, None));
         }
     }
 }

@@ -53,7 +53,7 @@ async fn one_surviving_node_restores_every_revocation() {
     let (cluster, issuer, a, b) = two_nodes().await;
     let tokens = revoke_some(&a, &issuer).await;
     for token in &tokens {
-        eventually("b has the mark", || is_revoked(&b, token)).await;
+        eventually("b has the revocation", || is_revoked(&b, token)).await;
     }
     // The node that revoked is gone. The one that only heard of it lives.
     a.shutdown().await;

@@ -1,6 +1,6 @@
 //! Interns the extensions of revocations. Two forms of revocation need extra data, an [`Extension`]: one that matches a
 //! JWT claim, and one with a condition such as "only tokens of this client". The extension has the issuer and JSON
-//! pointer of each claim ([`ClaimPlace`]), and what the condition tests. Many revocations share each extension.
+//! pointer of each claim ([`ClaimLocation`]), and what the condition tests. Many revocations share each extension.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -9,7 +9,7 @@ use alloc::vec;
 
 use super::table::Slab;
 use crate::ident::ScopeId;
-use crate::statement::{ClaimPlace, Extension};
+use crate::statement::{ClaimLocation, Extension};
 
 #[derive(Debug, Default)]
 pub(super) struct Extensions {
@@ -67,7 +67,7 @@ impl Extensions {
         // Extensions sort by the issuer of their claims, so start at the lowest possible extension of this issuer.
         // The check for an empty map only avoids an allocation.
         let first = (!self.is_empty()).then(|| Extension {
-            claims: vec![ClaimPlace {
+            claims: vec![ClaimLocation {
                 issuer,
                 pointer: String::new(),
             }],

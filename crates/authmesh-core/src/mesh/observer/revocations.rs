@@ -1,11 +1,11 @@
-//! Compares the verdicts in L1 with this node's revocations (*marks*), for the consistency check. An entry's *stamps*
-//! are copies of the invalidation versions. A difference is only a *suspect* until a later check finds it again.
+//! Compares the verdicts in L1 with this node's revocations, for the consistency check. An entry's *stamps* are copies
+//! of the invalidation versions. A difference is only a *suspect* until a later check finds it again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use authmesh_proto::crypto::ScopeKind;
-use authmesh_proto::marks::Voided;
+use authmesh_proto::revocations::RevocationMatch;
 
 use super::report::{Checked, Explained, Inconsistency, LastingDifference};
 use crate::cluster::l1::Row as _;
@@ -16,7 +16,7 @@ use crate::verify::verifier::{VerdictEntry, VerifierState};
 pub(super) struct MissedRevocation {
     entry: Arc<VerdictEntry>,
     /// The revocation that covers the verdict.
-    revocation: Voided,
+    revocation: RevocationMatch,
 }
 
 /// Returns the verdicts of `sample` that L1 would serve despite a revocation. `checked` counts the comparisons.

@@ -1,7 +1,7 @@
-//! Lists the revocations (*marks*) of a node, and finds those of one subject, session or client.
+//! Lists the revocations of a node, and finds those of one subject, session or client.
 //!
 //! A revocation stores a keyed hash (its *scope*) instead of the revoked ID, so neither Redis nor this list reveals a
-//! subject. To find the revocations of a subject, search by its ID ([`Revoker::marks_against`]).
+//! subject. To find the revocations of a subject, search by its ID ([`Revoker::revocations_against`]).
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,8 +10,8 @@ use std::str::FromStr;
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::{ChannelId, ScopeId};
 use authmesh_proto::lifetimes::is_guarantee;
-use authmesh_proto::marks::TokenScopes;
-use authmesh_proto::statement::{Condition, Mark, MarkKey};
+use authmesh_proto::revocations::TokenScopes;
+use authmesh_proto::statement::{Condition, Revocation, RevocationKey};
 use authmesh_proto::time::Unix;
 use hex::FromHex as _;
 use serde::{Serialize, Serializer};
@@ -28,11 +28,11 @@ const MAX_SCANNED: usize = 16_384;
 /// The ID of a revocation: its scope in 32 hex digits. An exception ([`MarkInfo::except`]) adds `-` and 32 more digits.
 /// A second scope that tokens must also match ([`MarkInfo::only`]) adds `.` and 32 more digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct MarkId(pub(super) MarkKey);
+pub struct MarkId(pub(super) RevocationKey);
 
 impl MarkId {
-    pub(crate) const fn from_mark(mark: &Mark) -> Self {
-        Self(mark.key)
+    pub(crate) const fn from_revocation(revocation: &Revocation) -> Self {
+        Self(revocation.key)
     }
 }
 
@@ -62,7 +62,7 @@ impl FromStr for MarkId {
             (None, None) => (text, Condition::None),
         };
         let scope = scope_id(scope)?;
-        Ok(Self(MarkKey { scope, condition }))
+        Ok(Self(RevocationKey { scope, condition }))
     }
 }
 
@@ -142,29 +142,30 @@ pub struct MarkInfo {
     pub why: String,
 }
 
-impl From<Mark> for MarkInfo {
-    fn from(mark: Mark) -> Self {
+impl From<Revocation> for MarkInfo {
+    fn from(revocation: Revocation) -> Self {
         let to_hex = |scope: ScopeId| Some(hex::encode(scope.as_bytes()));
-        let (except, only) = match mark.key.condition {
+        let (except, only) = match revocation.key.condition {
             // This exception spares sessions and API keys in the database (see `revoked_by_claims`). It is internal.
             Condition::None | Condition::Except(TOKEN_RECORDS_SCOPE) => (None, None),
             Condition::Except(except) => (to_hex(except), None),
             Condition::Only(only) => (None, to_hex(only)),
         };
-        let only_kind = mark.extension.as_ref().and_then(|extension| extension.condition);
+        let only_kind = revocation.extension.as_ref().and_then(|extension| extension.condition);
         Self {
-            id: MarkId(mark.key),
-            kind: mark.kind.as_str(),
-            scope: hex::encode(mark.key.scope.as_bytes()),
+            id: MarkId(revocation.key),
+            kind: revocation.kind.as_str(),
+            scope: hex::encode(revocation.key.scope.as_bytes()),
             except,
             only,
             only_kind: only_kind.map(ScopeKind::as_str),
             // For the announcement of a JWKS (`KeySet`), `not_before` holds its version number, the *generation*.
-            not_before: (mark.kind.compares_time() || mark.kind == ScopeKind::KeySet).then_some(mark.not_before),
-            expires: mark.expires,
-            at: mark.note.at,
-            by: mark.note.by,
-            why: mark.note.why,
+            not_before: (revocation.kind.compares_time() || revocation.kind == ScopeKind::KeySet)
+                .then_some(revocation.not_before),
+            expires: revocation.expires,
+            at: revocation.note.at,
+            by: revocation.note.by,
+            why: revocation.note.why,
         }
     }
 }
@@ -174,11 +175,11 @@ impl From<Mark> for MarkInfo {
 pub(super) struct NewestCache {
     /// The cache key: the counter of changes to the revocation table, the table's size, and the requested limit.
     key: (u64, usize, usize),
-    marks: Vec<MarkInfo>,
+    revocations: Vec<MarkInfo>,
 }
 
 impl Revoker {
-    pub(crate) fn marks(&self, query: MarkQuery) -> MarkPage {
+    pub(crate) fn revocations(&self, query: MarkQuery) -> MarkPage {
         let limit = match query.limit {
             0 => 100,
             limit => limit.min(MAX_PAGE_SIZE),
@@ -191,10 +192,16 @@ impl Revoker {
         let page = self.node().revocations().page(after, limit, MAX_SCANNED, is_wanted);
         // Two kinds of internal entries are stored as revocations but revoke nothing. A *guarantee* records how long
         // the cluster keeps revocations. A *reminder* tells nodes to repeat a revocation later.
-        let is_shown =
-            |mark: &Mark| !is_guarantee(mark.kind, &mark.key.condition) && !self.reminders.has_scope(mark.key.scope);
+        let is_shown = |revocation: &Revocation| {
+            !is_guarantee(revocation.kind, &revocation.key.condition) && !self.reminders.has_scope(revocation.key.scope)
+        };
         MarkPage {
-            marks: page.marks.into_iter().filter(is_shown).map(MarkInfo::from).collect(),
+            marks: page
+                .revocations
+                .into_iter()
+                .filter(is_shown)
+                .map(MarkInfo::from)
+                .collect(),
             next: page.next.map(MarkId),
         }
     }
@@ -207,15 +214,15 @@ impl Revoker {
         let key = (counter, self.node().revocations().len(), limit);
         let cache = self.newest.lock();
         if cache.key == key {
-            return cache.marks.clone();
+            return cache.revocations.clone();
         }
         drop(cache);
-        let marks = self.find_newest(limit);
+        let revocations = self.find_newest(limit);
         *self.newest.lock() = NewestCache {
             key,
-            marks: marks.clone(),
+            revocations: revocations.clone(),
         };
-        marks
+        revocations
     }
 
     fn find_newest(&self, limit: usize) -> Vec<MarkInfo> {
@@ -237,12 +244,12 @@ impl Revoker {
         let matches = newest
             .into_iter()
             .rev()
-            .filter_map(|(_, key)| table.of_scope(key.scope).find(|mark| mark.key == key));
+            .filter_map(|(_, key)| table.of_scope(key.scope).find(|revocation| revocation.key == key));
         matches.map(MarkInfo::from).collect()
     }
 
     /// The revocations of the target (such as a subject), in any spelling (*form*) of its ID, and of its whole issuer.
-    pub(crate) async fn marks_against(&self, target: Target) -> Result<Vec<MarkInfo>, RevokeError> {
+    pub(crate) async fn revocations_against(&self, target: Target) -> Result<Vec<MarkInfo>, RevokeError> {
         let resolved = target.resolve_forms(self).await?;
         let node = self.node();
         // `only` is the second scope of a combined target, such as a subject at one client.
@@ -259,8 +266,8 @@ impl Revoker {
             .chain(issuers)
             .filter(|scope| seen_scopes.insert(*scope))
             .collect();
-        let marks = node.revocations();
-        let matches = scopes.into_iter().flat_map(|scope| marks.of_scope(scope));
+        let revocations = node.revocations();
+        let matches = scopes.into_iter().flat_map(|scope| revocations.of_scope(scope));
         Ok(matches.map(MarkInfo::from).collect())
     }
 
@@ -325,7 +332,7 @@ mod tests {
     fn a_name_reads_back_and_nothing_else_does() {
         let other = ScopeId([0xfe; 16]);
         for condition in [Condition::None, Condition::Except(other), Condition::Only(other)] {
-            let id = MarkId(MarkKey {
+            let id = MarkId(RevocationKey {
                 scope: ScopeId([0x0a; 16]),
                 condition,
             });

@@ -1,4 +1,4 @@
-//! Compact storage for revocations ([`Mark`]): 48 bytes each. A lookup that finds nothing reads one or two cache lines.
+//! Compact storage for revocations: 48 bytes each. A lookup that finds nothing reads one or two cache lines.
 //!
 //! A revocation's *key* is its *scope* (a keyed hash of what it revokes) and an optional *condition*, such as "except
 //! this session". Its *note* says who made it (`by`), why and when. An *element* is a stored revocation.
@@ -16,7 +16,7 @@ use core::cmp::Ordering;
 
 use crate::crypto::ScopeKind;
 use crate::ident::{CHANNELS, ChannelId, STRIPES, ScopeId};
-use crate::statement::{Condition, Extension, Mark, MarkKey, Note};
+use crate::statement::{Condition, Extension, Note, Revocation, RevocationKey};
 use crate::time::{Moment, Unix};
 
 use super::extensions::Extensions;
@@ -25,13 +25,13 @@ const SECS_PER_HOUR: u64 = 3600;
 const NANOS_PER_SEC: u64 = 1_000_000_000;
 const STRIPES_PER_BLOCK: usize = 8;
 
-/// A revocation whose times are cut to 32 bits, and whose larger parts are indexes into the [`MarkStore`].
+/// A revocation whose times are cut to 32 bits, and whose larger parts are indexes into the [`RevocationStore`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct PackedMark {
+pub(super) struct PackedRevocation {
     scope: ScopeId,
     /// Tokens issued up to this Unix time are revoked.
     not_before: u32,
-    /// 0: no condition; otherwise the index in [`MarkStore::conditions`], plus one.
+    /// 0: no condition; otherwise the index in [`RevocationStore::conditions`], plus one.
     condition: u32,
     /// When all covered tokens have expired, in hours since the Unix epoch.
     expiry_hour: u32,
@@ -46,11 +46,11 @@ pub(super) struct PackedMark {
 }
 
 // With its four-byte prefix, a revocation takes 48 bytes.
-const _: () = assert!(size_of::<PackedMark>() == 44);
+const _: () = assert!(size_of::<PackedRevocation>() == 44);
 
 /// The content of a revocation without its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct MarkValue {
+pub(super) struct RevocationValue {
     pub(super) kind: ScopeKind,
     pub(super) not_before: Unix,
     /// When all covered tokens have expired, by the wall clock.
@@ -69,7 +69,7 @@ pub(super) struct StoreIndex {
 }
 
 #[derive(Debug)]
-pub(super) struct MarkStore {
+pub(super) struct RevocationStore {
     blocks: Box<[Block]>,
     conditions: Slab<Condition>,
     notes: NoteInterner,
@@ -82,10 +82,10 @@ pub(super) struct MarkStore {
 struct Block {
     /// The [`sort_prefix`] of each element, in the same order.
     prefixes: Vec<u32>,
-    elements: Vec<PackedMark>,
+    elements: Vec<PackedRevocation>,
 }
 
-impl MarkStore {
+impl RevocationStore {
     pub(super) fn new() -> Self {
         let block_count = CHANNELS * STRIPES / STRIPES_PER_BLOCK;
         Self {
@@ -101,7 +101,7 @@ impl MarkStore {
         self.count
     }
 
-    pub(super) fn in_scope(&self, scope: ScopeId) -> impl Iterator<Item = (&PackedMark, Condition)> {
+    pub(super) fn in_scope(&self, scope: ScopeId) -> impl Iterator<Item = (&PackedRevocation, Condition)> {
         let Block { prefixes, elements } = &self.blocks[block_index(scope)];
         let prefix = sort_prefix(scope);
         let first = lower_bound(prefixes, prefix);
@@ -113,12 +113,12 @@ impl MarkStore {
             .map(|element| (element, self.condition(element)))
     }
 
-    pub(super) fn find(&self, key: &MarkKey) -> Option<StoreIndex> {
+    pub(super) fn find(&self, key: &RevocationKey) -> Option<StoreIndex> {
         self.seek(key).ok()
     }
 
     /// The location of an element, or `Err` with the location at which it would be inserted.
-    pub(super) fn seek(&self, key: &MarkKey) -> Result<StoreIndex, StoreIndex> {
+    pub(super) fn seek(&self, key: &RevocationKey) -> Result<StoreIndex, StoreIndex> {
         let index = block_index(key.scope);
         let block = &self.blocks[index];
         let target = (key.scope.slot().stripe, key.scope, key.condition);
@@ -135,12 +135,12 @@ impl MarkStore {
         Err(StoreIndex { block: index, at })
     }
 
-    pub(super) fn value(&self, location: StoreIndex) -> MarkValue {
+    pub(super) fn value(&self, location: StoreIndex) -> RevocationValue {
         self.unpack_value(&self.blocks[location.block].elements[location.at])
     }
 
-    pub(super) fn unpack_value(&self, element: &PackedMark) -> MarkValue {
-        MarkValue {
+    pub(super) fn unpack_value(&self, element: &PackedRevocation) -> RevocationValue {
+        RevocationValue {
             kind: element.kind,
             not_before: element.not_before(),
             expires: element.expires(),
@@ -150,11 +150,11 @@ impl MarkStore {
         }
     }
 
-    pub(super) fn extension(&self, element: &PackedMark) -> Option<&Arc<Extension>> {
+    pub(super) fn extension(&self, element: &PackedRevocation) -> Option<&Arc<Extension>> {
         self.extensions.get(extension_index(element.extension)?)
     }
 
-    pub(super) fn note(&self, element: &PackedMark) -> Note {
+    pub(super) fn note(&self, element: &PackedRevocation) -> Note {
         let (by, why) = self.notes.get(element.note_index);
         Note {
             at: element.made_at.into(),
@@ -163,13 +163,13 @@ impl MarkStore {
         }
     }
 
-    fn condition(&self, element: &PackedMark) -> Condition {
+    fn condition(&self, element: &PackedRevocation) -> Condition {
         let at = element.condition.checked_sub(1);
         at.and_then(|at| self.conditions.get(at)).copied().unwrap_or_default()
     }
 
-    /// Inserts a new revocation at the location that [`MarkStore::seek`] returned.
-    pub(super) fn insert(&mut self, location: StoreIndex, key: &MarkKey, value: &MarkValue) {
+    /// Inserts a new revocation at the location that [`RevocationStore::seek`] returned.
+    pub(super) fn insert(&mut self, location: StoreIndex, key: &RevocationKey, value: &RevocationValue) {
         let condition = match key.condition {
             Condition::None => 0,
             condition => self.conditions.insert(condition) + 1,
@@ -181,7 +181,7 @@ impl MarkStore {
         self.count += 1;
     }
 
-    pub(super) fn replace(&mut self, location: StoreIndex, value: &MarkValue) {
+    pub(super) fn replace(&mut self, location: StoreIndex, value: &RevocationValue) {
         let old = self.blocks[location.block].elements[location.at];
         // Acquires the new note and extension first, so that unchanged ones are not freed in between.
         let new = self.pack(old.scope, old.condition, value);
@@ -190,12 +190,12 @@ impl MarkStore {
         self.blocks[location.block].elements[location.at] = new;
     }
 
-    /// Interns the note and the extension. `condition` is the value for [`PackedMark::condition`].
-    fn pack(&mut self, scope: ScopeId, condition: u32, value: &MarkValue) -> PackedMark {
+    /// Interns the note and the extension. `condition` is the value for [`PackedRevocation::condition`].
+    fn pack(&mut self, scope: ScopeId, condition: u32, value: &RevocationValue) -> PackedRevocation {
         let extension = value.extension.as_ref();
         let extension = extension.map_or(0, |extension| self.extensions.acquire(extension) + 1);
         let [low, middle, high, _] = extension.to_le_bytes();
-        PackedMark {
+        PackedRevocation {
             scope,
             not_before: saturate(value.not_before),
             condition,
@@ -214,33 +214,36 @@ impl MarkStore {
     }
 
     /// All revocations of a channel, sorted by stripe and key.
-    pub(super) fn in_channel(&self, channel: ChannelId) -> impl Iterator<Item = (MarkKey, &PackedMark)> {
+    pub(super) fn in_channel(&self, channel: ChannelId) -> impl Iterator<Item = (RevocationKey, &PackedRevocation)> {
         let blocks = &self.blocks[block_range(channel)];
-        let marks = blocks.iter().flat_map(|block| &block.elements);
-        marks.map(|element| (self.key(element), element))
+        let revocations = blocks.iter().flat_map(|block| &block.elements);
+        revocations.map(|element| (self.key(element), element))
     }
 
     /// All revocations after a key, sorted by stripe and key.
-    pub(super) fn iter_after(&self, after: Option<MarkKey>) -> impl Iterator<Item = (MarkKey, &PackedMark)> {
+    pub(super) fn iter_after(
+        &self,
+        after: Option<RevocationKey>,
+    ) -> impl Iterator<Item = (RevocationKey, &PackedRevocation)> {
         let (block, skipped) = after.map_or((0, 0), |key| match self.seek(&key) {
             Ok(location) => (location.block, location.at + 1),
             Err(location) => (location.block, location.at),
         });
         let blocks = &self.blocks[block..];
-        let marks = blocks.iter().flat_map(|block| &block.elements).skip(skipped);
-        marks.map(|element| (self.key(element), element))
+        let revocations = blocks.iter().flat_map(|block| &block.elements).skip(skipped);
+        revocations.map(|element| (self.key(element), element))
     }
 
-    fn key(&self, element: &PackedMark) -> MarkKey {
-        MarkKey {
+    fn key(&self, element: &PackedRevocation) -> RevocationKey {
+        RevocationKey {
             scope: element.scope,
             condition: self.condition(element),
         }
     }
 
-    pub(super) fn mark(&self, key: MarkKey, element: &PackedMark) -> Mark {
+    pub(super) fn revocation(&self, key: RevocationKey, element: &PackedRevocation) -> Revocation {
         let value = self.unpack_value(element);
-        Mark {
+        Revocation {
             key,
             kind: value.kind,
             not_before: value.not_before,
@@ -250,13 +253,17 @@ impl MarkStore {
         }
     }
 
-    pub(super) fn remove_if(&mut self, channel: ChannelId, mut is_expired: impl FnMut(&MarkKey, &PackedMark) -> bool) {
+    pub(super) fn remove_if(
+        &mut self,
+        channel: ChannelId,
+        mut is_expired: impl FnMut(&RevocationKey, &PackedRevocation) -> bool,
+    ) {
         for block in &mut self.blocks[block_range(channel)] {
             let old_len = block.elements.len();
             block.elements.retain(|element| {
                 let at = element.condition.checked_sub(1);
                 let condition = at.and_then(|at| self.conditions.get(at)).copied();
-                let key = MarkKey {
+                let key = RevocationKey {
                     scope: element.scope,
                     condition: condition.unwrap_or_default(),
                 };
@@ -289,7 +296,7 @@ fn insert_compactly<T>(items: &mut Vec<T>, at: usize, item: T) {
     items.insert(at, item);
 }
 
-impl PackedMark {
+impl PackedRevocation {
     pub(super) const fn not_before(&self) -> Unix {
         self.not_before as u64
     }

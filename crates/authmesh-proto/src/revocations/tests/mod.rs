@@ -27,9 +27,9 @@ fn after(boot: u64, wall: u64) -> Now {
     }
 }
 
-fn subject(namer: &Namer, not_before: Unix, except: Option<ScopeId>) -> Mark {
-    Mark {
-        key: MarkKey {
+fn subject(namer: &Namer, not_before: Unix, except: Option<ScopeId>) -> Revocation {
+    Revocation {
+        key: RevocationKey {
             scope: namer.scope(ScopeKind::Subject, "iss", b"alice"),
             condition: except.map_or(Condition::None, Condition::Except),
         },
@@ -56,13 +56,13 @@ fn token(namer: &Namer, iat: Option<Unix>, session: &str) -> TokenScopes {
 #[test]
 fn a_token_issued_in_the_same_second_is_void() {
     let namer = namer();
-    let mut marks = Revocations::new(10);
-    assert!(marks.apply(NOW, subject(&namer, 100, None), None, &namer));
-    assert!(marks.check(&token(&namer, Some(99), "s")).is_some());
-    assert!(marks.check(&token(&namer, Some(100), "s")).is_some());
-    assert!(marks.check(&token(&namer, Some(101), "s")).is_none());
+    let mut revocations = RevocationTable::new(10);
+    assert!(revocations.apply(NOW, subject(&namer, 100, None), None, &namer));
+    assert!(revocations.check(&token(&namer, Some(99), "s")).is_some());
+    assert!(revocations.check(&token(&namer, Some(100), "s")).is_some());
+    assert!(revocations.check(&token(&namer, Some(101), "s")).is_none());
     assert!(
-        marks.check(&token(&namer, None, "s")).is_some(),
+        revocations.check(&token(&namer, None, "s")).is_some(),
         "a token without iat cannot prove that it is newer"
     );
 }
@@ -70,75 +70,78 @@ fn a_token_issued_in_the_same_second_is_void() {
 #[test]
 fn a_revocation_from_a_clock_that_is_ahead_is_dated_by_its_first_arrival() {
     let namer = namer();
-    let mut marks = Revocations::new(10);
+    let mut revocations = RevocationTable::new(10);
     let not_before = NOW.wall + 10 * 86_400;
-    let ahead = Mark {
+    let ahead = Revocation {
         expires: lifetimes::expires(not_before, 24),
         ..subject(&namer, not_before, None)
     };
     for secs in [0, 1000] {
-        marks.apply(after(secs, secs), ahead.clone(), None, &namer);
-        assert_eq!(marks.revoked_for_less(168), NOW.wall + MAX_CLOCK_AHEAD);
+        revocations.apply(after(secs, secs), ahead.clone(), None, &namer);
+        assert_eq!(revocations.revoked_for_less(168), NOW.wall + MAX_CLOCK_AHEAD);
     }
     // A later revocation counts, although the table already covers it.
     let later = subject(&namer, NOW.wall + 2000, None);
-    assert!(!marks.apply(after(2000, 2000), later, None, &namer));
-    assert_eq!(marks.revoked_for_less(168), NOW.wall + 2000);
+    assert!(!revocations.apply(after(2000, 2000), later, None, &namer));
+    assert_eq!(revocations.revoked_for_less(168), NOW.wall + 2000);
 }
 
 #[test]
-fn an_exception_spares_a_session_only_from_its_own_mark() {
+fn an_exception_spares_a_session_only_from_its_own_revocation() {
     // One revocation covers all but session s1 up to 100, and the other covers all up to 90.
     let namer = namer();
     let s1 = namer.scope(ScopeKind::Session, "iss", b"s1");
-    let mut marks = Revocations::new(10);
-    marks.apply(NOW, subject(&namer, 100, Some(s1)), None, &namer);
-    marks.apply(NOW, subject(&namer, 90, None), None, &namer);
+    let mut revocations = RevocationTable::new(10);
+    revocations.apply(NOW, subject(&namer, 100, Some(s1)), None, &namer);
+    revocations.apply(NOW, subject(&namer, 90, None), None, &namer);
     assert!(
-        marks.check(&token(&namer, Some(80), "s1")).is_some(),
-        "the mark without exception voids it"
+        revocations.check(&token(&namer, Some(80), "s1")).is_some(),
+        "the revocation without exception voids it"
     );
-    assert!(marks.check(&token(&namer, Some(95), "s1")).is_none(), "spared");
-    assert!(marks.check(&token(&namer, Some(95), "s2")).is_some(), "not spared");
+    assert!(revocations.check(&token(&namer, Some(95), "s1")).is_none(), "spared");
+    assert!(
+        revocations.check(&token(&namer, Some(95), "s2")).is_some(),
+        "not spared"
+    );
 }
 
 /// Otherwise one issuer could log out the users of another.
 #[test]
 fn a_revoked_subject_is_not_revoked_at_other_issuers() {
     let namer = namer();
-    let mut marks = Revocations::new(10);
-    marks.apply(NOW, subject(&namer, 100, None), None, &namer);
+    let mut revocations = RevocationTable::new(10);
+    revocations.apply(NOW, subject(&namer, 100, None), None, &namer);
     let other = TokenScopes::new(&namer, "other", Some(1), [(ScopeKind::Subject, b"alice".as_slice())]);
-    assert!(marks.check(&other).is_none());
+    assert!(revocations.check(&other).is_none());
 }
 
 /// A clock that jumps ahead must not remove revocations that are still needed.
 #[test]
-fn a_mark_is_removed_only_when_both_clocks_agree() {
+fn a_revocation_is_removed_only_when_both_clocks_agree() {
     let namer = namer();
-    let mut marks = Revocations::new(10);
-    marks.apply(NOW, subject(&namer, 100, None), None, &namer);
+    let mut revocations = RevocationTable::new(10);
+    revocations.apply(NOW, subject(&namer, 100, None), None, &namer);
     let kept = 8_000 + GRACE.as_secs();
     let jumped = after(0, 1_000_000);
-    assert_eq!(marks.collect(jumped, &namer), 0, "only the wall clock ran");
+    assert_eq!(revocations.collect(jumped, &namer), 0, "only the wall clock ran");
     let slow = after(kept, 0);
-    assert_eq!(marks.collect(slow, &namer), 0, "only the boot clock ran");
+    assert_eq!(revocations.collect(slow, &namer), 0, "only the boot clock ran");
     let both = after(kept, 8_000 + 3_600);
-    assert_eq!(marks.collect(both, &namer), 1);
-    assert!(ChannelId::all().all(|c| marks.root(c) == Digest::EMPTY));
+    assert_eq!(revocations.collect(both, &namer), 1);
+    assert!(ChannelId::all().all(|c| revocations.root(c) == Digest::EMPTY));
 }
 
 #[test]
-fn an_expired_mark_is_not_missing_anywhere() {
+fn an_expired_revocation_is_not_missing_anywhere() {
     let namer = namer();
-    let mut marks = Revocations::new(10);
-    let mark = subject(&namer, 100, None);
-    marks.apply(NOW, mark.clone(), None, &namer);
-    assert!(marks.covers(&mark) && !marks.covers(&subject(&namer, 101, None)));
-    let channel = mark.key.scope.slot().channel;
+    let mut revocations = RevocationTable::new(10);
+    let revocation = subject(&namer, 100, None);
+    revocations.apply(NOW, revocation.clone(), None, &namer);
+    assert!(revocations.covers(&revocation) && !revocations.covers(&subject(&namer, 101, None)));
+    let channel = revocation.key.scope.slot().channel;
     let lacking = |boot, wall| {
         let now = after(boot, wall);
-        marks.lacking_in(channel, &[], Buckets::NONE, now, 0).len()
+        revocations.lacking_in(channel, &[], Buckets::NONE, now, 0).len()
     };
     assert_eq!(lacking(0, 0), 1);
     assert_eq!(
@@ -150,27 +153,31 @@ fn an_expired_mark_is_not_missing_anywhere() {
 }
 
 #[test]
-fn a_wall_clock_that_is_ahead_does_not_shorten_a_marks_life() {
+fn a_wall_clock_that_is_ahead_does_not_shorten_a_revocations_life() {
     let namer = namer();
-    let mut marks = Revocations::new(10);
+    let mut revocations = RevocationTable::new(10);
     let ahead = after(0, 1_000_000);
-    marks.apply(ahead, subject(&namer, 100, None), None, &namer);
+    revocations.apply(ahead, subject(&namer, 100, None), None, &namer);
     let soon = after(GRACE.as_secs() + 1, 1_000_000 + 3_601);
-    assert_eq!(marks.collect(soon, &namer), 0, "the origin gave it 8,000 s");
+    assert_eq!(revocations.collect(soon, &namer), 0, "the origin gave it 8,000 s");
 }
 
 #[test]
 fn the_cap_binds_the_origin_and_not_other_nodes() {
     let namer = namer();
-    let mut marks = Revocations::new(1);
+    let mut revocations = RevocationTable::new(1);
     let first = subject(&namer, 100, None);
     let second = subject(&namer, 100, Some(ScopeId([3; 16])));
-    assert_eq!(marks.admit(&first.key), Ok(()));
-    marks.apply(NOW, first.clone(), None, &namer);
-    assert_eq!(marks.admit(&second.key), Err(Full { cap: 1 }));
-    assert_eq!(marks.admit(&first.key), Ok(()), "a mark that merges needs no space");
-    marks.apply(NOW, second, None, &namer);
-    assert_eq!(marks.len(), 2);
+    assert_eq!(revocations.admit(&first.key), Ok(()));
+    revocations.apply(NOW, first.clone(), None, &namer);
+    assert_eq!(revocations.admit(&second.key), Err(Full { cap: 1 }));
+    assert_eq!(
+        revocations.admit(&first.key),
+        Ok(()),
+        "a revocation that merges needs no space"
+    );
+    revocations.apply(NOW, second, None, &namer);
+    assert_eq!(revocations.len(), 2);
 }
 
 /// A record may be in another channel than its tags, so each tag has a position of its own.
@@ -187,7 +194,7 @@ fn only_records_newer_than_the_tags_last_statement_count() {
             },
         ))
     };
-    let mark = Mark {
+    let revocation = Revocation {
         key: tag.into(),
         kind: ScopeKind::Tag,
         not_before: 0,
@@ -195,38 +202,38 @@ fn only_records_newer_than_the_tags_last_statement_count() {
         note: Note::default(),
         extension: None,
     };
-    let mut marks = Revocations::new(10);
-    assert!(marks.tag_allows(tag, at(1, 1)));
+    let mut revocations = RevocationTable::new(10);
+    assert!(revocations.tag_allows(tag, at(1, 1)));
     assert!(
-        !marks.tag_allows(tag, None),
+        !revocations.tag_allows(tag, None),
         "a filler without a position proves nothing"
     );
-    marks.apply(NOW, mark.clone(), at(5, 1), &namer);
-    assert!(!marks.tag_allows(tag, at(4, 1)));
-    assert!(marks.tag_allows(tag, at(5, 1)));
+    revocations.apply(NOW, revocation.clone(), at(5, 1), &namer);
+    assert!(!revocations.tag_allows(tag, at(4, 1)));
+    assert!(revocations.tag_allows(tag, at(5, 1)));
     assert!(
-        !marks.tag_allows(tag, at(9, 2)),
+        !revocations.tag_allows(tag, at(9, 2)),
         "a position of another epoch proves nothing"
     );
-    marks.apply(NOW, mark.clone(), at(3, 1), &namer);
+    revocations.apply(NOW, revocation.clone(), at(3, 1), &namer);
     assert!(
-        !marks.tag_allows(tag, at(4, 1)),
+        !revocations.tag_allows(tag, at(4, 1)),
         "a log that lost writes withdraws no statement"
     );
     assert!(
-        marks.apply(NOW, mark, None, &namer),
+        revocations.apply(NOW, revocation, None, &namer),
         "a repeated statement about a tag counts as a change"
     );
     assert!(
-        !marks.tag_allows(tag, at(9, 1)),
+        !revocations.tag_allows(tag, at(9, 1)),
         "a statement without a position voids all records"
     );
 }
 
-fn any_mark() -> impl Strategy<Value = Mark> {
+fn any_revocation() -> impl Strategy<Value = Revocation> {
     (0u8..4, prop::option::of(0u8..3), 0u64..5, 1u64..4, 0u8..3).prop_map(|(scope, except, not_before, hours, who)| {
-        Mark {
-            key: MarkKey {
+        Revocation {
+            key: RevocationKey {
                 scope: ScopeId([scope; 16]),
                 condition: except.map_or(Condition::None, |e| Condition::Except(ScopeId([e | 0x80; 16]))),
             },
@@ -243,11 +250,11 @@ fn any_mark() -> impl Strategy<Value = Mark> {
     })
 }
 
-fn table(marks: &[Mark]) -> (Vec<Mark>, Vec<Digest>) {
+fn table(revocations: &[Revocation]) -> (Vec<Revocation>, Vec<Digest>) {
     let namer = namer();
-    let mut held = Revocations::new(1000);
-    for mark in marks {
-        held.apply(NOW, mark.clone(), None, &namer);
+    let mut held = RevocationTable::new(1000);
+    for revocation in revocations {
+        held.apply(NOW, revocation.clone(), None, &namer);
     }
     (
         ChannelId::all()
@@ -259,37 +266,37 @@ fn table(marks: &[Mark]) -> (Vec<Mark>, Vec<Digest>) {
 
 proptest! {
     #[test]
-    fn marks_merge_in_any_order_and_any_number(
-        marks in prop::collection::vec(any_mark(), 0..12),
+    fn revocations_merge_in_any_order_and_any_number(
+        revocations in prop::collection::vec(any_revocation(), 0..12),
         order in any::<u64>(),
     ) {
-        let mut shuffled = marks.clone();
-        shuffled.extend(marks.iter().cloned());
+        let mut shuffled = revocations.clone();
+        shuffled.extend(revocations.iter().cloned());
         let mut seed = order;
         for at in (1..shuffled.len()).rev() {
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             shuffled.swap(at, (seed >> 33) as usize % (at + 1));
         }
-        prop_assert_eq!(table(&marks), table(&shuffled));
+        prop_assert_eq!(table(&revocations), table(&shuffled));
     }
 
     #[test]
-    fn exchanging_missing_marks_makes_two_tables_equal(
-        ours in prop::collection::vec(any_mark(), 0..8),
-        theirs in prop::collection::vec(any_mark(), 0..8),
+    fn exchanging_missing_revocations_makes_two_tables_equal(
+        ours in prop::collection::vec(any_revocation(), 0..8),
+        theirs in prop::collection::vec(any_revocation(), 0..8),
     ) {
         let namer = namer();
-        let mut a = Revocations::new(1000);
-        let mut b = Revocations::new(1000);
+        let mut a = RevocationTable::new(1000);
+        let mut b = RevocationTable::new(1000);
         ours.iter().for_each(|m| { a.apply(NOW, m.clone(), None, &namer); });
         theirs.iter().for_each(|m| { b.apply(NOW, m.clone(), None, &namer); });
         for channel in ChannelId::all() {
             let of_b: Vec<_> = b.of_channel(channel).collect();
-            for mark in a.lacking_in(channel, &of_b, Buckets::NONE, NOW, 0) {
-                b.apply(NOW, mark, None, &namer);
+            for revocation in a.lacking_in(channel, &of_b, Buckets::NONE, NOW, 0) {
+                b.apply(NOW, revocation, None, &namer);
             }
-            for mark in of_b {
-                a.apply(NOW, mark, None, &namer);
+            for revocation in of_b {
+                a.apply(NOW, revocation, None, &namer);
             }
             prop_assert_eq!(a.root(channel), b.root(channel));
         }
@@ -297,14 +304,14 @@ proptest! {
 }
 
 /// Keys in few stripes, so that equal and similar scopes meet.
-fn crowded_key() -> impl Strategy<Value = MarkKey> {
+fn crowded_key() -> impl Strategy<Value = RevocationKey> {
     (0u8..2, any::<u8>(), prop::option::of(0u8..3)).prop_map(|(stripe, inside, except)| {
         let mut scope = [0; 16];
         scope[0] = inside >> 6;
         scope[1] = stripe << 2;
         scope[2] = inside;
         scope[15] = inside & 1;
-        MarkKey {
+        RevocationKey {
             scope: ScopeId(scope),
             condition: except.map_or(Condition::None, |except| Condition::Except(ScopeId([except; 16]))),
         }
@@ -317,10 +324,10 @@ proptest! {
         changes in prop::collection::vec((crowded_key(), 0u64..9, 0u64..4, 0u8..3), 1..200),
         gone in 0u64..4,
     ) {
-        let mut table = MarkStore::new();
+        let mut table = RevocationStore::new();
         let mut plain = BTreeMap::new();
         for (key, not_before, hours, who) in changes {
-            let value = MarkValue {
+            let value = RevocationValue {
                 kind: ScopeKind::Session,
                 not_before,
                 expires: hours * 3600,
@@ -340,7 +347,7 @@ proptest! {
         for pass in 0..2 {
             prop_assert_eq!(table.len(), plain.len());
             let held: BTreeMap<_, _> = ChannelId::all()
-                .flat_map(|channel| table.in_channel(channel).map(|(key, mark)| (key, table.unpack_value(mark))).collect::<Vec<_>>())
+                .flat_map(|channel| table.in_channel(channel).map(|(key, revocation)| (key, table.unpack_value(revocation))).collect::<Vec<_>>())
                 .collect();
             prop_assert_eq!(&held, &plain);
             for key in plain.keys() {
@@ -349,24 +356,24 @@ proptest! {
                 prop_assert_eq!(in_scope, expected);
             }
             if pass == 0 {
-                plain.retain(|_, value: &mut MarkValue| value.expires != gone * 3600);
-                ChannelId::all().for_each(|channel| table.remove_if(channel, |_, mark| mark.expires() == gone * 3600));
+                plain.retain(|_, value: &mut RevocationValue| value.expires != gone * 3600);
+                ChannelId::all().for_each(|channel| table.remove_if(channel, |_, revocation| revocation.expires() == gone * 3600));
             }
         }
     }
 }
 
 /// Two hundred revocations of two kinds, over many channels.
-fn many(namer: &Namer) -> Revocations {
-    let mut marks = Revocations::new(1000);
+fn many(namer: &Namer) -> RevocationTable {
+    let mut revocations = RevocationTable::new(1000);
     for n in 0..200_u32 {
         let kind = if n % 2 == 0 {
             ScopeKind::Subject
         } else {
             ScopeKind::Session
         };
-        let mark = Mark {
-            key: MarkKey {
+        let revocation = Revocation {
+            key: RevocationKey {
                 scope: namer.scope(kind, "iss", &n.to_be_bytes()),
                 condition: match n % 3 {
                     0 => Condition::Except(ScopeId([7; 16])),
@@ -376,23 +383,25 @@ fn many(namer: &Namer) -> Revocations {
             kind,
             ..subject(namer, 100, None)
         };
-        marks.apply(NOW, mark, None, namer);
+        revocations.apply(NOW, revocation, None, namer);
     }
-    marks
+    revocations
 }
 
 #[test]
-fn pages_of_any_size_give_every_mark_once() {
+fn pages_of_any_size_give_every_revocation_once() {
     let namer = namer();
-    let marks = many(&namer);
-    let all: Vec<Mark> = ChannelId::all().flat_map(|channel| marks.of_channel(channel)).collect();
+    let revocations = many(&namer);
+    let all: Vec<Revocation> = ChannelId::all()
+        .flat_map(|channel| revocations.of_channel(channel))
+        .collect();
     assert_eq!(all.len(), 200);
     for (limit, look_at) in [(1, 1), (7, 100), (100, 3), (200, 200), (1000, 1000)] {
         let (mut seen, mut after, mut pages) = (Vec::new(), None, 0);
         loop {
-            let page = marks.page(after, limit, look_at, |_| true);
-            assert!(page.marks.len() <= limit.min(look_at));
-            seen.extend(page.marks);
+            let page = revocations.page(after, limit, look_at, |_| true);
+            assert!(page.revocations.len() <= limit.min(look_at));
+            seen.extend(page.revocations);
             pages += 1;
             assert!(pages <= 201, "the pages do not end");
             match page.next {
@@ -402,60 +411,66 @@ fn pages_of_any_size_give_every_mark_once() {
         }
         assert_eq!(seen, all, "{limit} {look_at}");
     }
-    let sessions = marks.page(None, 1000, 1000, |kind| kind == ScopeKind::Session);
-    assert_eq!((sessions.marks.len(), sessions.next), (100, None));
+    let sessions = revocations.page(None, 1000, 1000, |kind| kind == ScopeKind::Session);
+    assert_eq!((sessions.revocations.len(), sessions.next), (100, None));
     // The revocation that a cursor names may be gone.
     let mut gone = all[10].key;
     gone.condition = Condition::Except(ScopeId([8; 16]));
-    assert_eq!(marks.page(Some(gone), 1000, 1000, |_| true).marks, all[11..]);
     assert_eq!(
-        marks.page(Some(all[199].key), 10, 10, |_| true),
+        revocations.page(Some(gone), 1000, 1000, |_| true).revocations,
+        all[11..]
+    );
+    assert_eq!(
+        revocations.page(Some(all[199].key), 10, 10, |_| true),
         Page::default(),
-        "nothing follows the last mark"
+        "nothing follows the last revocation"
     );
 }
 
 #[test]
-fn a_scope_has_marks_with_and_without_an_exception() {
+fn a_scope_has_revocations_with_and_without_an_exception() {
     let namer = namer();
-    let mut marks = many(&namer);
+    let mut revocations = many(&namer);
     let (plain, spared) = (subject(&namer, 90, None), subject(&namer, 100, Some(ScopeId([9; 16]))));
-    marks.apply(NOW, plain.clone(), None, &namer);
-    marks.apply(NOW, spared.clone(), None, &namer);
-    assert_eq!(marks.of_scope(plain.key.scope).collect::<Vec<_>>(), [plain, spared]);
-    assert_eq!(marks.of_scope(ScopeId([3; 16])).count(), 0);
+    revocations.apply(NOW, plain.clone(), None, &namer);
+    revocations.apply(NOW, spared.clone(), None, &namer);
+    assert_eq!(
+        revocations.of_scope(plain.key.scope).collect::<Vec<_>>(),
+        [plain, spared]
+    );
+    assert_eq!(revocations.of_scope(ScopeId([3; 16])).count(), 0);
 }
 
 #[test]
-fn several_marks_are_admitted_together_or_not_at_all() {
+fn several_revocations_are_admitted_together_or_not_at_all() {
     let namer = namer();
-    let key = |n: u8| MarkKey::from(namer.scope(ScopeKind::Subject, "iss", &[n]));
-    let mark = |n: u8| Mark {
+    let key = |n: u8| RevocationKey::from(namer.scope(ScopeKind::Subject, "iss", &[n]));
+    let revocation = |n: u8| Revocation {
         key: key(n),
         ..subject(&namer, 1, None)
     };
-    let mut marks = Revocations::new(3);
-    marks.apply(NOW, mark(0), None, &namer);
-    let admits = |marks: &Revocations, numbers: &[u8]| {
-        let keys: Vec<MarkKey> = numbers.iter().map(|n| key(*n)).collect();
-        marks.admit_all(&keys)
+    let mut revocations = RevocationTable::new(3);
+    revocations.apply(NOW, revocation(0), None, &namer);
+    let admits = |revocations: &RevocationTable, numbers: &[u8]| {
+        let keys: Vec<RevocationKey> = numbers.iter().map(|n| key(*n)).collect();
+        revocations.admit_all(&keys)
     };
-    assert_eq!(admits(&marks, &[1, 2]), Ok(()));
+    assert_eq!(admits(&revocations, &[1, 2]), Ok(()));
     assert_eq!(
-        admits(&marks, &[1, 2, 1, 2, 0]),
+        admits(&revocations, &[1, 2, 1, 2, 0]),
         Ok(()),
         "each key needs its space once"
     );
-    assert_eq!(admits(&marks, &[1, 2, 3]), Err(Full { cap: 3 }));
+    assert_eq!(admits(&revocations, &[1, 2, 3]), Err(Full { cap: 3 }));
     for n in 1..5 {
-        marks.apply(NOW, mark(n), None, &namer);
+        revocations.apply(NOW, revocation(n), None, &namer);
     }
     assert_eq!(
-        admits(&marks, &[0, 1, 4]),
+        admits(&revocations, &[0, 1, 4]),
         Ok(()),
-        "marks that merge are admitted beyond the cap too"
+        "revocations that merge are admitted beyond the cap too"
     );
-    assert_eq!(admits(&marks, &[0, 9]), Err(Full { cap: 3 }));
+    assert_eq!(admits(&revocations, &[0, 9]), Err(Full { cap: 3 }));
 }
 
 #[test]

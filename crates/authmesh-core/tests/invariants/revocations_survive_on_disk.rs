@@ -62,7 +62,7 @@ fn key_ring(keys: &[u8]) -> KeyRing {
 }
 
 /// How many revocations a node has, and how many files and statements it could not open.
-fn marks_and_unopened(mesh: &AuthMesh) -> (usize, u64) {
+fn revocations_and_unopened(mesh: &AuthMesh) -> (usize, u64) {
     (mesh.stats().marks, mesh.stats().counts.unopened)
 }
 
@@ -119,8 +119,8 @@ async fn files_restore_revocations_after_all_nodes_are_gone() {
     new.shutdown().await;
     let heir = node("heir", &cluster, &issuer).await;
     assert_all_revoked(&heir, &covered).await;
-    let marks = heir.explain_marks(Subject::new(issuer.url(), "alice")).await.unwrap();
-    assert_eq!(marks[0].why, "left", "the note is restored too");
+    let revocations = heir.explain_marks(Subject::new(issuer.url(), "alice")).await.unwrap();
+    assert_eq!(revocations[0].why, "left", "the note is restored too");
 }
 
 /// The log is not empty, but lacks revocations that the joiner has in its file.
@@ -240,13 +240,13 @@ async fn a_damaged_file_is_set_aside_and_its_good_parts_count() {
         ("something behind it", trailing, count),
         ("of another cluster", foreign, 0),
     ];
-    for (what, bytes, marks) in bad {
+    for (what, bytes, revocations) in bad {
         std::fs::write(&path, &bytes).unwrap();
         // Only a running cluster lets the node start.
         let cluster = Cluster::new();
         let b = node("b", &cluster, &issuer).await;
         let a = keeping("a", &path, &cluster, &issuer).await;
-        assert_eq!(marks_and_unopened(&a), (marks, 1), "{what}");
+        assert_eq!(revocations_and_unopened(&a), (revocations, 1), "{what}");
         b.shutdown().await;
         a.shutdown().await;
         let names = folder.names();
@@ -258,7 +258,7 @@ async fn a_damaged_file_is_set_aside_and_its_good_parts_count() {
         std::fs::remove_file(&aside).unwrap();
         // The file that took its place is good.
         let a = keeping("a", &path, &Cluster::new(), &issuer).await;
-        assert_eq!(marks_and_unopened(&a), (marks, 0), "{what}");
+        assert_eq!(revocations_and_unopened(&a), (revocations, 0), "{what}");
         a.shutdown().await;
     }
 }
@@ -270,7 +270,7 @@ async fn a_file_opens_with_any_key_of_the_ring_and_no_other() {
     // Key 2 sealed the file. Then key 3 takes over, and key 2 leaves the ring. Key 4 is not in use.
     for (keys, found) in [(&[3, 2][..], (3, 0)), (&[3], (3, 0)), (&[4], (0, 1))] {
         let a = with_keys(keys, &path, &issuer).await;
-        assert_eq!(marks_and_unopened(&a), found, "{keys:?}");
+        assert_eq!(revocations_and_unopened(&a), found, "{keys:?}");
         a.shutdown().await;
     }
 }
@@ -284,7 +284,7 @@ async fn a_running_node_reseals_its_file_for_a_new_key_ring() {
     a.set_key_ring(&key_ring(&[3])).unwrap();
     a.shutdown().await;
     let a = with_keys(&[3], &path, &issuer).await;
-    assert_eq!(marks_and_unopened(&a), (3, 0));
+    assert_eq!(revocations_and_unopened(&a), (3, 0));
     a.shutdown().await;
 }
 
@@ -371,7 +371,7 @@ async fn revocations_are_appended_and_the_file_is_compacted_later() {
     // A crash in the middle of an append loses only the revocation that has no receipt yet.
     let again = after_a_crash(&path, &issuer, second.len() - first.len() - 40).await;
     assert!(again.is_ready() && is_revoked(&again, &issuer.token("ann")).await);
-    assert_eq!(marks_and_unopened(&again), (1, 0));
+    assert_eq!(revocations_and_unopened(&again), (1, 0));
 
     eventually("the file is one snapshot again", || async {
         let bytes = std::fs::read(&path).unwrap();

@@ -1,7 +1,7 @@
 //! Measures the cost of a million revocations: memory, checks, applying them, and joining a cluster that has them.
 //!
 //! ```text
-//! cargo bench -p authmesh-tests --bench marks -- [--json FILE] [--quick] [--part memory|table|join]
+//! cargo bench -p authmesh-tests --bench revocations -- [--json FILE] [--quick] [--part memory|table|join]
 //! ```
 //!
 //! Memory is the growth of a separate process that only stores revocations, including the overhead of the allocator.
@@ -22,8 +22,8 @@ use authmesh::{AuthMesh, KeyRing, Subject};
 use authmesh_proto::crypto::{Namer, ScopeKind};
 use authmesh_proto::freshness::RevocationCounter;
 use authmesh_proto::ident::ScopeId;
-use authmesh_proto::marks::{Revocations, TokenScopes, element_digest};
-use authmesh_proto::statement::{Mark, MarkKey, Note, to_full_hour};
+use authmesh_proto::revocations::{RevocationTable, TokenScopes, element_digest};
+use authmesh_proto::statement::{Note, Revocation, RevocationKey, to_full_hour};
 use authmesh_proto::time::Now;
 use authmesh_tests::bench::issuer::{ISSUER, NO_KEYS, builder};
 use authmesh_tests::bench::{self, Figure, Scatter, median, per_item, runtime};
@@ -41,7 +41,7 @@ const RESIDENT: &str = "--resident";
 
 /// The amount of work.
 struct Effort {
-    marks: usize,
+    revocations: usize,
     /// Number of tokens to check, each with seven scopes.
     tokens: usize,
     rounds: usize,
@@ -49,13 +49,13 @@ struct Effort {
 }
 
 const FULL: Effort = Effort {
-    marks: 1_000_000,
+    revocations: 1_000_000,
     tokens: 200_000,
     rounds: 3_000,
     joins: 5,
 };
 const QUICK: Effort = Effort {
-    marks: 50_000,
+    revocations: 50_000,
     tokens: 10_000,
     rounds: 300,
     joins: 1,
@@ -68,7 +68,7 @@ fn main() -> ExitCode {
         println!("{}", growth(count.parse().unwrap(), Notes::from_word(&notes)));
         return ExitCode::SUCCESS;
     }
-    bench::run("marks", |options| {
+    bench::run("revocations", |options| {
         let effort = if options.quick { &QUICK } else { &FULL };
         let mut figures = Vec::new();
         for (name, part) in [("memory", memory as fn(&Effort) -> _), ("table", table), ("join", join)] {
@@ -113,12 +113,12 @@ fn ring() -> KeyRing {
     KeyRing::new([1; 32], [[2; 32]]).unwrap()
 }
 
-fn some_mark(scatter: &mut Scatter, n: usize, now: Now, notes: Notes) -> Mark {
+fn some_revocation(scatter: &mut Scatter, n: usize, now: Now, notes: Notes) -> Revocation {
     let mut scope = [0; 16];
     scope[..8].copy_from_slice(&scatter.next().to_be_bytes());
     scope[8..].copy_from_slice(&scatter.next().to_be_bytes());
-    Mark {
-        key: MarkKey::from(ScopeId(scope)),
+    Revocation {
+        key: RevocationKey::from(ScopeId(scope)),
         kind: ScopeKind::Subject,
         not_before: now.wall,
         expires: to_full_hour(now.wall + (n as u64 % HOURS + 1) * 3600),
@@ -135,21 +135,21 @@ fn some_mark(scatter: &mut Scatter, n: usize, now: Now, notes: Notes) -> Mark {
 }
 
 /// Creates a table of revocations. Also returns the time per revocation in nanoseconds, by batch.
-fn filled(count: usize, notes: Notes, namer: &Namer) -> (Revocations, Vec<f64>) {
-    let (mut marks, mut scatter) = (Revocations::new(count), Scatter::new(0x9e37_79b9_7f4a_7c15));
+fn filled(count: usize, notes: Notes, namer: &Namer) -> (RevocationTable, Vec<f64>) {
+    let (mut revocations, mut scatter) = (RevocationTable::new(count), Scatter::new(0x9e37_79b9_7f4a_7c15));
     let (now, mut times) = (SystemClock.now(), Vec::with_capacity(count / BATCH + 1));
     for first in (0..count).step_by(BATCH) {
         let some = first..count.min(first + BATCH);
-        let batch: Vec<Mark> = some.map(|n| some_mark(&mut scatter, n, now, notes)).collect();
+        let batch: Vec<Revocation> = some.map(|n| some_revocation(&mut scatter, n, now, notes)).collect();
         let size = batch.len() as f64;
         let begin = Instant::now();
-        for mark in batch {
-            black_box(marks.apply(now, mark, None, namer));
+        for revocation in batch {
+            black_box(revocations.apply(now, revocation, None, namer));
         }
         times.push(begin.elapsed().as_nanos() as f64 / size);
     }
-    assert_eq!(marks.len(), count);
-    (marks, times)
+    assert_eq!(revocations.len(), count);
+    (revocations, times)
 }
 
 /// Returns the resident memory of this process in bytes.
@@ -166,9 +166,9 @@ fn growth(count: usize, notes: Notes) -> u64 {
     let namer = namer();
     drop(filled(1, notes, &namer));
     let before = resident();
-    let (marks, times) = filled(count, notes, &namer);
+    let (revocations, times) = filled(count, notes, &namer);
     let after = resident();
-    black_box(&marks);
+    black_box(&revocations);
     let own = size_of_val(&times[..]) as u64;
     (after - before).saturating_sub(own)
 }
@@ -177,23 +177,23 @@ fn memory(effort: &Effort) -> Vec<Figure> {
     let each = |notes: Notes| {
         let this = std::env::current_exe().expect("could not get the path of this program");
         let child = Command::new(this)
-            .args([RESIDENT, &effort.marks.to_string(), notes.word()])
+            .args([RESIDENT, &effort.revocations.to_string(), notes.word()])
             .output();
         let output = child.expect("could not start this program again");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         let bytes: f64 = String::from_utf8_lossy(&output.stdout).trim().parse().unwrap();
-        bytes / effort.marks as f64
+        bytes / effort.revocations as f64
     };
-    let marks = effort.marks;
+    let revocations = effort.revocations;
     vec![
         Figure::new(
-            format!("memory per revocation, {marks} revocations, one note"),
+            format!("memory per revocation, {revocations} revocations, one note"),
             each(Notes::Shared),
             "bytes",
         )
         .at_most(64.0),
         Figure::new(
-            format!("memory per revocation, {marks} revocations with separate notes"),
+            format!("memory per revocation, {revocations} revocations with separate notes"),
             each(Notes::Own),
             "bytes",
         ),
@@ -208,7 +208,7 @@ struct Checked {
 
 fn table(effort: &Effort) -> Vec<Figure> {
     let namer = namer();
-    let (marks, applied) = filled(effort.marks, Notes::Shared, &namer);
+    let (revocations, applied) = filled(effort.revocations, Notes::Shared, &namer);
     let revocation_counter = RevocationCounter::new();
     let token = |n: usize| {
         let value = |kind: &str| format!("{kind}-{n:08}");
@@ -230,15 +230,15 @@ fn table(effort: &Effort) -> Vec<Figure> {
     let scopes = tokens[0].scopes.iter().len() as f64;
     let now = SystemClock.now();
     let mut scatter = Scatter::new(7);
-    let digested: Vec<Mark> = (0..BATCH)
-        .map(|n| some_mark(&mut scatter, n, now, Notes::Shared))
+    let digested: Vec<Revocation> = (0..BATCH)
+        .map(|n| some_revocation(&mut scatter, n, now, Notes::Shared))
         .collect();
 
     let (mut unchanged, mut full, mut hot, mut digests) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for _ in 0..effort.rounds {
         let some: Vec<&Checked> = (0..BATCH).map(|_| &tokens[scatter.below(tokens.len())]).collect();
         let check = |token: &&Checked| {
-            assert!(marks.check(black_box(&token.scopes)).is_none());
+            assert!(revocations.check(black_box(&token.scopes)).is_none());
         };
         full.push(per_item(&some, check) / scopes);
         let few: Vec<&Checked> = (0..BATCH).map(|_| &tokens[scatter.below(HOT)]).collect();
@@ -254,12 +254,12 @@ fn table(effort: &Effort) -> Vec<Figure> {
                 }
             }) / BATCH as f64,
         );
-        digests.push(per_item(&digested, |mark| {
-            black_box(element_digest(&namer, black_box(mark)));
+        digests.push(per_item(&digested, |revocation| {
+            black_box(element_digest(&namer, black_box(revocation)));
         }));
     }
     let (full, hot) = (median(&full), median(&hot));
-    let (among, all) = (effort.marks, effort.tokens);
+    let (among, all) = (effort.revocations, effort.tokens);
     vec![
         Figure::new("check without new revocations", median(&unchanged), "ns").at_most(5.0),
         Figure::new(
@@ -279,7 +279,7 @@ fn table(effort: &Effort) -> Vec<Figure> {
 }
 
 async fn node(cluster: &Arc<Cluster>) -> AuthMesh {
-    let builder = builder(NO_KEYS).key_ring(ring()).mark_cap(2 * FULL.marks);
+    let builder = builder(NO_KEYS).key_ring(ring()).mark_cap(2 * FULL.revocations);
     let started = builder.join(Arc::clone(cluster)).start().await;
     started.expect("the settings are valid")
 }
@@ -291,7 +291,7 @@ fn join(effort: &Effort) -> Vec<Figure> {
     let times: Vec<f64> = runtime.block_on(async {
         let cluster = Arc::new(Cluster::new());
         let first = node(&cluster).await;
-        fill(&first, effort.marks).await;
+        fill(&first, effort.revocations).await;
         first.shutdown().await;
         let mut times = Vec::new();
         for _ in 0..effort.joins {
@@ -305,14 +305,14 @@ fn join(effort: &Effort) -> Vec<Figure> {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
             times.push(begin.elapsed().as_secs_f64());
-            assert_eq!(joined.stats().marks, effort.marks);
+            assert_eq!(joined.stats().marks, effort.revocations);
             joined.shutdown().await;
         }
         times
     });
     vec![
         Figure::new(
-            format!("join with {} revocations, log in the same process", effort.marks),
+            format!("join with {} revocations, log in the same process", effort.revocations),
             median(&times),
             "s",
         )
@@ -321,10 +321,10 @@ fn join(effort: &Effort) -> Vec<Figure> {
 }
 
 /// Revokes different subjects.
-async fn fill(mesh: &AuthMesh, marks: usize) {
+async fn fill(mesh: &AuthMesh, revocations: usize) {
     const CONCURRENT: usize = 256;
     let mut running = tokio::task::JoinSet::new();
-    for n in 0..marks {
+    for n in 0..revocations {
         if running.len() == CONCURRENT {
             running.join_next().await.unwrap().unwrap();
         }

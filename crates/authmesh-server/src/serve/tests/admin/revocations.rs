@@ -83,7 +83,7 @@ async fn broad_revocations_need_confirmation() {
         (json!({ "kid": kid }), &kid, "key"),
         (json!({ "whole_issuer": true }), ISSUER, "issuer"),
     ] {
-        let marks = world.get("/v1/stats").await.1["marks"].clone();
+        let revocations = world.get("/v1/stats").await.1["marks"].clone();
         for confirm in [None, Some(""), Some("yes"), Some("true")] {
             let mut body = body.clone();
             if let Some(confirm) = confirm {
@@ -98,7 +98,11 @@ async fn broad_revocations_need_confirmation() {
                 "{problem}"
             );
         }
-        assert_eq!(world.get("/v1/stats").await.1["marks"], marks, "nothing was revoked");
+        assert_eq!(
+            world.get("/v1/stats").await.1["marks"],
+            revocations,
+            "nothing was revoked"
+        );
         // With the confirmation, the revocation is accepted.
         let mut past = body.clone();
         past["confirm"] = name.into();
@@ -209,8 +213,8 @@ async fn revocations_are_listed_and_explained() {
     loop {
         let (status, page) = world.get(&format!("/v1/marks?limit=2{after}")).await;
         assert_eq!(status, 200, "{page}");
-        for mark in page["marks"].as_array().unwrap() {
-            assert!(seen.insert(mark["id"].to_string()), "twice: {mark}");
+        for revocation in page["marks"].as_array().unwrap() {
+            assert!(seen.insert(revocation["id"].to_string()), "twice: {revocation}");
         }
         match page["next"].as_str() {
             Some(next) => after = format!("&after={next}"),
@@ -248,8 +252,11 @@ async fn revocations_are_listed_and_explained() {
 
     let (status, found) = world.post("/v1/marks/explain", json!({ "subject": "user-3" })).await;
     assert_eq!(status, 200);
-    let mark = &found["marks"][0];
-    assert_eq!((&mark["by"], &mark["why"]), (&json!("jo"), &json!("spring cleaning")));
+    let revocation = &found["marks"][0];
+    assert_eq!(
+        (&revocation["by"], &revocation["why"]),
+        (&json!("jo"), &json!("spring cleaning"))
+    );
     assert!(
         !found.to_string().contains("user-3"),
         "revocations do not contain subjects in clear text"

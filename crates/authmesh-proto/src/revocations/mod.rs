@@ -1,6 +1,6 @@
-//! The in-memory revocation table. A [`Mark`] is one revocation, and its *scope* is what it revokes, such as a user, a
-//! session or a cache tag. JWKS announcements are stored as marks too, and so are
-//! [lifetime guarantees](crate::lifetimes): a node's promises of how long revocations are kept.
+//! The in-memory revocation table. A [`Revocation`]'s *scope* is what it revokes, such as a user, a session or a cache
+//! tag. JWKS announcements are stored as revocations too, and so are [lifetime guarantees](crate::lifetimes): a node's
+//! promises of how long revocations are kept.
 //!
 //! Two revocations of the same scope merge by taking the later of their times, so any transport, any order and any
 //! number of copies give the same table. A token is revoked if **any** revocation in its scopes matches it. A
@@ -10,8 +10,9 @@
 //! digest is the XOR over its buckets. A place in a channel's log is a [`Position`] and an [`Epoch`]. The epoch is the
 //! log's ID, which changes when Redis loses writes.
 //!
-//! A revocation covers the tokens that were issued up to its `not_before`. Its [`MarkKey`] is its scope and an optional
-//! *condition*, such as "except this session". `now.boot` is the monotonic clock. A [`Namer`] computes keyed hashes.
+//! A revocation covers the tokens that were issued up to its `not_before`. Its [`RevocationKey`] is its scope and an
+//! optional *condition*, such as "except this session". `now.boot` is the monotonic clock. A [`Namer`] computes keyed
+//! hashes.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
@@ -23,14 +24,14 @@ use crate::announced::LONGEST_HOURS;
 use crate::crypto::{Namer, ScopeKind};
 use crate::ident::{CHANNELS, ChannelId, Digest, Epoch, Position, ScopeId};
 use crate::lifetimes;
-use crate::statement::{Condition, Mark, MarkKey, Note, to_full_hour};
+use crate::statement::{Condition, Note, Revocation, RevocationKey, to_full_hour};
 use crate::time::{Now, Unix};
 
 mod extensions;
 mod scopes;
 mod table;
 
-use table::{MarkStore, MarkValue, PackedMark, saturate};
+use table::{PackedRevocation, RevocationStore, RevocationValue, saturate};
 
 pub use scopes::TokenScopes;
 
@@ -91,7 +92,7 @@ pub const fn bucket_of_hour(hour: u64) -> usize {
 pub struct StoredMark {
     /// The expiry in hours since the Unix epoch. The bucket is this number modulo [`BUCKETS`].
     pub hour: u64,
-    /// Its field in the bucket's Redis hash: the encoded scope and condition ([`MarkKey::field`]).
+    /// Its field in the bucket's Redis hash: the encoded scope and condition ([`RevocationKey::field`]).
     pub field: [u8; 33],
     /// Its `not_before`. Of two revocations with the same field and hour, the one with the higher rank stays.
     pub rank: u64,
@@ -103,8 +104,8 @@ pub struct StoredMark {
 
 /// The revocations that a node knows.
 #[derive(Debug)]
-pub struct Revocations {
-    table: MarkStore,
+pub struct RevocationTable {
+    table: RevocationStore,
     channels: Vec<ChannelSummary>,
     cap: usize,
     revision: u64,
@@ -145,13 +146,13 @@ pub struct Full {
     pub cap: usize,
 }
 
-/// One page of the revocations, from [`Revocations::page`].
+/// One page of the revocations, from [`RevocationTable::page`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Page {
     /// The revocations.
-    pub marks: Vec<Mark>,
+    pub revocations: Vec<Revocation>,
     /// Where the next page begins; `None` if nothing follows.
-    pub next: Option<MarkKey>,
+    pub next: Option<RevocationKey>,
 }
 
 /// Identifies a revocation, so that a node can check later whether a table has it. The key is a keyed hash, which stays
@@ -159,14 +160,14 @@ pub struct Page {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sample {
     /// What is revoked.
-    pub key: MarkKey,
+    pub key: RevocationKey,
     /// When the revocation expires.
     pub expires: Unix,
 }
 
 /// The revocation that matches a token: why the token is no longer valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Voided {
+pub struct RevocationMatch {
     /// The kind of the scope that was revoked.
     pub kind: ScopeKind,
     /// Tokens issued up to this second are invalid.
@@ -175,7 +176,7 @@ pub struct Voided {
     pub note: Note,
 }
 
-impl Revocations {
+impl RevocationTable {
     /// An empty table for at most `cap` revocations.
     #[must_use]
     pub fn new(cap: usize) -> Self {
@@ -184,7 +185,7 @@ impl Revocations {
             digests: [Digest::EMPTY; BUCKETS],
         };
         Self {
-            table: MarkStore::new(),
+            table: RevocationStore::new(),
             channels: (0..CHANNELS).map(channel).collect(),
             cap,
             revision: 0,
@@ -234,7 +235,7 @@ impl Revocations {
     ///
     /// # Errors
     /// [`Full`] at the cap.
-    pub fn admit(&self, key: &MarkKey) -> Result<(), Full> {
+    pub fn admit(&self, key: &RevocationKey) -> Result<(), Full> {
         self.admit_all([key])
     }
 
@@ -242,9 +243,9 @@ impl Revocations {
     ///
     /// # Errors
     /// [`Full`] if not all of them fit below the cap.
-    pub fn admit_all<'a>(&self, keys: impl IntoIterator<Item = &'a MarkKey>) -> Result<(), Full> {
-        let is_missing = |key: &&MarkKey| self.table.find(key).is_none();
-        let new_keys: BTreeSet<&MarkKey> = keys.into_iter().filter(is_missing).collect();
+    pub fn admit_all<'a>(&self, keys: impl IntoIterator<Item = &'a RevocationKey>) -> Result<(), Full> {
+        let is_missing = |key: &&RevocationKey| self.table.find(key).is_none();
+        let new_keys: BTreeSet<&RevocationKey> = keys.into_iter().filter(is_missing).collect();
         // A revocation that merges needs no space, even if other nodes' revocations have exceeded the cap.
         let fits = new_keys.is_empty() || self.len().saturating_add(new_keys.len()) <= self.cap;
         if fits { Ok(()) } else { Err(Full { cap: self.cap }) }
@@ -256,46 +257,53 @@ impl Revocations {
     ///
     /// **Afterwards** the caller raises the [`RevocationCounter`](crate::freshness::RevocationCounter), and for a tag
     /// its [invalidation version](crate::freshness), so that cached entries are checked again.
-    pub fn apply(&mut self, now: Now, mark: Mark, position: Option<(Epoch, Position)>, namer: &Namer) -> bool {
-        self.apply_inner(now, mark, None, position, false, namer)
-    }
-
-    /// [`Revocations::apply`] with a precomputed [`element_digest`], because computing it is the most expensive step.
-    pub fn apply_digested(
+    pub fn apply(
         &mut self,
         now: Now,
-        (mark, digest): (Mark, Digest),
+        revocation: Revocation,
         position: Option<(Epoch, Position)>,
         namer: &Namer,
     ) -> bool {
-        self.apply_inner(now, mark, Some(digest), position, false, namer)
+        self.apply_inner(now, revocation, None, position, false, namer)
     }
 
-    /// [`Revocations::apply`] for a revocation from this node's snapshot. An expired revocation stays in effect for
+    /// [`RevocationTable::apply`] with a precomputed [`element_digest`], because computing it is the most expensive
+    /// step.
+    pub fn apply_digested(
+        &mut self,
+        now: Now,
+        (revocation, digest): (Revocation, Digest),
+        position: Option<(Epoch, Position)>,
+        namer: &Namer,
+    ) -> bool {
+        self.apply_inner(now, revocation, Some(digest), position, false, namer)
+    }
+
+    /// [`RevocationTable::apply`] for a revocation from this node's snapshot. An expired revocation stays in effect for
     /// [`GRACE`], in case the clock is wrong, but is not written back to Redis.
-    pub fn apply_kept(&mut self, now: Now, mark: Mark, namer: &Namer) -> bool {
-        self.apply_inner(now, mark, None, None, true, namer)
+    pub fn apply_kept(&mut self, now: Now, revocation: Revocation, namer: &Namer) -> bool {
+        self.apply_inner(now, revocation, None, None, true, namer)
     }
 
     fn apply_inner(
         &mut self,
         now: Now,
-        mark: Mark,
+        revocation: Revocation,
         digest: Option<Digest>,
         position: Option<(Epoch, Position)>,
         from_snapshot: bool,
         namer: &Namer,
     ) -> bool {
-        if mark.kind.is_about_tokens() {
-            self.record_lifetime(now, &mark);
+        if revocation.kind.is_about_tokens() {
+            self.record_lifetime(now, &revocation);
         }
-        let is_tag = mark.kind == ScopeKind::Tag;
-        let channel = &mut self.channels[mark.key.scope.slot().channel.index()];
+        let is_tag = revocation.kind == ScopeKind::Tag;
+        let channel = &mut self.channels[revocation.key.scope.slot().channel.index()];
         if is_tag {
             let new = position.map_or(TagInvalidation::Unpositioned, |(epoch, position)| {
                 TagInvalidation::At(epoch, position)
             });
-            let current = channel.tags.entry(mark.key.scope).or_insert(new);
+            let current = channel.tags.entry(revocation.key.scope).or_insert(new);
             // A log that lost writes may show an older invalidation than this node knows.
             let is_older = match (*current, new) {
                 (TagInvalidation::At(epoch, at), TagInvalidation::At(new_epoch, new_at)) => {
@@ -310,27 +318,31 @@ impl Revocations {
         // Counts the lifetime from now or from when the revocation was made (`note.at`), whichever is earlier. So if
         // this node's clock is days ahead, it does not shorten the lifetime. An expired revocation from a snapshot is
         // kept only for `GRACE`.
-        let is_stale = from_snapshot && mark.expires <= now.wall;
-        let from = if is_stale { now.wall } else { now.wall.min(mark.note.at) };
-        let lifetime = Duration::from_secs(mark.expires.saturating_sub(from));
-        let keep_until = now.boot.plus(lifetime.min(MAX_LIFETIME)).plus(GRACE);
-        if mark.extension.is_some() {
-            self.extended_until = self.extended_until.max(mark.expires);
-        }
-        let new = MarkValue {
-            kind: mark.kind,
-            not_before: mark.not_before,
-            expires: to_full_hour(mark.expires),
-            keep_until,
-            note: mark.note,
-            extension: mark.extension,
+        let is_stale = from_snapshot && revocation.expires <= now.wall;
+        let from = if is_stale {
+            now.wall
+        } else {
+            now.wall.min(revocation.note.at)
         };
-        let changed = match self.table.seek(&mark.key) {
+        let lifetime = Duration::from_secs(revocation.expires.saturating_sub(from));
+        let keep_until = now.boot.plus(lifetime.min(MAX_LIFETIME)).plus(GRACE);
+        if revocation.extension.is_some() {
+            self.extended_until = self.extended_until.max(revocation.expires);
+        }
+        let new = RevocationValue {
+            kind: revocation.kind,
+            not_before: revocation.not_before,
+            expires: to_full_hour(revocation.expires),
+            keep_until,
+            note: revocation.note,
+            extension: revocation.extension,
+        };
+        let changed = match self.table.seek(&revocation.key) {
             Err(index) => {
-                let digest = digest.unwrap_or_else(|| value_digest(namer, &mark.key, &new));
+                let digest = digest.unwrap_or_else(|| value_digest(namer, &revocation.key, &new));
                 channel.toggle(new.expires, digest);
-                self.guarantee_count += usize::from(lifetimes::is_guarantee(new.kind, &mark.key.condition));
-                self.table.insert(index, &mark.key, &new);
+                self.guarantee_count += usize::from(lifetimes::is_guarantee(new.kind, &revocation.key.condition));
+                self.table.insert(index, &revocation.key, &new);
                 true
             }
             Ok(index) => {
@@ -339,8 +351,8 @@ impl Revocations {
                 // Only these two fields affect which tokens are revoked, and until when. A different note is no change.
                 let changed = (merged.not_before, merged.expires) != (current.not_before, current.expires);
                 if changed {
-                    channel.toggle(current.expires, value_digest(namer, &mark.key, &current));
-                    channel.toggle(merged.expires, value_digest(namer, &mark.key, &merged));
+                    channel.toggle(current.expires, value_digest(namer, &revocation.key, &current));
+                    channel.toggle(merged.expires, value_digest(namer, &revocation.key, &merged));
                 }
                 if merged != current {
                     self.table.replace(index, &merged);
@@ -352,13 +364,13 @@ impl Revocations {
         changed || is_tag
     }
 
-    /// Records a token revocation for [`Revocations::revoked_for_less`], before it is applied.
-    fn record_lifetime(&mut self, now: Now, mark: &Mark) {
-        let (hours, starts_at) = lifetimes::hours_of(mark);
+    /// Records a token revocation for [`RevocationTable::revoked_for_less`], before it is applied.
+    fn record_lifetime(&mut self, now: Now, revocation: &Revocation) {
+        let (hours, starts_at) = lifetimes::hours_of(revocation);
         let latest_start = now.wall.saturating_add(MAX_CLOCK_AHEAD);
         // A revocation from a clock that is ahead was made before it first arrived. Counting it again on each arrival
         // would keep moving the start of the guarantee.
-        if starts_at <= latest_start || !self.covers(mark) {
+        if starts_at <= latest_start || !self.covers(revocation) {
             let newest = &mut self.newest_by_lifetime[usize::from(hours.min(LONGEST_HOURS))];
             *newest = saturate(starts_at.min(latest_start)).max(*newest);
         }
@@ -366,14 +378,14 @@ impl Revocations {
 
     /// The first revocation that matches a token, ignoring the token's claims.
     #[must_use]
-    pub fn check(&self, token: &TokenScopes) -> Option<Voided> {
+    pub fn check(&self, token: &TokenScopes) -> Option<RevocationMatch> {
         self.check_claims(token, |_| Vec::new())
     }
 
     /// The first revocation that matches a token. `read` returns the scopes of the token's claims at the given JSON
     /// pointers. It is called at most once, and only if a stored revocation needs a claim of this issuer.
     #[must_use]
-    pub fn check_claims(&self, token: &TokenScopes, read: impl Fn(&[&str]) -> Vec<ScopeId>) -> Option<Voided> {
+    pub fn check_claims(&self, token: &TokenScopes, read: impl Fn(&[&str]) -> Vec<ScopeId>) -> Option<RevocationMatch> {
         let claims = OnceCell::new();
         let claim_pointers = || token.issuers().flat_map(|issuer| self.claims_of(issuer));
         let pointers = || claim_pointers().collect::<Vec<_>>();
@@ -395,22 +407,23 @@ impl Revocations {
         kind: ScopeKind,
         scope: ScopeId,
         claims: &impl Fn() -> &'a [ScopeId],
-    ) -> Option<Voided> {
-        let (revocation, _) = self.table.in_scope(scope).find(|(mark, condition)| {
+    ) -> Option<RevocationMatch> {
+        let (revocation, _) = self.table.in_scope(scope).find(|(revocation, condition)| {
             // A token without `iat` cannot prove that it is newer.
-            let is_covered = !kind.compares_time() || token.issued_at().is_none_or(|iat| iat <= mark.not_before());
+            let is_covered =
+                !kind.compares_time() || token.issued_at().is_none_or(|iat| iat <= revocation.not_before());
             is_covered
                 && match condition {
                     Condition::None => true,
                     Condition::Except(except) => !token.contains(*except),
                     Condition::Only(only) => {
-                        let extension = self.table.extension(mark);
+                        let extension = self.table.extension(revocation);
                         let is_claim = extension.is_some_and(|extension| extension.condition == Some(ScopeKind::Claim));
                         token.contains(*only) || (is_claim && claims().contains(only))
                     }
                 }
         })?;
-        Some(Voided {
+        Some(RevocationMatch {
             kind,
             not_before: revocation.not_before(),
             note: self.table.note(revocation),
@@ -478,9 +491,9 @@ impl Revocations {
     }
 
     /// The revocations of one scope: at most one without a condition, and one for each condition.
-    pub fn of_scope(&self, scope: ScopeId) -> impl Iterator<Item = Mark> + '_ {
-        let marks = self.table.in_scope(scope);
-        marks.map(move |(element, condition)| self.table.mark(MarkKey { scope, condition }, element))
+    pub fn of_scope(&self, scope: ScopeId) -> impl Iterator<Item = Revocation> + '_ {
+        let revocations = self.table.in_scope(scope);
+        revocations.map(move |(element, condition)| self.table.revocation(RevocationKey { scope, condition }, element))
     }
 
     /// The revocations after `after`, in storage order, of the kinds that pass `filter`. Returns at most `limit`
@@ -489,25 +502,25 @@ impl Revocations {
     #[must_use]
     pub fn page(
         &self,
-        after: Option<MarkKey>,
+        after: Option<RevocationKey>,
         limit: usize,
         max_scanned: usize,
         filter: impl Fn(ScopeKind) -> bool,
     ) -> Page {
         let mut rest = self.table.iter_after(after).peekable();
-        let (mut marks, mut last) = (Vec::new(), after);
+        let (mut revocations, mut last) = (Vec::new(), after);
         for _ in 0..max_scanned {
-            if marks.len() == limit {
+            if revocations.len() == limit {
                 break;
             }
             let Some((key, element)) = rest.next() else { break };
             last = Some(key);
             if filter(element.kind) {
-                marks.push(self.table.mark(key, element));
+                revocations.push(self.table.revocation(key, element));
             }
         }
         Page {
-            marks,
+            revocations,
             next: rest.peek().and(last),
         }
     }
@@ -518,18 +531,19 @@ impl Revocations {
         self.table.channel_len(channel)
     }
 
-    /// When each revocation of a channel was made, with its kind and its key. Cheaper than [`Revocations::of_channel`].
-    pub fn ages(&self, channel: ChannelId) -> impl Iterator<Item = (Unix, ScopeKind, MarkKey)> + '_ {
-        let marks = self.table.in_channel(channel);
-        marks.map(|(key, element)| (element.made_at(), element.kind, key))
+    /// When each revocation of a channel was made, with its kind and its key. Cheaper than
+    /// [`RevocationTable::of_channel`].
+    pub fn ages(&self, channel: ChannelId) -> impl Iterator<Item = (Unix, ScopeKind, RevocationKey)> + '_ {
+        let revocations = self.table.in_channel(channel);
+        revocations.map(|(key, element)| (element.made_at(), element.kind, key))
     }
 
     /// The token revocation of a channel that expires last. Among equals, the newest one.
     #[must_use]
     pub fn longest_lived(&self, channel: ChannelId) -> Option<Sample> {
-        let marks = self.table.in_channel(channel);
-        let marks = marks.filter(|(_, element)| element.kind.is_about_tokens());
-        let (key, element) = marks.max_by_key(|(_, element)| (element.expires(), element.made_at()))?;
+        let revocations = self.table.in_channel(channel);
+        let revocations = revocations.filter(|(_, element)| element.kind.is_about_tokens());
+        let (key, element) = revocations.max_by_key(|(_, element)| (element.expires(), element.made_at()))?;
         let expires = element.expires();
         Some(Sample { key, expires })
     }
@@ -542,35 +556,35 @@ impl Revocations {
     }
 
     /// All revocations of a channel, in storage order.
-    pub fn of_channel(&self, channel: ChannelId) -> impl Iterator<Item = Mark> + '_ {
-        let marks = self.table.in_channel(channel);
-        marks.map(|(key, element)| self.table.mark(key, element))
+    pub fn of_channel(&self, channel: ChannelId) -> impl Iterator<Item = Revocation> + '_ {
+        let revocations = self.table.in_channel(channel);
+        revocations.map(|(key, element)| self.table.revocation(key, element))
     }
 
-    /// The revocations of one bucket after `after`, in the order of [`Revocations::of_channel`].
+    /// The revocations of one bucket after `after`, in the order of [`RevocationTable::of_channel`].
     pub fn of_bucket(
         &self,
         channel: ChannelId,
         bucket: usize,
-        after: Option<MarkKey>,
-    ) -> impl Iterator<Item = Mark> + '_ {
-        let is_in_channel = move |(key, _): &(MarkKey, &PackedMark)| key.scope.slot().channel == channel;
+        after: Option<RevocationKey>,
+    ) -> impl Iterator<Item = Revocation> + '_ {
+        let is_in_channel = move |(key, _): &(RevocationKey, &PackedRevocation)| key.scope.slot().channel == channel;
         let (rest, all) = match after {
             Some(after) => (Some(self.table.iter_after(Some(after)).take_while(is_in_channel)), None),
             None => (None, Some(self.table.in_channel(channel))),
         };
-        let marks = rest.into_iter().flatten().chain(all.into_iter().flatten());
-        marks
+        let revocations = rest.into_iter().flatten().chain(all.into_iter().flatten());
+        revocations
             .filter(move |(_, element)| bucket_of(element.expires()) == bucket)
-            .map(|(key, element)| self.table.mark(key, element))
+            .map(|(key, element)| self.table.revocation(key, element))
     }
 
     /// Whether the table already has this revocation or a stronger one.
     #[must_use]
-    pub fn covers(&self, mark: &Mark) -> bool {
-        self.table.find(&mark.key).is_some_and(|index| {
+    pub fn covers(&self, revocation: &Revocation) -> bool {
+        self.table.find(&revocation.key).is_some_and(|index| {
             let current = self.table.value(index);
-            current.not_before >= mark.not_before && current.expires >= mark.expires
+            current.not_before >= revocation.not_before && current.expires >= revocation.expires
         })
     }
 
@@ -581,36 +595,40 @@ impl Revocations {
     pub fn lacking_in<'a>(
         &self,
         channel: ChannelId,
-        other_table: impl IntoIterator<Item = &'a Mark>,
+        other_table: impl IntoIterator<Item = &'a Revocation>,
         equal_buckets: Buckets,
         now: Now,
         expired_by: Unix,
-    ) -> Vec<Mark> {
-        let own_marks = || {
-            let marks = self.table.in_channel(channel);
-            marks
-                .filter(|(_, mark)| mark.expires() > expired_by)
-                .filter(|(_, mark)| !equal_buckets.contains(bucket_of(mark.expires())))
-                .filter(|(_, mark)| now.wall < mark.expires() || now.boot.plus(GRACE) < mark.keep_until())
+    ) -> Vec<Revocation> {
+        let own_revocations = || {
+            let revocations = self.table.in_channel(channel);
+            revocations
+                .filter(|(_, revocation)| revocation.expires() > expired_by)
+                .filter(|(_, revocation)| !equal_buckets.contains(bucket_of(revocation.expires())))
+                .filter(|(_, revocation)| {
+                    now.wall < revocation.expires() || now.boot.plus(GRACE) < revocation.keep_until()
+                })
         };
         // Fast path for a new node, which has no revocations and loads many.
-        if own_marks().next().is_none() {
+        if own_revocations().next().is_none() {
             return Vec::new();
         }
-        let mut other_times: BTreeMap<MarkKey, (Unix, Unix)> = BTreeMap::new();
-        for mark in other_table {
+        let mut other_times: BTreeMap<RevocationKey, (Unix, Unix)> = BTreeMap::new();
+        for revocation in other_table {
             // A table in Redis can have the same key once for each expiry hour.
-            let (not_before, expires) = other_times.entry(mark.key).or_default();
-            *not_before = mark.not_before.max(*not_before);
-            *expires = mark.expires.max(*expires);
+            let (not_before, expires) = other_times.entry(revocation.key).or_default();
+            *not_before = revocation.not_before.max(*not_before);
+            *expires = revocation.expires.max(*expires);
         }
-        let is_covered = |key: &MarkKey, mark: &PackedMark| {
+        let is_covered = |key: &RevocationKey, revocation: &PackedRevocation| {
             let times = other_times.get(key);
-            times.is_some_and(|(not_before, expires)| *not_before >= mark.not_before() && *expires >= mark.expires())
+            times.is_some_and(|(not_before, expires)| {
+                *not_before >= revocation.not_before() && *expires >= revocation.expires()
+            })
         };
-        own_marks()
-            .filter(|(key, mark)| !is_covered(key, mark))
-            .map(|(key, mark)| self.table.mark(key, mark))
+        own_revocations()
+            .filter(|(key, revocation)| !is_covered(key, revocation))
+            .map(|(key, revocation)| self.table.revocation(key, revocation))
             .collect()
     }
 
@@ -618,8 +636,8 @@ impl Revocations {
     /// that position. L2 values that were filled at this position or later already reflect them.
     pub fn position_tags(&mut self, channel: ChannelId, at: (Epoch, Position), buckets: Buckets) {
         for (scope, tag) in &mut self.channels[channel.index()].tags {
-            let mut marks = self.table.in_scope(*scope);
-            if marks.any(|(mark, _)| buckets.contains(bucket_of(mark.expires()))) {
+            let mut revocations = self.table.in_scope(*scope);
+            if revocations.any(|(revocation, _)| buckets.contains(bucket_of(revocation.expires()))) {
                 *tag = TagInvalidation::At(at.0, at.1);
             }
         }
@@ -633,7 +651,7 @@ impl Revocations {
             .sum()
     }
 
-    /// [`Revocations::collect`] for one channel, for callers that must not hold the lock for long.
+    /// [`RevocationTable::collect`] for one channel, for callers that must not hold the lock for long.
     ///
     /// It also removes every revocation whose `expires` is below `cutoff`, because the monotonic clock underestimates
     /// the age of a revocation that was loaded late. `cutoff` is a wall-clock time that a second clock, such as that of
@@ -641,15 +659,21 @@ impl Revocations {
     pub fn collect_channel(&mut self, channel: ChannelId, now: Now, cutoff: Unix, namer: &Namer) -> usize {
         let old_len = self.table.len();
         let (summary, guarantee_count) = (&mut self.channels[channel.index()], &mut self.guarantee_count);
-        self.table.remove_if(channel, |key, mark| {
+        self.table.remove_if(channel, |key, revocation| {
             let is_past_grace =
-                now.boot >= mark.keep_until() && now.wall >= mark.expires().saturating_add(GRACE.as_secs());
-            let is_expired = is_past_grace || mark.expires() < cutoff;
+                now.boot >= revocation.keep_until() && now.wall >= revocation.expires().saturating_add(GRACE.as_secs());
+            let is_expired = is_past_grace || revocation.expires() < cutoff;
             if is_expired {
-                let digest = compute_digest(namer, key, mark.kind, mark.not_before(), mark.expires());
-                summary.toggle(mark.expires(), digest);
+                let digest = compute_digest(
+                    namer,
+                    key,
+                    revocation.kind,
+                    revocation.not_before(),
+                    revocation.expires(),
+                );
+                summary.toggle(revocation.expires(), digest);
                 summary.tags.remove(&key.scope);
-                let was_guarantee = usize::from(lifetimes::is_guarantee(mark.kind, &key.condition));
+                let was_guarantee = usize::from(lifetimes::is_guarantee(revocation.kind, &key.condition));
                 *guarantee_count = guarantee_count.saturating_sub(was_guarantee);
             }
             is_expired
@@ -666,10 +690,10 @@ impl Revocations {
 
 /// Merges two revocations with the same key, which therefore have the same kind and extension. It takes the maximum of
 /// each time, so merging is commutative, associative and idempotent.
-fn merge(a: &MarkValue, b: &MarkValue) -> MarkValue {
+fn merge(a: &RevocationValue, b: &RevocationValue) -> RevocationValue {
     let is_b_newer = (b.not_before, &b.note) > (a.not_before, &a.note);
     let newer = if is_b_newer { b } else { a };
-    MarkValue {
+    RevocationValue {
         kind: a.kind,
         not_before: a.not_before.max(b.not_before),
         expires: a.expires.max(b.expires),
@@ -681,15 +705,21 @@ fn merge(a: &MarkValue, b: &MarkValue) -> MarkValue {
 
 /// The digest of one revocation, which is XORed into its channel's root digest, both here and in Redis.
 #[must_use]
-pub fn element_digest(namer: &Namer, mark: &Mark) -> Digest {
-    compute_digest(namer, &mark.key, mark.kind, mark.not_before, mark.expires)
+pub fn element_digest(namer: &Namer, revocation: &Revocation) -> Digest {
+    compute_digest(
+        namer,
+        &revocation.key,
+        revocation.kind,
+        revocation.not_before,
+        revocation.expires,
+    )
 }
 
-fn value_digest(namer: &Namer, key: &MarkKey, value: &MarkValue) -> Digest {
+fn value_digest(namer: &Namer, key: &RevocationKey, value: &RevocationValue) -> Digest {
     compute_digest(namer, key, value.kind, value.not_before, value.expires)
 }
 
-fn compute_digest(namer: &Namer, key: &MarkKey, kind: ScopeKind, not_before: Unix, expires: Unix) -> Digest {
+fn compute_digest(namer: &Namer, key: &RevocationKey, kind: ScopeKind, not_before: Unix, expires: Unix) -> Digest {
     let (condition_variant, condition_scope) = key.condition.parts();
     namer.digest(&[
         key.scope.as_bytes(),

@@ -59,7 +59,14 @@ async fn a_batch_returns_a_receipt_for_each_in_order() {
         mesh.verifier().verify(&kept).await.unwrap();
         let notes: Vec<_> = list(mesh, MarkQuery::default())
             .into_iter()
-            .map(|mark| (mark.kind, mark.by, mark.why, mark.except.is_some()))
+            .map(|revocation| {
+                (
+                    revocation.kind,
+                    revocation.by,
+                    revocation.why,
+                    revocation.except.is_some(),
+                )
+            })
             .collect();
         let of_alice = ("subject", "jo".into(), "lost phone".into(), true);
         let of_bob = ("jti", "security".into(), "leak".into(), false);
@@ -108,9 +115,9 @@ async fn a_batch_of_a_thousand_is_listed_page_by_page() {
     mesh.clear().await.unwrap();
     let all = MarkQuery::default;
     for limit in [0, 1, 7, 1000, usize::MAX] {
-        let marks = list(&mesh, MarkQuery { limit, ..all() });
-        assert_eq!(marks.len(), 1001, "{limit}: the tag of `clear` is not listed");
-        let ids: BTreeSet<_> = marks.iter().map(|mark| &mark.id).collect();
+        let revocations = list(&mesh, MarkQuery { limit, ..all() });
+        assert_eq!(revocations.len(), 1001, "{limit}: the tag of `clear` is not listed");
+        let ids: BTreeSet<_> = revocations.iter().map(|revocation| &revocation.id).collect();
         assert_eq!(ids.len(), 1001, "each of them once");
     }
     for (kind, count) in [(ScopeKind::Session, 1), (ScopeKind::Tag, 1), (ScopeKind::Client, 0)] {
@@ -144,8 +151,11 @@ async fn explain_marks_lists_every_revocation_of_a_value() {
         (whole.into(), &["issuer"]),
         (Token::new(&*token).into(), &["token", "issuer"]),
     ] {
-        let marks = mesh.explain_marks(target).await.unwrap();
-        assert_eq!(marks.iter().map(|mark| mark.kind).collect::<Vec<_>>(), kinds);
+        let revocations = mesh.explain_marks(target).await.unwrap();
+        assert_eq!(
+            revocations.iter().map(|revocation| revocation.kind).collect::<Vec<_>>(),
+            kinds
+        );
     }
     let elsewhere = mesh
         .explain_marks(Subject::new("https://elsewhere.test", "alice"))
@@ -225,7 +235,7 @@ async fn an_exception_spares_one_token_in_both_signature_forms() {
     let fresh = mesh.verifier().max_age(Duration::ZERO);
     fresh.verify(&kept).await.unwrap();
 
-    let marks = mesh.stats().marks;
+    let revocations = mesh.stats().marks;
     let (input, signature) = (kept.rsplit_once('.').unwrap().0, lost.rsplit_once('.').unwrap().1);
     let forged = alice().except_token(format!("{input}.{signature}")).await.unwrap_err();
     assert_eq!(forged, RevokeError::Token(VerifyError::BadSignature));
@@ -233,7 +243,7 @@ async fn an_exception_spares_one_token_in_both_signature_forms() {
     assert!(matches!(foreign, RevokeError::BadValue(_)), "{foreign}");
     let both = alice().except_token(&*kept).except_session("s1").await.unwrap_err();
     assert!(matches!(both, RevokeError::BadValue(_)), "{both}");
-    assert_eq!(mesh.stats().marks, marks, "a refused call revokes nothing");
+    assert_eq!(mesh.stats().marks, revocations, "a refused call revokes nothing");
 
     alice().await.unwrap();
     // A revocation without the exception counts as well.
