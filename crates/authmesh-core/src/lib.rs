@@ -134,9 +134,9 @@ pub use authmesh_jose as jose;
 #[doc(inline)]
 pub use authmesh_ports::{clock, memory, ports};
 pub use authmesh_proto::crypto::{KeyRing, KeyRingError};
-pub use authmesh_proto::follower::FollowerConfig;
 pub use authmesh_proto::gossip::GossipConfig;
 pub use authmesh_proto::keys::KeyPolicy;
+pub use authmesh_proto::log_reader::FollowerConfig;
 #[doc(hidden)]
 pub use base::atomic_file::replace_file;
 pub use base::error::{BatchError, BuildError, CacheError, Fault, RevokeError, VerifyError, WriteError};

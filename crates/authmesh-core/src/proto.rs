@@ -19,3 +19,8 @@ pub mod marks {
 pub mod statement {
     pub use authmesh_proto::statement::{Revocation as Mark, RevocationKey as MarkKey, *};
 }
+
+#[doc(hidden)]
+pub mod follower {
+    pub use authmesh_proto::log_reader::FollowerConfig;
+}

@@ -18,7 +18,7 @@
 //! | [`revocations`] | the in-memory revocation table |
 //! | [`lifetimes`] | how long revocations live |
 //! | [`freshness`] | whether a cached entry may still be served |
-//! | [`follower`] | whether this node has applied everything that the logs in Redis hold |
+//! | [`log_reader`] | whether this node has applied everything that the logs in Redis hold |
 //! | [`commit`] | how this node's revocations and invalidations get into the log |
 //! | [`fill`] | which node loads a key for the cluster, and which ones wait |
 //! | [`gossip`] | whether this node has applied everything that the other nodes (*members*) have |
@@ -47,7 +47,6 @@ pub mod clocks;
 pub mod commit;
 pub mod crypto;
 pub mod fill;
-pub mod follower;
 pub mod freshness;
 pub mod gossip;
 pub mod hot;
@@ -55,6 +54,7 @@ pub mod ident;
 pub mod keys;
 pub mod lifetimes;
 pub mod log;
+pub mod log_reader;
 pub mod member;
 pub mod node;
 pub mod notice;

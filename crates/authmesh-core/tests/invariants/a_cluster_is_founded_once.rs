@@ -5,15 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh::memory::{Cluster, HubGossip};
-use authmesh::proto::follower::FollowerConfig;
+use authmesh::proto::log_reader::FollowerConfig;
 use authmesh::{Outcome, Subject, VerifyError};
 
 use crate::support::{Place, Site, builder, eventually, is_revoked, pass, until, wired};
 
 /// A node with the default periods, since time passes in seconds here.
 async fn start(place: &Place, name: &str, expect: usize, gossip: &Arc<HubGossip>) -> Site {
-    let follower = FollowerConfig::default();
-    place.without_redis_at(name, expect, Arc::clone(gossip), follower).await
+    let log_reader = FollowerConfig::default();
+    place
+        .without_redis_at(name, expect, Arc::clone(gossip), log_reader)
+        .await
 }
 
 /// A cluster of five without Redis, whose seeds name all of them.

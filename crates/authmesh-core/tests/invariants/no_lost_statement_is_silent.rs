@@ -227,7 +227,7 @@ async fn a_node_recovers_from_a_trimmed_or_emptied_log() {
     }
 }
 
-/// A statement is committed while its channel is being reloaded: the follower continues after it and never reads it.
+/// A statement is committed while its channel is being reloaded: the log reader continues after it and never reads it.
 #[tokio::test]
 async fn a_statement_skipped_by_a_reload_is_still_confirmed() {
     let (cluster, issuer) = (Cluster::new(), TestIssuer::new());

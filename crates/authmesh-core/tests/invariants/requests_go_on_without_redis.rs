@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh::ports::PortError;
-use authmesh::proto::follower::FollowerConfig;
+use authmesh::proto::log_reader::FollowerConfig;
 use authmesh::{AuthMesh, CommitState, Outcome, Policy, Subject, VerifyError, WhenBlind};
 use serde_json::json;
 

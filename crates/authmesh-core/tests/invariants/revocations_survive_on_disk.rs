@@ -185,11 +185,11 @@ async fn a_joiner_waits_for_what_another_node_still_writes() {
     let tokens = kept(&path, &issuer, 3).await;
     let wire = wired(&cluster);
     wire.faults().on(Op::Commit).hang();
-    let follower = FollowerConfig {
+    let log_reader = FollowerConfig {
         mint_period: Duration::from_secs(1),
         ..FollowerConfig::default()
     };
-    let a = builder("a", &issuer).follower(follower).join(Arc::clone(&wire));
+    let a = builder("a", &issuer).follower(log_reader).join(Arc::clone(&wire));
     let _a = a.snapshot(&path).start().await.unwrap();
     let b = join(builder("b", &issuer), &cluster).await;
     assert!(!b.is_ready() && !b.health().coherent);

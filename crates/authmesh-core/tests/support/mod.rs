@@ -15,8 +15,8 @@ use authmesh::jose::Algorithm;
 use authmesh::memory::{Cluster, Limits};
 use authmesh::ports::BoxFuture;
 use authmesh::proto::crypto::{Namer, ScopeKind};
-use authmesh::proto::follower::FollowerConfig;
 use authmesh::proto::ident::{EntryName, ScopeId};
+use authmesh::proto::log_reader::FollowerConfig;
 use authmesh::proto::time::{Moment, Now, Unix};
 use authmesh::{
     Answer, AuthMesh, Builder, Cache, Client, JwtId, KeyPolicy, Load, Namespace, Outcome, Policy, Rules, Session,

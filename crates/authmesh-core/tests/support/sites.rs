@@ -8,8 +8,8 @@ use std::time::Duration;
 use authmesh::memory::{Cluster, Hub, HubGossip, Limits};
 use authmesh::ports::{Clock, Gossip as _, Members as _};
 use authmesh::proto::crypto::{Context, Kind, NONCE_BYTES, Sealer};
-use authmesh::proto::follower::FollowerConfig;
 use authmesh::proto::gossip::GossipConfig;
+use authmesh::proto::log_reader::FollowerConfig;
 use authmesh::proto::member::MemberRecord;
 use authmesh::proto::time::Now;
 use authmesh::proto::wire;
@@ -100,9 +100,9 @@ impl Place {
         name: &str,
         expect: usize,
         gossip: Arc<HubGossip>,
-        follower: FollowerConfig,
+        log_reader: FollowerConfig,
     ) -> Site {
-        self.gossiping(name, expect, gossip, |builder| builder.follower(follower))
+        self.gossiping(name, expect, gossip, |builder| builder.follower(log_reader))
             .await
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use authmesh::memory::{Cluster, Limits};
 use authmesh::ports::{ActiveToken, BoxFuture, TokenSource, TokenState, UpstreamError, UpstreamFault};
-use authmesh::proto::follower::FollowerConfig;
+use authmesh::proto::log_reader::FollowerConfig;
 use authmesh::{AuthMesh, Builder, Rules, UpstreamRules};
 use authmesh_testkit::{Faulty, Op, TestClock};
 use serde_json::{Value, json};
@@ -165,7 +165,7 @@ pub(crate) struct World {
     pub(crate) clock: Arc<TestClock>,
     pub(crate) cluster: Cluster,
     pub(crate) provider: Arc<Provider>,
-    follower: FollowerConfig,
+    log_reader: FollowerConfig,
 }
 
 impl World {
@@ -178,14 +178,14 @@ impl World {
             cluster: Cluster::with(Limits::default(), Arc::clone(&clock) as _),
             clock,
             provider,
-            follower: FollowerConfig::default(),
+            log_reader: FollowerConfig::default(),
         }
     }
 
     /// Like [`World::new`], for tests in which minutes pass and Redis stays up.
     pub(crate) fn sleepy() -> Self {
         Self {
-            follower: sleepy(),
+            log_reader: sleepy(),
             ..Self::new()
         }
     }
@@ -215,7 +215,7 @@ impl World {
         AuthMesh::builder()
             .name(name)
             .key_ring(ring())
-            .follower(self.follower)
+            .follower(self.log_reader)
             .clock(Arc::clone(&self.clock) as _)
             .join(Arc::new(self.cluster.clone()))
     }

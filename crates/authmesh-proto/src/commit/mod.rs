@@ -1,27 +1,27 @@
 //! Commits *statements* (revocations and cache invalidations) to the log in Redis: this node's own, and those from
 //! gossip that their *origin* (the node that made them) has not committed. A statement's *position* is its place in the
-//! log of its channel, known once this node has read it there. The *follower* applies the logs, and its *watermark* is
-//! the last applied entry. After Redis has lost writes, a log gets a new ID (*epoch*), which the follower *adopts*.
+//! log of its channel, known once this node has read it there. The log reader applies the logs, and its *watermark* is
+//! the last applied entry. After Redis has lost writes, a log gets a new ID (*epoch*), which the log reader *adopts*.
 //! An invalidation targets one cache key or one *tag*, which names a group of cache entries.
 //!
 //! A commit appends the statement to the log and applies its *effect*: it updates the revocation table in Redis, or
 //! deletes the L2 entry. A statement's `name` is its ID, and a *foreign* or *held* statement is another node's.
 //!
-//! A pure state machine. A statement is *done* when its commit has succeeded **and** this node's follower has *passed*
-//! (read and applied) it in the log. The response alone could come from a deposed primary, and the log alone does not
-//! show how many replicas have the statement. Until then the node retries with exponential backoff. It never gives up:
-//! the statement is in effect on this node, so it must take effect everywhere.
+//! A pure state machine. A statement is *done* when its commit has succeeded **and** this node's log reader has
+//! *passed* (read and applied) it in the log. The response alone could come from a deposed primary, and the log alone
+//! does not show how many replicas have the statement. Until then the node retries with exponential backoff. It never
+//! gives up: the statement is in effect on this node, so it must take effect everywhere.
 //!
 //! | situation | reaction |
 //! | --- | --- |
-//! | the commit succeeded, and the follower has not passed the statement | wait for the follower |
-//! | the commit succeeded, and the follower has read the whole log without passing the statement | the statement was lost, or the follower skipped it by loading the revocation table: commit it again |
-//! | the commit failed, but the follower has passed the statement | done: only the response was lost |
+//! | the commit succeeded, and the log reader has not passed the statement | wait for the log reader |
+//! | the commit succeeded, and the log reader has read the whole log without passing the statement | the statement was lost, or the log reader skipped it by loading the revocation table: commit it again |
+//! | the commit failed, but the log reader has passed the statement | done: only the response was lost |
 //! | the commit failed | commit again after a wait |
 //! | the log has the statement, but the table or L2 lacks its effect | commit it again after a wait, without a second log entry |
 //! | another node's statement, whose origin is committing its backlog | leave it to the origin, for 10 s at most |
 //! | another node's statement, which the log may have had before this node joined | look for it in the log before committing it: gossip sends a new node all recent statements, even logged ones |
-//! | a key or tag invalidation is done, and soon afterwards the follower adopts a new epoch | commit it again: a primary that was about to be deposed may have accepted it |
+//! | a key or tag invalidation is done, and soon afterwards the log reader adopts a new epoch | commit it again: a primary that was about to be deposed may have accepted it |
 //!
 //! Completed token revocations need not be remembered: a node that adopts a new epoch commits every revocation that the
 //! log's table lacks.
@@ -31,9 +31,9 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::crypto::ScopeKind;
-use crate::follower::{OpenedEntry, OpenedPayload};
 use crate::ident::{ChannelId, EntryName, Nonce, Origin, Position, ScopeId, StatementName, StreamId};
 use crate::log::Head;
+use crate::log_reader::{OpenedEntry, OpenedPayload};
 use crate::queue::take_first;
 use crate::statement::{Body, Statement};
 use crate::time::Moment;
@@ -94,7 +94,7 @@ pub enum Attempt {
         /// How many replicas confirmed the write.
         replicas: u32,
     },
-    /// The statement is in the log, so every follower will apply it. The revocation table or L2 was not updated,
+    /// The statement is in the log, so every log reader will apply it. The revocation table or L2 was not updated,
     /// because the channel's Redis Cluster slot is migrating.
     Announced,
     /// The commit failed, or its outcome is unknown.
@@ -121,16 +121,16 @@ pub enum Input {
     Forgotten(StatementName),
     /// An attempt to commit a statement ended.
     Answered(StatementName, Attempt),
-    /// This node's follower has passed a statement in the log.
+    /// This node's log reader has passed a statement in the log.
     Passed {
         /// The statement.
         name: StatementName,
         /// Whether the table or L2 has the statement's effect too.
         whole: bool,
     },
-    /// A channel is settled: the follower has applied everything that its log has.
+    /// A channel is settled: the log reader has applied everything that its log has.
     Settled(ChannelId),
-    /// The follower has adopted another epoch of a channel, or reloaded a trimmed log.
+    /// The log reader has adopted another epoch of a channel, or reloaded a trimmed log.
     Adopted(ChannelId),
 }
 
@@ -166,9 +166,9 @@ pub struct Commits {
     own_in_flight: usize,
     /// This node's statements that wait because of [`MAX_OWN_IN_FLIGHT`].
     queued: VecDeque<StatementName>,
-    /// When the follower last passed a statement of each origin, for those that were active recently.
+    /// When the log reader last passed a statement of each origin, for those that were active recently.
     last_seen: BTreeMap<Origin, Moment>,
-    /// Statements whose commit succeeded, but which the follower has not passed.
+    /// Statements whose commit succeeded, but which the log reader has not passed.
     unpassed: BTreeMap<ChannelId, BTreeSet<StatementName>>,
     /// The next attempt of each statement that waits for one, earliest first.
     due: BTreeSet<(Moment, StatementName)>,
@@ -185,7 +185,7 @@ struct PendingCommit {
     /// How many Redis replicas confirmed the write. `None` until a commit has succeeded; 0 if its response is missing.
     replicas: Option<u32>,
     is_seen_in_log: bool,
-    /// The follower has read the statement in a log entry whose commit also updated the table or L2.
+    /// The log reader has read the statement in a log entry whose commit also updated the table or L2.
     is_stored: bool,
     /// An attempt reached the log, but not the table or L2 ([`Attempt::Announced`]).
     had_log_only_attempt: bool,
@@ -256,7 +256,7 @@ impl Commits {
         self.pending.len()
     }
 
-    /// The channels that need [`Input::Settled`]: a commit succeeded there, but the follower has not passed it.
+    /// The channels that need [`Input::Settled`]: a commit succeeded there, but the log reader has not passed it.
     pub fn unpassed(&self) -> impl Iterator<Item = ChannelId> + '_ {
         self.unpassed.keys().copied()
     }
@@ -517,7 +517,7 @@ impl Commits {
         self.finish_if_done(now, name);
     }
 
-    /// The follower has read the whole log, so the `unpassed` statements were lost or skipped. Commits them again.
+    /// The log reader has read the whole log, so the `unpassed` statements were lost or skipped. Commits them again.
     fn on_settled(&mut self, channel: ChannelId) {
         for name in self.unpassed.remove(&channel).unwrap_or_default() {
             if let Some(commit) = self.pending.get_mut(&name) {

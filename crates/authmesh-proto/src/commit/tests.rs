@@ -121,7 +121,7 @@ fn a_log_only_statement_is_committed_until_it_has_its_effect() {
     let (mut commits, name) = started();
     commits.handle(ms(1), Input::Answered(name, Attempt::Announced));
     commits.handle(ms(2), Input::Passed { name, whole: false });
-    // Every follower has it, and the whole L2 of the channel is invalid, so it has a position. It is not done.
+    // Every log reader has it, and the whole L2 of the channel is invalid, so it has a position. It is not done.
     assert_eq!(drain(&mut commits), vec![POSITIONED]);
     commits.tick(ms(51));
     assert_eq!(drain(&mut commits), vec![commit(1, true)]);
@@ -318,7 +318,7 @@ fn a_search_covers_the_newest_epoch_up_to_the_watermark() {
     assert_eq!(
         commits.found(page, &watermark),
         (vec![], None),
-        "entries after the watermark are left to the follower"
+        "entries after the watermark are left to the log reader"
     );
     assert_eq!(commits.found(vec![], &watermark), (vec![], None));
 }

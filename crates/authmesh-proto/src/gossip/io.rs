@@ -3,7 +3,7 @@
 //! - A *member* is another node, and the *view* is the set of known members. A *run* of a node lasts until it restarts,
 //!   and is identified by an *origin*. A *registration* is the record that each node keeps renewing in Redis.
 //! - A *statement* carries one revocation or cache invalidation. Its *name* is its ID. It has a *position* (in a log)
-//!   once the *follower*, the part of a node that reads the logs in Redis, has read it there.
+//!   once the log reader has read it there.
 //! - A *Redis proof* shows that the node had read all logs at some instant. *Evidence* shows that the node has applied
 //!   everything that a member had applied at some instant.
 //! - An *epoch* is a stretch of a log without lost writes. Starting a new one invalidates the channel's cached entries.
@@ -110,8 +110,8 @@ pub enum Input {
     Unregistered,
     /// This node's registration was written to Redis. Holds the instant just before the write.
     Announced(Moment),
-    /// The instant of the newest Redis proof, see [`Follower::proven`](crate::follower::Follower::proven). This input
-    /// also means that all revocations were loaded from Redis.
+    /// The instant of the newest Redis proof, see [`LogReader::proven`](crate::log_reader::LogReader::proven). This
+    /// input also means that all revocations were loaded from Redis.
     Proven(Moment),
     /// This node has created a statement, and has applied it locally.
     Made(Statement),
@@ -121,7 +121,7 @@ pub enum Input {
     Unawait(StatementName),
     /// A member that does not use gossip has acknowledged these statements of this node.
     Confirmed(Origin, Vec<StatementName>),
-    /// The follower has applied a statement, so it has a position.
+    /// The log reader has applied a statement, so it has a position.
     Logged(Statement),
     /// All cached entries of a channel were invalidated on this node. The ID identifies this invalidation.
     Voided(ChannelId, VoidId),

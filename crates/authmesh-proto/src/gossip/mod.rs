@@ -1,6 +1,6 @@
 //! Gossip: how nodes stay coherent when Redis is unreachable or not configured.
 //!
-//! A pure state machine, like the [log reader](crate::follower). The event loop gives it inputs ([`Gossip::handle`]),
+//! A pure state machine, like the [log reader](crate::log_reader). The event loop gives it inputs ([`Gossip::handle`]),
 //! carries out its actions ([`Gossip::poll`]), and calls it again at [`Gossip::poll_timeout`]. It reads the node's
 //! revocations, but only the event loop changes them.
 //!
@@ -107,7 +107,7 @@ pub struct Gossip {
     /// Whether the view was *complete* at the last tick: it contained every node that may hold a lease.
     is_view_complete: bool,
     last_departure: Option<Moment>,
-    /// The end of the lease from this node's own Redis proof, as the follower last reported it.
+    /// The end of the lease from this node's own Redis proof, as the log reader last reported it.
     redis_lease_until: Moment,
     has_left: bool,
     next_clock_warning: Moment,

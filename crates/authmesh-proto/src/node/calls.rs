@@ -1,4 +1,4 @@
-//! Tracks the calls to Redis that are queued or in flight, and dispatches their responses. The *follower* applies the
+//! Tracks the calls to Redis that are queued or in flight, and dispatches their responses. The log reader applies the
 //! revocation logs, whose entries are *statements* (revocations or cache invalidations). A *head* is a log's last
 //! entry, and a *slice* is a range of its entries. A *table* holds one channel's revocations, split into *buckets*. An
 //! *epoch* is a stretch of a log without lost writes. A *member* is a node, its *registration* is its record in Redis,
@@ -11,8 +11,8 @@ use super::shared::SharedState;
 use super::tables::{ReadPurpose, Repair};
 use super::{NodeMachine, Rule, Rules, Work};
 use crate::commit::{self, Attempt};
-use crate::follower;
 use crate::ident::{ChannelId, Origin, Position, StatementName};
+use crate::log_reader;
 use crate::queue::take_first;
 use crate::time::{Moment, Now};
 
@@ -24,7 +24,7 @@ const MAX_CONCURRENT_READS: usize = 8;
 #[derive(Debug, Clone, Hash)]
 pub(super) enum CallPurpose {
     Heads,
-    /// Read the log entries that the follower has missed.
+    /// Read the log entries that the log reader has missed.
     Follow(ChannelId),
     Table {
         channel: ChannelId,
@@ -123,14 +123,14 @@ impl<S: Rules> NodeMachine<S> {
                     }
                     _ => None,
                 };
-                self.tell_follower(follower::Input::Heads(sent_at, heads));
+                self.notify_log_reader(log_reader::Input::Heads(sent_at, heads));
             }
             (CallPurpose::Follow(channel), answer) => {
                 let slice = match answer {
                     Some(Answer::Log(slice)) => Some(slice),
                     _ => None,
                 };
-                self.tell_follower(follower::Input::Slice(channel, sent_at, slice));
+                self.notify_log_reader(log_reader::Input::Slice(channel, sent_at, slice));
             }
             (
                 CallPurpose::Table {
@@ -153,7 +153,7 @@ impl<S: Rules> NodeMachine<S> {
             (CallPurpose::Repair(channel, repair), answer) => self.on_repaired(channel, repair, answer.as_ref()),
             (CallPurpose::StartEpoch(channel), answer) => {
                 let is_started = matches!(answer, Some(Answer::EpochStarted(true)));
-                self.tell_follower(follower::Input::EpochStarted(channel, is_started));
+                self.notify_log_reader(log_reader::Input::EpochStarted(channel, is_started));
             }
             (CallPurpose::Register, answer) => {
                 let existed = match answer {
@@ -180,7 +180,7 @@ impl<S: Rules> NodeMachine<S> {
         // `Attempt::Whole`: the statement is in both the log and the table. `Attempt::Announced`: only in the log.
         let attempt = match answer {
             Some(Answer::Committed { entry, replicas }) => {
-                self.tell_follower(follower::Input::Notification(entry));
+                self.notify_log_reader(log_reader::Input::Notification(entry));
                 Attempt::Whole { replicas }
             }
             Some(Answer::LogOnly) => Attempt::Announced,

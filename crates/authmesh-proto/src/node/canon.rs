@@ -1,6 +1,6 @@
 //! Support for the model checker, which explores every state of a [`NodeMachine`] and recognizes states by their hash.
 //!
-//! States that will behave alike get the same (*canonical*) hash. The `follower` reads the revocation logs, and
+//! States that will behave alike get the same (*canonical*) hash. The `log_reader` reads the revocation logs, and
 //! `commits` writes them. `unpositioned` has the cache invalidations that the node has not read from the log yet.
 
 use alloc::vec::Vec;
@@ -10,8 +10,8 @@ use super::calls::{CallPurpose, Calls};
 use super::level2::L2Read;
 use super::{NodeMachine, Rules};
 use crate::canon::ms_until;
-use crate::follower::Follower;
 use crate::ident::{ChannelId, Position};
+use crate::log_reader::LogReader;
 use crate::time::Moment;
 
 impl<S: Rules> NodeMachine<S> {
@@ -19,8 +19,8 @@ impl<S: Rules> NodeMachine<S> {
     #[doc(hidden)]
     #[must_use]
     pub fn of_channels(self, count: usize) -> Self {
-        let follower = Follower::of_channels(count, self.config.follower, self.started);
-        Self { follower, ..self }
+        let log_reader = LogReader::of_channels(count, self.config.log_reader, self.started);
+        Self { log_reader, ..self }
     }
 
     /// Hashes all state that affects behavior from `now` on. `reads` are the L2 reads in flight. `may_recur` says
@@ -42,7 +42,7 @@ impl<S: Rules> NodeMachine<S> {
             config: _,
             origin: _,
             started: _,
-            follower,
+            log_reader,
             commits,
             gossip,
             unpositioned,
@@ -74,7 +74,7 @@ impl<S: Rules> NodeMachine<S> {
         // An L2 read also returns the last entry of the log that its key (`name`) hashes to. `asked` is its send time.
         let reads = reads.iter().map(|read| (Some(read.name.slot().channel), read.asked));
         let reads: Vec<(Option<ChannelId>, Moment)> = calls.reads().chain(reads).collect();
-        follower.canonical(now, &reads, may_recur, hasher);
+        log_reader.canonical(now, &reads, may_recur, hasher);
         commits.canonical(now, hasher);
         if let Some(gossip) = gossip {
             gossip.canonical(now, hasher);

@@ -1,7 +1,7 @@
 //! Decides how long revocations live and when they have expired. Expired ones are removed, and never applied again. A
 //! *guarantee* is a node's published promise that every revocation lives for at least a given time. It is stored in the
 //! revocation table, under a fixed lookup key (`scope`). A *member* is a node, and its *registration* is its record in
-//! Redis. A *statement* carries one revocation or invalidation, and the *follower* reads them from Redis.
+//! Redis. A *statement* carries one revocation or invalidation, and the log reader reads them from Redis.
 //!
 //! `now.boot` is the monotonic clock, *civil* time is wall-clock time, and `other_clock` is the clock of Redis. `GRACE`
 //! is a margin of one hour for clock skew. A `Rule` is a safety rule that only the simulator turns off.
@@ -292,7 +292,7 @@ impl<S: Rules> NodeMachine<S> {
     fn was_channel_just_written(&self, now: Now, scope: ScopeId, shared: &impl SharedState) -> bool {
         let clock = shared.other_clock(now).unwrap_or(now.wall);
         // The *watermark* is the last log entry that this node has applied. Its ID has the time of the write.
-        let last_entry = self.follower.watermark(scope.slot().channel);
+        let last_entry = self.log_reader.watermark(scope.slot().channel);
         last_entry.is_some_and(|head| head.position.id.millis / 1000 + WRITE_BACK_TIMEOUT.as_secs() > clock)
     }
 
@@ -314,15 +314,15 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Whether this node has the cluster's revocations, which include the guarantees.
     fn has_loaded(&self) -> bool {
-        let by_log = self.log_covers_all() && self.follower.loaded();
+        let by_log = self.log_covers_all() && self.log_reader.loaded();
         !self.wait.is_pending() && (by_log || self.gossip.as_ref().is_some_and(Gossip::loaded))
     }
 
     /// Whether the cluster has token revocations or an idle log. If it has no guarantee, an older release wrote them.
     fn has_old_version_data(&self, now: Now, shared: &impl SharedState) -> bool {
         let cutoff = now.wall.saturating_sub(FIRST_GUARANTEE_WITHIN_SECS);
-        let follower = &self.follower;
-        let mut last_entries = follower.ids().filter_map(|channel| follower.watermark(channel));
+        let log_reader = &self.log_reader;
+        let mut last_entries = log_reader.ids().filter_map(|channel| log_reader.watermark(channel));
         // The time of the newest token revocation of any lifetime, or 0 if there was none.
         let last_revocation_at = shared.read(|revocations| revocations.revoked_for_less(u16::MAX));
         last_revocation_at > 0
@@ -339,9 +339,9 @@ mod tests {
 
     use super::*;
     use crate::crypto::{KeyRing, Namer, ScopeKind};
-    use crate::follower;
     use crate::ident::{Digest, Epoch, Nonce, Origin, Position, StatementName, StreamId};
     use crate::log::Head;
+    use crate::log_reader;
     use crate::node::io::{Call, Table};
     use crate::node::tables::ReadPurpose;
     use crate::node::{Action, AllOn, Invalidation, NodeConfig, Standing, StatementSource};
@@ -541,10 +541,10 @@ mod tests {
             previous: None,
             root: Digest::EMPTY,
         };
-        node.follower.tick(at(0).boot);
+        node.log_reader.tick(at(0).boot);
         for channel in ChannelId::all() {
-            let loaded = follower::Input::Loaded(channel, at(0).boot, Some(Some(head)));
-            node.follower.handle(at(0).boot, loaded);
+            let loaded = log_reader::Input::Loaded(channel, at(0).boot, Some(Some(head)));
+            node.log_reader.handle(at(0).boot, loaded);
         }
         let shorter = Guarantee {
             hours: 24,

@@ -9,10 +9,10 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::follower::{self, OpenedEntry, Slice};
 use crate::gossip::{self, Peer};
 use crate::ident::{ChannelId, Digest, Epoch, Origin, Position, StatementName};
 use crate::log::Head;
+use crate::log_reader::{self, OpenedEntry, Slice};
 use crate::member::MemberRecord;
 use crate::notice::Notice;
 use crate::revocations::{Buckets, Digests, StoredMark};
@@ -233,7 +233,7 @@ impl Progress {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Report {
     /// From the state machine that reads the logs.
-    Log(follower::Event),
+    Log(log_reader::Event),
     /// From gossip.
     Gossip(gossip::Event),
 }

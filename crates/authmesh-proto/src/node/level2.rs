@@ -1,10 +1,10 @@
 //! Decides which L2 values are valid.
 //!
 //! A *statement* carries an invalidation of one cache entry, or of a *tag*, which labels a group of entries. It has a
-//! *position* once the *follower*, which applies the channels' logs, has read it there. A channel is *settled* while
-//! the follower has nothing to catch up on. A value is read together with the *head* (last entry) of its channel's log.
-//! A head's *place* is the log's epoch (`epoch`), which changes when Redis loses writes, and a counter
-//! (`generation`). A change of either invalidates the channel's values. Only the simulator turns a safety `Rule` off.
+//! *position* once the log reader has read it there. A channel is *settled* while the log reader has nothing to catch
+//! up on. A value is read together with the *head* (last entry) of its channel's log. A head's *place* is the log's
+//! epoch (`epoch`), which changes when Redis loses writes, and a counter (`generation`). A change of either invalidates
+//! the channel's values. Only the simulator turns a safety `Rule` off.
 
 use alloc::vec::Vec;
 use core::ops::Deref;
@@ -57,7 +57,7 @@ impl<S: Rules> NodeMachine<S> {
     /// head does not show a pending invalidation of the whole channel.
     fn is_caught_up_for(&self, read: &L2Read, head: &Head) -> bool {
         let channel = read.name.slot().channel;
-        let is_proven = self.follower.settled(channel).is_some() && self.follower.proves(channel, head, read.asked);
+        let is_proven = self.log_reader.settled(channel).is_some() && self.log_reader.proves(channel, head, read.asked);
         (is_proven || !self.rules.on(Rule::HeadBesideValue)) && !self.awaits_position(Voids::Entry(read.name))
     }
 
@@ -79,10 +79,10 @@ impl<S: Rules> NodeMachine<S> {
         for (TagPosition { tag, applied }, (was_invalidated, is_value_newer)) in tags.iter().zip(tag_states) {
             let channel = tag.slot().channel;
             if was_invalidated && self.rules.on(Rule::SettledTags) {
-                self.follower.settled(channel)?;
+                self.log_reader.settled(channel)?;
             }
             if was_invalidated && self.rules.on(Rule::KnownTags) {
-                all_valid &= applied.is_some_and(|(_, position)| self.follower.knows(channel, &position));
+                all_valid &= applied.is_some_and(|(_, position)| self.log_reader.knows(channel, &position));
             }
             all_valid &= is_value_newer;
         }

@@ -6,7 +6,7 @@
 //! - A *statement* carries one revocation or cache invalidation, and is appended to the log of its channel. It has a
 //!   *position* once this node has read it from that log. Its `name` is its ID.
 //! - A *run* lasts from a node's start until it stops. Its ID is its *origin*, and it keeps a *registration* in Redis.
-//! - The *follower* applies the logs, and its *watermark* is the last entry that it has applied. A *proof* is a read
+//! - The log reader applies the logs, and its *watermark* is the last entry that it has applied. A *proof* is a read
 //!   that shows that it has missed nothing.
 //! - A log gets a new *epoch* (`incarnation`) when it has lost writes. That invalidates (*voids*, *bumps*) the cached
 //!   entries whose keys or *tags* (labels for group invalidation) hash to the channel.
@@ -51,9 +51,9 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::commit::{self, CommitConfig, Commits, Unpositioned, Voids};
-use crate::follower::{self, Follower, FollowerConfig, OpenedEntry};
 use crate::gossip::{self, Gossip, GossipConfig, Peer, Registered, VoidId};
 use crate::ident::{ChannelId, Epoch, Origin, Position, StatementName};
+use crate::log_reader::{self, FollowerConfig, LogReader, OpenedEntry};
 use crate::outage::Outage;
 use crate::queue::take_first;
 use crate::revocations::bucket_of;
@@ -86,8 +86,8 @@ pub struct NodeConfig {
     /// Whether the logs are in a Redis that other nodes use too. Otherwise they are in this node's memory, and prove
     /// nothing about other nodes.
     pub shares_log: bool,
-    /// The follower's periods.
-    pub follower: FollowerConfig,
+    /// The log reader's periods.
+    pub log_reader: FollowerConfig,
     /// The waits and limits of commits.
     pub commit: CommitConfig,
     /// How many statements may wait for their commit. Default: 8,192.
@@ -105,7 +105,7 @@ impl Default for NodeConfig {
     fn default() -> Self {
         Self {
             shares_log: true,
-            follower: FollowerConfig::default(),
+            log_reader: FollowerConfig::default(),
             commit: CommitConfig::default(),
             outbox: 8192,
             register_period: Duration::from_secs(10),
@@ -118,8 +118,8 @@ impl Default for NodeConfig {
 /// An input that one part of the machine has queued for another.
 #[derive(Debug, Clone)]
 enum Work {
-    /// `None` runs the follower's timers.
-    Follow(Option<follower::Input>),
+    /// `None` runs the log reader's timers.
+    Follow(Option<log_reader::Input>),
     Commit(commit::Input),
     Gossip(gossip::Input),
 }
@@ -131,7 +131,7 @@ pub struct NodeMachine<S = AllOn> {
     config: NodeConfig,
     origin: Origin,
     started: Moment,
-    follower: Follower,
+    log_reader: LogReader,
     /// Retries each statement's commit until the log has it.
     commits: Commits,
     gossip: Option<Gossip>,
@@ -178,7 +178,7 @@ impl<S: Rules> NodeMachine<S> {
             rules,
             origin,
             started: now,
-            follower: Follower::new(config.follower, now),
+            log_reader: LogReader::new(config.log_reader, now),
             commits: Commits::new(config.commit),
             gossip: None,
             unpositioned: Unpositioned::default(),
@@ -202,7 +202,7 @@ impl<S: Rules> NodeMachine<S> {
             unguaranteed_since: None,
             next_expiry_sweep: now.plus(COLLECT_PERIOD),
             expiry_sweep_channel: 0,
-            next_audit: now.plus(config.follower.audit_period),
+            next_audit: now.plus(config.log_reader.audit_period),
             work: VecDeque::new(),
             actions: VecDeque::new(),
             config,
@@ -217,7 +217,7 @@ impl<S: Rules> NodeMachine<S> {
         }
         let config = GossipConfig {
             has_log: self.config.shares_log,
-            lease: self.config.follower.lease,
+            lease: self.config.log_reader.lease,
             ..config
         };
         self.gossip = Some(Gossip::new(config, me, self.started));
@@ -241,8 +241,8 @@ impl<S: Rules> NodeMachine<S> {
 
     /// The state machine that reads the revocation logs.
     #[must_use]
-    pub const fn follower(&self) -> &Follower {
-        &self.follower
+    pub const fn log_reader(&self) -> &LogReader {
+        &self.log_reader
     }
 
     /// The gossip machine, if gossip is enabled.
@@ -266,7 +266,7 @@ impl<S: Rules> NodeMachine<S> {
     /// The last position that this node has applied in the log of a channel.
     #[must_use]
     pub fn applied(&self, channel: ChannelId) -> Option<(Epoch, Position)> {
-        let head = self.follower.watermark(channel)?;
+        let head = self.log_reader.watermark(channel)?;
         Some((head.incarnation, head.position))
     }
 
@@ -303,7 +303,7 @@ impl<S: Rules> NodeMachine<S> {
             return Moment::ORIGIN;
         }
         let gossip = self.gossip.as_ref().map_or(Moment::NEVER, Gossip::poll_timeout);
-        self.follower
+        self.log_reader
             .poll_timeout()
             .min(gossip)
             .min(self.next_expiry_sweep)
@@ -330,18 +330,18 @@ impl<S: Rules> NodeMachine<S> {
         self.read_clocks(now, shared);
         self.remove_expired(now, shared);
         match input {
-            Input::Notification(entry) => self.tell_follower(follower::Input::Notification(entry)),
-            Input::Disconnected => self.tell_follower(follower::Input::Disconnected),
+            Input::Notification(entry) => self.notify_log_reader(log_reader::Input::Notification(entry)),
+            Input::Disconnected => self.notify_log_reader(log_reader::Input::Disconnected),
             Input::Gossip(input) => self.work.push_back(Work::Gossip(input)),
             Input::Notice(from, notice) => self.on_notice(now, from, &notice),
             Input::Unawaited(name) => self.on_unawaited(name),
             Input::Answer(id, answer) => {
                 self.on_answer(now, id, answer, shared);
                 self.drain_work(now, shared);
-                // If the follower is up to date (`settled`) and still has not read a committed statement, it never
+                // If the log reader is up to date (`settled`) and still has not read a committed statement, it never
                 // will: it skipped the entry by loading the table, or the log lost it. `Settled` repeats the commit.
                 let channels_with_unread = self.commits.unpassed();
-                let channels = channels_with_unread.filter(|channel| self.follower.settled(*channel).is_some());
+                let channels = channels_with_unread.filter(|channel| self.log_reader.settled(*channel).is_some());
                 let channels = channels.map(|channel| Work::Commit(commit::Input::Settled(channel)));
                 self.work.extend(channels);
             }
@@ -354,11 +354,11 @@ impl<S: Rules> NodeMachine<S> {
         self.read_clocks(now, shared);
         self.remove_expired(now, shared);
         if now.boot >= self.next_audit {
-            self.next_audit = now.boot.plus(self.config.follower.audit_period);
+            self.next_audit = now.boot.plus(self.config.log_reader.audit_period);
             self.audit(shared);
         }
         self.merge_more(now, shared);
-        self.follower_step(now, None, shared);
+        self.log_reader_step(now, None, shared);
         self.commit_step(now, None, shared);
         self.gossip_step(now, None, shared);
         self.remove_old_runs(now);
@@ -386,7 +386,7 @@ impl<S: Rules> NodeMachine<S> {
 
     fn invalidate_channel(&mut self, channel: ChannelId, shared: &impl SharedState) {
         shared.invalidate(Invalidation::Channel(channel));
-        self.follower.invalidate_channel(channel);
+        self.log_reader.invalidate_channel(channel);
         let invalidation_id = VoidId(shared.random());
         self.work.extend([
             Work::Follow(None),
@@ -399,7 +399,7 @@ impl<S: Rules> NodeMachine<S> {
         self.config.shares_log || self.gossip.is_none()
     }
 
-    fn tell_follower(&mut self, input: follower::Input) {
+    fn notify_log_reader(&mut self, input: log_reader::Input) {
         self.work.push_back(Work::Follow(Some(input)));
     }
 
@@ -422,7 +422,7 @@ impl<S: Rules> NodeMachine<S> {
     fn drain_work(&mut self, now: Now, shared: &impl SharedState) {
         while let Some(work) = take_first(&mut self.work) {
             match work {
-                Work::Follow(input) => self.follower_step(now, input, shared),
+                Work::Follow(input) => self.log_reader_step(now, input, shared),
                 Work::Commit(input) => self.commit_step(now, Some(input), shared),
                 Work::Gossip(input) => self.gossip_step(now, Some(input), shared),
             }
@@ -430,45 +430,47 @@ impl<S: Rules> NodeMachine<S> {
         self.make_calls(now);
     }
 
-    /// Gives the follower an input, or with `None` runs its timers, and executes its actions.
-    fn follower_step(&mut self, now: Now, input: Option<follower::Input>, shared: &impl SharedState) {
+    /// Gives the log reader an input, or with `None` runs its timers, and executes its actions.
+    fn log_reader_step(&mut self, now: Now, input: Option<log_reader::Input>, shared: &impl SharedState) {
         match input {
-            Some(input) => self.follower.handle(now.boot, input),
-            None => self.follower.tick(now.boot),
+            Some(input) => self.log_reader.handle(now.boot, input),
+            None => self.log_reader.tick(now.boot),
         }
         // A statement whose commit reached the log, but not the table. The next action applies it.
         let mut log_only_name = None;
-        while let Some(action) = self.follower.poll() {
+        while let Some(action) = self.log_reader.poll() {
             match action {
-                follower::Action::Apply(statement, epoch, position) => {
+                log_reader::Action::Apply(statement, epoch, position) => {
                     let is_stored = log_only_name.take() != Some(statement.name);
                     self.apply_from_log(now, &statement, is_stored, (epoch, position), shared);
                 }
-                follower::Action::Unmerged(name) => log_only_name = Some(name),
-                follower::Action::BumpChannel(channel) => shared.invalidate(Invalidation::Channel(channel)),
-                follower::Action::Lost(channel) => {
+                log_reader::Action::Unmerged(name) => log_only_name = Some(name),
+                log_reader::Action::BumpChannel(channel) => shared.invalidate(Invalidation::Channel(channel)),
+                log_reader::Action::Lost(channel) => {
                     self.invalidate_if_missed(now, Invalidation::LostChannel(channel), shared);
                 }
-                follower::Action::ReadHeads => self.queue_call(Call::Heads, CallPurpose::Heads),
-                follower::Action::ReadLog(channel, from) => self.read_log(channel, from),
-                follower::Action::Load(channel) => self.read_table(channel, tables::ReadPurpose::Load, shared),
-                follower::Action::Recommit(channel) => self.recommit(channel),
-                follower::Action::StartEpoch(channel, expected) => {
+                log_reader::Action::ReadHeads => self.queue_call(Call::Heads, CallPurpose::Heads),
+                log_reader::Action::ReadLog(channel, from) => self.read_log(channel, from),
+                log_reader::Action::Load(channel) => self.read_table(channel, tables::ReadPurpose::Load, shared),
+                log_reader::Action::Recommit(channel) => self.recommit(channel),
+                log_reader::Action::StartEpoch(channel, expected) => {
                     self.queue_call(Call::StartEpoch(channel, expected), CallPurpose::StartEpoch(channel));
                 }
-                follower::Action::Tell(event) => self.on_follower_event(event),
+                log_reader::Action::Tell(event) => self.on_log_reader_event(event),
             }
         }
         self.forward_proof();
     }
 
-    /// Reports an event. If the follower switched epochs (`Adopted`) or skipped entries (`Reloaded`), it has
+    /// Reports an event. If the log reader switched epochs (`Adopted`) or skipped entries (`Reloaded`), it has
     /// invalidated the channel's cached entries. Members must do so too, and identify that invalidation by its ID.
-    fn on_follower_event(&mut self, event: follower::Event) {
-        let head = |channel| self.follower.watermark(channel);
+    fn on_log_reader_event(&mut self, event: log_reader::Event) {
+        let head = |channel| self.log_reader.watermark(channel);
         let invalidation = match event {
-            follower::Event::Adopted(channel) => head(channel).map(|head| (channel, *head.incarnation.as_bytes())),
-            follower::Event::Reloaded(channel) => head(channel).map(|head| (channel, *head.position.nonce.as_bytes())),
+            log_reader::Event::Adopted(channel) => head(channel).map(|head| (channel, *head.incarnation.as_bytes())),
+            log_reader::Event::Reloaded(channel) => {
+                head(channel).map(|head| (channel, *head.position.nonce.as_bytes()))
+            }
             _ => None,
         };
         if let Some((channel, invalidation_id)) = invalidation {
@@ -530,18 +532,18 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Forwards the follower's proof to gossip, after all inputs that the proof relies on.
+    /// Forwards the log reader's proof to gossip, after all inputs that the proof relies on.
     fn forward_proof(&mut self) {
         if !self.config.shares_log || self.gossip.is_none() {
             return;
         }
-        let channels = self.follower.ids();
-        let dirty: Vec<ChannelId> = channels.filter(|channel| self.follower.is_dirty(*channel)).collect();
+        let channels = self.log_reader.ids();
+        let dirty: Vec<ChannelId> = channels.filter(|channel| self.log_reader.is_dirty(*channel)).collect();
         if dirty != self.forwarded_dirty_channels {
             self.forwarded_dirty_channels.clone_from(&dirty);
             self.work.push_back(Work::Gossip(gossip::Input::Dirty(dirty)));
         }
-        let proven = self.follower.proven().filter(|_| self.follower.loaded());
+        let proven = self.log_reader.proven().filter(|_| self.log_reader.loaded());
         if proven > self.forwarded_proof_time {
             self.forwarded_proof_time = proven;
             self.work
@@ -559,7 +561,7 @@ impl<S: Rules> NodeMachine<S> {
         while let Some(action) = self.commits.poll() {
             match action {
                 // Redis has no log yet, and the commit would create one without the cluster's revocations. Retry later.
-                commit::Action::Commit { statement, .. } if self.follower.awaits_log(statement.name.channel) => {
+                commit::Action::Commit { statement, .. } if self.log_reader.awaits_log(statement.name.channel) => {
                     let failed = commit::Input::Answered(statement.name, commit::Attempt::Failed);
                     self.work.push_back(Work::Commit(failed));
                 }
@@ -570,7 +572,7 @@ impl<S: Rules> NodeMachine<S> {
                 }
                 // Looks for pending statements in the part of the log that precedes the watermark.
                 commit::Action::Search(channel) => {
-                    if let Some(watermark) = self.follower.watermark(channel) {
+                    if let Some(watermark) = self.log_reader.watermark(channel) {
                         self.search(channel, self.commits.past(&watermark));
                     }
                 }
@@ -584,7 +586,7 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Applies pending statements of other nodes that were logged before this node began to follow the log.
     fn on_searched(&mut self, now: Now, channel: ChannelId, entries: Vec<OpenedEntry>, shared: &impl SharedState) {
-        let Some(watermark) = self.follower.watermark(channel) else {
+        let Some(watermark) = self.log_reader.watermark(channel) else {
             return;
         };
         let (statements, next) = self.commits.found(entries, &watermark);
@@ -799,7 +801,7 @@ impl<S: Rules> NodeMachine<S> {
     /// The members whose registrations must be removed: members that have stopped renewing theirs, members that others
     /// have removed, and earlier runs of this node. A member that was merely slow registers again.
     fn registrations_to_remove(&self, at: Moment, registered: &[Registered]) -> Vec<Origin> {
-        let max_age = STALE_AFTER.saturating_add(self.config.follower.lease);
+        let max_age = STALE_AFTER.saturating_add(self.config.log_reader.lease);
         let gossip = self.gossip.as_ref();
         let decrypted = registered.iter().map(|member| {
             let is_old_run = gossip.is_none() && self.config.unique_name.as_ref() == Some(&member.peer.name);
@@ -840,7 +842,7 @@ impl<S: Rules> NodeMachine<S> {
             return shared.invalidate(invalidation);
         };
         gossip.speed_up(now.boot);
-        let last_proof_before_loss = self.follower.proven();
+        let last_proof_before_loss = self.log_reader.proven();
         let deferred = self.deferred.get_or_insert_with(|| DeferredInvalidations {
             invalidations: Vec::new(),
             last_deferred_at: now.boot,

@@ -6,9 +6,9 @@
 //! knows every node that may still lack the commit, unless registrations were lost. After any sign of such a loss, the
 //! node assumes for one lease that unlisted nodes may be coherent.
 //!
-//! The *follower* reads the revocation logs. `shares_log` means that the logs are in Redis, and not in this node's
-//! memory. Each [`Rule`] is a safety rule that is always on, unless the simulator tests what breaks without it.
-//! `now.boot` is the monotonic clock. `Moment::ORIGIN` is that clock's zero, and is unrelated to a node's origin.
+//! `shares_log` means that the logs are in Redis, and not in this node's memory. Each [`Rule`] is a safety rule that is
+//! always on, unless the simulator tests what breaks without it. `now.boot` is the monotonic clock. `Moment::ORIGIN` is
+//! that clock's zero, and is unrelated to a node's origin.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -18,9 +18,9 @@ use core::time::Duration;
 use super::calls::CallPurpose;
 use super::io::{Action, Call, Members};
 use super::{NodeMachine, Rule, Rules, Work};
-use crate::follower;
 use crate::gossip::{self, Gossip, Peer, Registered};
 use crate::ident::{Origin, StatementName};
+use crate::log_reader;
 use crate::member::{MAX_VIEW, MemberRecord};
 use crate::notice::Notice;
 use crate::time::{Moment, Now};
@@ -290,9 +290,9 @@ impl<S: Rules> NodeMachine<S> {
             written_at: sent_at,
         });
         self.suspect_lost_records(now);
-        if self.follower.loaded() {
-            // Reads from before the registration give no lease. This input makes the follower check the logs again.
-            self.tell_follower(follower::Input::Disconnected);
+        if self.log_reader.loaded() {
+            // Reads from before the registration give no lease. This input makes the log reader check the logs again.
+            self.notify_log_reader(log_reader::Input::Disconnected);
         }
     }
 
@@ -310,7 +310,7 @@ impl<S: Rules> NodeMachine<S> {
     fn suspect_lost_records(&mut self, now: Now) {
         // An adapter that reports no server ID never loses registrations.
         if !self.registration.server_id.is_empty() && self.rules.on(Rule::DoubtLostRegistry) {
-            self.registration.unlisted_until = now.boot.plus(self.config.follower.lease);
+            self.registration.unlisted_until = now.boot.plus(self.config.log_reader.lease);
         }
     }
 
@@ -327,15 +327,15 @@ impl<S: Rules> NodeMachine<S> {
     /// Other members rely on a commit as soon as every registered member has applied it. This node's reads of the logs
     /// therefore count only if it was registered before them, and only while no member can have removed its record.
     pub(super) fn redis_lease_end(&self) -> Moment {
-        let until = self.follower.coherent_until();
+        let until = self.log_reader.coherent_until();
         if !self.config.shares_log || !self.rules.on(Rule::ProofsOfMembers) {
             return until;
         }
-        // `proven()` is the time at which the follower last showed that it was up to date in all logs.
+        // `proven()` is the time at which the log reader last showed that it was up to date in all logs.
         match self.registration.own_record {
-            Some(record) if self.follower.proven() >= Some(record.since) => {
+            Some(record) if self.log_reader.proven() >= Some(record.since) => {
                 let record_lifetime = self.config.register_period.saturating_mul(VALID_PERIODS);
-                let found_until = record.found_at.plus(self.config.follower.lease);
+                let found_until = record.found_at.plus(self.config.log_reader.lease);
                 until.min(found_until).min(record.written_at.plus(record_lifetime))
             }
             _ => Moment::ORIGIN,
@@ -400,7 +400,7 @@ impl<S: Rules> NodeMachine<S> {
     /// it was ever seen to change, and whether it lists this node as a known member.
     pub fn see_members(&mut self, now: Now, sent_at: Moment, members: Members) -> Vec<Registered> {
         let registration = &mut self.registration;
-        let lease_end = now.boot.plus(self.config.follower.lease);
+        let lease_end = now.boot.plus(self.config.log_reader.lease);
         let old_members: Vec<Origin> = registration.members().collect();
         let origins: BTreeSet<Origin> = members.origins().collect();
         for origin in old_members.into_iter().filter(|origin| !origins.contains(origin)) {
@@ -443,7 +443,7 @@ impl<S: Rules> NodeMachine<S> {
     /// Handles a member's notice that it is shutting down. It may stay coherent for one more lease.
     pub(super) fn on_left(&mut self, now: Now, origin: Origin) {
         if self.registration.members().any(|member| member == origin) {
-            let until = now.boot.plus(self.config.follower.lease);
+            let until = now.boot.plus(self.config.log_reader.lease);
             self.registration.left.insert(origin, until);
         }
     }

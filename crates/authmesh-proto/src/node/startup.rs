@@ -76,10 +76,10 @@ impl<S: Rules> NodeMachine<S> {
         self.forward_wait();
     }
 
-    /// Tells the follower and gossip whether they may start a new cluster.
+    /// Tells the log reader and gossip whether they may start a new cluster.
     pub(super) const fn forward_wait(&mut self) {
         let should_wait = self.wait.is_set();
-        self.follower.await_logs(should_wait && self.config.shares_log);
+        self.log_reader.await_logs(should_wait && self.config.shares_log);
         if let Some(gossip) = &mut self.gossip {
             gossip.await_cluster(should_wait && !self.config.shares_log);
         }
@@ -173,7 +173,7 @@ impl<S: Rules> NodeMachine<S> {
         self.wait.is_satisfied |= is_satisfied;
         if self.wait.is_satisfied && self.gossip.as_ref().is_some_and(Gossip::loaded) {
             // A member has supplied the revocations, so this node may write them into an empty Redis.
-            self.follower.await_logs(false);
+            self.log_reader.await_logs(false);
         }
     }
 
@@ -182,7 +182,7 @@ impl<S: Rules> NodeMachine<S> {
         let uptime = now.boot.since(self.started);
         let started_at = latest_time.saturating_sub(uptime.as_secs());
         // The logs still show the age of a cluster that was stopped until its guarantees had expired.
-        let heads = self.follower.ids().filter_map(|id| self.follower.watermark(id));
+        let heads = self.log_reader.ids().filter_map(|id| self.log_reader.watermark(id));
         let log_times = heads.map(|head| head.position.id.millis / 1000);
         let log_times = log_times.filter(|at| self.config.shares_log && *at >= MIN_PLAUSIBLE_TIME);
         let hours = self
@@ -206,7 +206,7 @@ impl<S: Rules> NodeMachine<S> {
     fn has_read_cluster(&self) -> bool {
         let is_log_authoritative = self.config.shares_log || self.gossip.is_none() && !self.wait.is_set();
         // `loaded` needs a log in every channel. With a snapshot, it is enough to have tried each (`has_read_all`).
-        let has_read_log = self.follower.loaded() || self.has_snapshot && self.follower.has_read_all();
+        let has_read_log = self.log_reader.loaded() || self.has_snapshot && self.log_reader.has_read_all();
         is_log_authoritative && has_read_log || self.gossip.as_ref().is_some_and(Gossip::loaded)
     }
 

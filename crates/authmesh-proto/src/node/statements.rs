@@ -394,7 +394,7 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Starts waiting for the confirmations of a committed revocation, whose caller waits until it is on every node.
     pub(super) fn await_members(&mut self, now: Now, name: StatementName) {
-        let due = now.boot.after_lease(self.config.follower.lease);
+        let due = now.boot.after_lease(self.config.log_reader.lease);
         self.statements.deadlines.push_back((due, name));
         // Both rules are always on in production. Only the simulation turns one off, to test its own checks.
         if !self.rules.on(Rule::AwaitMembers) {

@@ -4,8 +4,8 @@
 //!   copy. An *audit* is a periodic comparison of the two, and a *repair* commits what the table in Redis lacks.
 //! - The invalidation of a *tag* (a group of cache entries) is stored as a revocation too. A *log-only* revocation was
 //!   appended to the log without updating the table, which happens while a Redis Cluster slot migrates.
-//! - The *follower* applies each channel's log, whose last entry is the *head*. The head has the table's digest. A
-//!   channel is *settled* while the follower has nothing to repair in it.
+//! - The log reader applies each channel's log, whose last entry is the *head*. The head has the table's digest. A
+//!   channel is *settled* while the log reader has nothing to repair in it.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -16,10 +16,10 @@ use super::calls::CallPurpose;
 use super::io::{Answer, Call, Table};
 use super::shared::{self, SharedState};
 use super::{NodeMachine, Rules, Work};
-use crate::follower;
 use crate::gossip;
 use crate::ident::{CHANNELS, ChannelId, Digest, Epoch, Position, StatementName};
 use crate::log::Head;
+use crate::log_reader;
 use crate::revocations::{BUCKETS, Buckets, Digests, StoredMark, bucket_of};
 use crate::statement::{Body, Revocation, Statement};
 use crate::time::{Moment, Now};
@@ -34,7 +34,7 @@ pub(super) struct Tables {
     repairs: BTreeMap<ChannelId, Repair>,
     /// Channels whose tables do not match the digest in the head, so that their bucket digests cannot be trusted.
     damaged: BTreeSet<ChannelId>,
-    /// Channels with a failed repair that the follower was not waiting for. Only an audit retries such a repair.
+    /// Channels with a failed repair that the log reader was not waiting for. Only an audit retries such a repair.
     unrepaired: BTreeSet<ChannelId>,
     /// The tables that were read and are not fully applied yet, oldest first.
     merges: VecDeque<Merge>,
@@ -58,7 +58,7 @@ impl Tables {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum ReadPurpose {
-    /// The follower needs the table in order to start or to repair the channel.
+    /// The log reader needs the table in order to start or to repair the channel.
     Load,
     /// A periodic comparison with this node's revocations.
     Audit,
@@ -74,7 +74,7 @@ pub(super) struct Repair {
     missing: VecDeque<(Revocation, bool)>,
     /// Whether every call so far has succeeded.
     succeeded: bool,
-    /// Whether the follower waits for the result.
+    /// Whether the log reader waits for the result.
     is_awaited: bool,
 }
 
@@ -159,11 +159,11 @@ impl<S: Rules> NodeMachine<S> {
     pub(super) fn audit(&mut self, shared: &impl SharedState) {
         let channel = ChannelId::all().nth(self.tables.audit_count % CHANNELS);
         // A channel under repair loads its table anyway.
-        if let Some(channel) = channel.filter(|channel| self.follower.settled(*channel).is_some()) {
+        if let Some(channel) = channel.filter(|channel| self.log_reader.settled(*channel).is_some()) {
             self.read_table(channel, ReadPurpose::Audit, shared);
         }
         let unrepaired = self.tables.unrepaired.first().copied();
-        if let Some(channel) = unrepaired.filter(|channel| self.follower.settled(*channel).is_some()) {
+        if let Some(channel) = unrepaired.filter(|channel| self.log_reader.settled(*channel).is_some()) {
             self.read_table(channel, ReadPurpose::Audit, shared);
         }
         self.tables.audit_count = self.tables.audit_count.wrapping_add(1);
@@ -181,7 +181,7 @@ impl<S: Rules> NodeMachine<S> {
     ) {
         let Some(table) = table else {
             if read_purpose == ReadPurpose::Load {
-                self.tell_follower(follower::Input::Loaded(channel, sent_at, None));
+                self.notify_log_reader(log_reader::Input::Loaded(channel, sent_at, None));
             }
             return;
         };
@@ -199,7 +199,7 @@ impl<S: Rules> NodeMachine<S> {
         // later.
         self.note_unchecked_revocations();
         let expiry_cutoff = self.past_before(now);
-        // Applies the revocations that may be only in the log. An audit skips them: the follower has applied them
+        // Applies the revocations that may be only in the log. An audit skips them: the log reader has applied them
         // already.
         let log_only = table.log_only.iter().filter(|_| read_purpose == ReadPurpose::Load);
         let log_only = log_only.filter(|(revocation, ..)| revocation.expires >= expiry_cutoff);
@@ -286,22 +286,24 @@ impl<S: Rules> NodeMachine<S> {
             self.tables.unrepaired.remove(&channel);
         }
         match read_purpose {
-            ReadPurpose::Load if !merge.is_fresh => self.tell_follower(follower::Input::Loaded(channel, sent_at, None)),
+            ReadPurpose::Load if !merge.is_fresh => {
+                self.notify_log_reader(log_reader::Input::Loaded(channel, sent_at, None))
+            }
             ReadPurpose::Load => {
                 self.tables.repairs.insert(channel, merge.repair);
                 if is_intact {
                     self.tables.damaged.remove(&channel);
-                    self.tell_follower(follower::Input::Loaded(channel, sent_at, Some(head)));
+                    self.notify_log_reader(log_reader::Input::Loaded(channel, sent_at, Some(head)));
                 } else {
                     self.tables.damaged.insert(channel);
-                    self.tell_follower(follower::Input::Damaged(channel, head));
+                    self.notify_log_reader(log_reader::Input::Damaged(channel, head));
                 }
             }
             ReadPurpose::Audit if !merge.is_fresh => {}
             ReadPurpose::Audit if is_intact => self.repair(channel, merge.repair),
             ReadPurpose::Audit => {
                 // This node's revocations may be complete, but a joining node could not load the damaged table.
-                // Invalidating the channel's cached entries also makes the follower reload and repair the table.
+                // Invalidating the channel's cached entries also makes the log reader reload and repair the table.
                 self.tables.damaged.insert(channel);
                 self.invalidate_channel(channel, shared);
             }
@@ -355,7 +357,7 @@ impl<S: Rules> NodeMachine<S> {
             }
         } else {
             if repair.is_awaited {
-                self.tell_follower(follower::Input::Recommitted(channel, repair.succeeded));
+                self.notify_log_reader(log_reader::Input::Recommitted(channel, repair.succeeded));
             }
             return;
         };

@@ -466,7 +466,7 @@ impl RevocationTable {
     /// Whether an L2 value with this tag is newer than every invalidation of the tag that this node knows.
     /// `fill_position` is how far the node that loaded the value had read the log of the tag's channel before it read
     /// the source. This node must have read that log at least as far
-    /// ([`Follower::knows`](crate::follower::Follower::knows)).
+    /// ([`LogReader::knows`](crate::log_reader::LogReader::knows)).
     #[must_use]
     pub fn tag_allows(&self, tag: ScopeId, fill_position: Option<(Epoch, Position)>) -> bool {
         match (self.channel(tag).tags.get(&tag), fill_position) {

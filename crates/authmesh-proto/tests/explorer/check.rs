@@ -100,7 +100,7 @@ impl search::World for World<'_> {
             );
             for (c, log) in self.logs().iter().enumerate() {
                 let at = node.applied(c).and_then(|(_, position)| log.find(&position));
-                let settled = node.machine.follower().settled(channel(c)).is_some();
+                let settled = node.machine.log_reader().settled(channel(c)).is_some();
                 let _ = write!(line, " {}{}", at.unwrap_or(0), if settled { "" } else { "?" });
             }
         }

@@ -74,8 +74,8 @@ impl World<'_> {
             out.push(Event::Wait { n });
         }
         for (c, log) in self.logs().iter().enumerate() {
-            let follower = node.machine.follower();
-            let watermark = follower.watermark(channel(c)).unwrap();
+            let log_reader = node.machine.log_reader();
+            let watermark = log_reader.watermark(channel(c)).unwrap();
             // Notifications may be lost, late or repeated. Those that do not follow the watermark only lead to a comparison of heads.
             for (at, entry) in log.entries.iter().enumerate() {
                 let follows = entry.head.previous == Some(watermark.position)
@@ -87,7 +87,7 @@ impl World<'_> {
             let compares = match self.scenario.log_calls {
                 Calls::ThreeSteps => !node.calls.iter().any(|(_, call, _)| *call == Call::Heads),
                 // Where nothing differs nothing happens.
-                _ => follower
+                _ => log_reader
                     .settled(channel(c))
                     .is_some_and(|head| head.position != log.head().position),
             };

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use authmesh_proto::commit::CommitConfig;
 use authmesh_proto::crypto::{KeyRing, Namer, ScopeKind};
-use authmesh_proto::follower::FollowerConfig;
 use authmesh_proto::gossip::{GossipConfig, Peer};
 use authmesh_proto::ident::{ChannelId, Digest, Epoch, Origin, Position, ScopeId, StatementName};
+use authmesh_proto::log_reader::FollowerConfig;
 use authmesh_proto::node::{
     CallId, Invalidation, L2Read, NodeConfig, NodeMachine, Rule, Rules, SharedState, Standing, StatementSource,
 };
@@ -44,7 +44,7 @@ pub(crate) struct Node {
 impl Node {
     pub(crate) fn new(scenario: &Scenario, n: usize) -> Self {
         let config = NodeConfig {
-            follower: FollowerConfig {
+            log_reader: FollowerConfig {
                 watermark_period: NEVER,
                 lease: NEVER,
                 repair_period: Duration::ZERO,
@@ -103,7 +103,7 @@ impl Node {
     pub(crate) fn is_current(&self, logs: &[Log]) -> bool {
         let mut logs = logs.iter().enumerate();
         logs.all(|(c, log)| {
-            let settled = self.machine.follower().settled(channel(c));
+            let settled = self.machine.log_reader().settled(channel(c));
             settled.is_some_and(|head| head.position == log.head().position)
         })
     }

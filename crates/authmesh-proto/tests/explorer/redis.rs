@@ -4,9 +4,9 @@ use std::hash::{Hash, Hasher};
 use std::rc::Rc;
 
 use authmesh_proto::fill::Place;
-use authmesh_proto::follower::{OpenedEntry, OpenedPayload, Slice};
 use authmesh_proto::ident::{Digest, Epoch, Nonce, Position, StreamId};
 use authmesh_proto::log::Head;
+use authmesh_proto::log_reader::{OpenedEntry, OpenedPayload, Slice};
 use authmesh_proto::node::{Answer, Heads, Table};
 use authmesh_proto::revocations::Buckets;
 

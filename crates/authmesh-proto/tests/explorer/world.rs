@@ -174,7 +174,7 @@ impl<'a> World<'a> {
                         Invalidation::Entry(name) => name == NAME,
                         Invalidation::Tag(scope) | Invalidation::LostTag(scope) => scope == tag,
                         Invalidation::Channel(channel) | Invalidation::LostChannel(channel) => {
-                            let rule = match self.nodes[n].machine.follower().settled(channel) {
+                            let rule = match self.nodes[n].machine.log_reader().settled(channel) {
                                 Some(_) => Control::BumpAfterLoad,
                                 None => Control::BumpBeforeLoad,
                             };
@@ -258,7 +258,7 @@ impl<'a> World<'a> {
             let is_own = statement.name.origin == origin(n);
             return (!again || !is_own || !self.lacks(Control::Overtaken)).then_some(payload);
         }
-        let rule = match self.nodes[n].machine.follower().settled(channel) {
+        let rule = match self.nodes[n].machine.log_reader().settled(channel) {
             Some(_) => Control::RecommitAfterAdoption,
             None => Control::RecommitBeforeNewEpoch,
         };
@@ -338,7 +338,7 @@ impl<'a> World<'a> {
         self.tell(n, Input::Disconnected);
         if self.scenario.log_calls != Calls::ThreeSteps {
             let (id, ..) = self.node(n).calls.pop().unwrap();
-            let known = |c| self.nodes[n].machine.follower().watermark(channel(c));
+            let known = |c| self.nodes[n].machine.log_reader().watermark(channel(c));
             let mut heads: Vec<_> = (0..self.scenario.channels()).map(known).collect();
             heads[c] = Some(self.logs[c].head());
             let registered = true;

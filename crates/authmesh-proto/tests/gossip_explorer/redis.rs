@@ -75,7 +75,7 @@ impl World {
         lapsed
     }
 
-    /// A node's follower applies what the log has, and proves that it is current.
+    /// A node's log reader applies what the log has, and proves that it is current.
     pub(crate) fn prove(&mut self, at: At) {
         for said in 0..STATEMENTS {
             self.pass_logged(at, said);
@@ -87,7 +87,7 @@ impl World {
         self.input(at, Input::Proven(moment(tick)));
     }
 
-    /// Whether the log has something that a node's follower has not passed.
+    /// Whether the log has something that a node's log reader has not passed.
     pub(crate) fn lacks_logged(&self, at: At) -> bool {
         let lacks = |said: Said| self.fates[said].logged && self.node(at).is_some_and(|node| !node.passed[said]);
         (0..STATEMENTS).any(lacks)

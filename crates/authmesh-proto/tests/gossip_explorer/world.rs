@@ -74,7 +74,7 @@ pub(crate) struct Node {
     pub(crate) peer: Peer,
     /// When it applied each statement, or voided its channel.
     pub(crate) applied: [Option<Tick>; STATEMENTS],
-    /// What its follower has passed.
+    /// What its log reader has passed.
     pub(crate) passed: [bool; STATEMENTS],
     /// Its newest proof by Redis.
     pub(crate) proven: Option<Tick>,
@@ -281,8 +281,8 @@ impl World {
         let now = moment(self.tick);
         let node = self.node_mut(at)?;
         let lease = node.machine.config().lease;
-        let follower = node.proven.map_or(Moment::ORIGIN, |tick| moment(tick).plus(lease));
-        node.until = node.machine.renewed(node.until, now, follower);
+        let log_reader = node.proven.map_or(Moment::ORIGIN, |tick| moment(tick).plus(lease));
+        node.until = node.machine.renewed(node.until, now, log_reader);
         self.settle_receipts(at);
         answered
     }

@@ -95,7 +95,7 @@ async fn garbage_at_the_end_of_a_log_never_blocks_the_channel() {
         assert_eq!(late, Ok(false), "the scripts agree with the nodes");
         let born = commits(&adapter, dropping(1)).await;
         assert_eq!(born.head.previous, None);
-        assert_ne!(born.head.incarnation, epoch, "followers notice the new log");
+        assert_ne!(born.head.incarnation, epoch, "nodes notice the new log");
         assert_eq!(table(&adapter).await, std::slice::from_ref(&kept));
     }
     forge(&mut raw, "x", b"another field").await;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::proto::follower::FollowerConfig;
+use authmesh::proto::log_reader::FollowerConfig;
 use authmesh::{AuthMesh, CommitState, Outcome, Subject, VerifyError};
 use authmesh_redis::RedisAdapter;
 use authmesh_testkit::{ISSUER, TestIssuer, key_ring};
@@ -13,7 +13,7 @@ use crate::server::Server;
 
 pub(crate) async fn node(name: &str, adapter: RedisAdapter, issuer: &TestIssuer) -> AuthMesh {
     // Faster repair than by default, with the real lease.
-    let follower = FollowerConfig {
+    let log_reader = FollowerConfig {
         watermark_period: Duration::from_millis(100),
         mint_period: Duration::from_millis(500),
         ..FollowerConfig::default()
@@ -21,7 +21,7 @@ pub(crate) async fn node(name: &str, adapter: RedisAdapter, issuer: &TestIssuer)
     AuthMesh::builder()
         .name(name)
         .key_ring(key_ring())
-        .follower(follower)
+        .follower(log_reader)
         .issuer(issuer.url(), issuer.source(), issuer.rules())
         .join(Arc::new(adapter))
         .start()

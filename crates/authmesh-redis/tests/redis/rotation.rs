@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use authmesh::ports::Log as _;
-use authmesh::proto::follower::FollowerConfig;
+use authmesh::proto::log_reader::FollowerConfig;
 use authmesh::{AuthMesh, KeyRing, Subject};
 use authmesh_proto::crypto::{Context, Kind, NONCE_BYTES, SealKeyId, Sealer, key_of};
 use authmesh_proto::ident::{ChannelId, Digest, Epoch, Origin, Position, StatementName, StreamId};
@@ -28,7 +28,7 @@ fn id(key: [u8; 32]) -> Option<SealKeyId> {
 }
 
 async fn node(name: &str, server: &Server, issuer: &TestIssuer, keys: &[[u8; 32]]) -> AuthMesh {
-    let follower = FollowerConfig {
+    let log_reader = FollowerConfig {
         watermark_period: Duration::from_millis(100),
         mint_period: Duration::from_millis(500),
         audit_period: Duration::from_millis(50),
@@ -37,7 +37,7 @@ async fn node(name: &str, server: &Server, issuer: &TestIssuer, keys: &[[u8; 32]
     AuthMesh::builder()
         .name(name)
         .key_ring(ring(keys))
-        .follower(follower)
+        .follower(log_reader)
         .issuer(issuer.url(), issuer.source(), issuer.rules())
         .join(server.adapter(server.config()).await)
         .start()

@@ -3,11 +3,11 @@
 //! A *head* is the last entry of a channel's log, and the *watermark* is the last entry that the node has applied. An
 //! *epoch* is the ID of a log; a log that has lost writes gets a new one. A *statement* is a revocation or an
 //! invalidation. An *origin* identifies one run of a node. A *defect* is a bug that the simulation injects on purpose.
-//! The *follower* is the part of the state machine that reads the logs. A *log-only* entry was appended to a log
-//! without updating the revocation table. A node *registers* in Redis to show that it is alive.
+//! A *log-only* entry was appended to a log without updating the revocation table. A node *registers* in Redis to show
+//! that it is alive.
 
-use authmesh_proto::follower::{OpenedEntry, OpenedPayload, Slice};
 use authmesh_proto::ident::{CHANNELS, ChannelId, Epoch, Nonce, StatementName};
+use authmesh_proto::log_reader::{OpenedEntry, OpenedPayload, Slice};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::node::{self, Answer, CALL_TIMEOUT, Call, CallId, Input, Members};
 use authmesh_proto::statement::Body;
@@ -83,11 +83,11 @@ impl Node {
 
     /// The response to a call that does not reach Redis, mostly because a defect suppresses it.
     fn local_response(&self, call: &Call) -> Option<Answer> {
-        let follower = self.machine.follower();
+        let log_reader = self.machine.log_reader();
         match call {
-            Call::Heads if self.rules.has_defect(Defect::HeadsNeverCompared) && follower.loaded() => {
+            Call::Heads if self.rules.has_defect(Defect::HeadsNeverCompared) && log_reader.loaded() => {
                 Some(Answer::Heads(Some(node::Heads {
-                    heads: ChannelId::all().map(|channel| follower.watermark(channel)).collect(),
+                    heads: ChannelId::all().map(|channel| log_reader.watermark(channel)).collect(),
                     registered: true,
                 })))
             }
@@ -205,7 +205,7 @@ impl Node {
         };
         let mut head = entry.head;
         if self.rules.has_defect(Defect::GapsApplied)
-            && let Some(watermark) = self.machine.follower().watermark(entry.channel)
+            && let Some(watermark) = self.machine.log_reader().watermark(entry.channel)
             && watermark.incarnation == head.incarnation
             && head.position.id > watermark.position.id
         {

@@ -3,9 +3,9 @@
 //! This module makes no decisions about coherence. Each Redis call that the machine requests becomes an
 //! [`Output::Send`] with a *job* number, which its response repeats. A *flight* is a single-flight fill of one cache
 //! key. A *statement* carries a revocation or an invalidation, and its *name* is its ID. A *run* lasts from a node's
-//! start to its stop, and its ID is an *origin*. A *defect* is a bug that the simulation injects on purpose. The
-//! *follower* is the part of the machine that reads the logs in Redis, and a log's *head* is its last entry. To *seal*
-//! is to encrypt, and to `open` is to decrypt. `now.boot` is the monotonic clock, whose zero is `Moment::ORIGIN`.
+//! start to its stop, and its ID is an *origin*. A *defect* is a bug that the simulation injects on purpose. A log's
+//! *head* is its last entry. To *seal* is to encrypt, and to `open` is to decrypt. `now.boot` is the monotonic clock,
+//! whose zero is `Moment::ORIGIN`.
 
 mod cache;
 mod calls;
@@ -19,10 +19,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use authmesh_proto::follower::{Event, FollowerConfig};
 use authmesh_proto::gossip::{self, Gossip, GossipConfig, Peer};
 use authmesh_proto::ident::{ChannelId, EntryName, Nonce, Origin, ScopeId, StatementName};
 use authmesh_proto::lifetimes;
+use authmesh_proto::log_reader::{Event, FollowerConfig};
 use authmesh_proto::node::{
     Action, CallId, Input, L2Read, Message, NodeConfig, NodeMachine, Progress, Rejected, Report,
 };
@@ -151,7 +151,7 @@ pub enum Output {
         /// Whether every coherent node has applied the statement. If not, it is only committed.
         whole: bool,
     },
-    FollowerEvent(Event),
+    LogReaderEvent(Event),
     GossipEvent(gossip::Event),
 }
 
@@ -334,7 +334,7 @@ impl Node {
     /// Whether it is coherent only by gossip.
     #[must_use]
     pub fn has_gossip_lease_only(&self, now: Now) -> bool {
-        let has_redis_lease = self.machine.config().shares_log && now.boot < self.machine.follower().coherent_until();
+        let has_redis_lease = self.machine.config().shares_log && now.boot < self.machine.log_reader().coherent_until();
         self.is_coherent(now) && !has_redis_lease
     }
 
@@ -430,7 +430,7 @@ impl Node {
                 Action::Send(message) => self.outputs.push(Output::Gossip(message)),
                 Action::Notify(to, notice) => self.outputs.push(Output::Notify(to, notice)),
                 Action::Progress(name, progress) => self.on_progress(now, name, progress),
-                Action::Report(Report::Log(event)) => self.outputs.push(Output::FollowerEvent(event)),
+                Action::Report(Report::Log(event)) => self.outputs.push(Output::LogReaderEvent(event)),
                 Action::Report(Report::Gossip(event)) => self.outputs.push(Output::GossipEvent(event)),
                 // A statement needs no more commits. The simulation tracks `Progress` instead.
                 Action::Ended(_) => {}
@@ -443,7 +443,7 @@ impl Node {
         if self.rules.has_defect(Defect::NewcomerTrusted) && self.machine.has_incomplete_cluster() {
             self.machine.await_cluster(false);
         }
-        self.is_recommitting = self.is_recommitting && self.machine.follower().is_repairing();
+        self.is_recommitting = self.is_recommitting && self.machine.log_reader().is_repairing();
         self.coherent_until = Some(self.lease())
             .filter(|until| self.was_coherent || *until >= self.min_lease_end)
             .unwrap_or_default();
@@ -493,7 +493,7 @@ impl Node {
         let until = self.shared.standing.get().coherent_until;
         let lease = FollowerConfig::default().lease;
         let Some(defect) = self.rules.defect else { return until };
-        let redis_lease = self.machine.follower().coherent_until();
+        let redis_lease = self.machine.log_reader().coherent_until();
         let has_joined = self.machine.gossip().is_some_and(Gossip::joined);
         match defect {
             Defect::LeaseFromAnswer => {

@@ -40,7 +40,7 @@ impl World {
             let uncommitted = node.machine.uncommitted();
             // A channel is *settled*, or *repaired*, once the node has caught up with its log.
             let unrepaired =
-                ChannelId::all().find(|id| self.has_redis() && node.machine.follower().settled(*id).is_none());
+                ChannelId::all().find(|id| self.has_redis() && node.machine.log_reader().settled(*id).is_none());
             if !is_member(node) {
                 self.check_removed(n);
                 continue;

@@ -22,8 +22,8 @@ mod net;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use authmesh_proto::follower::Event as FollowerEvent;
 use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Nonce, Origin, ScopeId};
+use authmesh_proto::log_reader::Event as LogReaderEvent;
 use authmesh_proto::node::RevocationSummary;
 use authmesh_proto::statement::Revocation;
 use authmesh_proto::time::{Now, Unix};
@@ -517,7 +517,7 @@ impl World {
                     node.get(now, key, expected);
                 }
             }
-            Output::FollowerEvent(event) => self.on_follower_event(run.0, event),
+            Output::LogReaderEvent(event) => self.on_log_reader_event(run.0, event),
             Output::GossipEvent(event) => self.on_gossip_event(run, &event),
             Output::Gossip(message) => self.send_gossip(run, message),
             Output::Notify(to, notice) => self.notify_member(run.0, to, notice),
@@ -543,15 +543,15 @@ impl World {
         self.excuse(excuse);
     }
 
-    fn on_follower_event(&mut self, node: usize, event: FollowerEvent) {
+    fn on_log_reader_event(&mut self, node: usize, event: LogReaderEvent) {
         let channel = match event {
-            FollowerEvent::Suspect(channel)
-            | FollowerEvent::Adopted(channel)
-            | FollowerEvent::Reloaded(channel)
-            | FollowerEvent::LostWrites(channel) => channel,
-            FollowerEvent::Refused(channel, _) | FollowerEvent::Damaged(channel) => channel,
+            LogReaderEvent::Suspect(channel)
+            | LogReaderEvent::Adopted(channel)
+            | LogReaderEvent::Reloaded(channel)
+            | LogReaderEvent::LostWrites(channel) => channel,
+            LogReaderEvent::Refused(channel, _) | LogReaderEvent::Damaged(channel) => channel,
         };
-        if matches!(event, FollowerEvent::LostWrites(_)) {
+        if matches!(event, LogReaderEvent::LostWrites(_)) {
             self.tally.losses_found += 1;
         }
         let topics = [Topic::Node(node), Topic::Channel(channel)];

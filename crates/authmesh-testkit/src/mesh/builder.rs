@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh::memory::{Cluster, Hub, Limits};
-use authmesh::proto::follower::FollowerConfig;
 use authmesh::proto::gossip::GossipConfig;
+use authmesh::proto::log_reader::FollowerConfig;
 use authmesh::{AuthMesh, Builder, KeyRing};
 
 use super::{TestMesh, TestNode, as_dyn_clock, start_node};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use authmesh::proto::follower::FollowerConfig;
+use authmesh::proto::log_reader::FollowerConfig;
 use authmesh::{AuthMesh, Builder, KeyRing};
 use authmesh_testkit::{TestClock, TestMesh, key_ring, quick};
 use authmesh_tests::eventually;

@@ -9,9 +9,9 @@ use arc_swap::{ArcSwap, Guard};
 use authmesh_proto::crypto::{
     Context, KeyRing, Kind, NONCE_BYTES, Namer, NamingKeyId, OpenError, SealKeyId, Sealer, ServerNonces,
 };
-use authmesh_proto::follower::{OpenedEntry, OpenedPayload, Refused};
 use authmesh_proto::ident::{ChannelId, Origin};
 use authmesh_proto::log::{LogEntry, Payload};
+use authmesh_proto::log_reader::{OpenedEntry, OpenedPayload, Refused};
 use authmesh_proto::notice::Notice;
 use authmesh_proto::revocations::element_digest;
 use authmesh_proto::statement::{Revocation, Statement};

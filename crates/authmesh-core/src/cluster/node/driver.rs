@@ -5,7 +5,7 @@
 //!
 //! Each channel has a log of *statements* (revocations and cache invalidations), whose last entry is its *head*, and a
 //! *table* of revocations. A *log-only* entry is in a log but not in its table. An *epoch* identifies a stretch of a
-//! log without lost writes. The *follower* is the part of the machine that reads the logs.
+//! log without lost writes.
 //!
 //! A *member* is a node of the cluster, and its *origin* is the random ID of its current run. To *seal* is to encrypt,
 //! and to *open* is to decrypt. A *bell* is a pub/sub message. `boot` is the monotonic clock, and `has_log` says
@@ -17,10 +17,10 @@ use std::time::Duration;
 
 use authmesh_proto::announced::PACKED_ANSWERS;
 use authmesh_proto::crypto::{Context, Kind, OpenError, key_of};
-use authmesh_proto::follower::{self, OpenedPayload, Refused, Slice};
 use authmesh_proto::gossip::{self, Peer};
 use authmesh_proto::ident::{ChannelId, Digest, Epoch, Nonce, Origin, Position, StatementName};
 use authmesh_proto::log::LogEntry;
+use authmesh_proto::log_reader::{self, OpenedPayload, Refused, Slice};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::node::{
     Action, Answer, CALL_TIMEOUT, Call, CallId, Heads, Input, Members, Message, Report, SharedState as _, Table,
@@ -200,7 +200,7 @@ impl Driver {
             Call::Commit { statement, .. } => self.node.statements.span_for(&statement.name),
             Call::Log(channel, _) => repair_span("read", *channel),
             // If the node is up to date with a channel (*settled*), reading its table is a routine check, not a repair.
-            Call::Table(channel, _) if self.node.machine().follower().settled(*channel).is_none() => {
+            Call::Table(channel, _) if self.node.machine().log_reader().settled(*channel).is_none() => {
                 repair_span("load", *channel)
             }
             // `purge` removes forged table entries, and `mint` starts a new epoch.
@@ -501,7 +501,7 @@ async fn read_log(node: &Node, channel: ChannelId, from: Position) -> Option<Sli
 async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option<Answer> {
     // The log may exist although the table lacks revocations: another node created it, or a backup restored it. Every
     // kind of entry counts, because an old lifetime guarantee is enough to release a node that waits for its cluster.
-    let is_write_back = statement.name.counter == StatementName::RESTATED && node.machine().follower().is_repairing();
+    let is_write_back = statement.name.counter == StatementName::RESTATED && node.machine().log_reader().is_repairing();
     if is_write_back && node.ports.has_log {
         // Boxed, since thousands of ordinary commits can run at once.
         Box::pin(node.announce_writing()).await;
@@ -735,7 +735,7 @@ impl Driver {
         }
     }
 
-    fn report_log(&mut self, event: follower::Event) {
+    fn report_log(&mut self, event: log_reader::Event) {
         let counters = &self.node.counters;
         let record_event = |event, channel| {
             self.node
@@ -743,11 +743,11 @@ impl Driver {
                 .record_event(self.node.monotonic_now(), event, channel)
         };
         match event {
-            follower::Event::Suspect(channel) => {
+            log_reader::Event::Suspect(channel) => {
                 counters.suspects.add();
                 tracing::debug!(target: "authmesh::node::driver", %channel, "channel may have missed entries; reading its log");
             }
-            follower::Event::Adopted(channel) => {
+            log_reader::Event::Adopted(channel) => {
                 counters.adoptions.add();
                 self.channels_with_lost_writes.remove(&channel);
                 record_event(ChannelEvent::Adopted, channel);
@@ -755,15 +755,15 @@ impl Driver {
                     || tracing::debug!(target: "authmesh::node::driver", %channel, "channel switched to a new epoch");
                 repair_span("adopt", channel).in_scope(log_adoption);
             }
-            follower::Event::Reloaded(channel) => record_event(ChannelEvent::Trimmed, channel),
-            follower::Event::LostWrites(channel) => {
+            log_reader::Event::Reloaded(channel) => record_event(ChannelEvent::Trimmed, channel),
+            log_reader::Event::LostWrites(channel) => {
                 counters.lost_writes.add();
                 if self.channels_with_lost_writes.insert(channel) {
                     record_event(ChannelEvent::LostWrites, channel);
                 }
             }
-            follower::Event::Damaged(channel) => record_event(ChannelEvent::Damaged, channel),
-            follower::Event::Refused(channel, why) => {
+            log_reader::Event::Damaged(channel) => record_event(ChannelEvent::Damaged, channel),
+            log_reader::Event::Refused(channel, why) => {
                 counters.unopened.add();
                 record_event(ChannelEvent::Refused, channel);
                 let why = match why {

@@ -5,8 +5,8 @@
 //!
 //! A *statement* is a revocation or a cache invalidation. A *member* is a node of the cluster. A *scope* is the keyed
 //! hash of a revoked ID or of a cache tag. *Ports* are the traits for Redis, gossip, time and randomness. An *epoch*
-//! identifies a stretch of a channel's log without lost writes. The *follower* reads those logs. *Invalidation
-//! versions* are counters that invalidations increment. An L1 entry is valid while its own are unchanged.
+//! identifies a stretch of a channel's log without lost writes. *Invalidation versions* are counters that invalidations
+//! increment. An L1 entry is valid while its own are unchanged.
 
 mod clock;
 mod codec;
@@ -34,10 +34,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use authmesh_proto::crypto::Namer;
-use authmesh_proto::follower::FollowerConfig;
 use authmesh_proto::freshness::{InvalidationVersions, RevocationCounter};
 use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce, Origin, Position, ScopeId};
 use authmesh_proto::lifetimes;
+use authmesh_proto::log_reader::FollowerConfig;
 use authmesh_proto::member::Figures;
 use authmesh_proto::node::{AllOn, Invalidation, NodeConfig, NodeMachine, SharedState, Standing, StatementSource};
 use authmesh_proto::revocations::{GRACE, RevocationMatch, RevocationTable};
@@ -161,7 +161,7 @@ pub(crate) struct NodeParts {
     pub(crate) address: String,
     pub(crate) ports: Ports,
     pub(crate) codec: Codec,
-    pub(crate) follower: FollowerConfig,
+    pub(crate) log_reader: FollowerConfig,
     /// The maximum number of revocations.
     pub(crate) revocation_cap: usize,
     pub(crate) max_skew: Duration,
@@ -178,10 +178,10 @@ impl Node {
         parts.ports.entropy.fill(&mut origin);
         let now = parts.ports.clock.system().exactly();
         let origin = Origin(origin);
-        let lease = parts.follower.lease;
+        let lease = parts.log_reader.lease;
         let config = NodeConfig {
             shares_log: parts.ports.has_log,
-            follower: parts.follower,
+            log_reader: parts.log_reader,
             max_token_lifetime: Some(parts.max_token_lifetime),
             unique_name: parts.unique_names.then(|| parts.name.clone()),
             ..NodeConfig::default()

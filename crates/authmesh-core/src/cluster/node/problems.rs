@@ -92,7 +92,7 @@ impl Node {
             return "the node has not found the other members of its cluster yet".to_owned();
         }
         let machine = self.machine();
-        let unsettled = ChannelId::all().filter(|channel| machine.follower().settled(*channel).is_none());
+        let unsettled = ChannelId::all().filter(|channel| machine.log_reader().settled(*channel).is_none());
         match unsettled.count() {
             0 => {
                 "the lease was not renewed in time: check whether this machine or the network is overloaded".to_owned()

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_proto::crypto::{KeyRing, Kind, SealKeyId, key_of};
-use authmesh_proto::follower::OpenedPayload;
 use authmesh_proto::ident::ChannelId;
 use authmesh_proto::lifetimes;
 use authmesh_proto::log::{LogEntry, Payload};
+use authmesh_proto::log_reader::OpenedPayload;
 use authmesh_proto::revocations::element_digest;
 use authmesh_proto::statement::{Revocation, RevocationKey};
 use parking_lot::Mutex;
@@ -172,7 +172,7 @@ pub(crate) async fn reencrypt_on_key_change(node: Arc<Node>) {
 }
 
 async fn reencrypt_tables(node: &Node) {
-    let period = node.machine().config().follower.audit_period;
+    let period = node.machine().config().log_reader.audit_period;
     // Each node starts with a different channel, to share the work.
     let mut last_channel = ChannelId::all().nth(usize::from(node.origin.0[0]) % 64);
     loop {

@@ -107,7 +107,7 @@ impl Node {
         let missing_data = || {
             let machine = self.machine();
             let causes = [
-                (machine.follower().lacks_logs(), EMPTY_REDIS_MESSAGE),
+                (machine.log_reader().lacks_logs(), EMPTY_REDIS_MESSAGE),
                 (machine.has_incomplete_cluster(), INCOMPLETE_CLUSTER_MESSAGE),
                 (self.joining.awaits_writers(), WRITE_BACK_MESSAGE),
             ];

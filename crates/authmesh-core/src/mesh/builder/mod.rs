@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_proto::crypto::KeyRing;
-use authmesh_proto::follower::FollowerConfig;
 use authmesh_proto::gossip::GossipConfig;
 use authmesh_proto::keys::KeyPolicy;
+use authmesh_proto::log_reader::FollowerConfig;
 use authmesh_proto::node::RevocationSummary;
 
 use crate::base::error::BuildError;
@@ -57,7 +57,7 @@ pub struct Builder {
     logouts: BTreeMap<String, LogoutRules>,
     logout_keys: BTreeMap<String, (Arc<dyn KeySource>, KeyPolicy)>,
     policy: Policy,
-    follower: FollowerConfig,
+    log_reader: FollowerConfig,
     verdict_bytes: u64,
     entry_bytes: u64,
     cache_memory: Option<CacheMemory>,
@@ -117,7 +117,7 @@ impl Builder {
             logouts: BTreeMap::new(),
             logout_keys: BTreeMap::new(),
             policy: Policy::default(),
-            follower: FollowerConfig::default(),
+            log_reader: FollowerConfig::default(),
             verdict_bytes: 64 << 20,
             entry_bytes: 64 << 20,
             cache_memory: None,
@@ -340,9 +340,9 @@ impl Builder {
         self
     }
 
-    /// Timing settings of the follower, which reads the revocation log. Default: [`FollowerConfig::default`].
-    pub fn follower(mut self, follower: FollowerConfig) -> Self {
-        self.follower = follower;
+    /// Timing settings for reading the revocation log. Default: [`FollowerConfig::default`].
+    pub fn follower(mut self, log_reader: FollowerConfig) -> Self {
+        self.log_reader = log_reader;
         self
     }
 

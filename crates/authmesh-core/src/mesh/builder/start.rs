@@ -1,8 +1,8 @@
 //! Checks the builder's settings, assembles the node, and starts its background tasks.
 //!
 //! An *upstream* is an issuer whose provider validates the tokens. A *template* is a URL pattern for many issuers. L1
-//! has two stores: *verdicts*, and *entries* for all other cached data. A `Pool` is the memory budget of one or both.
-//! A *port* is the trait of an external service, such as gossip. The *follower* reads the revocation log from Redis.
+//! has two stores: *verdicts*, and *entries* for all other cached data. A `Pool` is the memory budget of one or both. A
+//! *port* is the trait of an external service, such as gossip.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -104,7 +104,7 @@ impl Builder {
             address: self.address,
             ports: Ports::new(adapters, self.clock, self.entropy, has_redis),
             codec,
-            follower: self.follower,
+            log_reader: self.log_reader,
             revocation_cap: self.max_revocations,
             max_skew: Duration::from_secs(authmesh_proto::clocks::MAX_SKEW_SECS),
             max_token_lifetime,

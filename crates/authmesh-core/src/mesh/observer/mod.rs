@@ -86,12 +86,12 @@ impl Observation {
     /// Clamps the settings to their limits. This also raises the default `settle` of zero to the minimum.
     fn bounded(mut self, node: &Node) -> Self {
         // The settings for reading the revocation log.
-        let follower = node.machine().config().follower;
+        let log_reader = node.machine().config().log_reader;
         self.sample = self.sample.min(1000);
         self.peers = self.peers.min(16);
         self.channels = self.channels.min(64);
-        let log_check_period = follower.watermark_period;
-        self.settle = self.settle.max(follower.lease + 2 * log_check_period);
+        let log_check_period = log_reader.watermark_period;
+        self.settle = self.settle.max(log_reader.lease + 2 * log_check_period);
         self
     }
 }

@@ -46,7 +46,7 @@ pub(super) async fn compare(
     let mut suspects = Vec::new();
     for channel in reservoir(sample_size, u64::from_le_bytes(node.random()), ChannelId::all()) {
         // Skip a channel that this node is resynchronizing, which reloads its table anyway.
-        if node.machine().follower().settled(channel).is_none() {
+        if node.machine().log_reader().settled(channel).is_none() {
             continue;
         }
         let Some(diffs) = compare_channel(node, channel).await else {

@@ -207,7 +207,7 @@ async fn the_settings_of_a_round_are_limited() {
         .settle(Duration::ZERO)
         .bounded(node);
     assert_eq!((greedy.sample, greedy.peers, greedy.channels), (1000, 16, 64));
-    assert!(greedy.settle >= node.machine().config().follower.lease);
+    assert!(greedy.settle >= node.machine().config().log_reader.lease);
     for key in 0..50 {
         load(&a, &format!("k{key}"), "value").await;
     }

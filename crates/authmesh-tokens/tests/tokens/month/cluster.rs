@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use authmesh::proto::follower::FollowerConfig;
+use authmesh::proto::log_reader::FollowerConfig;
 use authmesh::{AuthMesh, Builder};
 use authmesh_testkit::{TestClock, TestMesh, key_ring};
 use authmesh_tokens::{Table, Tokens, WithTokens as _};

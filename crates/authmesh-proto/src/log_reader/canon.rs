@@ -1,7 +1,7 @@
-//! Hashes a [`Follower`] for the model checker, the test that explores all states of a small cluster. States that will
+//! Hashes a [`LogReader`] for the model checker, the test that explores all states of a small cluster. States that will
 //! behave alike get the same (*canonical*) hash, so only one of them is explored. Each field is documented in its type.
 //!
-//! The follower applies the log of each channel. A log's *head* is its last entry, and the *watermark* is the last
+//! The log reader applies the log of each channel. A log's *head* is its last entry, and the *watermark* is the last
 //! applied entry. An *epoch* is an unbroken stretch of a log, and a head's *place* is its epoch and L2 generation (a
 //! counter of invalidations of the whole channel). A *dirty* channel needs a new epoch to invalidate its cached values.
 
@@ -9,12 +9,12 @@ use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
 use super::channel::{ChannelState, Phase};
-use super::{Follower, FollowerConfig};
+use super::{FollowerConfig, LogReader};
 use crate::canon::{age, ms_until};
 use crate::ident::{ChannelId, Position};
 use crate::time::Moment;
 
-impl Follower {
+impl LogReader {
     /// Hashes all state that affects behavior from `now` on. `reads` has the channel (`None`: all channels) and the
     /// send time of each Redis read in flight.
     pub(crate) fn canonical(

@@ -1,4 +1,4 @@
-//! The follower: applies the revocation logs in Redis, and proves that this node has missed no entry.
+//! The log reader: applies the revocation logs in Redis, and proves that this node has missed no entry.
 //!
 //! Each of the 64 *channels* (shards) has a log of *statements* (revocations and cache invalidations), and a table of
 //! the unexpired revocations. The *head* is a log's last entry, and the *watermark* is the last entry that this node
@@ -9,23 +9,23 @@
 //! *notification* is a log entry that arrives by pub/sub. A channel's `has_unreadable_entry` means that its next entry cannot
 //! be applied. `Action::Tell` reports an event to the operator. To *invalidate* a channel is to drop its cached values.
 //!
-//! This is a pure state machine. The event loop decrypts the entries, gives them to [`Follower::handle`], executes the
-//! actions of [`Follower::poll`], and calls [`Follower::tick`] at [`Follower::poll_timeout`].
+//! This is a pure state machine. The event loop decrypts the entries, gives them to [`LogReader::handle`], executes the
+//! actions of [`LogReader::poll`], and calls [`LogReader::tick`] at [`LogReader::poll_timeout`].
 //!
-//! | what the log shows | what the follower does |
+//! | what the log shows | what the log reader does |
 //! | --- | --- |
 //! | the entry after the watermark | applies it |
 //! | an entry that it applied recently | ignores the duplicate |
 //! | anything else | reads the log. Until then the channel is *suspect*: it renews no lease, and its L2 values are misses |
 //! | another epoch | **adopts** it: invalidates the channel, loads the revocations, and commits those that the table lacks. It starts no epoch. If the watermark is gone from the log, entries were lost. The invalidation then spares cached introspection responses |
 //! | the same epoch, trimmed past the watermark | **reloads**: invalidates the channel, loads, and goes on from the head. It starts no epoch |
-//! | the same epoch without the watermark | the log lost writes. The follower loads, commits the missing revocations, **starts an epoch**, and adopts it |
-//! | an epoch that this node followed earlier, or a lower generation although the log was not recreated | the log lost the start of an epoch. The follower handles this as lost writes |
-//! | another epoch, older than the watermark by more than a minute | an old log was restored. The follower handles this as lost writes |
-//! | an entry that cannot be decrypted | renews no lease, since the entry's content is unknown. The follower needs a complete revocation table, and a **new epoch** that invalidates whatever the entry may have invalidated |
+//! | the same epoch without the watermark | the log lost writes. The log reader loads, commits the missing revocations, **starts an epoch**, and adopts it |
+//! | an epoch that this node followed earlier, or a lower generation although the log was not recreated | the log lost the start of an epoch. The log reader handles this as lost writes |
+//! | another epoch, older than the watermark by more than a minute | an old log was restored. The log reader handles this as lost writes |
+//! | an entry that cannot be decrypted | renews no lease, since the entry's content is unknown. The log reader needs a complete revocation table, and a **new epoch** that invalidates whatever the entry may have invalidated |
 //! | a statement of an unknown kind | renews no lease: only a newer version knows what the statement invalidates |
 //!
-//! The follower also provides the coherence lease. For each channel, it records the instant *before* the newest read
+//! The log reader also provides the coherence lease. For each channel, it records the instant *before* the newest read
 //! that proved the channel current. The lease ends one lease period after the earliest of these instants.
 
 use alloc::collections::VecDeque;
@@ -49,7 +49,7 @@ mod tests;
 
 /// Follows the logs of all channels.
 #[derive(Debug, Clone)]
-pub struct Follower {
+pub struct LogReader {
     config: FollowerConfig,
     channels: Vec<ChannelState>,
     actions: VecDeque<Action>,
@@ -59,14 +59,14 @@ pub struct Follower {
     awaits_logs: bool,
 }
 
-impl Follower {
-    /// A follower that has applied nothing. The node is not coherent until it has loaded every channel.
+impl LogReader {
+    /// A log reader that has applied nothing. The node is not coherent until it has loaded every channel.
     #[must_use]
     pub fn new(config: FollowerConfig, now: Moment) -> Self {
         Self::of_channels(CHANNELS, config, now)
     }
 
-    /// A follower of only the first `count` channels, which keeps the model checker's state small.
+    /// A log reader of only the first `count` channels, which keeps the model checker's state small.
     #[doc(hidden)]
     #[must_use]
     pub fn of_channels(count: usize, config: FollowerConfig, now: Moment) -> Self {
@@ -86,7 +86,7 @@ impl Follower {
         self.awaits_logs = should_wait;
     }
 
-    /// Whether the follower waits for another node to create missing logs.
+    /// Whether the log reader waits for another node to create missing logs.
     #[must_use]
     pub const fn awaits_logs(&self) -> bool {
         self.awaits_logs
@@ -106,7 +106,7 @@ impl Follower {
         self.awaits_logs && self.channels.iter().any(lacks_log)
     }
 
-    /// The follower's periods.
+    /// The log reader's periods.
     #[must_use]
     pub const fn config(&self) -> &FollowerConfig {
         &self.config
@@ -131,7 +131,7 @@ impl Follower {
             .flatten()
     }
 
-    /// Whether a channel waits for a new epoch that invalidates all of it; see [`Follower::invalidate_channel`].
+    /// Whether a channel waits for a new epoch that invalidates all of it; see [`LogReader::invalidate_channel`].
     #[must_use]
     pub fn is_dirty(&self, channel: ChannelId) -> bool {
         let channel = &self.channels[channel.index()];
@@ -140,7 +140,7 @@ impl Follower {
 
     /// Invalidates a whole channel, because it contains an outdated value for which no invalidation will be logged. The
     /// channel becomes *dirty*: its L1 entries and L2 values are misses. This node then starts an epoch, which
-    /// invalidates the channel on every node. Call this after the value's source has changed, then [`Follower::poll`].
+    /// invalidates the channel on every node. Call this after the value's source has changed, then [`LogReader::poll`].
     pub fn invalidate_channel(&mut self, id: ChannelId) {
         self.channels[id.index()].dirty = true;
         self.actions.push_back(Action::BumpChannel(id));
@@ -178,7 +178,7 @@ impl Follower {
         self.channels.iter().all(|channel| channel.watermark.is_some())
     }
 
-    /// When to call [`Follower::tick`] next.
+    /// When to call [`LogReader::tick`] next.
     #[must_use]
     pub fn poll_timeout(&self) -> Moment {
         let heads_due = match self.heads_in_flight {
@@ -507,7 +507,7 @@ impl Follower {
                 }
                 channel.has_unreadable_entry = true;
                 channel.retry_after(now, self.config.watermark_period);
-                // A new epoch lets the follower skip an unreadable entry. An unknown kind needs an upgrade instead.
+                // A new epoch lets the log reader skip an unreadable entry. An unknown kind needs an upgrade instead.
                 let is_unknown_kind = matches!(reason, Refused::Statement(StatementError::UnknownKind(_)));
                 if !is_unknown_kind && self.may_start_epoch(now, id) {
                     let (epoch, has_loss) = (Some(entry.head.incarnation), false);

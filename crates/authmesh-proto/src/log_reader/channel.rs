@@ -1,7 +1,7 @@
-//! The state for one channel of the *follower*, the state machine that reads the revocation log. The *watermark* is the
-//! last log entry that this node has applied. An *epoch* (the field `incarnation`) identifies a stretch of the log
-//! without lost writes, and to *mint* is to start one. A *head* is a log's last entry, as a read returned it. A
-//! *repair* reads the log or the revocation table, to get the entries that this node may have missed.
+//! The log reader's state for one channel. The *watermark* is the last log entry that this node has applied. An *epoch*
+//! (the field `incarnation`) identifies a stretch of the log without lost writes, and to *mint* is to start one. A
+//! *head* is a log's last entry, as a read returned it. A *repair* reads the log or the revocation table, to get the
+//! entries that this node may have missed.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -50,7 +50,7 @@ pub(super) struct ChannelState {
     pub(super) reload_at: Option<Moment>,
 }
 
-/// What the follower is doing for a channel. A `Current` channel misses no known entry. A `Suspect` one may miss one,
+/// What the log reader is doing for a channel. A `Current` channel misses no known entry. A `Suspect` one may miss one,
 /// and its repair begins at `due`. `Recommitting` commits the revocations that the table lacks, and is followed by a
 /// new epoch if the log is still in the `expected` one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

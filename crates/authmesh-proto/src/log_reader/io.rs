@@ -1,4 +1,4 @@
-//! Inputs and actions of the follower, which applies each channel's log of *statements* (revocations and
+//! Inputs and actions of the log reader, which applies each channel's log of *statements* (revocations and
 //! invalidations). The *head* is a log's last entry, and the *watermark* is the last applied one. A new *epoch* begins
 //! after a log loses writes. A channel's *generation* is a counter whose change invalidates the channel's L2 values.
 //! Each new epoch increments it, and so does each *log-only* entry, whose commit could change nothing but the log. To
@@ -17,7 +17,7 @@ use crate::log::Head;
 use crate::statement::{Statement, StatementError};
 use crate::time::Moment;
 
-/// The follower's intervals and timeouts.
+/// The intervals and timeouts for reading the revocation log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FollowerConfig {
     /// How often the heads of the logs are compared with the watermarks, even if notifications arrive. Default: 1 s.
@@ -31,7 +31,7 @@ pub struct FollowerConfig {
     /// The wait after a failed read. Default: 250 ms.
     pub retry_period: Duration,
     /// How often one channel's table in Redis is compared with the node's revocations. The 64 channels take turns.
-    /// `NodeMachine` runs these audits, not the follower. Default: 5 s.
+    /// `NodeMachine` runs these audits, not the log reader. Default: 5 s.
     pub audit_period: Duration,
 }
 
@@ -115,7 +115,7 @@ impl Slice {
     }
 }
 
-/// Inputs of the follower.
+/// Inputs of the log reader.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Input {
     /// A log notification arrived.
@@ -134,12 +134,12 @@ pub enum Input {
     Damaged(ChannelId, Option<Head>),
     /// The revocations that the table lacked were committed (`true`), or some of them were not (`false`).
     Recommitted(ChannelId, bool),
-    /// This node tried to start an epoch. `true`: it is known to have succeeded. The follower reads the log again in
+    /// This node tried to start an epoch. `true`: it is known to have succeeded. The log reader reads the log again in
     /// either case.
     EpochStarted(ChannelId, bool),
 }
 
-/// Actions of the follower.
+/// Actions of the log reader.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Action {
     /// Read the heads of all channels from primaries; respond with [`Input::Heads`].
@@ -171,7 +171,7 @@ pub enum Action {
 /// Reports to the operator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Event {
-    /// This node may have missed an entry of the channel, so the follower reads the log.
+    /// This node may have missed an entry of the channel, so the log reader reads the log.
     Suspect(ChannelId),
     /// The channel's log has a new epoch, which this node now follows.
     Adopted(ChannelId),
