@@ -1,19 +1,19 @@
-//! What L2 stores for a cache entry: a sealed (encrypted) record, a fill lease (the single-flight lock), or a hold.
+//! What L2 stores for a cache entry: a sealed (encrypted) record, a single-flight lock, or a hold.
 //!
 //! Each cache key hashes to one channel, and each value stores its *place* in that channel: an epoch and a generation.
 //! The *epoch* (or *incarnation*) is the ID of the channel's log, and changes when Redis loses writes. The *L2
 //! generation* rises when all entries of the channel are invalidated. A value is outdated once either has changed. The
-//! header is not encrypted, because the Redis script that takes a lease must recognize outdated values. It is
+//! header is not encrypted, because the Redis script that takes a lock must recognize outdated values. It is
 //! authenticated as associated data, so a record with a changed header cannot be decrypted.
 //!
 //! ```text
-//! version (1) | 1 | epoch (16) | generation (8) | nonce (16)                     a fill lease
+//! version (1) | 1 | epoch (16) | generation (8) | nonce (16)                     a fill lock
 //! version (1) | 2 | epoch (16) | generation (8) | expires (8) | sealed record    a record
 //! version (1) | 3 | epoch (16) | generation (8) | nonce (16) | until (8) | ...    a hold
 //! ```
 //!
 //! A *hold* means that a writer is changing the entry's source, such as a database row. Until the hold ends, no node
-//! can take the entry's lease or store a value. Invalidating the entry does not remove a hold.
+//! can take the entry's lock or store a value. Invalidating the entry does not remove a hold.
 
 use alloc::vec::Vec;
 
@@ -31,7 +31,7 @@ pub struct Stored {
     pub epoch: Epoch,
     /// The L2 generation of the channel when this value was written.
     pub generation: u64,
-    /// The lease, the record or the hold.
+    /// The lock, the record or the hold.
     pub content: Content,
 }
 
@@ -39,7 +39,7 @@ pub struct Stored {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Content {
     /// A node is loading the entry. The nonce is the random ID of that fill.
-    Lease(Nonce),
+    Lock(Nonce),
     /// A sealed [`Record`].
     Record {
         /// When it expires, in seconds since the Unix epoch.
@@ -71,14 +71,14 @@ impl Stored {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = alloc::vec![VERSION];
         out.push(match self.content {
-            Content::Lease(_) => 1,
+            Content::Lock(_) => 1,
             Content::Record { .. } => 2,
             Content::Hold(_) => 3,
         });
         out.extend_from_slice(self.epoch.as_bytes());
         out.extend_from_slice(&self.generation.to_be_bytes());
         match &self.content {
-            Content::Lease(nonce) => out.extend_from_slice(nonce.as_bytes()),
+            Content::Lock(nonce) => out.extend_from_slice(nonce.as_bytes()),
             Content::Record { expires, sealed } => {
                 out.extend_from_slice(&expires.to_be_bytes());
                 out.extend_from_slice(sealed);
@@ -93,9 +93,9 @@ impl Stored {
         out
     }
 
-    /// Whether these bytes are a lease or a hold, which both lock an entry, rather than a record.
+    /// Whether these bytes are a lock or a hold, rather than a record.
     #[must_use]
-    pub fn is_guard(bytes: &[u8]) -> bool {
+    pub fn is_lock_or_hold(bytes: &[u8]) -> bool {
         matches!(bytes, [VERSION, 1 | 3, ..])
     }
 
@@ -111,7 +111,7 @@ impl Stored {
         }
         let (epoch, generation) = (Epoch(reader.take()?), reader.take_u64()?);
         let content = match kind {
-            1 => Content::Lease(Nonce(reader.0.try_into().map_err(|_| WireError::Malformed)?)),
+            1 => Content::Lock(Nonce(reader.0.try_into().map_err(|_| WireError::Malformed)?)),
             2 => Content::Record {
                 expires: reader.take_u64()?,
                 sealed: reader.0.to_vec(),

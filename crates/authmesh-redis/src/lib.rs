@@ -28,7 +28,7 @@
 //! | --- | --- | --- |
 //! | `log` | stream | the log; each entry has one field `e`, with the same bytes as its pub/sub message. The last entry is called the *head* |
 //! | `marks:0` to `marks:31` | hash | the table of revocations, split by their hour of expiry. Field: that hour (8 bytes), what is revoked (33 bytes). Value: the issue time up to which tokens are revoked (8 bytes), a digest (16 bytes), the encrypted revocation |
-//! | `e:NAME` | string | a cache entry or its *fill lease* (single-flight lock), with a time to live |
+//! | `e:NAME` | string | a cache entry or its single-flight lock, with a time to live |
 //! | `c:NAME` | string | a counter, with a time to live |
 //! | `tracking` | string | written and deleted at once, to test `CLIENT TRACKING` |
 //! | `bell` | pub/sub channel | sharded pub/sub: each log entry when it is appended |
@@ -92,10 +92,10 @@
 //!
 //! Heads, logs, L2 values and counters have one key each, and stay available. A commit uses two keys, and Redis rejects
 //! it while they are on two servers. After three attempts within 100 ms, the statement is appended as a *log-only*
-//! entry, which invalidates the channel's L2 entries. That completes a cache invalidation. For a revocation the
-//! caller gets [`PortError::Partly`](authmesh::ports::PortError::Partly), and a later retry of the commit adds it to
-//! the table. Fill leases and L2 writes in that channel fail meanwhile, which counts as a miss. A channel without a log
-//! gets its log only after the slot has moved.
+//! entry, which invalidates the channel's L2 entries. That completes a cache invalidation. For a revocation the caller
+//! gets [`PortError::Partly`](authmesh::ports::PortError::Partly), and a later retry of the commit adds it to the
+//! table. Single-flight locks and L2 writes in that channel fail meanwhile, which counts as a miss. A channel without a
+//! log gets its log only after the slot has moved.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]

@@ -27,9 +27,8 @@ pub(crate) struct Scripts {
     pub(crate) slice: Script,
     pub(crate) load: Script,
     pub(crate) head: Script,
-    // L2. A *lease* is the single-flight lock of a cache entry. A *hold* keeps the entry from being filled while its
-    // source is being changed.
-    pub(crate) lease: Script,
+    // L2. A *hold* keeps the entry from being filled while its source is being changed.
+    pub(crate) lock: Script,
     pub(crate) renew: Script,
     pub(crate) store: Script,
     pub(crate) release: Script,
@@ -57,7 +56,7 @@ impl Scripts {
             slice: script(&[READS, include_str!("scripts/slice.lua")]),
             load: script(&[READS, LIB, LOG_ONLY_ENTRIES, include_str!("scripts/load.lua")]),
             head: script(&[READS, LIB, LOG_ONLY_ENTRIES, include_str!("scripts/head.lua")]),
-            lease: script(&[WRITES, LIB, include_str!("scripts/lease.lua")]),
+            lock: script(&[WRITES, LIB, include_str!("scripts/lock.lua")]),
             renew: script(&[WRITES, LIB, include_str!("scripts/renew.lua")]),
             store: script(&[WRITES, LIB, include_str!("scripts/store.lua")]),
             release: script(&[WRITES, LIB, include_str!("scripts/release.lua")]),

@@ -1,9 +1,9 @@
-//! The L2 cache: one Redis key for each entry and each counter. Instead of a value, an entry may contain a *lease* (the
-//! lock of the node that is loading the value) or a *hold* (which keeps the value uncached while its source is
-//! written). Each entry belongs to a channel (`name.slot().channel`), and is in the Redis hash slot (`SlotId`) of that
-//! channel's revocation log. An entry is valid only while its *epoch* and *generation* match the log's last entry.
+//! The L2 cache: one Redis key for each entry and each counter. Instead of a value, an entry may contain the lock of
+//! the node that is loading the value, or a *hold* (which keeps the value uncached while its source is written). Each
+//! entry belongs to a channel (`name.slot().channel`), and is in the Redis hash slot (`SlotId`) of that channel's
+//! revocation log. An entry is valid only while its *epoch* and *generation* match the log's last entry.
 //!
-//! A `nonce` identifies the holder of a lease or a hold. A `replaced_value` is an outdated value that a call may
+//! A `nonce` identifies the holder of a lock or a hold. A `replaced_value` is an outdated value that a call may
 //! overwrite. `self.values()` is the Redis client for L2. It never retries a request that may have been executed.
 
 use std::time::Duration;
@@ -52,13 +52,13 @@ impl Store for RedisAdapter {
         ttl: Duration,
     ) -> BoxFuture<'_, Result<LeaseOutcome, PortError>> {
         Box::pin(async move {
-            let mut lease = self.entry_call(&self.scripts().lease, &name);
-            lease = lease.arg(nonce.as_bytes()).number(millis(ttl));
+            let mut lock = self.entry_call(&self.scripts().lock, &name);
+            lock = lock.arg(nonce.as_bytes()).number(millis(ttl));
             if let Some(replaced_value) = replaced_value {
-                lease = lease.arg(replaced_value);
+                lock = lock.arg(replaced_value);
             }
-            let reply = self.values().invoke(entry_slot(&name), &lease).await?;
-            parse_lease(reply).ok_or_else(|| unreadable(self.link().peer()))
+            let reply = self.values().invoke(entry_slot(&name), &lock).await?;
+            parse_lock(reply).ok_or_else(|| unreadable(self.link().peer()))
         })
     }
 
@@ -115,11 +115,11 @@ impl Store for RedisAdapter {
         })
     }
 
-    /// Polls, with backoff, until the lease is gone. Each waiter costs the server about 20 reads a second.
+    /// Polls, with backoff, until the lock is gone. Each waiter costs the server about 20 reads a second.
     fn gone(&self, name: EntryName, nonce: Nonce) -> BoxFuture<'_, Result<(), PortError>> {
         Box::pin(async move {
             let mut pause = INITIAL_POLL_DELAY;
-            while is_leased(&self.read(name).await?, nonce) {
+            while is_locked(&self.read(name).await?, nonce) {
                 tokio::time::sleep(pause).await;
                 pause = (pause * 2).min(MAX_POLL_DELAY);
             }
@@ -216,23 +216,23 @@ fn check_length(value: &[u8]) -> Result<(), PortError> {
     )))
 }
 
-/// Whether the entry still contains the lease with this nonce. A lease is void once the log has another epoch
+/// Whether the entry still contains the lock with this nonce. A lock is void once the log has another epoch
 /// (`epoch`), because Redis lost writes, or another generation, because the whole channel was invalidated.
-fn is_leased(read: &StoreRead, nonce: Nonce) -> bool {
+fn is_locked(read: &StoreRead, nonce: Nonce) -> bool {
     let (Some(head), Some(value)) = (&read.head, &read.value) else {
         return false;
     };
     Stored::decode(value).is_ok_and(|stored| {
         (stored.epoch, stored.generation) == (head.incarnation, head.generation)
-            && stored.content == Content::Lease(nonce)
+            && stored.content == Content::Lock(nonce)
     })
 }
 
-fn parse_lease(reply: Value) -> Option<LeaseOutcome> {
+fn parse_lock(reply: Value) -> Option<LeaseOutcome> {
     let mut parts = array(reply)?.into_iter();
     match &bytes(parts.next()?)?[..] {
         // `Unborn`: the log does not exist yet. `Present`: the entry has a value. `OnHold`: it has a hold.
-        // `Held`: another fill has the lease. `Taken`: the caller now has the lease.
+        // `Held`: another fill has the lock. `Taken`: the caller now has the lock.
         b"U" => Some(LeaseOutcome::Unborn),
         b"P" => Some(LeaseOutcome::Present),
         b"B" => Some(LeaseOutcome::OnHold),

@@ -127,25 +127,25 @@ impl Peer {
         self.store.read(name).await.expect("could not read a value").value
     }
 
-    pub(super) async fn request_lease(&self, name: EntryName, nonce: Nonce, ttl: Duration) -> LeaseOutcome {
+    pub(super) async fn request_lock(&self, name: EntryName, nonce: Nonce, ttl: Duration) -> LeaseOutcome {
         self.store
             .lease(name, nonce, None, ttl)
             .await
-            .expect("could not request a lease")
+            .expect("could not request a lock")
     }
 
-    /// Takes the lease (the lock for a fill) of a cache entry, which must be free. Returns its nonce.
-    pub(super) async fn take_lease(&self, name: EntryName) -> Nonce {
+    /// Takes the single-flight lock of a cache entry, which must be free. Returns its nonce.
+    pub(super) async fn take_lock(&self, name: EntryName) -> Nonce {
         let nonce = nonce();
-        let outcome = self.request_lease(name, nonce, LONG_TTL).await;
+        let outcome = self.request_lock(name, nonce, LONG_TTL).await;
         assert!(
             matches!(outcome, LeaseOutcome::Taken(..)),
-            "the lease is not free: {outcome:?}"
+            "the lock is not free: {outcome:?}"
         );
         nonce
     }
 
-    /// Stores a value with the lease of this nonce. Returns whether it was stored.
+    /// Stores a value with the lock of this nonce. Returns whether it was stored.
     pub(super) async fn store_value(&self, name: EntryName, nonce: Nonce, value: Vec<u8>) -> bool {
         self.store
             .store(name, nonce, value, LONG_TTL)
@@ -153,13 +153,13 @@ impl Peer {
             .expect("the store answers")
     }
 
-    /// Takes a lease, and stores and returns a value.
+    /// Takes a lock, and stores and returns a value.
     pub(super) async fn fill(&self, name: EntryName, content: &str) -> Vec<u8> {
-        let nonce = self.take_lease(name).await;
+        let nonce = self.take_lock(name).await;
         let value = record(&self.head(name.slot().channel).await, content);
         assert!(
             self.store_value(name, nonce, value.clone()).await,
-            "could not store a value with a lease"
+            "could not store a value with a lock"
         );
         value
     }

@@ -1,5 +1,5 @@
 //! Tests holds. A writer puts an L2 cache entry on hold while it updates the source, so that no node stores a stale
-//! value. A lease is the lock for filling an entry, and a drop is an invalidation.
+//! value. A drop is an invalidation.
 
 use authmesh::ports::{HoldOutcome, LeaseOutcome};
 use authmesh_proto::ident::{EntryName, Nonce};
@@ -12,8 +12,8 @@ pub(super) async fn suite(factory: &dyn ClusterFactory) {
     checks!(
         TestEnv::new(factory).await,
         holds_need_a_log,
-        holds_replace_values_and_leases,
-        holds_prevent_leases_stores_and_inserts,
+        holds_replace_values_and_locks,
+        holds_prevent_locks_stores_and_inserts,
         holds_survive_drops,
         holds_expire,
         holders_can_extend_and_shorten_their_hold,
@@ -34,8 +34,8 @@ async fn unhold(peer: &Peer, name: EntryName, nonce: Nonce) {
 }
 
 async fn is_on_hold(peer: &Peer, name: EntryName) -> bool {
-    // If there is no hold, this takes a lease. That is harmless, because a later hold removes it.
-    peer.request_lease(name, nonce(), SHORT_TTL).await == LeaseOutcome::OnHold
+    // If there is no hold, this takes a lock. That is harmless, because a later hold removes it.
+    peer.request_lock(name, nonce(), SHORT_TTL).await == LeaseOutcome::OnHold
 }
 
 async fn holds_need_a_log(env: TestEnv) {
@@ -45,29 +45,29 @@ async fn holds_need_a_log(env: TestEnv) {
     assert_eq!(env.a.value(name).await, None);
 }
 
-async fn holds_replace_values_and_leases(env: TestEnv) {
+async fn holds_replace_values_and_locks(env: TestEnv) {
     let c = channel(21);
     let head = env.a.create_log(c).await;
-    let (filled, leased) = (entry_name(c, 1), entry_name(c, 2));
+    let (filled, locked) = (entry_name(c, 1), entry_name(c, 2));
     let value = env.b.fill(filled, "v").await;
-    let lease = env.b.take_lease(leased).await;
-    for name in [filled, leased] {
+    let lock = env.b.take_lock(locked).await;
+    for name in [filled, locked] {
         assert_eq!(hold(&env.a, name, nonce()).await, HoldOutcome::Taken);
         assert!(is_on_hold(&env.b, name).await);
     }
     assert_ne!(env.b.value(filled).await, Some(value));
     assert!(
-        !env.b.store_value(leased, lease, record(&head, "late")).await,
-        "the hold must remove the lease"
+        !env.b.store_value(locked, lock, record(&head, "late")).await,
+        "the hold must remove the lock"
     );
 }
 
-async fn holds_prevent_leases_stores_and_inserts(env: TestEnv) {
+async fn holds_prevent_locks_stores_and_inserts(env: TestEnv) {
     let (_, head, name) = env.channel_with_log(22).await;
     let holder = nonce();
     hold(&env.a, name, holder).await;
     for nonce in [holder, nonce()] {
-        assert_eq!(env.a.request_lease(name, nonce, LONG_TTL).await, LeaseOutcome::OnHold);
+        assert_eq!(env.a.request_lock(name, nonce, LONG_TTL).await, LeaseOutcome::OnHold);
         assert!(!env.a.store_value(name, nonce, record(&head, "stored")).await);
         assert!(
             !env.a
@@ -85,14 +85,14 @@ async fn holds_prevent_leases_stores_and_inserts(env: TestEnv) {
             .store
             .insert_if_absent(name, record(&head, "new"), expected.clone(), LONG_TTL);
         assert!(!inserted.await.expect("the store answers"));
-        let leased = env.b.store.lease(name, nonce(), expected, LONG_TTL).await;
-        assert_eq!(leased.expect("the store answers"), LeaseOutcome::OnHold);
+        let locked = env.b.store.lease(name, nonce(), expected, LONG_TTL).await;
+        assert_eq!(locked.expect("the store answers"), LeaseOutcome::OnHold);
     }
     env.b.store.release(name, holder).await.expect("the store answers");
     assert_eq!(env.b.value(name).await, Some(held), "nothing has changed");
     unhold(&env.a, name, holder).await;
     assert_eq!(env.b.value(name).await, None);
-    env.b.take_lease(name).await;
+    env.b.take_lock(name).await;
 }
 
 async fn holds_survive_drops(env: TestEnv) {
@@ -183,13 +183,13 @@ async fn number_of_holders_is_limited(env: TestEnv) {
 async fn ending_other_holds_has_no_effect(env: TestEnv) {
     let c = channel(29);
     env.a.create_log(c).await;
-    let (filled, leased, held) = (entry_name(c, 1), entry_name(c, 2), entry_name(c, 3));
+    let (filled, locked, held) = (entry_name(c, 1), entry_name(c, 2), entry_name(c, 3));
     let value = env.a.fill(filled, "v").await;
-    let lease = env.a.take_lease(leased).await;
+    let lock = env.a.take_lock(locked).await;
     hold(&env.a, held, nonce()).await;
     for (name, nonce) in [
         (filled, nonce()),
-        (leased, lease),
+        (locked, lock),
         (held, nonce()),
         (entry_name(c, 4), nonce()),
     ] {
@@ -197,8 +197,8 @@ async fn ending_other_holds_has_no_effect(env: TestEnv) {
     }
     assert_eq!(env.a.value(filled).await, Some(value));
     assert_eq!(
-        env.b.request_lease(leased, nonce(), LONG_TTL).await,
-        LeaseOutcome::Held(lease)
+        env.b.request_lock(locked, nonce(), LONG_TTL).await,
+        LeaseOutcome::Held(lock)
     );
     assert!(is_on_hold(&env.b, held).await);
 }

@@ -18,7 +18,7 @@
 //! | --- | --- |
 //! | [`log`] | [`Log`]: commits, their effects, links between entries, reads, revocations, epochs |
 //! | [`bus`] | [`Bus`]: log notifications, which must follow the effect |
-//! | [`store`] | [`Store`]: fill leases, values, waiting for leases, counters |
+//! | [`store`] | [`Store`]: fill locks, values, waiting for locks, counters |
 //! | [`members`] | [`Members`]: announce, forget, list |
 //! | [`gossip`] | [`Gossip`](authmesh::ports::Gossip): members, items, requests |
 //! | [`key_store`] | [`KeyStore`](authmesh::ports::KeyStore): names, lifetimes |
@@ -34,7 +34,7 @@ pub mod gossip;
 mod holds;
 pub mod key_source;
 pub mod key_store;
-mod leases;
+mod locks;
 pub mod log;
 pub mod members;
 pub mod store;

@@ -1,12 +1,12 @@
 //! Tests the contract of [`Store`](authmesh::ports::Store), the L2 cache.
 //!
-//! This file tests values and counters. `leases.rs` tests leases, `waiting.rs` waiting for them, and `holds.rs` holds.
+//! This file tests values and counters. `locks.rs` tests locks, `waiting.rs` waiting for them, and `holds.rs` holds.
 
 use authmesh::ports::{LeaseOutcome, PortError};
 use authmesh_proto::ident::EntryName;
 
 use super::fixture::{LONG_TTL, SHORT_TTL, channel, entry_name, invalidation_commit, record};
-use super::{ClusterFactory, Peer, TestEnv, checks, holds, leases, waiting};
+use super::{ClusterFactory, Peer, TestEnv, checks, holds, locks, waiting};
 
 /// Runs all checks of the port.
 pub async fn suite(factory: &dyn ClusterFactory) {
@@ -16,7 +16,7 @@ pub async fn suite(factory: &dyn ClusterFactory) {
         values_are_returned_unchanged_with_the_head,
         values_expire,
         insertions_do_not_replace_values,
-        insertions_replace_leases,
+        insertions_replace_locks,
         insertions_replace_outdated_values,
         inserted_values_expire,
         only_one_of_concurrent_insertions_succeeds,
@@ -30,7 +30,7 @@ pub async fn suite(factory: &dyn ClusterFactory) {
         increments_do_not_extend_the_lifetime,
     );
     holds::suite(factory).await;
-    leases::suite(factory).await;
+    locks::suite(factory).await;
     waiting::suite(factory).await;
 }
 
@@ -63,7 +63,7 @@ async fn values_are_returned_unchanged_with_the_head(env: TestEnv) {
     for (n, content) in [vec![], every_byte, long].into_iter().enumerate() {
         let name = entry_name(c, n as u8);
         let value = record(&head, content);
-        let nonce = env.a.take_lease(name).await;
+        let nonce = env.a.take_lock(name).await;
         assert!(env.a.store_value(name, nonce, value.clone()).await);
         let read = env.b.store.read(name).await.expect("could not read a value");
         assert_eq!(read.value, Some(value));
@@ -89,7 +89,7 @@ async fn values_expire(env: TestEnv) {
     let head = env.a.create_log(c).await;
     let (short, long) = (entry_name(c, 1), entry_name(c, 2));
     let value = record(&head, "v");
-    let nonce = env.a.take_lease(short).await;
+    let nonce = env.a.take_lock(short).await;
     assert_eq!(
         env.a.store.store(short, nonce, value.clone(), SHORT_TTL).await,
         Ok(true)
@@ -98,7 +98,7 @@ async fn values_expire(env: TestEnv) {
     env.until("the end of a value", async || env.b.value(short).await.is_none())
         .await;
     assert!(env.b.value(long).await.is_some(), "values have separate lifetimes");
-    env.a.take_lease(short).await;
+    env.a.take_lock(short).await;
 }
 
 async fn insertions_do_not_replace_values(env: TestEnv) {
@@ -107,8 +107,8 @@ async fn insertions_do_not_replace_values(env: TestEnv) {
     assert!(insert(&env.a, name, &first).await);
     assert!(!insert(&env.b, name, &second).await);
     assert_eq!(env.b.value(name).await, Some(first));
-    let outcome = env.b.request_lease(name, super::fixture::nonce(), LONG_TTL).await;
-    assert_eq!(outcome, LeaseOutcome::Present, "inserted values prevent leases");
+    let outcome = env.b.request_lock(name, super::fixture::nonce(), LONG_TTL).await;
+    assert_eq!(outcome, LeaseOutcome::Present, "inserted values prevent locks");
     env.a.commit(invalidation_commit(name)).await;
     assert!(
         insert(&env.b, name, &second).await,
@@ -117,14 +117,14 @@ async fn insertions_do_not_replace_values(env: TestEnv) {
     assert_eq!(env.a.value(name).await, Some(second));
 }
 
-async fn insertions_replace_leases(env: TestEnv) {
+async fn insertions_replace_locks(env: TestEnv) {
     let (_, head, name) = env.channel_with_log(44).await;
-    let nonce = env.a.take_lease(name).await;
+    let nonce = env.a.take_lock(name).await;
     let inserted = record(&head, "inserted");
     assert!(insert(&env.b, name, &inserted).await);
     assert!(
         !env.a.store_value(name, nonce, record(&head, "late")).await,
-        "the insertion must remove the lease"
+        "the insertion must remove the lock"
     );
     assert_eq!(env.a.value(name).await, Some(inserted));
 }

@@ -171,9 +171,9 @@ async fn fill_l2(mesh: &AuthMesh) {
     .await;
 }
 
-/// Without its lease a fill cannot store its value late, even if another fill holds a new lease by then.
+/// Without its lock a fill cannot store its value late, even if another fill holds a new lock by then.
 #[tokio::test]
-async fn a_drop_deletes_the_lease_of_a_fill() {
+async fn a_drop_deletes_the_lock_of_a_fill() {
     let (cluster, issuer, a, b) = two_nodes().await;
     let (early, first) = held_read(&cache(&a)).await;
     cache(&b).remove(KEY).await.unwrap();
@@ -181,7 +181,7 @@ async fn a_drop_deletes_the_lease_of_a_fill() {
     let (load, mut second) = held_load(value("newer"));
     let on_b = cache(&b);
     let late = tokio::spawn(async move { on_b.get_or_load(KEY, load).await.unwrap().to_string() });
-    // It holds the lease now, so it did not wait for the first fill.
+    // It holds the lock now, so it did not wait for the first fill.
     second.started().await;
     first.release();
     assert_eq!(soon("the early caller", early).await.unwrap(), "old");

@@ -17,7 +17,7 @@ use crate::support::{
 
 async fn raw(cluster: &Cluster, name: EntryName) -> Vec<u8> {
     eventually("L2 has the record", || async {
-        // A fill lease has 42 bytes, and a record more.
+        // A fill lock has 42 bytes, and a record more.
         Store::read(cluster, name)
             .await
             .unwrap()

@@ -74,7 +74,7 @@ async fn failures_of_unknown_tokens_do_not_block_known_ones() {
     assert!(!mesh.health().upstreams[0].open);
 }
 
-/// A caller takes the cluster's lease for a token only when its turn has come.
+/// A caller takes the cluster's lock for a token only when its turn has come.
 #[tokio::test(start_paused = true)]
 async fn a_caller_that_waits_for_its_turn_blocks_no_other_node() {
     let world = World::new();
@@ -86,7 +86,7 @@ async fn a_caller_that_waits_for_its_turn_blocks_no_other_node() {
     }
     pass(S).await;
     let waiting = asking(&crowded, "good");
-    // Within the lifetime of a lease that is not renewed.
+    // Within the lifetime of a lock that is not renewed.
     pass(S / 10).await;
     world.provider.takes(Duration::ZERO);
     let began = Instant::now();

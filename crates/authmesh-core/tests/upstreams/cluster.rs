@@ -184,7 +184,7 @@ async fn a_revocation_can_spare_an_opaque_token() {
     pass(LIFETIME).await;
 }
 
-/// To get a younger answer, a node replaces the one in L2 by its lease. If the call fails, it puts the old one back.
+/// To get a younger answer, a node replaces the one in L2 by its lock. If the call fails, it puts the old one back.
 #[tokio::test(start_paused = true)]
 async fn a_failed_call_for_a_younger_answer_leaves_l2_as_it_was() {
     let world = World::new();

@@ -1,7 +1,7 @@
 //! One channel of the in-memory cluster: its log, revocation table, L2 values and counters.
 //!
 //! - The table has `BUCKETS` *buckets*, and a revocation's expiry hour selects its bucket.
-//! - A *lease* is the single-flight lock of an L2 entry. A *hold* keeps an entry out of L2 during a database write.
+//! - A *hold* keeps an entry out of L2 during a database write.
 //! - The log's *head* is its state after the last entry. A channel without a log is `Unborn`.
 //! - The head's *epoch* (`epoch`) changes when writes were lost. A `Mint` entry starts an epoch.
 //! - A commit's *effect* adds a revocation to the table, or deletes an L2 value.
@@ -293,13 +293,13 @@ impl Channel {
         (stored.epoch == head.incarnation && stored.generation == head.generation).then_some(stored)
     }
 
-    pub(super) fn has_fill_lease(&self, name: &EntryName, nonce: Nonce, now: Moment) -> bool {
+    pub(super) fn has_fill_lock(&self, name: &EntryName, nonce: Nonce, now: Moment) -> bool {
         let stored = self.current_value(name, now);
-        stored.is_some_and(|stored| stored.content == Content::Lease(nonce))
+        stored.is_some_and(|stored| stored.content == Content::Lock(nonce))
     }
 
-    /// The lease may replace `invalid_value`, which the caller has read and rejected. `nonce` identifies the caller.
-    pub(super) fn take_lease(
+    /// The lock may replace `invalid_value`, which the caller has read and rejected. `nonce` identifies the caller.
+    pub(super) fn take_lock(
         &mut self,
         name: EntryName,
         nonce: Nonce,
@@ -315,20 +315,20 @@ impl Channel {
             Some(Content::Hold(_)) => return LeaseOutcome::OnHold,
             // A `Record` is a cached value.
             Some(Content::Record { .. }) if !is_replaceable => return LeaseOutcome::Present,
-            Some(Content::Lease(holder)) if holder != nonce => return LeaseOutcome::Held(holder),
+            Some(Content::Lock(holder)) if holder != nonce => return LeaseOutcome::Held(holder),
             Some(_) | None => {}
         }
-        let lease = encode_value(head, Content::Lease(nonce));
-        self.values.insert(name, (lease, now.plus(ttl)));
+        let lock = encode_value(head, Content::Lock(nonce));
+        self.values.insert(name, (lock, now.plus(ttl)));
         LeaseOutcome::Taken(head.incarnation, head.generation)
     }
 
-    pub(super) fn renew_lease(&mut self, name: &EntryName, nonce: Nonce, now: Moment, ttl: Duration) -> bool {
-        let has_lease = self.has_fill_lease(name, nonce, now);
-        if has_lease {
+    pub(super) fn renew_lock(&mut self, name: &EntryName, nonce: Nonce, now: Moment, ttl: Duration) -> bool {
+        let has_lock = self.has_fill_lock(name, nonce, now);
+        if has_lock {
             self.values.set_expiry(name, now.plus(ttl));
         }
-        has_lease
+        has_lock
     }
 
     /// The writers that have a hold on an entry in the current epoch and generation, including expired holds.

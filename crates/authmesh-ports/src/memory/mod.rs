@@ -4,10 +4,10 @@
 //! members. It stores the same encrypted (*sealed*) bytes, and can simulate the failures of Redis. [`Hub`] is the
 //! network between the nodes. [`ports`](crate::ports) documents each method.
 //!
-//! A *statement* carries a revocation or an invalidation. A *lease* here is the single-flight lock of an L2 entry, and
-//! a *hold* keeps an entry out of L2 while its source is written. A log's *epoch* (`incarnation`) is a random ID, which
-//! `mint` replaces after lost writes. A log's *head* is its last entry, an *element* is a stored revocation, a *name*
-//! is a hashed cache key, and an `Origin` is the ID of a running node.
+//! A *statement* carries a revocation or an invalidation. A *hold* keeps an entry out of L2 while its source is
+//! written. A log's *epoch* (`incarnation`) is a random ID, which `mint` replaces after lost writes. A log's *head* is
+//! its last entry, an *element* is a stored revocation, a *name* is a hashed cache key, and an `Origin` is the ID of a
+//! running node.
 
 mod channel;
 mod fixed;
@@ -58,7 +58,7 @@ pub struct Limits {
     /// The length of a channel's log. Older entries are trimmed. Default: 4,096.
     pub log_entries: usize,
     /// The maximum number of L2 values and counters in all channels. At the limit, values are evicted before counters,
-    /// leases and holds, in order of expiry. Default: 262,144.
+    /// locks and holds, in order of expiry. Default: 262,144.
     pub values: usize,
     /// The maximum number of members. Default: 1,024.
     pub members: usize,
@@ -86,8 +86,8 @@ struct Inner {
     state: Mutex<ClusterState>,
     /// Pub/sub messages (*bells*) with their recipient: `None` for a log entry, `Some` for a notice to one member.
     notifications: broadcast::Sender<(Option<Origin>, Vec<u8>)>,
-    /// Incremented when a fill lease may have ended, to wake the callers of [`Store::gone`].
-    lease_changes: watch::Sender<u64>,
+    /// Incremented when a fill lock may have ended, to wake the callers of [`Store::gone`].
+    lock_changes: watch::Sender<u64>,
 }
 
 struct ClusterState {
@@ -146,7 +146,7 @@ impl Cluster {
                 last_id_millis: 0,
             }),
             notifications: broadcast::Sender::new(NOTIFICATION_QUEUE_LEN),
-            lease_changes: watch::Sender::new(0),
+            lock_changes: watch::Sender::new(0),
         }))
     }
 
@@ -171,14 +171,14 @@ impl Cluster {
         state.members.clear();
         state.figures.clear();
         drop(state);
-        self.wake_lease_waiters();
+        self.wake_lock_waiters();
     }
 
     /// Undoes the newest `entries` log entries of a channel, like a failover to a lagging replica: their revocations
     /// are lost, and the L2 values that they invalidated are back.
     pub fn lose_newest(&self, channel: ChannelId, entries: usize) {
         self.state().channels[channel.index()].lose_newest(entries);
-        self.wake_lease_waiters();
+        self.wake_lock_waiters();
     }
 
     /// Trims a channel's log to its newest `keep` entries.
@@ -273,8 +273,8 @@ impl Cluster {
         Ok(Box::pin(events))
     }
 
-    fn wake_lease_waiters(&self) {
-        self.0.lease_changes.send_modify(|n| *n += 1);
+    fn wake_lock_waiters(&self) {
+        self.0.lock_changes.send_modify(|n| *n += 1);
     }
 
     fn apply_commit(&self, commit: Commit) -> Result<Committed, PortError> {
@@ -295,7 +295,7 @@ impl Cluster {
         let entry = channel.append(commit.channel, Position { id, nonce }, first_epoch, payload, max_len);
         self.publish(&entry);
         drop(state);
-        self.wake_lease_waiters();
+        self.wake_lock_waiters();
         Ok(Committed { entry, replicas: 0 })
     }
 
@@ -458,7 +458,7 @@ impl Store for Cluster {
             self.evict_to_limits(&mut state);
             state
                 .channel_mut(&name)
-                .take_lease(name, nonce, stale_to_replace.as_ref(), now, ttl)
+                .take_lock(name, nonce, stale_to_replace.as_ref(), now, ttl)
         }))
     }
 
@@ -466,7 +466,7 @@ impl Store for Cluster {
         let now = self.now();
         ready(
             self.available()
-                .map(|mut state| state.channel_mut(&name).renew_lease(&name, nonce, now, ttl)),
+                .map(|mut state| state.channel_mut(&name).renew_lock(&name, nonce, now, ttl)),
         )
     }
 
@@ -480,13 +480,13 @@ impl Store for Cluster {
         let now = self.now();
         let stored = self.available().map(|mut state| {
             let channel = state.channel_mut(&name);
-            let has_lease = channel.has_fill_lease(&name, nonce, now);
-            if has_lease {
+            let has_lock = channel.has_fill_lock(&name, nonce, now);
+            if has_lock {
                 channel.values.insert(name, (value, now.plus(ttl)));
             }
-            has_lease
+            has_lock
         });
-        self.wake_lease_waiters();
+        self.wake_lock_waiters();
         ready(stored)
     }
 
@@ -496,7 +496,7 @@ impl Store for Cluster {
             self.evict_to_limits(&mut state);
             state.channel_mut(&name).take_hold(name, nonce, now, ttl)
         });
-        self.wake_lease_waiters();
+        self.wake_lock_waiters();
         ready(outcome)
     }
 
@@ -512,30 +512,30 @@ impl Store for Cluster {
         let now = self.now();
         let released = self.available().map(|mut state| {
             let channel = state.channel_mut(&name);
-            if channel.has_fill_lease(&name, nonce, now) {
+            if channel.has_fill_lock(&name, nonce, now) {
                 channel.values.remove(&name);
             }
         });
-        self.wake_lease_waiters();
+        self.wake_lock_waiters();
         ready(released)
     }
 
-    /// Waits until the lease with this nonce has ended.
+    /// Waits until the lock with this nonce has ended.
     fn gone(&self, name: EntryName, nonce: Nonce) -> BoxFuture<'_, Result<(), PortError>> {
         Box::pin(async move {
-            let mut lease_changes = self.0.lease_changes.subscribe();
+            let mut lock_changes = self.0.lock_changes.subscribe();
             loop {
                 let remaining = {
                     let now = self.now();
                     let mut state = self.available()?;
                     let channel = state.channel_mut(&name);
-                    if !channel.has_fill_lease(&name, nonce, now) {
+                    if !channel.has_fill_lock(&name, nonce, now) {
                         return Ok(());
                     }
                     channel.values.get(&name).map_or(now, |(_, until)| *until).since(now)
                 };
                 tokio::select! {
-                    _ = lease_changes.changed() => {}
+                    _ = lock_changes.changed() => {}
                     () = tokio::time::sleep(remaining.max(Duration::from_millis(1))) => {}
                 }
             }
@@ -557,7 +557,7 @@ impl Store for Cluster {
                 .insert_if_absent(name, value, stale_to_replace.as_ref(), now, ttl);
             stored.ok_or_else(|| PortError::Refused("the channel has no log yet".into()))
         });
-        self.wake_lease_waiters();
+        self.wake_lock_waiters();
         ready(stored)
     }
 

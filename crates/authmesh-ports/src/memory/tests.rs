@@ -29,8 +29,8 @@ fn drop_of(name: EntryName, nonce: u8) -> Commit {
 }
 
 async fn put(cluster: &Cluster, name: EntryName) {
-    let leased = cluster.lease(name, Nonce([9; 16]), None, TTL).await.unwrap();
-    assert!(matches!(leased, LeaseOutcome::Taken(..)));
+    let locked = cluster.lease(name, Nonce([9; 16]), None, TTL).await.unwrap();
+    assert!(matches!(locked, LeaseOutcome::Taken(..)));
     assert!(cluster.store(name, Nonce([9; 16]), vec![5], TTL).await.unwrap());
 }
 
@@ -197,8 +197,8 @@ async fn a_hold_outlasts_the_values_of_a_full_store() {
     }
     cluster.free_memory();
     assert_eq!(value(&cluster, name(100)).await, None);
-    let leased = cluster.lease(name(0), reader, None, TTL).await.unwrap();
-    assert_eq!(leased, LeaseOutcome::OnHold);
+    let locked = cluster.lease(name(0), reader, None, TTL).await.unwrap();
+    assert_eq!(locked, LeaseOutcome::OnHold);
     assert_eq!(cluster.increment(name(0), 1, TTL).await.unwrap(), 2);
 }
 

@@ -25,7 +25,7 @@ enum Kind {
 
 fn kind((value, _): &ExpiringBytes) -> Kind {
     // A *guard* is a lock of either kind.
-    if Stored::is_guard(value) {
+    if Stored::is_lock_or_hold(value) {
         Kind::Lock
     } else {
         Kind::Cached

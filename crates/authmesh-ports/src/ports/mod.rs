@@ -26,7 +26,7 @@
 //! | sealed | encrypted and authenticated with the key ring |
 //! | origin | the ID of one run of a node |
 //! | epoch | the random ID of a log's history. It changes when Redis has lost writes |
-//! | fill lease | the single-flight lock of an L2 entry |
+//! | lease | in [`Store`], the single-flight lock of an L2 entry |
 //! | hold | a lock that keeps an entry out of L2 while a writer changes its source |
 
 mod bus;

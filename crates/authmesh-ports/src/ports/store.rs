@@ -11,16 +11,16 @@ use super::{BoxFuture, PortError};
 
 /// Stores opaque values by *name*, a keyed hash of the cache key. The name also selects the value's channel.
 ///
-/// A *fill lease* is the single-flight lock of a name: only its owner, identified by a random nonce, may store the
+/// [`Store::lease`] takes the single-flight lock of a name: only its owner, identified by a random nonce, may store the
 /// value. A *hold* keeps a name empty while a writer changes the value's source.
 ///
 /// A value is an encoded [`Stored`](authmesh_proto::record::Stored). The store reads only its unencrypted part, the
 /// *epoch* (which changes when Redis loses writes) and the *generation* (which rises when the whole channel is
 /// invalidated). A value is outdated unless both equal those of its channel's log. Committing the invalidation of
-/// a cache key deletes its value or lease without going through this trait, which makes a late [`Store::store`] fail.
+/// a cache key deletes its value or lock without going through this trait, which makes a late [`Store::store`] fail.
 /// Such a commit does not delete a hold.
 ///
-/// Cancel safety: dropping a future leaves at most a lease, which expires.
+/// Cancel safety: dropping a future leaves at most a lock, which expires.
 pub trait Store: fmt::Debug + Send + Sync {
     /// The value under a name, and the state (*head*) of its channel's log, read in one round trip from the primary.
     ///
@@ -28,12 +28,12 @@ pub trait Store: fmt::Debug + Send + Sync {
     /// When the call failed.
     fn read(&self, name: EntryName) -> BoxFuture<'_, Result<StoreRead, PortError>>;
 
-    /// Takes the fill lease of a name for `ttl`. Succeeds if the name has no value, an outdated value, a lease with the
+    /// Takes the fill lock of a name for `ttl`. Succeeds if the name has no value, an outdated value, a lock with the
     /// same nonce, or exactly `replaced_value`. That is a value that the caller has read and found invalid, because
     /// of a tag invalidation or because it failed to decrypt.
     ///
     /// # Errors
-    /// When the call failed; the lease may have been taken.
+    /// When the call failed; the lock may have been taken.
     fn lease(
         &self,
         name: EntryName,
@@ -42,14 +42,14 @@ pub trait Store: fmt::Debug + Send + Sync {
         ttl: Duration,
     ) -> BoxFuture<'_, Result<LeaseOutcome, PortError>>;
 
-    /// Extends the caller's lease to `ttl` from now. Returns `false` if the lease was invalidated or has expired.
+    /// Extends the caller's lock to `ttl` from now. Returns `false` if the lock was invalidated or has expired.
     ///
     /// # Errors
     /// When the call failed.
     fn renew(&self, name: EntryName, nonce: Nonce, ttl: Duration) -> BoxFuture<'_, Result<bool, PortError>>;
 
-    /// Replaces the caller's lease with a value that lives for `ttl`, and wakes the waiters. Returns `false`, and
-    /// stores nothing, if the lease is gone.
+    /// Replaces the caller's lock with a value that lives for `ttl`, and wakes the waiters. Returns `false`, and
+    /// stores nothing, if the lock is gone.
     ///
     /// # Errors
     /// When the call failed, or the store is full.
@@ -61,7 +61,7 @@ pub trait Store: fmt::Debug + Send + Sync {
         ttl: Duration,
     ) -> BoxFuture<'_, Result<bool, PortError>>;
 
-    /// Puts a hold on a name for `ttl`. This deletes a value or lease, and keeps the holds of other writers. If `nonce`
+    /// Puts a hold on a name for `ttl`. This deletes a value or lock, and keeps the holds of other writers. If `nonce`
     /// already holds the name, its hold now ends after `ttl`, even if that is sooner than before. While any hold
     /// exists, [`Store::lease`] returns [`LeaseOutcome::OnHold`], and nothing is stored or inserted.
     ///
@@ -77,19 +77,19 @@ pub trait Store: fmt::Debug + Send + Sync {
     /// When the call failed; the hold then expires.
     fn unhold(&self, name: EntryName, nonce: Nonce) -> BoxFuture<'_, Result<(), PortError>>;
 
-    /// Releases the caller's lease without storing a value, and wakes the waiters.
+    /// Releases the caller's lock without storing a value, and wakes the waiters.
     ///
     /// # Errors
-    /// When the call failed; the lease then expires.
+    /// When the call failed; the lock then expires.
     fn release(&self, name: EntryName, nonce: Nonce) -> BoxFuture<'_, Result<(), PortError>>;
 
-    /// Resolves when the lease `nonce` of a name is gone: replaced by a value, released, invalidated or expired.
+    /// Resolves when the lock `nonce` of a name is gone: replaced by a value, released, invalidated or expired.
     ///
     /// # Errors
     /// When the call failed.
     fn gone(&self, name: EntryName, nonce: Nonce) -> BoxFuture<'_, Result<(), PortError>>;
 
-    /// Stores a value for `ttl` if the name has no value, an outdated value, only a lease, or exactly `replaced_value`
+    /// Stores a value for `ttl` if the name has no value, an outdated value, only a lock, or exactly `replaced_value`
     /// (see [`Store::lease`]). Returns whether the value was stored, which it never is during a hold.
     ///
     /// # Errors
@@ -128,7 +128,7 @@ pub trait Store: fmt::Debug + Send + Sync {
         })
     }
 
-    /// Called under memory pressure. A store in this process's memory evicts its values, but no leases, holds or
+    /// Called under memory pressure. A store in this process's memory evicts its values, but no locks, holds or
     /// counters.
     fn free_memory(&self) {}
 }

@@ -1,7 +1,7 @@
 //! Hashes the state of a [`Fill`], so that the model checker recognizes states that it has already visited.
 //!
-//! A *lease* here is the fill's single-flight lock in L2. An *epoch* is the ID of a channel's log, and changes when
-//! Redis loses writes. A channel's *generation* grows whenever all of its cache entries are invalidated.
+//! An *epoch* is the ID of a channel's log, and changes when Redis loses writes. A channel's *generation* grows
+//! whenever all of its cache entries are invalidated.
 
 use core::hash::{Hash, Hasher};
 
@@ -16,24 +16,24 @@ impl Fill {
         // The pattern is exhaustive, so that a new field causes a compile error here.
         let Self {
             config: _,
-            nonce, // The random ID of the fill, and of its lease.
+            nonce, // The random ID of the fill, and of its lock.
             state,
             captured_epoch, // The epoch just before the L2 read.
-            lease_place,    // The (epoch, generation) in which the lease was taken.
+            lock_place,     // The (epoch, generation) in which the lock was taken.
             on_hold,        // Whether a writer is changing the value's source.
-            waited_for,     // The IDs of the leases that the fill has waited for.
+            waited_for,     // The IDs of the locks that the fill has waited for.
             actions,
         } = self;
         (nonce, on_hold, actions.len()).hash(hasher);
-        // `captured_epoch` is only compared with the lease's epoch, so it is enough to hash whether they are equal.
-        // The state `Leasing` still waits for its lease, so its arm below hashes `captured_epoch` itself.
-        let lease = lease_place.map(|place| (place, *captured_epoch == Some(place.0)));
-        lease.hash(hasher);
+        // `captured_epoch` is only compared with the lock's epoch, so it is enough to hash whether they are equal.
+        // The state `Locking` still waits for its lock, so its arm below hashes `captured_epoch` itself.
+        let lock = lock_place.map(|place| (place, *captured_epoch == Some(place.0)));
+        lock.hash(hasher);
         match state {
             FillState::ReadingL2 => (0_u8, waited_for).hash(hasher),
-            FillState::Leasing => (1_u8, waited_for, captured_epoch).hash(hasher),
+            FillState::Locking => (1_u8, waited_for, captured_epoch).hash(hasher),
             FillState::Waiting { until } => (2_u8, waited_for, ms_until(now, *until)).hash(hasher),
-            FillState::Loading { renew_at } => (3_u8, lease_place.map(|_| ms_until(now, *renew_at))).hash(hasher),
+            FillState::Loading { renew_at } => (3_u8, lock_place.map(|_| ms_until(now, *renew_at))).hash(hasher),
             FillState::Over => 4_u8.hash(hasher),
         }
     }

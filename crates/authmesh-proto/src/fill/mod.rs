@@ -1,11 +1,11 @@
 //! Single-flight fills: one node of the cluster loads a key, and the others wait for the value.
 //!
-//! A pure state machine for one fill of one key. Its caller reads L2 (a *look*), takes the *lease* (a short lock in L2
-//! with a random nonce, not the coherence lease), runs the loader and stores the value. The machine decides each step.
+//! A pure state machine for one fill of one key. Its caller reads L2, takes a short lock there with a random nonce,
+//! runs the loader and stores the value. The machine decides each step.
 //!
 //! ```text
 //! look -> (L2 has a valid value) done
-//!      -> (no value) take the lease -> (taken) load and renew -> keep in L1, store in L2 if the lease still holds
+//!      -> (no value) take the lock -> (taken) load and renew -> keep in L1, store in L2 if the lock still holds
 //!                                   -> (another node has it) wait for it, once per nonce -> look
 //!                                   -> (not available) load -> keep in L1
 //!                                   -> (the key is on hold) load -> return the value uncached
@@ -32,18 +32,18 @@ mod tests;
 /// The timeouts of a [`Fill`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FillConfig {
-    /// How long a fill lease lasts. It is renewed three times in that time while the loader runs. Default: 1 s.
-    pub lease: Duration,
-    /// How long a fill waits for one holder of the lease. Default: 2 s.
+    /// How long a fill lock lasts. It is renewed three times in that time while the loader runs. Default: 1 s.
+    pub lock_ttl: Duration,
+    /// How long a fill waits for one holder of the lock. Default: 2 s.
     pub wait: Duration,
-    /// How many successive lease holders a fill waits for before it loads without a lease. Default: 3.
+    /// How many successive lock holders a fill waits for before it loads without a lock. Default: 3.
     pub patience: usize,
 }
 
 impl FillConfig {
     /// The defaults.
     pub const DEFAULT: Self = Self {
-        lease: Duration::from_secs(1),
+        lock_ttl: Duration::from_secs(1),
         wait: Duration::from_secs(2),
         patience: 3,
     };
@@ -60,12 +60,12 @@ impl Default for FillConfig {
 /// incremented to invalidate all L2 values of the channel. Each cache key belongs to one channel.
 pub type Place = (Epoch, u64);
 
-/// The result of an attempt to take the lease in L2.
+/// The result of an attempt to take the lock in L2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseOutcome {
-    /// This node has the lease. The value must be stored with this epoch and generation (see [`Place`]).
+    /// This node has the lock. The value must be stored with this epoch and generation (see [`Place`]).
     Taken(Epoch, u64),
-    /// Another fill has the lease. The nonce identifies that fill.
+    /// Another fill has the lock. The nonce identifies that fill.
     Held(Nonce),
     /// L2 has a current value: read again.
     Present,
@@ -110,12 +110,12 @@ pub enum Input {
         look: Look,
         /// The epoch of the entry's channel, as this node knew it just before the read. `None`: the node knew no epoch.
         captured: Option<Epoch>,
-        /// Whether the node is coherent. A blind node takes no lease, because it could not store a valid value.
+        /// Whether the node is coherent. A blind node takes no lock, because it could not store a valid value.
         coherent: bool,
     },
-    /// The response to [`Action::Lease`]. `None`: L2 did not answer.
-    Leased(Option<LeaseOutcome>),
-    /// The response to [`Action::Wait`]: the lease has ended, or L2 did not respond.
+    /// The response to [`Action::AcquireLock`]. `None`: L2 did not answer.
+    LockAttempted(Option<LeaseOutcome>),
+    /// The response to [`Action::Wait`]: the lock has ended, or L2 did not respond.
     Gone,
     /// The loader has ended. `true`: it returned a value.
     Loaded(bool),
@@ -127,21 +127,21 @@ pub enum Action {
     /// Capture the epoch and the *invalidation versions*, the [counters](crate::freshness) that reveal later
     /// invalidations. Then read L2, and respond with [`Input::Looked`].
     Look,
-    /// Take the lease; respond with [`Input::Leased`]. `Some`: the outdated value that the lease may overwrite.
-    Lease(Option<Vec<u8>>),
-    /// Wait until this lease has ended; respond with [`Input::Gone`]. An [`Action::Look`] cancels the wait.
+    /// Take the lock; respond with [`Input::LockAttempted`]. `Some`: the outdated value that the lock may overwrite.
+    AcquireLock(Option<Vec<u8>>),
+    /// Wait until this lock has ended; respond with [`Input::Gone`]. An [`Action::Look`] cancels the wait.
     Wait(Nonce),
     /// Run the loader; respond with [`Input::Loaded`].
     Load,
-    /// Renew the lease.
+    /// Renew the lock.
     Renew,
     /// Store the value in L1 with the invalidation versions of the last [`Action::Look`], and return it to the callers.
     Keep,
     /// Return the value to the callers without caching it: the key is on hold.
     Answer,
-    /// In L2, replace the lease with the value, bound to this epoch and generation.
+    /// In L2, replace the lock with the value, bound to this epoch and generation.
     Store(Place),
-    /// Release the lease.
+    /// Release the lock.
     Release,
 }
 
@@ -153,10 +153,10 @@ pub struct Fill {
     state: FillState,
     /// The `captured` field of the last [`Input::Looked`].
     captured_epoch: Option<Epoch>,
-    /// The epoch and generation of the fill lease, if this node has taken one.
-    lease_place: Option<Place>,
+    /// The epoch and generation of the fill lock, if this node has taken one.
+    lock_place: Option<Place>,
     on_hold: bool,
-    /// The nonces of the leases that this fill has waited for. After [`LeaseOutcome::Present`], the fill adds its own
+    /// The nonces of the locks that this fill has waited for. After [`LeaseOutcome::Present`], the fill adds its own
     /// nonce, so that the repeated read counts as a wait and happens only once.
     waited_for: Vec<Nonce>,
     actions: VecDeque<Action>,
@@ -165,14 +165,14 @@ pub struct Fill {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FillState {
     ReadingL2,
-    Leasing,
+    Locking,
     Waiting { until: Moment },
     Loading { renew_at: Moment },
     Over,
 }
 
 impl Fill {
-    /// A new fill. `nonce` must be random, and identifies its lease.
+    /// A new fill. `nonce` must be random, and identifies its lock.
     #[must_use]
     pub fn new(config: FillConfig, nonce: Nonce) -> Self {
         Self {
@@ -180,14 +180,14 @@ impl Fill {
             nonce,
             state: FillState::ReadingL2,
             captured_epoch: None,
-            lease_place: None,
+            lock_place: None,
             on_hold: false,
             waited_for: Vec::new(),
             actions: VecDeque::from([Action::Look]),
         }
     }
 
-    /// The nonce of this fill's lease.
+    /// The nonce of this fill's lock.
     #[must_use]
     pub const fn nonce(&self) -> Nonce {
         self.nonce
@@ -204,7 +204,7 @@ impl Fill {
     pub const fn poll_timeout(&self) -> Moment {
         match self.state {
             FillState::Waiting { until } => until,
-            FillState::Loading { renew_at } if self.lease_place.is_some() => renew_at,
+            FillState::Loading { renew_at } if self.lock_place.is_some() => renew_at,
             _ => Moment::NEVER,
         }
     }
@@ -218,9 +218,9 @@ impl Fill {
     pub fn tick(&mut self, now: Moment) {
         match self.state {
             FillState::Waiting { until } if now >= until => self.read_l2(),
-            FillState::Loading { renew_at } if self.lease_place.is_some() && now >= renew_at => {
+            FillState::Loading { renew_at } if self.lock_place.is_some() && now >= renew_at => {
                 self.state = FillState::Loading {
-                    renew_at: now.plus(self.config.lease / 3),
+                    renew_at: now.plus(self.config.lock_ttl / 3),
                 };
                 self.actions.push_back(Action::Renew);
             }
@@ -253,13 +253,13 @@ impl Fill {
                     }
                 };
                 if coherent && self.waited_for.len() < self.config.patience {
-                    self.state = FillState::Leasing;
-                    self.actions.push_back(Action::Lease(stale_bytes));
+                    self.state = FillState::Locking;
+                    self.actions.push_back(Action::AcquireLock(stale_bytes));
                 } else {
                     self.load(now);
                 }
             }
-            (FillState::Leasing, Input::Leased(outcome)) => self.on_lease(now, outcome),
+            (FillState::Locking, Input::LockAttempted(outcome)) => self.on_lock(now, outcome),
             (FillState::Waiting { .. }, Input::Gone) => self.read_l2(),
             (FillState::Loading { .. }, Input::Loaded(has_value)) => self.on_loaded(has_value),
             _ => {}
@@ -273,18 +273,18 @@ impl Fill {
 
     fn load(&mut self, now: Moment) {
         self.state = FillState::Loading {
-            renew_at: now.plus(self.config.lease / 3),
+            renew_at: now.plus(self.config.lock_ttl / 3),
         };
         self.actions.push_back(Action::Load);
     }
 
-    fn on_lease(&mut self, now: Moment, outcome: Option<LeaseOutcome>) {
+    fn on_lock(&mut self, now: Moment, outcome: Option<LeaseOutcome>) {
         match outcome {
             Some(LeaseOutcome::Taken(epoch, generation)) => {
-                self.lease_place = Some((epoch, generation));
+                self.lock_place = Some((epoch, generation));
                 self.load(now);
             }
-            // Waits only once per nonce, because a holder that still has the lease after a full wait may have died.
+            // Waits only once per nonce, because a holder that still has the lock after a full wait may have died.
             Some(LeaseOutcome::Held(holder)) if !self.waited_for.contains(&holder) => {
                 self.waited_for.push(holder);
                 self.state = FillState::Waiting {
@@ -311,11 +311,11 @@ impl Fill {
             let action = if self.on_hold { Action::Answer } else { Action::Keep };
             self.actions.push_back(action);
         }
-        if let Some(lease_place) = self.lease_place {
+        if let Some(lock_place) = self.lock_place {
             // If the epoch has changed since the read, an invalidation may have been lost, so the value is not stored.
-            let is_same_epoch = self.captured_epoch == Some(lease_place.0);
+            let is_same_epoch = self.captured_epoch == Some(lock_place.0);
             self.actions.push_back(if has_value && is_same_epoch {
-                Action::Store(lease_place)
+                Action::Store(lock_place)
             } else {
                 Action::Release
             });

@@ -37,7 +37,7 @@ fn run(fill: &mut Fill, inputs: impl IntoIterator<Item = Input>) -> Vec<Action> 
     actions
 }
 
-const TAKEN: Input = Input::Leased(Some(LeaseOutcome::Taken(EPOCH, 3)));
+const TAKEN: Input = Input::LockAttempted(Some(LeaseOutcome::Taken(EPOCH, 3)));
 
 #[test]
 fn a_value_that_counts_in_l2_ends_the_fill() {
@@ -47,14 +47,14 @@ fn a_value_that_counts_in_l2_ends_the_fill() {
 }
 
 #[test]
-fn after_a_miss_the_fill_leases_loads_and_stores() {
+fn after_a_miss_the_fill_locks_loads_and_stores() {
     let mut fill = fill();
     let actions = run(&mut fill, [looked(Look::Nothing), TAKEN, Input::Loaded(true)]);
     assert_eq!(
         actions,
         vec![
             Action::Look,
-            Action::Lease(None),
+            Action::AcquireLock(None),
             Action::Load,
             Action::Keep,
             Action::Store((EPOCH, 3))
@@ -64,13 +64,13 @@ fn after_a_miss_the_fill_leases_loads_and_stores() {
 }
 
 #[test]
-fn the_lease_replaces_exactly_the_void_bytes() {
+fn the_lock_replaces_exactly_the_void_bytes() {
     let actions = run(&mut fill(), [looked(Look::Void(vec![9]))]);
-    assert_eq!(actions, vec![Action::Look, Action::Lease(Some(vec![9]))]);
+    assert_eq!(actions, vec![Action::Look, Action::AcquireLock(Some(vec![9]))]);
 }
 
 #[test]
-fn a_loader_that_fails_releases_the_lease() {
+fn a_loader_that_fails_releases_the_lock() {
     let actions = run(&mut fill(), [looked(Look::Nothing), TAKEN, Input::Loaded(false)]);
     assert_eq!(actions[2..], [Action::Load, Action::Release]);
 }
@@ -101,9 +101,13 @@ fn without_coherence_or_l2_a_fill_loads_and_stores_nothing() {
         let mut fill = fill();
         let actions = run(
             &mut fill,
-            [looked(Look::Nothing), Input::Leased(outcome), Input::Loaded(true)],
+            [
+                looked(Look::Nothing),
+                Input::LockAttempted(outcome),
+                Input::Loaded(true),
+            ],
         );
-        assert_eq!(actions[1..], [Action::Lease(None), Action::Load, Action::Keep]);
+        assert_eq!(actions[1..], [Action::AcquireLock(None), Action::Load, Action::Keep]);
         assert_eq!(fill.poll_timeout(), Moment::NEVER);
     }
 }
@@ -111,7 +115,7 @@ fn without_coherence_or_l2_a_fill_loads_and_stores_nothing() {
 #[test]
 fn a_fill_waits_once_for_each_holder() {
     let mut fill = fill();
-    let held = || Input::Leased(Some(LeaseOutcome::Held(THEIRS)));
+    let held = || Input::LockAttempted(Some(LeaseOutcome::Held(THEIRS)));
     let actions = run(
         &mut fill,
         [
@@ -126,10 +130,10 @@ fn a_fill_waits_once_for_each_holder() {
         actions,
         vec![
             Action::Look,
-            Action::Lease(None),
+            Action::AcquireLock(None),
             Action::Wait(THEIRS),
             Action::Look,
-            Action::Lease(None),
+            Action::AcquireLock(None),
             // The same holder again: the fill does not wait twice for it.
             Action::Load,
         ]
@@ -141,14 +145,17 @@ fn a_fill_stops_waiting_for_a_holder_after_the_limit() {
     let mut fill = fill();
     run(
         &mut fill,
-        [looked(Look::Nothing), Input::Leased(Some(LeaseOutcome::Held(THEIRS)))],
+        [
+            looked(Look::Nothing),
+            Input::LockAttempted(Some(LeaseOutcome::Held(THEIRS))),
+        ],
     );
     assert_eq!(fill.poll_timeout(), ms(2001));
     fill.tick(ms(2000));
     assert_eq!(drain(&mut fill), vec![]);
     fill.tick(ms(2001));
     assert_eq!(drain(&mut fill), vec![Action::Look]);
-    // The fill no longer waits, so the end of the lease changes nothing.
+    // The fill no longer waits, so the end of the lock changes nothing.
     fill.handle(ms(2002), Input::Gone);
     assert_eq!(drain(&mut fill), vec![]);
 }
@@ -162,7 +169,7 @@ fn a_fill_waits_for_a_limited_number_of_holders() {
         if actions.contains(&Action::Load) {
             break;
         }
-        let held = Input::Leased(Some(LeaseOutcome::Held(Nonce([10 + n; 16]))));
+        let held = Input::LockAttempted(Some(LeaseOutcome::Held(Nonce([10 + n; 16]))));
         assert!(matches!(run(&mut fill, [held])[..], [Action::Wait(_)]));
         waits += 1;
         fill.handle(ms(0), Input::Gone);
@@ -172,17 +179,17 @@ fn a_fill_waits_for_a_limited_number_of_holders() {
 
 #[test]
 fn a_value_that_does_not_count_yet_is_read_once_more() {
-    let present = || Input::Leased(Some(LeaseOutcome::Present));
+    let present = || Input::LockAttempted(Some(LeaseOutcome::Present));
     let actions = run(
         &mut fill(),
         [looked(Look::Nothing), present(), looked(Look::Nothing), present()],
     );
-    let twice = [Action::Look, Action::Lease(None)];
+    let twice = [Action::Look, Action::AcquireLock(None)];
     assert_eq!(actions, [&twice[..], &twice[..], &[Action::Load]].concat());
 }
 
 #[test]
-fn a_lease_is_renewed_while_loading() {
+fn a_lock_is_renewed_while_loading() {
     let mut fill = fill();
     run(&mut fill, [looked(Look::Nothing), TAKEN]);
     let mut due = fill.poll_timeout();
@@ -191,7 +198,7 @@ fn a_lease_is_renewed_while_loading() {
         fill.tick(due);
         assert_eq!(drain(&mut fill), vec![Action::Renew]);
         let next = fill.poll_timeout();
-        assert_eq!(next.since(due), FillConfig::default().lease / 3);
+        assert_eq!(next.since(due), FillConfig::default().lock_ttl / 3);
         due = next;
     }
     fill.handle(due, Input::Loaded(true));
@@ -206,10 +213,10 @@ fn the_value_of_a_key_on_hold_is_not_kept() {
     let actions = run(&mut found, [looked(Look::OnHold), Input::Loaded(true)]);
     assert_eq!(actions, vec![Action::Look, Action::Load, Action::Answer]);
     assert!(found.is_over());
-    // The hold came between the read and the lease.
+    // The hold came between the read and the lock.
     let mut refused = fill();
-    let leased = Input::Leased(Some(LeaseOutcome::OnHold));
-    let actions = run(&mut refused, [looked(Look::Nothing), leased, Input::Loaded(true)]);
+    let locked = Input::LockAttempted(Some(LeaseOutcome::OnHold));
+    let actions = run(&mut refused, [looked(Look::Nothing), locked, Input::Loaded(true)]);
     assert_eq!(actions[2..], [Action::Load, Action::Answer]);
     let mut failed = fill();
     let actions = run(&mut failed, [looked(Look::OnHold), Input::Loaded(false)]);

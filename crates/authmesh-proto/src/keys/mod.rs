@@ -28,7 +28,7 @@ mod tests;
 
 pub use machine::{End, KeyMachine, Need, RefreshRequest, Why};
 pub use policy::{KeyPolicy, PolicyConflict};
-pub use refresh::{Action, FetchEnd, Input, KeyRefresh, LeaseEnd, RefreshConfig, SharedSet, Source, TicketState};
+pub use refresh::{Action, FetchEnd, Input, KeyRefresh, LockOutcome, RefreshConfig, SharedSet, Source, TicketState};
 pub use set::{KeyAnswer, KeyQuestion, KeySet, MAX_DOCUMENT_BYTES, MAX_ETAG_BYTES, Ticket};
 
 /// The longest `kid` that is looked up, in bytes. A longer one counts as an unknown key.

@@ -99,8 +99,8 @@ impl KeySet {
 /// A short-lived L2 record with the outcome of the last JWKS fetch, so that other nodes do not repeat that fetch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Ticket {
-    /// The nonce of the single-flight lock under which the JWKS was fetched. Unrelated to the coherence lease.
-    pub lease: Nonce,
+    /// The nonce of the single-flight lock under which the JWKS was fetched.
+    pub lock: Nonce,
     /// `None`: the fetch succeeded. `Some`: it failed, and no node may fetch for this many milliseconds from when the
     /// ticket was written.
     pub failed: Option<u32>,

@@ -81,7 +81,7 @@ impl search::World for World<'_> {
     fn describe(&self) -> String {
         let mut line = match self.value {
             Value::Record { version, .. } => format!("L2 has version {version}"),
-            Value::Lease(..) => "L2 has a lease".into(),
+            Value::Lock(..) => "L2 has a lock".into(),
             Value::Nothing => "L2 has nothing".into(),
         };
         for (c, log) in self.logs().iter().enumerate() {

@@ -32,15 +32,15 @@ pub(crate) enum Event {
     Look { f: usize },
     /// ... or not in time.
     Miss { f: usize },
-    /// A fill asks for the lease.
-    Lease { f: usize },
-    /// The lease that a fill waits for is gone,
+    /// A fill asks for the lock.
+    Lock { f: usize },
+    /// The lock that a fill waits for is gone,
     Wake { f: usize },
     /// ... or it waits no longer.
     GiveUp { f: usize },
     /// The source has answered.
     Land { f: usize },
-    /// The lease in L2 runs out.
+    /// The lock in L2 runs out.
     Expire,
     /// A replica is promoted whose logs end with these entries.
     FailOver { ends: [u8; 2] },
@@ -119,17 +119,17 @@ impl World<'_> {
                 None => {}
                 Some(Stage::Asked(_)) => out.push(Event::Fetch { f }),
                 Some(Stage::Found(..)) => out.extend([Event::Look { f }, Event::Miss { f }]),
-                Some(Stage::Missed(_)) => out.push(Event::Lease { f }),
+                Some(Stage::Missed(_)) => out.push(Event::Lock { f }),
                 Some(Stage::Waiting(holder)) => {
                     out.push(Event::GiveUp { f });
-                    if !matches!(self.value, Value::Lease(nonce, _) if nonce == holder) {
+                    if !matches!(self.value, Value::Lock(nonce, _) if nonce == holder) {
                         out.push(Event::Wake { f });
                     }
                 }
                 Some(Stage::Loaded(_)) => out.push(Event::Land { f }),
             }
         }
-        if matches!(self.value, Value::Lease(..)) {
+        if matches!(self.value, Value::Lock(..)) {
             out.push(Event::Expire);
         }
     }
@@ -148,7 +148,7 @@ impl World<'_> {
             Event::Fetch { f } => self.fetch(f),
             Event::Look { f } => self.look(f, true),
             Event::Miss { f } => self.look(f, false),
-            Event::Lease { f } => self.lease(f),
+            Event::Lock { f } => self.lock(f),
             Event::Wake { f } => self.fly(f, Some(authmesh_proto::fill::Input::Gone)),
             Event::GiveUp { f } => self.give_up(f),
             Event::Land { f } => self.fly(f, Some(authmesh_proto::fill::Input::Loaded(true))),

@@ -15,9 +15,9 @@ use crate::explorer::redis::Value;
 use crate::explorer::scenarios::{Calls, Control, Scenario};
 use crate::explorer::world::{KEY, NAME, STEP, World};
 
-/// Leases run out and waits end when the search says so.
+/// Locks run out and waits end when the search says so.
 const CONFIG: FillConfig = FillConfig {
-    lease: Duration::MAX,
+    lock: Duration::MAX,
     wait: Duration::MAX,
     ..FillConfig::DEFAULT
 };
@@ -47,9 +47,9 @@ pub(crate) enum Stage {
     Asked(L2Read),
     /// ... and has found this.
     Found(L2Read, Head, Value),
-    /// It will ask for the lease, over this value if there is one.
+    /// It will ask for the lock, over this value if there is one.
     Missed(Option<Value>),
-    /// It waits for the lease of another fill.
+    /// It waits for the lock of another fill.
     Waiting(Nonce),
     /// The source has given it this version.
     Loaded(u8),
@@ -78,11 +78,11 @@ fn read(node: &Node) -> Option<L2Read> {
 impl World<'_> {
     /// A caller misses on a node.
     pub(crate) fn begin(&mut self, n: usize) {
-        let lease = |value| match value {
-            Value::Lease(nonce, _) => Some(nonce),
+        let lock = |value| match value {
+            Value::Lock(nonce, _) => Some(nonce),
             _ => None,
         };
-        let used: Vec<Nonce> = self.deleted().chain([self.value]).filter_map(lease).collect();
+        let used: Vec<Nonce> = self.deleted().chain([self.value]).filter_map(lock).collect();
         let used = |nonce: &Nonce| {
             let mut fills = self.fills.iter().flatten();
             used.contains(nonce) || fills.any(|flight| flight.fill.nonce() == *nonce)
@@ -123,21 +123,21 @@ impl World<'_> {
                         None => flight.found(fill::Look::Nothing),
                     }
                 }
-                (Action::Lease(over), Stage::Found(_, _, value)) => {
+                (Action::Lock(over), Stage::Found(_, _, value)) => {
                     flight.stage = Stage::Missed(over.map(|_| value));
                 }
-                (Action::Lease(_), _) => flight.stage = Stage::Missed(None),
+                (Action::Lock(_), _) => flight.stage = Stage::Missed(None),
                 (Action::Wait(holder), _) => flight.stage = Stage::Waiting(holder),
                 // At once: a later read brings no older version.
                 (Action::Load, _) => flight.stage = Stage::Loaded(self.scenario.version(self.made())),
                 (Action::Keep, Stage::Loaded(version)) => self.keep(&flight, version),
                 (Action::Store(place), Stage::Loaded(version)) => {
-                    if self.holds_lease(flight.fill.nonce()) || self.lacks(Control::CompareAndSet) {
+                    if self.holds_lock(flight.fill.nonce()) || self.lacks(Control::CompareAndSet) {
                         let tag = flight.tag;
                         self.value = Value::Record { version, place, tag };
                     }
                 }
-                (Action::Release, _) if self.holds_lease(flight.fill.nonce()) => self.value = Value::Nothing,
+                (Action::Release, _) if self.holds_lock(flight.fill.nonce()) => self.value = Value::Nothing,
                 (Action::Release, _) => {}
                 other => unreachable!("no time passes, and nothing is on hold: {other:?}"),
             }
@@ -147,7 +147,7 @@ impl World<'_> {
         }
         match self.fills[f].as_ref().map(|flight| flight.stage) {
             Some(Stage::Asked(_)) if self.scenario.l2_calls != Calls::ThreeSteps => self.fetch(f),
-            Some(Stage::Missed(_)) if self.scenario.l2_calls == Calls::OneStep => self.lease(f),
+            Some(Stage::Missed(_)) if self.scenario.l2_calls == Calls::OneStep => self.lock(f),
             _ => {}
         }
     }
@@ -196,7 +196,7 @@ impl World<'_> {
         let (node, tag) = (&self.nodes[n], self.tag());
         let (content, place, record) = match value {
             Value::Nothing => return Judgement::Nothing,
-            Value::Lease(nonce, place) => (Content::Lease(nonce), place, None),
+            Value::Lock(nonce, place) => (Content::Lock(nonce), place, None),
             Value::Record {
                 version,
                 place,
@@ -258,32 +258,30 @@ impl World<'_> {
     fn is_live(&self) -> bool {
         match self.value {
             Value::Nothing => false,
-            Value::Lease(_, place) | Value::Record { place, .. } => place == self.logs[KEY].head().place(),
+            Value::Lock(_, place) | Value::Record { place, .. } => place == self.logs[KEY].head().place(),
         }
     }
 
-    fn holds_lease(&self, nonce: Nonce) -> bool {
-        self.is_live() && matches!(self.value, Value::Lease(holder, _) if holder == nonce)
+    fn holds_lock(&self, nonce: Nonce) -> bool {
+        self.is_live() && matches!(self.value, Value::Lock(holder, _) if holder == nonce)
     }
 
-    /// A fill asks for the lease.
-    pub(crate) fn lease(&mut self, f: usize) {
+    /// A fill asks for the lock.
+    pub(crate) fn acquire_lock(&mut self, f: usize) {
         let Some(flight) = &mut self.fills[f] else { return };
         let (nonce, Stage::Missed(over)) = (flight.fill.nonce(), flight.stage) else {
             return;
         };
         let is_void = over == Some(self.value) && !self.lacks(Control::VoidGivesWay);
         let outcome = match self.value {
-            Value::Lease(holder, _) if self.is_live() && holder != nonce => LeaseOutcome::Held(holder),
+            Value::Lock(holder, _) if self.is_live() && holder != nonce => LeaseOutcome::Held(holder),
             Value::Record { .. } if self.is_live() && !is_void => LeaseOutcome::Present,
-            Value::Lease(..) | Value::Record { .. }
-                if !self.is_live() && self.lacks(Control::LeaseReplacesOutdated) =>
-            {
+            Value::Lock(..) | Value::Record { .. } if !self.is_live() && self.lacks(Control::LockReplacesOutdated) => {
                 LeaseOutcome::Unborn
             }
             _ => {
                 let place = self.logs[KEY].head().place();
-                self.value = Value::Lease(nonce, place);
+                self.value = Value::Lock(nonce, place);
                 LeaseOutcome::Taken(place.0, place.1)
             }
         };
@@ -291,10 +289,10 @@ impl World<'_> {
             // It stores nothing, or looks again.
             flight.tag = None;
         }
-        self.fly(f, Some(Input::Leased(Some(outcome))));
+        self.fly(f, Some(Input::Locked(Some(outcome))));
     }
 
-    /// A fill waits no longer for the lease of another one.
+    /// A fill waits no longer for the lock of another one.
     pub(crate) fn give_up(&mut self, f: usize) {
         if let Some(flight) = &mut self.fills[f] {
             flight.fill.tick(Moment::NEVER);

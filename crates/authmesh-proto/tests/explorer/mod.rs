@@ -1,8 +1,8 @@
 //! An exhaustive search through what two nodes, their callers and Redis may do.
 //!
 //! **What happens.** Statements are made: drops of the key or of another one, invalidated tags, revocations. They are
-//! committed, heard by gossip before the log has them, noticed late or not at all. Callers miss, read L2, take a lease,
-//! read the source and store. Leases run out. One failover loses any number of the newest log entries, and brings back
+//! committed, heard by gossip before the log has them, noticed late or not at all. Callers miss, read L2, take a lock,
+//! read the source and store. Locks run out. One failover loses any number of the newest log entries, and brings back
 //! what they had deleted. A call happens at once, is answered later, or is also carried out later.
 //!
 //! **What must hold**, in every state and in every answer:
@@ -24,8 +24,8 @@
 //! | commit missing revocations *before* a new epoch | the node that starts the epoch may die right after it |
 //! | start an epoch only if the log's is still the expected one | otherwise a thousand nodes would start a thousand epochs |
 //!
-//! **Left out:** crashes, joins, logs that are trimmed or read in parts, entries that do not open, leases of coherence,
-//! more than one failover. The simulator has these.
+//! **Left out:** crashes, joins, logs that are trimmed or read in parts, entries that do not open, leases, more than
+//! one failover. The simulator has these.
 
 use crate::search::{Report, World as _, explore, fingerprints_hide_nothing, is_full, say};
 use event::Event;

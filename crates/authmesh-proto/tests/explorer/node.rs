@@ -46,7 +46,7 @@ impl Node {
         let config = NodeConfig {
             log_reader: FollowerConfig {
                 watermark_period: NEVER,
-                lease: NEVER,
+                lock: NEVER,
                 repair_period: Duration::ZERO,
                 mint_period: Duration::ZERO,
                 retry_period: Duration::ZERO,

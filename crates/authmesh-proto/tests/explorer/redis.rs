@@ -46,7 +46,7 @@ pub(crate) struct Log {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Value {
     Nothing,
-    Lease(Nonce, Place),
+    Lock(Nonce, Place),
     Record {
         version: u8,
         place: Place,
@@ -244,7 +244,7 @@ impl World<'_> {
         }
     }
 
-    /// A replica is promoted whose logs end earlier. What the lost drops had deleted is back, leases too.
+    /// A replica is promoted whose logs end earlier. What the lost drops had deleted is back, locks too.
     pub(crate) fn fail_over(&mut self, ends: [u8; 2]) {
         self.failed_over = true;
         let log = &self.logs[KEY];

@@ -57,7 +57,7 @@ pub(crate) struct Scenario {
     /// How many calls may fail.
     pub(crate) failures: usize,
     pub(crate) log_calls: Calls,
-    /// Reads of L2, and the request for the lease that follows a miss.
+    /// Reads of L2, and the request for the lock that follows a miss.
     pub(crate) l2_calls: Calls,
     /// The rules that are left out.
     pub(crate) without: &'static [Control],
@@ -122,7 +122,7 @@ pub(crate) enum Control {
     Stamps,
     /// A notification is applied only if it follows the watermark.
     Link,
-    /// A fill stores only while the lease in L2 is its own.
+    /// A fill stores only while the lock in L2 is its own.
     CompareAndSet,
     /// All invalidation versions of a channel are raised before its table is loaded.
     BumpBeforeLoad,
@@ -157,7 +157,7 @@ pub(crate) enum Control {
     /// ... and while the channels of the tags are settled.
     TagSettled,
     /// A fill may replace what an older epoch has left in L2.
-    LeaseReplacesOutdated,
+    LockReplacesOutdated,
     /// A fill may replace a record that a tag has voided.
     VoidGivesWay,
 }
@@ -266,6 +266,6 @@ pub(crate) const CONTROLS: &[(&[Control], Scenario, &str)] = &[
     (&[TagPosition], TAG, "from L2 with version 0"),
     (&[TagLineage], TAG_TWICE, "from L2 with version 1"),
     (&[TagSettled], TAG_TWICE, "from L2 with version 1"),
-    (&[LeaseReplacesOutdated], FILL, "cannot be replaced"),
+    (&[LockReplacesOutdated], FILL, "cannot be replaced"),
     (&[VoidGivesWay], TAG, "cannot be replaced"),
 ];

@@ -40,7 +40,7 @@ fn tickets() {
     let bytes = hex(failed);
     assert_eq!(wire::decode::<Ticket>(&bytes), Ok(values::ticket()));
     let mut reader = Reader(&bytes);
-    assert_eq!(reader.array(), seq::<16>(0x20), "the lease of the fetch");
+    assert_eq!(reader.array(), seq::<16>(0x20), "the lock of the fetch");
     assert_eq!(
         reader.option(Reader::varint),
         Some(1_500),

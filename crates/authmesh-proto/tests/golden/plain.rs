@@ -160,7 +160,7 @@ fn log_entries() {
     }
 }
 
-const LEASE: &str = "
+const LOCK: &str = "
     0101404142434445464748494a4b4c4d4e4f0000000000000003202122232425262728292a2b2c2d2e2f
 ";
 const STORED: &str = "
@@ -179,7 +179,7 @@ fn stored_values() {
         generation: 3,
         content,
     };
-    let lease = stored(Content::Lease(Nonce(seq(0x20))));
+    let lock = stored(Content::Lock(Nonce(seq(0x20))));
     let record = stored(Content::Record {
         expires: 1_700_000_600,
         sealed: b"sealed".to_vec(),
@@ -192,7 +192,7 @@ fn stored_values() {
         held(0x20, 1_700_000_000_000),
         held(0x30, 1_700_000_000_001),
     ]));
-    for (golden, value, kind) in [(LEASE, &lease, 1), (STORED, &record, 2), (HOLD, &hold, 3)] {
+    for (golden, value, kind) in [(LOCK, &lock, 1), (STORED, &record, 2), (HOLD, &hold, 3)] {
         assert_bytes(&value.encode(), golden);
         let bytes = hex(golden);
         assert_eq!(Stored::decode(&bytes).as_ref(), Ok(value));

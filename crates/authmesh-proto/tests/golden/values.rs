@@ -121,7 +121,7 @@ pub fn key_set() -> KeySet {
 
 pub fn ticket() -> Ticket {
     Ticket {
-        lease: Nonce(seq(0x20)),
+        lock: Nonce(seq(0x20)),
         failed: Some(1_500),
     }
 }

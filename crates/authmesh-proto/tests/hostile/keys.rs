@@ -32,8 +32,8 @@ fn any_set() -> impl Strategy<Value = KeySet> {
 }
 
 fn any_ticket() -> impl Strategy<Value = Ticket> {
-    any::<([u8; 16], Option<u32>)>().prop_map(|(lease, failed)| Ticket {
-        lease: Nonce(lease),
+    any::<([u8; 16], Option<u32>)>().prop_map(|(lock, failed)| Ticket {
+        lock: Nonce(lock),
         failed,
     })
 }

@@ -76,7 +76,7 @@ fn any_entry() -> impl Strategy<Value = LogEntry> {
 
 fn any_stored() -> impl Strategy<Value = Stored> {
     let content = prop_oneof![
-        any::<[u8; 16]>().prop_map(|nonce| Content::Lease(Nonce(nonce))),
+        any::<[u8; 16]>().prop_map(|nonce| Content::Lock(Nonce(nonce))),
         (any::<u64>(), vec(any::<u8>(), 0..300)).prop_map(|(expires, sealed)| Content::Record { expires, sealed }),
         vec((any::<[u8; 16]>(), any::<u64>()), 1..=MAX_HOLDERS).prop_map(|holders| {
             let holder = |(nonce, until)| Holder {

@@ -63,7 +63,7 @@ local function value_of(key)
   return value
 end
 
--- 1: a valid lease, 2: a valid record, 3: a hold, 0: nothing valid.
+-- 1: a valid lock, 2: a valid record, 3: a hold, 0: nothing valid.
 local function live(value, head)
   if not value or value:sub(1, 1) ~= '\1' or value:sub(3, 26) ~= head:sub(4, 27) then return 0 end
   local kind = value:byte(2)

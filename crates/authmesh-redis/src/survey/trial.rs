@@ -154,7 +154,6 @@ impl ChannelTrial<'_> {
 
     async fn try_l2(&self) -> Result<(), PortError> {
         let (adapter, entry) = (self.adapter, self.entry());
-        // The lease is the entry's single-flight lock.
         adapter.lease(entry, NONCE, None, VALUE_TTL).await?;
         adapter.renew(entry, NONCE, VALUE_TTL).await?;
         adapter.store(entry, NONCE, PAYLOAD.to_vec(), VALUE_TTL).await?;

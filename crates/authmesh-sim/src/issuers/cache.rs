@@ -1,9 +1,9 @@
 //! One node's JWKS cache for one issuer. It drives the state machine and its refreshes as the SDK does.
 //!
-//! A *generation* is the cluster-wide version of a JWKS, which nodes announce. `KeySet::asked` is its fetch time. The
-//! *lease* is the fetch lock in Redis, and a *ticket* replaces it with the fetch's result. *Members* are other nodes.
-//! Without Redis, the *owners* of an issuer, two nodes chosen by hash, fetch for all. `Now::boot` is the monotonic
-//! clock. A *defect* is a bug that a test injects on purpose, to show that the checker finds it.
+//! A *generation* is the cluster-wide version of a JWKS, which nodes announce. `KeySet::asked` is its fetch time.
+//! *Members* are other nodes. Without Redis, the *owners* of an issuer, two nodes chosen by hash, fetch for all.
+//! `Now::boot` is the monotonic clock. A *defect* is a bug that a test injects on purpose, to show that the checker
+//! finds it.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -230,7 +230,7 @@ impl KeyWorld {
     fn execute_action(&mut self, id: CacheId, active: &mut ActiveRefresh, action: Action) {
         let now = self.local_time(id.node);
         let policy = *self.cache(id).machine.policy();
-        let (nonce, lease_ttl) = (active.refresh.nonce(), RefreshConfig::of(&policy).lease);
+        let (nonce, lock_ttl) = (active.refresh.nonce(), RefreshConfig::of(&policy).lock_ttl);
         // These three actions have no result, so the result of the previous action is still awaited.
         if !matches!(action, Action::Renew | Action::Take(_) | Action::End { .. }) {
             active.action += 1;
@@ -242,15 +242,15 @@ impl KeyWorld {
             action: active.action,
         };
         match action {
-            // `Draw` takes one fetch from the rate limit for unknown key IDs. `Wait` waits for another node's lease to
-            // end. `nonce` identifies this node as the holder of a lease.
+            // `Draw` takes one fetch from the rate limit for unknown key IDs. `Wait` waits for another node's lock to
+            // end. `nonce` identifies this node as the holder of a lock.
             Action::Look => self.send(action_id, KeyOp::Read),
-            Action::Lease(_) => self.send(action_id, KeyOp::Lease(nonce, lease_ttl)),
+            Action::AcquireLock(_) => self.send(action_id, KeyOp::Lock(nonce, lock_ttl)),
             Action::Draw => self.send(action_id, KeyOp::TakeAttempt),
-            Action::Wait(holder) => self.send(action_id, KeyOp::AwaitLeaseEnd(holder)),
-            // Both renew the lease, but only `Hold` waits to learn whether the node still has it.
-            Action::Renew => self.send(action_id, KeyOp::Renew(nonce, lease_ttl, false)),
-            Action::Hold => self.send(action_id, KeyOp::Renew(nonce, lease_ttl, true)),
+            Action::Wait(holder) => self.send(action_id, KeyOp::AwaitLockEnd(holder)),
+            // Both renew the lock, but only `Hold` waits to learn whether the node still has it.
+            Action::Renew => self.send(action_id, KeyOp::Renew(nonce, lock_ttl, false)),
+            Action::Hold => self.send(action_id, KeyOp::Renew(nonce, lock_ttl, true)),
             Action::Release => self.send(action_id, KeyOp::Release(nonce)),
             Action::Ask(owner) => {
                 let request = self.member_request(id, active.request.why);
@@ -286,14 +286,14 @@ impl KeyWorld {
             }
             Action::End { end, proof } => active.retry_at = self.on_refresh_end(id, active.request, end, proof),
             Action::Publish { changed } => self.publish(action_id, active.l2_version, changed),
-            // Replaces the lease with a ticket, which keeps other nodes from fetching until it expires.
+            // Replaces the lock with a ticket, which keeps other nodes from fetching until it expires.
             Action::Settle { failed } => {
                 let ttl = match failed {
                     true => active.retry_at.since(now.boot),
                     false => policy.min_interval,
                 };
                 let ticket = Ticket {
-                    lease: nonce,
+                    lock: nonce,
                     failed: failed.then_some(ttl.as_millis() as u32),
                 };
                 self.send(action_id, KeyOp::Settle(ticket, now.wall + ttl.as_secs() + 1, ttl));
@@ -362,7 +362,7 @@ impl KeyWorld {
                 ActionResult::Redis(Reply::Looked(l2_value, ticket)) => {
                     self.on_l2_read(id, &mut active, l2_value, ticket)
                 }
-                ActionResult::Redis(Reply::Leased(end)) => Input::Leased(end),
+                ActionResult::Redis(Reply::Locked(end)) => Input::LockAttempted(end),
                 ActionResult::Redis(Reply::RetryAfter(wait)) => Input::Drawn(wait),
                 ActionResult::Redis(Reply::Gone) => Input::Gone,
                 ActionResult::Redis(Reply::Holds(holds)) => Input::Holds(holds),

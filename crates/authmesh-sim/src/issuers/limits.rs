@@ -12,8 +12,8 @@ pub(super) const POLICY: KeyPolicy = KeyPolicy::DEFAULT;
 /// How far the clocks of nodes may differ. Source: `max_skew` of the SDK.
 pub(super) const MAX_SKEW: Duration = Duration::from_secs(30);
 
-/// How long a caller may wait: the deadline of a refresh, plus 1.5 s in case another node died with the fetch lock (the
-/// *lease*). Source: [`KeyPolicy::deadline`], and `LEASE_WAIT` in the SDK's issuer.
+/// How long a caller may wait: the deadline of a refresh, plus 1.5 s in case another node died with the fetch lock.
+/// Source: [`KeyPolicy::deadline`], and `LOCK_GRACE` in the SDK's issuer.
 pub(super) const MAX_CALLER_WAIT: Nanos = nanos(POLICY.deadline) + 3 * SECOND / 2;
 
 /// How long nodes may wait after a fault before they fetch again: the longest back-off, plus an eighth for a node that
@@ -63,7 +63,7 @@ pub(super) const MAX_UNKNOWN_KID_FETCHES: usize =
 /// The window in which the cluster's rate limit allows one burst. Source: "Budget" in docs/design/protocol/keys.md.
 pub(super) const UNKNOWN_KID_WINDOW: Nanos = nanos(POLICY.unknown_kid_period) * POLICY.unknown_kid_burst as Nanos;
 
-/// How long a refresh may take: it waits for the fetches of three lease holders, and then fetches the JWKS itself.
+/// How long a refresh may take: it waits for the fetches of three lock holders, and then fetches the JWKS itself.
 /// The fifth wait is a margin. Source: [`RefreshConfig::patience`](authmesh_proto::keys::RefreshConfig::patience).
 pub(super) const MAX_REFRESH_TIME: Nanos = 5 * MAX_CALLER_WAIT;
 

@@ -291,20 +291,20 @@ impl KeyWorld {
             return;
         }
         let wall = self.local_time(action_id.id.node).wall;
-        // `AwaitLeaseEnd` waits for another node's fetch lock (lease). It is repeated until it gets a reply.
-        let awaited_lease = match &op {
-            KeyOp::AwaitLeaseEnd(nonce) => Some(*nonce),
+        // `AwaitLockEnd` waits for another node's fetch lock. It is repeated until it gets a reply.
+        let awaited_lock = match &op {
+            KeyOp::AwaitLockEnd(nonce) => Some(*nonce),
             _ => None,
         };
         let reply = self.l2[action_id.id.issuer].run(self.now, wall, op, &POLICY, self.rules);
-        match (reply, awaited_lease) {
+        match (reply, awaited_lock) {
             (Some(reply), _) => {
                 let wait = self.draw_latency();
                 self.after(wait, KeyEvent::Finished(action_id, ActionResult::Redis(reply)));
             }
             (None, Some(nonce)) if self.is_running(action_id.id.node, action_id.run) => {
                 let wait = self.rng.between(20 * MS, 200 * MS);
-                self.after(wait, KeyEvent::Redis(action_id, KeyOp::AwaitLeaseEnd(nonce)));
+                self.after(wait, KeyEvent::Redis(action_id, KeyOp::AwaitLockEnd(nonce)));
             }
             (None, _) => {}
         }

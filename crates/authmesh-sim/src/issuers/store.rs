@@ -1,24 +1,24 @@
-//! The Redis state for one issuer: the newest JWKS, a fetch lease or ticket, and the counters of the budget.
+//! The Redis state for one issuer: the newest JWKS, a fetch lock or ticket, and the counters of the budget.
 //!
-//! The *lease* is the lock that lets one node fetch, and its `Nonce` identifies the holder. A *ticket* replaces the
-//! lease, and tells other nodes how the fetch ended. The *budget* limits the fetches for unknown key IDs. A *defect*
-//! (`KeyControl`) is a bug that a test injects on purpose, to show that the simulation finds it.
+//! A lock lets one node fetch, and its `Nonce` identifies the holder. A *ticket* replaces the lock, and tells other
+//! nodes how the fetch ended. The *budget* limits the fetches for unknown key IDs. A *defect* (`KeyControl`) is a bug
+//! that a test injects on purpose, to show that the simulation finds it.
 
 use core::time::Duration;
 
 use authmesh_proto::ident::Nonce;
-use authmesh_proto::keys::{KeyPolicy, LeaseEnd, Ticket, TicketState};
+use authmesh_proto::keys::{KeyPolicy, LockOutcome, Ticket, TicketState};
 use authmesh_proto::time::Unix;
 
 use super::cache::CachedJwks;
 use super::rules::{KeyControl, KeyRules};
 use crate::clock::Nanos;
 
-/// The lease and the ticket share one Redis key. This is its value.
+/// The lock and the ticket share one Redis key. This is its value.
 #[derive(Debug, Clone, Copy)]
 enum TicketSlot {
     /// A node is fetching.
-    Lease(Nonce),
+    Lock(Nonce),
     /// The result of a fetch, and its expiry by the wall clock of the node that wrote it.
     Ticket(Ticket, Unix),
 }
@@ -26,35 +26,35 @@ enum TicketSlot {
 /// A node's request to Redis.
 #[derive(Debug, Clone)]
 pub(super) enum KeyOp {
-    /// Reads the JWKS, and the lease or ticket.
+    /// Reads the JWKS, and the lock or ticket.
     Read,
-    /// Takes the fetch lease, with this TTL.
-    Lease(Nonce, Duration),
+    /// Takes the fetch lock, with this TTL.
+    Lock(Nonce, Duration),
     /// Counts one fetch against the budget for unknown key IDs.
     TakeAttempt,
-    /// Waits until this lease has ended.
-    AwaitLeaseEnd(Nonce),
-    /// Renews the lease. The flag says whether the node awaits a response.
+    /// Waits until this lock has ended.
+    AwaitLockEnd(Nonce),
+    /// Renews the lock. The flag says whether the node awaits a response.
     Renew(Nonce, Duration, bool),
     /// Stores the JWKS with a TTL, if the current value has this version (compare-and-set). `None`: if there is none.
     Put(CachedJwks, Option<u64>, Duration),
-    /// Replaces the lease by a ticket, with its expiry by the writer's clock and its TTL.
+    /// Replaces the lock by a ticket, with its expiry by the writer's clock and its TTL.
     Settle(Ticket, Unix, Duration),
-    /// Deletes the lease without leaving a ticket.
+    /// Deletes the lock without leaving a ticket.
     Release(Nonce),
 }
 
 #[derive(Debug, Clone)]
 pub(super) enum Reply {
-    /// The response to `Read`: the JWKS with its compare-and-set version, and the lease or ticket.
+    /// The response to `Read`: the JWKS with its compare-and-set version, and the lock or ticket.
     Looked(Option<(CachedJwks, u64)>, TicketState),
-    /// `Taken`: the node got the lease. `Held`: another node has it. `Present`: there is a ticket instead.
-    Leased(LeaseEnd),
+    /// `Taken`: the node got the lock. `Held`: another node has it. `Present`: there is a ticket instead.
+    Locked(LockOutcome),
     /// The response to `TakeAttempt`: how long to wait if the budget is spent, or `None` if the node may fetch.
     RetryAfter(Option<Duration>),
-    /// The lease for which the node waited has ended.
+    /// The lock for which the node waited has ended.
     Gone,
-    /// Whether the node still holds the lease that it renewed.
+    /// Whether the node still holds the lock that it renewed.
     Holds(bool),
     /// Whether the compare-and-set succeeded.
     Stored(bool),
@@ -65,9 +65,9 @@ impl KeyOp {
     pub(super) const fn timeout_reply(&self) -> Option<Reply> {
         match self {
             Self::Read => Some(Reply::Looked(None, TicketState::Unknown)),
-            Self::Lease(..) => Some(Reply::Leased(LeaseEnd::Unknown)),
+            Self::Lock(..) => Some(Reply::Locked(LockOutcome::Unknown)),
             Self::TakeAttempt => Some(Reply::RetryAfter(None)),
-            Self::AwaitLeaseEnd(_) => Some(Reply::Gone),
+            Self::AwaitLockEnd(_) => Some(Reply::Gone),
             Self::Renew(_, _, true) => Some(Reply::Holds(false)),
             Self::Put(..) => Some(Reply::Stored(false)),
             Self::Renew(_, _, false) | Self::Settle(..) | Self::Release(_) => None,
@@ -100,7 +100,7 @@ pub(super) struct L2State {
     /// The JWKS, its compare-and-set version, and its expiry.
     jwks: Option<(CachedJwks, u64, Nanos)>,
     last_version: u64,
-    /// The lease or the ticket, and when it expires.
+    /// The lock or the ticket, and when it expires.
     slot: Option<(TicketSlot, Nanos)>,
     /// The budget: `burst` counts fetches in a long window. Once it is spent, `steady_rate` allows one in each period.
     burst: Counter,
@@ -123,7 +123,7 @@ impl L2State {
         let version = self.last_version + 1;
         *self = backup.clone();
         self.last_version = version;
-        // Nodes ignore tickets and leases from before the restore.
+        // Nodes ignore tickets and locks from before the restore.
         self.slot = None;
         self.jwks = self.jwks.take().map(|(jwks, _, until)| (jwks, version, until));
     }
@@ -132,19 +132,19 @@ impl L2State {
         self.slot.filter(|(_, until)| now < *until).map(|(slot, _)| slot)
     }
 
-    /// What a node with this wall clock reads from the slot. `By` names the holder of the lease, and `Unknown` means
+    /// What a node with this wall clock reads from the slot. `By` names the holder of the lock, and `Unknown` means
     /// that L2 is unusable. `Ticket::left` is the remaining backoff after a failed fetch.
     fn ticket(&self, now: Nanos, wall: Unix) -> TicketState {
         match self.slot(now) {
             _ if now < self.unwritable_until => TicketState::Unknown,
             None => TicketState::Nothing(None),
-            Some(TicketSlot::Lease(nonce)) => TicketState::By(nonce),
-            Some(TicketSlot::Ticket(ticket, expires)) => TicketState::Ticket(ticket.lease, ticket.left(expires, wall)),
+            Some(TicketSlot::Lock(nonce)) => TicketState::By(nonce),
+            Some(TicketSlot::Ticket(ticket, expires)) => TicketState::Ticket(ticket.lock, ticket.left(expires, wall)),
         }
     }
 
-    fn is_leased_to(&self, now: Nanos, nonce: Nonce) -> bool {
-        matches!(self.slot(now), Some(TicketSlot::Lease(holder)) if holder == nonce)
+    fn is_locked_to(&self, now: Nanos, nonce: Nonce) -> bool {
+        matches!(self.slot(now), Some(TicketSlot::Lock(holder)) if holder == nonce)
     }
 
     /// Executes a request of a node with this wall clock. Returns `None` if there is no response, or none yet.
@@ -167,15 +167,15 @@ impl L2State {
                 };
                 Reply::Looked(jwks, ticket)
             }
-            KeyOp::Lease(nonce, ttl) => Reply::Leased(match self.slot(now) {
-                _ if now < self.unwritable_until => LeaseEnd::Unknown,
-                Some(TicketSlot::Lease(holder)) if !rules.has_defect(KeyControl::EveryNodeFetches) => {
-                    LeaseEnd::Held(holder)
+            KeyOp::Lock(nonce, ttl) => Reply::Locked(match self.slot(now) {
+                _ if now < self.unwritable_until => LockOutcome::Unknown,
+                Some(TicketSlot::Lock(holder)) if !rules.has_defect(KeyControl::EveryNodeFetches) => {
+                    LockOutcome::Held(holder)
                 }
-                Some(TicketSlot::Ticket(..)) if !rules.has_defect(KeyControl::EveryNodeFetches) => LeaseEnd::Present,
+                Some(TicketSlot::Ticket(..)) if !rules.has_defect(KeyControl::EveryNodeFetches) => LockOutcome::Present,
                 _ => {
-                    self.slot = Some((TicketSlot::Lease(nonce), expiry(ttl)));
-                    LeaseEnd::Taken
+                    self.slot = Some((TicketSlot::Lock(nonce), expiry(ttl)));
+                    LockOutcome::Taken
                 }
             }),
             KeyOp::TakeAttempt => {
@@ -184,12 +184,12 @@ impl L2State {
                     || self.steady_rate.add(now, policy.unknown_kid_period) == 1;
                 Reply::RetryAfter((!is_allowed).then_some(policy.unknown_kid_period))
             }
-            KeyOp::AwaitLeaseEnd(nonce) if self.is_leased_to(now, nonce) => return None,
-            KeyOp::AwaitLeaseEnd(_) => Reply::Gone,
+            KeyOp::AwaitLockEnd(nonce) if self.is_locked_to(now, nonce) => return None,
+            KeyOp::AwaitLockEnd(_) => Reply::Gone,
             KeyOp::Renew(nonce, ttl, is_awaited) => {
-                let is_holder = self.is_leased_to(now, nonce);
+                let is_holder = self.is_locked_to(now, nonce);
                 if is_holder {
-                    self.slot = Some((TicketSlot::Lease(nonce), expiry(ttl)));
+                    self.slot = Some((TicketSlot::Lock(nonce), expiry(ttl)));
                 }
                 return is_awaited.then_some(Reply::Holds(is_holder));
             }
@@ -203,14 +203,14 @@ impl L2State {
                 Reply::Stored(is_stored)
             }
             KeyOp::Settle(ticket, expires, ttl) => {
-                if self.is_leased_to(now, ticket.lease) {
+                if self.is_locked_to(now, ticket.lock) {
                     let drops_ticket = ticket.failed.is_some() && rules.has_defect(KeyControl::FailuresUnshared);
                     self.slot = (!drops_ticket).then_some((TicketSlot::Ticket(ticket, expires), expiry(ttl)));
                 }
                 return None;
             }
             KeyOp::Release(nonce) => {
-                if self.is_leased_to(now, nonce) {
+                if self.is_locked_to(now, nonce) {
                     self.slot = None;
                 }
                 return None;

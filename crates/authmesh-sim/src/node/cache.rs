@@ -1,11 +1,10 @@
 //! A model of the SDK's cache: L1, single-flight fills, and the validation of L2 records.
 //!
 //! A *stamp* is the value of an invalidation counter from before a fill. An entry is invalid once the counter changes.
-//! A *fill lease* is the lock in Redis that lets one node load a key. An *epoch* is a stretch of a log without lost
-//! writes. A *tag* names a group of keys that can be invalidated together. The *slot* of a key or tag selects its
-//! counter in `shared.versions`, and its log. A `version` is unrelated: every simulated value is just its own version
-//! number. A key is an index into `Node::keys`, and its *name* is its hash. A *record* is a value as L2 stores it.
-//! `now.boot` is the monotonic clock.
+//! An *epoch* is a stretch of a log without lost writes. A *tag* names a group of keys that can be invalidated
+//! together. The *slot* of a key or tag selects its counter in `shared.versions`, and its log. A `version` is
+//! unrelated: every simulated value is just its own version number. A key is an index into `Node::keys`, and its *name*
+//! is its hash. A *record* is a value as L2 stores it. `now.boot` is the monotonic clock.
 
 use std::time::Duration;
 
@@ -155,13 +154,13 @@ impl Node {
                         flight.fill.handle(now.boot, input);
                     }
                 }
-                // Takes the fill lease. `over` is the outdated record that the lease may overwrite.
-                Action::Lease(over) => {
-                    let ttl = nanos(FillConfig::default().lease);
-                    let op = Op::Lease { name, nonce, over, ttl };
-                    self.start_call(Job::Lease { flight: flight.id }, op, L2_TIMEOUT);
+                // Takes the fill lock. `over` is the outdated record that the lock may overwrite.
+                Action::AcquireLock(over) => {
+                    let ttl = nanos(FillConfig::default().lock_ttl);
+                    let op = Op::Lock { name, nonce, over, ttl };
+                    self.start_call(Job::Lock { flight: flight.id }, op, L2_TIMEOUT);
                 }
-                Action::Wait(holder) => self.outputs.push(Output::AwaitLeaseEnd {
+                Action::Wait(holder) => self.outputs.push(Output::AwaitLockEnd {
                     flight: flight.id,
                     name,
                     nonce: holder,
@@ -171,7 +170,7 @@ impl Node {
                     key: flight.key,
                 }),
                 Action::Renew => {
-                    let ttl = nanos(FillConfig::default().lease);
+                    let ttl = nanos(FillConfig::default().lock_ttl);
                     self.start_call(Job::IgnoreResponse, Op::Renew { name, nonce, ttl }, L2_TIMEOUT);
                 }
                 // Would return the value without caching it, because a writer blocks caching. No simulated writer does.
@@ -306,17 +305,17 @@ impl Node {
         self.advance(now, flight, Some(input));
     }
 
-    pub(super) fn on_lease(&mut self, now: Now, id: u64, answer: Option<Answer>) {
+    pub(super) fn on_lock(&mut self, now: Now, id: u64, answer: Option<Answer>) {
         let Some(flight) = self.take_flight(id) else { return };
         let outcome = match answer {
-            Some(Answer::Leased(outcome)) => Some(outcome),
+            Some(Answer::Locked(outcome)) => Some(outcome),
             _ => None,
         };
-        self.advance(now, flight, Some(Input::Leased(outcome)));
+        self.advance(now, flight, Some(Input::LockAttempted(outcome)));
     }
 
-    /// Handles the end of the fill lease that a flight waits for.
-    pub fn on_lease_end(&mut self, now: Now, flight: u64) {
+    /// Handles the end of the fill lock that a flight waits for.
+    pub fn on_lock_end(&mut self, now: Now, flight: u64) {
         if let Some(flight) = self.take_flight(flight) {
             self.advance(now, flight, Some(Input::Gone));
         }

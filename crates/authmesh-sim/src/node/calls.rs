@@ -190,7 +190,7 @@ impl Node {
             redis::Answer::Heads(_)
             | redis::Answer::Listed(_)
             | redis::Answer::Looked(..)
-            | redis::Answer::Leased(_) => return None,
+            | redis::Answer::Locked(_) => return None,
         })
     }
 

@@ -118,7 +118,7 @@ pub enum Output {
         key: usize,
     },
     /// Notify the node when another node's single-flight lock on a cache entry has ended.
-    AwaitLeaseEnd {
+    AwaitLockEnd {
         flight: u64,
         name: EntryName,
         /// Identifies the holder of the lock.
@@ -182,7 +182,7 @@ enum Job {
         read: L2Read,
     },
     /// Takes the single-flight lock of a cache entry.
-    Lease {
+    Lock {
         flight: u64,
     },
     /// Loads this channel's table to re-encrypt it.
@@ -415,7 +415,7 @@ impl Node {
         match self.jobs.remove(&job) {
             Some(Job::Call(id, sent_at, heads)) => self.on_call_result(now, job, (id, sent_at, heads), answer),
             Some(Job::ReadL2 { flight, read }) => self.on_l2_read(now, flight, read, answer),
-            Some(Job::Lease { flight }) => self.on_lease(now, flight, answer),
+            Some(Job::Lock { flight }) => self.on_lock(now, flight, answer),
             Some(Job::Reseal(channel)) => self.reseal(now, channel, answer),
             Some(Job::IgnoreResponse) | None => {}
         }

@@ -193,10 +193,10 @@ impl State {
         (stored.epoch == head.incarnation && stored.generation == head.generation).then_some(stored)
     }
 
-    /// Whether `nonce` holds the single-flight lock (the *fill lease*) of a cache entry.
+    /// Whether `nonce` holds the single-flight lock of a cache entry.
     pub fn holds(&self, name: &EntryName, nonce: Nonce, now: Nanos) -> bool {
         self.current_value(name, now)
-            .is_some_and(|stored| stored.content == Content::Lease(nonce))
+            .is_some_and(|stored| stored.content == Content::Lock(nonce))
     }
 
     fn next_id(&self, millis: u64) -> StreamId {
@@ -273,9 +273,9 @@ impl State {
             } => Ok(self.start_epoch(*channel, *expected, *epoch, *nonce, script)),
             // The other scripts need the log and an L2 entry, and Redis rejects them while the slot is migrating.
             _ if script.is_migrating => Err(CallError),
-            Op::Lease { name, nonce, over, ttl } => {
-                let (outcome, effects) = self.lease(*name, *nonce, over.as_ref(), *ttl, script.elapsed);
-                Ok((Answer::Leased(outcome), effects))
+            Op::Lock { name, nonce, over, ttl } => {
+                let (outcome, effects) = self.acquire_lock(*name, *nonce, over.as_ref(), *ttl, script.elapsed);
+                Ok((Answer::Locked(outcome), effects))
             }
             Op::Renew { name, nonce, ttl } => {
                 let value = self.value(name, script.elapsed).cloned();
@@ -291,7 +291,7 @@ impl State {
                 value,
                 ttl,
             } => {
-                let is_allowed = script.skips_lease_check || self.holds(name, *nonce, script.elapsed);
+                let is_allowed = script.skips_lock_check || self.holds(name, *nonce, script.elapsed);
                 let effects = match is_allowed {
                     true => vec![Effect::Put(*name, value.clone(), script.elapsed + ttl)],
                     false => Vec::new(),
@@ -444,9 +444,9 @@ impl State {
         (Answer::EpochStarted(true), vec![Effect::Append(Rc::new(entry))])
     }
 
-    /// Takes the fill lease. It overwrites a cached value (`Content::Record`) only if that equals `replaceable`.
+    /// Takes the fill lock. It overwrites a cached value (`Content::Record`) only if that equals `replaceable`.
     /// Returns `Unborn` if the channel has no log yet.
-    fn lease(
+    fn acquire_lock(
         &self,
         name: EntryName,
         nonce: Nonce,
@@ -460,17 +460,17 @@ impl State {
         let may_replace = replaceable.is_some() && self.value(&name, now) == replaceable;
         match self.current_value(&name, now).map(|stored| stored.content) {
             Some(Content::Record { .. }) if !may_replace => return (LeaseOutcome::Present, Vec::new()),
-            Some(Content::Lease(holder)) if holder != nonce => return (LeaseOutcome::Held(holder), Vec::new()),
+            Some(Content::Lock(holder)) if holder != nonce => return (LeaseOutcome::Held(holder), Vec::new()),
             Some(_) | None => {}
         }
-        let lease = Stored {
+        let lock = Stored {
             epoch: head.incarnation,
             generation: head.generation,
-            content: Content::Lease(nonce),
+            content: Content::Lock(nonce),
         };
         (
             LeaseOutcome::Taken(head.incarnation, head.generation),
-            vec![Effect::Put(name, lease.encode(), now + ttl)],
+            vec![Effect::Put(name, lock.encode(), now + ttl)],
         )
     }
 }
@@ -490,6 +490,6 @@ pub struct ScriptContext {
     pub is_migrating: bool,
     /// Whether a commit during a slot migration appends a log-only entry. Otherwise the commit is rejected.
     pub appends_log_only: bool,
-    /// For the injected defect `NoCompareAndSet`: values are stored without checking their lease.
-    pub skips_lease_check: bool,
+    /// For the injected defect `NoCompareAndSet`: values are stored without checking their lock.
+    pub skips_lock_check: bool,
 }

@@ -5,9 +5,8 @@
 //! migrating slots, and lost data.
 //!
 //! A *statement* carries a revocation or an invalidation. The *head* of a log is its last entry, an *epoch* is an
-//! unbroken stretch of a log, and a *fill lease* is a single-flight lock on a cache entry. A lease's `nonce` identifies
-//! its holder. A *member* is a node, its `Origin` is its ID, and its *record* is its registration. An `Element` is a
-//! revocation in a table, and an `EntryName` is a hashed cache key.
+//! unbroken stretch of a log. A lock's `nonce` identifies its holder. A *member* is a node, its `Origin` is its ID, and
+//! its *record* is its registration. An `Element` is a revocation in a table, and an `EntryName` is a hashed cache key.
 
 mod channel;
 
@@ -70,17 +69,17 @@ pub enum Op {
     },
     /// Read an L2 value, and the head of its channel.
     Look(EntryName),
-    /// Take a fill lease.
-    Lease {
+    /// Take a fill lock.
+    Lock {
         name: EntryName,
         nonce: Nonce,
-        /// An invalid L2 value that the lease may overwrite.
+        /// An invalid L2 value that the lock may overwrite.
         over: Option<Vec<u8>>,
         ttl: Nanos,
     },
-    /// Renew a fill lease.
+    /// Renew a fill lock.
     Renew { name: EntryName, nonce: Nonce, ttl: Nanos },
-    /// Replace a lease by a value.
+    /// Replace a lock by a value.
     Store {
         name: EntryName,
         nonce: Nonce,
@@ -95,7 +94,7 @@ pub enum Op {
     IsListed(Origin),
     /// Remove a member's record.
     Forget(Origin),
-    /// Release a fill lease.
+    /// Release a fill lock.
     Release { name: EntryName, nonce: Nonce },
 }
 
@@ -112,7 +111,7 @@ impl Op {
             | Self::StartEpoch { channel, .. } => Some(*channel),
             Self::Commit { statement, .. } => Some(statement.name.channel),
             Self::Look(name)
-            | Self::Lease { name, .. }
+            | Self::Lock { name, .. }
             | Self::Renew { name, .. }
             | Self::Store { name, .. }
             | Self::Release { name, .. } => Some(name.slot().channel),
@@ -151,7 +150,7 @@ pub enum Answer {
     Committed(Rc<Entry>),
     /// The channel's head, and the L2 value.
     Looked(Option<Head>, Option<Vec<u8>>),
-    Leased(LeaseOutcome),
+    Locked(LeaseOutcome),
     /// All members' records, and the ID of the server's replication history.
     Members(Vec<(Origin, MemberRecord)>, u32),
     /// Whether the member has a record.

@@ -85,7 +85,7 @@ pub(super) enum Delivery {
     /// The source returns the version of a key. `None`: the source failed.
     Loaded { flight: u64, version: Option<u64> },
     /// Another node's single-flight lock, for which the flight waits, has ended.
-    LeaseEnded { flight: u64 },
+    LockEnded { flight: u64 },
     /// The node's subscription was lost or renewed, so it may have missed notifications.
     SubscriptionChanged,
 }
@@ -153,7 +153,7 @@ impl World {
             Delivery::Notice(from, notice) => node.handle(now, Input::Notice(from, notice)),
             Delivery::KeyRing(ring) => node.set_ring(now, &ring),
             Delivery::Loaded { flight, version } => node.on_loaded(now, flight, version),
-            Delivery::LeaseEnded { flight } => node.on_lease_end(now, flight),
+            Delivery::LockEnded { flight } => node.on_lock_end(now, flight),
             Delivery::SubscriptionChanged => node.on_disconnect(now),
         });
     }

@@ -486,8 +486,7 @@ impl World {
                 let load_time = self.rng.between(MS / 10, self.scenario.max_load_time);
                 self.after(load_time, Event::Deliver(run, Delivery::Loaded { flight, version }));
             }
-            // This `Lease` is a single-flight lock, not the lease that makes a node coherent.
-            Output::AwaitLeaseEnd { flight, name, nonce } => self.waiters.push(Waiter {
+            Output::AwaitLockEnd { flight, name, nonce } => self.waiters.push(Waiter {
                 from: run,
                 flight,
                 name,

@@ -84,7 +84,7 @@ impl World {
             wall: wall_time,
             is_migrating: false,
             appends_log_only: true,
-            skips_lease_check: false,
+            skips_lock_check: false,
         };
         let channels: Vec<ChannelId> = ChannelId::all().collect();
         let (answer, entries) = match op.channel() {
@@ -220,7 +220,7 @@ impl World {
             wall: self.wall_time(),
             is_migrating: self.moving[channel.index()],
             appends_log_only: self.scenario.appends_log_only,
-            skips_lease_check: self.has_defect(Defect::NoCompareAndSet),
+            skips_lock_check: self.has_defect(Defect::NoCompareAndSet),
         };
         let (answer, entries) = self.shards[shard].run(op, channel, at_deposed, script)?;
         for entry in entries {
@@ -303,7 +303,7 @@ impl World {
         }
     }
 
-    /// Wakes the nodes that wait for a single-flight lock (*lease*) on this cache entry, if that lock has ended.
+    /// Wakes the nodes that wait for a single-flight lock on this cache entry, if that lock has ended.
     fn wake_waiters(&mut self, shard: usize, name: &EntryName) {
         let channel = name.slot().channel;
         let state = self.shards[shard].state(channel);
@@ -314,7 +314,7 @@ impl World {
         self.waiters = remaining;
         for waiter in woken {
             let delay = self.random_redis_latency(waiter.from.0, shard);
-            let delivery = Delivery::LeaseEnded { flight: waiter.flight };
+            let delivery = Delivery::LockEnded { flight: waiter.flight };
             self.after(delay + MS / 10, Event::Deliver(waiter.from, delivery));
         }
     }

@@ -73,9 +73,9 @@ ops! {
     Store {
         /// Reads an L2 value: [`Store::read`](authmesh::ports::Store::read).
         ReadValue,
-        /// Takes a fill lease, the single-flight lock in L2: [`Store::lease`](authmesh::ports::Store::lease).
+        /// Takes the single-flight lock in L2: [`Store::lease`](authmesh::ports::Store::lease).
         Lease,
-        /// Extends a fill lease: [`Store::renew`](authmesh::ports::Store::renew).
+        /// Extends a fill lock: [`Store::renew`](authmesh::ports::Store::renew).
         Renew,
         /// Writes an L2 value: [`Store::store`](authmesh::ports::Store::store).
         StoreValue,
@@ -83,9 +83,9 @@ ops! {
         Hold,
         /// Makes such an entry cacheable again: [`Store::unhold`](authmesh::ports::Store::unhold).
         Unhold,
-        /// Releases a fill lease without a value: [`Store::release`](authmesh::ports::Store::release).
+        /// Releases a fill lock without a value: [`Store::release`](authmesh::ports::Store::release).
         Release,
-        /// Waits until a fill lease has ended: [`Store::gone`](authmesh::ports::Store::gone).
+        /// Waits until a fill lock has ended: [`Store::gone`](authmesh::ports::Store::gone).
         Gone,
         /// Writes an L2 value unless one exists: [`Store::insert_if_absent`](authmesh::ports::Store::insert_if_absent).
         InsertIfAbsent,

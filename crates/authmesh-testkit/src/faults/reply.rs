@@ -27,7 +27,7 @@ pub enum Reply<'a> {
     Done(&'a mut Result<(), PortError>),
     /// A value from L2.
     Read(&'a mut Result<StoreRead, PortError>),
-    /// The result of requesting a fill lease, the single-flight lock in L2.
+    /// The result of requesting the single-flight lock in L2.
     Lease(&'a mut Result<LeaseOutcome, PortError>),
     /// The result of placing a hold, which keeps an entry uncached during a database write.
     Hold(&'a mut Result<HoldOutcome, PortError>),

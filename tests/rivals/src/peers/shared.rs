@@ -65,7 +65,7 @@ pub(crate) fn measure(effort: &Effort) -> Vec<Figure> {
             .get_multiplexed_async_connection()
             .await
             .unwrap();
-        // On a busy machine, fills can lose their lease, so repeat them for missing values.
+        // On a busy machine, fills can lose their lock, so repeat them for missing values.
         let mut names: Vec<String> = Vec::new();
         for _ in 0..5 {
             for n in 0..effort.reads {

@@ -27,7 +27,7 @@ use super::{Cache, Caches, Entry, Loader, ValueFilter};
 use crate::base::error::CacheError;
 use crate::base::telemetry::span;
 
-/// The lifetime of a *lease* (the loading node's lock on an L2 entry), and how long to wait for another node's lease.
+/// The lifetime of the loading node's lock on an L2 entry, and how long to wait for another node's lock.
 pub(super) const FILL_CONFIG: FillConfig = FillConfig::DEFAULT;
 
 /// How long a load may continue after the node has begun to shut down.
@@ -150,7 +150,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let filter = loader.value_filter();
         let mut loader = Some(loader);
         let mut permit = None;
-        // A valid L2 value that this caller's filter rejects, and its expiry. The lease overwrites the value, so it is
+        // A valid L2 value that this caller's filter rejects, and its expiry. The lock overwrites the value, so it is
         // put back if nothing is stored.
         let mut displaced = None;
         let mut loaded = None;
@@ -182,16 +182,16 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                         coherent: shared.node.coherence().is_coherent(),
                     }
                 }
-                Action::Lease(stale) => {
-                    // Get the loader's concurrency permit first, so that the lease is not held during that wait.
+                Action::AcquireLock(stale) => {
+                    // Get the loader's concurrency permit first, so that the lock is not held during that wait.
                     if let (None, Some(loader)) = (&permit, &mut loader) {
                         permit = Some(loader.admit().await.map_err(admission_error::<E>)?);
                     }
-                    Input::Leased(shared.lease(&name, nonce, stale).await)
+                    Input::LockAttempted(shared.acquire_lock(&name, nonce, stale).await)
                 }
                 Action::Wait(holder) => {
-                    let lease_end = shared.node.ports.store.gone(name, holder);
-                    let _ = tokio::time::timeout(wait_timeout, lease_end).await;
+                    let lock_end = shared.node.ports.store.gone(name, holder);
+                    let _ = tokio::time::timeout(wait_timeout, lock_end).await;
                     Input::Gone
                 }
                 Action::Load => {
@@ -201,8 +201,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                         None => loader.admit().await.map_err(admission_error::<E>)?,
                     };
                     let outcome = load_and_renew(&mut fill, now, loader.load(permit), || {
-                        // If the lease is lost, the value will not be stored.
-                        shared.node.renew_lease(name, nonce, FILL_CONFIG.lease)
+                        // If the lock is lost, the value will not be stored.
+                        shared.node.renew_lease(name, nonce, FILL_CONFIG.lock_ttl)
                     })
                     .await;
                     let prepared = outcome.map_err(CacheError::Load);
@@ -244,8 +244,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                         .map(|(bytes, until): (_, Instant)| (bytes, until.saturating_duration_since(Instant::now())));
                     shared.node.tasks.spawn(async move {
                         match old_value.filter(|(_, ttl)| *ttl >= Duration::from_secs(1)) {
-                            // The displaced value is still valid, as long as the lease is ours.
-                            Some((bytes, ttl)) => writer.replace_lease(&name, nonce, bytes, ttl).await,
+                            // The displaced value is still valid, as long as the lock is ours.
+                            Some((bytes, ttl)) => writer.replace_lock(&name, nonce, bytes, ttl).await,
                             None => writer.node.release_lease(name, nonce).await,
                         }
                     });
@@ -277,7 +277,7 @@ fn admission_error<E: Send + Sync + 'static>(error: E) -> Arc<dyn Any + Send + S
     Arc::new(CacheError::Load(error))
 }
 
-/// Runs `loader`, and calls `renew` whenever the fill wants to extend its lease.
+/// Runs `loader`, and calls `renew` whenever the fill wants to extend its lock.
 async fn load_and_renew<T, F: Future>(
     fill: &mut Fill,
     now: impl Fn() -> Moment,
@@ -286,7 +286,7 @@ async fn load_and_renew<T, F: Future>(
 ) -> T {
     let mut loader = std::pin::pin!(loader);
     loop {
-        let delay = fill.poll_timeout().since(now()).min(FILL_CONFIG.lease);
+        let delay = fill.poll_timeout().since(now()).min(FILL_CONFIG.lock_ttl);
         tokio::select! {
             loaded = &mut loader => return loaded,
             () = tokio::time::sleep(delay) => {

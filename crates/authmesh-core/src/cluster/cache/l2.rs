@@ -125,16 +125,21 @@ impl CacheState {
         }
     }
 
-    /// Tries to take the *lease*, the single-flight lock that L2 stores in place of the value. `nonce` identifies its
-    /// holder. The lease may overwrite a value that equals `stale`. Returns `None` if L2 is unavailable or disabled.
-    pub(super) async fn lease(&self, name: &EntryName, nonce: Nonce, stale: Option<Vec<u8>>) -> Option<LeaseOutcome> {
+    /// Tries to take the single-flight lock, which L2 stores in place of the value. `nonce` identifies its holder. The
+    /// lock may overwrite a value that equals `stale`. Returns `None` if L2 is unavailable or disabled.
+    pub(super) async fn acquire_lock(
+        &self,
+        name: &EntryName,
+        nonce: Nonce,
+        stale: Option<Vec<u8>>,
+    ) -> Option<LeaseOutcome> {
         if !self.namespace.l2 {
             return None;
         }
-        self.node.take_lease(*name, nonce, stale, FILL_CONFIG.lease).await
+        self.node.take_lease(*name, nonce, stale, FILL_CONFIG.lock_ttl).await
     }
 
-    /// Stores a loaded value, if the lease is still ours. `captured` has the log positions from before the load.
+    /// Stores a loaded value, if the lock is still ours. `captured` has the log positions from before the load.
     pub(super) async fn store(
         &self,
         name: &EntryName,
@@ -146,14 +151,14 @@ impl CacheState {
         // Lifetimes of records are whole seconds.
         if value.encoded.len() <= limits::ENTRY_VALUE && value.lifetime >= Duration::from_secs(1) {
             let sealed = self.seal(name, place, |tag| captured.applied[tag.slot().channel.index()], value);
-            self.replace_lease(name, nonce, sealed, value.lifetime).await;
+            self.replace_lock(name, nonce, sealed, value.lifetime).await;
         } else {
             self.node.release_lease(*name, nonce).await;
         }
     }
 
-    /// Replaces our lease with these bytes, if it is still ours.
-    pub(super) async fn replace_lease(&self, name: &EntryName, nonce: Nonce, bytes: Vec<u8>, ttl: Duration) {
+    /// Replaces our lock with these bytes, if it is still ours.
+    pub(super) async fn replace_lock(&self, name: &EntryName, nonce: Nonce, bytes: Vec<u8>, ttl: Duration) {
         let call = self.node.ports.store.store(*name, nonce, bytes, ttl);
         self.node.call_l2("store", call).await;
     }

@@ -343,10 +343,10 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let captured = self.shared.capture();
         let nonce = Nonce(self.shared.node.random());
         let applied_epoch = captured.applied[name.slot().channel.index()].map(|(epoch, _)| epoch);
-        match self.shared.lease(&name, nonce, None).await {
-            // This node got the L2 fill lock (*lease*). The value records log positions, which are only comparable
-            // within one *epoch* (a stretch of the log without lost writes). It is also bound to the log's
-            // `generation`, whose change outdates all L2 values of the channel.
+        match self.shared.acquire_lock(&name, nonce, None).await {
+            // This node got the L2 fill lock. The value records log positions, which are only comparable within one
+            // *epoch* (a stretch of the log without lost writes). It is also bound to the log's `generation`, whose
+            // change outdates all L2 values of the channel.
             Some(LeaseOutcome::Taken(epoch, generation)) if applied_epoch == Some(epoch) => {
                 let log_version = (epoch, generation);
                 self.shared.store(&name, nonce, log_version, &captured, &prepared).await;

@@ -1,8 +1,8 @@
-//! Inputs and actions of a JWKS refresh. Here, a *lease* is the single-flight lock in L2, not the coherence lease. Its
-//! holder calls the issuer, and then replaces the lease with a *ticket* that records the outcome for the other nodes
-//! (*members*). The *machine* is the [`KeyMachine`](crate::keys::KeyMachine), which decides when to refresh.
-//! A *generation* is the cluster-wide version of a JWKS. A node that fetches a changed JWKS *announces* its new
-//! generation to all members. The *issuer* is the identity provider, and *callers* are requests that wait for a JWKS.
+//! Inputs and actions of a JWKS refresh. The holder of the single-flight lock in L2 calls the issuer, and then replaces
+//! the lock with a *ticket* that records the outcome for the other nodes (*members*). The *machine* is the
+//! [`KeyMachine`](crate::keys::KeyMachine), which decides when to refresh. A *generation* is the cluster-wide version
+//! of a JWKS. A node that fetches a changed JWKS *announces* its new generation to all members. The *issuer* is the
+//! identity provider, and *callers* are requests that wait for a JWKS.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -14,13 +14,13 @@ use crate::time::Moment;
 /// The timeouts and limits of a [`KeyRefresh`](super::KeyRefresh).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RefreshConfig {
-    /// How long a lease lasts. During a fetch, the holder renews it after each third of this time. Default: 1 s.
-    pub lease: Duration,
+    /// How long a lock lasts. During a fetch, the holder renews it after each third of this time. Default: 1 s.
+    pub lock_ttl: Duration,
     /// How long all attempts to ask the issuer may take; see [`KeyPolicy::deadline`](crate::keys::KeyPolicy::deadline).
     pub deadline: Duration,
     /// The shortest time between two fetches; see [`KeyPolicy::min_interval`](crate::keys::KeyPolicy::min_interval).
     pub min_interval: Duration,
-    /// How many successive lease holders a refresh waits for before it calls the issuer without a lease. Default: 3.
+    /// How many successive lock holders a refresh waits for before it calls the issuer without a lock. Default: 3.
     pub patience: usize,
     /// How many members (*owners*) fetch an issuer's JWKS for the cluster when L2 is unavailable. Owners are asked in a
     /// fixed order until one returns a JWKS. If they report that the issuer must not be called now, the other members
@@ -33,7 +33,7 @@ impl RefreshConfig {
     #[must_use]
     pub const fn of(policy: &crate::keys::KeyPolicy) -> Self {
         Self {
-            lease: Duration::from_secs(1),
+            lock_ttl: Duration::from_secs(1),
             deadline: policy.deadline,
             min_interval: policy.min_interval,
             patience: 3,
@@ -62,29 +62,29 @@ pub struct SharedSet {
     pub proof: bool,
 }
 
-/// The state of the L2 entry that holds the lease during a fetch, and the ticket afterwards.
+/// The state of the L2 entry that holds the lock during a fetch, and the ticket afterwards.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TicketState {
     /// L2 does not answer, or there is none.
     Unknown,
-    /// There is no valid ticket or lease. Contains the entry's bytes if it exists but is invalid.
+    /// There is no valid ticket or lock. Contains the entry's bytes if it exists but is invalid.
     Nothing(Option<Vec<u8>>),
-    /// A node is fetching. The nonce is the random ID of its lease.
+    /// A node is fetching. The nonce is the random ID of its lock.
     By(Nonce),
-    /// A fetch has ended. Contains the nonce of its lease and, only if it failed, the time to wait before the next one.
+    /// A fetch has ended. Contains the nonce of its lock and, only if it failed, the time to wait before the next one.
     Ticket(Nonce, Option<Duration>),
 }
 
-/// The result of [`Action::Lease`].
+/// The result of [`Action::AcquireLock`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LeaseEnd {
-    /// This node has the lease.
+pub enum LockOutcome {
+    /// This node has the lock.
     Taken,
-    /// Another node holds the lease, under this nonce.
+    /// Another node holds the lock, under this nonce.
     Held(Nonce),
     /// Another node has left a ticket in the entry since the last L2 read. The refresh reads L2 again.
     Present,
-    /// L2 does not respond, or has no space for the lease.
+    /// L2 does not respond, or has no space for the lock.
     Unknown,
 }
 
@@ -123,21 +123,21 @@ pub enum Input {
     Looked {
         /// The JWKS in L2.
         set: Option<SharedSet>,
-        /// The state of the L2 entry for the lease and the ticket.
+        /// The state of the L2 entry for the lock and the ticket.
         ticket: TicketState,
     },
-    /// The response to [`Action::Lease`].
-    Leased(LeaseEnd),
+    /// The response to [`Action::AcquireLock`].
+    LockAttempted(LockOutcome),
     /// The response to [`Action::Draw`]. `None`: the fetch is allowed. `Some`: rate-limited for this long.
     Drawn(Option<Duration>),
-    /// The lease that [`Action::Wait`] named has ended, or L2 does not answer.
+    /// The lock that [`Action::Wait`] named has ended, or L2 does not answer.
     Gone,
     /// The response to [`Action::Ask`] or [`Action::Search`]. `Err(Some(delay))`: the member reports that the issuer
     /// must not be called for that long. `Err(None)`: no member supplied a JWKS.
     Answered(Result<SharedSet, Option<Duration>>),
     /// The response to [`Action::Fetch`].
     Fetched(FetchEnd),
-    /// The response to [`Action::Hold`]: whether this node still has the lease. Also `false` if L2 does not respond.
+    /// The response to [`Action::Hold`]: whether this node still has the lock. Also `false` if L2 does not respond.
     /// The next L2 read tells the two cases apart.
     Holds(bool),
     /// [`Action::Publish`] is done. `true`: L2 has the JWKS.
@@ -162,15 +162,15 @@ pub enum Action {
     /// other order, a fetch could end between the reads. The old JWKS would then pass for the result of that fetch, and
     /// a new kid would be rejected as unknown.
     Look,
-    /// Take the lease; respond with [`Input::Leased`]. `Some` has the bytes of an invalid entry that the last read
-    /// found. The lease may overwrite that entry if it is unchanged.
-    Lease(Option<Vec<u8>>),
+    /// Take the lock; respond with [`Input::LockAttempted`]. `Some` has the bytes of an invalid entry that the last
+    /// read found. The lock may overwrite that entry if it is unchanged.
+    AcquireLock(Option<Vec<u8>>),
     /// Take an attempt from the cluster's *budget*, its rate limit for fetches that unknown kids cause; respond with
     /// [`Input::Drawn`]. One attempt per [`KeyPolicy::unknown_kid_period`](crate::keys::KeyPolicy::unknown_kid_period)
     /// is always available, so that a flood does not delay a real key for longer. If L2 does not answer, only this
     /// node's own budget counts.
     Draw,
-    /// Wait until this lease has ended; respond with [`Input::Gone`]. The next action cancels the wait.
+    /// Wait until this lock has ended; respond with [`Input::Gone`]. The next action cancels the wait.
     Wait(Nonce),
     /// Request the JWKS from the n-th owner ([`RefreshConfig::owners`]); respond with [`Input::Answered`].
     Ask(usize),
@@ -185,9 +185,9 @@ pub enum Action {
         /// Whether the request must bypass caches.
         no_cache: bool,
     },
-    /// Renew the lease. Unlike [`Action::Hold`], this needs no response.
+    /// Renew the lock. Unlike [`Action::Hold`], this needs no response.
     Renew,
-    /// Check that this node still holds the lease, by renewing it; respond with [`Input::Holds`].
+    /// Check that this node still holds the lock, by renewing it; respond with [`Input::Holds`].
     Hold,
     /// Use the JWKS from this source from now on.
     Take(Source),
@@ -205,13 +205,13 @@ pub enum Action {
         /// Whether the generation is new.
         changed: bool,
     },
-    /// Replace the lease by a ticket. After a success the ticket lasts for
+    /// Replace the lock by a ticket. After a success the ticket lasts for
     /// [`KeyPolicy::min_interval`](crate::keys::KeyPolicy::min_interval), after a failure until the machine allows the
     /// next refresh.
     Settle {
         /// Whether the fetch failed.
         failed: bool,
     },
-    /// Release the lease.
+    /// Release the lock.
     Release,
 }

@@ -1,32 +1,32 @@
 //! One single-flight refresh of a JWKS. One node of the cluster calls the issuer, and the others use its result.
 //!
 //! ```text
-//! look: read the issuer's JWKS (the "set") and its ticket from L2. "Ticket" and "lease" are explained below
+//! look: read the issuer's JWKS (the "set") and its ticket from L2
 //!   -> the set satisfies this refresh: use it
-//!   -> another node is fetching: wait until its lease has ended -> look
+//!   -> another node is fetching: wait until its lock has ended -> look
 //!   -> another node has just fetched: take its set, or wait for the minimum interval between fetches -> look
-//!   -> no other node: take the lease -> (unknown kid: obey the cluster's rate limit) -> fetch, and renew the lease
+//!   -> no other node: take the lock -> (unknown kid: obey the cluster's rate limit) -> fetch, and renew the lock
 //!        -> the set lacks keys that it had before: fetch once more, and bypass all caches
-//!        -> this node still has the lease: use the set, announce its version, store it, leave a ticket
-//!        -> the lease is lost: look, and wait if another node is fetching. Use L2's set or the fetched one; no ticket
+//!        -> this node still has the lock: use the set, announce its version, store it, leave a ticket
+//!        -> the lock is lost: look, and wait if another node is fetching. Use L2's set or the fetched one; no ticket
 //! L2 absent or down -> ask the owners (the nodes that fetch for the cluster, chosen by hashing) in turn -> fetch
 //! this node has no usable set -> before the fetch and after its failure, ask other nodes (members) for their set
 //! ```
 //!
-//! The **ticket** is a separate L2 entry beside the JWKS. While a node is fetching, the entry is a **lease**: a short
-//! lock, not the coherence lease. Afterwards it briefly holds the result of the fetch. A failed fetch therefore does
-//! not replace the last good JWKS, and the whole cluster observes the minimum interval and the backoff.
+//! The **ticket** is a separate L2 entry beside the JWKS. While a node is fetching, the entry is a short lock.
+//! Afterwards it briefly holds the result of the fetch. A failed fetch therefore does not replace the last good JWKS,
+//! and the whole cluster observes the minimum interval and the backoff.
 //!
 //! A fetch that began after this refresh did is a **proof**: a kid (key ID) that is missing from its JWKS does not
-//! exist. A node recognizes such a fetch without a clock: its lease did not exist at the first look. For the proof to
-//! be sound, a fetch under a lease bypasses HTTP caches, and leaves a success ticket only after its JWKS is stored.
+//! exist. A node recognizes such a fetch without a clock: its lock did not exist at the first look. For the proof to
+//! be sound, a fetch under a lock bypasses HTTP caches, and leaves a success ticket only after its JWKS is stored.
 
 mod io;
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
-pub use io::{Action, FetchEnd, Input, LeaseEnd, RefreshConfig, SharedSet, Source, TicketState};
+pub use io::{Action, FetchEnd, Input, LockOutcome, RefreshConfig, SharedSet, Source, TicketState};
 
 use super::machine::{End, RefreshRequest, Why};
 use crate::ident::Nonce;
@@ -46,24 +46,24 @@ pub struct KeyRefresh {
     state: RefreshState,
     started_at: Moment,
     has_read_l2: bool,
-    /// The lease that existed at the first look. Its fetch began before this refresh.
-    initial_lease: Option<Nonce>,
-    /// How often the refresh has yielded to another node's lease or ticket; at most [`RefreshConfig::patience`].
+    /// The lock that existed at the first look. Its fetch began before this refresh.
+    initial_lock: Option<Nonce>,
+    /// How often the refresh has yielded to another node's lock or ticket; at most [`RefreshConfig::patience`].
     wait_count: usize,
     has_waited_min_interval: bool,
-    awaited_lease: Option<Nonce>,
-    has_lease: bool,
+    awaited_lock: Option<Nonce>,
+    has_lock: bool,
     has_checked_rate_limit: bool,
     attempts_made: u32,
     /// Whether a first fetch lacked known keys, so that the JWKS is being fetched a second time.
     is_confirming_removal: bool,
     bypasses_caches: bool,
-    /// Kept until this node knows whether it still has the lease.
+    /// Kept until this node knows whether it still has the lock.
     fetched: Option<FetchedSet>,
     /// The shortest retry delay reported by the owners that may not call the issuer now.
     owner_retry_after: Option<Duration>,
     fetch_deadline: Moment,
-    renew_lease_at: Moment,
+    renew_lock_at: Moment,
     actions: VecDeque<Action>,
 }
 
@@ -79,15 +79,15 @@ struct FetchedSet {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RefreshState {
     ReadingL2,
-    AcquiringLease,
+    AcquiringLock,
     CheckingRateLimit,
-    WaitingForLease { until: Moment },
+    WaitingForLock { until: Moment },
     WaitingMinInterval { until: Moment },
     AskingOwner(usize),
     AskingAnyMember(Fallback),
     Fetching,
     Retrying { at: Moment },
-    CheckingLease,
+    CheckingLock,
     Publishing { is_own_fetch: bool },
     Finished,
 }
@@ -141,11 +141,11 @@ impl KeyRefresh {
             state: RefreshState::ReadingL2,
             started_at: now,
             has_read_l2: false,
-            initial_lease: None,
+            initial_lock: None,
             wait_count: 0,
             has_waited_min_interval: false,
-            awaited_lease: None,
-            has_lease: false,
+            awaited_lock: None,
+            has_lock: false,
             has_checked_rate_limit: false,
             attempts_made: 0,
             is_confirming_removal: false,
@@ -153,7 +153,7 @@ impl KeyRefresh {
             fetched: None,
             owner_retry_after: None,
             fetch_deadline: Moment::NEVER,
-            renew_lease_at: Moment::NEVER,
+            renew_lock_at: Moment::NEVER,
             actions: VecDeque::new(),
         };
         if has_l2 {
@@ -164,7 +164,7 @@ impl KeyRefresh {
         refresh
     }
 
-    /// The nonce of this refresh's lease.
+    /// The nonce of this refresh's lock.
     #[must_use]
     pub const fn nonce(&self) -> Nonce {
         self.nonce
@@ -186,13 +186,13 @@ impl KeyRefresh {
     #[must_use]
     pub fn poll_timeout(&self) -> Moment {
         let state_timeout = match self.state {
-            RefreshState::WaitingForLease { until } | RefreshState::WaitingMinInterval { until } => until,
+            RefreshState::WaitingForLock { until } | RefreshState::WaitingMinInterval { until } => until,
             RefreshState::Retrying { at } => at,
             RefreshState::Fetching => self.fetch_deadline,
             _ => Moment::NEVER,
         };
-        match self.has_lease && self.state != RefreshState::Finished {
-            true => state_timeout.min(self.renew_lease_at),
+        match self.has_lock && self.state != RefreshState::Finished {
+            true => state_timeout.min(self.renew_lock_at),
             false => state_timeout,
         }
     }
@@ -205,15 +205,15 @@ impl KeyRefresh {
     /// Starts all work that is due at `now`.
     pub fn tick(&mut self, now: Moment) {
         match self.state {
-            RefreshState::WaitingForLease { until } | RefreshState::WaitingMinInterval { until } if now >= until => {
+            RefreshState::WaitingForLock { until } | RefreshState::WaitingMinInterval { until } if now >= until => {
                 self.read_l2()
             }
             RefreshState::Retrying { at } if now >= at => self.send_fetch(),
             RefreshState::Fetching if now >= self.fetch_deadline => self.search_or(now, Fallback::Fail(None)),
             _ => {}
         }
-        if self.has_lease && self.state != RefreshState::Finished && now >= self.renew_lease_at {
-            self.renew_lease_at = now.plus(self.config.lease / 3);
+        if self.has_lock && self.state != RefreshState::Finished && now >= self.renew_lock_at {
+            self.renew_lock_at = now.plus(self.config.lock_ttl / 3);
             self.actions.push_back(Action::Renew);
         }
     }
@@ -222,38 +222,38 @@ impl KeyRefresh {
     pub fn handle(&mut self, now: Moment, input: Input) {
         match (self.state, input) {
             (RefreshState::ReadingL2, Input::Looked { set, ticket }) => self.on_l2_read(now, set, ticket),
-            (RefreshState::AcquiringLease, Input::Leased(end)) => self.on_lease(now, end),
+            (RefreshState::AcquiringLock, Input::LockAttempted(end)) => self.on_lock(now, end),
             // `Drawn` is the response to `Action::Draw`, the check of the rate limit. `None` allows the fetch.
             (RefreshState::CheckingRateLimit, Input::Drawn(None)) => self.search_or_fetch(now),
             (RefreshState::CheckingRateLimit, Input::Drawn(Some(retry_after))) => {
                 let by_budget = true;
                 self.end(End::Refused { retry_after, by_budget }, false);
-                if self.has_lease {
-                    // The rate limit applies only to unknown kids. Scheduled refreshes must be able to take the lease.
+                if self.has_lock {
+                    // The rate limit applies only to unknown kids. Scheduled refreshes must be able to take the lock.
                     self.actions.push_back(Action::Release);
                 }
             }
-            // `Gone`: the other node's lease has ended.
-            (RefreshState::WaitingForLease { .. }, Input::Gone) => self.read_l2(),
+            // `Gone`: the other node's lock has ended.
+            (RefreshState::WaitingForLock { .. }, Input::Gone) => self.read_l2(),
             (RefreshState::AskingOwner(owner), Input::Answered(answer)) => self.on_owner_response(now, owner, answer),
             (RefreshState::AskingAnyMember(_), Input::Answered(Ok(set))) if self.is_sufficient(&set, false) => {
                 self.use_search_result(now, &set)
             }
             (RefreshState::AskingAnyMember(fallback), Input::Answered(_)) => self.fall_back(now, fallback),
             (RefreshState::Fetching, Input::Fetched(end)) => self.on_fetch(now, end),
-            // `Holds` is the response to `Action::Hold`, the check that this node still has the lease.
-            (RefreshState::CheckingLease, Input::Holds(true)) => self.use_fetched(),
-            (RefreshState::CheckingLease, Input::Holds(false)) => {
+            // `Holds` is the response to `Action::Hold`, the check that this node still has the lock.
+            (RefreshState::CheckingLock, Input::Holds(true)) => self.use_fetched(),
+            (RefreshState::CheckingLock, Input::Holds(false)) => {
                 // Another node may have taken over. A node that wakes up late must not replace newer results.
-                self.has_lease = false;
+                self.has_lock = false;
                 self.read_l2();
             }
             (RefreshState::Publishing { is_own_fetch }, Input::Published(is_stored)) => {
                 self.state = RefreshState::Finished;
                 if is_stored && is_own_fetch {
                     self.leave_ticket(false);
-                } else if self.has_lease {
-                    // A ticket would claim that the JWKS in L2 was fetched under this lease.
+                } else if self.has_lock {
+                    // A ticket would claim that the JWKS in L2 was fetched under this lock.
                     self.actions.push_back(Action::Release);
                 }
             }
@@ -263,13 +263,13 @@ impl KeyRefresh {
 
     fn on_l2_read(&mut self, now: Moment, set: Option<SharedSet>, ticket: TicketState) {
         let is_first_read = !core::mem::replace(&mut self.has_read_l2, true);
-        // `Ticket(nonce, None)` reports a successful fetch. It is a proof if its lease was absent at the first look.
+        // `Ticket(nonce, None)` reports a successful fetch. It is a proof if its lock was absent at the first look.
         let proof = match &ticket {
-            TicketState::Ticket(nonce, None) => !is_first_read && self.initial_lease != Some(*nonce),
+            TicketState::Ticket(nonce, None) => !is_first_read && self.initial_lock != Some(*nonce),
             _ => false,
         };
         if is_first_read {
-            self.initial_lease = match &ticket {
+            self.initial_lock = match &ticket {
                 TicketState::By(nonce) | TicketState::Ticket(nonce, _) => Some(*nonce),
                 TicketState::Unknown | TicketState::Nothing(_) => None,
             };
@@ -279,15 +279,15 @@ impl KeyRefresh {
         }
         match ticket {
             // Another node is fetching.
-            TicketState::By(lease_nonce) => self.wait_for_lease(now, lease_nonce),
-            // This node has already fetched, but lost its lease meanwhile.
+            TicketState::By(lock_nonce) => self.wait_for_lock(now, lock_nonce),
+            // This node has already fetched, but lost its lock meanwhile.
             _ if self.fetched.is_some() => self.use_fetched(),
             // L2 is unavailable.
             TicketState::Unknown => self.ask_owner(now, 0),
-            // There is no valid lease or ticket. The new lease may replace an invalid entry with these bytes.
+            // There is no valid lock or ticket. The new lock may replace an invalid entry with these bytes.
             TicketState::Nothing(stale_bytes) => {
-                self.state = RefreshState::AcquiringLease;
-                self.actions.push_back(Action::Lease(stale_bytes));
+                self.state = RefreshState::AcquiringLock;
+                self.actions.push_back(Action::AcquireLock(stale_bytes));
             }
             // An operator's request ignores the backoff, because the issuer may be back.
             TicketState::Ticket(_, Some(_backoff)) if self.request.why == Why::Operator => self.search_or_fetch(now),
@@ -300,20 +300,20 @@ impl KeyRefresh {
         }
     }
 
-    fn on_lease(&mut self, now: Moment, end: LeaseEnd) {
+    fn on_lock(&mut self, now: Moment, end: LockOutcome) {
         match end {
-            LeaseEnd::Taken => {
-                self.has_lease = true;
-                self.renew_lease_at = now.plus(self.config.lease / 3);
+            LockOutcome::Taken => {
+                self.has_lock = true;
+                self.renew_lock_at = now.plus(self.config.lock_ttl / 3);
                 self.search_or_fetch(now);
             }
-            LeaseEnd::Held(nonce) => self.wait_for_lease(now, nonce),
+            LockOutcome::Held(nonce) => self.wait_for_lock(now, nonce),
             // `Present`: another node has left a ticket since the last look. `Unknown`: L2 is unavailable.
-            LeaseEnd::Present if self.wait_count < self.config.patience => {
+            LockOutcome::Present if self.wait_count < self.config.patience => {
                 self.wait_count += 1;
                 self.read_l2();
             }
-            LeaseEnd::Present | LeaseEnd::Unknown => self.ask_owner(now, 0),
+            LockOutcome::Present | LockOutcome::Unknown => self.ask_owner(now, 0),
         }
     }
 
@@ -347,8 +347,8 @@ impl KeyRefresh {
                     max_age,
                     changed,
                 });
-                if self.has_lease {
-                    self.state = RefreshState::CheckingLease;
+                if self.has_lock {
+                    self.state = RefreshState::CheckingLock;
                     self.actions.push_back(Action::Hold);
                 } else {
                     self.use_fetched();
@@ -404,19 +404,19 @@ impl KeyRefresh {
         self.actions.push_back(Action::Look);
     }
 
-    /// Waits for another node's lease for as long as a fetch can take. A holder that still renews its lease after that
-    /// is stuck, so this node fetches without a lease.
-    fn wait_for_lease(&mut self, now: Moment, nonce: Nonce) {
-        if self.awaited_lease == Some(nonce) || self.wait_count >= self.config.patience {
+    /// Waits for another node's lock for as long as a fetch can take. A holder that still renews its lock after that
+    /// is stuck, so this node fetches without a lock.
+    fn wait_for_lock(&mut self, now: Moment, nonce: Nonce) {
+        if self.awaited_lock == Some(nonce) || self.wait_count >= self.config.patience {
             return match self.fetched {
                 Some(_) => self.use_fetched(),
                 None => self.search_or_fetch(now),
             };
         }
-        self.awaited_lease = Some(nonce);
+        self.awaited_lock = Some(nonce);
         self.wait_count += 1;
-        let until = now.plus(self.config.deadline).plus(self.config.lease);
-        self.state = RefreshState::WaitingForLease { until };
+        let until = now.plus(self.config.deadline).plus(self.config.lock_ttl);
+        self.state = RefreshState::WaitingForLock { until };
         self.actions.push_back(Action::Wait(nonce));
     }
 
@@ -425,7 +425,7 @@ impl KeyRefresh {
             return self.search_or_fetch(now);
         }
         // A little longer, so that the ticket has expired by then.
-        let until = now.plus(self.config.min_interval).plus(self.config.lease / 50);
+        let until = now.plus(self.config.min_interval).plus(self.config.lock_ttl / 50);
         self.state = RefreshState::WaitingMinInterval { until };
     }
 
@@ -478,8 +478,8 @@ impl KeyRefresh {
         self.search_or(now, Fallback::Fetch);
     }
 
-    /// A refresh for an unknown kid first checks the cluster's rate limit (its *budget*), even without a lease.
-    /// Otherwise, a flood of forged kids would bypass the limit on every node that gave up waiting for the lease.
+    /// A refresh for an unknown kid first checks the cluster's rate limit (its *budget*), even without a lock.
+    /// Otherwise, a flood of forged kids would bypass the limit on every node that gave up waiting for the lock.
     fn begin_fetch(&mut self, now: Moment) {
         if self.request.why == Why::UnknownKid
             && self.has_l2
@@ -496,7 +496,7 @@ impl KeyRefresh {
     fn send_fetch(&mut self) {
         self.attempts_made += 1;
         self.state = RefreshState::Fetching;
-        self.bypasses_caches = self.is_confirming_removal || self.has_lease || self.request.why.no_cache();
+        self.bypasses_caches = self.is_confirming_removal || self.has_lock || self.request.why.no_cache();
         let no_cache = self.bypasses_caches;
         self.actions.push_back(Action::Fetch { no_cache });
     }
@@ -519,9 +519,9 @@ impl KeyRefresh {
         });
     }
 
-    /// Replaces this node's lease with a ticket (`Action::Settle`) that says whether the fetch `failed`.
+    /// Replaces this node's lock with a ticket (`Action::Settle`) that says whether the fetch `failed`.
     fn leave_ticket(&mut self, failed: bool) {
-        if self.has_lease {
+        if self.has_lock {
             self.actions.push_back(Action::Settle { failed });
         }
     }

@@ -35,7 +35,7 @@ pub(super) fn warm(seed: u64) -> World {
     world
 }
 
-/// All other nodes wait for the one that has the lease.
+/// All other nodes wait for the one that has the lock.
 #[test]
 fn a_cold_start_causes_one_fetch() {
     for seed in seeds(4) {
@@ -89,7 +89,7 @@ fn a_rotation_causes_one_fetch_and_old_keys_do_not_wait() {
 }
 
 #[test]
-fn a_fetch_whose_node_dies_is_repeated_after_the_lease() {
+fn a_fetch_whose_node_dies_is_repeated_after_the_lock() {
     for seed in seeds(4) {
         let mut world = warm(seed);
         world.publish("k2");
@@ -115,7 +115,7 @@ fn a_fetch_whose_node_dies_is_repeated_after_the_lease() {
     }
 }
 
-/// A ticket proves something only if its lease was taken after the refresh first looked.
+/// A ticket proves something only if its lock was taken after the refresh first looked.
 #[test]
 fn a_stalled_node_replaces_no_newer_set() {
     for seed in seeds(4) {

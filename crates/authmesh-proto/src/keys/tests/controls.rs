@@ -12,9 +12,9 @@ fn without(seed: u64, change: fn(&mut KeyRules)) -> World {
 }
 
 #[test]
-fn control_without_the_lease_every_node_fetches() {
+fn control_without_the_lock_every_node_fetches() {
     for seed in seeds(25) {
-        let mut world = without(seed, |rules| rules.lease = false);
+        let mut world = without(seed, |rules| rules.lock = false);
         world.publish("k2");
         let before = world.now;
         world.call_everywhere(1, "k2");

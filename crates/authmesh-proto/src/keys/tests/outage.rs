@@ -195,7 +195,7 @@ fn a_slow_issuer_delays_only_new_keys() {
     }
 }
 
-/// A fetch for an unknown `kid` uses the budget even if it got no lease. A real new key is still found in time.
+/// A fetch for an unknown `kid` uses the budget even if it got no lock. A real new key is still found in time.
 #[test]
 fn a_flood_of_unknown_kids_stays_within_the_clusters_budget() {
     for seed in seeds(10) {
@@ -278,9 +278,9 @@ fn an_outdated_cache_does_not_hide_a_new_key() {
     }
 }
 
-/// Other nodes may take a fetch under a lease as proof, so none of them may be answered by an outdated cache.
+/// Other nodes may take a fetch under a lock as proof, so none of them may be answered by an outdated cache.
 #[test]
-fn a_scheduled_fetch_bypasses_caches_under_a_lease() {
+fn a_scheduled_fetch_bypasses_caches_under_a_lock() {
     let behind = |seed| {
         let mut world = warm(seed);
         world.idp.freeze_edge(crate::time::Moment::NEVER);
@@ -298,7 +298,7 @@ fn a_scheduled_fetch_bypasses_caches_under_a_lease() {
         let mut world = behind(seed);
         let mut rng = world.rng_of_callers();
         let node = (refreshing + 1 + rng.below(NODES - 1)) % NODES;
-        // The caller's node looks just before the other one has its lease, and asks for a lease just after.
+        // The caller's node looks just before the other one has its lock, and asks for a lock just after.
         let wait = sent.since(world.now).saturating_sub(rng.between(ms(1), ms(5)));
         world.call_in(wait, node, "k2");
         world.run(P.soft_lifetime);

@@ -7,7 +7,7 @@ use std::vec::Vec;
 use super::{at, ms, secs};
 use crate::ident::Nonce;
 use crate::keys::{
-    Action, End, FetchEnd, Input, KeyPolicy, KeyRefresh, LeaseEnd, RefreshConfig, RefreshRequest, SharedSet, Source,
+    Action, End, FetchEnd, Input, KeyPolicy, KeyRefresh, LockOutcome, RefreshConfig, RefreshRequest, SharedSet, Source,
     TicketState, Why,
 };
 use crate::time::Moment;
@@ -127,11 +127,11 @@ const FAILED: Action = Action::End {
 /// The refresh ends, and leaves a ticket that says that it has failed.
 const GIVES_UP: [Action; 2] = [FAILED, Action::Settle { failed: true }];
 
-/// A refresh that has the lease and has started its fetch.
-fn leased(why: Why) -> KeyRefresh {
+/// A refresh that has the lock and has started its fetch.
+fn locked(why: Why) -> KeyRefresh {
     let mut refresh = refresh(why);
-    assert_eq!(give(&mut refresh, at(0), NOTHING), [Action::Lease(None)]);
-    let next = give(&mut refresh, at(0), Input::Leased(LeaseEnd::Taken));
+    assert_eq!(give(&mut refresh, at(0), NOTHING), [Action::AcquireLock(None)]);
+    let next = give(&mut refresh, at(0), Input::LockAttempted(LockOutcome::Taken));
     if why == Why::UnknownKid {
         assert_eq!(next, [Action::Draw]);
         assert_eq!(give(&mut refresh, at(0), Input::Drawn(None)), [fetch(true)]);
@@ -142,7 +142,7 @@ fn leased(why: Why) -> KeyRefresh {
 }
 
 #[test]
-fn a_refresh_leases_fetches_stores_and_leaves_a_ticket() {
+fn a_refresh_locks_fetches_stores_and_leaves_a_ticket() {
     for why in [
         Why::Cold,
         Why::Due,
@@ -151,7 +151,7 @@ fn a_refresh_leases_fetches_stores_and_leaves_a_ticket() {
         Why::Newer(9),
         Why::Asked,
     ] {
-        let mut refresh = leased(why);
+        let mut refresh = locked(why);
         assert_eq!(give(&mut refresh, at(1), brought(true, false)), [Action::Hold]);
         let then = give(&mut refresh, at(1), Input::Holds(true));
         let publish = Action::Publish { changed: true };
@@ -165,7 +165,7 @@ fn a_refresh_leases_fetches_stores_and_leaves_a_ticket() {
 
 #[test]
 fn a_set_that_was_not_stored_gets_no_ticket() {
-    let mut refresh = leased(Why::Due);
+    let mut refresh = locked(Why::Due);
     give(&mut refresh, at(1), brought(true, false));
     give(&mut refresh, at(1), Input::Holds(true));
     assert_eq!(give(&mut refresh, at(1), Input::Published(false)), [Action::Release]);
@@ -197,17 +197,17 @@ fn the_reason_decides_whether_a_set_is_good_enough() {
             assert_eq!(then, [Action::Take(Source::L2), taken(set, false)], "{why:?} {set:?}");
             assert!(refresh.is_over());
         } else {
-            assert_eq!(then, [Action::Lease(None)], "{why:?} {set:?}");
+            assert_eq!(then, [Action::AcquireLock(None)], "{why:?} {set:?}");
         }
     }
 }
 
 #[test]
-fn the_lease_replaces_invalid_bytes() {
+fn the_lock_replaces_invalid_bytes() {
     let mut refresh = refresh(Why::Cold);
     let garbage = vec![7, 7];
     let then = look(&mut refresh, at(0), None, TicketState::Nothing(Some(garbage.clone())));
-    assert_eq!(then, [Action::Lease(Some(garbage))]);
+    assert_eq!(then, [Action::AcquireLock(Some(garbage))]);
 }
 
 #[test]
@@ -215,19 +215,15 @@ fn a_refresh_waits_for_the_fetch_of_another_node() {
     let mut refresh = refresh(Why::Due);
     let then = look(&mut refresh, at(0), Some(SET), TicketState::By(OTHER));
     assert_eq!(then, [Action::Wait(OTHER)]);
-    assert_eq!(
-        refresh.poll_timeout(),
-        at(11),
-        "the deadline of a fetch, plus one lease"
-    );
+    assert_eq!(refresh.poll_timeout(), at(11), "the deadline of a fetch, plus one lock");
     assert_eq!(give(&mut refresh, at(1), Input::Gone), [Action::Look]);
     let then = look(&mut refresh, at(1), Some(NEWER), TicketState::Ticket(OTHER, None));
     assert_eq!(then, [Action::Take(Source::L2), taken(NEWER, false)]);
 }
 
 #[test]
-fn only_a_lease_newer_than_the_first_look_proves() {
-    // This lease was there at the first look, so its fetch may have begun earlier.
+fn only_a_lock_newer_than_the_first_look_proves() {
+    // This lock was there at the first look, so its fetch may have begun earlier.
     let mut early = refresh(Why::UnknownKid);
     look(&mut early, at(0), Some(SET), TicketState::By(OTHER));
     give(&mut early, at(1), Input::Gone);
@@ -235,8 +231,8 @@ fn only_a_lease_newer_than_the_first_look_proves() {
     assert_eq!(then, [], "it waits for the minimum interval");
     assert_eq!(early.poll_timeout(), at(2).plus(ms(20)));
     assert_eq!(tick(&mut early, at(2).plus(ms(20))), [Action::Look]);
-    assert_eq!(give(&mut early, at(3), NOTHING), [Action::Lease(None)]);
-    let then = give(&mut early, at(3), Input::Leased(LeaseEnd::Held(THIRD)));
+    assert_eq!(give(&mut early, at(3), NOTHING), [Action::AcquireLock(None)]);
+    let then = give(&mut early, at(3), Input::LockAttempted(LockOutcome::Held(THIRD)));
     assert_eq!(then, [Action::Wait(THIRD)]);
     give(&mut early, at(4), Input::Gone);
     let then = look(&mut early, at(4), Some(NEWER), TicketState::Ticket(THIRD, None));
@@ -244,7 +240,7 @@ fn only_a_lease_newer_than_the_first_look_proves() {
     assert_eq!(
         then,
         [Action::Take(Source::L2), taken(fresh, true)],
-        "this lease came later"
+        "this lock came later"
     );
 
     // A ticket that was there at the first look proves nothing either.
@@ -271,13 +267,13 @@ fn a_failed_fetch_holds_back_all_nodes() {
 fn only_unknown_kids_use_the_clusters_budget() {
     let mut refresh = refresh(Why::UnknownKid);
     give(&mut refresh, at(0), NOTHING);
-    let then = give(&mut refresh, at(0), Input::Leased(LeaseEnd::Taken));
+    let then = give(&mut refresh, at(0), Input::LockAttempted(LockOutcome::Taken));
     assert_eq!(then, [Action::Draw]);
     let then = give(&mut refresh, at(0), Input::Drawn(Some(secs(10))));
     assert_eq!(
         then,
         [refused(secs(10), true), Action::Release],
-        "scheduled refreshes can take the lease"
+        "scheduled refreshes can take the lock"
     );
 
     // A refresh that waits for one holder after the other uses the budget too.
@@ -294,8 +290,8 @@ fn only_unknown_kids_use_the_clusters_budget() {
 }
 
 #[test]
-fn a_lease_is_renewed_until_the_refresh_ends() {
-    let mut refresh = leased(Why::Due);
+fn a_lock_is_renewed_until_the_refresh_ends() {
+    let mut refresh = locked(Why::Due);
     let mut renewed = 0;
     let mut now = at(0);
     while now < at(2) {
@@ -309,7 +305,7 @@ fn a_lease_is_renewed_until_the_refresh_ends() {
     give(&mut refresh, at(2), brought(false, false));
     give(&mut refresh, at(2), Input::Holds(true));
     let then = tick(&mut refresh, at(3));
-    assert_eq!(then, [Action::Renew], "the lease is renewed while the set is stored");
+    assert_eq!(then, [Action::Renew], "the lock is renewed while the set is stored");
     give(&mut refresh, at(3), Input::Published(true));
     assert_eq!(refresh.poll_timeout(), Moment::NEVER);
 }
@@ -322,7 +318,7 @@ fn missing_keys_cause_a_second_fetch_past_all_caches() {
     let then = give(&mut refresh, at(1), brought(true, true));
     assert_eq!(then[0], Action::Take(Source::Issuer), "both fetches agree");
 
-    let mut refresh = leased(Why::Due);
+    let mut refresh = locked(Why::Due);
     assert_eq!(give(&mut refresh, at(1), brought(true, true)), [fetch(true)]);
     let then = give(&mut refresh, at(1), fetch_error(false, ms(0)));
     assert_eq!(then, GIVES_UP);
@@ -330,7 +326,7 @@ fn missing_keys_cause_a_second_fetch_past_all_caches() {
 
 #[test]
 fn only_transient_failures_are_retried_before_the_deadline() {
-    let mut refresh = leased(Why::Due);
+    let mut refresh = locked(Why::Due);
     assert_eq!(give(&mut refresh, at(0), fetch_error(true, ms(100))), []);
     assert_eq!(refresh.poll_timeout(), at(0).plus(ms(100)));
     assert_eq!(tick(&mut refresh, at(0).plus(ms(100))), [fetch(true)]);
@@ -340,18 +336,18 @@ fn only_transient_failures_are_retried_before_the_deadline() {
     let then = give(&mut refresh, at(0).plus(ms(250)), fetch_error(true, ms(100)));
     assert_eq!(then, GIVES_UP);
 
-    let mut refresh = leased(Why::Due);
+    let mut refresh = locked(Why::Due);
     let then = give(&mut refresh, at(0), fetch_error(false, ms(100)));
     assert_eq!(then, GIVES_UP, "a deliberate refusal is not repeated");
 
-    let mut refresh = leased(Why::Due);
+    let mut refresh = locked(Why::Due);
     let then = give(&mut refresh, at(9), fetch_error(true, secs(1)));
     assert_eq!(then, GIVES_UP, "the deadline is too close");
 }
 
 #[test]
 fn an_attempt_ends_at_the_deadline() {
-    let mut refresh = leased(Why::Due);
+    let mut refresh = locked(Why::Due);
     let mut now = at(0);
     while now < at(10) {
         now = refresh.poll_timeout();
@@ -367,11 +363,11 @@ fn an_attempt_ends_at_the_deadline() {
     assert!(refresh.is_over());
 }
 
-/// A node checks its lease before it uses the JWKS that it fetched.
+/// A node checks its lock before it uses the JWKS that it fetched.
 #[test]
-fn a_node_that_lost_its_lease_replaces_nothing_newer() {
+fn a_node_that_lost_its_lock_replaces_nothing_newer() {
     let late = |why| {
-        let mut refresh = leased(why);
+        let mut refresh = locked(why);
         assert_eq!(give(&mut refresh, at(5), brought(true, false)), [Action::Hold]);
         assert_eq!(give(&mut refresh, at(5), Input::Holds(false)), [Action::Look]);
         refresh
@@ -406,7 +402,7 @@ fn a_refresh_does_not_wait_for_ever_for_one_holder() {
     look(&mut refresh, at(0), None, TicketState::By(OTHER));
     assert_eq!(tick(&mut refresh, at(11)), [Action::Look]);
     let then = look(&mut refresh, at(11), None, TicketState::By(OTHER));
-    assert_eq!(then, [fetch(false)], "without a lease");
+    assert_eq!(then, [fetch(false)], "without a lock");
     let then = give(&mut refresh, at(12), brought(true, false));
     let publish = Action::Publish { changed: true };
     assert_eq!(
@@ -415,7 +411,7 @@ fn a_refresh_does_not_wait_for_ever_for_one_holder() {
         "a cache may have answered, so it proves nothing"
     );
     let then = give(&mut refresh, at(12), Input::Published(true));
-    assert_eq!(then, [], "without a lease there is no ticket");
+    assert_eq!(then, [], "without a lock there is no ticket");
 }
 
 #[test]
@@ -433,11 +429,11 @@ fn a_refresh_waits_for_a_limited_number_of_holders() {
     let mut refresh = self::refresh(Why::Cold);
     for _ in 0..3 {
         give(&mut refresh, at(1), NOTHING);
-        let then = give(&mut refresh, at(1), Input::Leased(LeaseEnd::Present));
+        let then = give(&mut refresh, at(1), Input::LockAttempted(LockOutcome::Present));
         assert_eq!(then, [Action::Look]);
     }
     give(&mut refresh, at(1), NOTHING);
-    let then = give(&mut refresh, at(1), Input::Leased(LeaseEnd::Present));
+    let then = give(&mut refresh, at(1), Input::LockAttempted(LockOutcome::Present));
     assert_eq!(then, [fetch(false)]);
 }
 
@@ -483,7 +479,7 @@ fn if_l2_fails_during_a_refresh_the_owners_are_asked() {
     assert_eq!(then, [Action::Ask(0)]);
     let mut refresh = begun(Why::Due, 1, true);
     give(&mut refresh, at(0), NOTHING);
-    let then = give(&mut refresh, at(0), Input::Leased(LeaseEnd::Unknown));
+    let then = give(&mut refresh, at(0), Input::LockAttempted(LockOutcome::Unknown));
     assert_eq!(then, [Action::Ask(0)]);
 }
 
@@ -491,7 +487,7 @@ fn if_l2_fails_during_a_refresh_the_owners_are_asked() {
 fn answers_that_do_not_fit_the_state_change_nothing() {
     let inputs = [
         NOTHING,
-        Input::Leased(LeaseEnd::Taken),
+        Input::LockAttempted(LockOutcome::Taken),
         Input::Drawn(None),
         Input::Gone,
         Input::Answered(Ok(NEWER)),
@@ -503,7 +499,7 @@ fn answers_that_do_not_fit_the_state_change_nothing() {
     look(&mut over, at(0), Some(SET), TicketState::Nothing(None));
     for input in inputs {
         assert_eq!(give(&mut over, at(1), input.clone()), []);
-        let mut fetching = leased(Why::Due);
+        let mut fetching = locked(Why::Due);
         if !matches!(input, Input::Fetched(_)) {
             assert_eq!(give(&mut fetching, at(1), input), []);
         }

@@ -75,7 +75,7 @@ impl Commands {
             51..57 => Op::Look(name),
             57..74 => {
                 let over = self.choose(&[None, None, model.value(&name, now).cloned(), Some(vec![1])]);
-                Op::Lease { name, nonce, over, ttl }
+                Op::Lock { name, nonce, over, ttl }
             }
             74..79 => Op::Renew { name, nonce, ttl },
             79..89 => self.store(model, name, nonce, ttl),
@@ -95,7 +95,7 @@ impl Commands {
 
     /// Commands for a channel without a log. Random ones seldom find it so, because the first commit creates the log.
     pub(super) fn without_a_log(&mut self) -> [Op; 4] {
-        let lease = Op::Lease {
+        let lock = Op::Lock {
             name: entry(0),
             nonce: Nonce([0; 16]),
             over: None,
@@ -103,7 +103,7 @@ impl Commands {
         };
         let expected = self.choose(&[None, Some(Epoch([9; 16]))]);
         let read = Op::Read(channel(), self.position);
-        [lease, read, Op::Load(channel()), self.start_epoch(expected)]
+        [lock, read, Op::Load(channel()), self.start_epoch(expected)]
     }
 
     fn choose<T: Clone>(&mut self, choices: &[T]) -> T {

@@ -76,7 +76,7 @@ impl Comparison {
         assert_eq!(head, self.model.head(), "{}", context());
         self.seen.insert(actual.kind());
 
-        if let Op::Lease { ttl, .. } | Op::Renew { ttl, .. } | Op::Store { ttl, .. } = op
+        if let Op::Lock { ttl, .. } | Op::Renew { ttl, .. } | Op::Store { ttl, .. } = op
             && *ttl == SHORT_TTL
         {
             // Redis expires keys by its own clock, to the millisecond. Waiting longer than this changes nothing.
@@ -94,7 +94,7 @@ impl Comparison {
             wall: UNIX_EPOCH.elapsed().unwrap().as_secs(),
             is_migrating: self.is_moving,
             appends_log_only: true,
-            skips_lease_check: false,
+            skips_lock_check: false,
         };
         let Ok((answer, effects)) = self.model.run(op, script) else {
             return Reply::Rejected;

@@ -23,8 +23,8 @@ pub(super) enum Reply {
     Slice(LogSlice),
     Table(MarkTable),
     Value(StoreRead),
-    Lease(LeaseOutcome),
-    /// Whether a lease was renewed, or replaced by a value.
+    Lock(LeaseOutcome),
+    /// Whether a lock was renewed, or replaced by a value.
     Written(bool),
     EpochStarted(bool),
     Members(Vec<MemberEntry>),
@@ -41,8 +41,8 @@ impl Reply {
         "rejected",
         "committed",
         "no log",
-        "lease taken",
-        "lease held",
+        "lock taken",
+        "lock held",
         "value present",
         "written",
         "not written",
@@ -56,10 +56,10 @@ impl Reply {
             Self::LogOnly => "log-only",
             Self::Rejected => "rejected",
             Self::Committed(_) => "committed",
-            Self::Lease(LeaseOutcome::Unborn) => "no log",
-            Self::Lease(LeaseOutcome::Taken(..)) => "lease taken",
-            Self::Lease(LeaseOutcome::Held(_)) => "lease held",
-            Self::Lease(LeaseOutcome::Present) => "value present",
+            Self::Lock(LeaseOutcome::Unborn) => "no log",
+            Self::Lock(LeaseOutcome::Taken(..)) => "lock taken",
+            Self::Lock(LeaseOutcome::Held(_)) => "lock held",
+            Self::Lock(LeaseOutcome::Present) => "value present",
             Self::Written(true) => "written",
             Self::Written(false) => "not written",
             Self::EpochStarted(true) => "epoch started",
@@ -136,7 +136,7 @@ async fn send(adapter: &RedisAdapter, op: Op) -> Result<Reply, PortError> {
             Reply::Done
         }
         Op::Look(name) => Reply::Value(Store::read(adapter, name).await?),
-        Op::Lease { name, nonce, over, ttl } => Reply::Lease(adapter.lease(name, nonce, over, nanos(ttl)).await?),
+        Op::Lock { name, nonce, over, ttl } => Reply::Lock(adapter.lease(name, nonce, over, nanos(ttl)).await?),
         Op::Renew { name, nonce, ttl } => Reply::Written(adapter.renew(name, nonce, nanos(ttl)).await?),
         Op::Store {
             name,
@@ -182,7 +182,7 @@ pub(super) fn model_reply(op: &Op, answer: Answer, has_effect: bool) -> Reply {
             bare: to_log_entries(&table.log_only),
         }),
         Answer::Looked(head, value) => Reply::Value(StoreRead { head, value }),
-        Answer::Leased(outcome) => Reply::Lease(outcome),
+        Answer::Locked(outcome) => Reply::Lock(outcome),
         Answer::Members(members, _) => {
             let entries = members.iter().map(|(origin, record)| MemberEntry {
                 id: origin.0.into(),

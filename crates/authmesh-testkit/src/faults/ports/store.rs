@@ -1,7 +1,7 @@
-//! Injects faults into the `Store` port (the L2 cache in Redis). [`Store`] documents the methods.
-//! A *lease* is the single-flight lock of an entry, and `gone` waits for its end. A *hold* keeps an entry uncached
-//! during a database write. `nonce` identifies the owner of either, and `over` is an invalid value to overwrite.
-//! An entry's `name` is the keyed hash of its cache key. Faults are matched against a `Call`, which describes a call.
+//! Injects faults into the `Store` port (the L2 cache in Redis). [`Store`] documents the methods. `gone` waits for the
+//! end of an entry's single-flight lock. A *hold* keeps an entry uncached during a database write. `nonce` identifies
+//! the owner of either, and `over` is an invalid value to overwrite. An entry's `name` is the keyed hash of its cache
+//! key. Faults are matched against a `Call`, which describes a call.
 
 use std::time::Duration;
 

@@ -134,7 +134,7 @@ async fn a_namespace_without_l2_stays_on_its_node() {
     assert_eq!(private(&b).get("key").await, None);
 }
 
-/// The second node waits for the lease of the first one, so its loader, which would return another value, does not run.
+/// The second node waits for the lock of the first one, so its loader, which would return another value, does not run.
 #[tokio::test]
 async fn of_two_nodes_that_miss_at_once_one_loads() {
     let cluster = Cluster::new();
@@ -149,7 +149,7 @@ async fn of_two_nodes_that_miss_at_once_one_loads() {
     for _ in 0..1000 {
         tokio::task::yield_now().await;
     }
-    assert!(!second.is_finished(), "it waits for the lease of the first");
+    assert!(!second.is_finished(), "it waits for the lock of the first");
     release.notify_one();
     assert_eq!(soon("the first", first).await.unwrap(), "one");
     assert_eq!(soon("the second", second).await.unwrap(), "one");

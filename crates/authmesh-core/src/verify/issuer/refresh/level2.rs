@@ -1,7 +1,7 @@
 //! Stores in L2 each issuer's JWKS with its *generation* (a cluster-wide version number), and its rate limit for
-//! fetches. A third entry holds the *lease* (single-flight lock) during a fetch, and then the *ticket* (its outcome).
-//! In names, a *set* is a JWKS, and `asked` is the time at which it was fetched from the issuer. `seal` encrypts,
-//! `open` decrypts, and `has_log` says that the cluster has Redis.
+//! fetches. A third entry holds the single-flight lock during a fetch, and then the *ticket* (its outcome). In names, a
+//! *set* is a JWKS, and `asked` is the time at which it was fetched from the issuer. `seal` encrypts, `open` decrypts,
+//! and `has_log` says that the cluster has Redis.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use authmesh_proto::crypto::{Namer, OpenError, ScopeKind};
 use authmesh_proto::fill::{LeaseOutcome, Place};
 use authmesh_proto::ident::{EntryName, Nonce, ScopeId};
-use authmesh_proto::keys::{self, LeaseEnd, SharedSet, Ticket, TicketState};
+use authmesh_proto::keys::{self, LockOutcome, SharedSet, Ticket, TicketState};
 use authmesh_proto::log::Head;
 use authmesh_proto::record::{Content, RecordError, Stored};
 
@@ -181,15 +181,15 @@ impl Issuer {
         };
         let place = (stored.epoch, stored.generation);
         if place != head.place() {
-            // The entry predates a reset of the log or of L2, so taking the lease will overwrite it.
+            // The entry predates a reset of the log or of L2, so taking the lock will overwrite it.
             return TicketState::Nothing(None);
         }
         match stored.content {
-            Content::Lease(nonce) => TicketState::By(nonce),
+            Content::Lock(nonce) => TicketState::By(nonce),
             Content::Record { expires, sealed } => {
                 match Ticket::open(&node.codec.sealer(), &self.names.ticket, place, expires, &sealed) {
                     // `left` is the remaining backoff, if the fetch failed.
-                    Ok(ticket) => TicketState::Ticket(ticket.lease, ticket.left(expires, node.now().wall)),
+                    Ok(ticket) => TicketState::Ticket(ticket.lock, ticket.left(expires, node.now().wall)),
                     Err(error) => {
                         self.report_undecryptable(node, &error);
                         TicketState::Nothing(Some(bytes))
@@ -208,20 +208,20 @@ impl Issuer {
         }
     }
 
-    /// Tries to take the lease. `replaces` holds the bytes of an unusable entry that may be overwritten.
-    pub(super) async fn take_fetch_lease(
+    /// Tries to take the lock. `replaces` holds the bytes of an unusable entry that may be overwritten.
+    pub(super) async fn take_fetch_lock(
         &self,
         node: &Node,
         nonce: Nonce,
         replaces: Option<Vec<u8>>,
         ttl: Duration,
-    ) -> (LeaseEnd, Option<Place>) {
+    ) -> (LockOutcome, Option<Place>) {
         match node.take_lease(self.names.ticket, nonce, replaces, ttl).await {
-            Some(LeaseOutcome::Taken(log_id, l2_version)) => (LeaseEnd::Taken, Some((log_id, l2_version))),
-            Some(LeaseOutcome::Held(holder)) => (LeaseEnd::Held(holder), None),
-            Some(LeaseOutcome::Present) => (LeaseEnd::Present, None),
+            Some(LeaseOutcome::Taken(log_id, l2_version)) => (LockOutcome::Taken, Some((log_id, l2_version))),
+            Some(LeaseOutcome::Held(holder)) => (LockOutcome::Held(holder), None),
+            Some(LeaseOutcome::Present) => (LockOutcome::Present, None),
             // L2 cannot store a value: the revocation log does not exist yet, or a writer has blocked the key.
-            Some(LeaseOutcome::Unborn | LeaseOutcome::OnHold) | None => (LeaseEnd::Unknown, None),
+            Some(LeaseOutcome::Unborn | LeaseOutcome::OnHold) | None => (LockOutcome::Unknown, None),
         }
     }
 
@@ -240,10 +240,10 @@ impl Issuer {
         (attempts > 1).then_some(policy.unknown_kid_period)
     }
 
-    /// Replaces our lease with a ticket.
+    /// Replaces our lock with a ticket.
     pub(super) async fn write_ticket(&self, node: &Node, nonce: Nonce, place: Place, failed: bool, ttl: Duration) {
         let ticket = Ticket {
-            lease: nonce,
+            lock: nonce,
             failed: failed.then(|| u32::try_from(ttl.as_millis()).unwrap_or(u32::MAX)),
         };
         let expires = node.now().wall.saturating_add(ttl.as_secs() + 1);

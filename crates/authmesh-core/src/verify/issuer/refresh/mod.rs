@@ -3,11 +3,10 @@
 //! A refresh always reports its end to the issuer's state machine and wakes the waiting callers, even after a panic or
 //! at shutdown. If L2 fails, the refresh continues without L2.
 //!
-//! With L2, the node that holds a *lease* (a single-flight lock, unrelated to the node's own lease) fetches the JWKS.
-//! It then replaces the lease with a *ticket*, which records the outcome. Without L2, rendezvous hashing (Thaler and
-//! Ravishankar, 1998) ranks the nodes (*members*) for each issuer, and the first ones (its *owners*) fetch for the
-//! others. A node only asks members that rank before it, so no two nodes wait for each other. If nodes disagree about
-//! who is alive, there are more fetches.
+//! With L2, the node that holds the single-flight lock fetches the JWKS. It then replaces the lock with a *ticket*,
+//! which records the outcome. Without L2, rendezvous hashing (Thaler and Ravishankar, 1998) ranks the nodes (*members*)
+//! for each issuer, and the first ones (its *owners*) fetch for the others. A node only asks members that rank before
+//! it, so no two nodes wait for each other. If nodes disagree about who is alive, there are more fetches.
 //!
 //! A node without a JWKS, with or without L2, asks random members for their cached JWKS.
 //!
@@ -24,7 +23,7 @@ use std::time::Duration;
 use authmesh_proto::fill::Place;
 use authmesh_proto::ident::Nonce;
 use authmesh_proto::keys::{
-    self, Action, End, FetchEnd, Input, KeyRefresh, LeaseEnd, RefreshConfig, RefreshRequest, SharedSet, Source,
+    self, Action, End, FetchEnd, Input, KeyRefresh, LockOutcome, RefreshConfig, RefreshRequest, SharedSet, Source,
 };
 use authmesh_proto::time::Moment;
 use tokio::time::Instant;
@@ -59,10 +58,10 @@ pub(super) struct Refresh {
     has_ended: bool,
     /// What the last read found in L2, for the compare-and-swap that replaces it.
     stored_set: StoredSet,
-    /// A version stamp (`Place`) of the lease's channel in L2, from when this refresh took the lease. The stamp changes
+    /// A version stamp (`Place`) of the lock's channel in L2, from when this refresh took the lock. The stamp changes
     /// when Redis loses writes or all of the channel's entries are invalidated. The ticket carries this stamp, so such
     /// a change also invalidates the ticket.
-    lease_place: Option<Place>,
+    lock_place: Option<Place>,
     /// The JWKS that each source has supplied. The machine picks the one to install.
     from_l2: Option<ParsedJwks>,
     from_member: Option<ParsedJwks>,
@@ -74,16 +73,16 @@ pub(super) struct Refresh {
 
 enum ActionResult {
     L2Read(Box<L2State>),
-    /// The result of trying to take the lease.
-    Lease(LeaseEnd, Option<Place>),
+    /// The result of trying to take the lock.
+    Lock(LockOutcome, Option<Place>),
     /// How long to wait if the cluster's rate limit for fetches is reached.
     BudgetDelay(Option<Duration>),
-    /// Another node's lease has ended.
-    LeaseGone,
+    /// Another node's lock has ended.
+    LockGone,
     /// Another node's JWKS. The error holds the retry delay, if that node gave one.
     PeerJwks(Box<Result<(SharedSet, ParsedJwks), Option<Duration>>>),
     Fetch(Box<Result<JwksResponse, UpstreamError>>),
-    LeaseRenewed(bool),
+    LockRenewed(bool),
     /// Whether the JWKS was stored in L2.
     Published(bool),
     NoInput,
@@ -104,7 +103,7 @@ impl Refresh {
             began: Instant::now(),
             has_ended: false,
             stored_set: StoredSet::default(),
-            lease_place: None,
+            lock_place: None,
             from_l2: None,
             from_member: None,
             from_issuer: None,
@@ -183,7 +182,7 @@ impl Refresh {
     /// Executes an action immediately, or returns a future for it.
     fn start_action(&mut self, action: Action) -> Option<BoxFuture<'static, ActionResult>> {
         let (issuer, node) = (Arc::clone(&self.issuer), Arc::clone(&self.node));
-        let (nonce, lease_ttl) = (self.machine.nonce(), self.config.lease);
+        let (nonce, lock_ttl) = (self.machine.nonce(), self.config.lock_ttl);
         Some(match action {
             // Reads the JWKS and the ticket from L2.
             Action::Look => {
@@ -194,16 +193,16 @@ impl Refresh {
                     ActionResult::L2Read(Box::new(issuer.read_l2(&node, &has_key).await))
                 })
             }
-            Action::Lease(invalid_entry) => Box::pin(async move {
-                let (outcome, place) = issuer.take_fetch_lease(&node, nonce, invalid_entry, lease_ttl).await;
-                ActionResult::Lease(outcome, place)
+            Action::AcquireLock(invalid_entry) => Box::pin(async move {
+                let (outcome, place) = issuer.take_fetch_lock(&node, nonce, invalid_entry, lock_ttl).await;
+                ActionResult::Lock(outcome, place)
             }),
             // Charges the fetch to the cluster's rate limit (*budget*) for unknown `kid`s.
             Action::Draw => Box::pin(async move { ActionResult::BudgetDelay(issuer.charge_budget(&node).await) }),
             Action::Wait(holder) => Box::pin(async move {
-                // The lease and the ticket share one L2 key. If waiting fails, the next read shows the lease's state.
+                // The lock and the ticket share one L2 key. If waiting fails, the next read shows the lock's state.
                 let _ = node.ports.store.gone(issuer.names.ticket, holder).await;
-                ActionResult::LeaseGone
+                ActionResult::LockGone
             }),
             Action::Ask(owner) => {
                 let peer = self.owners.get(owner).cloned();
@@ -230,15 +229,15 @@ impl Refresh {
             }
             Action::Renew => {
                 let renew = async move {
-                    node.renew_lease(issuer.names.ticket, nonce, lease_ttl).await;
+                    node.renew_lease(issuer.names.ticket, nonce, lock_ttl).await;
                 };
                 self.node.tasks.spawn(renew.in_current_span());
                 return None;
             }
-            // Checks that this node still has the lease. Unlike `Renew`, it waits for the result.
+            // Checks that this node still has the lock. Unlike `Renew`, it waits for the result.
             Action::Hold => Box::pin(async move {
-                let is_renewed = node.renew_lease(issuer.names.ticket, nonce, lease_ttl).await;
-                ActionResult::LeaseRenewed(is_renewed)
+                let is_renewed = node.renew_lease(issuer.names.ticket, nonce, lock_ttl).await;
+                ActionResult::LockRenewed(is_renewed)
             }),
             Action::Take(source) => {
                 self.install_from(source);
@@ -256,9 +255,9 @@ impl Refresh {
                     ActionResult::Published(issuer.publish(&node, changed, stored_set).await)
                 })
             }
-            // Replaces the lease with a ticket, which keeps other nodes from fetching again until it expires.
+            // Replaces the lock with a ticket, which keeps other nodes from fetching again until it expires.
             Action::Settle { failed } => {
-                let place = self.lease_place?;
+                let place = self.lock_place?;
                 let ttl = match failed {
                     true => self.retry_at.since(node.monotonic_now()),
                     false => self.config.min_interval,
@@ -285,18 +284,18 @@ impl Refresh {
                 let set = set.map(|set| self.with_replaced_key(set));
                 Input::Looked { set, ticket: l2.ticket }
             }
-            ActionResult::Lease(end, place) => {
-                self.lease_place = place.or(self.lease_place);
-                Input::Leased(end)
+            ActionResult::Lock(end, place) => {
+                self.lock_place = place.or(self.lock_place);
+                Input::LockAttempted(end)
             }
             ActionResult::BudgetDelay(delay) => Input::Drawn(delay),
-            ActionResult::LeaseGone => Input::Gone,
+            ActionResult::LockGone => Input::Gone,
             ActionResult::PeerJwks(answer) => Input::Answered((*answer).map(|(set, parsed)| {
                 self.from_member = Some(parsed);
                 self.with_replaced_key(set)
             })),
             ActionResult::Fetch(fetch_result) => Input::Fetched(self.on_fetched(*fetch_result)),
-            ActionResult::LeaseRenewed(has_lease) => Input::Holds(has_lease),
+            ActionResult::LockRenewed(has_lock) => Input::Holds(has_lock),
             ActionResult::Published(stored) => Input::Published(stored),
             ActionResult::NoInput => return None,
         })

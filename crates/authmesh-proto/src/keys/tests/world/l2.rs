@@ -1,10 +1,10 @@
-//! L2: an entry for the JWKS, which can be replaced only if it has not changed; an entry for the ticket or lease; and
+//! L2: an entry for the JWKS, which can be replaced only if it has not changed; an entry for the ticket or lock; and
 //! two counters.
 
 use super::node::{Completion, Job};
 use super::{World, WorldEvent};
 use crate::ident::Nonce;
-use crate::keys::{KeySet, LeaseEnd, Ticket, TicketState};
+use crate::keys::{KeySet, LockOutcome, Ticket, TicketState};
 use crate::time::Moment;
 use core::time::Duration;
 
@@ -15,7 +15,7 @@ const TIMEOUT: Duration = ms(250);
 
 #[derive(Debug, Clone, Copy)]
 enum TicketEntry {
-    Lease(Nonce, Moment),
+    Lock(Nonce, Moment),
     Ticket(Ticket, Moment),
 }
 
@@ -23,7 +23,7 @@ enum TicketEntry {
 #[derive(Debug, Clone)]
 pub(super) enum Op {
     Look,
-    Lease(Nonce, Duration),
+    Lock(Nonce, Duration),
     Draw,
     Gone(Nonce),
     Renew(Nonce, Duration),
@@ -76,13 +76,13 @@ impl L2 {
 
     fn slot(&self, now: Moment) -> Option<TicketEntry> {
         self.slot.filter(|slot| match slot {
-            TicketEntry::Lease(_, until) | TicketEntry::Ticket(_, until) => now < *until,
+            TicketEntry::Lock(_, until) | TicketEntry::Ticket(_, until) => now < *until,
         })
     }
 
     pub(in crate::keys) fn holder(&self, now: Moment) -> Option<Nonce> {
         match self.slot(now) {
-            Some(TicketEntry::Lease(nonce, _)) => Some(nonce),
+            Some(TicketEntry::Lock(nonce, _)) => Some(nonce),
             _ => None,
         }
     }
@@ -90,17 +90,17 @@ impl L2 {
     fn held(&self, now: Moment) -> TicketState {
         match self.slot(now) {
             None => TicketState::Nothing(None),
-            Some(TicketEntry::Lease(nonce, _)) => TicketState::By(nonce),
+            Some(TicketEntry::Lock(nonce, _)) => TicketState::By(nonce),
             Some(TicketEntry::Ticket(ticket, until)) => {
                 // As in the sealed record: full seconds of the writer's wall clock, rounded up.
                 let wall = |at: Moment| at.since(Moment::ORIGIN).as_secs();
-                TicketState::Ticket(ticket.lease, ticket.left(wall(until) + 1, wall(now)))
+                TicketState::Ticket(ticket.lock, ticket.left(wall(until) + 1, wall(now)))
             }
         }
     }
 
     fn owned(&mut self, now: Moment, nonce: Nonce) -> bool {
-        matches!(self.slot(now), Some(TicketEntry::Lease(holder, _)) if holder == nonce)
+        matches!(self.slot(now), Some(TicketEntry::Lock(holder, _)) if holder == nonce)
     }
 }
 
@@ -122,13 +122,13 @@ impl World {
         let lost = given_up(&op);
         let done = match op {
             Op::Look => {
-                let held = match self.rules.lease {
+                let held = match self.rules.lock {
                     true => self.l2.held(now),
                     false => TicketState::Nothing(None),
                 };
                 Completion::Looked(self.l2.set.clone(), held)
             }
-            Op::Lease(nonce, ttl) => Completion::Leased(self.lease(now, nonce, ttl)),
+            Op::Lock(nonce, ttl) => Completion::Locked(self.acquire_lock(now, nonce, ttl)),
             Op::Draw => Completion::Drawn(self.draw(now)),
             Op::Gone(nonce) => {
                 if self.l2.holder(now) == Some(nonce) {
@@ -150,7 +150,7 @@ impl World {
                 Completion::Published(fits)
             }
             Op::Settle(ticket, ttl) => {
-                if self.l2.owned(now, ticket.lease) {
+                if self.l2.owned(now, ticket.lock) {
                     self.l2.slot = self.rules.ticket.then_some(TicketEntry::Ticket(ticket, now.plus(ttl)));
                 }
                 return;
@@ -170,13 +170,13 @@ impl World {
         }
     }
 
-    fn lease(&mut self, now: Moment, nonce: Nonce, ttl: Duration) -> LeaseEnd {
+    fn acquire_lock(&mut self, now: Moment, nonce: Nonce, ttl: Duration) -> LockOutcome {
         match self.l2.slot(now) {
-            Some(TicketEntry::Lease(holder, _)) if holder != nonce && self.rules.lease => LeaseEnd::Held(holder),
-            Some(TicketEntry::Ticket(..)) if self.rules.lease => LeaseEnd::Present,
+            Some(TicketEntry::Lock(holder, _)) if holder != nonce && self.rules.lock => LockOutcome::Held(holder),
+            Some(TicketEntry::Ticket(..)) if self.rules.lock => LockOutcome::Present,
             _ => {
-                self.l2.slot = Some(TicketEntry::Lease(nonce, now.plus(ttl)));
-                LeaseEnd::Taken
+                self.l2.slot = Some(TicketEntry::Lock(nonce, now.plus(ttl)));
+                LockOutcome::Taken
             }
         }
     }
@@ -184,9 +184,9 @@ impl World {
     fn renew(&mut self, now: Moment, nonce: Nonce, ttl: Duration) -> bool {
         let ours = self.l2.owned(now, nonce);
         if ours {
-            self.l2.slot = Some(TicketEntry::Lease(nonce, now.plus(ttl)));
+            self.l2.slot = Some(TicketEntry::Lock(nonce, now.plus(ttl)));
         }
-        ours || !self.rules.lease
+        ours || !self.rules.lock
     }
 
     /// Allows a burst within a window that begins with the first call, and then one attempt per period.
@@ -212,7 +212,7 @@ fn count((until, counted): &mut (Moment, u32), now: Moment, lives: Duration) -> 
 fn given_up(op: &Op) -> Option<Completion> {
     match op {
         Op::Look => Some(Completion::Looked(None, TicketState::Unknown)),
-        Op::Lease(..) => Some(Completion::Leased(LeaseEnd::Unknown)),
+        Op::Lock(..) => Some(Completion::Locked(LockOutcome::Unknown)),
         Op::Draw => Some(Completion::Drawn(None)),
         Op::Gone(_) => Some(Completion::Gone),
         Op::Hold(..) => Some(Completion::Holds(false)),

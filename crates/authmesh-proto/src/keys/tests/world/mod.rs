@@ -49,7 +49,7 @@ impl Rng {
 /// Which rules are in force. A control leaves one out, and must fail.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::keys) struct KeyRules {
-    pub lease: bool,
+    pub lock: bool,
     pub proof: bool,
     pub second_look: bool,
     pub ticket: bool,
@@ -58,7 +58,7 @@ pub(in crate::keys) struct KeyRules {
 
 impl KeyRules {
     pub(in crate::keys) const ALL: Self = Self {
-        lease: true,
+        lock: true,
         proof: true,
         second_look: true,
         ticket: true,
@@ -362,10 +362,10 @@ impl World {
         self.l2.set.as_ref().map(|(set, _)| set.clone())
     }
 
-    /// The node that holds the lease.
+    /// The node that holds the lock.
     pub(in crate::keys) fn holder(&self) -> Option<usize> {
         let nonce = self.l2.holder(self.now)?;
-        self.nodes.iter().position(|node| node.has_lease(nonce))
+        self.nodes.iter().position(|node| node.has_lock(nonce))
     }
 
     /// The first running node in the order of the owners.

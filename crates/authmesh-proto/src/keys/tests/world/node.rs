@@ -10,7 +10,7 @@ use super::l2::Op;
 use super::{WALL, World, WorldEvent};
 use crate::ident::{Nonce, Origin, ScopeId};
 use crate::keys::{
-    Action, FetchEnd, Input, KeyAnswer, KeyMachine, KeyPolicy, KeyQuestion, KeyRefresh, KeySet, LeaseEnd,
+    Action, FetchEnd, Input, KeyAnswer, KeyMachine, KeyPolicy, KeyQuestion, KeyRefresh, KeySet, LockOutcome,
     RefreshConfig, RefreshRequest, SharedSet, Source, Ticket, TicketState, Why,
 };
 use crate::time::{Moment, Unix};
@@ -36,7 +36,7 @@ pub(in crate::keys) struct Job {
 #[derive(Debug, Clone)]
 pub(super) enum Completion {
     Looked(Option<(KeySet, u64)>, TicketState),
-    Leased(LeaseEnd),
+    Locked(LockOutcome),
     Drawn(Option<Duration>),
     Gone,
     Holds(bool),
@@ -128,7 +128,7 @@ impl KeyNode {
         self.is_trusted(now) && self.own.as_ref().is_some_and(|set| holds(set, kid))
     }
 
-    pub(super) fn has_lease(&self, nonce: Nonce) -> bool {
+    pub(super) fn has_lock(&self, nonce: Nonce) -> bool {
         self.up && self.flights.values().any(|flight| flight.refresh.nonce() == nonce)
     }
 
@@ -196,7 +196,7 @@ impl World {
     fn act(&mut self, number: usize, flight: &mut Flight, action: Action) {
         let node = &mut self.nodes[number];
         let now = node.moment(self.now);
-        let lease = RefreshConfig::of(node.machine.policy()).lease;
+        let lock = RefreshConfig::of(node.machine.policy()).lock_ttl;
         let nonce = flight.refresh.nonce();
         let mut job = Job {
             node: number,
@@ -211,11 +211,11 @@ impl World {
         }
         match action {
             Action::Look => self.send(job, Op::Look),
-            Action::Lease(_) => self.send(job, Op::Lease(nonce, lease)),
+            Action::AcquireLock(_) => self.send(job, Op::Lock(nonce, lock)),
             Action::Draw => self.send(job, Op::Draw),
             Action::Wait(holder) => self.send(job, Op::Gone(holder)),
-            Action::Renew => self.send(job, Op::Renew(nonce, lease)),
-            Action::Hold => self.send(job, Op::Hold(nonce, lease)),
+            Action::Renew => self.send(job, Op::Renew(nonce, lock)),
+            Action::Hold => self.send(job, Op::Hold(nonce, lock)),
             Action::Release => self.send(job, Op::Release(nonce)),
             Action::Ask(owner) => self.ask_member(job, flight.owners[owner], flight.request.why),
             Action::Search => self.search(job),
@@ -241,7 +241,7 @@ impl World {
                     false => self.policy.min_interval,
                 };
                 let ticket = Ticket {
-                    lease: nonce,
+                    lock: nonce,
                     failed: failed.then_some(ttl.as_millis() as u32),
                 };
                 self.send(job, Op::Settle(ticket, ttl));
@@ -324,7 +324,7 @@ impl World {
                     flight.from_l2 = set.filter(|_| told.is_some());
                     Input::Looked { set: told, ticket }
                 }
-                Completion::Leased(end) => Input::Leased(end),
+                Completion::Locked(end) => Input::LockAttempted(end),
                 Completion::Drawn(wait) => Input::Drawn(wait),
                 Completion::Gone => Input::Gone,
                 Completion::Holds(ours) => Input::Holds(ours),

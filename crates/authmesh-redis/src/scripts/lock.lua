@@ -1,5 +1,5 @@
 -- KEYS: log, entry. ARGV: channel, nonce, ttl in ms, and optionally an invalid value that may be replaced.
--- Returns {'T', epoch and generation}: taken, {'H', nonce}: another node has the lease, {'P'}: a value is present,
+-- Returns {'T', epoch and generation}: taken, {'H', nonce}: another node has the lock, {'P'}: a value is present,
 -- {'B'}: on hold, or {'U'}: the channel has no log.
 local head = head_of(KEYS[1], ARGV[1])
 if not head then return { 'U' } end

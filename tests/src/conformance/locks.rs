@@ -1,5 +1,5 @@
-//! Tests fill leases. A lease is the lock that a node needs to store a value in an L2 cache entry, and a nonce
-//! identifies its holder. A drop (an invalidation) or a new epoch of the entry's channel ends the lease.
+//! Tests single-flight locks. A node needs the lock to store a value in an L2 cache entry, and a nonce identifies its
+//! holder. A drop (an invalidation) or a new epoch of the entry's channel ends the lock.
 
 use std::time::Instant;
 
@@ -13,22 +13,22 @@ use super::{ClusterFactory, Peer, TestEnv, checks};
 pub(super) async fn suite(factory: &dyn ClusterFactory) {
     checks!(
         TestEnv::new(factory).await,
-        leases_need_a_log,
-        leases_contain_the_epoch_and_generation,
-        leases_are_exclusive_and_idempotent,
-        only_one_of_concurrent_requests_gets_the_lease,
+        locks_need_a_log,
+        locks_contain_the_epoch_and_generation,
+        locks_are_exclusive_and_idempotent,
+        only_one_of_concurrent_requests_gets_the_lock,
         only_the_holder_can_store_and_only_once,
-        valid_values_prevent_leases,
-        leases_can_replace_a_value_found_invalid,
-        leases_replace_outdated_values,
-        leases_replace_invalid_bytes,
+        valid_values_prevent_locks,
+        locks_can_replace_a_value_found_invalid,
+        locks_replace_outdated_values,
+        locks_replace_invalid_bytes,
         no_stale_fill_after_a_drop,
         no_stale_fill_after_a_new_epoch,
-        leases_expire,
-        renewed_leases_last_longer,
-        only_the_holder_can_renew_a_lease,
-        released_leases_are_free,
-        releasing_other_leases_has_no_effect,
+        locks_expire,
+        renewed_locks_last_longer,
+        only_the_holder_can_renew_a_lock,
+        released_locks_are_free,
+        releasing_other_locks_has_no_effect,
     );
 }
 
@@ -43,84 +43,81 @@ async fn release(peer: &Peer, name: EntryName, nonce: Nonce) {
     peer.store.release(name, nonce).await.expect("the store answers");
 }
 
-async fn leases_need_a_log(env: TestEnv) {
+async fn locks_need_a_log(env: TestEnv) {
     let name = entry_name(channel(0), 1);
-    assert_eq!(env.a.request_lease(name, nonce(), LONG_TTL).await, LeaseOutcome::Unborn);
+    assert_eq!(env.a.request_lock(name, nonce(), LONG_TTL).await, LeaseOutcome::Unborn);
     assert_eq!(env.b.value(name).await, None);
     env.a.create_log(channel(0)).await;
-    env.b.take_lease(name).await;
+    env.b.take_lock(name).await;
 }
 
-async fn leases_can_replace_a_value_found_invalid(env: TestEnv) {
+async fn locks_can_replace_a_value_found_invalid(env: TestEnv) {
     let (_, head, name) = env.channel_with_log(30).await;
     env.a.fill(name, "void").await;
     let found = env.b.value(name).await;
-    let lease = async |invalid_value| {
+    let lock = async |invalid_value| {
         let outcome = env.b.store.lease(name, nonce(), invalid_value, LONG_TTL).await;
-        outcome.expect("could not request a lease")
+        outcome.expect("could not request a lock")
     };
-    assert_eq!(
-        lease(Some(record(&head, "something else"))).await,
-        LeaseOutcome::Present
-    );
+    assert_eq!(lock(Some(record(&head, "something else"))).await, LeaseOutcome::Present);
     let taken = LeaseOutcome::Taken(head.incarnation, head.generation);
-    assert_eq!(lease(found.clone()).await, taken);
-    let again = lease(found).await;
+    assert_eq!(lock(found.clone()).await, taken);
+    let again = lock(found).await;
     assert!(
         matches!(again, LeaseOutcome::Held(_)),
-        "the lease must replace the invalid value: {again:?}"
+        "the lock must replace the invalid value: {again:?}"
     );
 }
 
-async fn leases_contain_the_epoch_and_generation(env: TestEnv) {
+async fn locks_contain_the_epoch_and_generation(env: TestEnv) {
     let c = channel(1);
     env.a.create_log(c).await;
     for n in 0..3 {
         let (name, nonce) = (entry_name(c, n), nonce());
         let head = env.a.head(c).await;
-        let outcome = env.a.request_lease(name, nonce, LONG_TTL).await;
+        let outcome = env.a.request_lock(name, nonce, LONG_TTL).await;
         assert_eq!(outcome, LeaseOutcome::Taken(head.incarnation, head.generation));
-        let bytes = env.b.value(name).await.expect("the lease is stored as the value");
-        let lease = Stored {
+        let bytes = env.b.value(name).await.expect("the lock is stored as the value");
+        let lock = Stored {
             epoch: head.incarnation,
             generation: head.generation,
-            content: Content::Lease(nonce),
+            content: Content::Lock(nonce),
         };
-        assert_eq!(Stored::decode(&bytes), Ok(lease));
+        assert_eq!(Stored::decode(&bytes), Ok(lock));
         env.a.start_epoch(c).await;
     }
 }
 
-async fn leases_are_exclusive_and_idempotent(env: TestEnv) {
+async fn locks_are_exclusive_and_idempotent(env: TestEnv) {
     let (c, head, name) = env.channel_with_log(2).await;
-    let holder = env.a.take_lease(name).await;
+    let holder = env.a.take_lock(name).await;
     assert_eq!(
-        env.b.request_lease(name, nonce(), LONG_TTL).await,
+        env.b.request_lock(name, nonce(), LONG_TTL).await,
         LeaseOutcome::Held(holder)
     );
-    // A client that sends a request again must not wait for its own lease.
-    let again = env.b.request_lease(name, holder, LONG_TTL).await;
+    // A client that sends a request again must not wait for its own lock.
+    let again = env.b.request_lock(name, holder, LONG_TTL).await;
     assert_eq!(again, LeaseOutcome::Taken(head.incarnation, head.generation));
     assert!(env.a.store_value(name, holder, record(&head, "v")).await);
-    env.b.take_lease(entry_name(c, 2)).await;
+    env.b.take_lock(entry_name(c, 2)).await;
 }
 
-async fn only_one_of_concurrent_requests_gets_the_lease(env: TestEnv) {
+async fn only_one_of_concurrent_requests_gets_the_lock(env: TestEnv) {
     let (_, _, name) = env.channel_with_log(3).await;
     let mut tasks = tokio::task::JoinSet::new();
     for n in 0..32 {
         let peer = if n % 2 == 0 { env.a.clone() } else { env.b.clone() };
         let nonce = nonce();
-        tasks.spawn(async move { (nonce, peer.request_lease(name, nonce, LONG_TTL).await) });
+        tasks.spawn(async move { (nonce, peer.request_lock(name, nonce, LONG_TTL).await) });
     }
-    let all = env.before_timeout("32 lease requests", tasks.join_all()).await;
+    let all = env.before_timeout("32 lock requests", tasks.join_all()).await;
     let taken = |outcome: &LeaseOutcome| matches!(outcome, LeaseOutcome::Taken(..));
     let winners: Vec<Nonce> = all
         .iter()
         .filter(|(_, outcome)| taken(outcome))
         .map(|(nonce, _)| *nonce)
         .collect();
-    assert_eq!(winners.len(), 1, "one request must get the lease");
+    assert_eq!(winners.len(), 1, "one request must get the lock");
     for (_, outcome) in all.iter().filter(|(_, outcome)| !taken(outcome)) {
         assert_eq!(*outcome, LeaseOutcome::Held(winners[0]));
     }
@@ -128,85 +125,79 @@ async fn only_one_of_concurrent_requests_gets_the_lease(env: TestEnv) {
 
 async fn only_the_holder_can_store_and_only_once(env: TestEnv) {
     let (c, head, name) = env.channel_with_log(4).await;
-    assert!(!env.a.store_value(name, nonce(), record(&head, "without a lease")).await);
+    assert!(!env.a.store_value(name, nonce(), record(&head, "without a lock")).await);
     assert_eq!(env.a.value(name).await, None);
-    let holder = env.a.take_lease(name).await;
+    let holder = env.a.take_lock(name).await;
     assert!(!env.b.store_value(name, nonce(), record(&head, "other holder")).await);
     assert!(
         !env.b
             .store_value(entry_name(c, 2), holder, record(&head, "elsewhere"))
             .await,
-        "a lease is only valid for one entry"
+        "a lock is only valid for one entry"
     );
     let value = record(&head, "the holder's");
     assert!(env.a.store_value(name, holder, value.clone()).await);
     assert!(
         !env.a.store_value(name, holder, record(&head, "again")).await,
-        "the lease can only be used once"
+        "the lock can only be used once"
     );
     assert_eq!(env.b.value(name).await, Some(value));
     assert_eq!(env.b.value(entry_name(c, 2)).await, None);
 }
 
-async fn valid_values_prevent_leases(env: TestEnv) {
+async fn valid_values_prevent_locks(env: TestEnv) {
     let (c, _, name) = env.channel_with_log(5).await;
     let value = env.a.fill(name, "v").await;
-    assert_eq!(
-        env.b.request_lease(name, nonce(), LONG_TTL).await,
-        LeaseOutcome::Present
-    );
+    assert_eq!(env.b.request_lock(name, nonce(), LONG_TTL).await, LeaseOutcome::Present);
     // Commits to other entries do not affect the value.
     env.a.commit(invalidation_commit(entry_name(c, 2))).await;
-    assert_eq!(
-        env.b.request_lease(name, nonce(), LONG_TTL).await,
-        LeaseOutcome::Present
-    );
+    assert_eq!(env.b.request_lock(name, nonce(), LONG_TTL).await, LeaseOutcome::Present);
     assert_eq!(env.b.value(name).await, Some(value));
 }
 
-async fn leases_replace_outdated_values(env: TestEnv) {
+async fn locks_replace_outdated_values(env: TestEnv) {
     // Otherwise, a value of the old epoch would prevent new ones for its key.
     let (c, _, name) = env.channel_with_log(6).await;
     env.a.fill(name, "of the old epoch").await;
     let head = env.a.start_epoch(c).await;
     let new = nonce();
-    let outcome = env.b.request_lease(name, new, LONG_TTL).await;
+    let outcome = env.b.request_lock(name, new, LONG_TTL).await;
     assert_eq!(outcome, LeaseOutcome::Taken(head.incarnation, head.generation));
     let value = record(&head, "of the new epoch");
     assert!(env.b.store_value(name, new, value.clone()).await);
     assert_eq!(env.a.value(name).await, Some(value));
 }
 
-async fn leases_replace_invalid_bytes(env: TestEnv) {
-    // Anyone with access to Redis could write these bytes. Here, the holder of a lease does.
+async fn locks_replace_invalid_bytes(env: TestEnv) {
+    // Anyone with access to Redis could write these bytes. Here, the holder of a lock does.
     let c = channel(7);
     env.a.create_log(c).await;
     for (n, garbage) in [
         &b""[..],
         b"\x00",
         b"\x01\x02",
-        b"not a value at all, and longer than a lease is",
+        b"not a value at all, and longer than a lock is",
     ]
     .iter()
     .enumerate()
     {
         let name = entry_name(c, n as u8);
-        let nonce = env.a.take_lease(name).await;
+        let nonce = env.a.take_lock(name).await;
         assert!(env.a.store_value(name, nonce, garbage.to_vec()).await);
         assert_eq!(
             env.b.value(name).await.as_deref(),
             Some(*garbage),
             "the store does not validate values"
         );
-        env.b.take_lease(name).await;
+        env.b.take_lock(name).await;
     }
 }
 
 async fn no_stale_fill_after_a_drop(env: TestEnv) {
     let (_, head, name) = env.channel_with_log(8).await;
-    let stale = env.a.take_lease(name).await;
+    let stale = env.a.take_lock(name).await;
     env.b.commit(invalidation_commit(name)).await;
-    assert_eq!(env.a.value(name).await, None, "drops also remove leases");
+    assert_eq!(env.a.value(name).await, None, "drops also remove locks");
     assert!(!renew(&env.a, name, stale).await);
     assert!(
         !env.a
@@ -215,12 +206,12 @@ async fn no_stale_fill_after_a_drop(env: TestEnv) {
     );
     assert_eq!(env.b.value(name).await, None);
 
-    let fresh = env.b.take_lease(name).await;
+    let fresh = env.b.take_lock(name).await;
     assert!(
         !env.a
             .store_value(name, stale, record(&head, "from before the drop"))
             .await,
-        "other leases must not be replaced"
+        "other locks must not be replaced"
     );
     let value = record(&head, "from after the drop");
     assert!(env.b.store_value(name, fresh, value.clone()).await);
@@ -228,28 +219,28 @@ async fn no_stale_fill_after_a_drop(env: TestEnv) {
 }
 
 async fn no_stale_fill_after_a_new_epoch(env: TestEnv) {
-    // After a loss of data, a lease from before must not allow a store.
+    // After a loss of data, a lock from before must not allow a store.
     let c = channel(9);
     let old = env.a.create_log(c).await;
     let (first, second) = (entry_name(c, 1), entry_name(c, 2));
-    let (stale, other) = (env.a.take_lease(first).await, env.a.take_lease(second).await);
+    let (stale, other) = (env.a.take_lock(first).await, env.a.take_lock(second).await);
     env.b.start_epoch(c).await;
     assert!(!env.a.store_value(first, stale, record(&old, "of the old epoch")).await);
     assert!(!renew(&env.a, second, other).await);
-    env.b.take_lease(first).await;
-    env.b.take_lease(second).await;
+    env.b.take_lock(first).await;
+    env.b.take_lock(second).await;
 }
 
-async fn leases_expire(env: TestEnv) {
+async fn locks_expire(env: TestEnv) {
     let (_, head, name) = env.channel_with_log(10).await;
     let late = nonce();
     assert!(matches!(
-        env.a.request_lease(name, late, SHORT_TTL).await,
+        env.a.request_lock(name, late, SHORT_TTL).await,
         LeaseOutcome::Taken(..)
     ));
     let next = nonce();
-    env.until("the end of the lease", async || {
-        matches!(env.b.request_lease(name, next, LONG_TTL).await, LeaseOutcome::Taken(..))
+    env.until("the end of the lock", async || {
+        matches!(env.b.request_lock(name, next, LONG_TTL).await, LeaseOutcome::Taken(..))
     })
     .await;
     assert!(!renew(&env.a, name, late).await);
@@ -257,56 +248,56 @@ async fn leases_expire(env: TestEnv) {
     assert!(env.b.store_value(name, next, record(&head, "v")).await);
 }
 
-async fn renewed_leases_last_longer(env: TestEnv) {
+async fn renewed_locks_last_longer(env: TestEnv) {
     let c = channel(11);
     let head = env.a.create_log(c).await;
     for n in 0..10 {
         let (name, nonce) = (entry_name(c, n), nonce());
         let since = Instant::now();
-        env.a.request_lease(name, nonce, SHORT_TTL * 4).await;
+        env.a.request_lock(name, nonce, SHORT_TTL * 4).await;
         let renewed = renew(&env.b, name, nonce).await;
-        // On a busy machine, the lease may expire before the renewal.
+        // On a busy machine, the lock may expire before the renewal.
         if !renewed && since.elapsed() >= SHORT_TTL * 4 {
             continue;
         }
-        assert!(renewed, "holders must be able to renew their lease");
+        assert!(renewed, "holders must be able to renew their lock");
         tokio::time::sleep(SHORT_TTL * 5).await;
         assert!(
             env.a.store_value(name, nonce, record(&head, "v")).await,
-            "the renewed lease must still be valid"
+            "the renewed lock must still be valid"
         );
         return;
     }
-    panic!("ten leases expired before their renewal");
+    panic!("ten locks expired before their renewal");
 }
 
-async fn only_the_holder_can_renew_a_lease(env: TestEnv) {
+async fn only_the_holder_can_renew_a_lock(env: TestEnv) {
     let (_, head, name) = env.channel_with_log(12).await;
-    assert!(!renew(&env.a, name, nonce()).await, "there is no lease");
-    assert_eq!(env.a.value(name).await, None, "renewals must not create leases");
-    let holder = env.a.take_lease(name).await;
-    assert!(!renew(&env.b, name, nonce()).await, "it is the lease of another holder");
+    assert!(!renew(&env.a, name, nonce()).await, "there is no lock");
+    assert_eq!(env.a.value(name).await, None, "renewals must not create locks");
+    let holder = env.a.take_lock(name).await;
+    assert!(!renew(&env.b, name, nonce()).await, "it is the lock of another holder");
     assert!(renew(&env.a, name, holder).await);
     assert!(env.a.store_value(name, holder, record(&head, "v")).await);
-    assert!(!renew(&env.a, name, holder).await, "the lease has become a value");
+    assert!(!renew(&env.a, name, holder).await, "the lock has become a value");
 }
 
-async fn released_leases_are_free(env: TestEnv) {
+async fn released_locks_are_free(env: TestEnv) {
     let (_, head, name) = env.channel_with_log(13).await;
-    let holder = env.a.take_lease(name).await;
+    let holder = env.a.take_lock(name).await;
     release(&env.a, name, holder).await;
     assert_eq!(env.b.value(name).await, None);
     assert!(!env.a.store_value(name, holder, record(&head, "late")).await);
-    env.b.take_lease(name).await;
+    env.b.take_lock(name).await;
 }
 
-async fn releasing_other_leases_has_no_effect(env: TestEnv) {
+async fn releasing_other_locks_has_no_effect(env: TestEnv) {
     let (_, head, name) = env.channel_with_log(14).await;
     release(&env.a, name, nonce()).await;
-    let holder = env.a.take_lease(name).await;
+    let holder = env.a.take_lock(name).await;
     release(&env.b, name, nonce()).await;
     assert_eq!(
-        env.b.request_lease(name, nonce(), LONG_TTL).await,
+        env.b.request_lock(name, nonce(), LONG_TTL).await,
         LeaseOutcome::Held(holder)
     );
     let value = record(&head, "v");
