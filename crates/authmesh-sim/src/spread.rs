@@ -12,7 +12,7 @@ use std::time::Duration;
 use authmesh_proto::gossip::{Action, Gossip, GossipConfig, Input, Peer, Registered, Speaks};
 use authmesh_proto::ident::{EntryName, Origin, StatementName};
 use authmesh_proto::revocations::RevocationTable;
-use authmesh_proto::statement::{Body, KINDS, Statement};
+use authmesh_proto::statement::{KINDS, Statement, StatementBody};
 use authmesh_proto::time::{Moment, Now};
 use authmesh_proto::{announced, wire};
 
@@ -206,8 +206,7 @@ impl Cluster {
                 }
             }
             Action::Apply(_) => self.nodes[node].applied_at = Some(self.now),
-            // `whole`: every member has confirmed the statement.
-            Action::Confirmed { whole: true, .. } => self.confirmed_at = self.confirmed_at.or(Some(self.now)),
+            Action::Confirmed { everywhere: true, .. } => self.confirmed_at = self.confirmed_at.or(Some(self.now)),
             _ => {}
         }
     }
@@ -349,7 +348,7 @@ impl Cluster {
         let node_seconds = (self.nodes.len() as u64 * PHASE_DURATION / SECOND) as f64;
         let (datagrams, bytes) = (self.datagrams as f64 / node_seconds, self.bytes as f64 / node_seconds);
 
-        // The last node creates (`Made`) the invalidation of a cache entry (`Drop`), and waits for the confirmations.
+        // The last node creates (`Made`) the invalidation of a cache entry, and waits for the confirmations.
         let (start, sender, entry) = (self.now, self.nodes.len() - 1, EntryName([9; 32]));
         let statement_name = StatementName {
             origin: peer(sender).origin,
@@ -358,7 +357,7 @@ impl Cluster {
         };
         let statement = Statement {
             name: statement_name,
-            body: Body::Drop(entry),
+            body: StatementBody::KeyInvalidation(entry),
         };
         self.nodes[sender].applied_at = Some(start);
         self.input(sender, Some(Input::Made(statement)));

@@ -35,7 +35,7 @@ use crate::ident::{ChannelId, EntryName, Nonce, Origin, Position, ScopeId, State
 use crate::log::Head;
 use crate::log_reader::{OpenedEntry, OpenedPayload};
 use crate::queue::take_first;
-use crate::statement::{Body, Statement};
+use crate::statement::{Statement, StatementBody};
 use crate::time::Moment;
 
 mod canon; // Hashes the state, for the model checker.
@@ -613,10 +613,10 @@ pub enum Voids {
 impl Voids {
     /// `None`: the statement invalidates nothing in L2.
     #[must_use]
-    pub fn of(body: &Body) -> Option<Self> {
+    pub fn of(body: &StatementBody) -> Option<Self> {
         match body {
-            Body::Drop(name) => Some(Self::Entry(*name)),
-            Body::Revocation(revocation) => {
+            StatementBody::KeyInvalidation(name) => Some(Self::Entry(*name)),
+            StatementBody::Revocation(revocation) => {
                 (revocation.kind == ScopeKind::Tag).then_some(Self::Tag(revocation.key.scope))
             }
         }

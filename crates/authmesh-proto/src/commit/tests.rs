@@ -10,7 +10,7 @@ fn ms(millis: u64) -> Moment {
 
 /// A drop of an entry in channel 0.
 fn statement(counter: u64) -> Statement {
-    let body = Body::Drop(EntryName([0; 32]));
+    let body = StatementBody::KeyInvalidation(EntryName([0; 32]));
     Statement {
         name: StatementName {
             origin: Origin([1; 16]),

@@ -198,7 +198,7 @@ pub enum Action {
         /// The statement.
         name: StatementName,
         /// Whether every member of the view has confirmed it now.
-        whole: bool,
+        everywhere: bool,
     },
     /// Report something to the operator.
     Tell(Event),

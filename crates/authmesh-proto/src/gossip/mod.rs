@@ -44,7 +44,7 @@ mod view;
 use crate::ident::{ChannelId, Origin, StatementName};
 use crate::queue::take_first;
 use crate::revocations::RevocationTable;
-use crate::statement::{Body, Statement, StatementError};
+use crate::statement::{Statement, StatementBody, StatementError};
 use crate::time::{Moment, Now, Unix};
 use exchange::PendingPull;
 use gone::COMPARES_MEMBERS;
@@ -549,7 +549,7 @@ impl Gossip {
         if statement.name.counter == StatementName::RESTATED || self.recent.contains(&statement.name) {
             return true;
         }
-        if let Body::Revocation(revocation) = &statement.body {
+        if let StatementBody::Revocation(revocation) = &statement.body {
             // Uses the latest of all times, because rejecting a statement for a wrong clock would make this node blind.
             // If both nodes' clocks are behind, only `not_before` has the issuer's time.
             let made_at = revocation.note.at.max(now.wall);
@@ -584,7 +584,7 @@ impl Gossip {
         }
     }
 
-    /// Records that members have applied statements. `whole` says that every node has now confirmed the statement.
+    /// Records that members have applied statements. `everywhere` says that every node has now confirmed the statement.
     fn confirm(&mut self, now: Moment, confirmations: &[(Origin, StatementName)]) {
         let is_view_complete = self.view.is_complete(now, &self.config);
         for (origin, name) in confirmations {
@@ -592,10 +592,13 @@ impl Gossip {
                 continue;
             };
             if self.view.get(origin).is_some() && confirmers.insert(*origin) {
-                let whole = is_view_complete
+                let everywhere = is_view_complete
                     && confirmers.len() >= self.view.member_count()
                     && self.view.iter().all(|(origin, _)| confirmers.contains(origin));
-                self.actions.push_back(Action::Confirmed { name: *name, whole });
+                self.actions.push_back(Action::Confirmed {
+                    name: *name,
+                    everywhere,
+                });
             }
         }
     }
@@ -611,7 +614,7 @@ impl Gossip {
         for name in names {
             let confirmers = self.awaited.get(&name);
             if confirmers.is_some_and(|confirmers| self.view.iter().all(|(origin, _)| confirmers.contains(origin))) {
-                self.actions.push_back(Action::Confirmed { name, whole: true });
+                self.actions.push_back(Action::Confirmed { name, everywhere: true });
             }
         }
     }

@@ -374,7 +374,7 @@ impl RecentStatements {
 mod tests {
     use super::*;
     use crate::ident::EntryName;
-    use crate::statement::Body;
+    use crate::statement::StatementBody;
 
     const LIFE: Duration = Duration::from_secs(600);
 
@@ -390,7 +390,7 @@ mod tests {
                 channel: entry.slot().channel,
                 counter,
             },
-            body: Body::Drop(entry),
+            body: StatementBody::KeyInvalidation(entry),
         }
     }
 

@@ -202,7 +202,7 @@ mod tests {
 
     use super::*;
     use crate::ident::EntryName;
-    use crate::statement::Body;
+    use crate::statement::StatementBody;
 
     fn statement(origin: u8, channel: u8, counter: u64) -> Statement {
         let mut entry = [counter as u8; 32];
@@ -213,7 +213,7 @@ mod tests {
                 channel: ChannelId::new(channel).unwrap(),
                 counter,
             },
-            body: Body::Drop(EntryName(entry)),
+            body: StatementBody::KeyInvalidation(EntryName(entry)),
         }
     }
 

@@ -34,7 +34,7 @@ use alloc::vec::Vec;
 use crate::ident::{CHANNELS, ChannelId, Epoch, Position};
 use crate::log::Head;
 use crate::queue::take_first;
-use crate::statement::{Body, Statement, StatementError};
+use crate::statement::{Statement, StatementBody, StatementError};
 use crate::time::Moment;
 
 mod canon;
@@ -516,7 +516,7 @@ impl LogReader {
                 return false;
             }
             OpenedPayload::LogOnly(statement) => {
-                if matches!(statement.body, Body::Revocation(_)) {
+                if matches!(statement.body, StatementBody::Revocation(_)) {
                     // The revocation is in the log, but not in the table (*unmerged*), as its hash slot was migrating.
                     // Its sender may die before it retries, so a later reload finds and commits what the table lacks.
                     self.channels[id.index()].schedule_reload(now.plus(self.config.mint_period));

@@ -15,7 +15,7 @@ use crate::gossip::Gossip;
 use crate::ident::{CHANNELS, ChannelId, ScopeId};
 use crate::lifetimes::{self, CLOCK_SKEW_SECS, Civil, Guarantee, Remembered};
 use crate::revocations::GRACE;
-use crate::statement::{Body, KIND_KEY_SET, Statement};
+use crate::statement::{KIND_KEY_SET, Statement, StatementBody};
 use crate::time::{Moment, Now, Unix};
 
 const GUARANTEE_CHECK_PERIOD: Duration = Duration::from_secs(5);
@@ -135,7 +135,7 @@ impl<S: Rules> NodeMachine<S> {
 
     pub(super) fn is_expired(&mut self, now: Now, statement: &Statement) -> bool {
         self.note_unchecked_revocations();
-        matches!(&statement.body, Body::Revocation(revocation) if revocation.expires < self.past_before(now))
+        matches!(&statement.body, StatementBody::Revocation(revocation) if revocation.expires < self.past_before(now))
     }
 
     /// Removes expired revocations from the channels whose turn it is.
@@ -417,7 +417,7 @@ mod tests {
         };
         Statement {
             name: StatementName::restatement(Origin([2; 16]), scope.slot().channel),
-            body: Body::Revocation(revocation),
+            body: StatementBody::Revocation(revocation),
         }
     }
 
@@ -449,7 +449,7 @@ mod tests {
             (NOON - 2 * HOUR, NOON - 9 * HOUR, 1),
         ] {
             let statement = revocation(expires);
-            let Body::Revocation(revocation) = &statement.body else {
+            let StatementBody::Revocation(revocation) = &statement.body else {
                 panic!()
             };
             let ways: [(&str, Delivery<'_>); 3] = [
@@ -623,7 +623,7 @@ mod tests {
         shared.other_clock.set(None);
         for (scope, expires) in [(3, NOON - 2 * HOUR), (4, NOON + HOUR)] {
             let mut statement = revocation(expires);
-            if let Body::Revocation(revocation) = &mut statement.body {
+            if let StatementBody::Revocation(revocation) = &mut statement.body {
                 revocation.key.scope.0[1] = scope;
             }
             node.apply_from_log(at(0), &statement, true, log_position(), &shared);

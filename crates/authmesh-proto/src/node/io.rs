@@ -52,7 +52,7 @@ pub enum Action {
     /// Send a notice to a member through Redis, best effort.
     Notify(Origin, Notice),
     /// The progress of a statement of this node.
-    Progress(StatementName, Progress),
+    Progress(StatementName, CommitProgress),
     /// A statement needs no more commits: it is committed, or all cached entries of its channel were invalidated.
     Ended(StatementName),
     /// A report for operators.
@@ -209,19 +209,19 @@ pub enum Message {
 
 /// The progress of a statement of this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Progress {
+pub struct CommitProgress {
     /// Set once this node has read the statement back from the log in Redis: how many replicas confirmed the write.
     pub logged: Option<u32>,
     /// Another member has applied it.
     pub confirmed: bool,
     /// The whole cluster, that is, every coherent node, has applied it.
-    pub whole: bool,
+    pub everywhere: bool,
     /// Every coherent node is guaranteed to have it within one lease. This is more than a write to Redis: either the
-    /// statement is `logged` and all members know this node (so it wrote to their log), or `whole` is set.
+    /// statement is `logged` and all members know this node (so it wrote to their log), or `everywhere` is set.
     pub committed: bool,
 }
 
-impl Progress {
+impl CommitProgress {
     /// Whether the statement is known to be on another member or on a Redis replica.
     #[must_use]
     pub fn has_copy(&self) -> bool {

@@ -57,12 +57,14 @@ use crate::log_reader::{self, FollowerConfig, LogReader, OpenedEntry};
 use crate::outage::Outage;
 use crate::queue::take_first;
 use crate::revocations::bucket_of;
-use crate::statement::{Body, Revocation, Statement};
+use crate::statement::{Revocation, Statement, StatementBody};
 use crate::time::{Moment, Now};
 
 use calls::{CallPurpose, Calls};
 use expiry::{COLLECT_PERIOD, ConfirmedTime};
-pub use io::{Action, Answer, CALL_TIMEOUT, Call, CallId, Heads, Input, Members, Message, Progress, Report, Table};
+pub use io::{
+    Action, Answer, CALL_TIMEOUT, Call, CallId, CommitProgress, Heads, Input, Members, Message, Report, Table,
+};
 pub use level2::{Judgement, L2Read, judge};
 use registration::Registration;
 pub use registration::STALE_AFTER;
@@ -501,7 +503,7 @@ impl<S: Rules> NodeMachine<S> {
         // Gossip relays new statements. Of a restated one, it only learns which *bucket* (part of the table) changes.
         match &statement.body {
             _ if !is_restated => self.tell_gossip(gossip::Input::Logged(statement.clone())),
-            Body::Revocation(revocation)
+            StatementBody::Revocation(revocation)
                 if self.gossip.is_some() && !is_expired && !shared.read(|table| table.covers(revocation)) =>
             {
                 self.tell_gossip(gossip::Input::Merged(name.channel, bucket_of(revocation.expires)));
@@ -516,7 +518,7 @@ impl<S: Rules> NodeMachine<S> {
                 self.invalidate_if_missed(now, invalidation, shared);
             }
         }
-        if matches!(&statement.body, Body::Revocation(revocation) if revocation.kind.is_about_tokens()) {
+        if matches!(&statement.body, StatementBody::Revocation(revocation) if revocation.kind.is_about_tokens()) {
             self.queue_confirmation(&name);
         }
         if self.gossip.is_some() || name.origin == self.origin {
@@ -657,7 +659,10 @@ impl<S: Rules> NodeMachine<S> {
                     self.actions.push_back(Action::Ended(name));
                     self.work.push_back(Work::Commit(commit::Input::Forgotten(name)));
                 }
-                gossip::Action::Confirmed { name, whole: by_all } => self.on_confirmed(now, name, by_all),
+                gossip::Action::Confirmed {
+                    name,
+                    everywhere: by_all,
+                } => self.on_confirmed(now, name, by_all),
                 gossip::Action::Tell(event) => {
                     if matches!(event, gossip::Event::Joined(_) | gossip::Event::Left(_)) {
                         self.registration.register_soon();
@@ -727,8 +732,8 @@ impl<S: Rules> NodeMachine<S> {
 
 const fn revocation_of(statement: &Statement) -> Option<&Revocation> {
     match &statement.body {
-        Body::Revocation(revocation) => Some(revocation),
-        Body::Drop(_) => None,
+        StatementBody::Revocation(revocation) => Some(revocation),
+        StatementBody::KeyInvalidation(_) => None,
     }
 }
 

@@ -1,16 +1,16 @@
 //! The state that a node's state machine shares with the threads that serve requests.
 //!
-//! A *statement* carries one revocation or the invalidation of one cache entry (*drop*). A *scope* is what a revocation
-//! covers, such as a user or a cache tag, so the invalidation of a tag is a revocation too. A *bucket* is a part of a
-//! channel's revocation table. A *position* is a statement's place in the channel's log, within an *epoch* (a stretch
-//! without lost writes). A *member* is another node.
+//! A *statement* carries one revocation or the invalidation of one cache entry. A *scope* is what a revocation covers,
+//! such as a user or a cache tag, so the invalidation of a tag is a revocation too. A *bucket* is a part of a channel's
+//! revocation table. A *position* is a statement's place in the channel's log, within an *epoch* (a stretch without
+//! lost writes). A *member* is another node.
 
 use alloc::vec::Vec;
 
 use crate::crypto::{Namer, ScopeKind};
 use crate::ident::{ChannelId, Digest, EntryName, Epoch, Position, ScopeId};
 use crate::revocations::{RevocationTable, bucket_of, element_digest};
-use crate::statement::{Body, Revocation, RevocationKey, Statement};
+use crate::statement::{Revocation, RevocationKey, Statement, StatementBody};
 use crate::time::{Moment, Now, Unix};
 
 /// Limits how long requests wait for the lock.
@@ -102,14 +102,14 @@ pub struct Standing {
 #[must_use]
 pub(super) fn apply(
     now: Now,
-    body: &Body,
+    body: &StatementBody,
     position: Option<(Epoch, Position)>,
     is_restated: bool,
     shared: &impl SharedState,
 ) -> Option<Invalidation> {
     match body {
-        Body::Drop(entry) => shared.invalidate(Invalidation::Entry(*entry)),
-        Body::Revocation(revocation) => {
+        StatementBody::KeyInvalidation(entry) => shared.invalidate(Invalidation::Entry(*entry)),
+        StatementBody::Revocation(revocation) => {
             let scope = revocation.key.scope;
             let is_known = is_restated && shared.read(|table| table.covers(revocation));
             let has_changed = shared.change(|table| table.apply(now, revocation.clone(), position, shared.namer()));

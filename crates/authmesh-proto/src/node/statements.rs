@@ -4,14 +4,14 @@
 //! statement's *kind* is its message type.
 //!
 //! A member *confirms* (acknowledges) a statement when it has applied it. To *settle* a statement is to update its
-//! `Progress`, where `committed` means more than "written to Redis": every coherent node has it within one lease.
+//! `CommitProgress`, where `committed` means more than "written to Redis": every coherent node has it within one lease.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::io::{Action, Progress};
+use super::io::{Action, CommitProgress};
 use super::shared::{self, SharedState, StatementSource};
 use super::{NodeMachine, Rule, Rules, Work};
 use crate::commit::{self, Voids};
@@ -19,7 +19,7 @@ use crate::gossip::{self, Confirmations, Gossip};
 use crate::ident::{CHANNELS, ChannelId, Origin, StatementName};
 use crate::notice::{MAX_APPLIED, Notice};
 use crate::revocations::Full;
-use crate::statement::{Body, FIRST_KINDS, Statement};
+use crate::statement::{FIRST_KINDS, Statement, StatementBody};
 use crate::time::{Moment, Now};
 
 /// The mean time between two notices in the whole cluster. Redis needs about 25 µs for each, a tenth of this time.
@@ -39,14 +39,14 @@ pub enum Rejected {
 /// The progress of a statement of this node, kept until it is in the log and no caller needs it.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Receipt {
-    /// Its flag `whole` means that every coherent node has applied the statement.
-    pub(super) progress: Progress,
+    /// Its flag `everywhere` means that every coherent node has applied the statement.
+    pub(super) progress: CommitProgress,
     has_waiting_caller: bool,
     revokes_tokens: bool,
     /// Unlike `progress.logged`, this is also set for an in-memory log that other nodes cannot read.
     is_in_log: bool,
     /// `progress` at the last settling, so that only changes are reported.
-    last_reported: Progress,
+    last_reported: CommitProgress,
     /// The members that have confirmed it through Redis.
     pub(super) applied_by: BTreeSet<Origin>,
     /// The members that have to confirm it. `None`: not known yet, or not needed.
@@ -117,7 +117,7 @@ impl<S: Rules> NodeMachine<S> {
     pub fn submit(
         &mut self,
         now: Now,
-        bodies: Vec<Body>,
+        bodies: Vec<StatementBody>,
         shared: &impl SharedState,
     ) -> Result<Vec<StatementName>, Rejected> {
         if let Some(body) = bodies.iter().find(|body| !self.may_send(now, body.kind())) {
@@ -127,8 +127,8 @@ impl<S: Rules> NodeMachine<S> {
             return Err(Rejected::Busy);
         }
         let keys = bodies.iter().filter_map(|body| match body {
-            Body::Revocation(revocation) => Some(&revocation.key),
-            Body::Drop(_) => None,
+            StatementBody::Revocation(revocation) => Some(&revocation.key),
+            StatementBody::KeyInvalidation(_) => None,
         });
         shared.read(|table| table.admit_all(keys)).map_err(Rejected::Full)?;
         let names = bodies
@@ -139,7 +139,7 @@ impl<S: Rules> NodeMachine<S> {
         Ok(names)
     }
 
-    fn originate(&mut self, now: Now, body: Body, shared: &impl SharedState) -> StatementName {
+    fn originate(&mut self, now: Now, body: StatementBody, shared: &impl SharedState) -> StatementName {
         let name = self.statements.allocate_name(self.origin, body.slot().channel);
         let statement = Statement { name, body };
         if let Some(target) = Voids::of(&statement.body) {
@@ -153,7 +153,7 @@ impl<S: Rules> NodeMachine<S> {
         self.statements.unlogged_count += 1;
         let receipt = Receipt {
             has_waiting_caller: true,
-            revokes_tokens: matches!(&statement.body, Body::Revocation(revocation) if revocation.kind.is_about_tokens()),
+            revokes_tokens: matches!(&statement.body, StatementBody::Revocation(revocation) if revocation.kind.is_about_tokens()),
             ..Receipt::default()
         };
         self.statements.receipts.insert(name, receipt);
@@ -241,7 +241,7 @@ impl<S: Rules> NodeMachine<S> {
         let has_members = self.has_gossip_members();
         if let Some(receipt) = self.statements.receipts.get_mut(&name) {
             receipt.progress.confirmed |= has_members;
-            receipt.progress.whole |= is_everywhere;
+            receipt.progress.everywhere |= is_everywhere;
         }
         self.settle(now, name);
     }
@@ -258,7 +258,7 @@ impl<S: Rules> NodeMachine<S> {
         };
         let progress = &mut receipt.progress;
         let was_committed = progress.committed;
-        progress.committed |= progress.whole || (progress.logged.is_some() && is_vouched);
+        progress.committed |= progress.everywhere || (progress.logged.is_some() && is_vouched);
         let has_changed = core::mem::replace(&mut receipt.last_reported, receipt.progress) != receipt.progress;
         let Receipt {
             progress,
@@ -281,7 +281,7 @@ impl<S: Rules> NodeMachine<S> {
         let is_needed = has_waiting_caller && (revokes_tokens || self.gossip.is_some());
         if is_in_log && !is_needed {
             self.remove_receipt(name, progress.committed);
-        } else if progress.committed && !was_committed && revokes_tokens && has_waiting_caller && !progress.whole {
+        } else if progress.committed && !was_committed && revokes_tokens && has_waiting_caller && !progress.everywhere {
             self.await_members(now, name);
         }
     }
@@ -460,7 +460,7 @@ impl<S: Rules> NodeMachine<S> {
                 }
             }
         };
-        if confirmations.missing.is_empty() && !receipt.progress.whole {
+        if confirmations.missing.is_empty() && !receipt.progress.everywhere {
             confirmations.missing.push(self.registration.peer(self.origin));
         }
         Some(confirmations)

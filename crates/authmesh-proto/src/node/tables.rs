@@ -21,7 +21,7 @@ use crate::ident::{CHANNELS, ChannelId, Digest, Epoch, Position, StatementName};
 use crate::log::Head;
 use crate::log_reader;
 use crate::revocations::{BUCKETS, Buckets, Digests, StoredMark, bucket_of};
-use crate::statement::{Body, Revocation, Statement};
+use crate::statement::{Revocation, Statement, StatementBody};
 use crate::time::{Moment, Now};
 
 /// If a channel has more revocations than this, an audit skips the buckets whose digests match. It still reads one
@@ -210,7 +210,7 @@ impl<S: Rules> NodeMachine<S> {
             let log_position = table.proves.then_some((*epoch, *position));
             // `is_restated`: if the revocation is already known, invalidate its tag only if this node has missed a
             // message.
-            let (body, is_restated) = (Body::Revocation(revocation.clone()), true);
+            let (body, is_restated) = (StatementBody::Revocation(revocation.clone()), true);
             if let Some(invalidation) = shared::apply(now, &body, log_position, is_restated, shared) {
                 self.invalidate_if_missed(now, invalidation, shared);
             }
@@ -318,7 +318,7 @@ impl<S: Rules> NodeMachine<S> {
         let (log_position, is_restated) = (None, false);
         let _ = shared::apply(
             now,
-            &Body::Revocation(revocation.clone()),
+            &StatementBody::Revocation(revocation.clone()),
             log_position,
             is_restated,
             shared,
@@ -350,7 +350,7 @@ impl<S: Rules> NodeMachine<S> {
             Call::Purge(channel, core::mem::take(&mut repair.garbage))
         } else if let Some((revocation, is_in_log)) = repair.missing.pop_front() {
             let name = StatementName::restatement(self.origin, channel);
-            let body = Body::Revocation(revocation);
+            let body = StatementBody::Revocation(revocation);
             Call::Commit {
                 statement: Statement { name, body },
                 announced: is_in_log,

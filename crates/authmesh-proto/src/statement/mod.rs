@@ -26,25 +26,25 @@ pub struct Statement {
     /// Its ID: the node process that created or restated it (its *origin*), the channel, and a sequence number.
     pub name: StatementName,
     /// The revocation or key invalidation.
-    pub body: Body,
+    pub body: StatementBody,
 }
 
 /// The content of a statement.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Body {
-    /// A key invalidation: removes one cache entry.
-    Drop(EntryName),
+pub enum StatementBody {
+    /// Removes one cache entry.
+    KeyInvalidation(EntryName),
     /// A revocation of all tokens in a *scope*, such as a user. The scope can also be a *tag*, which labels a group of
     /// cache entries; the revocation then invalidates these entries.
     Revocation(Revocation),
 }
 
-impl Body {
+impl StatementBody {
     /// The wire number of its kind. Nodes announce which kinds they know; see [`KINDS`].
     #[must_use]
     pub const fn kind(&self) -> u16 {
         match self {
-            Self::Drop(_) => KIND_DROP,
+            Self::KeyInvalidation(_) => KIND_KEY_INVALIDATION,
             Self::Revocation(revocation) => revocation_kind(revocation),
         }
     }
@@ -54,7 +54,7 @@ impl Body {
     #[must_use]
     pub fn slot(&self) -> Slot {
         match self {
-            Self::Drop(name) => name.slot(),
+            Self::KeyInvalidation(name) => name.slot(),
             Self::Revocation(revocation) => revocation.key.scope.slot(),
         }
     }
@@ -70,7 +70,7 @@ struct WireStatement {
     body: Vec<u8>,
 }
 
-const KIND_DROP: u16 = 1;
+const KIND_KEY_INVALIDATION: u16 = 1;
 const KIND_REVOCATION: u16 = 2;
 /// A [`Revocation`] that revokes nothing, but announces a new JWKS ([`ScopeKind::KeySet`]).
 /// A separate kind lets a sender check that all nodes support it.
@@ -80,9 +80,9 @@ pub const KIND_KEY_SET: u16 = 3;
 pub const KIND_EXTENDED: u16 = 4;
 
 /// The statement kinds that this release knows. Each node announces this list to the other nodes.
-pub const KINDS: [u16; 4] = [KIND_DROP, KIND_REVOCATION, KIND_KEY_SET, KIND_EXTENDED];
+pub const KINDS: [u16; 4] = [KIND_KEY_INVALIDATION, KIND_REVOCATION, KIND_KEY_SET, KIND_EXTENDED];
 /// The kinds that every release of authmesh knows, so they are always safe to send.
-pub const FIRST_KINDS: [u16; 3] = [KIND_DROP, KIND_REVOCATION, KIND_KEY_SET];
+pub const FIRST_KINDS: [u16; 3] = [KIND_KEY_INVALIDATION, KIND_REVOCATION, KIND_KEY_SET];
 
 const fn revocation_kind(revocation: &Revocation) -> u16 {
     match (revocation.version(), revocation.kind) {
@@ -122,8 +122,8 @@ impl Statement {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let (kind, body) = match &self.body {
-            Body::Drop(name) => (KIND_DROP, wire::encode(name)),
-            Body::Revocation(revocation) => (revocation_kind(revocation), revocation.pack()),
+            StatementBody::KeyInvalidation(name) => (KIND_KEY_INVALIDATION, wire::encode(name)),
+            StatementBody::Revocation(revocation) => (revocation_kind(revocation), revocation.pack()),
         };
         wire::encode(&WireStatement {
             origin: self.name.origin,
@@ -143,7 +143,9 @@ impl Statement {
         let malformed = StatementError::Wire(WireError::Malformed);
         let channel = ChannelId::new(encoded.channel).ok_or(malformed)?;
         let body = match encoded.kind {
-            KIND_DROP => Body::Drop(wire::decode(&encoded.body).map_err(StatementError::Wire)?),
+            KIND_KEY_INVALIDATION => {
+                StatementBody::KeyInvalidation(wire::decode(&encoded.body).map_err(StatementError::Wire)?)
+            }
             kind @ (KIND_REVOCATION | KIND_KEY_SET | KIND_EXTENDED) => {
                 let version = if kind == KIND_EXTENDED { EXTENDED } else { VERSION };
                 let revocation = Revocation::unpack(version, &encoded.body).map_err(StatementError::Wire)?;
@@ -155,12 +157,13 @@ impl Statement {
                 {
                     return Err(malformed);
                 }
-                Body::Revocation(revocation)
+                StatementBody::Revocation(revocation)
             }
             other => return Err(StatementError::UnknownKind(other)),
         };
         // Only revocations can be restated, because nodes do not store key invalidations after applying them.
-        let is_invalid_restatement = encoded.counter == StatementName::RESTATED && !matches!(body, Body::Revocation(_));
+        let is_invalid_restatement =
+            encoded.counter == StatementName::RESTATED && !matches!(body, StatementBody::Revocation(_));
         if body.slot().channel != channel || is_invalid_restatement {
             return Err(malformed);
         }

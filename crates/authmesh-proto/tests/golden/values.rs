@@ -11,7 +11,7 @@ use authmesh_proto::log::{Head, LogEntry, Payload};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::record::{Record, TagPosition};
 use authmesh_proto::statement::{
-    Body, ClaimLocation, Condition, Extension, Note, Revocation, RevocationKey, Statement,
+    ClaimLocation, Condition, Extension, Note, Revocation, RevocationKey, Statement, StatementBody,
 };
 
 use super::seq;
@@ -46,7 +46,7 @@ pub fn revocation() -> Revocation {
     }
 }
 
-fn named(channel: u8, counter: u64, body: Body) -> Statement {
+fn named(channel: u8, counter: u64, body: StatementBody) -> Statement {
     Statement {
         name: StatementName {
             origin: Origin(seq(0x70)),
@@ -58,11 +58,11 @@ fn named(channel: u8, counter: u64, body: Body) -> Statement {
 }
 
 pub fn drop_statement() -> Statement {
-    named(3, 250, Body::Drop(name()))
+    named(3, 250, StatementBody::KeyInvalidation(name()))
 }
 
 pub fn revocation_statement() -> Statement {
-    named(5, 1 << 40, Body::Revocation(revocation()))
+    named(5, 1 << 40, StatementBody::Revocation(revocation()))
 }
 
 /// A subject's tokens of one tenant: both places of a claim are in version 2 only.
@@ -86,7 +86,7 @@ pub fn extended_revocation() -> Revocation {
 }
 
 pub fn extended_statement() -> Statement {
-    named(7, 8, Body::Revocation(extended_revocation()))
+    named(7, 8, StatementBody::Revocation(extended_revocation()))
 }
 
 pub fn key_set_revocation() -> Revocation {
@@ -105,7 +105,7 @@ pub fn key_set_revocation() -> Revocation {
 }
 
 pub fn key_set_statement() -> Statement {
-    named(6, 7, Body::Revocation(key_set_revocation()))
+    named(6, 7, StatementBody::Revocation(key_set_revocation()))
 }
 
 pub fn key_set() -> KeySet {

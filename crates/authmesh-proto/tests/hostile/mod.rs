@@ -11,7 +11,9 @@ use authmesh_proto::ident::{
 use authmesh_proto::log::{Head, LogEntry, MAX_PAYLOAD, Payload};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::record::{Content, Holder, MAX_HOLDERS, Record, Stored, TagPosition};
-use authmesh_proto::statement::{Body, MAX_NOTE_BYTES, Note, Revocation, RevocationKey, Statement, StatementError};
+use authmesh_proto::statement::{
+    MAX_NOTE_BYTES, Note, Revocation, RevocationKey, Statement, StatementBody, StatementError,
+};
 use authmesh_proto::wire::{self, DECODE_LIMIT, WireError};
 use proptest::collection::vec;
 use proptest::option;
@@ -32,8 +34,8 @@ fn any_position() -> impl Strategy<Value = Position> {
 
 fn any_statement() -> impl Strategy<Value = Statement> {
     let body = prop_oneof![
-        any::<[u8; 32]>().prop_map(|name| Body::Drop(EntryName(name))),
-        any_revocation().prop_map(Body::Revocation),
+        any::<[u8; 32]>().prop_map(|name| StatementBody::KeyInvalidation(EntryName(name))),
+        any_revocation().prop_map(StatementBody::Revocation),
     ];
     (any::<[u8; 16]>(), 1..=u64::MAX, body).prop_map(|(origin, counter, body)| Statement {
         name: StatementName {
@@ -385,7 +387,7 @@ fn a_statement_is_valid_only_in_its_own_channel() {
             channel: ChannelId::new(channel).unwrap(),
             counter,
         },
-        body: Body::Drop(EntryName([4; 32])),
+        body: StatementBody::KeyInvalidation(EntryName([4; 32])),
     };
     assert!(Statement::decode(&drop(1, 1).encode()).is_ok());
     assert_eq!(
@@ -401,7 +403,7 @@ fn a_statement_is_valid_only_in_its_own_channel() {
 
     let revocation = |note: usize, expires| Statement {
         name: drop(1, 1).name,
-        body: Body::Revocation(Revocation {
+        body: StatementBody::Revocation(Revocation {
             key: RevocationKey::from(ScopeId([4; 16])),
             kind: ScopeKind::Subject,
             not_before: 1,

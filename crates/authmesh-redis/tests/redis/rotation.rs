@@ -8,7 +8,7 @@ use authmesh::{AuthMesh, KeyRing, Subject};
 use authmesh_proto::crypto::{Context, Kind, NONCE_BYTES, SealKeyId, Sealer, key_of};
 use authmesh_proto::ident::{ChannelId, Digest, Epoch, Origin, Position, StatementName, StreamId};
 use authmesh_proto::log::{Head, LogEntry, Payload};
-use authmesh_proto::statement::{Body, Statement};
+use authmesh_proto::statement::{Statement, StatementBody};
 use authmesh_redis::RedisAdapter;
 use authmesh_testkit::TestIssuer;
 
@@ -104,7 +104,7 @@ async fn log_only_entries_do_not_keep_a_key_in_the_ring() {
             channel: channel(),
             counter: 1,
         },
-        body: Body::Drop(entry(1)),
+        body: StatementBody::KeyInvalidation(entry(1)),
     };
     let context = Context::new().channel(channel());
     let sealer = Sealer::new(&ring(&[OLD]), "authmesh");

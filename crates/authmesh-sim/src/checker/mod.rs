@@ -17,7 +17,7 @@ use std::rc::Rc;
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::{ChannelId, Nonce, ScopeId, StatementName};
-use authmesh_proto::statement::{Body, Condition, Revocation, RevocationKey};
+use authmesh_proto::statement::{Condition, Revocation, RevocationKey, StatementBody};
 use authmesh_proto::time::Unix;
 
 use crate::clock::{MS, Nanos, SECOND};
@@ -331,7 +331,7 @@ impl Checker {
             return None;
         };
         match &statement.body {
-            Body::Revocation(revocation) if revocation.kind.is_about_tokens() => {
+            StatementBody::Revocation(revocation) if revocation.kind.is_about_tokens() => {
                 // `whole`: the entry also updated the table. Otherwise nodes that load the table would miss it.
                 let record = self
                     .revocations

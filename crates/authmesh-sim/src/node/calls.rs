@@ -10,7 +10,7 @@ use authmesh_proto::ident::{CHANNELS, ChannelId, Epoch, Nonce, StatementName};
 use authmesh_proto::log_reader::{OpenedEntry, OpenedPayload, Slice};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::node::{self, Answer, CALL_TIMEOUT, Call, CallId, Input, Members};
-use authmesh_proto::statement::Body;
+use authmesh_proto::statement::StatementBody;
 use authmesh_proto::time::{Moment, Now};
 
 use super::shared::ClockReading;
@@ -158,8 +158,10 @@ impl Node {
             }),
             redis::Answer::Table(table) => Answer::Table(self.read_table(now, table)?),
             redis::Answer::Committed(entry) => match &entry.payload {
-                // `whole`: not log-only. The invalidation of a cache key (`Drop`) is complete even if it is log-only.
-                Payload::Statement { statement, whole } if *whole || matches!(statement.body, Body::Drop(_)) => {
+                // `whole`: not log-only. The invalidation of a cache key is complete even if it is log-only.
+                Payload::Statement { statement, whole }
+                    if *whole || matches!(statement.body, StatementBody::KeyInvalidation(_)) =>
+                {
                     Answer::Committed {
                         entry: self.open(&entry),
                         replicas: 0,

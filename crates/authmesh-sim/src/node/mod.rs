@@ -24,11 +24,11 @@ use authmesh_proto::ident::{ChannelId, EntryName, Nonce, Origin, ScopeId, Statem
 use authmesh_proto::lifetimes;
 use authmesh_proto::log_reader::{Event, FollowerConfig};
 use authmesh_proto::node::{
-    Action, CallId, Input, L2Read, Message, NodeConfig, NodeMachine, Progress, Rejected, Report,
+    Action, CallId, CommitProgress, Input, L2Read, Message, NodeConfig, NodeMachine, Rejected, Report,
 };
 use authmesh_proto::notice::Notice;
 use authmesh_proto::revocations::RevocationTable;
-use authmesh_proto::statement::{Body, RevocationKey};
+use authmesh_proto::statement::{RevocationKey, StatementBody};
 use authmesh_proto::time::{Moment, Now, Unix};
 
 use crate::bearer::Bearer;
@@ -396,8 +396,8 @@ impl Node {
 
     /// Submits a statement. The node applies it at once, and retries the commit until it succeeds.
     /// Fails if some member may not support the statement, or if the revocation table is full.
-    pub fn submit(&mut self, now: Now, body: Body) -> Result<(), Rejected> {
-        let is_revocation = matches!(&body, Body::Revocation(revocation) if revocation.kind.is_about_tokens());
+    pub fn submit(&mut self, now: Now, body: StatementBody) -> Result<(), Rejected> {
+        let is_revocation = matches!(&body, StatementBody::Revocation(revocation) if revocation.kind.is_about_tokens());
         let names = self.machine.submit(now, vec![body], &self.shared)?;
         self.revoking
             .extend(names.into_iter().filter(|_| is_revocation).map(|name| (name, false)));
@@ -432,7 +432,7 @@ impl Node {
                 Action::Progress(name, progress) => self.on_progress(now, name, progress),
                 Action::Report(Report::Log(event)) => self.outputs.push(Output::LogReaderEvent(event)),
                 Action::Report(Report::Gossip(event)) => self.outputs.push(Output::GossipEvent(event)),
-                // A statement needs no more commits. The simulation tracks `Progress` instead.
+                // A statement needs no more commits. The simulation tracks `CommitProgress` instead.
                 Action::Ended(_) => {}
             }
         }
@@ -450,16 +450,16 @@ impl Node {
         self.was_coherent |= self.is_coherent(now);
     }
 
-    /// Reports confirmations. A revocation is tracked until all members have it (`whole`). An invalidation is tracked
-    /// only until it is committed.
-    fn on_progress(&mut self, now: Now, name: StatementName, progress: Progress) {
+    /// Reports confirmations. A revocation is tracked until all members have it (`everywhere`). An invalidation is
+    /// tracked only until it is committed.
+    fn on_progress(&mut self, now: Now, name: StatementName, progress: CommitProgress) {
         let has_majority = self.rules.has_defect(Defect::MajorityConfirms)
             && self.machine.gossip().is_some_and(|gossip| {
                 let view_size = gossip.members().count() + 1;
                 let ack_count = gossip.confirmations(&name).map_or(0, |acks| acks.confirmed.len());
                 2 * (ack_count + 1) > view_size
             });
-        let whole = progress.whole || has_majority;
+        let whole = progress.everywhere || has_majority;
         let was_committed = match self.revoking.get_mut(&name) {
             Some(committed) => std::mem::replace(committed, progress.committed),
             None => false,

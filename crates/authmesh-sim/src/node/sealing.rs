@@ -9,7 +9,7 @@ use std::time::Duration;
 use authmesh_proto::ident::ChannelId;
 use authmesh_proto::node;
 use authmesh_proto::revocations::Buckets;
-use authmesh_proto::statement::Body;
+use authmesh_proto::statement::StatementBody;
 use authmesh_proto::time::{Moment, Now};
 
 use super::{Job, L2_TIMEOUT, Node};
@@ -121,8 +121,10 @@ impl Node {
         // Revocations that are only in the log, because the table could not be written while its slot migrated.
         let log_only = table.log_only.iter().filter_map(|entry| match &entry.payload {
             Payload::Statement { statement, .. } => match &statement.body {
-                Body::Revocation(revocation) => Some((revocation.clone(), entry.head.incarnation, entry.head.position)),
-                Body::Drop(_) => None,
+                StatementBody::Revocation(revocation) => {
+                    Some((revocation.clone(), entry.head.incarnation, entry.head.position))
+                }
+                StatementBody::KeyInvalidation(_) => None,
             },
             Payload::NewEpoch => None,
         });

@@ -3,11 +3,11 @@
 //! A script is a pure function from a state to effects and a response. Redis replicates the effects, one whole script
 //! at a time.
 //!
-//! A *statement* carries a revocation or an invalidation of a cache key (`Drop`). The *head* describes the last entry
-//! of the log. It has an *epoch*, which changes after lost writes, a *generation*, which rises when the whole channel
-//! is invalidated, and the *root* digest of the table. An L2 value counts only if it has the head's epoch and
-//! generation. A *log-only entry* was appended during a slot migration, without updating the table or L2. An `Origin`
-//! identifies one run of a node (a *member*). Its `MemberRecord` is its registration.
+//! A *statement* carries a revocation or an invalidation of a cache key. The *head* describes the last entry of the
+//! log. It has an *epoch*, which changes after lost writes, a *generation*, which rises when the whole channel is
+//! invalidated, and the *root* digest of the table. An L2 value counts only if it has the head's epoch and generation.
+//! A *log-only entry* was appended during a slot migration, without updating the table or L2. An `Origin` identifies
+//! one run of a node (a *member*). Its `MemberRecord` is its registration.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -18,7 +18,7 @@ use authmesh_proto::log::Head;
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::record::{Content, Stored};
 use authmesh_proto::revocations::bucket_of_hour;
-use authmesh_proto::statement::{Body, Revocation, Statement};
+use authmesh_proto::statement::{Revocation, Statement, StatementBody};
 use authmesh_proto::time::Unix;
 
 use super::{Answer, CallError, LogSlice, Op, Table};
@@ -351,7 +351,7 @@ impl State {
         let (epoch, mut generation) = previous.map_or((first_epoch, 0), |head| (head.incarnation, head.generation));
         let mut effects = Vec::new();
         if script.is_migrating {
-            let is_repeated = has_log_only_entry && matches!(statement.body, Body::Revocation(_));
+            let is_repeated = has_log_only_entry && matches!(statement.body, StatementBody::Revocation(_));
             if is_repeated || !script.appends_log_only || previous.is_none() {
                 return Err(CallError);
             }
@@ -359,8 +359,8 @@ impl State {
             generation += 1;
         } else {
             match &statement.body {
-                Body::Drop(name) => effects.push(Effect::Delete(*name)),
-                Body::Revocation(revocation) => {
+                StatementBody::KeyInvalidation(name) => effects.push(Effect::Delete(*name)),
+                StatementBody::Revocation(revocation) => {
                     let element = Element::new(revocation, key);
                     // `toggled` is XOR: it adds an element's digest to the root, or removes it again.
                     let (id, mut digest) = (element.id(), element.digest);

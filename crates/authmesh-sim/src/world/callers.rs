@@ -1,13 +1,13 @@
 //! The workload: cache lookups, token checks, and *statements*, which are invalidations and revocations. A *run* lasts
 //! from a node's start to its stop, and a `RunId` is the node's index and the run's number. An `Excuse` is a documented
 //! limitation that explains a failed check. `source` has the version of each cache key in the database, and `month` is
-//! the state of a 30-day scenario. `keys` are cache keys, a *tag* invalidates a group of them, and a `Drop` invalidates
-//! one. A `Bearer` has a token's *scopes*, the hashes by which revocations match it. A *member* is another node, and a
-//! *shard* is a Redis primary. `tally` holds the statistics of the simulation.
+//! the state of a 30-day scenario. `keys` are cache keys, and a *tag* invalidates a group of them. A `Bearer` has a
+//! token's *scopes*, the hashes by which revocations match it. A *member* is another node, and a *shard* is a Redis
+//! primary. `tally` holds the statistics of the simulation.
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::node::Rejected;
-use authmesh_proto::statement::Body;
+use authmesh_proto::statement::StatementBody;
 
 use super::{Event, World};
 use crate::bearer::{self, Bearer};
@@ -246,7 +246,7 @@ impl World {
     }
 
     pub(super) fn invalidate_key(&mut self, run: RunId, key: usize) {
-        let body = Body::Drop(self.keys[key].name);
+        let body = StatementBody::KeyInvalidation(self.keys[key].name);
         self.submit_invalidation(run, body, vec![key]);
     }
 
@@ -261,10 +261,10 @@ impl World {
         let now = self.local_time(run.0);
         let Some(node) = &self.hosts[run.0].node else { return };
         let revocation = bearer::scope_revocation(tag, ScopeKind::Tag, 0, now.wall, node.revocation_expires(now, 0));
-        self.submit_invalidation(run, Body::Revocation(revocation), keys);
+        self.submit_invalidation(run, StatementBody::Revocation(revocation), keys);
     }
 
-    fn submit_invalidation(&mut self, run: RunId, body: Body, keys: Vec<usize>) {
+    fn submit_invalidation(&mut self, run: RunId, body: StatementBody, keys: Vec<usize>) {
         let (now, elapsed) = (self.local_time(run.0), self.elapsed());
         let host = &mut self.hosts[run.0];
         // A node that died between the write and the invalidation submits nothing. A suspended node submits later.
@@ -339,7 +339,7 @@ impl World {
             return;
         };
         let name = node.next_name(scope.slot().channel);
-        match node.submit(now, Body::Revocation(revocation.clone())) {
+        match node.submit(now, StatementBody::Revocation(revocation.clone())) {
             Ok(()) => {
                 self.checker.on_revoke(name, &revocation, subject, time);
                 self.track_revocation(run.0, &revocation);

@@ -3,7 +3,7 @@
 //! number of the violated invariant.
 
 use authmesh_proto::ident::{ChannelId, StatementName};
-use authmesh_proto::statement::Body;
+use authmesh_proto::statement::StatementBody;
 use authmesh_proto::time::Unix;
 
 use super::{Event, World};
@@ -60,7 +60,7 @@ impl World {
         let Payload::Statement { statement, .. } = &entry.payload else {
             return;
         };
-        let Body::Revocation(revocation) = &statement.body else {
+        let StatementBody::Revocation(revocation) = &statement.body else {
             return;
         };
         let expired_secs = self.wall_time().saturating_sub(revocation.expires);

@@ -325,8 +325,8 @@ fn changed_entry(op: &Op) -> Option<EntryName> {
     match op {
         Op::Store { name, .. } | Op::Release { name, .. } => Some(*name),
         Op::Commit { statement, .. } => match &statement.body {
-            authmesh_proto::statement::Body::Drop(name) => Some(*name),
-            authmesh_proto::statement::Body::Revocation(_) => None,
+            authmesh_proto::statement::StatementBody::KeyInvalidation(name) => Some(*name),
+            authmesh_proto::statement::StatementBody::Revocation(_) => None,
         },
         _ => None,
     }

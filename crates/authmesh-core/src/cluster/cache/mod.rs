@@ -7,7 +7,7 @@
 //! that they can be invalidated together, and a `ScopeId` is its keyed hash. The node's `namer` computes these hashes.
 //! Each name and tag maps to a *slot*, a hash bucket whose version rises with every invalidation. An entry's *stamps*
 //! are the versions of its slots from before its value was read from its *source*, such as the user's database.
-//! A *statement* is a message to all nodes. With `Body::Drop`, it invalidates one entry.
+//! A *statement* is a message to all nodes. With `StatementBody::KeyInvalidation`, it invalidates one entry.
 
 mod caches;
 mod entry;
@@ -31,7 +31,7 @@ use std::time::Duration;
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::freshness::{Captured, InvalidationVersions, Stamp};
 use authmesh_proto::ident::{EntryName, Epoch, Nonce, Position, ScopeId, Slot};
-use authmesh_proto::statement::{Body, Note, Revocation, RevocationKey, to_full_hour};
+use authmesh_proto::statement::{Note, Revocation, RevocationKey, StatementBody, to_full_hour};
 use authmesh_proto::time::{Moment, Unix};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -338,7 +338,11 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     pub async fn insert(&self, key: impl AsRef<[u8]>, value: impl Into<Load<V>>) -> Result<(), CacheError<()>> {
         let name = self.shared.name(key.as_ref());
         let prepared = self.shared.prepare(value.into()).map_err(CacheError::Encode)?;
-        let invalidation = self.shared.node.submit_and_wait(Body::Drop(name)).await;
+        let invalidation = self
+            .shared
+            .node
+            .submit_and_wait(StatementBody::KeyInvalidation(name))
+            .await;
         invalidation.map_err(CacheError::Statement)?;
         let captured = self.shared.capture();
         let nonce = Nonce(self.shared.node.random());
@@ -371,7 +375,10 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     pub async fn remove(&self, key: impl AsRef<[u8]>) -> Result<bool, RevokeError> {
         let name = self.shared.name(key.as_ref());
         self.forget(&name);
-        self.shared.node.submit_and_wait(Body::Drop(name)).await
+        self.shared
+            .node
+            .submit_and_wait(StatementBody::KeyInvalidation(name))
+            .await
     }
 
     /// Invalidates all entries of the namespace that have a tag, on every node. O(1). Returns as [`Cache::remove`].
@@ -601,7 +608,7 @@ impl FillCapture {
 }
 
 /// Builds the message that makes all nodes invalidate the entries with a tag.
-pub(crate) fn tag_revocation(node: &Node, tag: ScopeId) -> Body {
+pub(crate) fn tag_revocation(node: &Node, tag: ScopeId) -> StatementBody {
     scope_revocation(node, ScopeKind::Tag, tag, 0, limits::ENTRY_LIFETIME)
 }
 
@@ -613,9 +620,9 @@ pub(crate) fn scope_revocation(
     scope: ScopeId,
     not_before: u64,
     lifetime: Duration,
-) -> Body {
+) -> StatementBody {
     let now = node.now().wall;
-    Body::Revocation(Revocation {
+    StatementBody::Revocation(Revocation {
         key: RevocationKey::from(scope),
         kind,
         not_before,

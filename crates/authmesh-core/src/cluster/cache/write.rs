@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use super::{Cache, CacheState};
 use crate::base::error::WriteError;
 use crate::base::limits;
-use crate::cluster::node::{COMMIT_WAIT, Ticket, WriteGuard};
+use crate::cluster::node::{COMMIT_WAIT, SubmittedStatement, WriteGuard};
 use crate::ports::{BoxFuture, PortError, Store};
 
 /// Attempts to hold and invalidate a write's keys. If Redis loses a hold each time, the write runs anyway.
@@ -231,14 +231,14 @@ impl SourceWriter {
     async fn protect(&self) -> bool {
         for _ in 0..MAX_HOLD_ATTEMPTS {
             let state = self.hold(self.rules.hold).await;
-            let tickets = self.invalidate_keys();
+            let statements = self.invalidate_keys();
             // Without Redis (`has_log` is false), invalidations take effect at once, and the in-process L2 cannot lose
             // a hold.
             if !self.shared.node.ports.has_log {
                 return state != HoldState::Missing;
             }
             // Do not retry if Redis is unavailable: an outage must not delay the write.
-            if state == HoldState::Missing || !self.await_commits(tickets).await {
+            if state == HoldState::Missing || !self.await_commits(statements).await {
                 return false;
             }
             // Check that the holds still exist. A failover can lose them, and during a Redis Cluster slot migration,
@@ -282,18 +282,18 @@ impl SourceWriter {
         state
     }
 
-    /// Returns a ticket for each key, to wait for its commit. `None` if the invalidation was rejected.
-    fn invalidate_keys(&self) -> Vec<Option<Ticket>> {
+    /// Returns the statement for each key, to wait for its commit. `None` if the invalidation was rejected.
+    fn invalidate_keys(&self) -> Vec<Option<SubmittedStatement>> {
         self.names.iter().map(|name| self.guard.invalidate_key(*name)).collect()
     }
 
     /// Returns whether all of the invalidations were committed in time.
-    async fn await_commits(&self, tickets: Vec<Option<Ticket>>) -> bool {
+    async fn await_commits(&self, statements: Vec<Option<SubmittedStatement>>) -> bool {
         let deadline = Instant::now() + COMMIT_WAIT;
         let mut is_committed = true;
-        for ticket in tickets {
-            is_committed &= match ticket {
-                Some(mut ticket) => ticket.wait(deadline, |progress| progress.committed).await.committed,
+        for submitted in statements {
+            is_committed &= match submitted {
+                Some(mut submitted) => submitted.wait(deadline, |progress| progress.committed).await.committed,
                 None => false,
             };
         }

@@ -27,7 +27,7 @@ use authmesh_proto::node::{
 };
 use authmesh_proto::notice::{self, Notice};
 use authmesh_proto::revocations::Digests;
-use authmesh_proto::statement::{self, Body, Revocation, Statement};
+use authmesh_proto::statement::{self, Revocation, Statement, StatementBody};
 use authmesh_proto::{lifetimes, wire};
 use tokio::sync::oneshot;
 use tokio::task::{Id, JoinSet};
@@ -507,8 +507,8 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
         Box::pin(node.announce_writing()).await;
     }
     let effect = match &statement.body {
-        Body::Drop(name) => Effect::Drop(*name),
-        Body::Revocation(revocation) => Effect::Mark(node.codec.seal_revocation(revocation)),
+        StatementBody::KeyInvalidation(name) => Effect::Drop(*name),
+        StatementBody::Revocation(revocation) => Effect::Mark(node.codec.seal_revocation(revocation)),
     };
     let call = node.ports.log.commit(ports::Commit {
         channel: statement.name.channel,
@@ -653,7 +653,7 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
         let (epoch, position) = (entry.head.incarnation, entry.head.position);
         match node.codec.open_entry(entry).payload {
             OpenedPayload::LogOnly(statement) => {
-                if let Body::Revocation(revocation) = statement.body {
+                if let StatementBody::Revocation(revocation) = statement.body {
                     log_only.push((revocation, epoch, position));
                 }
             }

@@ -54,7 +54,7 @@ use crate::base::reports::{CommitFailure, Reports};
 use crate::base::telemetry::{Attribute, Counters, Empty, Timer, Timing, Timings, attr_value, span};
 use crate::ports::{Asked, BoxFuture, Gossip, LeaseOutcome, PortError};
 
-pub(crate) use authmesh_proto::node::Progress;
+pub(crate) use authmesh_proto::node::CommitProgress;
 pub(crate) use codec::Codec;
 pub(crate) use driver::{Driver, compare_table, keep_reporting};
 pub(crate) use figures::keep_publishing_stats;
@@ -67,7 +67,7 @@ pub(crate) use ports::{Adapters, Ports};
 pub(crate) use revocable::{Revocable, other_spelling};
 pub(crate) use rotation::reencrypt_on_key_change;
 pub(crate) use startup::SnapshotState;
-pub(crate) use statements::{COMMIT_WAIT, Deduplication, Ticket, WriteGuard};
+pub(crate) use statements::{COMMIT_WAIT, Deduplication, SubmittedStatement, WriteGuard};
 use wakes::Wakes;
 pub(crate) use write_queue::belongs_in_snapshot;
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::{ChannelId, EntryName, Origin, StatementName};
-use authmesh_proto::node::{NodeMachine, Progress, Rejected};
-use authmesh_proto::statement::{Body, Revocation, RevocationKey};
+use authmesh_proto::node::{CommitProgress, NodeMachine, Rejected};
+use authmesh_proto::statement::{Revocation, RevocationKey, StatementBody};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
@@ -25,27 +25,31 @@ use crate::base::telemetry::{Timer, Timing, attr_value, span};
 /// after this timeout.
 pub(crate) const COMMIT_WAIT: Duration = Duration::from_secs(2);
 
-/// Tracks a submitted statement. While a caller holds the ticket, other nodes are asked to acknowledge it.
+/// Tracks a submitted statement. While a caller holds this, other nodes are asked to acknowledge it.
 #[derive(Debug)]
-pub(crate) struct Ticket {
+pub(crate) struct SubmittedStatement {
     /// `None` if all cache entries of the key's channel were invalidated instead. No progress is reported then.
     pub(crate) name: Option<StatementName>,
-    progress: watch::Receiver<Progress>,
+    progress: watch::Receiver<CommitProgress>,
     /// The write of the revocation to disk. Only set on a node with a snapshot and no Redis.
     snapshot_write: Option<PendingWrite>,
 }
 
-impl Ticket {
+impl SubmittedStatement {
     fn without_progress() -> Self {
         Self {
             name: None,
-            progress: watch::Sender::new(Progress::default()).subscribe(),
+            progress: watch::Sender::new(CommitProgress::default()).subscribe(),
             snapshot_write: None,
         }
     }
 
     /// Waits until `is_enough` accepts the progress, or until the deadline. Returns the last progress. Cancel safe.
-    pub(crate) async fn wait(&mut self, deadline: Instant, mut is_enough: impl FnMut(&Progress) -> bool) -> Progress {
+    pub(crate) async fn wait(
+        &mut self,
+        deadline: Instant,
+        mut is_enough: impl FnMut(&CommitProgress) -> bool,
+    ) -> CommitProgress {
         // An error means that the deadline has passed, or the driver has ended.
         let _ = timeout_at(deadline, self.progress.wait_for(|progress| is_enough(progress))).await;
         let is_written = match &mut self.snapshot_write {
@@ -72,7 +76,7 @@ impl From<Rejected> for RevokeError {
 /// What [`Node::submit_once`] did for a revocation.
 #[derive(Debug)]
 pub(crate) enum Deduplication {
-    Submitted(Ticket),
+    Submitted(SubmittedStatement),
     /// These earlier statements cover the revocation, and are not committed yet.
     Pending(Vec<StatementName>),
     /// A committed revocation already covers the revocation.
@@ -92,7 +96,7 @@ struct AwaitedStatement {
     timer: Timer,
     /// Closed when the statement is committed.
     span: Span,
-    progress: watch::Sender<Progress>,
+    progress: watch::Sender<CommitProgress>,
 }
 
 /// The submitted statements that callers are waiting for.
@@ -117,7 +121,7 @@ impl Statements {
             .map_or_else(Span::none, |awaited| awaited.span.clone())
     }
 
-    /// Removes and returns the statements whose callers have dropped their tickets.
+    /// Removes and returns the statements whose callers have stopped waiting.
     pub(super) fn take_unawaited(&self) -> Vec<StatementName> {
         let mut closed = Vec::new();
         self.awaited.lock().retain(|name, awaited| {
@@ -146,23 +150,23 @@ impl Statements {
 
 impl Node {
     /// Submits a statement. When this returns, it is in effect on this node, and will be committed even if the caller
-    /// drops the ticket.
-    pub(crate) fn submit(&self, body: Body) -> Result<Ticket, RevokeError> {
+    /// drops the result.
+    pub(crate) fn submit(&self, body: StatementBody) -> Result<SubmittedStatement, RevokeError> {
         let invalidated_key = match &body {
-            Body::Drop(name) => Some(*name),
-            Body::Revocation(_) => None,
+            StatementBody::KeyInvalidation(name) => Some(*name),
+            StatementBody::Revocation(_) => None,
         };
         match (self.submit_all(vec![body]), invalidated_key) {
             (Err(RevokeError::Busy), Some(name)) => Ok(self.invalidate_whole_channel(&name)),
-            (tickets, _) => tickets?.pop().ok_or(RevokeError::Busy),
+            (statements, _) => statements?.pop().ok_or(RevokeError::Busy),
         }
     }
 
     /// Submits a statement and waits for its commit. `false`: it was not committed in time.
-    pub(crate) async fn submit_and_wait(&self, body: Body) -> Result<bool, RevokeError> {
-        let mut ticket = self.submit(body)?;
+    pub(crate) async fn submit_and_wait(&self, body: StatementBody) -> Result<bool, RevokeError> {
+        let mut submitted = self.submit(body)?;
         let deadline = Instant::now() + COMMIT_WAIT;
-        Ok(ticket.wait(deadline, |progress| progress.committed).await.committed)
+        Ok(submitted.wait(deadline, |progress| progress.committed).await.committed)
     }
 
     /// Fails early if [`Node::submit_all`] has no room for `count` statements, before the caller does any work.
@@ -174,7 +178,7 @@ impl Node {
     }
 
     /// Submits several statements in this order, all or none. Otherwise as [`Node::submit`].
-    pub(crate) fn submit_all(&self, bodies: Vec<Body>) -> Result<Vec<Ticket>, RevokeError> {
+    pub(crate) fn submit_all(&self, bodies: Vec<StatementBody>) -> Result<Vec<SubmittedStatement>, RevokeError> {
         match self.is_shutting_down() {
             true => Err(RevokeError::ShutDown),
             false => self.submit_to(&mut self.machine(), bodies),
@@ -183,7 +187,11 @@ impl Node {
 
     /// Like [`Node::submit_all`], but fails if more than `max_pending` statements would be uncommitted. This leaves room
     /// for other callers.
-    pub(crate) fn submit_within(&self, bodies: Vec<Body>, max_pending: usize) -> Result<Vec<Ticket>, RevokeError> {
+    pub(crate) fn submit_within(
+        &self,
+        bodies: Vec<StatementBody>,
+        max_pending: usize,
+    ) -> Result<Vec<SubmittedStatement>, RevokeError> {
         if self.is_shutting_down() {
             return Err(RevokeError::ShutDown);
         }
@@ -218,8 +226,10 @@ impl Node {
                 false => Deduplication::Pending(pending),
             });
         }
-        let ticket = self.submit_to(&mut machine, vec![Body::Revocation(revocation)])?.pop();
-        ticket.map(Deduplication::Submitted).ok_or(RevokeError::Busy)
+        let submitted = self
+            .submit_to(&mut machine, vec![StatementBody::Revocation(revocation)])?
+            .pop();
+        submitted.map(Deduplication::Submitted).ok_or(RevokeError::Busy)
     }
 
     /// Registers a write to the database behind a cache. A shutdown briefly waits for the write's invalidations.
@@ -233,7 +243,11 @@ impl Node {
         }
     }
 
-    fn submit_to(&self, machine: &mut NodeMachine, bodies: Vec<Body>) -> Result<Vec<Ticket>, RevokeError> {
+    fn submit_to(
+        &self,
+        machine: &mut NodeMachine,
+        bodies: Vec<StatementBody>,
+    ) -> Result<Vec<SubmittedStatement>, RevokeError> {
         if self.statements.has_driver_ended.load(Ordering::Acquire) {
             return Err(RevokeError::ShutDown);
         }
@@ -243,8 +257,8 @@ impl Node {
         let names = machine.submit(self.now(), bodies, self)?;
         let batch = self.write_queue.add(revocations);
         let mut awaited = self.statements.awaited.lock();
-        let tickets = names.into_iter().zip(kinds).map(|(name, kind)| {
-            let (progress, receiver) = watch::channel(Progress::default());
+        let statements = names.into_iter().zip(kinds).map(|(name, kind)| {
+            let (progress, receiver) = watch::channel(CommitProgress::default());
             let (timer, span) = (self.start_timer(), span!("authmesh.commit", authmesh.kind = kind));
             let statement = AwaitedStatement {
                 kind,
@@ -253,27 +267,27 @@ impl Node {
                 progress,
             };
             awaited.insert(name, statement);
-            Ticket {
+            SubmittedStatement {
                 name: Some(name),
                 progress: receiver,
                 snapshot_write: batch.map(|batch| self.write_queue.pending_write(batch)),
             }
         });
-        let tickets = tickets.collect();
+        let statements = statements.collect();
         self.statements.wake.notify_one();
-        Ok(tickets)
+        Ok(statements)
     }
 
     /// Invalidates an entry's whole channel: all cache entries whose invalidations share its log. This takes effect on
     /// this node at once. Other nodes follow when they see that the log was restarted, so this needs no room in the
     /// commit queue. Revocations have no such fallback.
-    fn invalidate_whole_channel(&self, name: &EntryName) -> Ticket {
+    fn invalidate_whole_channel(&self, name: &EntryName) -> SubmittedStatement {
         let channel = name.slot().channel;
         // `soiled` counts these invalidations of a whole channel.
         self.counters.soiled.add();
         tracing::warn!(target: "authmesh::node::outbox", %channel, "too many statements are waiting to be committed; invalidating the whole channel instead of one entry");
         self.invalidate_channel(channel);
-        Ticket::without_progress()
+        SubmittedStatement::without_progress()
     }
 
     pub(super) fn invalidate_channel(&self, channel: ChannelId) {
@@ -281,15 +295,15 @@ impl Node {
         self.statements.wake.notify_one();
     }
 
-    pub(super) fn on_progress(&self, name: &StatementName, progress: Progress) {
+    pub(super) fn on_progress(&self, name: &StatementName, progress: CommitProgress) {
         let mut by_name = self.statements.awaited.lock();
         let Some(awaited) = by_name.get_mut(name) else {
             return;
         };
         let previous = awaited.progress.send_replace(progress);
         let record_timing = |timing| self.record_timing(timing, awaited.timer, &[("kind", attr_value(awaited.kind))]);
-        // `whole`: every coherent node has applied the statement. `confirmed`: at least one other node has.
-        if progress.whole && progress.confirmed && !previous.whole {
+        // `confirmed`: at least one other node has.
+        if progress.everywhere && progress.confirmed && !previous.everywhere {
             record_timing(Timing::Propagation);
         }
         if progress.committed && !previous.committed {
@@ -304,10 +318,10 @@ impl Node {
     }
 }
 
-const fn kind_label(body: &Body) -> &'static str {
+const fn kind_label(body: &StatementBody) -> &'static str {
     match body {
-        Body::Drop(_) => "drop",
-        Body::Revocation(_) => "mark",
+        StatementBody::KeyInvalidation(_) => "drop",
+        StatementBody::Revocation(_) => "mark",
     }
 }
 
@@ -317,11 +331,11 @@ pub(crate) struct WriteGuard(Arc<Node>);
 impl WriteGuard {
     /// Invalidates a key that was written, also while the node shuts down, since the write may have happened. `None`:
     /// the driver has ended, so the other nodes do not learn of it.
-    pub(crate) fn invalidate_key(&self, name: EntryName) -> Option<Ticket> {
+    pub(crate) fn invalidate_key(&self, name: EntryName) -> Option<SubmittedStatement> {
         let node = &*self.0;
-        let submitted = node.submit_to(&mut node.machine(), vec![Body::Drop(name)]);
+        let submitted = node.submit_to(&mut node.machine(), vec![StatementBody::KeyInvalidation(name)]);
         match submitted {
-            Ok(mut tickets) => tickets.pop(),
+            Ok(mut statements) => statements.pop(),
             Err(RevokeError::ShutDown) => None,
             Err(_) => Some(node.invalidate_whole_channel(&name)),
         }
@@ -351,10 +365,10 @@ struct PendingRevocations {
 impl PendingCommits {
     /// Adds a statement. Call it before the statement is in effect, so that callers who find its revocation also find
     /// it here.
-    pub(super) fn insert(&self, name: StatementName, body: &Body) {
+    pub(super) fn insert(&self, name: StatementName, body: &StatementBody) {
         // A `Revocation` can also invalidate a cache tag. `Node::submit_once` never looks for those, so they are
         // skipped.
-        if let Body::Revocation(revocation) = body
+        if let StatementBody::Revocation(revocation) = body
             && revocation.kind != ScopeKind::Tag
         {
             let mut revocations = self.revocations.lock();

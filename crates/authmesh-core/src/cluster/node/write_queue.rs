@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use authmesh_proto::crypto::ScopeKind;
-use authmesh_proto::statement::{Body, Revocation};
+use authmesh_proto::statement::{Revocation, StatementBody};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
@@ -48,12 +48,12 @@ impl WriteQueue {
 
     /// Copies the revocations that belong in the snapshot out of a list of revocations and cache invalidations. Returns
     /// an empty list unless the queue is enabled.
-    pub(super) fn select(&self, bodies: &[Body]) -> Vec<Revocation> {
+    pub(super) fn select(&self, bodies: &[StatementBody]) -> Vec<Revocation> {
         if !self.is_enabled.load(Ordering::Relaxed) {
             return Vec::new();
         }
         let revocations = bodies.iter().filter_map(|body| match body {
-            Body::Revocation(revocation) if belongs_in_snapshot(revocation) => Some(revocation.clone()),
+            StatementBody::Revocation(revocation) if belongs_in_snapshot(revocation) => Some(revocation.clone()),
             _ => None,
         });
         revocations.collect()

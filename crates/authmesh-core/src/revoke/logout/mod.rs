@@ -18,7 +18,7 @@ use authmesh_proto::statement::{Note, Revocation, RevocationKey};
 use crate::base::error::VerifyError;
 use crate::base::reports::Topic;
 use crate::jose::{CompactJws, JwsError};
-use crate::revoke::revoker::{CommitState, PendingReceipt, Receipt, Revoker, Wait};
+use crate::revoke::revoker::{CommitState, DraftReceipt, Receipt, Revoker, Wait};
 use crate::verify::claims;
 use crate::verify::issuer::Issuer;
 use crate::verify::policy::Rules;
@@ -70,7 +70,7 @@ impl Revoker {
         let revocation = self.logout_revocation(&issuer, logout);
         // Only revocations of single tokens are ever collapsed into a revocation of their subject.
         let is_collapsed = false;
-        let receipt = PendingReceipt::new(issuer.url.to_string(), Some(audit_id), &revocation, is_collapsed);
+        let receipt = DraftReceipt::new(issuer.url.to_string(), Some(audit_id), &revocation, is_collapsed);
         // A replayed logout token submits nothing, and waits for the earlier revocation.
         let submitted = self.node().submit_once(revocation)?;
         if submitted.is_new() {

@@ -9,8 +9,8 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::combined::NewClaims;
-use super::submission::{self, Tickets};
-use super::{Confirmer, PendingReceipt, Receipt, RevocationOrder, Revoker};
+use super::submission::{self, SubmittedOrder};
+use super::{Confirmer, Receipt, RevocationOrder, Revoker};
 use crate::base::error::{BatchError, RevokeError};
 use crate::cluster::node::COMMIT_WAIT;
 use crate::ports::BoxFuture;
@@ -85,9 +85,7 @@ pub struct BulkProgress {
 
 #[derive(Debug)]
 struct PendingOrder {
-    receipt: PendingReceipt,
-    /// Handles on which to wait for the commit and for the other nodes' confirmations.
-    tickets: Tickets,
+    order: SubmittedOrder,
     /// The deadline for the members' confirmations. `None` until the order is committed.
     confirm_by: Option<Instant>,
 }
@@ -260,9 +258,8 @@ where
         let submitted = submitted.map_err(|error| BatchError { at: None, error })?;
         let count = submitted.len();
         self.portion.drain(..count);
-        let pending = submitted.into_iter().map(|(receipt, tickets)| PendingOrder {
-            receipt,
-            tickets,
+        let pending = submitted.into_iter().map(|order| PendingOrder {
+            order,
             confirm_by: None,
         });
         self.submitted.extend(pending);
@@ -273,8 +270,8 @@ where
     async fn await_commits(&mut self) -> Result<Duration, BatchError> {
         let deadline = Instant::now() + STALL_TIMEOUT;
         let mut first_commit = None;
-        for order in self.submitted.iter_mut().filter(|order| order.confirm_by.is_none()) {
-            let progress = order.tickets.wait(deadline, |progress| progress.committed).await;
+        for pending in self.submitted.iter_mut().filter(|pending| pending.confirm_by.is_none()) {
+            let progress = pending.order.wait(deadline, |progress| progress.committed).await;
             if !progress.committed {
                 let error = match self.revoker.node().is_shutting_down() {
                     true => RevokeError::ShutDown,
@@ -285,7 +282,7 @@ where
             let now = Instant::now();
             first_commit.get_or_insert(now);
             // Members get as long to confirm as for a single revocation.
-            order.confirm_by = Some(now + COMMIT_WAIT);
+            pending.confirm_by = Some(now + COMMIT_WAIT);
             self.committed += 1;
         }
         Ok(first_commit.map_or(Duration::ZERO, |first_commit| first_commit.elapsed()))
@@ -297,29 +294,27 @@ where
         loop {
             let should_wait = self.submitted.len() > max_pending;
             let Some(PendingOrder {
-                tickets,
+                order,
                 confirm_by: Some(confirm_by),
-                ..
             }) = self.submitted.front_mut()
             else {
                 return;
             };
             let deadline = if should_wait { *confirm_by } else { Instant::now() };
-            // `whole`: every coherent node has applied the revocation.
-            let progress = tickets.wait(deadline, |progress| progress.whole).await;
-            if !progress.whole && Instant::now() < *confirm_by {
+            let progress = order.wait(deadline, |progress| progress.everywhere).await;
+            if !progress.everywhere && Instant::now() < *confirm_by {
                 return;
             }
-            let (_confirmed, missing) = match progress.whole {
+            let (_confirmed, missing) = match progress.everywhere {
                 true => (Vec::new(), Vec::new()),
-                false => tickets.confirmers(self.revoker.node()),
+                false => order.confirmers(self.revoker.node()),
             };
             self.everywhere += u64::from(missing.is_empty());
             for member in &missing {
                 self.missing.insert(member.incarnation.clone(), member.clone());
             }
-            if let (Some(order), Some(receipts)) = (self.submitted.pop_front(), &mut self.receipts) {
-                receipts.push(order.receipt.into_receipt(progress, Vec::new(), missing));
+            if let (Some(pending), Some(receipts)) = (self.submitted.pop_front(), &mut self.receipts) {
+                receipts.push(pending.order.receipt.into_receipt(progress, Vec::new(), missing));
             }
         }
     }

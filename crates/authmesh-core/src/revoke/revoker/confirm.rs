@@ -7,7 +7,7 @@ use authmesh_proto::gossip::Peer;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::cluster::node::{COMMIT_WAIT, Node, Ticket};
+use crate::cluster::node::{COMMIT_WAIT, Node, SubmittedStatement};
 
 /// One lease (3 s), plus 1 s for the commit.
 const ALL_LIVE_WAIT: Duration = Duration::from_secs(4);
@@ -84,9 +84,9 @@ pub(super) fn this_node(node: &Node) -> Confirmer {
     }
 }
 
-/// The members that have confirmed the revocation that `ticket` tracks, and those that have not, sorted by name.
-pub(super) fn split_confirmers(node: &Node, ticket: &Ticket) -> (Vec<Confirmer>, Vec<Confirmer>) {
-    let confirmations = ticket.name.and_then(|name| node.machine().confirmations(&name));
+/// The members that have confirmed a statement, and those that have not, sorted by name.
+pub(super) fn split_confirmers(node: &Node, statement: &SubmittedStatement) -> (Vec<Confirmer>, Vec<Confirmer>) {
+    let confirmations = statement.name.and_then(|name| node.machine().confirmations(&name));
     let confirmations = confirmations.unwrap_or_default();
     let sorted = |peers: Vec<Peer>| {
         let mut confirmers: Vec<Confirmer> = peers.into_iter().map(Confirmer::from).collect();

@@ -11,7 +11,7 @@ use std::time::Duration;
 use authmesh_proto::crypto::{Namer, ScopeKind};
 use authmesh_proto::ident::ScopeId;
 use authmesh_proto::revocations::RevocationTable;
-use authmesh_proto::statement::{Body, Condition, Note, Revocation, RevocationKey};
+use authmesh_proto::statement::{Condition, Note, Revocation, RevocationKey, StatementBody};
 use authmesh_proto::time::{Now, Unix};
 use tokio::time::{Instant, sleep};
 
@@ -141,7 +141,10 @@ fn build_follow_up(table: &RevocationTable, reminder: &Revocation) -> Option<Rev
 
 fn submit(node: &Node, follow_ups: &[Revocation]) -> Result<(), RevokeError> {
     for batch in follow_ups.chunks(MAX_BATCH_SIZE) {
-        node.submit_within(batch.iter().cloned().map(Body::Revocation).collect(), MAX_UNCOMMITTED)?;
+        node.submit_within(
+            batch.iter().cloned().map(StatementBody::Revocation).collect(),
+            MAX_UNCOMMITTED,
+        )?;
         for revocation in batch {
             tracing::info!(
                 target: "authmesh::audit",

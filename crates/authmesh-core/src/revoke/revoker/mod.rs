@@ -2,9 +2,10 @@
 //!
 //! A [`Revocation`] resolves its target to a *scope*, the keyed hash of the revoked ID. It builds the stored form, a
 //! [`statement::Revocation`], and submits it to the node ([`Node::submit`]), where it takes effect at once. The state
-//! machine in [`authmesh_proto::node`] commits it and sends it to the other nodes (*members*). An *order* is the
-//! caller's description of a revocation, and *tickets* report its progress after it was submitted. A revocation's
+//! machine in [`authmesh_proto::node`] commits it and sends it to the other nodes (*members*). A revocation's
 //! `not_before` is its cutoff time: it covers the tokens that were issued up to then.
+//!
+//! The stages: [`RevocationOrder`], [`submission::PreparedOrder`], [`SubmittedOrder`], [`Receipt`].
 
 mod bulk;
 mod collapse;
@@ -26,14 +27,13 @@ use authmesh_proto::statement;
 use authmesh_proto::time::{Now, Unix};
 use parking_lot::Mutex;
 use serde::{Deserialize, Deserializer, Serialize};
-use tokio::time::Instant;
 use tracing::Instrument as _;
 
 use crate::base::error::{BatchError, RevokeError};
 use crate::base::limits;
 use crate::base::reports::without_tokens;
 use crate::base::telemetry::{Empty, span};
-use crate::cluster::node::{Deduplication, Node, Progress};
+use crate::cluster::node::{CommitProgress, Deduplication, Node};
 use crate::ports::BoxFuture;
 use crate::verify::verifier::Verifier;
 
@@ -49,7 +49,7 @@ use follow_up::Reminders;
 pub use order::RevocationOrder;
 use revocations::NewestCache;
 pub use revocations::{BadMarkId, MarkId, MarkInfo, MarkPage, MarkQuery};
-use submission::Tickets;
+use submission::SubmittedOrder;
 pub use target::{Client, JwtId, Session, SigningKey, Subject, Target, Token, WholeIssuer};
 
 /// How far a revocation's cutoff time (`not_before`) may be in the future: as far as an accepted token's `iat`.
@@ -306,8 +306,8 @@ impl<'a> Revocation<'a> {
         node.check_room(1)?;
         let order = self.order.prepare(self.revoker, &mut NewClaims::default()).await?;
         let mut submitted = submission::submit(node, vec![order], |bodies| node.submit_all(bodies))?;
-        let (receipt, tickets) = submitted.pop().ok_or(RevokeError::Busy)?;
-        Ok(receipt.wait(node, tickets, self.wait.deadline()).await)
+        let order = submitted.pop().ok_or(RevokeError::Busy)?;
+        Ok(order.into_receipt(node, self.wait.deadline()).await)
     }
 }
 
@@ -393,8 +393,8 @@ impl<'a> RevocationBatch<'a> {
         let submitted = submission::submit(node, orders, |bodies| node.submit_all(bodies)).map_err(batch_error)?;
         let deadline = self.wait.deadline();
         let mut receipts = Vec::with_capacity(submitted.len());
-        for (receipt, tickets) in submitted {
-            receipts.push(receipt.wait(node, tickets, deadline).await);
+        for order in submitted {
+            receipts.push(order.into_receipt(node, deadline).await);
         }
         Ok(receipts)
     }
@@ -409,8 +409,8 @@ impl<'a> IntoFuture for RevocationBatch<'a> {
     }
 }
 
-/// A receipt before its revocation is confirmed.
-pub(crate) struct PendingReceipt {
+/// The part of a receipt that is known before its revocation is submitted.
+pub(crate) struct DraftReceipt {
     issuer: String,
     /// The revoked ID, for the audit log. For a token, its subject.
     audit_id: Option<String>,
@@ -424,14 +424,14 @@ pub(crate) struct PendingReceipt {
     expires: Unix,
 }
 
-impl std::fmt::Debug for PendingReceipt {
+impl std::fmt::Debug for DraftReceipt {
     // Omits the revoked ID, which must not be logged.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "receipt for {}", self.revocation)
     }
 }
 
-impl PendingReceipt {
+impl DraftReceipt {
     pub(crate) fn new(
         issuer: String,
         audit_id: Option<String>,
@@ -462,20 +462,18 @@ impl PendingReceipt {
         );
     }
 
-    async fn wait(self, node: &Node, mut tickets: Tickets, deadline: Instant) -> Receipt {
-        let confirm = span!("authmesh.confirm");
-        // `whole`: every coherent node has applied the revocation.
-        let progress = tickets.wait(deadline, |progress| progress.committed && progress.whole);
-        let progress = progress.instrument(confirm).await;
-        let (confirmed_by, missing) = tickets.confirmers(node);
-        self.into_receipt(progress, confirmed_by, missing)
-    }
-
-    /// Like `wait`, for a deduplicated revocation. `submitted` says whether this caller was the first to submit it.
+    /// Like [`SubmittedOrder::into_receipt`], for a deduplicated revocation. `submitted` says whether this caller was
+    /// the first to submit it.
     pub(crate) async fn wait_once(self, node: &Node, submitted: Deduplication, wait: &Wait) -> Receipt {
         let deadline = wait.deadline();
         let committed = match submitted {
-            Deduplication::Submitted(ticket) => return self.wait(node, ticket.into(), deadline).await,
+            Deduplication::Submitted(statement) => {
+                let order = SubmittedOrder {
+                    receipt: self,
+                    statements: vec![statement],
+                };
+                return order.into_receipt(node, deadline).await;
+            }
             Deduplication::Pending(ids) => node.statements.uncommitted.wait_committed(&ids, deadline).await,
             Deduplication::Committed => true,
         };
@@ -483,14 +481,14 @@ impl PendingReceipt {
         let committed = committed && node.write_queue.last_write().wait(deadline).await;
         // Only the first submitter learns which members have applied the revocation. An empty `missing` would claim
         // that all have, so this node lists itself.
-        let progress = Progress {
+        let progress = CommitProgress {
             committed,
-            ..Progress::default()
+            ..CommitProgress::default()
         };
         self.into_receipt(progress, Vec::new(), vec![confirm::this_node(node)])
     }
 
-    fn into_receipt(self, progress: Progress, confirmed_by: Vec<Confirmer>, missing: Vec<Confirmer>) -> Receipt {
+    fn into_receipt(self, progress: CommitProgress, confirmed_by: Vec<Confirmer>, missing: Vec<Confirmer>) -> Receipt {
         Receipt {
             state: match progress.committed {
                 true => CommitState::Committed,

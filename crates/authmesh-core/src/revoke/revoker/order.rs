@@ -13,7 +13,7 @@ use super::collapse::TOKEN_RECORDS_SCOPE;
 use super::combined::NewClaims;
 use super::submission::PreparedOrder;
 use super::target::Scope;
-use super::{MAX_TIME_AHEAD, PendingReceipt, Revoker, Target, Token};
+use super::{DraftReceipt, MAX_TIME_AHEAD, Revoker, Target, Token};
 use crate::base::error::RevokeError;
 
 /// One revocation of a batch: a target with its options. Any target can be converted into an order. See
@@ -132,7 +132,7 @@ impl RevocationOrder {
         &self,
         revoker: &Revoker,
         scope: Scope,
-    ) -> Result<(PendingReceipt, Revocation), RevokeError> {
+    ) -> Result<(DraftReceipt, Revocation), RevokeError> {
         let by = self.by.clone().unwrap_or_default();
         let why = self.why.clone().unwrap_or_default();
         let (session, token) = (self.except_session.as_deref(), self.except_token.as_ref());
@@ -199,7 +199,7 @@ impl RevocationOrder {
             revocation.kind = ScopeKind::Subject;
             revocation.not_before = not_before;
         }
-        let receipt = PendingReceipt::new(scope.issuer, scope.audit_id, &revocation, subject_revocation.is_some());
+        let receipt = DraftReceipt::new(scope.issuer, scope.audit_id, &revocation, subject_revocation.is_some());
         Ok((receipt, revocation))
     }
 }

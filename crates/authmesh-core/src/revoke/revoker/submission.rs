@@ -1,43 +1,48 @@
 //! Submits revocation orders (targets with their options). An order makes one revocation for each form (spelling) of
 //! its IDs: as given, unquoted and percent-decoded. The order gets one receipt for all of them.
 
-use authmesh_proto::statement::{Body, Revocation};
+use authmesh_proto::statement::{Revocation, StatementBody};
 use tokio::time::Instant;
+use tracing::Instrument as _;
 
-use super::{Confirmer, PendingReceipt, confirm};
+use super::{Confirmer, DraftReceipt, Receipt, confirm};
 use crate::base::error::RevokeError;
 use crate::base::reports::Topic;
-use crate::cluster::node::{Node, Progress, Ticket};
+use crate::base::telemetry::span;
+use crate::cluster::node::{CommitProgress, Node, SubmittedStatement};
 
 const MAX_WARNINGS_PER_MINUTE: u32 = 10;
 
 #[derive(Default)]
 pub(super) struct PreparedOrder {
     /// One for each form of the order's IDs. There is at least one.
-    pub(super) receipts: Vec<PendingReceipt>,
+    pub(super) receipts: Vec<DraftReceipt>,
     /// The entries for the revocation table: the revocations, and any *reminders*. A reminder makes the nodes repeat a
     /// revocation later, to also cover the tokens that were issued in between.
     pub(super) revocations: Vec<Revocation>,
 }
 
-/// Handles that report how far each revocation of one order has been committed and confirmed.
+/// An order that is in effect on this node, and on its way to the others.
 #[derive(Debug)]
-pub(super) struct Tickets(Vec<Ticket>);
+pub(super) struct SubmittedOrder {
+    pub(super) receipt: DraftReceipt,
+    pub(super) statements: Vec<SubmittedStatement>,
+}
 
 /// Submits the revocations of all orders in one atomic call of `submit_all`, and writes the audit lines.
 pub(super) fn submit(
     node: &Node,
     orders: Vec<PreparedOrder>,
-    submit_all: impl FnOnce(Vec<Body>) -> Result<Vec<Ticket>, RevokeError>,
-) -> Result<Vec<(PendingReceipt, Tickets)>, RevokeError> {
+    submit_all: impl FnOnce(Vec<StatementBody>) -> Result<Vec<SubmittedStatement>, RevokeError>,
+) -> Result<Vec<SubmittedOrder>, RevokeError> {
     let (mut receipts, mut bodies) = (Vec::with_capacity(orders.len()), Vec::new());
     for order in orders {
         receipts.push((order.receipts, order.revocations.len()));
-        bodies.extend(order.revocations.into_iter().map(Body::Revocation));
+        bodies.extend(order.revocations.into_iter().map(StatementBody::Revocation));
     }
-    let mut tickets = submit_all(bodies)?.into_iter();
+    let mut statements = submit_all(bodies)?.into_iter();
     let submitted = receipts.into_iter().filter_map(|(form_receipts, entry_count)| {
-        form_receipts.iter().for_each(PendingReceipt::log);
+        form_receipts.iter().for_each(DraftReceipt::log);
         let forms = form_receipts.len();
         // No warning for a signing key, which always has several forms: its thumbprint and its `kid`.
         let has_spellings = forms > 1 && form_receipts.iter().all(|receipt| receipt.scope != "key");
@@ -49,22 +54,36 @@ pub(super) fn submit(
                 "an ID contains percent-encoding or surrounding characters, so it was also revoked without them"
             );
         }
-        let tickets = Tickets(tickets.by_ref().take(entry_count).collect());
-        Some((form_receipts.into_iter().next()?, tickets))
+        let statements = statements.by_ref().take(entry_count).collect();
+        let receipt = form_receipts.into_iter().next()?;
+        Some(SubmittedOrder { receipt, statements })
     });
     Ok(submitted.collect())
 }
 
-impl Tickets {
+impl SubmittedOrder {
+    /// Waits until every coherent node has applied the order, or until `deadline`.
+    pub(super) async fn into_receipt(mut self, node: &Node, deadline: Instant) -> Receipt {
+        let confirm = span!("authmesh.confirm");
+        let progress = self.wait(deadline, |progress| progress.committed && progress.everywhere);
+        let progress = progress.instrument(confirm).await;
+        let (confirmed_by, missing) = self.confirmers(node);
+        self.receipt.into_receipt(progress, confirmed_by, missing)
+    }
+
     /// Waits until each revocation `is_done`, or until `deadline`. Returns the progress that all of them have made.
-    pub(super) async fn wait(&mut self, deadline: Instant, is_done: impl Fn(&Progress) -> bool) -> Progress {
-        let mut slowest: Option<Progress> = None;
-        for ticket in &mut self.0 {
-            let mut progress = ticket.wait(deadline, &is_done).await;
+    pub(super) async fn wait(
+        &mut self,
+        deadline: Instant,
+        is_done: impl Fn(&CommitProgress) -> bool,
+    ) -> CommitProgress {
+        let mut slowest: Option<CommitProgress> = None;
+        for statement in &mut self.statements {
+            let mut progress = statement.wait(deadline, &is_done).await;
             if let Some(slowest) = slowest {
                 progress.committed &= slowest.committed;
-                // `whole`: every coherent node has applied it. `logged`: how many Redis replicas have confirmed it.
-                progress.whole &= slowest.whole;
+                // `logged`: how many Redis replicas have confirmed it.
+                progress.everywhere &= slowest.everywhere;
                 progress.confirmed &= slowest.confirmed;
                 progress.logged = progress.logged.min(slowest.logged);
             }
@@ -75,13 +94,10 @@ impl Tickets {
 
     /// The members that have and have not confirmed the order, based on its revocation with the fewest confirmations.
     pub(super) fn confirmers(&self, node: &Node) -> (Vec<Confirmer>, Vec<Confirmer>) {
-        let lists = self.0.iter().map(|ticket| confirm::split_confirmers(node, ticket));
+        let lists = self
+            .statements
+            .iter()
+            .map(|statement| confirm::split_confirmers(node, statement));
         lists.max_by_key(|(_, missing)| missing.len()).unwrap_or_default()
-    }
-}
-
-impl From<Ticket> for Tickets {
-    fn from(ticket: Ticket) -> Self {
-        Self(vec![ticket])
     }
 }

@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use authmesh_proto::ident::{EntryName, ScopeId};
-use authmesh_proto::statement::Body;
+use authmesh_proto::statement::StatementBody;
 use authmesh_proto::time::{Now, Unix};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -177,9 +177,9 @@ impl Upstream {
     /// Invalidates an inactive token on all nodes.
     pub(crate) fn invalidate_everywhere(&self, node: &Node, name: EntryName) {
         self.answers.forget(&name);
-        if node.submit(Body::Drop(name)).is_err() {
-            // The invalidation (`Drop`) cannot be sent to the other nodes. Incrementing the entry's invalidation
-            // counter makes it take effect on this one.
+        if node.submit(StatementBody::KeyInvalidation(name)).is_err() {
+            // The invalidation cannot be sent to the other nodes. Incrementing the entry's invalidation counter makes
+            // it take effect on this one.
             node.validity.versions.bump(name.slot());
         }
     }

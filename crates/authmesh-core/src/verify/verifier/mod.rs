@@ -34,7 +34,7 @@ use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::freshness::Stamp;
 use authmesh_proto::ident::{EntryName, Slot};
 use authmesh_proto::revocations::TokenScopes;
-use authmesh_proto::statement::Body;
+use authmesh_proto::statement::StatementBody;
 use authmesh_proto::time::{Moment, Now};
 use tracing::Instrument as _;
 use tracing::level_filters::LevelFilter;
@@ -291,8 +291,7 @@ impl Verifier {
             (_, Some(rechecker)) => rechecker.upstream.entry_name(token),
             _ => node.codec.namer.entry(VERDICT_NAMESPACE, token),
         };
-        // `Drop` is the message that invalidates one cache entry on every node.
-        node.submit_and_wait(Body::Drop(name)).await
+        node.submit_and_wait(StatementBody::KeyInvalidation(name)).await
     }
 }
 

@@ -243,7 +243,7 @@ fn a_lost_statement_invalidates_its_channel() {
     let origin = peer(3).origin;
     let second = Statement {
         name: StatementName { counter: 2, ..lost },
-        body: crate::statement::Body::Drop(crate::ident::EntryName([50; 32])),
+        body: crate::statement::StatementBody::KeyInvalidation(crate::ident::EntryName([50; 32])),
     };
     net.nodes.remove(&3);
     net.input(1, broadcast_of(&second));
@@ -370,7 +370,7 @@ fn an_implausible_expiry_is_refused() {
     };
     let statement = Statement {
         name,
-        body: crate::statement::Body::Revocation(revocation),
+        body: crate::statement::StatementBody::Revocation(revocation),
     };
     net.input(1, broadcast_of(&statement));
     assert!(!net.has(1, "alice"));
@@ -386,7 +386,7 @@ fn a_clock_that_is_ahead_makes_no_member_blind() {
         revocation.not_before += ahead;
         revocation.expires += ahead;
         revocation.note.at = revocation.not_before;
-        net.state(1, crate::statement::Body::Revocation(revocation));
+        net.state(1, crate::statement::StatementBody::Revocation(revocation));
         for _ in 0..10 {
             net.secs(1);
             for node in 1..=3 {
@@ -406,7 +406,7 @@ fn a_cutoff_that_is_ahead_of_all_clocks_makes_no_member_blind() {
         let mut revocation = net.revocation("alice");
         revocation.not_before += behind;
         revocation.expires += behind;
-        net.state(1, crate::statement::Body::Revocation(revocation));
+        net.state(1, crate::statement::StatementBody::Revocation(revocation));
         net.secs(10);
         for node in 1..=3 {
             assert!(net.coherent(node) && net.has(node, "alice"), "node {node}");

@@ -12,7 +12,7 @@ use crate::gossip::message::Response;
 use crate::gossip::{Action, Event, Gossip, GossipConfig, Input, Peer, Registered, Speaks};
 use crate::ident::{ChannelId, EntryName, Origin, ScopeId, StatementName};
 use crate::revocations::{BUCKETS, RevocationTable};
-use crate::statement::{Body, KINDS, Note, Revocation, RevocationKey, Statement};
+use crate::statement::{KINDS, Note, Revocation, RevocationKey, Statement, StatementBody};
 use crate::time::{Moment, Now};
 use crate::wire::VERSION;
 
@@ -252,7 +252,7 @@ impl Net {
             match action {
                 Action::Apply(statement) => {
                     assert!(node.applied.insert(statement.name), "applied twice: {statement:?}");
-                    if let Body::Revocation(revocation) = statement.body {
+                    if let StatementBody::Revocation(revocation) = statement.body {
                         node.revocations.apply(now, revocation, None, &self.namer);
                     }
                 }
@@ -270,9 +270,9 @@ impl Net {
                 Action::BumpChannel(channel) => node.bumped.push(channel),
                 Action::InvalidateChannel(channel) => node.invalidated.push(channel),
                 Action::Tell(event) => node.events.push(event),
-                Action::Confirmed { name, whole } => {
+                Action::Confirmed { name, everywhere } => {
                     node.confirmations += 1;
-                    if whole {
+                    if everywhere {
                         node.whole.insert(name);
                     }
                 }
@@ -421,7 +421,7 @@ impl Net {
     /// A node revokes a subject.
     pub(super) fn revoke(&mut self, number: u8, subject: &str) -> StatementName {
         let revocation = self.revocation(subject);
-        self.state(number, Body::Revocation(revocation))
+        self.state(number, StatementBody::Revocation(revocation))
     }
 
     fn scope(&self, subject: &str) -> ScopeId {
@@ -441,10 +441,10 @@ impl Net {
     }
 
     pub(super) fn drop_entry(&mut self, number: u8, first: u8) -> StatementName {
-        self.state(number, Body::Drop(EntryName([first; 32])))
+        self.state(number, StatementBody::KeyInvalidation(EntryName([first; 32])))
     }
 
-    pub(super) fn state(&mut self, number: u8, body: Body) -> StatementName {
+    pub(super) fn state(&mut self, number: u8, body: StatementBody) -> StatementName {
         let now = self.now;
         let channel = body.slot().channel;
         let Some(node) = self.nodes.get_mut(&number) else {
@@ -457,7 +457,7 @@ impl Net {
             channel,
             counter: *counter,
         };
-        if let Body::Revocation(revocation) = &body {
+        if let StatementBody::Revocation(revocation) = &body {
             node.revocations.apply(now, revocation.clone(), None, &self.namer);
         }
         node.applied.insert(name);

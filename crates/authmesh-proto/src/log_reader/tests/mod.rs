@@ -8,7 +8,7 @@ use crate::crypto::OpenError;
 use crate::crypto::ScopeKind;
 use crate::ident::ScopeId;
 use crate::ident::{Digest, EntryName, Nonce, Origin, StatementName, StreamId};
-use crate::statement::{Body, Note, Revocation, RevocationKey};
+use crate::statement::{Note, Revocation, RevocationKey, StatementBody};
 
 mod epochs;
 
@@ -48,7 +48,7 @@ fn entry(epoch: u8, n: u64) -> OpenedEntry {
                 channel: C,
                 counter: n,
             },
-            body: Body::Drop(EntryName([0; 32])),
+            body: StatementBody::KeyInvalidation(EntryName([0; 32])),
         }),
     }
 }
@@ -199,7 +199,7 @@ fn a_log_only_revocation_applies_at_once_and_is_recommitted() {
     let OpenedPayload::Statement(mut statement) = log_only.payload else {
         panic!("a statement")
     };
-    statement.body = Body::Revocation(revocation());
+    statement.body = StatementBody::Revocation(revocation());
     let name = statement.name;
     log_only.head.generation = 1;
     log_only.payload = OpenedPayload::LogOnly(statement);

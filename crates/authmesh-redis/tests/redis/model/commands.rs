@@ -4,7 +4,7 @@ use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::{EntryName, Epoch, Nonce, Origin, Position, ScopeId, StatementName, StreamId};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::record::{Content, Stored};
-use authmesh_proto::statement::{Body, Note, Revocation, Statement};
+use authmesh_proto::statement::{Note, Revocation, Statement, StatementBody};
 use authmesh_sim::redis::{Element, Op, State};
 use authmesh_sim::rng::Rng;
 
@@ -57,9 +57,9 @@ impl Commands {
         match self.rng.below(100) {
             0..24 => {
                 let revocation = self.revocation();
-                self.commit(Body::Revocation(revocation))
+                self.commit(StatementBody::Revocation(revocation))
             }
-            24..30 => self.commit(Body::Drop(name)),
+            24..30 => self.commit(StatementBody::KeyInvalidation(name)),
             30..34 => {
                 let current = model.head().map(|head| head.incarnation);
                 let expected = self.choose(&[current, current, None, Some(Epoch([9; 16]))]);
@@ -136,7 +136,7 @@ impl Commands {
         }
     }
 
-    fn commit(&mut self, body: Body) -> Op {
+    fn commit(&mut self, body: StatementBody) -> Op {
         let name = StatementName {
             origin: Origin([1; 16]),
             channel: channel(),

@@ -10,7 +10,7 @@ use authmesh::ports::{
 use authmesh_proto::log::{LogEntry, Payload};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::revocations::Buckets;
-use authmesh_proto::statement::Body;
+use authmesh_proto::statement::StatementBody;
 use authmesh_redis::RedisAdapter;
 use authmesh_sim::redis::{self as model, Answer, Element, Op, READ_LIMIT};
 
@@ -102,8 +102,10 @@ async fn send(adapter: &RedisAdapter, op: Op) -> Result<Reply, PortError> {
                 birth: first_epoch,
                 now: wall,
                 effect: match &statement.body {
-                    Body::Drop(name) => Effect::Drop(*name),
-                    Body::Revocation(revocation) => Effect::Mark(to_stored_revocation(&Element::new(revocation, key))),
+                    StatementBody::KeyInvalidation(name) => Effect::Drop(*name),
+                    StatementBody::Revocation(revocation) => {
+                        Effect::Mark(to_stored_revocation(&Element::new(revocation, key)))
+                    }
                 },
                 statement: statement.encode(),
                 bare_done: announced,
@@ -167,7 +169,7 @@ pub(super) fn model_reply(op: &Op, answer: Answer, has_effect: bool) -> Reply {
             model::Payload::Statement {
                 statement,
                 whole: false,
-            } if matches!(statement.body, Body::Revocation(_)) => Reply::LogOnly,
+            } if matches!(statement.body, StatementBody::Revocation(_)) => Reply::LogOnly,
             _ => Reply::Committed(to_log_entry(&entry)),
         },
         Answer::Slice(slice) => Reply::Slice(LogSlice {

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::{CHANNELS, ChannelId, Origin};
-use authmesh_proto::statement::{Body, RevocationKey, Statement};
+use authmesh_proto::statement::{RevocationKey, Statement, StatementBody};
 use authmesh_proto::time::Unix;
 
 use super::super::World;
@@ -170,7 +170,7 @@ impl World {
             Payload::Statement {
                 statement:
                     Statement {
-                        body: Body::Revocation(revocation),
+                        body: StatementBody::Revocation(revocation),
                         ..
                     },
                 ..
