@@ -215,18 +215,18 @@ impl fmt::Debug for Position {
 }
 
 /// The ID of a statement. Its counter begins at 1 and has no gaps per origin and channel. A statement that the node
-/// refuses to make uses up no number, and neither does a [restatement](StatementName::RESTATED).
+/// refuses to make uses up no number, and neither does a [restatement](StatementId::RESTATED).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct StatementName {
+pub struct StatementId {
     /// The run of the node that made the statement.
     pub origin: Origin,
     /// The channel of the statement.
     pub channel: ChannelId,
-    /// The sequence number within the origin and channel, or [`StatementName::RESTATED`].
+    /// The sequence number within the origin and channel, or [`StatementId::RESTATED`].
     pub counter: u64,
 }
 
-impl StatementName {
+impl StatementId {
     /// The counter of a restatement: a revocation that is already in force, committed again to a log that lacks it. All
     /// restatements of an origin in a channel share one ID, so they cannot be acknowledged singly. Since they are not
     /// counted, a gap in the counters always means that a statement was missed.

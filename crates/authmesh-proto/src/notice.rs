@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use bincode::{Decode, Encode};
 
-use crate::ident::{ChannelId, Origin, StatementName};
+use crate::ident::{ChannelId, Origin, StatementId};
 use crate::wire::{self, VERSION, WireError};
 
 /// Maximum number of revocations that one [`Notice::Applied`] acknowledges.
@@ -26,13 +26,13 @@ pub enum Notice {
 
 impl Notice {
     /// The IDs of the acknowledged revocations. `origin` is the ID of the recipient, which made them.
-    pub fn applied(&self, origin: Origin) -> impl Iterator<Item = StatementName> + '_ {
+    pub fn applied(&self, origin: Origin) -> impl Iterator<Item = StatementId> + '_ {
         let applied = match self {
             Self::Applied(applied) => applied.as_slice(),
             Self::Left => &[],
         };
         applied.iter().filter_map(move |(channel, counter)| {
-            Some(StatementName {
+            Some(StatementId {
                 origin,
                 channel: ChannelId::new(*channel)?,
                 counter: *counter,

@@ -10,7 +10,7 @@ use std::fmt;
 use std::time::Duration;
 
 use authmesh_proto::gossip::{Action, Gossip, GossipConfig, Input, Peer, Registered, Speaks};
-use authmesh_proto::ident::{EntryName, Origin, StatementName};
+use authmesh_proto::ident::{EntryName, Origin, StatementId};
 use authmesh_proto::revocations::RevocationTable;
 use authmesh_proto::statement::{KINDS, Statement, StatementBody};
 use authmesh_proto::time::{Moment, Now};
@@ -350,13 +350,13 @@ impl Cluster {
 
         // The last node creates (`Made`) the invalidation of a cache entry, and waits for the confirmations.
         let (start, sender, entry) = (self.now, self.nodes.len() - 1, EntryName([9; 32]));
-        let statement_name = StatementName {
+        let statement_name = StatementId {
             origin: peer(sender).origin,
             channel: entry.slot().channel,
             counter: self.report.phases.len() as u64 + 1,
         };
         let statement = Statement {
-            name: statement_name,
+            id: statement_name,
             body: StatementBody::KeyInvalidation(entry),
         };
         self.nodes[sender].applied_at = Some(start);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use authmesh::memory::Cluster;
 use authmesh::ports::Log as _;
 use authmesh::proto::crypto::{Context, Kind, Sealer};
-use authmesh::proto::ident::{ChannelId, Nonce, Position, StatementName, StreamId};
+use authmesh::proto::ident::{ChannelId, Nonce, Position, StatementId, StreamId};
 use authmesh::proto::log::Payload;
 use authmesh::proto::statement::Statement;
 use authmesh::{AuthMesh, CommitState, JwtId, Session, Subject};
@@ -137,14 +137,11 @@ async fn restored_revocations_take_no_counter() {
     .await;
     let restated = counters(&cluster).await;
     let mut counted = restated.values().flatten();
-    assert!(
-        counted.all(|counter| *counter == StatementName::RESTATED),
-        "{restated:?}"
-    );
+    assert!(counted.all(|counter| *counter == StatementId::RESTATED), "{restated:?}");
 
     revoke_some(&a, &issuer).await;
     for (channel, all) in counters(&cluster).await {
-        let counted = all.into_iter().filter(|counter| *counter != StatementName::RESTATED);
+        let counted = all.into_iter().filter(|counter| *counter != StatementId::RESTATED);
         // As a set: a statement may be committed more than once.
         let counted: BTreeSet<u64> = counted.collect();
         let last = before.get(&channel).and_then(|counters| counters.iter().max());
@@ -167,7 +164,7 @@ async fn counters(cluster: &Cluster) -> BTreeMap<ChannelId, Vec<u64>> {
             if let Payload::Statement(sealed) = &entry.payload {
                 let opened = sealer.open(Kind::Statement, &Context::new().channel(channel), sealed);
                 let statement = Statement::decode(&opened.unwrap()).unwrap();
-                counters.entry(channel).or_default().push(statement.name.counter);
+                counters.entry(channel).or_default().push(statement.id.counter);
             }
         }
     }

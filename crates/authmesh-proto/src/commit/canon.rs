@@ -30,7 +30,7 @@ impl Commits {
             actions,
         } = self;
         (actions.len(), pending.len(), unpassed, queued).hash(hasher);
-        for (name, commit) in pending {
+        for (id, commit) in pending {
             let PendingCommit {
                 statement: _,
                 replicas,
@@ -44,18 +44,18 @@ impl Commits {
                 in_flight,
                 failed_attempts,
             } = commit;
-            (name, replicas, is_seen_in_log, is_stored, had_log_only_attempt).hash(hasher);
+            (id, replicas, is_seen_in_log, is_stored, had_log_only_attempt).hash(hasher);
             let due_in = due.map(|due| ms_until(now, due));
             (foreign, needs_search, due_in, in_flight, failed_attempts).hash(hasher);
             // Only foreign statements are deferred: they are left to their maker (`origin`) while it is committing.
             if *foreign {
-                (deferrals, age(now, last_seen.get(&name.origin).copied(), ACTIVE_WINDOW)).hash(hasher);
+                (deferrals, age(now, last_seen.get(&id.origin).copied(), ACTIVE_WINDOW)).hash(hasher);
             }
         }
-        due.iter().for_each(|(_, name)| name.hash(hasher));
+        due.iter().for_each(|(_, id)| id.hash(hasher));
         for (at, statement) in completed {
             if let Some(age) = age(now, Some(*at), config.remember) {
-                (age, statement.name).hash(hasher);
+                (age, statement.id).hash(hasher);
             }
         }
         for (channel, at) in evicted {

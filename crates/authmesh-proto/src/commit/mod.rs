@@ -5,7 +5,7 @@
 //! An invalidation targets one cache key or one *tag*, which names a group of cache entries.
 //!
 //! A commit appends the statement to the log and applies its *effect*: it updates the revocation table in Redis, or
-//! deletes the L2 entry. A statement's `name` is its ID, and a *foreign* or *held* statement is another node's.
+//! deletes the L2 entry. A *foreign* or *held* statement is another node's.
 //!
 //! A pure state machine. A statement is *done* when its commit has succeeded **and** this node's log reader has
 //! *passed* (read and applied) it in the log. The response alone could come from a deposed primary, and the log alone
@@ -31,7 +31,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::crypto::ScopeKind;
-use crate::ident::{ChannelId, EntryName, Nonce, Origin, Position, ScopeId, StatementName, StreamId};
+use crate::ident::{ChannelId, EntryName, Nonce, Origin, Position, ScopeId, StatementId, StreamId};
 use crate::log::Head;
 use crate::log_reader::{OpenedEntry, OpenedPayload};
 use crate::queue::take_first;
@@ -118,13 +118,13 @@ pub enum Input {
         behind: bool,
     },
     /// Stop committing this statement of another node. This node invalidates the channel's cached entries instead.
-    Forgotten(StatementName),
+    Forgotten(StatementId),
     /// An attempt to commit a statement ended.
-    Answered(StatementName, Attempt),
+    Answered(StatementId, Attempt),
     /// This node's log reader has passed a statement in the log.
     Passed {
         /// The statement.
-        name: StatementName,
+        name: StatementId,
         /// Whether the table or L2 has the statement's effect too.
         whole: bool,
     },
@@ -154,24 +154,24 @@ pub enum Action {
     /// An invalidation of this entry or tag now has its position, which tells whether an L2 value is older.
     Positioned(Voids),
     /// The statement is done, with the number of Redis replicas that confirmed the write.
-    Done(StatementName, u32),
+    Done(StatementId, u32),
 }
 
 /// The state machine that commits statements, and tracks each one until it is done.
 #[derive(Debug, Clone)]
 pub struct Commits {
     config: CommitConfig,
-    pending: BTreeMap<StatementName, PendingCommit>,
+    pending: BTreeMap<StatementId, PendingCommit>,
     foreign_in_flight: usize,
     own_in_flight: usize,
     /// This node's statements that wait because of [`MAX_OWN_IN_FLIGHT`].
-    queued: VecDeque<StatementName>,
+    queued: VecDeque<StatementId>,
     /// When the log reader last passed a statement of each origin, for those that were active recently.
     last_seen: BTreeMap<Origin, Moment>,
     /// Statements whose commit succeeded, but which the log reader has not passed.
-    unpassed: BTreeMap<ChannelId, BTreeSet<StatementName>>,
+    unpassed: BTreeMap<ChannelId, BTreeSet<StatementId>>,
     /// The next attempt of each statement that waits for one, earliest first.
-    due: BTreeSet<(Moment, StatementName)>,
+    due: BTreeSet<(Moment, StatementId)>,
     /// Completed key and tag invalidations with their completion times, oldest first.
     completed: VecDeque<(Moment, Statement)>,
     /// Per channel, the completion time of the newest invalidation that was evicted from `completed`.
@@ -274,34 +274,34 @@ impl Commits {
 
     /// Starts all work that is due at `now`.
     pub fn tick(&mut self, now: Moment) {
-        while let Some((at, name)) = self.due.first().copied()
+        while let Some((at, id)) = self.due.first().copied()
             && now >= at
         {
-            if self.defer_to_origin(now, &name) {
-                self.defer(name, now.plus(ACTIVE_WINDOW));
+            if self.defer_to_origin(now, &id) {
+                self.defer(id, now.plus(ACTIVE_WINDOW));
                 continue;
             }
-            let commit = self.pending.get(&name);
+            let commit = self.pending.get(&id);
             if commit.is_some_and(|commit| commit.needs_search) {
                 self.search(now);
             } else if commit.is_some_and(|commit| commit.foreign) && self.foreign_in_flight >= self.config.held_at_once
             {
                 // These commits pile up while Redis is unavailable, and none of them is urgent.
-                self.defer(name, now.plus(self.config.backoff_ceiling));
+                self.defer(id, now.plus(self.config.backoff_ceiling));
             } else {
-                self.due.remove(&(at, name));
-                self.attempt(name);
+                self.due.remove(&(at, id));
+                self.attempt(id);
             }
         }
     }
 
     /// Whether to defer another node's statement because its origin is still committing. Counts the deferral.
-    fn defer_to_origin(&mut self, now: Moment, name: &StatementName) -> bool {
+    fn defer_to_origin(&mut self, now: Moment, id: &StatementId) -> bool {
         let is_active = |at: &Moment| now.since(*at) < ACTIVE_WINDOW;
-        let Some(commit) = self.pending.get_mut(name).filter(|commit| commit.foreign) else {
+        let Some(commit) = self.pending.get_mut(id).filter(|commit| commit.foreign) else {
             return false;
         };
-        let should_defer = commit.deferrals < MAX_DEFERRALS && self.last_seen.get(&name.origin).is_some_and(is_active);
+        let should_defer = commit.deferrals < MAX_DEFERRALS && self.last_seen.get(&id.origin).is_some_and(is_active);
         commit.deferrals += u8::from(should_defer);
         should_defer
     }
@@ -312,28 +312,28 @@ impl Commits {
         }
     }
 
-    fn defer(&mut self, name: StatementName, deadline: Moment) {
-        if let Some(commit) = self.pending.get_mut(&name)
+    fn defer(&mut self, id: StatementId, deadline: Moment) {
+        if let Some(commit) = self.pending.get_mut(&id)
             && let Some(due) = commit.due.replace(deadline)
         {
-            self.due.remove(&(due, name));
-            self.due.insert((deadline, name));
+            self.due.remove(&(due, id));
+            self.due.insert((deadline, id));
         }
     }
 
     /// Starts one search per channel for all statements that need one. Those not found in time are committed.
     fn search(&mut self, now: Moment) {
         let deadline = now.plus(self.config.search);
-        let mut names = BTreeSet::new();
-        for (name, commit) in &mut self.pending {
+        let mut ids = BTreeSet::new();
+        for (id, commit) in &mut self.pending {
             if core::mem::take(&mut commit.needs_search) {
-                names.insert(*name);
+                ids.insert(*id);
             }
         }
-        let channels: BTreeSet<ChannelId> = names.iter().map(|name| name.channel).collect();
+        let channels: BTreeSet<ChannelId> = ids.iter().map(|id| id.channel).collect();
         self.actions.extend(channels.into_iter().map(Action::Search));
-        for name in names {
-            self.defer(name, deadline);
+        for id in ids {
+            self.defer(id, deadline);
         }
     }
 
@@ -376,7 +376,7 @@ impl Commits {
             OpenedPayload::LogOnly(statement) => Some((statement, false)),
             OpenedPayload::Nothing | OpenedPayload::Refused(_) => None,
         });
-        let matches = statements.filter(|(statement, _)| self.pending.contains_key(&statement.name));
+        let matches = statements.filter(|(statement, _)| self.pending.contains_key(&statement.id));
         (matches.collect(), next)
     }
 
@@ -389,9 +389,12 @@ impl Commits {
                 wait,
                 behind: needs_search,
             } => self.add_foreign(now, statement, wait, needs_search),
-            Input::Forgotten(name) => self.forget_foreign(name),
-            Input::Answered(name, attempt) => self.on_answer(now, name, attempt),
-            Input::Passed { name, whole: is_stored } => self.on_passed(now, name, is_stored),
+            Input::Forgotten(id) => self.forget_foreign(id),
+            Input::Answered(id, attempt) => self.on_answer(now, id, attempt),
+            Input::Passed {
+                name: id,
+                whole: is_stored,
+            } => self.on_passed(now, id, is_stored),
             Input::Settled(channel) => self.on_settled(channel),
             Input::Adopted(channel) => self.on_adopted(now, channel),
         }
@@ -399,40 +402,40 @@ impl Commits {
     }
 
     fn commit_own(&mut self, statement: Statement) {
-        let name = statement.name;
-        self.pending.insert(name, PendingCommit::new(statement, false));
-        self.attempt(name);
+        let id = statement.id;
+        self.pending.insert(id, PendingCommit::new(statement, false));
+        self.attempt(id);
     }
 
     fn add_foreign(&mut self, now: Moment, statement: Statement, wait: Duration, needs_search: bool) {
-        let name = statement.name;
-        if !self.pending.contains_key(&name) {
+        let id = statement.id;
+        if !self.pending.contains_key(&id) {
             let mut commit = PendingCommit::new(statement, true);
             let due = now.plus(wait);
             commit.due = Some(due);
             commit.needs_search = needs_search;
-            self.due.insert((due, name));
-            self.pending.insert(name, commit);
+            self.due.insert((due, id));
+            self.pending.insert(id, commit);
         }
     }
 
-    fn forget_foreign(&mut self, name: StatementName) {
-        if let Some(commit) = self.pending.get(&name).filter(|commit| commit.foreign) {
+    fn forget_foreign(&mut self, id: StatementId) {
+        if let Some(commit) = self.pending.get(&id).filter(|commit| commit.foreign) {
             // The statement will never get a position here, so stop blocking L2 reads for its entry or tag.
             if !commit.is_seen_in_log {
                 let target = Voids::of(&commit.statement.body);
                 self.actions.extend(target.map(Action::Positioned));
             }
-            self.remove_pending(name);
+            self.remove_pending(id);
         }
     }
 
-    fn attempt(&mut self, name: StatementName) {
-        if let Some(commit) = self.pending.get_mut(&name) {
+    fn attempt(&mut self, id: StatementId) {
+        if let Some(commit) = self.pending.get_mut(&id) {
             commit.due = None;
             if !commit.in_flight {
                 if !commit.foreign && self.own_in_flight >= MAX_OWN_IN_FLIGHT {
-                    self.queued.push_back(name);
+                    self.queued.push_back(id);
                     return;
                 }
                 commit.in_flight = true;
@@ -456,30 +459,30 @@ impl Commits {
         }
         self.own_in_flight -= 1;
         while self.own_in_flight < MAX_OWN_IN_FLIGHT
-            && let Some(name) = take_first(&mut self.queued)
+            && let Some(id) = take_first(&mut self.queued)
         {
             // The statement may have completed, or may be in flight again.
-            if self.pending.get(&name).is_some_and(|commit| !commit.in_flight) {
-                self.attempt(name);
+            if self.pending.get(&id).is_some_and(|commit| !commit.in_flight) {
+                self.attempt(id);
             }
         }
     }
 
-    fn on_answer(&mut self, now: Moment, name: StatementName, attempt: Attempt) {
-        let Some(commit) = self.pending.get_mut(&name) else {
+    fn on_answer(&mut self, now: Moment, id: StatementId, attempt: Attempt) {
+        let Some(commit) = self.pending.get_mut(&id) else {
             return;
         };
         let (was_in_flight, foreign) = (core::mem::take(&mut commit.in_flight), commit.foreign);
         match attempt {
             Attempt::Whole { replicas } => {
                 commit.replicas = Some(replicas);
-                self.unpassed.entry(name.channel).or_default().insert(name);
-                self.finish_if_done(now, name);
+                self.unpassed.entry(id.channel).or_default().insert(id);
+                self.finish_if_done(now, id);
             }
             // Only the commit's response was lost.
             Attempt::Failed if commit.is_stored => {
                 commit.replicas = Some(0);
-                self.finish_if_done(now, name);
+                self.finish_if_done(now, id);
             }
             Attempt::Announced | Attempt::Failed => {
                 commit.had_log_only_attempt |= attempt == Attempt::Announced;
@@ -490,7 +493,7 @@ impl Commits {
                 commit.failed_attempts += 1;
                 let due = now.plus(backoff.min(self.config.backoff_ceiling));
                 commit.due = Some(due);
-                self.due.insert((due, name));
+                self.due.insert((due, id));
             }
         }
         if was_in_flight {
@@ -498,9 +501,9 @@ impl Commits {
         }
     }
 
-    fn on_passed(&mut self, now: Moment, name: StatementName, is_stored: bool) {
-        self.record_origin_activity(now, name.origin);
-        let Some(commit) = self.pending.get_mut(&name) else {
+    fn on_passed(&mut self, now: Moment, id: StatementId, is_stored: bool) {
+        self.record_origin_activity(now, id.origin);
+        let Some(commit) = self.pending.get_mut(&id) else {
             return;
         };
         if !commit.is_seen_in_log {
@@ -514,17 +517,17 @@ impl Commits {
             // Either the attempt succeeded although it was reported as failed, or another node was faster.
             commit.replicas = Some(0);
         }
-        self.finish_if_done(now, name);
+        self.finish_if_done(now, id);
     }
 
     /// The log reader has read the whole log, so the `unpassed` statements were lost or skipped. Commits them again.
     fn on_settled(&mut self, channel: ChannelId) {
-        for name in self.unpassed.remove(&channel).unwrap_or_default() {
-            if let Some(commit) = self.pending.get_mut(&name) {
+        for id in self.unpassed.remove(&channel).unwrap_or_default() {
+            if let Some(commit) = self.pending.get_mut(&id) {
                 commit.replicas = None;
                 commit.had_log_only_attempt = false;
             }
-            self.attempt(name);
+            self.attempt(id);
         }
     }
 
@@ -532,7 +535,7 @@ impl Commits {
         self.forget_old(now);
         let (to_recommit, remaining) = core::mem::take(&mut self.completed)
             .into_iter()
-            .partition(|(_, statement)| statement.name.channel == channel);
+            .partition(|(_, statement)| statement.id.channel == channel);
         self.completed = remaining;
         for (_, statement) in to_recommit {
             self.actions
@@ -560,41 +563,41 @@ impl Commits {
         if self.completed.len() > self.config.remembered
             && let Some((at, oldest)) = self.completed.pop_front()
         {
-            self.evicted.insert(oldest.name.channel, at);
+            self.evicted.insert(oldest.id.channel, at);
         }
     }
 
-    fn finish_if_done(&mut self, now: Moment, name: StatementName) {
-        let Some(commit) = self.pending.get(&name) else { return };
+    fn finish_if_done(&mut self, now: Moment, id: StatementId) {
+        let Some(commit) = self.pending.get(&id) else { return };
         let (Some(replicas), true) = (commit.replicas, commit.is_stored) else {
             return;
         };
-        self.actions.push_back(Action::Done(name, replicas));
+        self.actions.push_back(Action::Done(id, replicas));
         // Remember this node's invalidations, because the revocation table would not show their loss: it does not store
         // key invalidations, and does not distinguish repeated invalidations of a tag.
         if let Some(PendingCommit {
             statement,
             foreign: false,
             ..
-        }) = self.remove_pending(name)
+        }) = self.remove_pending(id)
             && Voids::of(&statement.body).is_some()
         {
             self.remember(now, statement);
         }
     }
 
-    fn remove_pending(&mut self, name: StatementName) -> Option<PendingCommit> {
-        let commit = self.pending.remove(&name)?;
+    fn remove_pending(&mut self, id: StatementId) -> Option<PendingCommit> {
+        let commit = self.pending.remove(&id)?;
         if commit.in_flight {
             self.end_attempt(commit.foreign);
         }
         if let Some(due) = commit.due {
-            self.due.remove(&(due, name));
+            self.due.remove(&(due, id));
         }
-        if let Some(unpassed) = self.unpassed.get_mut(&name.channel) {
-            unpassed.remove(&name);
+        if let Some(unpassed) = self.unpassed.get_mut(&id.channel) {
+            unpassed.remove(&id);
             if unpassed.is_empty() {
-                self.unpassed.remove(&name.channel);
+                self.unpassed.remove(&id.channel);
             }
         }
         Some(commit)

@@ -12,7 +12,7 @@ fn ms(millis: u64) -> Moment {
 fn statement(counter: u64) -> Statement {
     let body = StatementBody::KeyInvalidation(EntryName([0; 32]));
     Statement {
-        name: StatementName {
+        id: StatementId {
             origin: Origin([1; 16]),
             channel: body.slot().channel,
             counter,
@@ -33,11 +33,11 @@ fn commit(counter: u64, announced: bool) -> Action {
 }
 
 /// A statement whose first attempt is in progress.
-fn started() -> (Commits, StatementName) {
+fn started() -> (Commits, StatementId) {
     let mut commits = Commits::new(CommitConfig::default());
     commits.handle(ms(0), Input::Made(statement(1)));
     assert_eq!(drain(&mut commits), vec![commit(1, false)]);
-    (commits, statement(1).name)
+    (commits, statement(1).id)
 }
 
 const WHOLE: Attempt = Attempt::Whole { replicas: 2 };
@@ -154,7 +154,7 @@ fn each_statement_has_its_own_wait() {
     commits.handle(ms(1), Input::Made(statement(2)));
     assert_eq!(drain(&mut commits), vec![commit(2, false)]);
     commits.handle(ms(2), Input::Answered(first, Attempt::Failed));
-    commits.handle(ms(3), Input::Answered(statement(2).name, WHOLE));
+    commits.handle(ms(3), Input::Answered(statement(2).id, WHOLE));
     commits.handle(ms(4), Input::Settled(first.channel));
     // Only the answered one is committed again. The other waits for its own time.
     assert_eq!(drain(&mut commits), vec![commit(2, false)]);
@@ -175,9 +175,9 @@ fn unpositioned_statements_are_counted_for_each_entry() {
 }
 
 /// Commits and passes a statement at an instant.
-fn finish(commits: &mut Commits, name: StatementName, at: u64) {
-    commits.handle(ms(at), Input::Answered(name, WHOLE));
-    commits.handle(ms(at), Input::Passed { name, whole: true });
+fn finish(commits: &mut Commits, id: StatementId, at: u64) {
+    commits.handle(ms(at), Input::Answered(id, WHOLE));
+    commits.handle(ms(at), Input::Passed { name: id, whole: true });
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn after_three_drops() -> Commits {
     });
     for n in 1..=3 {
         commits.handle(ms(n), Input::Made(statement(n)));
-        finish(&mut commits, statement(n).name, n);
+        finish(&mut commits, statement(n).id, n);
     }
     drain(&mut commits);
     commits
@@ -225,7 +225,7 @@ fn after_three_drops() -> Commits {
 #[test]
 fn too_many_lost_drops_invalidate_the_channel() {
     let mut commits = after_three_drops();
-    let channel = statement(1).name.channel;
+    let channel = statement(1).id.channel;
     commits.handle(ms(9), Input::Adopted(channel));
     let actions = drain(&mut commits);
     assert!(actions.contains(&commit(2, false)) && actions.contains(&commit(3, false)));
@@ -258,7 +258,7 @@ fn a_joiner_searches_the_log_before_it_commits_for_others() {
     commits.tick(ms(1_999));
     assert_eq!(drain(&mut commits), vec![]);
     // One read of the log serves both.
-    let (first, second) = (statement(1).name, statement(2).name);
+    let (first, second) = (statement(1).id, statement(2).id);
     commits.tick(ms(2_000));
     assert_eq!(drain(&mut commits), vec![Action::Search(first.channel)]);
     let found = Input::Passed {
@@ -283,7 +283,7 @@ fn a_search_covers_the_newest_epoch_up_to_the_watermark() {
         heard(&mut commits, 0, counter, 2_000);
     }
     let entry = |epoch: u8, millis: u64, payload: OpenedPayload| OpenedEntry {
-        channel: statement(1).name.channel,
+        channel: statement(1).id.channel,
         head: Head {
             incarnation: Epoch([epoch; 16]),
             generation: 0,
@@ -334,8 +334,8 @@ fn a_statement_is_left_to_its_origin_while_that_commits_others() {
     };
     commits.handle(ms(0), held);
     let passes = |commits: &mut Commits, at: u64| {
-        let name = statement(at + 1).name;
-        commits.handle(ms(at), Input::Passed { name, whole: true });
+        let id = statement(at + 1).id;
+        commits.handle(ms(at), Input::Passed { name: id, whole: true });
     };
     for at in (1_500..4_500).step_by(500) {
         passes(&mut commits, at);
@@ -364,11 +364,11 @@ fn in_a_storm_statements_wait_for_their_turn() {
     }
     assert_eq!(drain(&mut commits).len(), MAX_OWN_IN_FLIGHT);
     // One that another node has committed needs no turn.
-    let name = statement(all - 2).name;
-    commits.handle(ms(1), Input::Passed { name, whole: true });
-    assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(name, 0)]);
-    commits.handle(ms(1), Input::Answered(statement(1).name, WHOLE));
-    commits.handle(ms(1), Input::Answered(statement(2).name, Attempt::Failed));
+    let id = statement(all - 2).id;
+    commits.handle(ms(1), Input::Passed { name: id, whole: true });
+    assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(id, 0)]);
+    commits.handle(ms(1), Input::Answered(statement(1).id, WHOLE));
+    commits.handle(ms(1), Input::Answered(statement(2).id, Attempt::Failed));
     let next = drain(&mut commits);
     assert_eq!(next, vec![commit(all - 1, false), commit(all, false)]);
 }

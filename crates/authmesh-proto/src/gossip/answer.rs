@@ -1,7 +1,7 @@
 //! Responds to the gossip requests of other members. `limit` is always the maximum size of the response, in bytes.
 //!
 //! - A *statement* carries one revocation or invalidation. Its *origin* is the run of the node that made it.
-//! - A statement's `name` is its ID, which includes its *counter*: a sequence number within its origin and channel.
+//! - A statement's ID includes its *counter*: a sequence number within its origin and channel.
 //! - A *change* is anything that this node has applied, and a *version* is the sequence number of a change.
 //! - A *bucket* is a part of the revocation table with its own digest.
 //! - `Ask` is the periodic poll for changes, and `Tell` is its response.
@@ -12,11 +12,11 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::message::{
-    Ask, Change, Counted, MAX_CONFIRM, Name, PAGE_BYTES, Peer, Request, Response, State, Tell, parse_bucket,
+    Ask, Change, Counted, MAX_CONFIRM, PAGE_BYTES, Peer, Request, Response, State, Tell, WireStatementId, parse_bucket,
 };
 use super::round::LENGTH_BYTES;
 use super::{Action, Event, Gossip};
-use crate::ident::{CHANNELS, ChannelId, Digest, Origin, StatementName};
+use crate::ident::{CHANNELS, ChannelId, Digest, Origin, StatementId};
 use crate::revocations::{BUCKETS, RevocationTable};
 use crate::statement::{Revocation, RevocationKey};
 use crate::time::Now;
@@ -110,12 +110,12 @@ impl Gossip {
         // Bit n says that this node has applied the nth statement in `ask.confirm`.
         let mut confirmed = 0;
         for (bit, (channel, counter)) in ask.confirm.iter().enumerate().take(MAX_CONFIRM) {
-            let name = ChannelId::new(*channel).map(|channel| StatementName {
+            let id = ChannelId::new(*channel).map(|channel| StatementId {
                 origin: from,
                 channel,
                 counter: *counter,
             });
-            if name.is_some_and(|name| self.recent.contains(&name)) {
+            if id.is_some_and(|id| self.recent.contains(&id)) {
                 confirmed |= 1 << bit;
             }
         }
@@ -127,8 +127,8 @@ impl Gossip {
         let changes = self.changes_within(from, ask.since, &mut space);
         let mut statements = Vec::new();
         for change in changes.iter().flatten() {
-            let Change::Statement(name) = change else { continue };
-            let Some(statement) = name.parse().and_then(|name| self.recent.statement(&name)) else {
+            let Change::Statement(id) = change else { continue };
+            let Some(statement) = id.parse().and_then(|id| self.recent.statement(&id)) else {
                 continue;
             };
             if statement.len() + LENGTH_BYTES > space {
@@ -172,14 +172,14 @@ impl Gossip {
         let (mut changes, mut statements, mut reached) = (Vec::new(), Vec::new(), self.recent.version());
         let mut space = limit.min(PAGE_BYTES).saturating_sub(RESPONSE_OVERHEAD_BYTES);
         for (version, change) in recent_changes {
-            let name = match &change {
-                Change::Statement(name) => name.parse(),
+            let id = match &change {
+                Change::Statement(id) => id.parse(),
                 _ => None,
             };
-            if is_made_by(&change, requester) || name.is_some_and(|name| applied.contains(&name)) {
+            if is_made_by(&change, requester) || id.is_some_and(|id| applied.contains(&id)) {
                 continue;
             }
-            let statement = name.and_then(|name| self.recent.statement(&name));
+            let statement = id.and_then(|id| self.recent.statement(&id));
             let size = MAX_CHANGE_BYTES + statement.map_or(0, |statement| statement.len() + LENGTH_BYTES);
             if size > space {
                 reached = version - 1;
@@ -205,7 +205,7 @@ impl Gossip {
         requester: Origin,
         counters: &[Counted],
         digests: &[Digest],
-        after: Option<Name>,
+        after: Option<WireStatementId>,
         limit: usize,
         revocations: &RevocationTable,
     ) -> Response {
@@ -227,16 +227,16 @@ impl Gossip {
             space = space.saturating_sub(counter_bytes + 2 * differing.len());
         }
         let (mut statements, mut next, mut last) = (Vec::new(), None, after);
-        for (name, statement) in self.recent.store.after(after.and_then(Name::parse)) {
-            if !applied.contains(&name) {
+        for (id, statement) in self.recent.store.after(after.and_then(WireStatementId::parse)) {
+            if !applied.contains(&id) {
                 if statement.len() + LENGTH_BYTES > space {
-                    next = last.or(Some(Name::FIRST));
+                    next = last.or(Some(WireStatementId::FIRST));
                     break;
                 }
                 space -= statement.len() + LENGTH_BYTES;
                 statements.push(statement.to_vec());
             }
-            last = Some(name.into());
+            last = Some(id.into());
         }
         Response::Everything {
             state: self.state(now, requester, true),
@@ -287,7 +287,7 @@ impl Gossip {
 
 fn is_made_by(change: &Change, requester: Origin) -> bool {
     match change {
-        Change::Statement(name) => name.parse().is_some_and(|name| name.origin == requester),
+        Change::Statement(id) => id.parse().is_some_and(|id| id.origin == requester),
         _ => false,
     }
 }
@@ -305,8 +305,8 @@ impl<'a> RequesterCounters<'a> {
         Self(ranges.collect())
     }
 
-    fn contains(&self, name: &StatementName) -> bool {
-        let range = self.0.get(&(name.origin, name.channel.number()));
-        range.is_some_and(|(upto, ahead)| name.counter <= *upto || ahead.contains(&name.counter))
+    fn contains(&self, id: &StatementId) -> bool {
+        let range = self.0.get(&(id.origin, id.channel.number()));
+        range.is_some_and(|(upto, ahead)| id.counter <= *upto || ahead.contains(&id.counter))
     }
 }

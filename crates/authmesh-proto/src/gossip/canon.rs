@@ -78,8 +78,8 @@ impl Gossip {
         recent.canonical(now, hasher);
         view.canonical(now, config, recent.has_gaps(), hasher);
         polls.len().hash(hasher);
-        for (origin, sent_at, names) in polls.values() {
-            (origin, now.since(*sent_at), names).hash(hasher);
+        for (origin, sent_at, ids) in polls.values() {
+            (origin, now.since(*sent_at), ids).hash(hasher);
         }
         pulls.len().hash(hasher);
         for pending in pulls.values() {
@@ -160,7 +160,7 @@ impl View {
         for (origin, member) in members {
             let Member {
                 address,
-                name,
+                name: id,
                 is_up,
                 // Only `NodeMachine` uses these two fields, to remove earlier runs of its node.
                 predates_join: _,
@@ -181,7 +181,7 @@ impl View {
                 lists_gone_run,
                 next_poll,
             } = member;
-            (origin, address, name, is_up, was_renewed, knows_me, lists_gone_run).hash(hasher);
+            (origin, address, id, is_up, was_renewed, knows_me, lists_gone_run).hash(hasher);
             if config.gone_after != Duration::MAX {
                 let max_idle = config.gone_after.max(config.redis_limit).saturating_add(lease);
                 age(now, Some(*last_active), max_idle).hash(hasher);
@@ -257,8 +257,8 @@ impl RecentStatements {
         for (at, change) in changes {
             (self.if_trimming(now.since(*at)), change).hash(hasher);
         }
-        for name in store.names() {
-            name.hash(hasher);
+        for id in store.names() {
+            id.hash(hasher);
         }
         for (origin, entry) in origins {
             (origin, self.if_trimming(now.since(entry.updated_at)), entry.sets.len()).hash(hasher);

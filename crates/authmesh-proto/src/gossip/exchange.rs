@@ -14,10 +14,10 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::gone::ViewDigests;
-use super::message::{Change, Counted, Name, Request, Response, State, Tell, parse_bucket};
+use super::message::{Change, Counted, Request, Response, State, Tell, WireStatementId, parse_bucket};
 use super::view::View;
 use super::{Action, Event, Gossip};
-use crate::ident::{CHANNELS, ChannelId, Digest, Origin, StatementName};
+use crate::ident::{CHANNELS, ChannelId, Digest, Origin, StatementId};
 use crate::revocations::{BUCKETS, RevocationTable};
 use crate::statement::RevocationKey;
 use crate::time::{Moment, Now};
@@ -151,7 +151,7 @@ impl Gossip {
         now: Now,
         from: Origin,
         sent_at: Moment,
-        to_confirm: &[StatementName],
+        to_confirm: &[StatementId],
         tell: Tell,
         revocations: &RevocationTable,
     ) {
@@ -163,10 +163,10 @@ impl Gossip {
         // `tell.confirmed` has one bit for each statement of `to_confirm`.
         let requested = to_confirm.iter().enumerate();
         let confirmed = requested.filter(|(bit, _)| tell.confirmed & 1 << bit != 0);
-        let mut confirmed: Vec<_> = confirmed.map(|(_, name)| (from, *name)).collect();
+        let mut confirmed: Vec<_> = confirmed.map(|(_, id)| (from, *id)).collect();
         // If the member has every statement of this node, it confirms all those that callers wait for (`awaited`).
         if tell.state.yours >= self.made_count {
-            confirmed = self.awaited.keys().map(|name| (from, *name)).collect();
+            confirmed = self.awaited.keys().map(|id| (from, *id)).collect();
         }
         // A confirmation counts only if the member's view has this node, and no member unknown to this node.
         let is_valid = tell.state.knows_you && self.view.covers(&from, tell.state.view);
@@ -245,7 +245,7 @@ impl Gossip {
         &mut self,
         now: Moment,
         mut pending: PendingPull,
-        after: Option<(Vec<Counted>, Name)>,
+        after: Option<(Vec<Counted>, WireStatementId)>,
         revocations: &RevocationTable,
     ) {
         let (baseline, after) = match after {

@@ -2,8 +2,8 @@
 //!
 //! - A *member* is another node, and the *view* is the set of known members. A *run* of a node lasts until it restarts,
 //!   and is identified by an *origin*. A *registration* is the record that each node keeps renewing in Redis.
-//! - A *statement* carries one revocation or cache invalidation. Its *name* is its ID. It has a *position* (in a log)
-//!   once the log reader has read it there.
+//! - A *statement* carries one revocation or cache invalidation. It has a *position* (in a log) once the log reader has
+//!   read it there.
 //! - A *Redis proof* shows that the node had read all logs at some instant. *Evidence* shows that the node has applied
 //!   everything that a member had applied at some instant.
 //! - An *epoch* is a stretch of a log without lost writes. Starting a new one invalidates the channel's cached entries.
@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::message::{Peer, Speaks, VoidId};
-use crate::ident::{ChannelId, Origin, StatementName};
+use crate::ident::{ChannelId, Origin, StatementId};
 use crate::statement::{Revocation, Statement};
 use crate::time::Moment;
 
@@ -116,11 +116,11 @@ pub enum Input {
     /// This node has created a statement, and has applied it locally.
     Made(Statement),
     /// A caller waits until every member of the view has applied a statement of this node.
-    Await(StatementName),
+    Await(StatementId),
     /// The caller does not wait any more.
-    Unawait(StatementName),
+    Unawait(StatementId),
     /// A member that does not use gossip has acknowledged these statements of this node.
-    Confirmed(Origin, Vec<StatementName>),
+    Confirmed(Origin, Vec<StatementId>),
     /// The log reader has applied a statement, so it has a position.
     Logged(Statement),
     /// All cached entries of a channel were invalidated on this node. The ID identifies this invalidation.
@@ -192,11 +192,11 @@ pub enum Action {
     /// statement, which may have invalidated one of them.
     InvalidateChannel(ChannelId),
     /// Stop committing this statement. It was evicted from the ring buffer before it had a position.
-    Forget(StatementName),
+    Forget(StatementId),
     /// A member has confirmed that it applied a statement of this node.
     Confirmed {
         /// The statement.
-        name: StatementName,
+        id: StatementId,
         /// Whether every member of the view has confirmed it now.
         everywhere: bool,
     },
@@ -222,13 +222,13 @@ pub enum Event {
     /// This node has completed a full sync with this member: it has taken over that member's data.
     TakenOver(Origin),
     /// A statement is lost: no member has it.
-    LostStatement(StatementName),
+    LostStatement(StatementId),
     /// A member sent an invalid message. Nothing was changed.
     Malformed(Origin),
     /// A member has applied a statement of a kind that this release does not know, so this node gets no evidence of it.
     UnknownKind(Origin, u16),
     /// A statement was rejected because its expiry is implausible, even by the clock of the node that created it.
-    Absurd(StatementName),
+    Absurd(StatementId),
     /// The clock of an origin was ahead of this node's when it made a revocation. Reported once a minute at most.
     ClockAhead {
         /// The origin.

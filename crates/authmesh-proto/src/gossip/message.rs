@@ -1,7 +1,7 @@
 //! The messages of gossip: requests, their responses, and broadcast items.
 //!
 //! - A *view* is the set of nodes (*members*) that a node knows. An *origin* identifies one *run* of a node's process.
-//! - A *statement* carries one revocation or invalidation. Its *name* is its origin, channel and counter.
+//! - A *statement* carries one revocation or invalidation. Its ID is its origin, channel and counter.
 //! - A member numbers the [`Change`]s that it applies. A *version* is such a number, unless it is a *wire version*.
 //! - *Evidence* of a member shows that a node has applied everything that this member had applied at some instant. A
 //!   *Redis proof* shows that a node had read all revocation logs in Redis at some instant.
@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 
 use bincode::{Decode, Encode};
 
-use crate::ident::{ChannelId, Digest, Origin, StatementName};
+use crate::ident::{ChannelId, Digest, Origin, StatementId};
 use crate::revocations::BUCKETS;
 use crate::statement::{Condition, Revocation, RevocationKey, Version2};
 use crate::wire::{self, EXTENDED, VERSION, WireError};
@@ -42,25 +42,25 @@ pub struct Peer {
     pub name: String,
 }
 
-/// The name of a statement on the wire.
+/// The ID of a statement on the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
-pub struct Name {
+pub struct WireStatementId {
     origin: Origin,
     channel: u8,
     counter: u64,
 }
 
-impl From<StatementName> for Name {
-    fn from(name: StatementName) -> Self {
+impl From<StatementId> for WireStatementId {
+    fn from(id: StatementId) -> Self {
         Self {
-            origin: name.origin,
-            channel: name.channel.number(),
-            counter: name.counter,
+            origin: id.origin,
+            channel: id.channel.number(),
+            counter: id.counter,
         }
     }
 }
 
-impl Name {
+impl WireStatementId {
     /// Sorts before every other name.
     pub(super) const FIRST: Self = Self {
         origin: Origin([0; 16]),
@@ -69,8 +69,8 @@ impl Name {
     };
 
     /// `None`: the channel does not exist.
-    pub(super) fn parse(self) -> Option<StatementName> {
-        Some(StatementName {
+    pub(super) fn parse(self) -> Option<StatementId> {
+        Some(StatementId {
             origin: self.origin,
             channel: ChannelId::new(self.channel)?,
             counter: self.counter,
@@ -87,7 +87,7 @@ pub struct VoidId(pub [u8; 16]);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum Change {
     /// A statement.
-    Statement(Name),
+    Statement(WireStatementId),
     /// Revocations were added to a bucket without their statements.
     Revocations {
         /// The channel.
@@ -197,7 +197,7 @@ pub enum Request {
         /// The digests of the requester's buckets, 32 for each of the 64 channels.
         digests: Vec<Digest>,
         /// The pagination cursor: send only statements after this one.
-        after: Option<Name>,
+        after: Option<WireStatementId>,
     },
     /// The revocations of these buckets (channel, bucket, the requester's digest), where the digests differ.
     Buckets {
@@ -233,7 +233,7 @@ pub enum Response {
         /// Statements that the requester lacks.
         statements: Vec<Vec<u8>>,
         /// Where the next page begins; `None`: there is none.
-        next: Option<Name>,
+        next: Option<WireStatementId>,
         /// The buckets whose digests differ, as (channel, bucket).
         differing: Vec<(u8, u8)>,
         /// Channels in which the member has invalidated all cached entries, which Redis does not record yet.

@@ -41,7 +41,7 @@ mod round;
 mod store;
 mod view;
 
-use crate::ident::{ChannelId, Origin, StatementName};
+use crate::ident::{ChannelId, Origin, StatementId};
 use crate::queue::take_first;
 use crate::revocations::RevocationTable;
 use crate::statement::{Statement, StatementBody, StatementError};
@@ -79,15 +79,15 @@ pub struct Gossip {
     view: View,
     actions: VecDeque<Action>,
     /// Polls in flight, by exchange ID: the member, when the poll was sent, and the statements that it should confirm.
-    polls: BTreeMap<u64, (Origin, Moment, Vec<StatementName>)>,
+    polls: BTreeMap<u64, (Origin, Moment, Vec<StatementId>)>,
     /// Exchanges by stream (*pulls*) by their IDs, at most one for each member.
     pulls: BTreeMap<u64, PendingPull>,
     /// The next ID for an *exchange*: a request and its response.
     next_exchange: u64,
     /// Own statements that a caller waits for, and the members that have confirmed them.
-    awaited: BTreeMap<StatementName, BTreeSet<Origin>>,
+    awaited: BTreeMap<StatementId, BTreeSet<Origin>>,
     /// Own statements that are sent together at `flush_at`.
-    unsent: Vec<StatementName>,
+    unsent: Vec<StatementId>,
     flush_at: Moment,
     last_flush: Moment,
     /// Rate-limits *pushes*: datagrams that send new statements directly to each member.
@@ -303,8 +303,8 @@ impl Gossip {
 
     /// Which members have confirmed a statement of this node that a caller waits for.
     #[must_use]
-    pub fn confirmations(&self, name: &StatementName) -> Option<Confirmations> {
-        let confirmed_by = self.awaited.get(name)?;
+    pub fn confirmations(&self, id: &StatementId) -> Option<Confirmations> {
+        let confirmed_by = self.awaited.get(id)?;
         let (confirmed, missing) = self
             .view
             .iter()
@@ -329,8 +329,8 @@ impl Gossip {
 
     /// Whether this node has applied a statement.
     #[must_use]
-    pub fn has_applied(&self, name: &StatementName) -> bool {
-        self.recent.contains(name)
+    pub fn has_applied(&self, id: &StatementId) -> bool {
+        self.recent.contains(id)
     }
 
     /// When to call [`Gossip::tick`] next.
@@ -390,13 +390,13 @@ impl Gossip {
             Input::Unawait(name) => {
                 self.awaited.remove(&name);
             }
-            Input::Confirmed(from, names) => {
-                let confirmed: Vec<_> = names.into_iter().map(|name| (from, name)).collect();
+            Input::Confirmed(from, ids) => {
+                let confirmed: Vec<_> = ids.into_iter().map(|name| (from, name)).collect();
                 self.confirm(at, &confirmed);
             }
             Input::Logged(statement) => {
                 if self.recent.offer(at, &statement, /* is_in_log */ true) == OfferOutcome::Duplicate {
-                    self.recent.store.mark_positioned(&statement.name);
+                    self.recent.store.mark_positioned(&statement.id);
                 }
             }
             // All cached entries of the channel were invalidated on this node.
@@ -517,7 +517,7 @@ impl Gossip {
         // `recent` never rejects an own statement: its capacity exceeds the node's limit on uncommitted statements.
         self.recent.offer(now, statement, /* is_in_log */ false);
         self.made_count += 1;
-        self.unsent.push(statement.name);
+        self.unsent.push(statement.id);
         self.flush_at = self.flush_at.min(self.last_flush.plus(BATCH_DELAY).max(now));
     }
 
@@ -546,7 +546,7 @@ impl Gossip {
             }
         };
         // A *restated* revocation is already in force, and is only being committed again to a log that lacks it.
-        if statement.name.counter == StatementName::RESTATED || self.recent.contains(&statement.name) {
+        if statement.id.counter == StatementId::RESTATED || self.recent.contains(&statement.id) {
             return true;
         }
         if let StatementBody::Revocation(revocation) = &statement.body {
@@ -558,10 +558,10 @@ impl Gossip {
                     .max(revocation.not_before)
                     .saturating_add(MAX_REVOCATION_LIFETIME)
             {
-                self.actions.push_back(Action::Tell(Event::Absurd(statement.name)));
+                self.actions.push_back(Action::Tell(Event::Absurd(statement.id)));
                 return false;
             }
-            self.warn_if_clock_ahead(now, statement.name.origin, made_at);
+            self.warn_if_clock_ahead(now, statement.id.origin, made_at);
         }
         match self.recent.offer(now.boot, &statement, /* is_in_log */ false) {
             OfferOutcome::New => {
@@ -585,41 +585,38 @@ impl Gossip {
     }
 
     /// Records that members have applied statements. `everywhere` says that every node has now confirmed the statement.
-    fn confirm(&mut self, now: Moment, confirmations: &[(Origin, StatementName)]) {
+    fn confirm(&mut self, now: Moment, confirmations: &[(Origin, StatementId)]) {
         let is_view_complete = self.view.is_complete(now, &self.config);
-        for (origin, name) in confirmations {
-            let Some(confirmers) = self.awaited.get_mut(name) else {
+        for (origin, id) in confirmations {
+            let Some(confirmers) = self.awaited.get_mut(id) else {
                 continue;
             };
             if self.view.get(origin).is_some() && confirmers.insert(*origin) {
                 let everywhere = is_view_complete
                     && confirmers.len() >= self.view.member_count()
                     && self.view.iter().all(|(origin, _)| confirmers.contains(origin));
-                self.actions.push_back(Action::Confirmed {
-                    name: *name,
-                    everywhere,
-                });
+                self.actions.push_back(Action::Confirmed { id: *id, everywhere });
             }
         }
     }
 
     /// Reports which of `names` the whole view has confirmed. Called when the view changes or becomes complete, and
     /// when a caller starts to wait.
-    fn report_confirmed(&mut self, now: Moment, names: Vec<StatementName>) {
+    fn report_confirmed(&mut self, now: Moment, ids: Vec<StatementId>) {
         // With an empty view, "all members have confirmed" proves nothing, so the commit to the log must decide.
         let is_alone = self.view.member_count() == 0 && self.config.has_log;
         if is_alone || !self.view.is_complete(now, &self.config) {
             return;
         }
-        for name in names {
-            let confirmers = self.awaited.get(&name);
+        for id in ids {
+            let confirmers = self.awaited.get(&id);
             if confirmers.is_some_and(|confirmers| self.view.iter().all(|(origin, _)| confirmers.contains(origin))) {
-                self.actions.push_back(Action::Confirmed { name, everywhere: true });
+                self.actions.push_back(Action::Confirmed { id, everywhere: true });
             }
         }
     }
 
-    fn awaited_names(&self) -> Vec<StatementName> {
+    fn awaited_names(&self) -> Vec<StatementId> {
         self.awaited.keys().copied().collect()
     }
 
@@ -627,7 +624,7 @@ impl Gossip {
     fn trim(&mut self, now: Moment) {
         let (view, recent) = (&self.view, &mut self.recent);
         for statement in recent.trim(now, |origin| view.contains(origin)) {
-            let channel = statement.name.channel;
+            let channel = statement.id.channel;
             // Other nodes can still get a revocation from this node's table, but an invalidation is stored nowhere
             // else. Invalidating its whole channel replaces it.
             let is_invalidation = crate::commit::Voids::of(&statement.body).is_some();
@@ -635,7 +632,7 @@ impl Gossip {
                 self.actions.push_back(Action::InvalidateChannel(channel));
                 self.actions.push_back(Action::Tell(Event::Overflow(channel)));
             }
-            self.actions.push_back(Action::Forget(statement.name));
+            self.actions.push_back(Action::Forget(statement.id));
         }
     }
 

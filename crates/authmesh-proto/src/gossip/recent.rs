@@ -13,7 +13,7 @@ use core::time::Duration;
 
 use super::message::{Change, Counted, VoidId};
 use super::store::StatementStore;
-use crate::ident::{ChannelId, Origin, StatementName};
+use crate::ident::{ChannelId, Origin, StatementId};
 use crate::statement::Statement;
 use crate::time::Moment;
 
@@ -135,37 +135,37 @@ impl RecentStatements {
         }
     }
 
-    pub(super) fn contains(&self, name: &StatementName) -> bool {
-        let entry = self.origins.get(&name.origin);
-        let set = entry.and_then(|entry| entry.sets.get(&name.channel));
-        set.is_some_and(|set| set.contains(name.counter))
+    pub(super) fn contains(&self, id: &StatementId) -> bool {
+        let entry = self.origins.get(&id.origin);
+        let set = entry.and_then(|entry| entry.sets.get(&id.channel));
+        set.is_some_and(|set| set.contains(id.counter))
     }
 
     /// Counts a statement as applied, and keeps it so that other members can fetch it.
     pub(super) fn offer(&mut self, now: Moment, statement: &Statement, positioned: bool) -> OfferOutcome {
-        let name = statement.name;
+        let id = statement.id;
         // A *restated* statement only writes a known revocation back to Redis. It has no counter of its own.
-        if name.counter == StatementName::RESTATED || self.contains(&name) {
+        if id.counter == StatementId::RESTATED || self.contains(&id) {
             return OfferOutcome::Duplicate;
         }
-        if !self.origins.contains_key(&name.origin) && self.origins.len() >= self.origin_cap {
+        if !self.origins.contains_key(&id.origin) && self.origins.len() >= self.origin_cap {
             return OfferOutcome::Rejected;
         }
-        let entry = self.origins.entry(name.origin).or_default();
-        let set = entry.sets.entry(name.channel).or_default();
-        if set.ahead.len() >= MAX_AHEAD && name.counter != set.upto + 1 {
+        let entry = self.origins.entry(id.origin).or_default();
+        let set = entry.sets.entry(id.channel).or_default();
+        if set.ahead.len() >= MAX_AHEAD && id.counter != set.upto + 1 {
             return OfferOutcome::Rejected;
         }
         entry.updated_at = now;
-        set.insert(now, name.counter);
+        set.insert(now, id.counter);
         self.store.insert(statement, positioned, now);
-        self.push(now, Change::Statement(name.into()));
+        self.push(now, Change::Statement(id.into()));
         OfferOutcome::New
     }
 
     /// Whether the log has a statement that is kept here.
-    pub(super) fn is_positioned(&self, name: &StatementName) -> bool {
-        self.store.is_positioned(name) == Some(true)
+    pub(super) fn is_positioned(&self, id: &StatementId) -> bool {
+        self.store.is_positioned(id) == Some(true)
     }
 
     /// Records that revocations from another copy of the table were merged into a bucket.
@@ -208,8 +208,8 @@ impl RecentStatements {
         }))
     }
 
-    pub(super) fn statement(&self, name: &StatementName) -> Option<&[u8]> {
-        self.store.get(name)
+    pub(super) fn statement(&self, id: &StatementId) -> Option<&[u8]> {
+        self.store.get(id)
     }
 
     pub(super) fn applied_count(&self, origin: &Origin) -> u64 {
@@ -287,17 +287,17 @@ impl RecentStatements {
     }
 
     /// The first missing statement of each gap that was noticed at or before `cutoff`, and when it was noticed.
-    pub(super) fn gaps(&self, cutoff: Moment) -> Vec<(StatementName, Moment)> {
+    pub(super) fn gaps(&self, cutoff: Moment) -> Vec<(StatementId, Moment)> {
         let mut gaps = Vec::new();
         for (origin, entry) in &self.origins {
             for (channel, set) in &entry.sets {
                 if let Some(since) = set.gap_since.filter(|since| *since <= cutoff) {
-                    let name = StatementName {
+                    let id = StatementId {
                         origin: *origin,
                         channel: *channel,
                         counter: set.upto + 1,
                     };
-                    gaps.push((name, since));
+                    gaps.push((id, since));
                 }
             }
         }
@@ -305,11 +305,11 @@ impl RecentStatements {
     }
 
     /// Stops waiting for a missing statement: counts the whole gap as applied.
-    pub(super) fn give_up(&mut self, now: Moment, name: &StatementName) {
+    pub(super) fn give_up(&mut self, now: Moment, id: &StatementId) {
         let set = self
             .origins
-            .get_mut(&name.origin)
-            .and_then(|entry| entry.sets.get_mut(&name.channel));
+            .get_mut(&id.origin)
+            .and_then(|entry| entry.sets.get_mut(&id.channel));
         if let Some(set) = set
             && let Some(next) = set.ahead.first().copied()
         {
@@ -326,11 +326,11 @@ impl RecentStatements {
         {
             let version = self.first;
             match change {
-                Change::Statement(name) => {
-                    if let Some(name) = name.parse()
-                        && (!self.has_log || self.is_positioned(&name))
+                Change::Statement(id) => {
+                    if let Some(id) = id.parse()
+                        && (!self.has_log || self.is_positioned(&id))
                     {
-                        self.store.remove(&name);
+                        self.store.remove(&id);
                     }
                 }
                 Change::Revocations { channel, bucket } => {
@@ -385,7 +385,7 @@ mod tests {
     fn invalidation(counter: u64) -> Statement {
         let entry = EntryName([0; 32]);
         Statement {
-            name: StatementName {
+            id: StatementId {
                 origin: Origin([1; 16]),
                 channel: entry.slot().channel,
                 counter,
@@ -403,9 +403,9 @@ mod tests {
         assert!(recent.trim(at(600), |_| true).is_empty() && recent.len() == 2);
         recent.trim(at(602), |_| true);
         assert_eq!(recent.len(), 1, "one is not in the log yet");
-        recent.store.mark_positioned(&invalidation(2).name);
+        recent.store.mark_positioned(&invalidation(2).id);
         recent.trim(at(603), |_| true);
         assert_eq!(recent.len(), 0);
-        assert!(recent.contains(&invalidation(1).name) && recent.contains(&invalidation(2).name));
+        assert!(recent.contains(&invalidation(1).id) && recent.contains(&invalidation(2).id));
     }
 }

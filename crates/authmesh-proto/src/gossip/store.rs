@@ -1,12 +1,12 @@
 //! Encoded *statements* (revocations and invalidations) in one contiguous buffer, so that a burst needs only about 100
-//! bytes per revocation. A statement's *name* is its ID: the process that made it (*origin*), a channel and a counter.
-//! A statement is *positioned* once this node has read it from the log in Redis, and so knows its position there.
+//! bytes per revocation. A statement's ID consists of the process that made it (*origin*), a channel and a counter. A
+//! statement is *positioned* once this node has read it from the log in Redis, and so knows its position there.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::ops::Bound::{Included, Unbounded};
 
-use crate::ident::{ChannelId, Origin, StatementName};
+use crate::ident::{ChannelId, Origin, StatementId};
 use crate::statement::Statement;
 use crate::time::Moment;
 
@@ -40,13 +40,13 @@ impl StatementStore {
 
     /// Adds a statement unless it is already stored.
     pub(super) fn insert(&mut self, statement: &Statement, positioned: bool, now: Moment) {
-        let (name, encoded) = (statement.name, statement.encode());
-        let queue = self.queues.entry((name.origin, name.channel)).or_default();
-        let Err(index) = search(queue, name.counter) else {
+        let (id, encoded) = (statement.id, statement.encode());
+        let queue = self.queues.entry((id.origin, id.channel)).or_default();
+        let Err(index) = search(queue, id.counter) else {
             return;
         };
         let span = StatementSpan {
-            counter: name.counter,
+            counter: id.counter,
             offset: self.bytes.len(),
             length: encoded.len() as u32,
             positioned,
@@ -57,9 +57,9 @@ impl StatementStore {
         self.count += 1;
     }
 
-    fn span(&self, name: &StatementName) -> Option<&StatementSpan> {
-        let queue = self.queues.get(&(name.origin, name.channel))?;
-        let index = search(queue, name.counter).ok()?;
+    fn span(&self, id: &StatementId) -> Option<&StatementSpan> {
+        let queue = self.queues.get(&(id.origin, id.channel))?;
+        let index = search(queue, id.counter).ok()?;
         queue.get(index)
     }
 
@@ -68,18 +68,18 @@ impl StatementStore {
         bytes.unwrap_or_default()
     }
 
-    pub(super) fn get(&self, name: &StatementName) -> Option<&[u8]> {
-        self.span(name).map(|span| self.read(span))
+    pub(super) fn get(&self, id: &StatementId) -> Option<&[u8]> {
+        self.span(id).map(|span| self.read(span))
     }
 
     /// `None`: the statement is not stored.
-    pub(super) fn is_positioned(&self, name: &StatementName) -> Option<bool> {
-        self.span(name).map(|span| span.positioned)
+    pub(super) fn is_positioned(&self, id: &StatementId) -> Option<bool> {
+        self.span(id).map(|span| span.positioned)
     }
 
-    pub(super) fn mark_positioned(&mut self, name: &StatementName) {
-        if let Some(queue) = self.queues.get_mut(&(name.origin, name.channel))
-            && let Ok(index) = search(queue, name.counter)
+    pub(super) fn mark_positioned(&mut self, id: &StatementId) {
+        if let Some(queue) = self.queues.get_mut(&(id.origin, id.channel))
+            && let Ok(index) = search(queue, id.counter)
         {
             queue[index].positioned = true;
         }
@@ -95,10 +95,10 @@ impl StatementStore {
         next.is_some_and(|((next_origin, _), _)| next_origin == origin)
     }
 
-    pub(super) fn remove(&mut self, name: &StatementName) {
-        let key = (name.origin, name.channel);
+    pub(super) fn remove(&mut self, id: &StatementId) {
+        let key = (id.origin, id.channel);
         if let Some(queue) = self.queues.get_mut(&key)
-            && let Ok(index) = search(queue, name.counter)
+            && let Ok(index) = search(queue, id.counter)
             && let Some(span) = queue.remove(index)
         {
             self.unused_bytes += span.length as usize;
@@ -136,19 +136,19 @@ impl StatementStore {
 
     /// Removes the first statement in the order of names. Returns it, and whether it is positioned.
     pub(super) fn pop_first(&mut self) -> Option<(Statement, bool)> {
-        let (name, span) = self.spans().next()?;
+        let (id, span) = self.spans().next()?;
         let (statement, positioned) = (Statement::decode(self.read(span)), span.positioned);
-        self.remove(&name);
+        self.remove(&id);
         statement.ok().map(|statement| (statement, positioned))
     }
 
-    fn spans(&self) -> impl Iterator<Item = (StatementName, &StatementSpan)> {
+    fn spans(&self) -> impl Iterator<Item = (StatementId, &StatementSpan)> {
         let queues = self.queues.iter();
         queues.flat_map(|((origin, channel), queue)| queue.iter().map(|span| (to_name(*origin, *channel, span), span)))
     }
 
     /// The encoded statements after `after`, in the order of their names.
-    pub(super) fn after(&self, after: Option<StatementName>) -> impl Iterator<Item = (StatementName, &[u8])> {
+    pub(super) fn after(&self, after: Option<StatementId>) -> impl Iterator<Item = (StatementId, &[u8])> {
         let from = after.map_or(Unbounded, |after| Included((after.origin, after.channel)));
         let queues = self.queues.range((from, Unbounded));
         queues.flat_map(move |((origin, channel), queue)| {
@@ -159,8 +159,8 @@ impl StatementStore {
     }
 
     /// The name of each statement, and whether it is positioned.
-    pub(super) fn names(&self) -> impl Iterator<Item = (StatementName, bool)> {
-        self.spans().map(|(name, span)| (name, span.positioned))
+    pub(super) fn names(&self) -> impl Iterator<Item = (StatementId, bool)> {
+        self.spans().map(|(id, span)| (id, span.positioned))
     }
 
     /// Compacts the buffer once more than half of it is unused.
@@ -186,8 +186,8 @@ fn search(queue: &VecDeque<StatementSpan>, counter: u64) -> Result<usize, usize>
     queue.binary_search_by_key(&counter, |span| span.counter)
 }
 
-const fn to_name(origin: Origin, channel: ChannelId, span: &StatementSpan) -> StatementName {
-    StatementName {
+const fn to_name(origin: Origin, channel: ChannelId, span: &StatementSpan) -> StatementId {
+    StatementId {
         origin,
         channel,
         counter: span.counter,
@@ -208,7 +208,7 @@ mod tests {
         let mut entry = [counter as u8; 32];
         entry[0] = channel << 2;
         Statement {
-            name: StatementName {
+            id: StatementId {
                 origin: Origin([origin; 16]),
                 channel: ChannelId::new(channel).unwrap(),
                 counter,
@@ -231,21 +231,21 @@ mod tests {
                 match step {
                     0..4 => {
                         store.insert(&one, false, Moment::ORIGIN);
-                        model.entry(one.name).or_insert((one.clone(), false));
+                        model.entry(one.id).or_insert((one.clone(), false));
                     }
                     4 => {
-                        store.mark_positioned(&one.name);
-                        if let Some(entry) = model.get_mut(&one.name) {
+                        store.mark_positioned(&one.id);
+                        if let Some(entry) = model.get_mut(&one.id) {
                             entry.1 = true;
                         }
                     }
                     5 => {
-                        store.remove(&one.name);
-                        model.remove(&one.name);
+                        store.remove(&one.id);
+                        model.remove(&one.id);
                     }
                     6 if counter == 1 => {
-                        store.remove_origin(&one.name.origin);
-                        model.retain(|name, _| name.origin != one.name.origin);
+                        store.remove_origin(&one.id.origin);
+                        model.retain(|id, _| id.origin != one.id.origin);
                     }
                     6 => prop_assert_eq!(store.pop_first(), model.pop_first().map(|(_, entry)| entry)),
                     _ => {
@@ -255,14 +255,14 @@ mod tests {
                     }
                 }
                 prop_assert_eq!(store.len(), model.len());
-                let from = (counter % 3 > 0).then_some(one.name);
-                let behind = model.iter().filter(|(name, _)| from < Some(**name));
-                let behind: Vec<_> = behind.map(|(name, entry)| (*name, entry.0.encode())).collect();
-                let actual: Vec<_> = store.after(from).map(|(name, bytes)| (name, bytes.to_vec())).collect();
+                let from = (counter % 3 > 0).then_some(one.id);
+                let behind = model.iter().filter(|(id, _)| from < Some(**id));
+                let behind: Vec<_> = behind.map(|(id, entry)| (*id, entry.0.encode())).collect();
+                let actual: Vec<_> = store.after(from).map(|(id, bytes)| (id, bytes.to_vec())).collect();
                 prop_assert_eq!(actual, behind);
-                prop_assert_eq!(store.get(&one.name).map(<[u8]>::to_vec), model.get(&one.name).map(|entry| entry.0.encode()));
-                prop_assert_eq!(store.is_positioned(&one.name), model.get(&one.name).map(|entry| entry.1));
-                prop_assert_eq!(store.has_origin(&one.name.origin), model.keys().any(|name| name.origin == one.name.origin));
+                prop_assert_eq!(store.get(&one.id).map(<[u8]>::to_vec), model.get(&one.id).map(|entry| entry.0.encode()));
+                prop_assert_eq!(store.is_positioned(&one.id), model.get(&one.id).map(|entry| entry.1));
+                prop_assert_eq!(store.has_origin(&one.id.origin), model.keys().any(|id| id.origin == one.id.origin));
                 prop_assert_eq!(store.all_positioned(), model.values().all(|entry| entry.1));
             }
         }

@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::crypto::OpenError;
-use crate::ident::{ChannelId, Epoch, Position, StatementName};
+use crate::ident::{ChannelId, Epoch, Position, StatementId};
 use crate::log::Head;
 use crate::statement::{Statement, StatementError};
 use crate::time::Moment;
@@ -155,7 +155,7 @@ pub enum Action {
     /// [`Input::EpochStarted`].
     StartEpoch(ChannelId, Option<Epoch>),
     /// The revocation with this ID, which the next [`Action::Apply`] has, is in the log but not yet in the table.
-    Unmerged(StatementName),
+    Unmerged(StatementId),
     /// Apply a statement of the log. Update this node's revocations first, and then increment the counter that makes
     /// lookups check their cached entries again.
     Apply(Statement, Epoch, Position),

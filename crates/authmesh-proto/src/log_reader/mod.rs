@@ -520,7 +520,7 @@ impl LogReader {
                     // The revocation is in the log, but not in the table (*unmerged*), as its hash slot was migrating.
                     // Its sender may die before it retries, so a later reload finds and commits what the table lacks.
                     self.channels[id.index()].schedule_reload(now.plus(self.config.mint_period));
-                    self.actions.push_back(Action::Unmerged(statement.name));
+                    self.actions.push_back(Action::Unmerged(statement.id));
                 }
                 self.push_apply(statement, &entry.head);
             }

@@ -11,7 +11,7 @@ use super::shared::SharedState;
 use super::tables::{ReadPurpose, Repair};
 use super::{NodeMachine, Rule, Rules, Work};
 use crate::commit::{self, Attempt};
-use crate::ident::{ChannelId, Origin, Position, StatementName};
+use crate::ident::{ChannelId, Origin, Position, StatementId};
 use crate::log_reader;
 use crate::queue::take_first;
 use crate::time::{Moment, Now};
@@ -34,7 +34,7 @@ pub(super) enum CallPurpose {
     },
     /// Search for statements that were logged before this node began to follow the log.
     Search(ChannelId),
-    Commit(StatementName),
+    Commit(StatementId),
     /// Write back what the channel's table in Redis lacks.
     Repair(ChannelId, Repair),
     StartEpoch(ChannelId),
@@ -176,7 +176,7 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    fn on_commit_answered(&mut self, name: StatementName, answer: Option<Answer>) {
+    fn on_commit_answered(&mut self, id: StatementId, answer: Option<Answer>) {
         // `Attempt::Whole`: the statement is in both the log and the table. `Attempt::Announced`: only in the log.
         let attempt = match answer {
             Some(Answer::Committed { entry, replicas }) => {
@@ -187,12 +187,11 @@ impl<S: Rules> NodeMachine<S> {
             // A deliberate bug for the simulator: treat the failed commit as successful and seen in the log (`Passed`).
             _ if !self.rules.on(Rule::RetryCommits) => {
                 self.work
-                    .push_back(Work::Commit(commit::Input::Passed { name, whole: true }));
+                    .push_back(Work::Commit(commit::Input::Passed { name: id, whole: true }));
                 Attempt::Whole { replicas: 0 }
             }
             _ => Attempt::Failed,
         };
-        self.work
-            .push_back(Work::Commit(commit::Input::Answered(name, attempt)));
+        self.work.push_back(Work::Commit(commit::Input::Answered(id, attempt)));
     }
 }

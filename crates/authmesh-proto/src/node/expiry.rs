@@ -339,7 +339,7 @@ mod tests {
 
     use super::*;
     use crate::crypto::{KeyRing, Namer, ScopeKind};
-    use crate::ident::{Digest, Epoch, Nonce, Origin, Position, StatementName, StreamId};
+    use crate::ident::{Digest, Epoch, Nonce, Origin, Position, StatementId, StreamId};
     use crate::log::Head;
     use crate::log_reader;
     use crate::node::io::{Call, Table};
@@ -416,7 +416,7 @@ mod tests {
             extension: None,
         };
         Statement {
-            name: StatementName::restatement(Origin([2; 16]), scope.slot().channel),
+            id: StatementId::restatement(Origin([2; 16]), scope.slot().channel),
             body: StatementBody::Revocation(revocation),
         }
     }
@@ -461,7 +461,7 @@ mod tests {
                 }),
                 ("a table", &|node, shared| {
                     let table = table(vec![(revocation.clone(), element_digest(shared.namer(), revocation))]);
-                    let reading = (statement.name.channel, ReadPurpose::Load, true);
+                    let reading = (statement.id.channel, ReadPurpose::Load, true);
                     node.on_table(at(0), at(0).boot, reading, Some(table), shared);
                 }),
             ];
@@ -485,7 +485,7 @@ mod tests {
         let restated = |node: &mut NodeMachine<AllOn>, hours| {
             shared.other_clock.set(Some(at(hours).wall));
             node.read_clocks(at(hours), &shared);
-            let reading = (statement.name.channel, ReadPurpose::Audit, false);
+            let reading = (statement.id.channel, ReadPurpose::Audit, false);
             node.on_table(at(hours), at(hours).boot, reading, Some(table(Vec::new())), &shared);
             node.make_calls(at(hours));
             let actions = core::iter::from_fn(|| node.poll());

@@ -1,16 +1,16 @@
 //! The inputs and actions of a node's state machine, which the *driver* (the event loop) executes.
 //!
-//! A *statement* carries one revocation or cache invalidation, and its *name* is its ID. In Redis, each channel has a
-//! *log* of statements, whose last entry is its *head*, and a *table* of revocations. A new *epoch* of a log
-//! invalidates all cached entries of the channel. *Opened* means decrypted. A *member* is a node of the cluster, and an
-//! *origin* identifies one run of a node. Each node periodically rewrites its *registration* in Redis.
+//! A *statement* carries one revocation or cache invalidation. In Redis, each channel has a *log* of statements, whose
+//! last entry is its *head*, and a *table* of revocations. A new *epoch* of a log invalidates all cached entries of the
+//! channel. *Opened* means decrypted. A *member* is a node of the cluster, and an *origin* identifies one run of a
+//! node. Each node periodically rewrites its *registration* in Redis.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::gossip::{self, Peer};
-use crate::ident::{ChannelId, Digest, Epoch, Origin, Position, StatementName};
+use crate::ident::{ChannelId, Digest, Epoch, Origin, Position, StatementId};
 use crate::log::Head;
 use crate::log_reader::{self, OpenedEntry, Slice};
 use crate::member::MemberRecord;
@@ -39,7 +39,7 @@ pub enum Input {
     /// A *notice*: a direct message from a member through Redis, such as the confirmation of a revocation.
     Notice(Origin, Notice),
     /// The caller that submitted this statement has stopped waiting for it.
-    Unawaited(StatementName),
+    Unawaited(StatementId),
 }
 
 /// A task for the driver.
@@ -52,9 +52,9 @@ pub enum Action {
     /// Send a notice to a member through Redis, best effort.
     Notify(Origin, Notice),
     /// The progress of a statement of this node.
-    Progress(StatementName, CommitProgress),
+    Progress(StatementId, CommitProgress),
     /// A statement needs no more commits: it is committed, or all cached entries of its channel were invalidated.
-    Ended(StatementName),
+    Ended(StatementId),
     /// A report for operators.
     Report(Report),
 }

@@ -4,7 +4,7 @@
 //! drive the same one, so they test what ships.
 //!
 //! - A *statement* carries one revocation or cache invalidation, and is appended to the log of its channel. It has a
-//!   *position* once this node has read it from that log. Its `name` is its ID.
+//!   *position* once this node has read it from that log.
 //! - A *run* lasts from a node's start until it stops. Its ID is its *origin*, and it keeps a *registration* in Redis.
 //! - The log reader applies the logs, and its *watermark* is the last entry that it has applied. A *proof* is a read
 //!   that shows that it has missed nothing.
@@ -52,7 +52,7 @@ use core::time::Duration;
 
 use crate::commit::{self, CommitConfig, Commits, Unpositioned, Voids};
 use crate::gossip::{self, Gossip, GossipConfig, Peer, Registered, VoidId};
-use crate::ident::{ChannelId, Epoch, Origin, Position, StatementName};
+use crate::ident::{ChannelId, Epoch, Origin, Position, StatementId};
 use crate::log_reader::{self, FollowerConfig, LogReader, OpenedEntry};
 use crate::outage::Outage;
 use crate::queue::take_first;
@@ -443,10 +443,10 @@ impl<S: Rules> NodeMachine<S> {
         while let Some(action) = self.log_reader.poll() {
             match action {
                 log_reader::Action::Apply(statement, epoch, position) => {
-                    let is_stored = log_only_name.take() != Some(statement.name);
+                    let is_stored = log_only_name.take() != Some(statement.id);
                     self.apply_from_log(now, &statement, is_stored, (epoch, position), shared);
                 }
-                log_reader::Action::Unmerged(name) => log_only_name = Some(name),
+                log_reader::Action::Unmerged(id) => log_only_name = Some(id),
                 log_reader::Action::BumpChannel(channel) => shared.invalidate(Invalidation::Channel(channel)),
                 log_reader::Action::Lost(channel) => {
                     self.invalidate_if_missed(now, Invalidation::LostChannel(channel), shared);
@@ -492,21 +492,21 @@ impl<S: Rules> NodeMachine<S> {
         log_position: (Epoch, Position),
         shared: &impl SharedState,
     ) {
-        let name = statement.name;
+        let id = statement.id;
         // A *restated* revocation is already in force, and was committed again because Redis lacked it.
-        let is_restated = name.counter == StatementName::RESTATED;
+        let is_restated = id.counter == StatementId::RESTATED;
         let is_expired = self.is_expired(now, statement);
         // Outside of tests, this is always true: a statement that gossip has delivered is applied again.
         let should_apply = self.rules.on(Rule::ApplyAgainFromLog)
-            || name.origin == self.origin
-            || !self.gossip.as_ref().is_some_and(|gossip| gossip.has_applied(&name));
+            || id.origin == self.origin
+            || !self.gossip.as_ref().is_some_and(|gossip| gossip.has_applied(&id));
         // Gossip relays new statements. Of a restated one, it only learns which *bucket* (part of the table) changes.
         match &statement.body {
             _ if !is_restated => self.tell_gossip(gossip::Input::Logged(statement.clone())),
             StatementBody::Revocation(revocation)
                 if self.gossip.is_some() && !is_expired && !shared.read(|table| table.covers(revocation)) =>
             {
-                self.tell_gossip(gossip::Input::Merged(name.channel, bucket_of(revocation.expires)));
+                self.tell_gossip(gossip::Input::Merged(id.channel, bucket_of(revocation.expires)));
             }
             _ => {}
         }
@@ -519,11 +519,13 @@ impl<S: Rules> NodeMachine<S> {
             }
         }
         if matches!(&statement.body, StatementBody::Revocation(revocation) if revocation.kind.is_about_tokens()) {
-            self.queue_confirmation(&name);
+            self.queue_confirmation(&id);
         }
-        if self.gossip.is_some() || name.origin == self.origin {
-            self.work
-                .push_back(Work::Commit(commit::Input::Passed { name, whole: is_stored }));
+        if self.gossip.is_some() || id.origin == self.origin {
+            self.work.push_back(Work::Commit(commit::Input::Passed {
+                name: id,
+                whole: is_stored,
+            }));
         }
     }
 
@@ -563,13 +565,13 @@ impl<S: Rules> NodeMachine<S> {
         while let Some(action) = self.commits.poll() {
             match action {
                 // Redis has no log yet, and the commit would create one without the cluster's revocations. Retry later.
-                commit::Action::Commit { statement, .. } if self.log_reader.awaits_log(statement.name.channel) => {
-                    let failed = commit::Input::Answered(statement.name, commit::Attempt::Failed);
+                commit::Action::Commit { statement, .. } if self.log_reader.awaits_log(statement.id.channel) => {
+                    let failed = commit::Input::Answered(statement.id, commit::Attempt::Failed);
                     self.work.push_back(Work::Commit(failed));
                 }
                 // `announced`: the log already has the statement, but the table in Redis does not.
                 commit::Action::Commit { statement, announced } => {
-                    let purpose = CallPurpose::Commit(statement.name);
+                    let purpose = CallPurpose::Commit(statement.id);
                     self.queue_call(Call::Commit { statement, announced }, purpose);
                 }
                 // Looks for pending statements in the part of the log that precedes the watermark.
@@ -581,7 +583,7 @@ impl<S: Rules> NodeMachine<S> {
                 commit::Action::Positioned(target) => self.unpositioned.positioned(&target),
                 commit::Action::Unpositioned(target) => self.unpositioned.add(target),
                 commit::Action::InvalidateChannel(channel) => self.invalidate_channel(channel, shared),
-                commit::Action::Done(name, replicas) => self.on_logged(now, name, replicas),
+                commit::Action::Done(id, replicas) => self.on_logged(now, id, replicas),
             }
         }
     }
@@ -660,7 +662,7 @@ impl<S: Rules> NodeMachine<S> {
                     self.work.push_back(Work::Commit(commit::Input::Forgotten(name)));
                 }
                 gossip::Action::Confirmed {
-                    name,
+                    id: name,
                     everywhere: by_all,
                 } => self.on_confirmed(now, name, by_all),
                 gossip::Action::Tell(event) => {

@@ -19,7 +19,7 @@ use super::calls::CallPurpose;
 use super::io::{Action, Call, Members};
 use super::{NodeMachine, Rule, Rules, Work};
 use crate::gossip::{self, Gossip, Peer, Registered};
-use crate::ident::{Origin, StatementName};
+use crate::ident::{Origin, StatementId};
 use crate::log_reader;
 use crate::member::{MAX_VIEW, MemberRecord};
 use crate::notice::Notice;
@@ -89,9 +89,9 @@ pub(super) struct Registration {
     /// Identifies the Redis server since it last became a primary. A change means that records may have been lost.
     server_id: Vec<u8>,
     /// Committed statements that wait for the read of the members in flight, which shows who must confirm them.
-    current_batch: Option<Vec<StatementName>>,
+    current_batch: Option<Vec<StatementId>>,
     /// The statements that wait for the next read of the members. `None`: no read is needed.
-    next_batch: Option<Vec<StatementName>>,
+    next_batch: Option<Vec<StatementId>>,
 }
 
 impl Registration {
@@ -343,8 +343,8 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     /// Schedules a read of the members, optionally on behalf of a committed statement.
-    pub(super) fn request_members(&mut self, name: Option<StatementName>) {
-        self.registration.next_batch.get_or_insert_default().extend(name);
+    pub(super) fn request_members(&mut self, id: Option<StatementId>) {
+        self.registration.next_batch.get_or_insert_default().extend(id);
     }
 
     /// Reads the members if they are needed. One read at a time serves all statements that were committed before it.
@@ -388,11 +388,11 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     /// Requires the currently registered members to confirm these statements, unless some members may be unknown.
-    pub(super) fn require_confirmations(&mut self, now: Now, names: &[StatementName]) {
-        if !names.is_empty()
+    pub(super) fn require_confirmations(&mut self, now: Now, ids: &[StatementId]) {
+        if !ids.is_empty()
             && let Some(others) = self.registration.required_confirmers(now, self.origin)
         {
-            self.set_confirmers(now, names, others.into());
+            self.set_confirmers(now, ids, others.into());
         }
     }
 

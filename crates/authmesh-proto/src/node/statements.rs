@@ -1,7 +1,7 @@
 //! Submits this node's statements (revocations and invalidations), and tracks their commits and confirmations. A
-//! statement's *name* is its ID, and its *origin* is the run (process) of the node that made it. *Notices* are direct
-//! messages between nodes through Redis. A *member* is another node, and its *registration* is its record in Redis. A
-//! statement's *kind* is its message type.
+//! statement's *origin* is the run (process) of the node that made it. *Notices* are direct messages between nodes
+//! through Redis. A *member* is another node, and its *registration* is its record in Redis. A statement's *kind* is
+//! its message type.
 //!
 //! A member *confirms* (acknowledges) a statement when it has applied it. To *settle* a statement is to update its
 //! `CommitProgress`, where `committed` means more than "written to Redis": every coherent node has it within one lease.
@@ -16,7 +16,7 @@ use super::shared::{self, SharedState, StatementSource};
 use super::{NodeMachine, Rule, Rules, Work};
 use crate::commit::{self, Voids};
 use crate::gossip::{self, Confirmations, Gossip};
-use crate::ident::{CHANNELS, ChannelId, Origin, StatementName};
+use crate::ident::{CHANNELS, ChannelId, Origin, StatementId};
 use crate::notice::{MAX_APPLIED, Notice};
 use crate::revocations::Full;
 use crate::statement::{FIRST_KINDS, Statement, StatementBody};
@@ -57,13 +57,13 @@ pub(super) struct Receipt {
 pub(super) struct Statements {
     /// For each channel, the counter of this node's newest statement.
     counters: [u64; CHANNELS],
-    receipts: BTreeMap<StatementName, Receipt>,
+    receipts: BTreeMap<StatementId, Receipt>,
     unlogged_count: usize,
     /// Statements that are in the log, but do not count as committed until this node is *vouched*: registered in Redis,
     /// and known to every member.
-    unvouched: BTreeSet<StatementName>,
+    unvouched: BTreeSet<StatementId>,
     /// For each committed statement, the time by which every coherent node has it.
-    deadlines: VecDeque<(Moment, StatementName)>,
+    deadlines: VecDeque<(Moment, StatementId)>,
 }
 
 impl Statements {
@@ -77,29 +77,29 @@ impl Statements {
         }
     }
 
-    fn allocate_name(&mut self, origin: Origin, channel: ChannelId) -> StatementName {
+    fn allocate_name(&mut self, origin: Origin, channel: ChannelId) -> StatementId {
         let counter = &mut self.counters[channel.index()];
         *counter += 1;
-        StatementName {
+        StatementId {
             origin,
             channel,
             counter: *counter,
         }
     }
 
-    pub(super) fn get(&self, name: &StatementName) -> Option<&Receipt> {
-        self.receipts.get(name)
+    pub(super) fn get(&self, id: &StatementId) -> Option<&Receipt> {
+        self.receipts.get(id)
     }
 
-    pub(super) fn get_mut(&mut self, name: &StatementName) -> Option<&mut Receipt> {
-        self.receipts.get_mut(name)
+    pub(super) fn get_mut(&mut self, id: &StatementId) -> Option<&mut Receipt> {
+        self.receipts.get_mut(id)
     }
 
-    pub(super) fn pop_expired(&mut self, now: Moment) -> Option<StatementName> {
-        let (due, name) = *self.deadlines.front()?;
+    pub(super) fn pop_expired(&mut self, now: Moment) -> Option<StatementId> {
+        let (due, id) = *self.deadlines.front()?;
         (due <= now).then(|| {
             self.deadlines.pop_front();
-            name
+            id
         })
     }
 
@@ -119,7 +119,7 @@ impl<S: Rules> NodeMachine<S> {
         now: Now,
         bodies: Vec<StatementBody>,
         shared: &impl SharedState,
-    ) -> Result<Vec<StatementName>, Rejected> {
+    ) -> Result<Vec<StatementId>, Rejected> {
         if let Some(body) = bodies.iter().find(|body| !self.may_send(now, body.kind())) {
             return Err(Rejected::UnknownKind(body.kind()));
         }
@@ -139,9 +139,9 @@ impl<S: Rules> NodeMachine<S> {
         Ok(names)
     }
 
-    fn originate(&mut self, now: Now, body: StatementBody, shared: &impl SharedState) -> StatementName {
-        let name = self.statements.allocate_name(self.origin, body.slot().channel);
-        let statement = Statement { name, body };
+    fn originate(&mut self, now: Now, body: StatementBody, shared: &impl SharedState) -> StatementId {
+        let id = self.statements.allocate_name(self.origin, body.slot().channel);
+        let statement = Statement { id, body };
         if let Some(target) = Voids::of(&statement.body) {
             // `target` is the cache key or tag to invalidate. Its L2 reads miss until the statement has a log position.
             self.unpositioned.add(target);
@@ -156,13 +156,13 @@ impl<S: Rules> NodeMachine<S> {
             revokes_tokens: matches!(&statement.body, StatementBody::Revocation(revocation) if revocation.kind.is_about_tokens()),
             ..Receipt::default()
         };
-        self.statements.receipts.insert(name, receipt);
+        self.statements.receipts.insert(id, receipt);
         if self.gossip.is_some() {
-            let inputs = [gossip::Input::Made(statement.clone()), gossip::Input::Await(name)];
+            let inputs = [gossip::Input::Made(statement.clone()), gossip::Input::Await(id)];
             self.work.extend(inputs.map(Work::Gossip));
         }
         self.work.push_back(Work::Commit(commit::Input::Made(statement)));
-        name
+        id
     }
 
     /// Whether a statement of this kind may be sent. A member that does not understand it would become blind.
@@ -213,8 +213,8 @@ impl<S: Rules> NodeMachine<S> {
 
     /// The name that the next statement in a channel will have.
     #[must_use]
-    pub const fn next_name(&self, channel: ChannelId) -> StatementName {
-        StatementName {
+    pub const fn next_statement_id(&self, channel: ChannelId) -> StatementId {
+        StatementId {
             origin: self.origin,
             channel,
             counter: self.statements.counters[channel.index()] + 1,
@@ -222,28 +222,28 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     /// Records that this node has read a statement in the log after writing it. `replicas` Redis replicas have it.
-    pub(super) fn on_logged(&mut self, now: Now, name: StatementName, replicas: u32) {
+    pub(super) fn on_logged(&mut self, now: Now, id: StatementId, replicas: u32) {
         let log_reaches_all_nodes = self.log_covers_all();
-        let Some(receipt) = self.statements.receipts.get_mut(&name) else {
+        let Some(receipt) = self.statements.receipts.get_mut(&id) else {
             // A statement of another node, which this one wrote to the log. `Ended` says that it needs no more commits.
-            return self.actions.push_back(Action::Ended(name));
+            return self.actions.push_back(Action::Ended(id));
         };
         self.statements.unlogged_count -= usize::from(!core::mem::replace(&mut receipt.is_in_log, true));
         if log_reaches_all_nodes {
             receipt.progress.logged = Some(replicas);
         }
-        self.settle(now, name);
+        self.settle(now, id);
     }
 
     /// Members have confirmed a statement of this node. `is_everywhere`: all nodes that can be coherent have it.
-    pub(super) fn on_confirmed(&mut self, now: Now, name: StatementName, is_everywhere: bool) {
+    pub(super) fn on_confirmed(&mut self, now: Now, id: StatementId, is_everywhere: bool) {
         // A node without gossip members also gets here, and then no other node has confirmed anything.
         let has_members = self.has_gossip_members();
-        if let Some(receipt) = self.statements.receipts.get_mut(&name) {
+        if let Some(receipt) = self.statements.receipts.get_mut(&id) {
             receipt.progress.confirmed |= has_members;
             receipt.progress.everywhere |= is_everywhere;
         }
-        self.settle(now, name);
+        self.settle(now, id);
     }
 
     /// Decides whether a statement is committed, and reports its progress.
@@ -251,9 +251,9 @@ impl<S: Rules> NodeMachine<S> {
     /// A log entry is enough only while this node is vouched. If not, the members may have removed this node, and it
     /// may have written to a log that no other node follows. Without a log entry, every known member must confirm the
     /// statement, because a member that lacks it could stay coherent by reading Redis.
-    fn settle(&mut self, now: Now, name: StatementName) {
+    fn settle(&mut self, now: Now, id: StatementId) {
         let is_vouched = self.is_vouched(now);
-        let Some(receipt) = self.statements.receipts.get_mut(&name) else {
+        let Some(receipt) = self.statements.receipts.get_mut(&id) else {
             return;
         };
         let progress = &mut receipt.progress;
@@ -268,54 +268,54 @@ impl<S: Rules> NodeMachine<S> {
             ..
         } = *receipt;
         if has_waiting_caller && has_changed {
-            self.actions.push_back(Action::Progress(name, progress));
+            self.actions.push_back(Action::Progress(id, progress));
         }
         if progress.committed && !was_committed {
-            self.actions.push_back(Action::Ended(name));
+            self.actions.push_back(Action::Ended(id));
         }
         match progress.committed || progress.logged.is_none() {
-            true => self.statements.unvouched.remove(&name),
-            false => self.statements.unvouched.insert(name),
+            true => self.statements.unvouched.remove(&id),
+            false => self.statements.unvouched.insert(id),
         };
         // Its caller may still ask for the confirmations.
         let is_needed = has_waiting_caller && (revokes_tokens || self.gossip.is_some());
         if is_in_log && !is_needed {
-            self.remove_receipt(name, progress.committed);
+            self.remove_receipt(id, progress.committed);
         } else if progress.committed && !was_committed && revokes_tokens && has_waiting_caller && !progress.everywhere {
-            self.await_members(now, name);
+            self.await_members(now, id);
         }
     }
 
     /// Also reports that the statement needs no more commits ([`Action::Ended`]), unless that was reported before.
-    fn remove_receipt(&mut self, name: StatementName, is_end_reported: bool) {
-        self.statements.receipts.remove(&name);
-        self.statements.unvouched.remove(&name);
+    fn remove_receipt(&mut self, id: StatementId, is_end_reported: bool) {
+        self.statements.receipts.remove(&id);
+        self.statements.unvouched.remove(&id);
         if !is_end_reported {
-            self.actions.push_back(Action::Ended(name));
+            self.actions.push_back(Action::Ended(id));
         }
     }
 
     /// Lets the `unvouched` statements count as committed, once all members know this node.
     pub(super) fn settle_unvouched(&mut self, now: Now) {
         if !self.statements.unvouched.is_empty() && self.is_vouched(now) {
-            for name in core::mem::take(&mut self.statements.unvouched) {
-                self.settle(now, name);
+            for id in core::mem::take(&mut self.statements.unvouched) {
+                self.settle(now, id);
             }
         }
     }
 
     /// Handles a caller that has stopped waiting for its statement.
-    pub(super) fn on_unawaited(&mut self, name: StatementName) {
-        let Some(receipt) = self.statements.receipts.get_mut(&name) else {
+    pub(super) fn on_unawaited(&mut self, id: StatementId) {
+        let Some(receipt) = self.statements.receipts.get_mut(&id) else {
             return;
         };
         receipt.has_waiting_caller = false;
         let (is_in_log, is_committed) = (receipt.is_in_log, receipt.progress.committed);
         if self.gossip.is_some() {
-            self.work.push_back(Work::Gossip(gossip::Input::Unawait(name)));
+            self.work.push_back(Work::Gossip(gossip::Input::Unawait(id)));
         }
         if is_in_log {
-            self.remove_receipt(name, is_committed);
+            self.remove_receipt(id, is_committed);
         }
     }
 
@@ -349,12 +349,12 @@ impl PendingNotices {
 // Who has applied a revocation. Members with gossip confirm by gossip, all others through Redis.
 impl<S: Rules> NodeMachine<S> {
     /// This node has applied a revocation from the log. Its origin may wait for the confirmation.
-    pub(super) fn queue_confirmation(&mut self, name: &StatementName) {
-        let by_gossip = self.gossip.as_ref().is_some_and(|gossip| gossip.reaches(&name.origin));
+    pub(super) fn queue_confirmation(&mut self, id: &StatementId) {
+        let by_gossip = self.gossip.as_ref().is_some_and(|gossip| gossip.reaches(&id.origin));
         // Counter 0 means that an earlier revocation was written to Redis again. No caller waits for that.
-        if self.config.shares_log && name.origin != self.origin && name.counter > 0 && !by_gossip {
-            let applied = self.notices.queued.entry(name.origin).or_default();
-            applied.push((name.channel.number(), name.counter));
+        if self.config.shares_log && id.origin != self.origin && id.counter > 0 && !by_gossip {
+            let applied = self.notices.queued.entry(id.origin).or_default();
+            applied.push((id.channel.number(), id.counter));
         }
     }
 
@@ -378,49 +378,49 @@ impl<S: Rules> NodeMachine<S> {
         if *notice == Notice::Left {
             return self.on_left(now, from);
         }
-        let names: Vec<StatementName> = notice.applied(self.origin).collect();
+        let ids: Vec<StatementId> = notice.applied(self.origin).collect();
         if self.has_gossip_members() {
-            let confirmed = gossip::Input::Confirmed(from, names);
+            let confirmed = gossip::Input::Confirmed(from, ids);
             return self.work.push_back(Work::Gossip(confirmed));
         }
-        for name in names {
-            if let Some(receipt) = self.statements.get_mut(&name) {
+        for id in ids {
+            if let Some(receipt) = self.statements.get_mut(&id) {
                 receipt.applied_by.insert(from);
                 receipt.progress.confirmed = true;
-                self.settle_confirmations(now, name);
+                self.settle_confirmations(now, id);
             }
         }
     }
 
     /// Starts waiting for the confirmations of a committed revocation, whose caller waits until it is on every node.
-    pub(super) fn await_members(&mut self, now: Now, name: StatementName) {
+    pub(super) fn await_members(&mut self, now: Now, id: StatementId) {
         let due = now.boot.after_lease(self.config.log_reader.lease);
-        self.statements.deadlines.push_back((due, name));
+        self.statements.deadlines.push_back((due, id));
         // Both rules are always on in production. Only the simulation turns one off, to test its own checks.
         if !self.rules.on(Rule::AwaitMembers) {
-            self.set_confirmers(now, &[name], Arc::default());
+            self.set_confirmers(now, &[id], Arc::default());
         } else if self.has_gossip_members() {
             // They confirm by gossip.
         } else if self.rules.on(Rule::MembersAfterCommit) {
             // Reads the registrations again, to include members that joined before the commit.
-            self.request_members(Some(name));
+            self.request_members(Some(id));
         } else {
-            self.require_confirmations(now, &[name]);
+            self.require_confirmations(now, &[id]);
         }
     }
 
     /// Sets the members that must confirm these statements: all nodes that could be coherent without having them.
-    pub(super) fn set_confirmers(&mut self, now: Now, names: &[StatementName], members: Arc<[Origin]>) {
-        for name in names {
-            if let Some(receipt) = self.statements.get_mut(name) {
+    pub(super) fn set_confirmers(&mut self, now: Now, ids: &[StatementId], members: Arc<[Origin]>) {
+        for id in ids {
+            if let Some(receipt) = self.statements.get_mut(id) {
                 receipt.confirmers = Some(Arc::clone(&members));
-                self.settle_confirmations(now, *name);
+                self.settle_confirmations(now, *id);
             }
         }
     }
 
-    fn settle_confirmations(&mut self, now: Now, name: StatementName) {
-        let Some(receipt) = self.statements.get(&name) else {
+    fn settle_confirmations(&mut self, now: Now, id: StatementId) {
+        let Some(receipt) = self.statements.get(&id) else {
             return;
         };
         let is_missing =
@@ -429,13 +429,13 @@ impl<S: Rules> NodeMachine<S> {
             .confirmers
             .as_ref()
             .is_some_and(|members| !members.iter().any(is_missing));
-        self.on_confirmed(now, name, is_everywhere);
+        self.on_confirmed(now, id, is_everywhere);
     }
 
     /// One lease after a commit, every coherent node has read it.
     pub(super) fn settle_after_lease(&mut self, now: Now) {
-        while let Some(name) = self.statements.pop_expired(now.boot) {
-            self.on_confirmed(now, name, true);
+        while let Some(id) = self.statements.pop_expired(now.boot) {
+            self.on_confirmed(now, id, true);
         }
     }
 
@@ -443,10 +443,10 @@ impl<S: Rules> NodeMachine<S> {
     /// that every coherent node has it. If that is not certain yet, but no member is known to lack it, this node lists
     /// itself as a placeholder.
     #[must_use]
-    pub fn confirmations(&self, name: &StatementName) -> Option<Confirmations> {
-        let receipt = self.statements.get(name)?;
+    pub fn confirmations(&self, id: &StatementId) -> Option<Confirmations> {
+        let receipt = self.statements.get(id)?;
         let mut confirmations = match self.gossip.as_ref().filter(|_| self.has_gossip_members()) {
-            Some(gossip) => gossip.confirmations(name)?,
+            Some(gossip) => gossip.confirmations(id)?,
             None => {
                 let confirmers = match &receipt.confirmers {
                     Some(members) => members.to_vec(),

@@ -17,7 +17,7 @@ use super::io::{Answer, Call, Table};
 use super::shared::{self, SharedState};
 use super::{NodeMachine, Rules, Work};
 use crate::gossip;
-use crate::ident::{CHANNELS, ChannelId, Digest, Epoch, Position, StatementName};
+use crate::ident::{CHANNELS, ChannelId, Digest, Epoch, Position, StatementId};
 use crate::log::Head;
 use crate::log_reader;
 use crate::revocations::{BUCKETS, Buckets, Digests, StoredMark, bucket_of};
@@ -349,10 +349,10 @@ impl<S: Rules> NodeMachine<S> {
         let call = if !repair.garbage.is_empty() {
             Call::Purge(channel, core::mem::take(&mut repair.garbage))
         } else if let Some((revocation, is_in_log)) = repair.missing.pop_front() {
-            let name = StatementName::restatement(self.origin, channel);
+            let id = StatementId::restatement(self.origin, channel);
             let body = StatementBody::Revocation(revocation);
             Call::Commit {
-                statement: Statement { name, body },
+                statement: Statement { id, body },
                 announced: is_in_log,
             }
         } else {

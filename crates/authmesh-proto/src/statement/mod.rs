@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
 use crate::crypto::ScopeKind;
-use crate::ident::{ChannelId, EntryName, Origin, Slot, StatementName};
+use crate::ident::{ChannelId, EntryName, Origin, Slot, StatementId};
 use crate::wire::{self, EXTENDED, VERSION, WireError};
 
 mod revocation;
@@ -24,7 +24,7 @@ pub use revocation::{
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Statement {
     /// Its ID: the node process that created or restated it (its *origin*), the channel, and a sequence number.
-    pub name: StatementName,
+    pub id: StatementId,
     /// The revocation or key invalidation.
     pub body: StatementBody,
 }
@@ -126,9 +126,9 @@ impl Statement {
             StatementBody::Revocation(revocation) => (revocation_kind(revocation), revocation.pack()),
         };
         wire::encode(&WireStatement {
-            origin: self.name.origin,
-            channel: self.name.channel.number(),
-            counter: self.name.counter,
+            origin: self.id.origin,
+            channel: self.id.channel.number(),
+            counter: self.id.counter,
             kind,
             body,
         })
@@ -163,12 +163,12 @@ impl Statement {
         };
         // Only revocations can be restated, because nodes do not store key invalidations after applying them.
         let is_invalid_restatement =
-            encoded.counter == StatementName::RESTATED && !matches!(body, StatementBody::Revocation(_));
+            encoded.counter == StatementId::RESTATED && !matches!(body, StatementBody::Revocation(_));
         if body.slot().channel != channel || is_invalid_restatement {
             return Err(malformed);
         }
         Ok(Self {
-            name: StatementName {
+            id: StatementId {
                 origin: encoded.origin,
                 channel,
                 counter: encoded.counter,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use authmesh_proto::commit::CommitConfig;
 use authmesh_proto::crypto::{KeyRing, Namer, ScopeKind};
 use authmesh_proto::gossip::{GossipConfig, Peer};
-use authmesh_proto::ident::{ChannelId, Digest, Epoch, Origin, Position, ScopeId, StatementName};
+use authmesh_proto::ident::{ChannelId, Digest, Epoch, Origin, Position, ScopeId, StatementId};
 use authmesh_proto::log_reader::FollowerConfig;
 use authmesh_proto::node::{
     CallId, Invalidation, L2Read, NodeConfig, NodeMachine, Rule, Rules, SharedState, Standing, StatementSource,
@@ -137,7 +137,7 @@ type Held = Vec<(ScopeId, Option<(Epoch, Position)>)>;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Effect {
-    Applied(StatementName),
+    Applied(StatementId),
     Invalidated(Invalidation),
 }
 

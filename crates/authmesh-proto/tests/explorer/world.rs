@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use authmesh_proto::gossip;
 use authmesh_proto::gossip::message::Item;
-use authmesh_proto::ident::{ChannelId, EntryName, Position, ScopeId, StatementName};
+use authmesh_proto::ident::{ChannelId, EntryName, Position, ScopeId, StatementId};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::node::{self, Action, Answer, Heads, Input, Invalidation, Members, NodeMachine};
 use authmesh_proto::statement::{Body, KINDS, Statement};
@@ -95,9 +95,9 @@ impl<'a> World<'a> {
         &self.logs[..self.scenario.channels()]
     }
 
-    fn name(&self, s: u8) -> StatementName {
+    fn name(&self, s: u8) -> StatementId {
         let of = |s: u8| (self.makers[usize::from(s)], self.scenario.kind(s).channel());
-        StatementName {
+        StatementId {
             origin: origin(of(s).0),
             channel: channel(of(s).1),
             counter: (0..=s).filter(|other| of(*other) == of(s)).count() as u64,
@@ -135,9 +135,9 @@ impl<'a> World<'a> {
 
     /// A statement that is committed again. It does not matter by whom.
     pub(crate) fn restatement(&self, s: u8) -> Statement {
-        let Statement { name, body } = self.statement(s);
+        let Statement { name: id, body } = self.statement(s);
         Statement {
-            name: StatementName::restatement(origin(2), name.channel),
+            name: StatementId::restatement(origin(2), id.channel),
             body,
         }
     }

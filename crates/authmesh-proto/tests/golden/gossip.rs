@@ -1,7 +1,7 @@
 //! Vectors of gossip messages.
 
 use authmesh_proto::gossip::message::{
-    Ask, Change, Counted, Item, Name, Peer, Request, Response, Speaks, State, Tell, VoidId,
+    Ask, Change, Counted, Item, Peer, Request, Response, Speaks, State, Tell, VoidId, WireStatementId,
 };
 use authmesh_proto::ident::{Digest, Origin, ScopeId};
 use authmesh_proto::statement::RevocationKey;
@@ -87,11 +87,11 @@ const TELL: &str = "
 
 #[test]
 fn the_answer_to_a_question() {
-    let name: Name = values::drop_statement().name.into();
+    let id: WireStatementId = values::drop_statement().id.into();
     let tell = Response::Tell(Tell {
         state: state(),
         changes: Some(vec![
-            Change::Statement(name),
+            Change::Statement(id),
             Change::Revocations { channel: 5, bucket: 31 },
             Change::Void {
                 channel: 63,
@@ -143,7 +143,7 @@ fn a_comparison_of_everything() {
             channels: vec![(4, 9, vec![11, 300])],
         }],
         digests: vec![Digest(seq(0x60))],
-        after: Some(values::drop_statement().name.into()),
+        after: Some(values::drop_statement().id.into()),
     };
     assert_bytes(&request.encode(), EVERYTHING);
     let bytes = hex(EVERYTHING);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use authmesh_proto::crypto::{KeyRing, ScopeKind};
 use authmesh_proto::ident::{
-    ChannelId, Digest, EntryName, Epoch, Nonce, Origin, Position, ScopeId, StatementName, StreamId,
+    ChannelId, Digest, EntryName, Epoch, Nonce, Origin, Position, ScopeId, StatementId, StreamId,
 };
 use authmesh_proto::keys::{KeySet, Ticket};
 use authmesh_proto::log::{Head, LogEntry, Payload};
@@ -48,7 +48,7 @@ pub fn revocation() -> Revocation {
 
 fn named(channel: u8, counter: u64, body: StatementBody) -> Statement {
     Statement {
-        name: StatementName {
+        id: StatementId {
             origin: Origin(seq(0x70)),
             channel: ChannelId::new(channel).unwrap(),
             counter,

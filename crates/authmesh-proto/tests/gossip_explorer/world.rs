@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use authmesh_proto::gossip::{Action, Event as Told, Gossip, GossipConfig, Input, Peer, Speaks};
-use authmesh_proto::ident::{EntryName, Origin, StatementName};
+use authmesh_proto::ident::{EntryName, Origin, StatementId};
 use authmesh_proto::revocations::Revocations;
 use authmesh_proto::statement::{Body, KINDS, Statement};
 use authmesh_proto::time::{Moment, Now};
@@ -101,7 +101,7 @@ pub(crate) struct Call {
 /// What became of a statement.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Fate {
-    pub(crate) name: Option<StatementName>,
+    pub(crate) name: Option<StatementId>,
     pub(crate) logged: bool,
     /// When its receipt was given.
     pub(crate) confirmed: Option<Tick>,
@@ -287,8 +287,8 @@ impl World {
         answered
     }
 
-    fn said(&self, name: &StatementName) -> Option<Said> {
-        (0..STATEMENTS).find(|said| self.fates[*said].name.as_ref() == Some(name))
+    fn said(&self, id: &StatementId) -> Option<Said> {
+        (0..STATEMENTS).find(|said| self.fates[*said].name.as_ref() == Some(id))
     }
 
     fn call(&mut self, from: At, to: &Peer, exchange: u64, request: Vec<u8>, large: bool) {
@@ -488,43 +488,49 @@ impl World {
 
     pub(crate) fn say(&mut self, said: Said, at: At) {
         let Some(node) = self.node(at) else { return };
-        let name = StatementName {
+        let id = StatementId {
             origin: node.peer.origin,
             channel: body(said).slot().channel,
             counter: 1,
         };
-        self.fates[said].name = Some(name);
+        self.fates[said].name = Some(id);
         let tick = self.tick;
         if let Some(node) = self.node_mut(at) {
             node.applied[said] = Some(tick);
         }
-        self.input(at, Input::Made(Statement { name, body: body(said) }));
-        self.input(at, Input::Await(name));
+        self.input(
+            at,
+            Input::Made(Statement {
+                name: id,
+                body: body(said),
+            }),
+        );
+        self.input(at, Input::Await(id));
     }
 
-    fn on_confirmed(&mut self, at: At, name: StatementName, whole: bool) {
+    fn on_confirmed(&mut self, at: At, id: StatementId, whole: bool) {
         let Some(node) = self.node(at) else { return };
         let by_majority = self.control == Some(Control::MajorityConfirms) && {
             let all = node.machine.members().count() + 1;
-            let by = node.machine.confirmations(&name).map_or(0, |by| by.confirmed.len());
+            let by = node.machine.confirmations(&id).map_or(0, |by| by.confirmed.len());
             2 * (by + 1) > all
         };
         if whole || by_majority {
-            self.confirmed(at, &name);
+            self.confirmed(at, &id);
         }
     }
 
-    fn confirmed(&mut self, at: At, name: &StatementName) {
-        let Some(said) = self.said(name) else { return };
+    fn confirmed(&mut self, at: At, id: &StatementId) {
+        let Some(said) = self.said(id) else { return };
         let tick = self.tick;
         self.fates[said].confirmed.get_or_insert(tick);
-        self.unawait(at, *name);
+        self.unawait(at, *id);
     }
 
-    fn unawait(&mut self, at: At, name: StatementName) {
+    fn unawait(&mut self, at: At, id: StatementId) {
         let now = self.now();
         if let Some(node) = self.node_mut(at) {
-            REVOCATIONS.with(|revocations| node.machine.handle(now, Input::Unawait(name), revocations));
+            REVOCATIONS.with(|revocations| node.machine.handle(now, Input::Unawait(id), revocations));
         }
     }
 

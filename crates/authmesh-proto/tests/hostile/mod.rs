@@ -6,7 +6,7 @@ mod revocations;
 
 use authmesh_proto::crypto::{Context, ENVELOPE_OVERHEAD, KeyRing, Kind, OpenError, ScopeKind, Sealer};
 use authmesh_proto::ident::{
-    ChannelId, Digest, EntryName, Epoch, Nonce, Origin, Position, ScopeId, StatementName, StreamId,
+    ChannelId, Digest, EntryName, Epoch, Nonce, Origin, Position, ScopeId, StatementId, StreamId,
 };
 use authmesh_proto::log::{Head, LogEntry, MAX_PAYLOAD, Payload};
 use authmesh_proto::member::MemberRecord;
@@ -38,7 +38,7 @@ fn any_statement() -> impl Strategy<Value = Statement> {
         any_revocation().prop_map(StatementBody::Revocation),
     ];
     (any::<[u8; 16]>(), 1..=u64::MAX, body).prop_map(|(origin, counter, body)| Statement {
-        name: StatementName {
+        id: StatementId {
             origin: Origin(origin),
             channel: body.slot().channel,
             counter,
@@ -382,7 +382,7 @@ fn any_golden_entry() -> LogEntry {
 fn a_statement_is_valid_only_in_its_own_channel() {
     let malformed = Err(StatementError::Wire(WireError::Malformed));
     let drop = |channel: u8, counter| Statement {
-        name: StatementName {
+        id: StatementId {
             origin: Origin([1; 16]),
             channel: ChannelId::new(channel).unwrap(),
             counter,
@@ -402,7 +402,7 @@ fn a_statement_is_valid_only_in_its_own_channel() {
     );
 
     let revocation = |note: usize, expires| Statement {
-        name: drop(1, 1).name,
+        id: drop(1, 1).id,
         body: StatementBody::Revocation(Revocation {
             key: RevocationKey::from(ScopeId([4; 16])),
             kind: ScopeKind::Subject,
@@ -428,7 +428,7 @@ fn a_statement_is_valid_only_in_its_own_channel() {
     );
 
     let mut restated = revocation(0, 3600);
-    restated.name = StatementName::restatement(restated.name.origin, restated.name.channel);
+    restated.id = StatementId::restatement(restated.id.origin, restated.id.channel);
     assert_eq!(
         Statement::decode(&restated.encode()),
         Ok(restated),

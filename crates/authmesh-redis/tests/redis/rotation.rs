@@ -6,7 +6,7 @@ use authmesh::ports::Log as _;
 use authmesh::proto::log_reader::FollowerConfig;
 use authmesh::{AuthMesh, KeyRing, Subject};
 use authmesh_proto::crypto::{Context, Kind, NONCE_BYTES, SealKeyId, Sealer, key_of};
-use authmesh_proto::ident::{ChannelId, Digest, Epoch, Origin, Position, StatementName, StreamId};
+use authmesh_proto::ident::{ChannelId, Digest, Epoch, Origin, Position, StatementId, StreamId};
 use authmesh_proto::log::{Head, LogEntry, Payload};
 use authmesh_proto::statement::{Statement, StatementBody};
 use authmesh_redis::RedisAdapter;
@@ -99,7 +99,7 @@ async fn log_only_entries_do_not_keep_a_key_in_the_ring() {
     let (server, adapter) = Server::connected().await;
     let issuer = TestIssuer::new();
     let statement = Statement {
-        name: StatementName {
+        id: StatementId {
             origin: Origin(unique()),
             channel: channel(),
             counter: 1,

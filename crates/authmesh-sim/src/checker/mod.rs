@@ -7,8 +7,7 @@
 //! A statement is *binding* once Redis has committed it or every member has confirmed it. One lease later, every
 //! coherent node must enforce it. Checks return an `Excuse` if they fail because of a documented limitation. A *scope*
 //! is the hashed ID that a revocation applies to, and a log entry is identified by its nonce. A key of type `usize` is
-//! the number of a cache key. A `StatementName` is a statement's ID, and a *tag* labels a group of cache keys that are
-//! invalidated together.
+//! the number of a cache key. A *tag* labels a group of cache keys that are invalidated together.
 
 mod excuses;
 
@@ -16,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use authmesh_proto::crypto::ScopeKind;
-use authmesh_proto::ident::{ChannelId, Nonce, ScopeId, StatementName};
+use authmesh_proto::ident::{ChannelId, Nonce, ScopeId, StatementId};
 use authmesh_proto::statement::{Condition, Revocation, RevocationKey, StatementBody};
 use authmesh_proto::time::Unix;
 
@@ -161,14 +160,14 @@ struct AppliedState {
 
 #[derive(Debug)]
 pub struct Checker {
-    drops: BTreeMap<StatementName, DropRecord>,
+    drops: BTreeMap<StatementId, DropRecord>,
     /// The invalidations of each key in order, each with the oldest version that remains valid.
-    drops_by_key: Vec<Vec<(StatementName, u64)>>,
+    drops_by_key: Vec<Vec<(StatementId, u64)>>,
     /// By key and cutoff (`not_before`).
     revocations: BTreeMap<(RevocationKey, Unix), RevocationRecord>,
     applied_states: Vec<AppliedState>,
     /// For each statement that carries a revocation: the revocation's index into `revocations`.
-    names: BTreeMap<StatementName, (RevocationKey, Unix)>,
+    names: BTreeMap<StatementId, (RevocationKey, Unix)>,
     key_count: usize,
     /// Whether a commit is binding only once its sender has learned that it succeeded, as in a cluster with gossip.
     needs_receipt: bool,
@@ -225,16 +224,16 @@ impl Checker {
     }
 
     /// Records an upcoming key or tag invalidation, which invalidates all older versions of `keys`.
-    pub fn on_invalidate(&mut self, name: StatementName, at: Nanos, keys: Vec<(usize, u64)>) {
+    pub fn on_invalidate(&mut self, id: StatementId, at: Nanos, keys: Vec<(usize, u64)>) {
         for (key, version) in &keys {
-            self.drops_by_key[*key].push((name, *version));
+            self.drops_by_key[*key].push((id, *version));
         }
         let copies = Copies::default();
-        self.drops.insert(name, DropRecord { at, keys, copies });
+        self.drops.insert(id, DropRecord { at, keys, copies });
     }
 
     /// Records an upcoming revocation.
-    pub fn on_revoke(&mut self, name: StatementName, revocation: &Revocation, subject: usize, time: RevocationTime) {
+    pub fn on_revoke(&mut self, id: StatementId, revocation: &Revocation, subject: usize, time: RevocationTime) {
         let record = self
             .revocations
             .entry((revocation.key, revocation.not_before))
@@ -247,7 +246,7 @@ impl Checker {
             });
         record.expires = record.expires.max(revocation.expires);
         record.times.push(time);
-        self.names.insert(name, (revocation.key, revocation.not_before));
+        self.names.insert(id, (revocation.key, revocation.not_before));
     }
 
     /// Whether a node has extended the revocation's expiry by merging it with an older revocation of the same tokens.
@@ -278,10 +277,10 @@ impl Checker {
 
     /// Records that Redis, or with `by_all` every member, has confirmed a statement. `joined_at` is when the
     /// statement's sender joined the cluster.
-    pub fn on_confirm(&mut self, name: StatementName, now: Nanos, by_all: bool, joined_at: Nanos) {
-        let copies = match self.names.get(&name) {
+    pub fn on_confirm(&mut self, id: StatementId, now: Nanos, by_all: bool, joined_at: Nanos) {
+        let copies = match self.names.get(&id) {
             Some(revocation) => self.revocations.get_mut(revocation).map(|record| &mut record.copies),
-            None => self.drops.get_mut(&name).map(|record| &mut record.copies),
+            None => self.drops.get_mut(&id).map(|record| &mut record.copies),
         };
         let Some(copies) = copies else { return };
         copies.confirmed_at.get_or_insert(now);
@@ -302,13 +301,13 @@ impl Checker {
     }
 
     /// The keys that a statement invalidates.
-    pub fn invalidated_keys(&self, name: &StatementName) -> impl Iterator<Item = usize> + '_ {
-        let record = self.drops.get(name).into_iter();
+    pub fn invalidated_keys(&self, id: &StatementId) -> impl Iterator<Item = usize> + '_ {
+        let record = self.drops.get(id).into_iter();
         record.flat_map(|record| record.keys.iter().map(|(key, _)| *key))
     }
 
-    pub fn on_apply(&mut self, run: RunId, name: StatementName) {
-        if let Some(record) = self.drops.get_mut(&name) {
+    pub fn on_apply(&mut self, run: RunId, id: StatementId) {
+        if let Some(record) = self.drops.get_mut(&id) {
             record.copies.holders.insert(run);
             for (key, version) in &record.keys {
                 let applied_version = &mut self.applied_states[run.0].versions[*key];
@@ -339,7 +338,7 @@ impl Checker {
                     .filter(|_| *whole);
                 record.map(|record| &mut record.copies)
             }
-            _ => self.drops.get_mut(&statement.name).map(|record| &mut record.copies),
+            _ => self.drops.get_mut(&statement.id).map(|record| &mut record.copies),
         }
     }
 

@@ -6,7 +6,7 @@
 //! A *log-only* entry was appended to a log without updating the revocation table. A node *registers* in Redis to show
 //! that it is alive.
 
-use authmesh_proto::ident::{CHANNELS, ChannelId, Epoch, Nonce, StatementName};
+use authmesh_proto::ident::{CHANNELS, ChannelId, Epoch, Nonce, StatementId};
 use authmesh_proto::log_reader::{OpenedEntry, OpenedPayload, Slice};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::node::{self, Answer, CALL_TIMEOUT, Call, CallId, Input, Members};
@@ -34,7 +34,7 @@ impl Node {
         if let Call::Commit { statement, .. } = &call
             && !self.rules.has_defect(Defect::WriteBackUnannounced)
         {
-            self.is_recommitting |= statement.name.counter == StatementName::RESTATED;
+            self.is_recommitting |= statement.id.counter == StatementId::RESTATED;
         }
         let mut rng = self.shared.rng.borrow_mut();
         let op = match call {
@@ -92,7 +92,7 @@ impl Node {
                 })))
             }
             Call::Commit { statement, .. } => {
-                let is_recommit = statement.name.counter == StatementName::RESTATED;
+                let is_recommit = statement.id.counter == StatementId::RESTATED;
                 (is_recommit && self.rules.has_defect(Defect::NoRecommit)).then_some(Answer::Done)
             }
             // `Purge` removes forged revocations, and nothing forges any in the simulation.

@@ -2,10 +2,10 @@
 //!
 //! This module makes no decisions about coherence. Each Redis call that the machine requests becomes an
 //! [`Output::Send`] with a *job* number, which its response repeats. A *flight* is a single-flight fill of one cache
-//! key. A *statement* carries a revocation or an invalidation, and its *name* is its ID. A *run* lasts from a node's
-//! start to its stop, and its ID is an *origin*. A *defect* is a bug that the simulation injects on purpose. A log's
-//! *head* is its last entry. To *seal* is to encrypt, and to `open` is to decrypt. `now.boot` is the monotonic clock,
-//! whose zero is `Moment::ORIGIN`.
+//! key. A *statement* carries a revocation or an invalidation. A *run* lasts from a node's start to its stop, and its
+//! ID is an *origin*. A *defect* is a bug that the simulation injects on purpose. A log's *head* is its last entry. To
+//! *seal* is to encrypt, and to `open` is to decrypt. `now.boot` is the monotonic clock, whose zero is
+//! `Moment::ORIGIN`.
 
 mod cache;
 mod calls;
@@ -20,7 +20,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use authmesh_proto::gossip::{self, Gossip, GossipConfig, Peer};
-use authmesh_proto::ident::{ChannelId, EntryName, Nonce, Origin, ScopeId, StatementName};
+use authmesh_proto::ident::{ChannelId, EntryName, Nonce, Origin, ScopeId, StatementId};
 use authmesh_proto::lifetimes;
 use authmesh_proto::log_reader::{Event, FollowerConfig};
 use authmesh_proto::node::{
@@ -124,7 +124,7 @@ pub enum Output {
         /// Identifies the holder of the lock.
         nonce: Nonce,
     },
-    Applied(StatementName),
+    Applied(StatementId),
     /// A revocation of the tokens issued up to this time was applied, from any transport.
     RevocationApplied(RevocationKey, Unix),
     /// A lookup has returned a value.
@@ -147,7 +147,7 @@ pub enum Output {
     Notify(Origin, Notice),
     /// Redis has committed a statement of this node, or all members have confirmed it.
     Confirmed {
-        name: StatementName,
+        name: StatementId,
         /// Whether every coherent node has applied the statement. If not, it is only committed.
         whole: bool,
     },
@@ -209,7 +209,7 @@ pub struct Node {
     jobs: BTreeMap<u64, Job>,
     last_job: u64,
     /// This node's revocations that not every node has confirmed yet, each with whether it is committed.
-    revoking: BTreeMap<StatementName, bool>,
+    revoking: BTreeMap<StatementId, bool>,
     /// The number of Redis shards.
     shards: usize,
     keys: Rc<Vec<CacheKey>>,
@@ -452,25 +452,25 @@ impl Node {
 
     /// Reports confirmations. A revocation is tracked until all members have it (`everywhere`). An invalidation is
     /// tracked only until it is committed.
-    fn on_progress(&mut self, now: Now, name: StatementName, progress: CommitProgress) {
+    fn on_progress(&mut self, now: Now, id: StatementId, progress: CommitProgress) {
         let has_majority = self.rules.has_defect(Defect::MajorityConfirms)
             && self.machine.gossip().is_some_and(|gossip| {
                 let view_size = gossip.members().count() + 1;
-                let ack_count = gossip.confirmations(&name).map_or(0, |acks| acks.confirmed.len());
+                let ack_count = gossip.confirmations(&id).map_or(0, |acks| acks.confirmed.len());
                 2 * (ack_count + 1) > view_size
             });
         let whole = progress.everywhere || has_majority;
-        let was_committed = match self.revoking.get_mut(&name) {
+        let was_committed = match self.revoking.get_mut(&id) {
             Some(committed) => std::mem::replace(committed, progress.committed),
             None => false,
         };
         if whole || progress.committed && !was_committed {
-            self.outputs.push(Output::Confirmed { name, whole });
+            self.outputs.push(Output::Confirmed { name: id, whole });
         }
-        if whole || progress.committed && !self.revoking.contains_key(&name) {
-            self.revoking.remove(&name);
+        if whole || progress.committed && !self.revoking.contains_key(&id) {
+            self.revoking.remove(&id);
             // Tells the machine that no caller waits for this statement any more.
-            self.machine.handle(now, Input::Unawaited(name), &self.shared);
+            self.machine.handle(now, Input::Unawaited(id), &self.shared);
         }
     }
 
@@ -479,13 +479,13 @@ impl Node {
         let Some(gossip) = self.machine.gossip().filter(|gossip| gossip.joined()) else {
             return;
         };
-        let is_confirmed = |name: &StatementName| {
-            let acks = gossip.confirmations(name);
+        let is_confirmed = |id: &StatementId| {
+            let acks = gossip.confirmations(id);
             acks.is_some_and(|acks| acks.missing.is_empty() && !acks.confirmed.is_empty())
         };
-        let names = self.revoking.keys().copied().filter(is_confirmed);
+        let ids = self.revoking.keys().copied().filter(is_confirmed);
         self.outputs
-            .extend(names.map(|name| Output::Confirmed { name, whole: true }));
+            .extend(ids.map(|id| Output::Confirmed { name: id, whole: true }));
     }
 
     /// The lease of the machine, unless a defect changes it.
@@ -578,7 +578,7 @@ impl Node {
 
     /// The ID that this node's next statement in a channel will have.
     #[must_use]
-    pub fn next_name(&self, channel: ChannelId) -> StatementName {
-        self.machine.next_name(channel)
+    pub fn next_name(&self, channel: ChannelId) -> StatementId {
+        self.machine.next_statement_id(channel)
     }
 }

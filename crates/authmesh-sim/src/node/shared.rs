@@ -83,7 +83,7 @@ impl SharedState for NodeState {
 
     /// Called before a statement takes effect on this node.
     fn applies(&self, statement: &Statement, _from: StatementSource) {
-        self.outputs.borrow_mut().push(Output::Applied(statement.name));
+        self.outputs.borrow_mut().push(Output::Applied(statement.id));
     }
 
     /// Called for each revocation that this node applies. `not_before` is its cutoff time.

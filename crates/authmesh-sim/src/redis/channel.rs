@@ -386,7 +386,7 @@ impl State {
             nonce,
         };
         let entry = Rc::new(Entry {
-            channel: statement.name.channel,
+            channel: statement.id.channel,
             head: Head {
                 incarnation: epoch,
                 generation,

@@ -2,7 +2,7 @@
 //! limitation that explains a failed check. A *host* is the machine of a node, and a failure's name starts with the
 //! number of the violated invariant.
 
-use authmesh_proto::ident::{ChannelId, StatementName};
+use authmesh_proto::ident::{ChannelId, StatementId};
 use authmesh_proto::statement::StatementBody;
 use authmesh_proto::time::Unix;
 
@@ -64,7 +64,7 @@ impl World {
             return;
         };
         let expired_secs = self.wall_time().saturating_sub(revocation.expires);
-        if statement.name.counter != StatementName::RESTATED || expired_secs == 0 {
+        if statement.id.counter != StatementId::RESTATED || expired_secs == 0 {
             return;
         }
         if self.hosts[node].runs_older_version {

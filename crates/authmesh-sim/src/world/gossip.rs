@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use authmesh_proto::gossip::message::Response;
 use authmesh_proto::gossip::{Event as GossipEvent, Input, Peer, Seeds};
-use authmesh_proto::ident::{Origin, StatementName};
+use authmesh_proto::ident::{Origin, StatementId};
 use authmesh_proto::node::{self, Message};
 
 use super::{Event, World};
@@ -185,19 +185,19 @@ impl World {
     }
 
     /// Records that Redis, or with `by_all` every member, has confirmed a node's statement.
-    pub(super) fn on_confirmed(&mut self, node: usize, name: StatementName, by_all: bool) {
-        let mut topics = vec![Topic::Node(node), Topic::Channel(name.channel)];
-        topics.extend(self.checker.invalidated_keys(&name).map(Topic::Key));
+    pub(super) fn on_confirmed(&mut self, node: usize, id: StatementId, by_all: bool) {
+        let mut topics = vec![Topic::Node(node), Topic::Channel(id.channel)];
+        topics.extend(self.checker.invalidated_keys(&id).map(Topic::Key));
         self.trace.record(self.now, &topics, TRACE_CONFIRMED, || {
             let by = if by_all { "by the whole view" } else { "by the log" };
-            format!("{:?} {} of node {node} is confirmed {by}", name.channel, name.counter)
+            format!("{:?} {} of node {node} is confirmed {by}", id.channel, id.counter)
         });
         match by_all {
             true => self.tally.confirmed_by_all += 1,
             false => self.tally.committed += 1,
         }
         let joined_at = self.hosts[node].joined.unwrap_or(0);
-        self.checker.on_confirm(name, self.now, by_all, joined_at);
+        self.checker.on_confirm(id, self.now, by_all, joined_at);
     }
 
     pub(super) fn on_gossip_event(&mut self, run: RunId, event: &GossipEvent) {

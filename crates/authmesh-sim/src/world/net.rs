@@ -238,7 +238,7 @@ impl World {
         match &entry.payload {
             Payload::NewEpoch => topics.push(Topic::Repair(entry.channel)),
             Payload::Statement { statement, .. } => {
-                topics.extend(self.checker.invalidated_keys(&statement.name).map(Topic::Key))
+                topics.extend(self.checker.invalidated_keys(&statement.id).map(Topic::Key))
             }
         }
         self.trace.record(self.now, &topics, /* event kind */ 4, || {
@@ -248,7 +248,7 @@ impl World {
                     let suffix = if *whole { "" } else { ", only in the log" };
                     format!(
                         "{} of {:?}{suffix}: {:?}",
-                        statement.name.counter, statement.name.origin, statement.body
+                        statement.id.counter, statement.id.origin, statement.body
                     )
                 }
             };

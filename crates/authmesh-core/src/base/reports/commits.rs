@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use authmesh_proto::ident::{ChannelId, StatementName};
+use authmesh_proto::ident::{ChannelId, StatementId};
 use authmesh_proto::time::Moment;
 
 use super::calls::MAX_ERROR_AGE;
@@ -28,7 +28,7 @@ pub(super) struct FailingCommits(BTreeMap<ChannelId, ChannelFailure>);
 #[derive(Debug)]
 struct ChannelFailure {
     /// The ID of the statement that failed first. The failure lasts until this statement is committed.
-    statement: StatementName,
+    statement: StatementId,
     first_at: Moment,
     last_at: Moment,
     error: String,
@@ -42,7 +42,7 @@ impl ChannelFailure {
 }
 
 impl FailingCommits {
-    pub(super) fn record_failure(&mut self, now: Moment, statement: StatementName, error: String) {
+    pub(super) fn record_failure(&mut self, now: Moment, statement: StatementId, error: String) {
         let earlier = self.0.get(&statement.channel).filter(|failure| failure.is_current(now));
         let (statement, first_at) = earlier.map_or((statement, now), |failure| (failure.statement, failure.first_at));
         let failure = ChannelFailure {
@@ -55,7 +55,7 @@ impl FailingCommits {
     }
 
     /// Records that this node or another one has committed the statement.
-    pub(super) fn record_success(&mut self, statement: StatementName) {
+    pub(super) fn record_success(&mut self, statement: StatementId) {
         let failure = self.0.get(&statement.channel);
         if failure.is_some_and(|failure| failure.statement == statement) {
             self.0.remove(&statement.channel);
@@ -85,8 +85,8 @@ mod tests {
         Moment::ORIGIN.plus(Duration::from_secs(seconds))
     }
 
-    fn statement(channel: u8, counter: u64) -> StatementName {
-        StatementName {
+    fn statement(channel: u8, counter: u64) -> StatementId {
+        StatementId {
             origin: Origin([1; 16]),
             channel: ChannelId::new(channel).unwrap(),
             counter,

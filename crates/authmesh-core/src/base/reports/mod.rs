@@ -13,7 +13,7 @@ mod text;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use authmesh_proto::ident::{ChannelId, StatementName};
+use authmesh_proto::ident::{ChannelId, StatementId};
 use authmesh_proto::record::RecordError;
 use authmesh_proto::time::Moment;
 use parking_lot::Mutex;
@@ -54,11 +54,11 @@ impl Reports {
     }
 
     /// Records that a revocation or a cache invalidation (a *statement*) could not be written to Redis.
-    pub(crate) fn record_commit_failure(&self, now: Moment, statement: StatementName, error: String) {
+    pub(crate) fn record_commit_failure(&self, now: Moment, statement: StatementId, error: String) {
         self.commits.lock().record_failure(now, statement, error);
     }
 
-    pub(crate) fn record_commit_success(&self, statement: StatementName) {
+    pub(crate) fn record_commit_success(&self, statement: StatementId) {
         self.commits.lock().record_success(statement);
     }
 

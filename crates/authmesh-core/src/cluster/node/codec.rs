@@ -74,7 +74,7 @@ impl Codec {
     }
 
     pub(crate) fn seal_statement(&self, statement: &Statement) -> Vec<u8> {
-        let context = Context::new().channel(statement.name.channel);
+        let context = Context::new().channel(statement.id.channel);
         self.sealer()
             .seal(Kind::Statement, &context, self.nonce(), &statement.encode())
     }
@@ -102,7 +102,7 @@ impl Codec {
         let context = Context::new().channel(channel);
         let bytes = self.sealer().open(Kind::Statement, &context, sealed);
         let statement = Statement::decode(&bytes.map_err(Refused::Sealed)?).map_err(Refused::Statement)?;
-        if statement.name.channel != channel {
+        if statement.id.channel != channel {
             // A statement that was copied into another channel is a forgery, even if it decrypts.
             return Err(Refused::Sealed(OpenError::Forged));
         }

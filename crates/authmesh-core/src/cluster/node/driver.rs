@@ -18,7 +18,7 @@ use std::time::Duration;
 use authmesh_proto::announced::PACKED_ANSWERS;
 use authmesh_proto::crypto::{Context, Kind, OpenError, key_of};
 use authmesh_proto::gossip::{self, Peer};
-use authmesh_proto::ident::{ChannelId, Digest, Epoch, Nonce, Origin, Position, StatementName};
+use authmesh_proto::ident::{ChannelId, Digest, Epoch, Nonce, Origin, Position, StatementId};
 use authmesh_proto::log::LogEntry;
 use authmesh_proto::log_reader::{self, OpenedPayload, Refused, Slice};
 use authmesh_proto::member::MemberRecord;
@@ -197,7 +197,7 @@ impl Driver {
     fn span_for(&self, call: &Call) -> Span {
         match call {
             // The span of the call that submitted the statement, if that was on this node.
-            Call::Commit { statement, .. } => self.node.statements.span_for(&statement.name),
+            Call::Commit { statement, .. } => self.node.statements.span_for(&statement.id),
             Call::Log(channel, _) => repair_span("read", *channel),
             // If the node is up to date with a channel (*settled*), reading its table is a routine check, not a repair.
             Call::Table(channel, _) if self.node.machine().log_reader().settled(*channel).is_none() => {
@@ -501,7 +501,7 @@ async fn read_log(node: &Node, channel: ChannelId, from: Position) -> Option<Sli
 async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option<Answer> {
     // The log may exist although the table lacks revocations: another node created it, or a backup restored it. Every
     // kind of entry counts, because an old lifetime guarantee is enough to release a node that waits for its cluster.
-    let is_write_back = statement.name.counter == StatementName::RESTATED && node.machine().log_reader().is_repairing();
+    let is_write_back = statement.id.counter == StatementId::RESTATED && node.machine().log_reader().is_repairing();
     if is_write_back && node.ports.has_log {
         // Boxed, since thousands of ordinary commits can run at once.
         Box::pin(node.announce_writing()).await;
@@ -511,7 +511,7 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
         StatementBody::Revocation(revocation) => Effect::Mark(node.codec.seal_revocation(revocation)),
     };
     let call = node.ports.log.commit(ports::Commit {
-        channel: statement.name.channel,
+        channel: statement.id.channel,
         nonce: Nonce(node.random()),
         // The epoch to start if the log does not exist yet.
         birth: Epoch(node.random()),
@@ -532,14 +532,14 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
     };
     match try_call_redis(node, "commit", Box::pin(call)).await {
         Ok(answer) => {
-            node.reports.record_commit_success(statement.name);
+            node.reports.record_commit_success(statement.id);
             Some(answer)
         }
         Err(error) => {
             // Not reported if the statement is in the log anyway, or if Redis is down, which has its own report.
             if !is_log_only && node.log_error().is_none() {
                 node.reports
-                    .record_commit_failure(node.monotonic_now(), statement.name, error);
+                    .record_commit_failure(node.monotonic_now(), statement.id, error);
             }
             None
         }
@@ -777,7 +777,7 @@ impl Driver {
 }
 
 /// Identifies a statement in log lines as `ORIGIN/CHANNEL/COUNTER`.
-fn statement_label(name: &StatementName) -> String {
+fn statement_label(name: &StatementId) -> String {
     format!("{}/{}/{}", hex::encode(name.origin.0), name.channel, name.counter)
 }
 

@@ -724,7 +724,7 @@ impl SharedState for Node {
         counter.add();
         // Without a shared log, a statement of another member needs no commit.
         if from == StatementSource::Here || from == StatementSource::Gossip && self.ports.has_log {
-            self.statements.uncommitted.insert(statement.name, &statement.body);
+            self.statements.uncommitted.insert(statement.id, &statement.body);
         }
     }
 

@@ -1,6 +1,6 @@
 //! Submits statements (revocations and cache key invalidations) to the state machine, and lets callers wait until they
-//! are committed to the cluster. The *driver* is the node's event loop. A `StatementName` is a statement's ID, and an
-//! `EntryName` is the keyed hash of a cache key.
+//! are committed to the cluster. The *driver* is the node's event loop. An `EntryName` is the keyed hash of a cache
+//! key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use authmesh_proto::crypto::ScopeKind;
-use authmesh_proto::ident::{ChannelId, EntryName, Origin, StatementName};
+use authmesh_proto::ident::{ChannelId, EntryName, Origin, StatementId};
 use authmesh_proto::node::{CommitProgress, NodeMachine, Rejected};
 use authmesh_proto::statement::{Revocation, RevocationKey, StatementBody};
 use parking_lot::Mutex;
@@ -29,7 +29,7 @@ pub(crate) const COMMIT_WAIT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(crate) struct SubmittedStatement {
     /// `None` if all cache entries of the key's channel were invalidated instead. No progress is reported then.
-    pub(crate) name: Option<StatementName>,
+    pub(crate) name: Option<StatementId>,
     progress: watch::Receiver<CommitProgress>,
     /// The write of the revocation to disk. Only set on a node with a snapshot and no Redis.
     snapshot_write: Option<PendingWrite>,
@@ -78,7 +78,7 @@ impl From<Rejected> for RevokeError {
 pub(crate) enum Deduplication {
     Submitted(SubmittedStatement),
     /// These earlier statements cover the revocation, and are not committed yet.
-    Pending(Vec<StatementName>),
+    Pending(Vec<StatementId>),
     /// A committed revocation already covers the revocation.
     Committed,
 }
@@ -103,7 +103,7 @@ struct AwaitedStatement {
 #[derive(Debug, Default)]
 pub(crate) struct Statements {
     /// Code that also locks the state machine must lock the state machine first.
-    awaited: Mutex<BTreeMap<StatementName, AwaitedStatement>>,
+    awaited: Mutex<BTreeMap<StatementId, AwaitedStatement>>,
     /// Wakes the driver, because the state machine has new actions.
     pub(super) wake: Notify,
     /// The number of running `Cache::write` calls. Each still has keys to invalidate.
@@ -114,20 +114,18 @@ pub(crate) struct Statements {
 }
 
 impl Statements {
-    pub(super) fn span_for(&self, name: &StatementName) -> Span {
+    pub(super) fn span_for(&self, id: &StatementId) -> Span {
         let awaited = self.awaited.lock();
-        awaited
-            .get(name)
-            .map_or_else(Span::none, |awaited| awaited.span.clone())
+        awaited.get(id).map_or_else(Span::none, |awaited| awaited.span.clone())
     }
 
     /// Removes and returns the statements whose callers have stopped waiting.
-    pub(super) fn take_unawaited(&self) -> Vec<StatementName> {
+    pub(super) fn take_unawaited(&self) -> Vec<StatementId> {
         let mut closed = Vec::new();
-        self.awaited.lock().retain(|name, awaited| {
+        self.awaited.lock().retain(|id, awaited| {
             let is_closed = awaited.progress.is_closed();
             if is_closed {
-                closed.push(*name);
+                closed.push(*id);
             }
             !is_closed
         });
@@ -295,9 +293,9 @@ impl Node {
         self.statements.wake.notify_one();
     }
 
-    pub(super) fn on_progress(&self, name: &StatementName, progress: CommitProgress) {
+    pub(super) fn on_progress(&self, id: &StatementId, progress: CommitProgress) {
         let mut by_name = self.statements.awaited.lock();
-        let Some(awaited) = by_name.get_mut(name) else {
+        let Some(awaited) = by_name.get_mut(id) else {
             return;
         };
         let previous = awaited.progress.send_replace(progress);
@@ -358,42 +356,42 @@ pub(crate) struct PendingCommits {
 
 #[derive(Debug, Default)]
 struct PendingRevocations {
-    by_key: BTreeSet<(RevocationKey, StatementName)>,
-    by_name: BTreeMap<StatementName, RevocationKey>,
+    by_key: BTreeSet<(RevocationKey, StatementId)>,
+    by_name: BTreeMap<StatementId, RevocationKey>,
 }
 
 impl PendingCommits {
     /// Adds a statement. Call it before the statement is in effect, so that callers who find its revocation also find
     /// it here.
-    pub(super) fn insert(&self, name: StatementName, body: &StatementBody) {
+    pub(super) fn insert(&self, id: StatementId, body: &StatementBody) {
         // A `Revocation` can also invalidate a cache tag. `Node::submit_once` never looks for those, so they are
         // skipped.
         if let StatementBody::Revocation(revocation) = body
             && revocation.kind != ScopeKind::Tag
         {
             let mut revocations = self.revocations.lock();
-            revocations.by_key.insert((revocation.key, name));
-            revocations.by_name.insert(name, revocation.key);
+            revocations.by_key.insert((revocation.key, id));
+            revocations.by_name.insert(id, revocation.key);
         }
     }
 
     /// Removes a statement that is committed, or was replaced by a committed invalidation of its whole channel.
-    pub(super) fn remove(&self, name: &StatementName) {
+    pub(super) fn remove(&self, id: &StatementId) {
         let mut revocations = self.revocations.lock();
-        let Some(key) = revocations.by_name.remove(name) else {
+        let Some(key) = revocations.by_name.remove(id) else {
             return;
         };
-        revocations.by_key.remove(&(key, *name));
+        revocations.by_key.remove(&(key, *id));
         drop(revocations);
         self.removed.notify_waiters();
     }
 
-    pub(super) fn for_key(&self, key: RevocationKey) -> Vec<StatementName> {
+    pub(super) fn for_key(&self, key: RevocationKey) -> Vec<StatementId> {
         let Some(channel) = ChannelId::new(0) else {
             return Vec::new();
         };
         // The smallest name, at which the range of `key` begins.
-        let first = StatementName {
+        let first = StatementId {
             origin: Origin([0; 16]),
             channel,
             counter: 0,
@@ -403,11 +401,11 @@ impl PendingCommits {
             .by_key
             .range((key, first)..)
             .take_while(|(next, _)| *next == key);
-        pairs.map(|(_, name)| *name).collect()
+        pairs.map(|(_, id)| *id).collect()
     }
 
     /// Waits until all of these statements are committed. Returns `false` at the deadline. Cancel safe.
-    pub(crate) async fn wait_committed(&self, names: &[StatementName], deadline: Instant) -> bool {
+    pub(crate) async fn wait_committed(&self, ids: &[StatementId], deadline: Instant) -> bool {
         loop {
             // Register before checking, so that no notification is missed.
             let removed = self.removed.notified();
@@ -415,7 +413,7 @@ impl PendingCommits {
             removed.as_mut().enable();
             let is_pending = {
                 let revocations = self.revocations.lock();
-                names.iter().any(|name| revocations.by_name.contains_key(name))
+                ids.iter().any(|id| revocations.by_name.contains_key(id))
             };
             if !is_pending {
                 return true;

@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 use super::message::{Ask, MAX_CONFIRM, MAX_DATAGRAM_BYTES, Request};
 use super::view::Member;
 use super::{Action, Gossip};
-use crate::ident::{Origin, StatementName};
+use crate::ident::{Origin, StatementId};
 use crate::time::Moment;
 
 pub(super) use pace::{FETCHES_EVIDENCE, Pace};
@@ -162,45 +162,42 @@ impl Gossip {
     }
 
     /// The first statements of `names` that fit one poll, each with its encoded form.
-    fn pushable(&self, names: &[StatementName]) -> Vec<(StatementName, &[u8])> {
+    fn pushable(&self, ids: &[StatementId]) -> Vec<(StatementId, &[u8])> {
         let mut space = MAX_DATAGRAM_BYTES - FRAME_BYTES;
-        let names = names.iter().take(MAX_CONFIRM);
-        let statements = names.filter_map(|name| Some((*name, self.recent.statement(name)?)));
-        let fitting = statements.map_while(|(name, statement)| {
+        let ids = ids.iter().take(MAX_CONFIRM);
+        let statements = ids.filter_map(|id| Some((*id, self.recent.statement(id)?)));
+        let fitting = statements.map_while(|(id, statement)| {
             space = space.checked_sub(statement.len() + LENGTH_BYTES + MAX_CONFIRMATION_BYTES)?;
-            Some((name, statement))
+            Some((id, statement))
         });
         fitting.collect()
     }
 
     /// Polls one member. Pushes the new statements `unsent`, or if there are none, those that it has yet to confirm.
     /// Returns the ID that pairs the request with its response, or `None` if the member has no address.
-    fn poll_member(&mut self, now: Moment, origin: Origin, unsent: &[StatementName]) -> Option<u64> {
+    fn poll_member(&mut self, now: Moment, origin: Origin, unsent: &[StatementId]) -> Option<u64> {
         let to = self.view.peer(&origin).filter(|peer| !peer.address.is_empty())?;
         // `unsent` is empty in a regular round. Only those rounds carry awaited statements, because there may be many.
-        let names: Vec<StatementName> = match unsent.is_empty() {
+        let ids: Vec<StatementId> = match unsent.is_empty() {
             true => {
                 let awaited = self
                     .awaited
                     .iter()
                     .filter(|(_, confirmed)| !confirmed.contains(&origin));
-                awaited.map(|(name, _)| *name).take(MAX_CONFIRM).collect()
+                awaited.map(|(id, _)| *id).take(MAX_CONFIRM).collect()
             }
             false => unsent.iter().copied().take(MAX_CONFIRM).collect(),
         };
-        let pushed = self.pushable(&names);
+        let pushed = self.pushable(&ids);
         // The member learns three things only by its own polls: statements that did not fit, channels whose cached
         // entries this node has invalidated (`dirty`), and removed members. Setting `evidence` makes it poll sooner.
         let member_should_poll =
             pushed.len() < unsent.len() || !self.dirty.is_empty() || self.view.removed.is_unaware(&origin);
-        let to_confirm: Vec<StatementName> = pushed.iter().map(|(name, _)| *name).collect();
+        let to_confirm: Vec<StatementId> = pushed.iter().map(|(id, _)| *id).collect();
         let request = Request::Ask(Ask {
             since: self.view.get(&origin)?.synced_version,
             push: pushed.iter().map(|(_, statement)| statement.to_vec()).collect(),
-            confirm: to_confirm
-                .iter()
-                .map(|name| (name.channel.number(), name.counter))
-                .collect(),
+            confirm: to_confirm.iter().map(|id| (id.channel.number(), id.counter)).collect(),
             evidence: member_should_poll || self.view.needs_evidence(now, &self.config),
         });
         let (exchange, request) = (self.allocate_exchange(), request.encode());

@@ -1,5 +1,5 @@
-//! Sends this node's new statements (revocations and invalidations) to the other nodes (*members*). A statement's
-//! *name* is its ID, and an `Origin` is the ID of a member.
+//! Sends this node's new statements (revocations and invalidations) to the other nodes (*members*). An `Origin` is the
+//! ID of a member.
 //!
 //! A *push* is a direct request (a *poll*) that carries statements, which the member confirms in its response. It costs
 //! two datagrams per member. A SWIM broadcast costs about sixteen per member, because every member relays it, but it
@@ -13,7 +13,7 @@ use core::time::Duration;
 use super::{FRAME_BYTES, LENGTH_BYTES};
 use crate::gossip::message::{Item, MAX_DATAGRAM_BYTES};
 use crate::gossip::{Action, Gossip};
-use crate::ident::{Origin, StatementName};
+use crate::ident::{Origin, StatementId};
 use crate::time::Moment;
 
 /// How long a broadcast waits for the responses to a push. It waits longer if Redis has the statements by then.
@@ -32,7 +32,7 @@ pub(in crate::gossip) struct PushBudget {
 /// A broadcast that is cancelled if every member responds to the push of its statements.
 #[derive(Debug, Clone)]
 pub(in crate::gossip) struct DeferredBroadcast {
-    names: Vec<StatementName>,
+    names: Vec<StatementId>,
     /// The request (*exchange*) IDs of the pushes without a response.
     unanswered: BTreeSet<u64>,
     /// When to broadcast, unless the log in Redis has the statements (they are *positioned*) and so delivers them.
@@ -46,7 +46,7 @@ impl Gossip {
     pub(in crate::gossip) fn flush(&mut self, now: Moment) {
         self.flush_at = Moment::NEVER;
         self.last_flush = now;
-        let names = core::mem::take(&mut self.unsent);
+        let ids = core::mem::take(&mut self.unsent);
         // A calm node also pushes to members that it knows only from Redis, since SWIM may take a while to find them.
         let members = self.view.iter().filter(|(_, member)| member.is_up || self.is_calm());
         let mut targets: Vec<Origin> = members.map(|(origin, _)| *origin).collect();
@@ -54,20 +54,20 @@ impl Gossip {
         if !reaches_all {
             targets = self.choose_some(self.view.reachable(), self.config.push_to);
         }
-        let fits_one_datagram = || self.pushable(&names).len() == names.len();
+        let fits_one_datagram = || self.pushable(&ids).len() == ids.len();
         let defers = reaches_all && self.is_calm() && !self.has_left && fits_one_datagram();
         if !defers {
-            self.broadcast(&names);
+            self.broadcast(&ids);
         }
         let mut unanswered = BTreeSet::new();
         for origin in targets {
-            let exchange = self.poll_member(now, origin, &names);
+            let exchange = self.poll_member(now, origin, &ids);
             // Wait only for members that SWIM reaches (`hears`), because a broadcast reaches no others either.
             unanswered.extend(exchange.filter(|_| self.hears(&origin)));
         }
         if defers && !unanswered.is_empty() {
             self.deferred_broadcasts.push(DeferredBroadcast {
-                names,
+                names: ids,
                 unanswered,
                 due: now.plus(BROADCAST_DELAY),
                 deadline: now.plus(self.config.period),
@@ -105,7 +105,7 @@ impl Gossip {
 
     pub(in crate::gossip) fn send_due_broadcasts(&mut self, now: Moment) {
         for mut deferred in core::mem::take(&mut self.deferred_broadcasts) {
-            if now >= deferred.due && deferred.names.iter().all(|name| self.recent.is_positioned(name)) {
+            if now >= deferred.due && deferred.names.iter().all(|id| self.recent.is_positioned(id)) {
                 deferred.due = deferred.deadline;
             }
             match now >= deferred.due {
@@ -116,10 +116,10 @@ impl Gossip {
     }
 
     /// Broadcasts statements, in as few messages (`Item`) as possible.
-    fn broadcast(&mut self, names: &[StatementName]) {
+    fn broadcast(&mut self, ids: &[StatementId]) {
         let mut item = Item { statements: Vec::new() };
         let mut space = MAX_DATAGRAM_BYTES - FRAME_BYTES;
-        for statement in names.iter().filter_map(|name| self.recent.statement(name)) {
+        for statement in ids.iter().filter_map(|id| self.recent.statement(id)) {
             let size = statement.len() + LENGTH_BYTES;
             if size > space && !item.statements.is_empty() {
                 self.actions.push_back(Action::Broadcast(item.encode()));

@@ -242,7 +242,7 @@ fn a_lost_statement_invalidates_its_channel() {
     let lost = net.drop_entry(3, 50);
     let origin = peer(3).origin;
     let second = Statement {
-        name: StatementName { counter: 2, ..lost },
+        id: StatementId { counter: 2, ..lost },
         body: crate::statement::StatementBody::KeyInvalidation(crate::ident::EntryName([50; 32])),
     };
     net.nodes.remove(&3);
@@ -363,18 +363,18 @@ fn an_implausible_expiry_is_refused() {
     let mut net = Net::after_secs(2, 2);
     let mut revocation = net.revocation("alice");
     revocation.expires += 400 * 24 * net::HOUR;
-    let name = StatementName {
+    let id = StatementId {
         origin: Origin([8; 16]),
         channel: revocation.key.scope.slot().channel,
         counter: 1,
     };
     let statement = Statement {
-        name,
+        id,
         body: crate::statement::StatementBody::Revocation(revocation),
     };
     net.input(1, broadcast_of(&statement));
     assert!(!net.has(1, "alice"));
-    assert!(net.node(1).events.contains(&Event::Absurd(name)));
+    assert!(net.node(1).events.contains(&Event::Absurd(id)));
 }
 
 /// An hour or two is local time in the hardware clock, until NTP corrects it.

@@ -10,7 +10,7 @@ use core::time::Duration;
 use crate::crypto::{KeyRing, Namer, ScopeKind};
 use crate::gossip::message::Response;
 use crate::gossip::{Action, Event, Gossip, GossipConfig, Input, Peer, Registered, Speaks};
-use crate::ident::{ChannelId, EntryName, Origin, ScopeId, StatementName};
+use crate::ident::{ChannelId, EntryName, Origin, ScopeId, StatementId};
 use crate::revocations::{BUCKETS, RevocationTable};
 use crate::statement::{KINDS, Note, Revocation, RevocationKey, Statement, StatementBody};
 use crate::time::{Moment, Now};
@@ -56,11 +56,11 @@ pub(super) struct GossipNode {
     pub(super) gossip: Gossip,
     pub(super) revocations: RevocationTable,
     pub(super) peer: Peer,
-    pub(super) applied: BTreeSet<StatementName>,
+    pub(super) applied: BTreeSet<StatementId>,
     pub(super) bumped: Vec<ChannelId>,
     pub(super) invalidated: Vec<ChannelId>,
     pub(super) events: Vec<Event>,
-    pub(super) whole: BTreeSet<StatementName>,
+    pub(super) whole: BTreeSet<StatementId>,
     /// How many confirmations the node has reported.
     pub(super) confirmations: usize,
     counters: BTreeMap<ChannelId, u64>,
@@ -251,7 +251,7 @@ impl Net {
         while let Some(action) = node.gossip.poll() {
             match action {
                 Action::Apply(statement) => {
-                    assert!(node.applied.insert(statement.name), "applied twice: {statement:?}");
+                    assert!(node.applied.insert(statement.id), "applied twice: {statement:?}");
                     if let StatementBody::Revocation(revocation) = statement.body {
                         node.revocations.apply(now, revocation, None, &self.namer);
                     }
@@ -270,10 +270,10 @@ impl Net {
                 Action::BumpChannel(channel) => node.bumped.push(channel),
                 Action::InvalidateChannel(channel) => node.invalidated.push(channel),
                 Action::Tell(event) => node.events.push(event),
-                Action::Confirmed { name, everywhere } => {
+                Action::Confirmed { id, everywhere } => {
                     node.confirmations += 1;
                     if everywhere {
-                        node.whole.insert(name);
+                        node.whole.insert(id);
                     }
                 }
                 Action::Forget(_) => {}
@@ -419,7 +419,7 @@ impl Net {
     }
 
     /// A node revokes a subject.
-    pub(super) fn revoke(&mut self, number: u8, subject: &str) -> StatementName {
+    pub(super) fn revoke(&mut self, number: u8, subject: &str) -> StatementId {
         let revocation = self.revocation(subject);
         self.state(number, StatementBody::Revocation(revocation))
     }
@@ -440,11 +440,11 @@ impl Net {
         }
     }
 
-    pub(super) fn drop_entry(&mut self, number: u8, first: u8) -> StatementName {
+    pub(super) fn drop_entry(&mut self, number: u8, first: u8) -> StatementId {
         self.state(number, StatementBody::KeyInvalidation(EntryName([first; 32])))
     }
 
-    pub(super) fn state(&mut self, number: u8, body: StatementBody) -> StatementName {
+    pub(super) fn state(&mut self, number: u8, body: StatementBody) -> StatementId {
         let now = self.now;
         let channel = body.slot().channel;
         let Some(node) = self.nodes.get_mut(&number) else {
@@ -452,7 +452,7 @@ impl Net {
         };
         let counter = node.counters.entry(channel).or_insert(0);
         *counter += 1;
-        let name = StatementName {
+        let id = StatementId {
             origin: node.peer.origin,
             channel,
             counter: *counter,
@@ -460,11 +460,11 @@ impl Net {
         if let StatementBody::Revocation(revocation) = &body {
             node.revocations.apply(now, revocation.clone(), None, &self.namer);
         }
-        node.applied.insert(name);
-        let statement = Statement { name, body };
+        node.applied.insert(id);
+        let statement = Statement { id, body };
         self.input(number, Input::Made(statement));
-        self.input(number, Input::Await(name));
-        name
+        self.input(number, Input::Await(id));
+        id
     }
 
     /// Adds a revocation to a node without a statement, as from a table in Redis.

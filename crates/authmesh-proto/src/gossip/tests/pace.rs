@@ -25,8 +25,8 @@ fn assert_never_blind(net: &mut Net, with_redis: &[u8], watched: &[u8], secs: u6
     }
 }
 
-fn log(net: &mut Net, number: u8, name: &StatementName) {
-    let bytes = net.node(number).gossip.recent.statement(name).unwrap();
+fn log(net: &mut Net, number: u8, id: &StatementId) {
+    let bytes = net.node(number).gossip.recent.statement(id).unwrap();
     let statement = Statement::decode(bytes).unwrap();
     net.input(number, Input::Logged(statement));
 }

@@ -7,7 +7,7 @@ use super::*;
 use crate::crypto::OpenError;
 use crate::crypto::ScopeKind;
 use crate::ident::ScopeId;
-use crate::ident::{Digest, EntryName, Nonce, Origin, StatementName, StreamId};
+use crate::ident::{Digest, EntryName, Nonce, Origin, StatementId, StreamId};
 use crate::statement::{Note, Revocation, RevocationKey, StatementBody};
 
 mod epochs;
@@ -43,7 +43,7 @@ fn entry(epoch: u8, n: u64) -> OpenedEntry {
         channel: C,
         head: head(epoch, n),
         payload: OpenedPayload::Statement(Statement {
-            name: StatementName {
+            id: StatementId {
                 origin: Origin([9; 16]),
                 channel: C,
                 counter: n,
@@ -119,7 +119,7 @@ fn applied(actions: &[Action]) -> Vec<u64> {
     actions
         .iter()
         .filter_map(|action| match action {
-            Action::Apply(statement, ..) => Some(statement.name.counter),
+            Action::Apply(statement, ..) => Some(statement.id.counter),
             _ => None,
         })
         .collect()
@@ -200,14 +200,14 @@ fn a_log_only_revocation_applies_at_once_and_is_recommitted() {
         panic!("a statement")
     };
     statement.body = StatementBody::Revocation(revocation());
-    let name = statement.name;
+    let id = statement.id;
     log_only.head.generation = 1;
     log_only.payload = OpenedPayload::LogOnly(statement);
     log_reader.handle(ms(100), Input::Notification(log_only.clone()));
     let actions = drain(&mut log_reader);
     assert_eq!(
         actions.first(),
-        Some(&Action::Unmerged(name)),
+        Some(&Action::Unmerged(id)),
         "the node learns that the table lacks it before it applies it"
     );
     assert_eq!(applied(&actions), [6]);

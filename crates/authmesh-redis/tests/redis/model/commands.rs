@@ -1,7 +1,7 @@
 //! Random commands for one channel. They use few names, so that they often collide.
 
 use authmesh_proto::crypto::ScopeKind;
-use authmesh_proto::ident::{EntryName, Epoch, Nonce, Origin, Position, ScopeId, StatementName, StreamId};
+use authmesh_proto::ident::{EntryName, Epoch, Nonce, Origin, Position, ScopeId, StatementId, StreamId};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::record::{Content, Stored};
 use authmesh_proto::statement::{Note, Revocation, Statement, StatementBody};
@@ -137,13 +137,13 @@ impl Commands {
     }
 
     fn commit(&mut self, body: StatementBody) -> Op {
-        let name = StatementName {
+        let id = StatementId {
             origin: Origin([1; 16]),
             channel: channel(),
             counter: self.rng.between(1, 1000),
         };
         Op::Commit {
-            statement: Statement { name, body },
+            statement: Statement { id, body },
             nonce: Nonce(self.rng.bytes()),
             first_epoch: Epoch(self.rng.bytes()),
             announced: self.rng.per_mille(300),

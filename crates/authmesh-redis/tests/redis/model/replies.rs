@@ -97,7 +97,7 @@ async fn send(adapter: &RedisAdapter, op: Op) -> Result<Reply, PortError> {
             key,
         } => {
             let commit = Commit {
-                channel: statement.name.channel,
+                channel: statement.id.channel,
                 nonce,
                 birth: first_epoch,
                 now: wall,
