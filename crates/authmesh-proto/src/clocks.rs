@@ -79,7 +79,7 @@ pub struct IssuerOffset {
 }
 
 impl IssuerOffset {
-    /// Seals the record like [`KeySet::seal`](crate::keys::KeySet::seal).
+    /// Seals the record like [`JwksRecord::seal`](crate::keys::JwksRecord::seal).
     #[must_use]
     pub fn seal(
         &self,
@@ -95,7 +95,7 @@ impl IssuerOffset {
     /// Opens what [`IssuerOffset::seal`] sealed.
     ///
     /// # Errors
-    /// As [`KeySet::open`](crate::keys::KeySet::open).
+    /// As [`JwksRecord::open`](crate::keys::JwksRecord::open).
     pub fn open(
         sealer: &Sealer,
         name: &EntryName,

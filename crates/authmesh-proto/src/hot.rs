@@ -84,7 +84,7 @@ mod tests {
     use alloc::vec;
 
     use super::*;
-    use crate::keys::KeyQuestion;
+    use crate::keys::JwksRequest;
     use crate::observe::Question;
     use crate::wire::VERSION;
 
@@ -116,9 +116,9 @@ mod tests {
     #[test]
     fn questions_of_different_kinds_are_told_apart() {
         let hot = QUESTION.encode();
-        assert!(HotQuestion::is_one(&hot) && !KeyQuestion::is_one(&hot));
+        assert!(HotQuestion::is_one(&hot) && !JwksRequest::matches(&hot));
         assert!(Question::decode(&hot).is_err());
-        let keys = KeyQuestion {
+        let keys = JwksRequest {
             issuer: ScopeId([1; 16]),
             have: (0, 0),
             generation: 0,

@@ -4,12 +4,12 @@
 //! runs the loader and stores the value. The machine decides each step.
 //!
 //! ```text
-//! look -> (L2 has a valid value) done
-//!      -> (no value) take the lock -> (taken) load and renew -> keep in L1, store in L2 if the lock still holds
-//!                                   -> (another node has it) wait for it, once per nonce -> look
-//!                                   -> (not available) load -> keep in L1
-//!                                   -> (the key is on hold) load -> return the value uncached
-//!      -> (the key is on hold) load -> return the value uncached
+//! read L2 -> (L2 has a valid value) done
+//!         -> (no value) take the lock -> (taken) load and renew -> keep in L1, store in L2 if the lock still holds
+//!                                     -> (another node has it) wait for it, once per nonce -> read L2
+//!                                     -> (not available) load -> keep in L1
+//!                                     -> (the key is on hold) load -> return the value uncached
+//!         -> (the key is on hold) load -> return the value uncached
 //! ```
 //!
 //! Every wait is bounded: a fill waits for at most [`FillConfig::patience`] holders, for each at most

@@ -17,7 +17,7 @@ use crate::time::{Moment, nanos};
 
 /// Why a newer JWKS is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Why {
+pub enum RefreshReason {
     /// There is no JWKS that is still trusted.
     Cold,
     /// The current JWKS is due for its periodic refresh.
@@ -29,33 +29,37 @@ pub enum Why {
     /// The cluster has announced this generation.
     Newer(u64),
     /// Another node requested a refresh.
-    Asked,
+    MemberRequest,
     /// An operator or the application requested it. The backoff does not apply, because the issuer may be back.
     Operator,
 }
 
-impl Why {
+impl RefreshReason {
     /// Whether the request to the issuer must bypass HTTP caches, which may have an older JWKS.
     #[must_use]
     pub const fn no_cache(self) -> bool {
-        matches!(self, Self::UnknownKid | Self::Newer(_) | Self::Asked | Self::Operator)
+        matches!(
+            self,
+            Self::UnknownKid | Self::Newer(_) | Self::MemberRequest | Self::Operator
+        )
     }
 }
 
-/// A request for a newer JWKS. Execute it with a [`KeyRefresh`](super::KeyRefresh), then call [`KeyMachine::ended`].
+/// A request for a newer JWKS. Execute it with a [`KeyRefresh`](super::KeyRefresh), then call
+/// [`KeyMachine::record_outcome`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RefreshRequest {
     /// The sequence number of this refresh, from 1.
     pub number: u64,
     /// The reason.
-    pub why: Why,
+    pub reason: RefreshReason,
     /// How many times the refresh may call the issuer.
     pub attempts: u32,
 }
 
 /// What a caller without a key must do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Need {
+pub enum CallerAction {
     /// Start this refresh, then look for the key again. The machine already counts it as in progress.
     Fetch(RefreshRequest),
     /// Wait for the end of the refresh with this number, then look for the key again.
@@ -69,7 +73,7 @@ pub enum Need {
     /// The kid does not exist: a recently fetched JWKS did not have it, or it is too long to be valid.
     Absent,
     /// The issuer must not be called now. The node cannot tell whether the kid exists.
-    NotNow {
+    RetryLater {
         /// How long to wait before asking again.
         retry_after: Duration,
     },
@@ -77,18 +81,18 @@ pub enum Need {
 
 /// How a refresh ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum End {
+pub enum RefreshOutcome {
     /// The issuer returned a JWKS to this node, or responded that the JWKS has not changed.
     Fetched {
         /// When the request was sent.
-        asked: Moment,
+        requested_at: Moment,
         /// How long the issuer allows the JWKS to be used, if it says so.
         max_age: Option<Duration>,
         /// The generation of the current JWKS.
         generation: u64,
     },
     /// The node uses a JWKS that another node fetched.
-    Taken {
+    Shared {
         /// How long ago that node called the issuer.
         age: Duration,
         /// How long the issuer allows the JWKS to be used, if it says so.
@@ -103,7 +107,7 @@ pub enum End {
     },
     /// The issuer was not called, because another node's fetch failed recently, or the cluster's budget is spent. The
     /// current JWKS stays.
-    Refused {
+    Skipped {
         /// How long to wait before asking again.
         retry_after: Duration,
         /// Whether the budget is the reason. If so, only fetches for unknown kids have to wait.
@@ -118,7 +122,7 @@ pub struct KeyMachine {
     refresh_count: u64,
     in_progress: Option<RefreshRequest>,
     /// A refresh that begins when the minimum interval since the last fetch has passed.
-    planned: Option<(Moment, Why)>,
+    planned: Option<(Moment, RefreshReason)>,
     fetched_at: Option<Moment>,
     trusted_until: Moment,
     /// When the periodic refresh is due.
@@ -198,17 +202,17 @@ impl KeyMachine {
 
     /// The newest generation that the cluster has announced; 0: none.
     #[must_use]
-    pub const fn stated(&self) -> u64 {
+    pub const fn announced_generation(&self) -> u64 {
         self.announced_generation
     }
 
     /// The refresh in progress.
     #[must_use]
-    pub const fn under_way(&self) -> Option<RefreshRequest> {
+    pub const fn current_refresh(&self) -> Option<RefreshRequest> {
         self.in_progress
     }
 
-    /// The kid that the last refresh for [`Why::UnknownKid`] was started for. It may be [`REPLACED_KID`].
+    /// The kid that the last refresh for [`RefreshReason::UnknownKid`] was started for. It may be [`REPLACED_KID`].
     #[must_use]
     pub fn wanted_kid(&self) -> Option<&str> {
         self.wanted_kid.as_deref()
@@ -222,7 +226,7 @@ impl KeyMachine {
 
     /// Whether the circuit breaker is open: see [`KeyPolicy::open_after`].
     #[must_use]
-    pub const fn is_open(&self) -> bool {
+    pub const fn is_breaker_open(&self) -> bool {
         self.consecutive_failures >= self.policy.open_after
     }
 
@@ -266,18 +270,18 @@ impl KeyMachine {
         }
         if self.announced_generation > self.generation && now >= self.catch_up_at {
             match self.budget.draw(now, Spender::Cluster) {
-                Ok(()) => return Some(self.begin(Why::Newer(self.announced_generation))),
+                Ok(()) => return Some(self.begin(RefreshReason::Newer(self.announced_generation))),
                 Err(wait) => self.catch_up_at = now.plus(wait),
             }
         }
         if self.fetched_at.is_none() {
-            return Some(self.begin(Why::Cold));
+            return Some(self.begin(RefreshReason::Cold));
         }
         if now >= self.refresh_at && !self.is_on_demand() {
-            return Some(self.begin(Why::Due));
+            return Some(self.begin(RefreshReason::Due));
         }
         if self.confirm_at.is_some_and(|at| now >= at) {
-            return Some(self.begin(Why::Confirm));
+            return Some(self.begin(RefreshReason::Confirm));
         }
         if now < self.replaced_key_check_at() {
             return None;
@@ -287,7 +291,7 @@ impl KeyMachine {
             return None;
         }
         self.wanted_kid = Some(REPLACED_KID.into());
-        Some(self.begin(Why::UnknownKid))
+        Some(self.begin(RefreshReason::UnknownKid))
     }
 
     /// Call when the current JWKS does not verify a signature. The token may be forged, or the issuer may have replaced
@@ -313,19 +317,19 @@ impl KeyMachine {
         }
     }
 
-    /// Whether a due refresh waits for [`KeyMachine::used`]. `tick` always starts the first refresh, however.
+    /// Whether a due refresh waits for [`KeyMachine::record_use`]. `tick` always starts the first refresh, however.
     const fn is_on_demand(&self) -> bool {
         self.policy.refresh_ahead_percent == 0 && self.fetched_at.is_some()
     }
 
     /// Call when the current JWKS is used. Returns the refresh to start, if one is due and no timer starts it.
-    pub fn used(&mut self, now: Moment) -> Option<RefreshRequest> {
+    pub fn record_use(&mut self, now: Moment) -> Option<RefreshRequest> {
         let is_due = self.is_on_demand() && now >= self.refresh_at.max(self.retry_at).max(self.min_interval_ends_at);
-        (is_due && self.in_progress.is_none() && self.planned.is_none()).then(|| self.begin(Why::Due))
+        (is_due && self.in_progress.is_none() && self.planned.is_none()).then(|| self.begin(RefreshReason::Due))
     }
 
     /// Tells a caller without a trusted JWKS what to do.
-    pub fn want_set(&mut self, now: Moment) -> Need {
+    pub fn want_jwks(&mut self, now: Moment) -> CallerAction {
         if let Some(refresh) = self.in_progress {
             return wait_for_running(refresh);
         }
@@ -333,16 +337,16 @@ impl KeyMachine {
             return not_now(self.retry_at.since(now));
         }
         // A caller without any JWKS does not wait for the minimum interval, so its fetch replaces the planned one.
-        if let Some((_, Why::UnknownKid)) = self.planned.take() {
+        if let Some((_, RefreshReason::UnknownKid)) = self.planned.take() {
             self.budget.refund();
         }
-        Need::Fetch(self.begin(Why::Cold))
+        CallerAction::Fetch(self.begin(RefreshReason::Cold))
     }
 
     /// Tells a caller what to do if its kid is missing from the trusted JWKS.
-    pub fn want_kid(&mut self, now: Moment, kid: &str) -> Need {
+    pub fn want_kid(&mut self, now: Moment, kid: &str) -> CallerAction {
         if kid.len() > MAX_KID_BYTES || self.absent_kids.get(kid).is_some_and(|until| now < *until) {
-            return Need::Absent;
+            return CallerAction::Absent;
         }
         if let Some(refresh) = self.in_progress {
             return wait_for_running(refresh);
@@ -359,11 +363,11 @@ impl KeyMachine {
             return not_now(wait);
         }
         self.wanted_kid = Some(kid.into());
-        self.begin_or_plan(now, now, Why::UnknownKid)
+        self.begin_or_plan(now, now, RefreshReason::UnknownKid)
     }
 
     /// Requests a refresh for an operator or the application. Only the minimum interval applies, even after a failure.
-    pub fn want_refresh_now(&mut self, now: Moment) -> Need {
+    pub fn want_refresh_now(&mut self, now: Moment) -> CallerAction {
         if let Some(refresh) = self.in_progress {
             return wait_for_running(refresh);
         }
@@ -371,11 +375,11 @@ impl KeyMachine {
             return self.wait_for_planned();
         }
         let earliest = self.failed_at.map(|at| at.plus(self.policy.min_interval));
-        self.begin_or_plan(now, earliest.unwrap_or(now), Why::Operator)
+        self.begin_or_plan(now, earliest.unwrap_or(now), RefreshReason::Operator)
     }
 
     /// Requests a refresh on behalf of another node. The backoff and the minimum interval apply.
-    pub fn want_refresh(&mut self, now: Moment) -> Need {
+    pub fn want_refresh(&mut self, now: Moment) -> CallerAction {
         if let Some(refresh) = self.in_progress {
             return wait_for_running(refresh);
         }
@@ -385,11 +389,11 @@ impl KeyMachine {
         if now < self.retry_at {
             return not_now(self.retry_at.since(now));
         }
-        self.begin_or_plan(now, now, Why::Asked)
+        self.begin_or_plan(now, now, RefreshReason::MemberRequest)
     }
 
     /// Records a generation that the cluster has announced.
-    pub fn heard(&mut self, now: Moment, generation: u64) {
+    pub fn record_announcement(&mut self, now: Moment, generation: u64) {
         if generation > self.announced_generation {
             self.announced_generation = generation;
             self.catch_up_at = now;
@@ -397,16 +401,16 @@ impl KeyMachine {
     }
 
     /// Records the result of the refresh in progress. `jitter` is a random number.
-    pub fn ended(&mut self, now: Moment, end: End, jitter: u32) {
+    pub fn record_outcome(&mut self, now: Moment, end: RefreshOutcome, jitter: u32) {
         let refresh = self.in_progress.take();
         match end {
-            End::Fetched {
-                asked,
+            RefreshOutcome::Fetched {
+                requested_at,
                 max_age,
                 generation,
             } => {
                 self.min_interval_ends_at = now.plus(self.policy.min_interval);
-                if let Some(Why::Newer(target)) = refresh.map(|refresh| refresh.why)
+                if let Some(RefreshReason::Newer(target)) = refresh.map(|refresh| refresh.reason)
                     && generation < target
                     && self.announced_generation == target
                 {
@@ -414,10 +418,10 @@ impl KeyMachine {
                     // generation is lower, so the announcement of `target` has expired. Stop waiting for `target`.
                     self.announced_generation = generation;
                 }
-                self.record_fetch(now, now.since(asked), max_age, generation, jitter);
+                self.record_fetch(now, now.since(requested_at), max_age, generation, jitter);
                 self.confirm_at = None;
             }
-            End::Taken {
+            RefreshOutcome::Shared {
                 age,
                 max_age,
                 generation,
@@ -434,8 +438,8 @@ impl KeyMachine {
                     self.confirm_at = Some(now.plus(fraction(limit / 10 * 9, jitter)));
                 }
             }
-            End::Failed { retry_after } => {
-                if let Some(refresh) = refresh.filter(|refresh| refresh.why == Why::UnknownKid) {
+            RefreshOutcome::Failed { retry_after } => {
+                if let Some(refresh) = refresh.filter(|refresh| refresh.reason == RefreshReason::UnknownKid) {
                     // Each attempt costs one unit of the budget. `want_kid` has already paid for the first.
                     for _ in 1..refresh.attempts {
                         let _ = self.budget.draw(now, Spender::Request);
@@ -449,7 +453,7 @@ impl KeyMachine {
                 let requested_wait = retry_after.unwrap_or_default().min(self.policy.backoff_ceiling);
                 self.retry_at = now.plus(wait.max(requested_wait));
             }
-            End::Refused { retry_after, by_budget } => {
+            RefreshOutcome::Skipped { retry_after, by_budget } => {
                 self.refund(refresh);
                 // `retry_after` may be zero because of clock skew between nodes, so a minimum wait applies.
                 let min_wait = self.policy.backoff_floor / 8;
@@ -469,9 +473,9 @@ impl KeyMachine {
         }
     }
 
-    /// Records that a kid does not exist, by adding it to the negative cache. Despite its name, this is not a query.
-    /// Call it if the kid is missing from a JWKS that was fetched after the request for the kid arrived.
-    pub fn is_absent(&mut self, now: Moment, kid: &str) {
+    /// Records that a kid does not exist, by adding it to the negative cache. Call it if the kid is missing from a JWKS
+    /// that was fetched after the request for the kid arrived.
+    pub fn record_absent(&mut self, now: Moment, kid: &str) {
         if kid.len() > MAX_KID_BYTES || kid == REPLACED_KID {
             return;
         }
@@ -486,7 +490,8 @@ impl KeyMachine {
 
     /// Returns to the budget what `refresh` took from it, if anything. For refreshes that did not call the issuer.
     fn refund(&mut self, refresh: Option<RefreshRequest>) {
-        if refresh.is_some_and(|refresh| matches!(refresh.why, Why::UnknownKid | Why::Newer(_))) {
+        if refresh.is_some_and(|refresh| matches!(refresh.reason, RefreshReason::UnknownKid | RefreshReason::Newer(_)))
+        {
             self.budget.refund();
         }
     }
@@ -511,37 +516,41 @@ impl KeyMachine {
     }
 
     /// Begins a refresh now, or plans it if `earliest` or the end of the minimum interval is still ahead.
-    fn begin_or_plan(&mut self, now: Moment, earliest: Moment, why: Why) -> Need {
+    fn begin_or_plan(&mut self, now: Moment, earliest: Moment, why: RefreshReason) -> CallerAction {
         let at = self.min_interval_ends_at.max(earliest);
         if now < at {
             self.planned = Some((at, why));
             return self.wait_for_planned();
         }
-        Need::Fetch(self.begin(why))
+        CallerAction::Fetch(self.begin(why))
     }
 
-    const fn wait_for_planned(&self) -> Need {
+    const fn wait_for_planned(&self) -> CallerAction {
         let refresh = self.refresh_count + 1;
-        Need::Wait { refresh, proves: true }
+        CallerAction::Wait { refresh, proves: true }
     }
 
-    fn begin(&mut self, why: Why) -> RefreshRequest {
+    fn begin(&mut self, reason: RefreshReason) -> RefreshRequest {
         self.refresh_count += 1;
         let refresh = RefreshRequest {
             number: self.refresh_count,
-            why,
-            attempts: if self.is_open() { 1 } else { self.policy.attempts },
+            reason,
+            attempts: if self.is_breaker_open() {
+                1
+            } else {
+                self.policy.attempts
+            },
         };
         self.in_progress = Some(refresh);
         refresh
     }
 }
 
-const fn wait_for_running(request: RefreshRequest) -> Need {
+const fn wait_for_running(request: RefreshRequest) -> CallerAction {
     let refresh = request.number;
-    Need::Wait { refresh, proves: false }
+    CallerAction::Wait { refresh, proves: false }
 }
 
-const fn not_now(retry_after: Duration) -> Need {
-    Need::NotNow { retry_after }
+const fn not_now(retry_after: Duration) -> CallerAction {
+    CallerAction::RetryLater { retry_after }
 }

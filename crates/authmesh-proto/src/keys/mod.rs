@@ -3,9 +3,9 @@
 //! | part | what it decides |
 //! | --- | --- |
 //! | [`KeyPolicy`] | the settings, their defaults, and which of them contradict each other |
-//! | [`KeyMachine`] | one per issuer and node: **when** a newer JWKS is needed ([`RefreshRequest`]), what token verifications do until then ([`Need`]), and how long the current JWKS is trusted |
+//! | [`KeyMachine`] | one per issuer and node: **when** a newer JWKS is needed ([`RefreshRequest`]), what token verifications do until then ([`CallerAction`]), and how long the current JWKS is trusted |
 //! | [`KeyRefresh`] | one per refresh: **how** the node gets the newer JWKS, so that only one node of the cluster asks the issuer |
-//! | [`KeySet`], [`Ticket`] | the JWKS and the outcome of its last fetch, as nodes share them in encrypted form |
+//! | [`JwksRecord`], [`FetchRecord`] | the JWKS and the outcome of its last fetch, as nodes share them in encrypted form |
 //!
 //! None of them does I/O: time and random numbers are arguments, and `authmesh-core` executes the actions they return.
 //!
@@ -26,15 +26,17 @@ mod set;
 #[cfg(test)]
 mod tests;
 
-pub use machine::{End, KeyMachine, Need, RefreshRequest, Why};
+pub use machine::{CallerAction, KeyMachine, RefreshOutcome, RefreshReason, RefreshRequest};
 pub use policy::{KeyPolicy, PolicyConflict};
-pub use refresh::{Action, FetchEnd, Input, KeyRefresh, LockOutcome, RefreshConfig, SharedSet, Source, TicketState};
-pub use set::{KeyAnswer, KeyQuestion, KeySet, MAX_DOCUMENT_BYTES, MAX_ETAG_BYTES, Ticket};
+pub use refresh::{
+    Action, FetchOutcome, FetchState, Input, KeyRefresh, LockOutcome, RefreshConfig, SharedJwks, Source,
+};
+pub use set::{FetchRecord, JwksRecord, JwksRequest, JwksResponse, MAX_DOCUMENT_BYTES, MAX_ETAG_BYTES};
 
 /// The longest `kid` that is looked up, in bytes. A longer one counts as an unknown key.
 pub const MAX_KID_BYTES: usize = 256;
 
 /// The `kid` that a refresh wants after a failed signature. No `kid` identifies a replaced key, so any JWKS that was
-/// fetched later than the current one satisfies the refresh. In a [`KeyQuestion`], it makes the member charge its fetch
+/// fetched later than the current one satisfies the refresh. In a [`JwksRequest`], it makes the member charge its fetch
 /// to the rate limit for unknown `kid`s, even if that member is of an earlier release.
 pub const REPLACED_KID: &str = "\0";

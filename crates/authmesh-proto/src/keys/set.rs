@@ -28,12 +28,12 @@ const PREFIX: [u8; 2] = [0xff, 0xff];
 
 /// An issuer's JWKS, as one node fetched it for all others.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-pub struct KeySet {
+pub struct JwksRecord {
     /// The cluster-wide version of the JWKS. The first node that sees new content assigns the next one.
     pub generation: u64,
     /// When the JWKS was last fetched, by the wall clock of the fetching node. Every node measures
     /// [`KeyPolicy::max_trust_age`](super::KeyPolicy::max_trust_age) from then, even after a restart.
-    pub asked: Unix,
+    pub requested_at: Unix,
     /// The `max-age` of the issuer's `Cache-Control` header, in seconds, if it sent one.
     pub max_age: Option<u32>,
     /// The `ETag` header of the document.
@@ -44,14 +44,14 @@ pub struct KeySet {
     pub document: Vec<u8>,
 }
 
-impl KeySet {
+impl JwksRecord {
     /// The age at `now`, by this node's wall clock. `None`: the fetch time is more than `max_skew` in the future.
     #[must_use]
     pub const fn age(&self, now: Unix, max_skew: Duration) -> Option<Duration> {
-        if self.asked > now.saturating_add(max_skew.as_secs()) {
+        if self.requested_at > now.saturating_add(max_skew.as_secs()) {
             return None;
         }
-        Some(Duration::from_secs(now.saturating_sub(self.asked)))
+        Some(Duration::from_secs(now.saturating_sub(self.requested_at)))
     }
 
     /// How long the issuer allows the JWKS to be used.
@@ -73,8 +73,8 @@ impl KeySet {
         seal_as(Kind::KeySet, self, sealer, name, place, expires, nonce)
     }
 
-    /// Opens what [`KeySet::seal`] sealed. Pass the `place` that is stored with the JWKS, even if the log's place has
-    /// changed since. That is safe, because an outdated JWKS is detected by its [`KeySet::generation`] instead.
+    /// Opens what [`JwksRecord::seal`] sealed. Pass the `place` that is stored with the JWKS, even if the log's place
+    /// has changed since. That is safe, because an outdated JWKS is detected by its [`JwksRecord::generation`] instead.
     ///
     /// # Errors
     /// If the value was altered, was copied from another L2 key, is sealed with a key outside the ring, or is too long.
@@ -98,24 +98,25 @@ impl KeySet {
 
 /// A short-lived L2 record with the outcome of the last JWKS fetch, so that other nodes do not repeat that fetch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
-pub struct Ticket {
+pub struct FetchRecord {
     /// The nonce of the single-flight lock under which the JWKS was fetched.
     pub lock: Nonce,
     /// `None`: the fetch succeeded. `Some`: it failed, and no node may fetch for this many milliseconds from when the
-    /// ticket was written.
+    /// fetch record was written.
     pub failed: Option<u32>,
 }
 
-impl Ticket {
-    /// The backoff that is left at `now`, for a ticket that expires at `expires`; `None` if the fetch succeeded. Since
-    /// the clocks of nodes differ, the result is clamped to between an eighth of the original backoff and all of it.
+impl FetchRecord {
+    /// The backoff that is left at `now`, for a fetch record that expires at `expires`; `None` if the fetch succeeded.
+    /// Since the clocks of nodes differ, the result is clamped to between an eighth of the original backoff and all of
+    /// it.
     #[must_use]
-    pub fn left(&self, expires: Unix, now: Unix) -> Option<Duration> {
+    pub fn backoff_left(&self, expires: Unix, now: Unix) -> Option<Duration> {
         let backoff = Duration::from_millis(self.failed?.into());
         Some(Duration::from_secs(expires.saturating_sub(now)).clamp(backoff / 8, backoff))
     }
 
-    /// Seals the ticket like [`KeySet::seal`].
+    /// Seals the fetch record like [`JwksRecord::seal`].
     #[must_use]
     pub fn seal(
         &self,
@@ -128,10 +129,10 @@ impl Ticket {
         seal_as(Kind::KeySet, self, sealer, name, place, expires, nonce)
     }
 
-    /// Opens what [`Ticket::seal`] sealed.
+    /// Opens what [`FetchRecord::seal`] sealed.
     ///
     /// # Errors
-    /// As [`KeySet::open`].
+    /// As [`JwksRecord::open`].
     pub fn open(
         sealer: &Sealer,
         name: &EntryName,
@@ -145,12 +146,12 @@ impl Ticket {
 
 /// A request to a member for an issuer's JWKS.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-pub struct KeyQuestion {
+pub struct JwksRequest {
     /// The keyed hash that identifies the issuer's JWKS.
     pub issuer: ScopeId,
     /// The generation and the fetch time of the requester's current JWKS; zeros if it has none.
     pub have: (u64, Unix),
-    /// The lowest [`KeySet::generation`] that the requester accepts; 0: any.
+    /// The lowest [`JwksRecord::generation`] that the requester accepts; 0: any.
     pub generation: u64,
     /// The key ID that the requester needs the JWKS to contain, if any.
     pub kid: Option<String>,
@@ -158,30 +159,30 @@ pub struct KeyQuestion {
     pub afresh: bool,
 }
 
-/// The response to a [`KeyQuestion`].
+/// The response to a [`JwksRequest`].
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-pub enum KeyAnswer {
+pub enum JwksResponse {
     /// The member's current JWKS.
-    Set {
+    Jwks {
         /// The JWKS.
-        set: KeySet,
+        jwks: JwksRecord,
         /// Whether the JWKS was fetched after the request arrived, which proves that a missing kid does not exist.
         proof: bool,
     },
     /// The member is not allowed to call the issuer now, or could not reach it. Retry after this many milliseconds.
-    NotNow(u32),
+    RetryLater(u32),
     /// The member does not know the issuer, or has no JWKS.
     Nothing,
 }
 
-impl KeyQuestion {
-    /// A value for [`KeyQuestion::have`] that means "send whatever JWKS you hold". The member immediately returns its
-    /// cached JWKS, or [`KeyAnswer::Nothing`]. A member of an older release may call the issuer if it has no JWKS.
+impl JwksRequest {
+    /// A value for [`JwksRequest::have`] that means "send whatever JWKS you hold". The member immediately returns its
+    /// cached JWKS, or [`JwksResponse::Nothing`]. A member of an older release may call the issuer if it has no JWKS.
     pub const HELD: (u64, Unix) = (u64::MAX, 0);
 
     /// Whether `request` is a JWKS request.
     #[must_use]
-    pub fn is_one(request: &[u8]) -> bool {
+    pub fn matches(request: &[u8]) -> bool {
         matches!(request, [_, first, second, ..] if [*first, *second] == PREFIX)
     }
 
@@ -191,7 +192,7 @@ impl KeyQuestion {
         wire::frame(&PREFIX, self)
     }
 
-    /// Reads what [`KeyQuestion::encode`] wrote.
+    /// Reads what [`JwksRequest::encode`] wrote.
     ///
     /// # Errors
     /// If the bytes are malformed or have another wire version.
@@ -204,21 +205,21 @@ impl KeyQuestion {
     }
 }
 
-impl KeyAnswer {
+impl JwksResponse {
     /// The bytes to send.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         wire::frame(&PREFIX, self)
     }
 
-    /// Reads what [`KeyAnswer::encode`] wrote.
+    /// Reads what [`JwksResponse::encode`] wrote.
     ///
     /// # Errors
     /// If the bytes are malformed or have another wire version.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         match wire::unframe(&PREFIX, bytes)? {
-            Self::Set { set, proof } => Ok(Self::Set {
-                set: set.check_limits()?,
+            Self::Jwks { jwks, proof } => Ok(Self::Jwks {
+                jwks: jwks.check_limits()?,
                 proof,
             }),
             other => Ok(other),

@@ -1,8 +1,8 @@
-//! Vectors of key sets, tickets, and questions about keys.
+//! Vectors of key sets, fetch records, and questions about keys.
 
 use authmesh_proto::clocks::IssuerOffset;
 use authmesh_proto::ident::{Origin, ScopeId};
-use authmesh_proto::keys::{KeyAnswer, KeyQuestion, KeySet, Ticket};
+use authmesh_proto::keys::{FetchRecord, JwksRecord, JwksRequest, JwksResponse};
 use authmesh_proto::statement::{KIND_KEY_SET, Revocation, Statement};
 use authmesh_proto::wire::{self, WireError};
 
@@ -27,18 +27,18 @@ fn read_set(reader: &mut Reader<'_>) {
 fn a_key_set() {
     assert_bytes(&wire::encode(&values::key_set()), KEY_SET);
     let bytes = hex(KEY_SET);
-    assert_eq!(wire::decode::<KeySet>(&bytes), Ok(values::key_set()));
+    assert_eq!(wire::decode::<JwksRecord>(&bytes), Ok(values::key_set()));
     let mut reader = Reader(&bytes);
     read_set(&mut reader);
     reader.end();
 }
 
 #[test]
-fn tickets() {
+fn fetch_records() {
     let failed = "202122232425262728292a2b2c2d2e2f 01 fbdc05";
-    assert_bytes(&wire::encode(&values::ticket()), failed);
+    assert_bytes(&wire::encode(&values::fetch_record()), failed);
     let bytes = hex(failed);
-    assert_eq!(wire::decode::<Ticket>(&bytes), Ok(values::ticket()));
+    assert_eq!(wire::decode::<FetchRecord>(&bytes), Ok(values::fetch_record()));
     let mut reader = Reader(&bytes);
     assert_eq!(reader.array(), seq::<16>(0x20), "the lock of the fetch");
     assert_eq!(
@@ -48,9 +48,9 @@ fn tickets() {
     );
     reader.end();
 
-    let good = Ticket {
+    let good = FetchRecord {
         failed: None,
-        ..values::ticket()
+        ..values::fetch_record()
     };
     assert_bytes(&wire::encode(&good), "202122232425262728292a2b2c2d2e2f 00");
 }
@@ -68,7 +68,7 @@ const QUESTION: &str = "
 
 #[test]
 fn a_question_about_keys() {
-    let question = KeyQuestion {
+    let question = JwksRequest {
         issuer: ScopeId(seq(0x18)),
         have: (299, 1_700_000_000),
         generation: 300,
@@ -77,8 +77,8 @@ fn a_question_about_keys() {
     };
     assert_bytes(&question.encode(), QUESTION);
     let bytes = hex(QUESTION);
-    assert!(KeyQuestion::is_one(&bytes));
-    assert_eq!(KeyQuestion::decode(&bytes), Ok(question));
+    assert!(JwksRequest::matches(&bytes));
+    assert_eq!(JwksRequest::decode(&bytes), Ok(question));
 
     let mut reader = Reader(&bytes);
     assert_eq!(
@@ -102,22 +102,22 @@ fn a_question_about_keys() {
 #[test]
 fn other_requests_are_not_questions_about_keys() {
     for request in [&[][..], &[1], &[1, 0xff], &[1, 0xff, 0], &[1, 0, 0xff]] {
-        assert!(!KeyQuestion::is_one(request), "{request:?}");
-        assert!(KeyQuestion::decode(request).is_err(), "{request:?}");
+        assert!(!JwksRequest::matches(request), "{request:?}");
+        assert!(JwksRequest::decode(request).is_err(), "{request:?}");
     }
-    assert_eq!(KeyQuestion::decode(&[2, 0xff, 0xff]), Err(WireError::Version(2)));
-    assert_eq!(KeyAnswer::decode(&[2, 0xff, 0xff]), Err(WireError::Version(2)));
+    assert_eq!(JwksRequest::decode(&[2, 0xff, 0xff]), Err(WireError::Version(2)));
+    assert_eq!(JwksResponse::decode(&[2, 0xff, 0xff]), Err(WireError::Version(2)));
 }
 
 #[test]
 fn answers_about_keys() {
-    let answer = KeyAnswer::Set {
-        set: values::key_set(),
+    let answer = JwksResponse::Jwks {
+        jwks: values::key_set(),
         proof: true,
     };
     let bytes = answer.encode();
     assert_bytes(&bytes, &["01ffff 00", KEY_SET, "01"].concat());
-    assert_eq!(KeyAnswer::decode(&bytes), Ok(answer));
+    assert_eq!(JwksResponse::decode(&bytes), Ok(answer));
     let mut reader = Reader(&bytes);
     assert_eq!(reader.array(), [1, 0xff, 0xff], "version; the prefix of the question");
     assert_eq!(reader.varint(), 0, "a set");
@@ -125,10 +125,13 @@ fn answers_about_keys() {
     assert_eq!(reader.byte(), 1, "the issuer was asked after the question came");
     reader.end();
 
-    assert_bytes(&KeyAnswer::NotNow(1_500).encode(), "01ffff 01 fbdc05");
-    assert_eq!(KeyAnswer::decode(&hex("01ffff01fbdc05")), Ok(KeyAnswer::NotNow(1_500)));
-    assert_bytes(&KeyAnswer::Nothing.encode(), "01ffff 02");
-    assert_eq!(KeyAnswer::decode(&hex("01ffff02")), Ok(KeyAnswer::Nothing));
+    assert_bytes(&JwksResponse::RetryLater(1_500).encode(), "01ffff 01 fbdc05");
+    assert_eq!(
+        JwksResponse::decode(&hex("01ffff01fbdc05")),
+        Ok(JwksResponse::RetryLater(1_500))
+    );
+    assert_bytes(&JwksResponse::Nothing.encode(), "01ffff 02");
+    assert_eq!(JwksResponse::decode(&hex("01ffff02")), Ok(JwksResponse::Nothing));
 }
 
 const STATEMENT: &str = "

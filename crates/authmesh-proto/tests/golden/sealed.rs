@@ -2,7 +2,7 @@
 
 use authmesh_proto::crypto::{Context, Kind, Namer, ScopeKind, Sealer};
 use authmesh_proto::ident::{ChannelId, Epoch};
-use authmesh_proto::keys::{KeySet, Ticket};
+use authmesh_proto::keys::{FetchRecord, JwksRecord};
 use authmesh_proto::record::{Content, Record, Stored};
 use authmesh_proto::revocations::element_digest;
 use authmesh_proto::statement::Condition;
@@ -181,7 +181,7 @@ const KEY_SET: &str = "
     01056e86312a504fc647e0e1e2e3e4e5e6e7e8e9eaebecedeeeff0f1f2f3f4f5f6f793ce2044b02da57eb4714492ce02
     ed584284fd6967b58ef4b8c01cfbf548b8f2367dd75e6eeb9f73e4bc9859a235a2e8e6fd12a6d5168ddbd3f46e2b8a7b
 ";
-const TICKET: &str = "
+const FETCH_RECORD: &str = "
     01056e86312a504fc647f0f1f2f3f4f5f6f7f8f9fafbfcfdfeff0001020304050607acac72f250b2c92b82b928b6a6ed
     ffdd61c03b9baea6199ba12d63b57d5bfa26aaa1c3ff
 ";
@@ -198,7 +198,7 @@ fn envelope(stored: &Stored) -> &[u8] {
 }
 
 #[test]
-fn a_sealed_key_set_and_its_ticket() {
+fn a_sealed_key_set_and_its_fetch_record() {
     let sealer = Sealer::new(&values::ring(), values::CLUSTER);
     let (name, place, expires) = (values::name(), (Epoch(seq(0x40)), 3), 1_700_000_600);
     let fields = [
@@ -213,7 +213,7 @@ fn a_sealed_key_set_and_its_ticket() {
     assert_bytes(envelope(&stored), KEY_SET);
     let bytes = hex(KEY_SET);
     assert_eq!(
-        KeySet::open(&sealer, &name, place, expires, &bytes),
+        JwksRecord::open(&sealer, &name, place, expires, &bytes),
         Ok(values::key_set())
     );
     assert_eq!(
@@ -221,16 +221,16 @@ fn a_sealed_key_set_and_its_ticket() {
         authmesh_proto::wire::encode(&values::key_set())
     );
 
-    let stored = values::ticket().seal(&sealer, &name, place, expires, seq(0xf0));
-    assert_bytes(envelope(&stored), TICKET);
-    let bytes = hex(TICKET);
+    let stored = values::fetch_record().seal(&sealer, &name, place, expires, seq(0xf0));
+    assert_bytes(envelope(&stored), FETCH_RECORD);
+    let bytes = hex(FETCH_RECORD);
     assert_eq!(
-        Ticket::open(&sealer, &name, place, expires, &bytes),
-        Ok(values::ticket())
+        FetchRecord::open(&sealer, &name, place, expires, &bytes),
+        Ok(values::fetch_record())
     );
     assert_eq!(
         open(5, &fields, &bytes),
-        authmesh_proto::wire::encode(&values::ticket())
+        authmesh_proto::wire::encode(&values::fetch_record())
     );
 }
 

@@ -6,7 +6,7 @@ use authmesh_proto::crypto::{KeyRing, ScopeKind};
 use authmesh_proto::ident::{
     ChannelId, Digest, EntryName, Epoch, Nonce, Origin, Position, ScopeId, StatementId, StreamId,
 };
-use authmesh_proto::keys::{KeySet, Ticket};
+use authmesh_proto::keys::{FetchRecord, JwksRecord};
 use authmesh_proto::log::{Head, LogEntry, Payload};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::record::{Record, TagPosition};
@@ -108,10 +108,10 @@ pub fn key_set_statement() -> Statement {
     named(6, 7, StatementBody::Revocation(key_set_revocation()))
 }
 
-pub fn key_set() -> KeySet {
-    KeySet {
+pub fn key_set() -> JwksRecord {
+    JwksRecord {
         generation: 300,
-        asked: 1_700_000_002,
+        requested_at: 1_700_000_002,
         max_age: Some(600),
         etag: Some("\"v7\"".into()),
         by: Origin(seq(0x70)),
@@ -119,8 +119,8 @@ pub fn key_set() -> KeySet {
     }
 }
 
-pub fn ticket() -> Ticket {
-    Ticket {
+pub fn fetch_record() -> FetchRecord {
+    FetchRecord {
         lock: Nonce(seq(0x20)),
         failed: Some(1_500),
     }

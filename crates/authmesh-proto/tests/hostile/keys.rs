@@ -1,8 +1,8 @@
-//! Key sets, tickets, and questions about keys.
+//! Key sets, fetch records, and questions about keys.
 
 use authmesh_proto::crypto::Kind;
 use authmesh_proto::ident::{EntryName, Epoch, Nonce, Origin, ScopeId};
-use authmesh_proto::keys::{KeyAnswer, KeyQuestion, KeySet, MAX_DOCUMENT_BYTES, MAX_KID_BYTES, Ticket};
+use authmesh_proto::keys::{FetchRecord, JwksRecord, JwksRequest, JwksResponse, MAX_DOCUMENT_BYTES, MAX_KID_BYTES};
 use authmesh_proto::record::{Content, Record};
 use authmesh_proto::wire::{self, WireError};
 use proptest::collection::vec;
@@ -14,16 +14,16 @@ use super::{any_change, changed, promise, sealer};
 const PLACE: (Epoch, u64) = (Epoch([3; 16]), 4);
 const NAME: EntryName = EntryName([9; 32]);
 
-fn any_set() -> impl Strategy<Value = KeySet> {
+fn any_set() -> impl Strategy<Value = JwksRecord> {
     (
         any::<(u64, u64, Option<u32>)>(),
         option::of("\\PC{0,60}"),
         any::<[u8; 16]>(),
         vec(any::<u8>(), 0..600),
     )
-        .prop_map(|((generation, asked, max_age), etag, by, document)| KeySet {
+        .prop_map(|((generation, requested_at, max_age), etag, by, document)| JwksRecord {
             generation,
-            asked,
+            requested_at,
             max_age,
             etag,
             by: Origin(by),
@@ -31,16 +31,16 @@ fn any_set() -> impl Strategy<Value = KeySet> {
         })
 }
 
-fn any_ticket() -> impl Strategy<Value = Ticket> {
-    any::<([u8; 16], Option<u32>)>().prop_map(|(lock, failed)| Ticket {
+fn any_fetch_record() -> impl Strategy<Value = FetchRecord> {
+    any::<([u8; 16], Option<u32>)>().prop_map(|(lock, failed)| FetchRecord {
         lock: Nonce(lock),
         failed,
     })
 }
 
-fn any_question() -> impl Strategy<Value = KeyQuestion> {
+fn any_question() -> impl Strategy<Value = JwksRequest> {
     let numbers = any::<([u8; 16], u64, u64, u64, bool)>();
-    (numbers, option::of("\\PC{0,60}")).prop_map(|((issuer, have, asked, generation, afresh), kid)| KeyQuestion {
+    (numbers, option::of("\\PC{0,60}")).prop_map(|((issuer, have, asked, generation, afresh), kid)| JwksRequest {
         issuer: ScopeId(issuer),
         have: (have, asked),
         generation,
@@ -49,11 +49,11 @@ fn any_question() -> impl Strategy<Value = KeyQuestion> {
     })
 }
 
-fn any_answer() -> impl Strategy<Value = KeyAnswer> {
+fn any_answer() -> impl Strategy<Value = JwksResponse> {
     prop_oneof![
-        (any_set(), any::<bool>()).prop_map(|(set, proof)| KeyAnswer::Set { set, proof }),
-        any::<u32>().prop_map(KeyAnswer::NotNow),
-        Just(KeyAnswer::Nothing),
+        (any_set(), any::<bool>()).prop_map(|(jwks, proof)| JwksResponse::Jwks { jwks, proof }),
+        any::<u32>().prop_map(JwksResponse::RetryLater),
+        Just(JwksResponse::Nothing),
     ]
 }
 
@@ -66,37 +66,37 @@ fn sealed(stored: authmesh_proto::record::Stored) -> Vec<u8> {
 
 /// Gives the same bytes to every decoder. If one accepts them, the value must encode and decode again without a change.
 fn feed(bytes: &[u8]) -> Result<(), TestCaseError> {
-    if let Ok(question) = KeyQuestion::decode(bytes) {
-        prop_assert_eq!(KeyQuestion::decode(&question.encode()), Ok(question));
-        prop_assert!(KeyQuestion::is_one(bytes));
+    if let Ok(question) = JwksRequest::decode(bytes) {
+        prop_assert_eq!(JwksRequest::decode(&question.encode()), Ok(question));
+        prop_assert!(JwksRequest::matches(bytes));
     }
-    if let Ok(answer) = KeyAnswer::decode(bytes) {
-        prop_assert_eq!(KeyAnswer::decode(&answer.encode()), Ok(answer));
+    if let Ok(answer) = JwksResponse::decode(bytes) {
+        prop_assert_eq!(JwksResponse::decode(&answer.encode()), Ok(answer));
     }
-    if let Ok(set) = wire::decode::<KeySet>(bytes) {
+    if let Ok(set) = wire::decode::<JwksRecord>(bytes) {
         prop_assert_eq!(wire::decode(&wire::encode(&set)), Ok(set));
     }
-    if let Ok(ticket) = wire::decode::<Ticket>(bytes) {
-        prop_assert_eq!(wire::decode(&wire::encode(&ticket)), Ok(ticket));
+    if let Ok(fetch_record) = wire::decode::<FetchRecord>(bytes) {
+        prop_assert_eq!(wire::decode(&wire::encode(&fetch_record)), Ok(fetch_record));
     }
-    prop_assert!(KeySet::open(&sealer(), &NAME, PLACE, 5, bytes).is_err());
-    prop_assert!(Ticket::open(&sealer(), &NAME, PLACE, 5, bytes).is_err());
+    prop_assert!(JwksRecord::open(&sealer(), &NAME, PLACE, 5, bytes).is_err());
+    prop_assert!(FetchRecord::open(&sealer(), &NAME, PLACE, 5, bytes).is_err());
     Ok(())
 }
 
 proptest! {
     #[test]
-    fn key_sets_and_tickets_round_trip_sealed(set in any_set(), ticket in any_ticket(), nonce in any::<[u8; 24]>()) {
+    fn key_sets_and_fetch_records_round_trip_sealed(set in any_set(), fetch_record in any_fetch_record(), nonce in any::<[u8; 24]>()) {
         let bytes = sealed(set.seal(&sealer(), &NAME, PLACE, 5, nonce));
-        prop_assert_eq!(KeySet::open(&sealer(), &NAME, PLACE, 5, &bytes), Ok(set));
-        let bytes = sealed(ticket.seal(&sealer(), &NAME, PLACE, 5, nonce));
-        prop_assert_eq!(Ticket::open(&sealer(), &NAME, PLACE, 5, &bytes), Ok(ticket));
+        prop_assert_eq!(JwksRecord::open(&sealer(), &NAME, PLACE, 5, &bytes), Ok(set));
+        let bytes = sealed(fetch_record.seal(&sealer(), &NAME, PLACE, 5, nonce));
+        prop_assert_eq!(FetchRecord::open(&sealer(), &NAME, PLACE, 5, &bytes), Ok(fetch_record));
     }
 
     #[test]
     fn questions_and_answers_about_keys_round_trip(question in any_question(), answer in any_answer()) {
-        prop_assert_eq!(KeyQuestion::decode(&question.encode()), Ok(question));
-        prop_assert_eq!(KeyAnswer::decode(&answer.encode()), Ok(answer));
+        prop_assert_eq!(JwksRequest::decode(&question.encode()), Ok(question));
+        prop_assert_eq!(JwksResponse::decode(&answer.encode()), Ok(answer));
     }
 
     #[test]
@@ -110,14 +110,14 @@ proptest! {
     fn decoders_of_keys_survive_changed_values(
         which in 0_usize..4,
         set in any_set(),
-        ticket in any_ticket(),
+        fetch_record in any_fetch_record(),
         question in any_question(),
         answer in any_answer(),
         changes in vec(any_change(), 1..4),
     ) {
         let valid = match which {
             0 => wire::encode(&set),
-            1 => wire::encode(&ticket),
+            1 => wire::encode(&fetch_record),
             2 => question.encode(),
             _ => answer.encode(),
         };
@@ -131,7 +131,7 @@ proptest! {
         (name, epoch, generation, expires) in any::<([u8; 32], [u8; 16], u64, u64)>(),
     ) {
         let bytes = sealed(set.seal(&sealer(), &NAME, PLACE, 5, [6; 24]));
-        let open = |name, place, expires, bytes: &[u8]| KeySet::open(&sealer(), &name, place, expires, bytes);
+        let open = |name, place, expires, bytes: &[u8]| JwksRecord::open(&sealer(), &name, place, expires, bytes);
         let altered = changed(&bytes, &changes);
         prop_assert!(altered == bytes || open(NAME, PLACE, 5, &altered).is_err());
         prop_assert!(open(EntryName(name), PLACE, 5, &bytes).is_err());
@@ -141,10 +141,10 @@ proptest! {
     }
 }
 
-fn set() -> KeySet {
-    KeySet {
+fn set() -> JwksRecord {
+    JwksRecord {
         generation: 1,
-        asked: 2,
+        requested_at: 2,
         max_age: None,
         etag: None,
         by: Origin([1; 16]),
@@ -152,37 +152,37 @@ fn set() -> KeySet {
     }
 }
 
-fn answer(set: KeySet) -> Vec<u8> {
-    KeyAnswer::Set { set, proof: false }.encode()
+fn answer(jwks: JwksRecord) -> Vec<u8> {
+    JwksResponse::Jwks { jwks, proof: false }.encode()
 }
 
 #[test]
 fn a_key_set_has_limits_for_document_and_entity_tag() {
-    let with = |document: usize, etag: usize| KeySet {
+    let with = |document: usize, etag: usize| JwksRecord {
         document: vec![b' '; document],
         etag: Some("e".repeat(etag)),
         ..set()
     };
-    assert!(KeyAnswer::decode(&answer(with(MAX_DOCUMENT_BYTES, 256))).is_ok());
+    assert!(JwksResponse::decode(&answer(with(MAX_DOCUMENT_BYTES, 256))).is_ok());
     for long in [with(MAX_DOCUMENT_BYTES + 1, 1), with(1, 257)] {
-        assert_eq!(KeyAnswer::decode(&answer(long.clone())), Err(WireError::Malformed));
+        assert_eq!(JwksResponse::decode(&answer(long.clone())), Err(WireError::Malformed));
         let bytes = sealed(long.seal(&sealer(), &NAME, PLACE, 5, [6; 24]));
-        assert!(KeySet::open(&sealer(), &NAME, PLACE, 5, &bytes).is_err());
+        assert!(JwksRecord::open(&sealer(), &NAME, PLACE, 5, &bytes).is_err());
     }
 }
 
 #[test]
 fn a_question_has_a_limit_for_its_kid() {
-    let asking = |kid: usize| KeyQuestion {
+    let asking = |kid: usize| JwksRequest {
         issuer: ScopeId([0; 16]),
         have: (0, 0),
         generation: 0,
         kid: Some("k".repeat(kid)),
         afresh: false,
     };
-    assert!(KeyQuestion::decode(&asking(MAX_KID_BYTES).encode()).is_ok());
+    assert!(JwksRequest::decode(&asking(MAX_KID_BYTES).encode()).is_ok());
     let long = asking(MAX_KID_BYTES + 1).encode();
-    assert_eq!(KeyQuestion::decode(&long), Err(WireError::Malformed));
+    assert_eq!(JwksRequest::decode(&long), Err(WireError::Malformed));
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn a_claimed_document_length_takes_no_memory() {
         // Removes the length of the document and the flag after it.
         bytes.truncate(bytes.len() - 2);
         bytes.append(&mut promise(items));
-        assert_eq!(KeyAnswer::decode(&bytes), Err(WireError::Malformed), "{items} bytes");
+        assert_eq!(JwksResponse::decode(&bytes), Err(WireError::Malformed), "{items} bytes");
     }
 }
 
@@ -204,7 +204,7 @@ fn records_and_key_sets_do_not_open_as_each_other() {
         value: Vec::new(),
     };
     let bytes = sealed(record.seal(&sealer(), &NAME, PLACE, 5, [6; 24]));
-    assert!(KeySet::open(&sealer(), &NAME, PLACE, 5, &bytes).is_err());
+    assert!(JwksRecord::open(&sealer(), &NAME, PLACE, 5, &bytes).is_err());
     let bytes = sealed(set().seal(&sealer(), &NAME, PLACE, 5, [6; 24]));
     assert!(Record::open(&sealer(), &NAME, PLACE, 5, &bytes).is_err());
     // A changed kind does not help either, since it is bound into the seal.

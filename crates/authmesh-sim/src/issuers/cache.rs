@@ -1,7 +1,7 @@
 //! One node's JWKS cache for one issuer. It drives the state machine and its refreshes as the SDK does.
 //!
-//! A *generation* is the cluster-wide version of a JWKS, which nodes announce. `KeySet::asked` is its fetch time.
-//! *Members* are other nodes. Without Redis, the *owners* of an issuer, two nodes chosen by hash, fetch for all.
+//! A *generation* is the cluster-wide version of a JWKS, which nodes announce. `JwksRecord::requested_at` is its fetch
+//! time. *Members* are other nodes. Without Redis, the *owners* of an issuer, two nodes chosen by hash, fetch for all.
 //! `Now::boot` is the monotonic clock. A *defect* is a bug that a test injects on purpose, to show that the checker
 //! finds it.
 
@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use authmesh_proto::ident::{Nonce, Origin};
 use authmesh_proto::keys::{
-    Action, FetchEnd, Input, KeyMachine, KeyPolicy, KeyRefresh, KeySet, REPLACED_KID, RefreshConfig, RefreshRequest,
-    SharedSet, Source, Ticket, TicketState, Why,
+    Action, FetchOutcome, FetchRecord, FetchState, Input, JwksRecord, KeyMachine, KeyPolicy, KeyRefresh, REPLACED_KID,
+    RefreshConfig, RefreshReason, RefreshRequest, SharedJwks, Source,
 };
 use authmesh_proto::time::{Moment, Now, Unix};
 
@@ -46,7 +46,7 @@ pub(super) struct ActionId {
 #[derive(Debug, Clone)]
 pub(super) struct CachedJwks {
     /// The JWKS. Its `document` is just a list of keys: two bytes of key ID, and two of index.
-    pub(super) set: KeySet,
+    pub(super) set: JwksRecord,
     /// When the request to the issuer was sent, by the simulation's exact clock. Only the checker reads it.
     pub(super) sent: Nanos,
 }
@@ -145,8 +145,10 @@ impl JwksCache {
         self.jwks.as_ref().filter(|_| now < self.machine.trusted_until())
     }
 
-    pub(super) fn reason(&self, action_id: ActionId) -> Option<Why> {
-        self.refreshes.get(&action_id.refresh).map(|active| active.request.why)
+    pub(super) fn reason(&self, action_id: ActionId) -> Option<RefreshReason> {
+        self.refreshes
+            .get(&action_id.refresh)
+            .map(|active| active.request.reason)
     }
 
     fn generation(&self) -> u64 {
@@ -163,7 +165,7 @@ impl KeyWorld {
 
     /// Describes another node's JWKS to the state machine, unless it is too old to use. `is_proof`: the JWKS was
     /// fetched after this node's request, so a key that it lacks does not exist.
-    fn summarize(&self, id: CacheId, jwks: &CachedJwks, is_proof: bool) -> Option<SharedSet> {
+    fn summarize(&self, id: CacheId, jwks: &CachedJwks, is_proof: bool) -> Option<SharedJwks> {
         let cache = self.cache(id);
         let policy = cache.machine.policy();
         let age = match self.rules.has_defect(KeyControl::AgesForgotten) {
@@ -174,15 +176,16 @@ impl KeyWorld {
         if age >= policy.max_trust_age || jwks.set.generation < min_generation {
             return None;
         }
-        let is_newer = |own: &CachedJwks| jwks.set.asked > own.set.asked || jwks.set.generation > own.set.generation;
+        let is_newer =
+            |own: &CachedJwks| jwks.set.requested_at > own.set.requested_at || jwks.set.generation > own.set.generation;
         let newer = cache.jwks.as_ref().is_none_or(is_newer);
         let has_wanted_key = |kid| jwks.has_kid(kid) || (kid == REPLACED_KID && newer);
-        Some(SharedSet {
+        Some(SharedJwks {
             generation: jwks.set.generation,
             age,
             max_age: jwks.set.max_age(),
             newer,
-            holds: cache.machine.wanted_kid().is_some_and(has_wanted_key),
+            has_kid: cache.machine.wanted_kid().is_some_and(has_wanted_key),
             proof: is_proof,
         })
     }
@@ -196,10 +199,10 @@ impl KeyWorld {
         };
         let nonce = Nonce(self.rng.bytes());
         let cache = self.cache(id);
-        let config = RefreshConfig::of(cache.machine.policy());
+        let config = RefreshConfig::for_policy(cache.machine.policy());
         // A node without a trusted JWKS may `search` for one, which is to request it from any member.
         let search = self.has_gossip && cache.trusted(now.boot).is_none();
-        let refresh = KeyRefresh::among(config, request, nonce, owners.len(), search, self.has_redis, now.boot);
+        let refresh = KeyRefresh::with_search(config, request, nonce, owners.len(), search, self.has_redis, now.boot);
         let active = ActiveRefresh {
             refresh,
             request,
@@ -230,9 +233,9 @@ impl KeyWorld {
     fn execute_action(&mut self, id: CacheId, active: &mut ActiveRefresh, action: Action) {
         let now = self.local_time(id.node);
         let policy = *self.cache(id).machine.policy();
-        let (nonce, lock_ttl) = (active.refresh.nonce(), RefreshConfig::of(&policy).lock_ttl);
+        let (nonce, lock_ttl) = (active.refresh.nonce(), RefreshConfig::for_policy(&policy).lock_ttl);
         // These three actions have no result, so the result of the previous action is still awaited.
-        if !matches!(action, Action::Renew | Action::Take(_) | Action::End { .. }) {
+        if !matches!(action, Action::RenewLock | Action::UseJwks(_) | Action::Finish { .. }) {
             active.action += 1;
         }
         let action_id = ActionId {
@@ -242,18 +245,18 @@ impl KeyWorld {
             action: active.action,
         };
         match action {
-            // `Draw` takes one fetch from the rate limit for unknown key IDs. `Wait` waits for another node's lock to
-            // end. `nonce` identifies this node as the holder of a lock.
-            Action::Look => self.send(action_id, KeyOp::Read),
+            // `ChargeBudget` takes one fetch from the rate limit for unknown key IDs. `WaitForLock` waits for another
+            // node's lock to end. `nonce` identifies this node as the holder of a lock.
+            Action::ReadL2 => self.send(action_id, KeyOp::Read),
             Action::AcquireLock(_) => self.send(action_id, KeyOp::Lock(nonce, lock_ttl)),
-            Action::Draw => self.send(action_id, KeyOp::TakeAttempt),
-            Action::Wait(holder) => self.send(action_id, KeyOp::AwaitLockEnd(holder)),
-            // Both renew the lock, but only `Hold` waits to learn whether the node still has it.
-            Action::Renew => self.send(action_id, KeyOp::Renew(nonce, lock_ttl, false)),
-            Action::Hold => self.send(action_id, KeyOp::Renew(nonce, lock_ttl, true)),
-            Action::Release => self.send(action_id, KeyOp::Release(nonce)),
-            Action::Ask(owner) => {
-                let request = self.member_request(id, active.request.why);
+            Action::ChargeBudget => self.send(action_id, KeyOp::TakeAttempt),
+            Action::WaitForLock(holder) => self.send(action_id, KeyOp::AwaitLockEnd(holder)),
+            // Both renew the lock, but only `CheckLock` waits to learn whether the node still has it.
+            Action::RenewLock => self.send(action_id, KeyOp::Renew(nonce, lock_ttl, false)),
+            Action::CheckLock => self.send(action_id, KeyOp::Renew(nonce, lock_ttl, true)),
+            Action::ReleaseLock => self.send(action_id, KeyOp::Release(nonce)),
+            Action::AskOwner(owner) => {
+                let request = self.member_request(id, active.request.reason);
                 let wait = self.draw_latency();
                 self.after(wait, KeyEvent::MemberRequest(active.owners[owner], action_id, request));
                 self.after(
@@ -262,19 +265,19 @@ impl KeyWorld {
                 );
             }
             // Asks the members for their cached JWKS. `false`: it is not a new fetch, so it may lack new keys.
-            Action::Search => {
+            Action::SearchMembers => {
                 let response = self
                     .newest_member_jwks(id)
                     .map_or(MemberResponse::Nothing, |jwks| MemberResponse::Set(jwks, false));
                 let wait = self.draw_latency() + self.draw_latency();
                 self.after(wait, KeyEvent::Finished(action_id, ActionResult::Members(response)));
             }
-            Action::Fetch { .. } => {
+            Action::FetchJwks { .. } => {
                 active.fetch_start = (self.now, now, self.announced_generation(id));
                 self.after(MS, KeyEvent::Request(action_id));
             }
             // Makes the JWKS from this source the current one.
-            Action::Take(source) => {
+            Action::UseJwks(source) => {
                 let jwks = match source {
                     Source::Issuer => &active.from_issuer,
                     Source::L2 => &active.from_redis,
@@ -284,19 +287,24 @@ impl KeyWorld {
                     self.switch_jwks(id, jwks);
                 }
             }
-            Action::End { end, proof } => active.retry_at = self.on_refresh_end(id, active.request, end, proof),
-            Action::Publish { changed } => self.publish(action_id, active.l2_version, changed),
-            // Replaces the lock with a ticket, which keeps other nodes from fetching until it expires.
-            Action::Settle { failed } => {
+            Action::Finish { outcome, proof } => {
+                active.retry_at = self.on_refresh_end(id, active.request, outcome, proof)
+            }
+            Action::PublishJwks { changed } => self.publish(action_id, active.l2_version, changed),
+            // Replaces the lock with a fetch record, which keeps other nodes from fetching until it expires.
+            Action::RecordFetch { failed } => {
                 let ttl = match failed {
                     true => active.retry_at.since(now.boot),
                     false => policy.min_interval,
                 };
-                let ticket = Ticket {
+                let fetch_record = FetchRecord {
                     lock: nonce,
                     failed: failed.then_some(ttl.as_millis() as u32),
                 };
-                self.send(action_id, KeyOp::Settle(ticket, now.wall + ttl.as_secs() + 1, ttl));
+                self.send(
+                    action_id,
+                    KeyOp::Settle(fetch_record, now.wall + ttl.as_secs() + 1, ttl),
+                );
             }
         }
     }
@@ -310,8 +318,7 @@ impl KeyWorld {
         );
         let old_kids = old_keys.iter().map(|key| key.kid.to_string());
         for kid in old_kids.filter(|kid| !jwks.has_kid(kid)) {
-            // Despite its name, `is_absent` adds the key ID to the negative cache.
-            cache.machine.is_absent(now, &kid);
+            cache.machine.record_absent(now, &kid);
         }
         cache.jwks = Some(jwks);
         if old_keys != new_keys {
@@ -341,7 +348,7 @@ impl KeyWorld {
         }
         match self.has_redis {
             true => {
-                let ttl = Duration::from_secs((jwks.set.asked + trust_secs).saturating_sub(now.wall));
+                let ttl = Duration::from_secs((jwks.set.requested_at + trust_secs).saturating_sub(now.wall));
                 self.after(wait, KeyEvent::Redis(action_id, KeyOp::Put(jwks, l2_version, ttl)));
             }
             false => self.after(
@@ -359,22 +366,22 @@ impl KeyWorld {
         };
         if active.action == action_id.action {
             let input = match result {
-                ActionResult::Redis(Reply::Looked(l2_value, ticket)) => {
-                    self.on_l2_read(id, &mut active, l2_value, ticket)
+                ActionResult::Redis(Reply::Looked(l2_value, fetch_record)) => {
+                    self.on_l2_read(id, &mut active, l2_value, fetch_record)
                 }
                 ActionResult::Redis(Reply::Locked(end)) => Input::LockAttempted(end),
-                ActionResult::Redis(Reply::RetryAfter(wait)) => Input::Drawn(wait),
-                ActionResult::Redis(Reply::Gone) => Input::Gone,
-                ActionResult::Redis(Reply::Holds(holds)) => Input::Holds(holds),
+                ActionResult::Redis(Reply::RetryAfter(wait)) => Input::BudgetCharged(wait),
+                ActionResult::Redis(Reply::Gone) => Input::LockEnded,
+                ActionResult::Redis(Reply::Holds(holds)) => Input::LockChecked(holds),
                 ActionResult::Redis(Reply::Stored(stored)) => Input::Published(stored),
                 ActionResult::Members(MemberResponse::Set(jwks, proof)) => {
                     let summary = self.summarize(id, &jwks, proof);
                     active.record_peer_jwks(&jwks);
                     active.from_member = Some(jwks);
-                    Input::Answered(summary.ok_or(None))
+                    Input::MemberResponded(summary.ok_or(None))
                 }
-                ActionResult::Members(MemberResponse::RetryAfter(wait)) => Input::Answered(Err(Some(wait))),
-                ActionResult::Members(MemberResponse::Nothing) => Input::Answered(Err(None)),
+                ActionResult::Members(MemberResponse::RetryAfter(wait)) => Input::MemberResponded(Err(Some(wait))),
+                ActionResult::Members(MemberResponse::Nothing) => Input::MemberResponded(Err(None)),
                 ActionResult::Issuer(response) => Input::Fetched(self.on_fetch(id, &mut active, response)),
             };
             active.refresh.handle(now, input);
@@ -388,7 +395,7 @@ impl KeyWorld {
         id: CacheId,
         active: &mut ActiveRefresh,
         l2_value: Option<(CachedJwks, u64)>,
-        ticket: TicketState,
+        fetch_record: FetchState,
     ) -> Input {
         (active.l2_version, active.l2_generation) = match &l2_value {
             Some((jwks, version)) => (Some(*version), jwks.set.generation),
@@ -397,18 +404,21 @@ impl KeyWorld {
         let summary = l2_value.as_ref().and_then(|(jwks, _)| self.summarize(id, jwks, false));
         l2_value.iter().for_each(|(jwks, _)| active.record_peer_jwks(jwks));
         active.from_redis = l2_value.map(|(jwks, _)| jwks).filter(|_| summary.is_some());
-        Input::Looked { set: summary, ticket }
+        Input::L2Read {
+            jwks: summary,
+            fetch_record,
+        }
     }
 
     /// Compares a fetched JWKS with the current one, and assigns its generation.
-    fn on_fetch(&mut self, id: CacheId, active: &mut ActiveRefresh, result: FetchResult) -> FetchEnd {
+    fn on_fetch(&mut self, id: CacheId, active: &mut ActiveRefresh, result: FetchResult) -> FetchOutcome {
         let jitter = self.rng.next() as u32;
         let cache = self.cache(id);
         let keys = match result {
             FetchResult::Keys(keys) => keys,
             FetchResult::Failed { transient, retry_after } => {
                 let pause = cache.machine.policy().backoff(0, jitter);
-                return FetchEnd::Failed {
+                return FetchOutcome::Failed {
                     retry_after,
                     transient,
                     pause,
@@ -431,9 +441,9 @@ impl KeyWorld {
         };
         let (sent_at, local_start, start_generation) = active.fetch_start;
         let max_age = self.issuers[id.issuer].max_age;
-        let set = KeySet {
+        let set = JwksRecord {
             generation,
-            asked: local_start.wall,
+            requested_at: local_start.wall,
             max_age: max_age.map(|age| age.as_secs() as u32),
             etag: None,
             by: Origin([id.node as u8; 16]),
@@ -444,35 +454,37 @@ impl KeyWorld {
                 .collect(),
         };
         active.from_issuer = Some(CachedJwks { set, sent: sent_at });
-        FetchEnd::Brought {
-            asked: local_start.boot,
+        FetchOutcome::Succeeded {
+            requested_at: local_start.boot,
             max_age,
             changed,
-            // `removed` requests a second fetch: keys were removed, or a newer JWKS was announced during this fetch.
-            removed: (has_removed_keys && !self.rules.has_defect(KeyControl::OneAnswerRemoves))
+            // `needs_confirmation` requests a second fetch: keys were removed, or a newer JWKS was announced during
+            // this fetch.
+            needs_confirmation: (has_removed_keys && !self.rules.has_defect(KeyControl::OneAnswerRemoves))
                 || announced > start_generation,
         }
     }
 
-    fn member_request(&self, id: CacheId, reason: Why) -> MemberRequest {
+    fn member_request(&self, id: CacheId, reason: RefreshReason) -> MemberRequest {
         let cache = self.cache(id);
-        // `Cold`: no JWKS is trusted. `Newer`: a generation was announced. `Asked`: another node has requested a fetch.
+        // `Cold`: no JWKS is trusted. `Newer`: a generation was announced. `MemberRequest`: another node has requested
+        // a fetch.
         MemberRequest {
             newer_than: cache
                 .jwks
                 .as_ref()
-                .filter(|_| reason != Why::Cold)
-                .map_or(0, |jwks| jwks.set.asked),
+                .filter(|_| reason != RefreshReason::Cold)
+                .map_or(0, |jwks| jwks.set.requested_at),
             generation: match reason {
-                Why::Newer(generation) => generation,
+                RefreshReason::Newer(generation) => generation,
                 _ => 0,
             },
             kid: cache
                 .machine
                 .wanted_kid()
-                .filter(|_| reason == Why::UnknownKid)
+                .filter(|_| reason == RefreshReason::UnknownKid)
                 .map(Into::into),
-            force_fetch: matches!(reason, Why::Asked | Why::Operator),
+            force_fetch: matches!(reason, RefreshReason::MemberRequest | RefreshReason::Operator),
         }
     }
 
@@ -488,8 +500,8 @@ impl KeyWorld {
         }
         let announced = self.announced_generation(id);
         let cache = self.cache_mut(id);
-        // `heard` passes the announced generation to the state machine.
-        cache.machine.heard(now, announced);
+        // `record_announcement` passes the announced generation to the state machine.
+        cache.machine.record_announcement(now, announced);
         if let Some(request) = cache.machine.tick(now) {
             self.begin_refresh(id, request, true);
         }

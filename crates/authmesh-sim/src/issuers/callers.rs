@@ -5,7 +5,7 @@
 
 use core::time::Duration;
 
-use authmesh_proto::keys::{End, Need, REPLACED_KID, RefreshRequest};
+use authmesh_proto::keys::{CallerAction, REPLACED_KID, RefreshOutcome, RefreshRequest};
 use authmesh_proto::time::{Moment, Unix};
 
 use super::cache::{ActionId, ActionResult, CacheId, CachedJwks};
@@ -21,7 +21,7 @@ const MAX_ROUNDS: u8 = 2;
 /// A member's request to an *owner*: a member that fetches an issuer's JWKS for the cluster when Redis is unavailable.
 #[derive(Debug, Clone)]
 pub(super) struct MemberRequest {
-    /// The JWKS's fetch time (`asked`) must be after this time. Ignored if a real `kid` or `generation` is set.
+    /// The JWKS's fetch time (`requested_at`) must be after this time. Ignored if a real `kid` or `generation` is set.
     pub(super) newer_than: Unix,
     /// The lowest acceptable generation (the cluster-wide version of the JWKS). 0: any.
     pub(super) generation: u64,
@@ -36,7 +36,7 @@ impl MemberRequest {
         let is_specific = kid.is_some() || self.generation > 0;
         jwks.set.generation >= self.generation
             && kid.is_none_or(|kid| jwks.has_kid(kid))
-            && (is_specific || jwks.set.asked > self.newer_than)
+            && (is_specific || jwks.set.requested_at > self.newer_than)
     }
 }
 
@@ -136,7 +136,7 @@ impl KeyWorld {
         };
         // The state machine's `want_*` methods say what the caller has to do: start a refresh, wait, or give up.
         let need = match (kid, &caller.goal) {
-            (_, Goal::Verify(_) | Goal::Member(..)) if caller.is_cold => cache.machine.want_set(now),
+            (_, Goal::Verify(_) | Goal::Member(..)) if caller.is_cold => cache.machine.want_jwks(now),
             (Some(kid), _) => cache.machine.want_kid(now, &kid),
             (None, Goal::Member(_, MemberRequest { force_fetch: false, .. })) => cache.machine.want_refresh(now),
             (None, _) => cache.machine.want_refresh_now(now),
@@ -146,14 +146,14 @@ impl KeyWorld {
         // A node that is serving a member's request is the owner, so it does not pass the request on.
         let asks_owners = !matches!(caller.goal, Goal::Member(..));
         match need {
-            Need::Absent => self.respond(id, &caller, KeyOutcome::UnknownKey, true),
-            Need::NotNow { .. } => self.respond(id, &caller, KeyOutcome::Unavailable, false),
-            Need::Fetch(refresh) => {
+            CallerAction::Absent => self.respond(id, &caller, KeyOutcome::UnknownKey, true),
+            CallerAction::RetryLater { .. } => self.respond(id, &caller, KeyOutcome::Unavailable, false),
+            CallerAction::Fetch(refresh) => {
                 (caller.waits_for, caller.can_prove) = (refresh.number, true);
                 cache.callers.push(caller);
                 self.begin_refresh(id, refresh, asks_owners);
             }
-            Need::Wait { refresh, proves } => {
+            CallerAction::Wait { refresh, proves } => {
                 caller.waits_for = refresh;
                 caller.can_prove = proves || (caller.last_refresh > 0 && refresh > caller.last_refresh);
                 cache.callers.push(caller);
@@ -163,28 +163,41 @@ impl KeyWorld {
 
     /// Reports the end of a refresh to the state machine and then to the waiting callers. Returns the earliest retry
     /// time. `proof`: the refresh counts as a proof for the callers that arrived before it began.
-    pub(super) fn on_refresh_end(&mut self, id: CacheId, refresh: RefreshRequest, end: End, proof: bool) -> Moment {
+    pub(super) fn on_refresh_end(
+        &mut self,
+        id: CacheId,
+        refresh: RefreshRequest,
+        end: RefreshOutcome,
+        proof: bool,
+    ) -> Moment {
         let now = self.local_time(id.node).boot;
         let jitter = self.rng.next() as u32;
         let cache = self.cache_mut(id);
-        // `Taken`: the node has adopted a JWKS that another node fetched.
-        let has_succeeded = matches!(end, End::Fetched { .. } | End::Taken { .. });
+        // `Shared`: the node has adopted a JWKS that another node fetched.
+        let has_succeeded = matches!(end, RefreshOutcome::Fetched { .. } | RefreshOutcome::Shared { .. });
         let end = match (end, &cache.jwks) {
-            (End::Fetched { asked, max_age, .. }, Some(jwks)) => End::Fetched {
-                asked,
+            (
+                RefreshOutcome::Fetched {
+                    requested_at, max_age, ..
+                },
+                Some(jwks),
+            ) => RefreshOutcome::Fetched {
+                requested_at,
                 max_age,
                 generation: jwks.set.generation,
             },
             (end, _) => end,
         };
-        cache.machine.ended(now, end, jitter);
+        cache.machine.record_outcome(now, end, jitter);
         let retry_at = cache.machine.retry_at();
         let callers = core::mem::take(&mut cache.callers);
         let (finished_callers, waiting_callers): (Vec<_>, Vec<_>) = callers
             .into_iter()
             .partition(|caller| caller.waits_for <= refresh.number);
         cache.callers = waiting_callers;
-        self.note(id, || format!("node {}: {:?} ends with {end:?}", id.node, refresh.why));
+        self.note(id, || {
+            format!("node {}: {:?} ends with {end:?}", id.node, refresh.reason)
+        });
         for caller in finished_callers {
             let proof = proof && (caller.can_prove || refresh.number > caller.waits_for);
             self.resume_caller(id, caller, refresh.number, has_succeeded, proof);
@@ -209,8 +222,7 @@ impl KeyWorld {
         if proof && !caller.is_cold {
             let now = self.local_time(id.node).boot;
             if let Goal::Verify(key) = caller.goal {
-                // Despite its name, `is_absent` adds the key ID to the negative cache.
-                self.cache_mut(id).machine.is_absent(now, &key.kid.to_string());
+                self.cache_mut(id).machine.record_absent(now, &key.kid.to_string());
             }
             return self.respond(id, &caller, KeyOutcome::UnknownKey, true);
         }
@@ -228,7 +240,7 @@ impl KeyWorld {
         match defect {
             Some(KeyControl::BadSignaturesIgnored) => {}
             Some(KeyControl::BadSignaturesUnlimited) => {
-                if let Need::Fetch(refresh) = cache.machine.want_refresh(now) {
+                if let CallerAction::Fetch(refresh) = cache.machine.want_refresh(now) {
                     self.begin_refresh(id, refresh, true);
                 }
             }

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use authmesh_proto::keys::Why;
+use authmesh_proto::keys::RefreshReason;
 
 use super::cache::{CacheId, CachedJwks};
 use super::callers::{Caller, KeyOutcome};
@@ -369,7 +369,7 @@ impl KeyWorld {
     }
 
     /// Checks a request to an issuer against the rate limits. With wrong clocks, every node may fetch.
-    pub(super) fn check_request(&mut self, id: CacheId, why: Why) {
+    pub(super) fn check_request(&mut self, id: CacheId, why: RefreshReason) {
         let now = self.now;
         self.checker.tally.requests += 1;
         self.note(id, || format!("node {} asks: {why:?}", id.node));
@@ -393,7 +393,7 @@ impl KeyWorld {
             now,
             HOUR + RECOVERED_WITHIN + withdrawn_within(max_age),
         );
-        let (count, limit, retries) = if why == Why::UnknownKid {
+        let (count, limit, retries) = if why == RefreshReason::UnknownKid {
             history.unknown_kid_requests.push_back(now);
             retain_recent(&mut history.unknown_kid_requests, now, UNKNOWN_KID_WINDOW);
             (history.unknown_kid_requests.len(), MAX_UNKNOWN_KID_FETCHES, 0)

@@ -64,7 +64,7 @@ pub(super) const MAX_UNKNOWN_KID_FETCHES: usize =
 pub(super) const UNKNOWN_KID_WINDOW: Nanos = nanos(POLICY.unknown_kid_period) * POLICY.unknown_kid_burst as Nanos;
 
 /// How long a refresh may take: it waits for the fetches of three lock holders, and then fetches the JWKS itself.
-/// The fifth wait is a margin. Source: [`RefreshConfig::patience`](authmesh_proto::keys::RefreshConfig::patience).
+/// The fifth wait is a margin. Source: [`RefreshConfig::max_waits`](authmesh_proto::keys::RefreshConfig::max_waits).
 pub(super) const MAX_REFRESH_TIME: Nanos = 5 * MAX_CALLER_WAIT;
 
 /// How many nodes may fetch without Redis: the two [owners](authmesh_proto::keys::RefreshConfig::owners) that fetch for

@@ -344,14 +344,15 @@ impl KeyWorld {
         owners
     }
 
-    /// The newest JWKS that another node trusts, by generation and then by fetch time (`asked`).
+    /// The newest JWKS that another node trusts, by generation and then by fetch time (`requested_at`).
     fn newest_member_jwks(&self, id: CacheId) -> Option<CachedJwks> {
         let peers = (0..self.nodes.len()).filter(|node| *node != id.node && self.nodes[*node].is_up);
         let jwks = peers.filter_map(|node| {
             let now = self.local_time(node).boot;
             self.cache(CacheId { node, ..id }).trusted(now)
         });
-        jwks.max_by_key(|jwks| (jwks.set.generation, jwks.set.asked)).cloned()
+        jwks.max_by_key(|jwks| (jwks.set.generation, jwks.set.requested_at))
+            .cloned()
     }
 
     /// Announces a generation with its expiry. This node knows it at once, and the others after a delay.

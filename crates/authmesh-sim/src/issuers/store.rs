@@ -1,32 +1,32 @@
-//! The Redis state for one issuer: the newest JWKS, a fetch lock or ticket, and the counters of the budget.
+//! The Redis state for one issuer: the newest JWKS, a fetch lock or fetch record, and the counters of the budget.
 //!
-//! A lock lets one node fetch, and its `Nonce` identifies the holder. A *ticket* replaces the lock, and tells other
+//! A lock lets one node fetch, and its `Nonce` identifies the holder. A fetch record replaces the lock, and tells other
 //! nodes how the fetch ended. The *budget* limits the fetches for unknown key IDs. A *defect* (`KeyControl`) is a bug
 //! that a test injects on purpose, to show that the simulation finds it.
 
 use core::time::Duration;
 
 use authmesh_proto::ident::Nonce;
-use authmesh_proto::keys::{KeyPolicy, LockOutcome, Ticket, TicketState};
+use authmesh_proto::keys::{FetchRecord, FetchState, KeyPolicy, LockOutcome};
 use authmesh_proto::time::Unix;
 
 use super::cache::CachedJwks;
 use super::rules::{KeyControl, KeyRules};
 use crate::clock::Nanos;
 
-/// The lock and the ticket share one Redis key. This is its value.
+/// The lock and the fetch record share one Redis key. This is its value.
 #[derive(Debug, Clone, Copy)]
-enum TicketSlot {
+enum FetchRecordSlot {
     /// A node is fetching.
     Lock(Nonce),
     /// The result of a fetch, and its expiry by the wall clock of the node that wrote it.
-    Ticket(Ticket, Unix),
+    FetchRecord(FetchRecord, Unix),
 }
 
 /// A node's request to Redis.
 #[derive(Debug, Clone)]
 pub(super) enum KeyOp {
-    /// Reads the JWKS, and the lock or ticket.
+    /// Reads the JWKS, and the lock or fetch record.
     Read,
     /// Takes the fetch lock, with this TTL.
     Lock(Nonce, Duration),
@@ -38,17 +38,17 @@ pub(super) enum KeyOp {
     Renew(Nonce, Duration, bool),
     /// Stores the JWKS with a TTL, if the current value has this version (compare-and-set). `None`: if there is none.
     Put(CachedJwks, Option<u64>, Duration),
-    /// Replaces the lock by a ticket, with its expiry by the writer's clock and its TTL.
-    Settle(Ticket, Unix, Duration),
-    /// Deletes the lock without leaving a ticket.
+    /// Replaces the lock by a fetch record, with its expiry by the writer's clock and its TTL.
+    Settle(FetchRecord, Unix, Duration),
+    /// Deletes the lock without leaving a fetch record.
     Release(Nonce),
 }
 
 #[derive(Debug, Clone)]
 pub(super) enum Reply {
-    /// The response to `Read`: the JWKS with its compare-and-set version, and the lock or ticket.
-    Looked(Option<(CachedJwks, u64)>, TicketState),
-    /// `Taken`: the node got the lock. `Held`: another node has it. `Present`: there is a ticket instead.
+    /// The response to `Read`: the JWKS with its compare-and-set version, and the lock or fetch record.
+    Looked(Option<(CachedJwks, u64)>, FetchState),
+    /// `Taken`: the node got the lock. `Held`: another node has it. `Present`: there is a fetch record instead.
     Locked(LockOutcome),
     /// The response to `TakeAttempt`: how long to wait if the budget is spent, or `None` if the node may fetch.
     RetryAfter(Option<Duration>),
@@ -64,7 +64,7 @@ impl KeyOp {
     /// What a node assumes after a timeout. `None` if the node awaits no response.
     pub(super) const fn timeout_reply(&self) -> Option<Reply> {
         match self {
-            Self::Read => Some(Reply::Looked(None, TicketState::Unknown)),
+            Self::Read => Some(Reply::Looked(None, FetchState::Unknown)),
             Self::Lock(..) => Some(Reply::Locked(LockOutcome::Unknown)),
             Self::TakeAttempt => Some(Reply::RetryAfter(None)),
             Self::AwaitLockEnd(_) => Some(Reply::Gone),
@@ -100,8 +100,8 @@ pub(super) struct L2State {
     /// The JWKS, its compare-and-set version, and its expiry.
     jwks: Option<(CachedJwks, u64, Nanos)>,
     last_version: u64,
-    /// The lock or the ticket, and when it expires.
-    slot: Option<(TicketSlot, Nanos)>,
+    /// The lock or the fetch record, and when it expires.
+    slot: Option<(FetchRecordSlot, Nanos)>,
     /// The budget: `burst` counts fetches in a long window. Once it is spent, `steady_rate` allows one in each period.
     burst: Counter,
     steady_rate: Counter,
@@ -123,28 +123,30 @@ impl L2State {
         let version = self.last_version + 1;
         *self = backup.clone();
         self.last_version = version;
-        // Nodes ignore tickets and locks from before the restore.
+        // Nodes ignore fetch records and locks from before the restore.
         self.slot = None;
         self.jwks = self.jwks.take().map(|(jwks, _, until)| (jwks, version, until));
     }
 
-    fn slot(&self, now: Nanos) -> Option<TicketSlot> {
+    fn slot(&self, now: Nanos) -> Option<FetchRecordSlot> {
         self.slot.filter(|(_, until)| now < *until).map(|(slot, _)| slot)
     }
 
-    /// What a node with this wall clock reads from the slot. `By` names the holder of the lock, and `Unknown` means
-    /// that L2 is unusable. `Ticket::left` is the remaining backoff after a failed fetch.
-    fn ticket(&self, now: Nanos, wall: Unix) -> TicketState {
+    /// What a node with this wall clock reads from the slot. `Locked` names the holder of the lock, and `Unknown` means
+    /// that L2 is unusable. `FetchRecord::backoff_left` is the remaining backoff after a failed fetch.
+    fn fetch_record(&self, now: Nanos, wall: Unix) -> FetchState {
         match self.slot(now) {
-            _ if now < self.unwritable_until => TicketState::Unknown,
-            None => TicketState::Nothing(None),
-            Some(TicketSlot::Lock(nonce)) => TicketState::By(nonce),
-            Some(TicketSlot::Ticket(ticket, expires)) => TicketState::Ticket(ticket.lock, ticket.left(expires, wall)),
+            _ if now < self.unwritable_until => FetchState::Unknown,
+            None => FetchState::Absent(None),
+            Some(FetchRecordSlot::Lock(nonce)) => FetchState::Locked(nonce),
+            Some(FetchRecordSlot::FetchRecord(fetch_record, expires)) => {
+                FetchState::Recorded(fetch_record.lock, fetch_record.backoff_left(expires, wall))
+            }
         }
     }
 
     fn is_locked_to(&self, now: Nanos, nonce: Nonce) -> bool {
-        matches!(self.slot(now), Some(TicketSlot::Lock(holder)) if holder == nonce)
+        matches!(self.slot(now), Some(FetchRecordSlot::Lock(holder)) if holder == nonce)
     }
 
     /// Executes a request of a node with this wall clock. Returns `None` if there is no response, or none yet.
@@ -161,20 +163,22 @@ impl L2State {
             KeyOp::Read => {
                 let jwks = self.jwks.as_ref().filter(|(_, _, until)| now < *until);
                 let jwks = jwks.map(|(jwks, version, _)| (jwks.clone(), *version));
-                let ticket = match rules.has_defect(KeyControl::EveryNodeFetches) {
-                    true => TicketState::Nothing(None),
-                    false => self.ticket(now, wall),
+                let fetch_record = match rules.has_defect(KeyControl::EveryNodeFetches) {
+                    true => FetchState::Absent(None),
+                    false => self.fetch_record(now, wall),
                 };
-                Reply::Looked(jwks, ticket)
+                Reply::Looked(jwks, fetch_record)
             }
             KeyOp::Lock(nonce, ttl) => Reply::Locked(match self.slot(now) {
                 _ if now < self.unwritable_until => LockOutcome::Unknown,
-                Some(TicketSlot::Lock(holder)) if !rules.has_defect(KeyControl::EveryNodeFetches) => {
+                Some(FetchRecordSlot::Lock(holder)) if !rules.has_defect(KeyControl::EveryNodeFetches) => {
                     LockOutcome::Held(holder)
                 }
-                Some(TicketSlot::Ticket(..)) if !rules.has_defect(KeyControl::EveryNodeFetches) => LockOutcome::Present,
+                Some(FetchRecordSlot::FetchRecord(..)) if !rules.has_defect(KeyControl::EveryNodeFetches) => {
+                    LockOutcome::Present
+                }
                 _ => {
-                    self.slot = Some((TicketSlot::Lock(nonce), expiry(ttl)));
+                    self.slot = Some((FetchRecordSlot::Lock(nonce), expiry(ttl)));
                     LockOutcome::Taken
                 }
             }),
@@ -189,7 +193,7 @@ impl L2State {
             KeyOp::Renew(nonce, ttl, is_awaited) => {
                 let is_holder = self.is_locked_to(now, nonce);
                 if is_holder {
-                    self.slot = Some((TicketSlot::Lock(nonce), expiry(ttl)));
+                    self.slot = Some((FetchRecordSlot::Lock(nonce), expiry(ttl)));
                 }
                 return is_awaited.then_some(Reply::Holds(is_holder));
             }
@@ -202,10 +206,12 @@ impl L2State {
                 }
                 Reply::Stored(is_stored)
             }
-            KeyOp::Settle(ticket, expires, ttl) => {
-                if self.is_locked_to(now, ticket.lock) {
-                    let drops_ticket = ticket.failed.is_some() && rules.has_defect(KeyControl::FailuresUnshared);
-                    self.slot = (!drops_ticket).then_some((TicketSlot::Ticket(ticket, expires), expiry(ttl)));
+            KeyOp::Settle(fetch_record, expires, ttl) => {
+                if self.is_locked_to(now, fetch_record.lock) {
+                    let drops_fetch_record =
+                        fetch_record.failed.is_some() && rules.has_defect(KeyControl::FailuresUnshared);
+                    self.slot = (!drops_fetch_record)
+                        .then_some((FetchRecordSlot::FetchRecord(fetch_record, expires), expiry(ttl)));
                 }
                 return None;
             }

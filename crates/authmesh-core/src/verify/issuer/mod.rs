@@ -4,8 +4,8 @@
 //! in its own task, and continues if the waiting callers give up. Each distinct JWKS has a *generation*, a cluster-wide
 //! version number. Nodes announce a new generation by storing it in an entry of the revocation table, in the field
 //! `not_before`. Without Redis, an issuer's *owners* are the nodes that fetch its JWKS for the cluster. `now.boot` is
-//! the node's monotonic clock. The *machine* is the `KeyMachine`, and a `keys::KeySet` is an unparsed JWKS with its
-//! generation, whereas a plain `KeySet` is a parsed one.
+//! the node's monotonic clock. The *machine* is the `KeyMachine`, and a `keys::JwksRecord` is an unparsed JWKS with its
+//! generation, whereas a plain `JwksRecord` is a parsed one.
 
 mod clock;
 mod pattern;
@@ -24,7 +24,7 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::ident::ScopeId;
-use authmesh_proto::keys::{self, End, KeyMachine, KeyPolicy, Need, RefreshRequest, Source};
+use authmesh_proto::keys::{self, CallerAction, KeyMachine, KeyPolicy, RefreshOutcome, RefreshRequest, Source};
 use authmesh_proto::revocations::TokenScopes;
 use authmesh_proto::time::{Moment, Unix};
 use parking_lot::Mutex;
@@ -194,7 +194,7 @@ impl Issuer {
         let Some(keys) = self.trusted_keys(now) else {
             return self.await_keys(node).await;
         };
-        let due_refresh = self.machine.lock().used(now);
+        let due_refresh = self.machine.lock().record_use(now);
         if let Some(refresh) = due_refresh {
             self.spawn_refresh(node, refresh, MAY_ASK_OWNERS);
         }
@@ -203,7 +203,7 @@ impl Issuer {
 
     pub(crate) async fn await_keys(self: &Arc<Self>, node: &Arc<Node>) -> Result<Arc<Keys>, VerifyError> {
         let completed = self
-            .await_refresh(node, 0, MAY_ASK_OWNERS, |machine, now| machine.want_set(now))
+            .await_refresh(node, 0, MAY_ASK_OWNERS, |machine, now| machine.want_jwks(now))
             .await;
         match self.trusted_keys(node.monotonic_now()) {
             Some(keys) => Ok(keys),
@@ -240,8 +240,7 @@ impl Issuer {
                 (Some(keys), _) => return Ok(keys),
                 (None, Err(error)) => return Err(error),
                 (None, Ok(next)) if next.proves_absence => {
-                    // Despite its name, `is_absent` adds the `kid` to the negative cache.
-                    self.machine.lock().is_absent(node.monotonic_now(), kid);
+                    self.machine.lock().record_absent(node.monotonic_now(), kid);
                     return Err(VerifyError::UnknownKey);
                 }
                 (None, Ok(next)) => last_seen = next.number,
@@ -283,7 +282,7 @@ impl Issuer {
         node: &Arc<Node>,
         last_seen: u64,
         may_ask_owners: bool,
-        want: impl FnOnce(&mut KeyMachine, Moment) -> Need,
+        want: impl FnOnce(&mut KeyMachine, Moment) -> CallerAction,
     ) -> Result<CompletedRefresh, VerifyError> {
         let mut completed = self.completed.subscribe();
         let (need, timeout) = {
@@ -294,14 +293,14 @@ impl Issuer {
             )
         };
         let (number, begins_after_call) = match need {
-            Need::Absent => return Err(VerifyError::UnknownKey),
-            Need::NotNow { retry_after } => return Err(self.unavailable_error(node, retry_after)),
-            Need::Fetch(refresh) => {
+            CallerAction::Absent => return Err(VerifyError::UnknownKey),
+            CallerAction::RetryLater { retry_after } => return Err(self.unavailable_error(node, retry_after)),
+            CallerAction::Fetch(refresh) => {
                 self.spawn_refresh(node, refresh, may_ask_owners);
                 (refresh.number, true)
             }
             // `proves`: that refresh has not begun yet, so it will prove that a missing key does not exist.
-            Need::Wait { refresh, proves } => {
+            CallerAction::Wait { refresh, proves } => {
                 // The machine may have rescheduled a planned refresh to an earlier time.
                 self.schedule_changed.notify_one();
                 (refresh, proves || (last_seen > 0 && refresh > last_seen))
@@ -322,16 +321,16 @@ impl Issuer {
 
     /// Asks the machine for a JWKS with this `kid`. A learned issuer is *on trial* until it has had a valid token, and
     /// its fetches are charged to a separate rate limit. `settle` refunds the charge if no new fetch results.
-    fn want_kid(&self, machine: &mut KeyMachine, now: Moment, kid: &str) -> Need {
+    fn want_kid(&self, machine: &mut KeyMachine, now: Moment, kid: &str) -> CallerAction {
         let charge = match self.charge_trial_budget(now) {
             Ok(charge) => charge,
-            Err(retry_after) => return Need::NotNow { retry_after },
+            Err(retry_after) => return CallerAction::RetryLater { retry_after },
         };
         let need = machine.want_kid(now, kid);
         if let Some(charge) = charge {
             charge.settle(match need {
-                Need::Fetch(refresh) => Some(refresh.number),
-                Need::Wait { refresh, proves: true } => Some(refresh),
+                CallerAction::Fetch(refresh) => Some(refresh.number),
+                CallerAction::Wait { refresh, proves: true } => Some(refresh),
                 _ => None,
             });
         }
@@ -367,7 +366,7 @@ impl Issuer {
         let (edition, mut completed) = (self.edition(), self.refreshes());
         let is_refreshing = {
             let machine = self.machine.lock();
-            machine.under_way().is_some() || machine.poll_timeout() <= now
+            machine.current_refresh().is_some() || machine.poll_timeout() <= now
         };
         if is_refreshing {
             let _ = tokio::time::timeout(REPLACED_KEY_TIMEOUT, completed.changed()).await;
@@ -412,7 +411,7 @@ impl Issuer {
         &self,
         node: &Node,
         refresh: RefreshRequest,
-        end: End,
+        end: RefreshOutcome,
         proves_absence: bool,
         error: Option<UpstreamError>,
     ) -> Moment {
@@ -420,7 +419,7 @@ impl Issuer {
         *self.last_error.lock() = error;
         let retry_at = {
             let mut machine = self.machine.lock();
-            machine.ended(node.monotonic_now(), end, jitter);
+            machine.record_outcome(node.monotonic_now(), end, jitter);
             self.trusted_until
                 .store(machine.trusted_until().as_nanos(), Ordering::SeqCst);
             // Checked after the store, so that the store cannot undo a concurrent `retire`.
@@ -459,7 +458,7 @@ impl Issuer {
             let newest_generation = this.announced_generation(&node);
             let (refresh, next_tick) = {
                 let mut machine = this.machine.lock();
-                machine.heard(now, newest_generation);
+                machine.record_announcement(now, newest_generation);
                 (machine.tick(now), machine.poll_timeout())
             };
             if let Some(refresh) = refresh {
@@ -483,7 +482,7 @@ pub(crate) struct Keys {
     /// This node's count of changes to the JWKS. Cached verdicts store it to detect such changes.
     pub(crate) edition: u64,
     /// The JWKS as nodes share it: the document, its generation, and when it was fetched.
-    pub(crate) shared: Arc<keys::KeySet>,
+    pub(crate) shared: Arc<keys::JwksRecord>,
     source: Source,
     pub(crate) signers: Signers,
 }
@@ -498,13 +497,13 @@ impl Keys {
 #[derive(Debug, Clone)]
 struct ParsedJwks {
     set: Arc<KeySet>,
-    shared: Arc<keys::KeySet>,
+    shared: Arc<keys::JwksRecord>,
     /// The `kid`s that the issuer has reused for another key. The previous key was kept.
     reused_kids: Arc<[Arc<str>]>,
 }
 
 impl Issuer {
-    fn parse(&self, shared: keys::KeySet) -> Result<ParsedJwks, KeySetError> {
+    fn parse(&self, shared: keys::JwksRecord) -> Result<ParsedJwks, KeySetError> {
         let set = KeySet::parse(&shared.document, &self.limits)?;
         let current = self
             .current_keys()
@@ -597,7 +596,7 @@ impl Issuer {
                     "a signing key was removed; tokens signed by it are invalid");
                 if let Some(kid) = key.kid() {
                     // Adds the `kid` to the negative cache: its removal is known, so its tokens need no further fetch.
-                    self.machine.lock().is_absent(node.monotonic_now(), kid);
+                    self.machine.lock().record_absent(node.monotonic_now(), kid);
                 }
             }
         }
@@ -624,7 +623,7 @@ impl Issuer {
             tracing::error!(target: "authmesh::audit", issuer = &*self.url, stated = announced,
                 "L2 had an outdated JWKS; it is not trusted");
         }
-        self.machine.lock().heard(node.monotonic_now(), announced);
+        self.machine.lock().record_announcement(node.monotonic_now(), announced);
         self.schedule_changed.notify_one();
     }
 }
@@ -712,7 +711,7 @@ impl Issuer {
             trusted: self.is_trusted(now),
             trusted_seconds: self.trusted_until().since(now).as_secs(),
             failures: machine.failures(),
-            circuit_open: machine.is_open(),
+            circuit_open: machine.is_breaker_open(),
             trouble: self.last_error.lock().as_ref().map(|error| error.what.clone()),
             template: self.learned.as_ref().map(|learned| learned.template_name.to_string()),
             on_trial: self.on_trial(),

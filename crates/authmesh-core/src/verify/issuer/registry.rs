@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 use authmesh_proto::ident::ScopeId;
-use authmesh_proto::keys::{KeyAnswer, KeyQuestion};
+use authmesh_proto::keys::{JwksRequest, JwksResponse};
 use parking_lot::RwLock;
 use tokio::sync::Semaphore;
 
@@ -52,7 +52,7 @@ impl Registry {
 /// The node passes each gossip request to the extension that `answers` (handles) its kind.
 impl Extension for Registry {
     fn answers(&self, request: &[u8]) -> bool {
-        KeyQuestion::is_one(request)
+        JwksRequest::matches(request)
     }
 
     /// Drops requests beyond the limits, so that members cannot overload this node.
@@ -60,7 +60,7 @@ impl Extension for Registry {
         let Ok(permit) = Arc::clone(&self.request_slots).try_acquire_owned() else {
             return;
         };
-        let Ok(question) = KeyQuestion::decode(&incoming.request) else {
+        let Ok(question) = JwksRequest::decode(&incoming.request) else {
             node.counters.gossip_malformed.add();
             tracing::warn!(target: "authmesh::issuer::members", from = hex::encode(incoming.from.origin.0), "a member sent an invalid request for signing keys");
             return;
@@ -68,7 +68,7 @@ impl Extension for Registry {
         let issuer = self.issuers.read().get(&question.issuer).and_then(Weak::upgrade);
         // `have` names the requester's JWKS version. The special value `HELD` asks only for this node's cached JWKS.
         // Such a request never waits for a fetch, so it has no per-issuer limit.
-        let limited_issuer = issuer.as_ref().filter(|_| question.have != KeyQuestion::HELD);
+        let limited_issuer = issuer.as_ref().filter(|_| question.have != JwksRequest::HELD);
         let slots = limited_issuer.map(|issuer| Arc::clone(&issuer.request_slots));
         let issuer_permit = slots.map(Semaphore::try_acquire_owned);
         if let Some(Err(_)) = issuer_permit {
@@ -78,7 +78,7 @@ impl Extension for Registry {
         node.tasks.clone().spawn(async move {
             let answer = match issuer {
                 Some(issuer) => issuer.answer(&node, &question).await,
-                None => KeyAnswer::Nothing,
+                None => JwksResponse::Nothing,
             };
             let bytes = answer.encode();
             // `limit` is the largest response that the transport of the request can carry.

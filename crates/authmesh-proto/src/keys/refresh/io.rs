@@ -1,5 +1,5 @@
 //! Inputs and actions of a JWKS refresh. The holder of the single-flight lock in L2 calls the issuer, and then replaces
-//! the lock with a *ticket* that records the outcome for the other nodes (*members*). The *machine* is the
+//! the lock with a record of the outcome for the other nodes (*members*). The *machine* is the
 //! [`KeyMachine`](crate::keys::KeyMachine), which decides when to refresh. A *generation* is the cluster-wide version
 //! of a JWKS. A node that fetches a changed JWKS *announces* its new generation to all members. The *issuer* is the
 //! identity provider, and *callers* are requests that wait for a JWKS.
@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::ident::Nonce;
-use crate::keys::machine::End;
+use crate::keys::machine::RefreshOutcome;
 use crate::time::Moment;
 
 /// The timeouts and limits of a [`KeyRefresh`](super::KeyRefresh).
@@ -21,7 +21,7 @@ pub struct RefreshConfig {
     /// The shortest time between two fetches; see [`KeyPolicy::min_interval`](crate::keys::KeyPolicy::min_interval).
     pub min_interval: Duration,
     /// How many successive lock holders a refresh waits for before it calls the issuer without a lock. Default: 3.
-    pub patience: usize,
+    pub max_waits: usize,
     /// How many members (*owners*) fetch an issuer's JWKS for the cluster when L2 is unavailable. Owners are asked in a
     /// fixed order until one returns a JWKS. If they report that the issuer must not be called now, the other members
     /// do not call it either. Default: 2.
@@ -31,12 +31,12 @@ pub struct RefreshConfig {
 impl RefreshConfig {
     /// The configuration for a policy.
     #[must_use]
-    pub const fn of(policy: &crate::keys::KeyPolicy) -> Self {
+    pub const fn for_policy(policy: &crate::keys::KeyPolicy) -> Self {
         Self {
             lock_ttl: Duration::from_secs(1),
             deadline: policy.deadline,
             min_interval: policy.min_interval,
-            patience: 3,
+            max_waits: 3,
             owners: 2,
         }
     }
@@ -45,7 +45,7 @@ impl RefreshConfig {
 /// Describes a JWKS that another node fetched. Create it only for a JWKS that was decrypted, is within `max_trust_age`,
 /// and whose generation is not older than the announced one or that of this node's current JWKS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SharedSet {
+pub struct SharedJwks {
     /// The generation, which rises whenever the content of the JWKS changes.
     pub generation: u64,
     /// How long ago the JWKS was fetched.
@@ -56,23 +56,23 @@ pub struct SharedSet {
     pub newer: bool,
     /// Whether the JWKS has the kid (key ID) that the caller needs. False if no particular kid is needed. For
     /// [`REPLACED_KID`](crate::keys::REPLACED_KID), the same as `newer`.
-    pub holds: bool,
+    pub has_kid: bool,
     /// Whether the JWKS was fetched after this refresh began, which proves that a kid missing from it does not exist.
-    /// Ignored for a JWKS from L2, where the ticket shows this instead.
+    /// Ignored for a JWKS from L2, where the fetch record shows this instead.
     pub proof: bool,
 }
 
-/// The state of the L2 entry that holds the lock during a fetch, and the ticket afterwards.
+/// The state of the L2 entry that holds the lock during a fetch, and the fetch record afterwards.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TicketState {
+pub enum FetchState {
     /// L2 does not answer, or there is none.
     Unknown,
-    /// There is no valid ticket or lock. Contains the entry's bytes if it exists but is invalid.
-    Nothing(Option<Vec<u8>>),
+    /// There is no valid fetch record or lock. Contains the entry's bytes if it exists but is invalid.
+    Absent(Option<Vec<u8>>),
     /// A node is fetching. The nonce is the random ID of its lock.
-    By(Nonce),
+    Locked(Nonce),
     /// A fetch has ended. Contains the nonce of its lock and, only if it failed, the time to wait before the next one.
-    Ticket(Nonce, Option<Duration>),
+    Recorded(Nonce, Option<Duration>),
 }
 
 /// The result of [`Action::AcquireLock`].
@@ -82,7 +82,7 @@ pub enum LockOutcome {
     Taken,
     /// Another node holds the lock, under this nonce.
     Held(Nonce),
-    /// Another node has left a ticket in the entry since the last L2 read. The refresh reads L2 again.
+    /// Another node has left a fetch record in the entry since the last L2 read. The refresh reads L2 again.
     Present,
     /// L2 does not respond, or has no space for the lock.
     Unknown,
@@ -90,11 +90,11 @@ pub enum LockOutcome {
 
 /// The result of one attempt to ask the issuer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FetchEnd {
+pub enum FetchOutcome {
     /// A usable JWKS, or the response that the current JWKS has not changed.
-    Brought {
+    Succeeded {
         /// When the request was sent.
-        asked: Moment,
+        requested_at: Moment,
         /// The JWKS's lifetime from the issuer's `Cache-Control` header, if any.
         max_age: Option<Duration>,
         /// Whether the JWKS needs a new generation: it differs from the current JWKS, or the cluster has announced a
@@ -102,7 +102,7 @@ pub enum FetchEnd {
         changed: bool,
         /// Whether a second fetch must confirm the JWKS, because an HTTP cache may have served an old one: current keys
         /// are missing or have changed, or the cluster has announced a newer generation since the request was sent.
-        removed: bool,
+        needs_confirmation: bool,
     },
     /// No usable response.
     Failed {
@@ -119,28 +119,28 @@ pub enum FetchEnd {
 /// Inputs of a refresh.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
-    /// The result of the L2 read that [`Action::Look`] requested.
-    Looked {
+    /// The result of the L2 read that [`Action::ReadL2`] requested.
+    L2Read {
         /// The JWKS in L2.
-        set: Option<SharedSet>,
-        /// The state of the L2 entry for the lock and the ticket.
-        ticket: TicketState,
+        jwks: Option<SharedJwks>,
+        /// The state of the L2 entry for the lock and the fetch record.
+        fetch_record: FetchState,
     },
     /// The response to [`Action::AcquireLock`].
     LockAttempted(LockOutcome),
-    /// The response to [`Action::Draw`]. `None`: the fetch is allowed. `Some`: rate-limited for this long.
-    Drawn(Option<Duration>),
-    /// The lock that [`Action::Wait`] named has ended, or L2 does not answer.
-    Gone,
-    /// The response to [`Action::Ask`] or [`Action::Search`]. `Err(Some(delay))`: the member reports that the issuer
-    /// must not be called for that long. `Err(None)`: no member supplied a JWKS.
-    Answered(Result<SharedSet, Option<Duration>>),
-    /// The response to [`Action::Fetch`].
-    Fetched(FetchEnd),
-    /// The response to [`Action::Hold`]: whether this node still has the lock. Also `false` if L2 does not respond.
-    /// The next L2 read tells the two cases apart.
-    Holds(bool),
-    /// [`Action::Publish`] is done. `true`: L2 has the JWKS.
+    /// The response to [`Action::ChargeBudget`]. `None`: the fetch is allowed. `Some`: rate-limited for this long.
+    BudgetCharged(Option<Duration>),
+    /// The lock that [`Action::WaitForLock`] named has ended, or L2 does not answer.
+    LockEnded,
+    /// The response to [`Action::AskOwner`] or [`Action::SearchMembers`]. `Err(Some(delay))`: the member reports that
+    /// the issuer must not be called for that long. `Err(None)`: no member supplied a JWKS.
+    MemberResponded(Result<SharedJwks, Option<Duration>>),
+    /// The response to [`Action::FetchJwks`].
+    Fetched(FetchOutcome),
+    /// The response to [`Action::CheckLock`]: whether this node still has the lock. Also `false` if L2 does not
+    /// respond. The next L2 read tells the two cases apart.
+    LockChecked(bool),
+    /// [`Action::PublishJwks`] is done. `true`: L2 has the JWKS.
     Published(bool),
 }
 
@@ -158,60 +158,60 @@ pub enum Source {
 /// Actions of a refresh.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Read the ticket **first** and then the JWKS, or both at one instant; respond with [`Input::Looked`]. In the
-    /// other order, a fetch could end between the reads. The old JWKS would then pass for the result of that fetch, and
-    /// a new kid would be rejected as unknown.
-    Look,
+    /// Read the fetch record **first** and then the JWKS, or both at one instant; respond with [`Input::L2Read`]. In
+    /// the other order, a fetch could end between the reads. The old JWKS would then pass for the result of that fetch,
+    /// and a new kid would be rejected as unknown.
+    ReadL2,
     /// Take the lock; respond with [`Input::LockAttempted`]. `Some` has the bytes of an invalid entry that the last
     /// read found. The lock may overwrite that entry if it is unchanged.
     AcquireLock(Option<Vec<u8>>),
     /// Take an attempt from the cluster's *budget*, its rate limit for fetches that unknown kids cause; respond with
-    /// [`Input::Drawn`]. One attempt per [`KeyPolicy::unknown_kid_period`](crate::keys::KeyPolicy::unknown_kid_period)
-    /// is always available, so that a flood does not delay a real key for longer. If L2 does not answer, only this
-    /// node's own budget counts.
-    Draw,
-    /// Wait until this lock has ended; respond with [`Input::Gone`]. The next action cancels the wait.
-    Wait(Nonce),
-    /// Request the JWKS from the n-th owner ([`RefreshConfig::owners`]); respond with [`Input::Answered`].
-    Ask(usize),
+    /// [`Input::BudgetCharged`]. One attempt per
+    /// [`KeyPolicy::unknown_kid_period`](crate::keys::KeyPolicy::unknown_kid_period) is always available, so that a
+    /// flood does not delay a real key for longer. If L2 does not answer, only this node's own budget counts.
+    ChargeBudget,
+    /// Wait until this lock has ended; respond with [`Input::LockEnded`]. The next action cancels the wait.
+    WaitForLock(Nonce),
+    /// Request the JWKS from the n-th owner ([`RefreshConfig::owners`]); respond with [`Input::MemberResponded`].
+    AskOwner(usize),
     /// Ask other members, a few at a time, for their current JWKS
-    /// ([`KeyQuestion::HELD`](crate::keys::KeyQuestion::HELD)); respond with [`Input::Answered`]. The members reply
-    /// from memory, so nodes never wait for each other.
-    Search,
+    /// ([`JwksRequest::HELD`](crate::keys::JwksRequest::HELD)); respond with [`Input::MemberResponded`]. The members
+    /// reply from memory, so nodes never wait for each other.
+    SearchMembers,
     /// Ask the issuer once; respond with [`Input::Fetched`]. Send the `ETag` of the current JWKS, unless the refresh
-    /// expects a changed JWKS ([`Why::no_cache`](crate::keys::Why::no_cache)). If another action follows before the
-    /// response, the deadline has passed: cancel the request.
-    Fetch {
+    /// expects a changed JWKS ([`RefreshReason::no_cache`](crate::keys::RefreshReason::no_cache)). If another action
+    /// follows before the response, the deadline has passed: cancel the request.
+    FetchJwks {
         /// Whether the request must bypass caches.
         no_cache: bool,
     },
-    /// Renew the lock. Unlike [`Action::Hold`], this needs no response.
-    Renew,
-    /// Check that this node still holds the lock, by renewing it; respond with [`Input::Holds`].
-    Hold,
+    /// Renew the lock. Unlike [`Action::CheckLock`], this needs no response.
+    RenewLock,
+    /// Check that this node still holds the lock, by renewing it; respond with [`Input::LockChecked`].
+    CheckLock,
     /// Use the JWKS from this source from now on.
-    Take(Source),
+    UseJwks(Source),
     /// The refresh has ended: report it to the machine, and wake the callers. They do not wait for the actions that
     /// follow.
-    End {
+    Finish {
         /// The result.
-        end: End,
+        outcome: RefreshOutcome,
         /// Whether the issuer was called after the refresh began. If so, a kid missing from the JWKS does not exist.
         proof: bool,
     },
     /// Announce the JWKS's generation if it is new, then store the JWKS in L2, unless the entry has changed since the
     /// last read; respond with [`Input::Published`]. If there is no L2, only announce the generation.
-    Publish {
+    PublishJwks {
         /// Whether the generation is new.
         changed: bool,
     },
-    /// Replace the lock by a ticket. After a success the ticket lasts for
+    /// Replace the lock by a fetch record. After a success the fetch record lasts for
     /// [`KeyPolicy::min_interval`](crate::keys::KeyPolicy::min_interval), after a failure until the machine allows the
     /// next refresh.
-    Settle {
+    RecordFetch {
         /// Whether the fetch failed.
         failed: bool,
     },
     /// Release the lock.
-    Release,
+    ReleaseLock,
 }

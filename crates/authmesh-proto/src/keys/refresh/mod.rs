@@ -1,34 +1,35 @@
 //! One single-flight refresh of a JWKS. One node of the cluster calls the issuer, and the others use its result.
 //!
 //! ```text
-//! look: read the issuer's JWKS (the "set") and its ticket from L2
+//! read the issuer's JWKS (the "set") and its fetch record from L2
 //!   -> the set satisfies this refresh: use it
-//!   -> another node is fetching: wait until its lock has ended -> look
-//!   -> another node has just fetched: take its set, or wait for the minimum interval between fetches -> look
+//!   -> another node is fetching: wait until its lock has ended -> read L2
+//!   -> another node has just fetched: take its set, or wait for the minimum interval between fetches -> read L2
 //!   -> no other node: take the lock -> (unknown kid: obey the cluster's rate limit) -> fetch, and renew the lock
 //!        -> the set lacks keys that it had before: fetch once more, and bypass all caches
-//!        -> this node still has the lock: use the set, announce its version, store it, leave a ticket
-//!        -> the lock is lost: look, and wait if another node is fetching. Use L2's set or the fetched one; no ticket
+//!        -> this node still has the lock: use the set, announce its version, store it, leave a fetch record
+//!        -> the lock is lost: read L2, and wait if another node fetches. Use L2's set or the fetched one; no record
 //! L2 absent or down -> ask the owners (the nodes that fetch for the cluster, chosen by hashing) in turn -> fetch
 //! this node has no usable set -> before the fetch and after its failure, ask other nodes (members) for their set
 //! ```
 //!
-//! The **ticket** is a separate L2 entry beside the JWKS. While a node is fetching, the entry is a short lock.
+//! The fetch record is a separate L2 entry beside the JWKS. While a node is fetching, the entry is a short lock.
 //! Afterwards it briefly holds the result of the fetch. A failed fetch therefore does not replace the last good JWKS,
 //! and the whole cluster observes the minimum interval and the backoff.
 //!
 //! A fetch that began after this refresh did is a **proof**: a kid (key ID) that is missing from its JWKS does not
-//! exist. A node recognizes such a fetch without a clock: its lock did not exist at the first look. For the proof to
-//! be sound, a fetch under a lock bypasses HTTP caches, and leaves a success ticket only after its JWKS is stored.
+//! exist. A node recognizes such a fetch without a clock: its lock did not exist at the first read. For the proof to be
+//! sound, a fetch under a lock bypasses HTTP caches, and leaves a record of a successful fetch only after its JWKS is
+//! stored.
 
 mod io;
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
-pub use io::{Action, FetchEnd, Input, LockOutcome, RefreshConfig, SharedSet, Source, TicketState};
+pub use io::{Action, FetchOutcome, FetchState, Input, LockOutcome, RefreshConfig, SharedJwks, Source};
 
-use super::machine::{End, RefreshRequest, Why};
+use super::machine::{RefreshOutcome, RefreshReason, RefreshRequest};
 use crate::ident::Nonce;
 use crate::time::Moment;
 
@@ -46,9 +47,9 @@ pub struct KeyRefresh {
     state: RefreshState,
     started_at: Moment,
     has_read_l2: bool,
-    /// The lock that existed at the first look. Its fetch began before this refresh.
+    /// The lock that existed at the first read. Its fetch began before this refresh.
     initial_lock: Option<Nonce>,
-    /// How often the refresh has yielded to another node's lock or ticket; at most [`RefreshConfig::patience`].
+    /// How often the refresh has yielded to another node's lock or fetch record; at most [`RefreshConfig::max_waits`].
     wait_count: usize,
     has_waited_min_interval: bool,
     awaited_lock: Option<Nonce>,
@@ -67,7 +68,7 @@ pub struct KeyRefresh {
     actions: VecDeque<Action>,
 }
 
-/// The result of a successful fetch ([`FetchEnd::Brought`]).
+/// The result of a successful fetch ([`FetchOutcome::Succeeded`]).
 #[derive(Debug, Clone, Copy)]
 struct FetchedSet {
     requested_at: Moment,
@@ -113,13 +114,13 @@ impl KeyRefresh {
         has_l2: bool,
         now: Moment,
     ) -> Self {
-        Self::among(config, request, nonce, preceding_owners, false, has_l2, now)
+        Self::with_search(config, request, nonce, preceding_owners, false, has_l2, now)
     }
 
     /// [`KeyRefresh::new`] with one more argument, `can_search`: whether this node has no trusted JWKS, and may ask
     /// arbitrary members for theirs.
     #[must_use]
-    pub fn among(
+    pub fn with_search(
         config: RefreshConfig,
         request: RefreshRequest,
         nonce: Nonce,
@@ -128,8 +129,10 @@ impl KeyRefresh {
         has_l2: bool,
         now: Moment,
     ) -> Self {
-        // A refresh that another node (`Asked`) or an operator requested needs a new fetch, not a member's copy.
-        let may_search = can_search && !matches!(request.why, Why::Asked | Why::Operator);
+        // A refresh that another node (`MemberRequest`) or an operator requested needs a new fetch, not a member's
+        // copy.
+        let may_search =
+            can_search && !matches!(request.reason, RefreshReason::MemberRequest | RefreshReason::Operator);
         let mut refresh = Self {
             config,
             request,
@@ -214,36 +217,41 @@ impl KeyRefresh {
         }
         if self.has_lock && self.state != RefreshState::Finished && now >= self.renew_lock_at {
             self.renew_lock_at = now.plus(self.config.lock_ttl / 3);
-            self.actions.push_back(Action::Renew);
+            self.actions.push_back(Action::RenewLock);
         }
     }
 
     /// Handles an input. Late responses, which no longer fit the state, change nothing.
     pub fn handle(&mut self, now: Moment, input: Input) {
         match (self.state, input) {
-            (RefreshState::ReadingL2, Input::Looked { set, ticket }) => self.on_l2_read(now, set, ticket),
+            (RefreshState::ReadingL2, Input::L2Read { jwks, fetch_record }) => self.on_l2_read(now, jwks, fetch_record),
             (RefreshState::AcquiringLock, Input::LockAttempted(end)) => self.on_lock(now, end),
-            // `Drawn` is the response to `Action::Draw`, the check of the rate limit. `None` allows the fetch.
-            (RefreshState::CheckingRateLimit, Input::Drawn(None)) => self.search_or_fetch(now),
-            (RefreshState::CheckingRateLimit, Input::Drawn(Some(retry_after))) => {
+            // `BudgetCharged` is the response to `Action::ChargeBudget`, the check of the rate limit. `None` allows the
+            // fetch.
+            (RefreshState::CheckingRateLimit, Input::BudgetCharged(None)) => self.search_or_fetch(now),
+            (RefreshState::CheckingRateLimit, Input::BudgetCharged(Some(retry_after))) => {
                 let by_budget = true;
-                self.end(End::Refused { retry_after, by_budget }, false);
+                self.end(RefreshOutcome::Skipped { retry_after, by_budget }, false);
                 if self.has_lock {
                     // The rate limit applies only to unknown kids. Scheduled refreshes must be able to take the lock.
-                    self.actions.push_back(Action::Release);
+                    self.actions.push_back(Action::ReleaseLock);
                 }
             }
-            // `Gone`: the other node's lock has ended.
-            (RefreshState::WaitingForLock { .. }, Input::Gone) => self.read_l2(),
-            (RefreshState::AskingOwner(owner), Input::Answered(answer)) => self.on_owner_response(now, owner, answer),
-            (RefreshState::AskingAnyMember(_), Input::Answered(Ok(set))) if self.is_sufficient(&set, false) => {
-                self.use_search_result(now, &set)
+            // `LockEnded`: the other node's lock has ended.
+            (RefreshState::WaitingForLock { .. }, Input::LockEnded) => self.read_l2(),
+            (RefreshState::AskingOwner(owner), Input::MemberResponded(answer)) => {
+                self.on_owner_response(now, owner, answer)
             }
-            (RefreshState::AskingAnyMember(fallback), Input::Answered(_)) => self.fall_back(now, fallback),
+            (RefreshState::AskingAnyMember(_), Input::MemberResponded(Ok(jwks)))
+                if self.is_sufficient(&jwks, false) =>
+            {
+                self.use_search_result(now, &jwks)
+            }
+            (RefreshState::AskingAnyMember(fallback), Input::MemberResponded(_)) => self.fall_back(now, fallback),
             (RefreshState::Fetching, Input::Fetched(end)) => self.on_fetch(now, end),
-            // `Holds` is the response to `Action::Hold`, the check that this node still has the lock.
-            (RefreshState::CheckingLock, Input::Holds(true)) => self.use_fetched(),
-            (RefreshState::CheckingLock, Input::Holds(false)) => {
+            // `LockChecked` is the response to `Action::CheckLock`, the check that this node still has the lock.
+            (RefreshState::CheckingLock, Input::LockChecked(true)) => self.use_fetched(),
+            (RefreshState::CheckingLock, Input::LockChecked(false)) => {
                 // Another node may have taken over. A node that wakes up late must not replace newer results.
                 self.has_lock = false;
                 self.read_l2();
@@ -251,52 +259,55 @@ impl KeyRefresh {
             (RefreshState::Publishing { is_own_fetch }, Input::Published(is_stored)) => {
                 self.state = RefreshState::Finished;
                 if is_stored && is_own_fetch {
-                    self.leave_ticket(false);
+                    self.leave_fetch_record(false);
                 } else if self.has_lock {
-                    // A ticket would claim that the JWKS in L2 was fetched under this lock.
-                    self.actions.push_back(Action::Release);
+                    // A fetch record would claim that the JWKS in L2 was fetched under this lock.
+                    self.actions.push_back(Action::ReleaseLock);
                 }
             }
             _ => {}
         }
     }
 
-    fn on_l2_read(&mut self, now: Moment, set: Option<SharedSet>, ticket: TicketState) {
+    fn on_l2_read(&mut self, now: Moment, set: Option<SharedJwks>, fetch_record: FetchState) {
         let is_first_read = !core::mem::replace(&mut self.has_read_l2, true);
-        // `Ticket(nonce, None)` reports a successful fetch. It is a proof if its lock was absent at the first look.
-        let proof = match &ticket {
-            TicketState::Ticket(nonce, None) => !is_first_read && self.initial_lock != Some(*nonce),
+        // `FetchRecord(nonce, None)` reports a successful fetch. It is a proof if its lock was absent at the first
+        // read.
+        let proof = match &fetch_record {
+            FetchState::Recorded(nonce, None) => !is_first_read && self.initial_lock != Some(*nonce),
             _ => false,
         };
         if is_first_read {
-            self.initial_lock = match &ticket {
-                TicketState::By(nonce) | TicketState::Ticket(nonce, _) => Some(*nonce),
-                TicketState::Unknown | TicketState::Nothing(_) => None,
+            self.initial_lock = match &fetch_record {
+                FetchState::Locked(nonce) | FetchState::Recorded(nonce, _) => Some(*nonce),
+                FetchState::Unknown | FetchState::Absent(_) => None,
             };
         }
         if let Some(set) = set.filter(|set| self.is_sufficient(set, proof)) {
             return self.use_shared_set(now, Source::L2, &set, proof);
         }
-        match ticket {
+        match fetch_record {
             // Another node is fetching.
-            TicketState::By(lock_nonce) => self.wait_for_lock(now, lock_nonce),
+            FetchState::Locked(lock_nonce) => self.wait_for_lock(now, lock_nonce),
             // This node has already fetched, but lost its lock meanwhile.
             _ if self.fetched.is_some() => self.use_fetched(),
             // L2 is unavailable.
-            TicketState::Unknown => self.ask_owner(now, 0),
-            // There is no valid lock or ticket. The new lock may replace an invalid entry with these bytes.
-            TicketState::Nothing(stale_bytes) => {
+            FetchState::Unknown => self.ask_owner(now, 0),
+            // There is no valid lock or fetch record. The new lock may replace an invalid entry with these bytes.
+            FetchState::Absent(stale_bytes) => {
                 self.state = RefreshState::AcquiringLock;
                 self.actions.push_back(Action::AcquireLock(stale_bytes));
             }
             // An operator's request ignores the backoff, because the issuer may be back.
-            TicketState::Ticket(_, Some(_backoff)) if self.request.why == Why::Operator => self.search_or_fetch(now),
-            TicketState::Ticket(_, Some(retry_after)) => {
+            FetchState::Recorded(_, Some(_backoff)) if self.request.reason == RefreshReason::Operator => {
+                self.search_or_fetch(now)
+            }
+            FetchState::Recorded(_, Some(retry_after)) => {
                 let by_budget = false;
                 self.search_or(now, Fallback::Refuse { retry_after, by_budget });
             }
             // Another node's fetch succeeded, but its JWKS is not sufficient, so the minimum interval must pass first.
-            TicketState::Ticket(_, None) => self.wait_min_interval(now),
+            FetchState::Recorded(_, None) => self.wait_min_interval(now),
         }
     }
 
@@ -308,8 +319,8 @@ impl KeyRefresh {
                 self.search_or_fetch(now);
             }
             LockOutcome::Held(nonce) => self.wait_for_lock(now, nonce),
-            // `Present`: another node has left a ticket since the last look. `Unknown`: L2 is unavailable.
-            LockOutcome::Present if self.wait_count < self.config.patience => {
+            // `Present`: another node has left a fetch record since the last look. `Unknown`: L2 is unavailable.
+            LockOutcome::Present if self.wait_count < self.config.max_waits => {
                 self.wait_count += 1;
                 self.read_l2();
             }
@@ -317,7 +328,7 @@ impl KeyRefresh {
         }
     }
 
-    fn on_owner_response(&mut self, now: Moment, owner: usize, answer: Result<SharedSet, Option<Duration>>) {
+    fn on_owner_response(&mut self, now: Moment, owner: usize, answer: Result<SharedJwks, Option<Duration>>) {
         match answer {
             Ok(set) if self.is_sufficient(&set, set.proof) => self.use_shared_set(now, Source::Member, &set, set.proof),
             Err(Some(retry_after)) => {
@@ -329,63 +340,66 @@ impl KeyRefresh {
         }
     }
 
-    fn on_fetch(&mut self, now: Moment, end: FetchEnd) {
+    fn on_fetch(&mut self, now: Moment, end: FetchOutcome) {
         match end {
-            FetchEnd::Brought { removed: true, .. } if !self.is_confirming_removal => {
+            FetchOutcome::Succeeded {
+                needs_confirmation: true,
+                ..
+            } if !self.is_confirming_removal => {
                 // The keys may be missing only because a cache served an old JWKS, so a second fetch bypasses caches.
                 self.is_confirming_removal = true;
                 self.send_fetch();
             }
-            FetchEnd::Brought {
-                asked,
+            FetchOutcome::Succeeded {
+                requested_at,
                 max_age,
                 changed,
                 ..
             } => {
                 self.fetched = Some(FetchedSet {
-                    requested_at: asked,
+                    requested_at,
                     max_age,
                     changed,
                 });
                 if self.has_lock {
                     self.state = RefreshState::CheckingLock;
-                    self.actions.push_back(Action::Hold);
+                    self.actions.push_back(Action::CheckLock);
                 } else {
                     self.use_fetched();
                 }
             }
-            FetchEnd::Failed {
+            FetchOutcome::Failed {
                 transient: true, pause, ..
             } if self.attempts_made < self.request.attempts && now.plus(pause) < self.fetch_deadline => {
                 self.state = RefreshState::Retrying { at: now.plus(pause) };
             }
-            FetchEnd::Failed { retry_after, .. } => self.search_or(now, Fallback::Fail(retry_after)),
+            FetchOutcome::Failed { retry_after, .. } => self.search_or(now, Fallback::Fail(retry_after)),
         }
     }
 
-    /// Whether another node's JWKS satisfies this refresh. `set.holds`: it has the wanted kid. `Why::Asked`: another
-    /// node requested the refresh.
-    fn is_sufficient(&self, set: &SharedSet, proof: bool) -> bool {
-        match self.request.why {
+    /// Whether another node's JWKS satisfies this refresh. `set.holds`: it has the wanted kid.
+    /// `RefreshReason::MemberRequest`: another node requested the refresh.
+    fn is_sufficient(&self, set: &SharedJwks, proof: bool) -> bool {
+        match self.request.reason {
             // This node has no trusted JWKS, so any will do.
-            Why::Cold => true,
+            RefreshReason::Cold => true,
             // A periodic refresh, or a check of an old JWKS that came from another node.
-            Why::Due | Why::Confirm => set.newer,
-            Why::UnknownKid => set.holds || proof,
-            Why::Newer(generation) => set.generation >= generation,
-            Why::Asked | Why::Operator => proof,
+            RefreshReason::Due | RefreshReason::Confirm => set.newer,
+            RefreshReason::UnknownKid => set.has_kid || proof,
+            RefreshReason::Newer(generation) => set.generation >= generation,
+            RefreshReason::MemberRequest | RefreshReason::Operator => proof,
         }
     }
 
-    fn use_shared_set(&mut self, now: Moment, source: Source, set: &SharedSet, proof: bool) {
-        self.actions.push_back(Action::Take(source));
+    fn use_shared_set(&mut self, now: Moment, source: Source, set: &SharedJwks, proof: bool) {
+        self.actions.push_back(Action::UseJwks(source));
         // With a proof, the JWKS is no older than this refresh, whatever the nodes' clocks say. Without this cap, clock
         // skew would make the JWKS due again immediately, in a loop.
         let age = match proof {
             true => set.age.min(now.since(self.started_at)),
             false => set.age,
         };
-        let end = End::Taken {
+        let end = RefreshOutcome::Shared {
             age,
             max_age: set.max_age,
             generation: set.generation,
@@ -394,20 +408,20 @@ impl KeyRefresh {
     }
 
     /// Reports the result. `proof`: the JWKS was fetched after this refresh began.
-    fn end(&mut self, end: End, proof: bool) {
+    fn end(&mut self, outcome: RefreshOutcome, proof: bool) {
         self.state = RefreshState::Finished;
-        self.actions.push_back(Action::End { end, proof });
+        self.actions.push_back(Action::Finish { outcome, proof });
     }
 
     fn read_l2(&mut self) {
         self.state = RefreshState::ReadingL2;
-        self.actions.push_back(Action::Look);
+        self.actions.push_back(Action::ReadL2);
     }
 
     /// Waits for another node's lock for as long as a fetch can take. A holder that still renews its lock after that
     /// is stuck, so this node fetches without a lock.
     fn wait_for_lock(&mut self, now: Moment, nonce: Nonce) {
-        if self.awaited_lock == Some(nonce) || self.wait_count >= self.config.patience {
+        if self.awaited_lock == Some(nonce) || self.wait_count >= self.config.max_waits {
             return match self.fetched {
                 Some(_) => self.use_fetched(),
                 None => self.search_or_fetch(now),
@@ -417,14 +431,14 @@ impl KeyRefresh {
         self.wait_count += 1;
         let until = now.plus(self.config.deadline).plus(self.config.lock_ttl);
         self.state = RefreshState::WaitingForLock { until };
-        self.actions.push_back(Action::Wait(nonce));
+        self.actions.push_back(Action::WaitForLock(nonce));
     }
 
     fn wait_min_interval(&mut self, now: Moment) {
         if core::mem::replace(&mut self.has_waited_min_interval, true) {
             return self.search_or_fetch(now);
         }
-        // A little longer, so that the ticket has expired by then.
+        // A little longer, so that the fetch record has expired by then.
         let until = now.plus(self.config.min_interval).plus(self.config.lock_ttl / 50);
         self.state = RefreshState::WaitingMinInterval { until };
     }
@@ -434,9 +448,9 @@ impl KeyRefresh {
         let is_owner = self.preceding_owners < self.config.owners;
         if owner < self.preceding_owners {
             self.state = RefreshState::AskingOwner(owner);
-            self.actions.push_back(Action::Ask(owner));
+            self.actions.push_back(Action::AskOwner(owner));
         } else if let Some(retry_after) = self.owner_retry_after.filter(|_| !is_owner) {
-            let by_budget = self.request.why == Why::UnknownKid;
+            let by_budget = self.request.reason == RefreshReason::UnknownKid;
             self.search_or(now, Fallback::Refuse { retry_after, by_budget });
         } else {
             // No owner has told this node to back off, or this node is an owner itself.
@@ -451,26 +465,29 @@ impl KeyRefresh {
         }
         self.searches_left -= 1;
         self.state = RefreshState::AskingAnyMember(fallback);
-        self.actions.push_back(Action::Search);
+        self.actions.push_back(Action::SearchMembers);
     }
 
     fn fall_back(&mut self, now: Moment, fallback: Fallback) {
         match fallback {
             Fallback::Fetch => self.begin_fetch(now),
-            Fallback::Refuse { retry_after, by_budget } => self.end(End::Refused { retry_after, by_budget }, false),
+            Fallback::Refuse { retry_after, by_budget } => {
+                self.end(RefreshOutcome::Skipped { retry_after, by_budget }, false)
+            }
             Fallback::Fail(retry_after) => {
-                self.end(End::Failed { retry_after }, false);
-                self.leave_ticket(true);
+                self.end(RefreshOutcome::Failed { retry_after }, false);
+                self.leave_fetch_record(true);
             }
         }
     }
 
-    /// Uses a member's JWKS, and stores it in L2 for other nodes. Leaves no ticket, since the issuer was not called.
-    fn use_search_result(&mut self, now: Moment, set: &SharedSet) {
+    /// Uses a member's JWKS, and stores it in L2 for other nodes. Leaves no fetch record, since the issuer was not
+    /// called.
+    fn use_search_result(&mut self, now: Moment, set: &SharedJwks) {
         self.use_shared_set(now, Source::Member, set, false);
         if self.has_l2 {
             self.state = RefreshState::Publishing { is_own_fetch: false };
-            self.actions.push_back(Action::Publish { changed: false });
+            self.actions.push_back(Action::PublishJwks { changed: false });
         }
     }
 
@@ -481,12 +498,12 @@ impl KeyRefresh {
     /// A refresh for an unknown kid first checks the cluster's rate limit (its *budget*), even without a lock.
     /// Otherwise, a flood of forged kids would bypass the limit on every node that gave up waiting for the lock.
     fn begin_fetch(&mut self, now: Moment) {
-        if self.request.why == Why::UnknownKid
+        if self.request.reason == RefreshReason::UnknownKid
             && self.has_l2
             && !core::mem::replace(&mut self.has_checked_rate_limit, true)
         {
             self.state = RefreshState::CheckingRateLimit;
-            self.actions.push_back(Action::Draw);
+            self.actions.push_back(Action::ChargeBudget);
             return;
         }
         self.fetch_deadline = now.plus(self.config.deadline);
@@ -496,33 +513,33 @@ impl KeyRefresh {
     fn send_fetch(&mut self) {
         self.attempts_made += 1;
         self.state = RefreshState::Fetching;
-        self.bypasses_caches = self.is_confirming_removal || self.has_lock || self.request.why.no_cache();
+        self.bypasses_caches = self.is_confirming_removal || self.has_lock || self.request.reason.no_cache();
         let no_cache = self.bypasses_caches;
-        self.actions.push_back(Action::Fetch { no_cache });
+        self.actions.push_back(Action::FetchJwks { no_cache });
     }
 
     /// Uses the fetched JWKS on this node, and then shares it.
     fn use_fetched(&mut self) {
         let Some(fetched) = self.fetched.take() else { return };
-        self.actions.push_back(Action::Take(Source::Issuer));
+        self.actions.push_back(Action::UseJwks(Source::Issuer));
         // The caller fills in the generation (the JWKS's version), which it knows once it has installed the JWKS.
-        let end = End::Fetched {
-            asked: fetched.requested_at,
+        let end = RefreshOutcome::Fetched {
+            requested_at: fetched.requested_at,
             max_age: fetched.max_age,
             generation: 0,
         };
         let is_proof = self.bypasses_caches;
         self.end(end, is_proof);
         self.state = RefreshState::Publishing { is_own_fetch: true };
-        self.actions.push_back(Action::Publish {
+        self.actions.push_back(Action::PublishJwks {
             changed: fetched.changed,
         });
     }
 
-    /// Replaces this node's lock with a ticket (`Action::Settle`) that says whether the fetch `failed`.
-    fn leave_ticket(&mut self, failed: bool) {
+    /// Replaces this node's lock with a fetch record (`Action::RecordFetch`) that says whether the fetch `failed`.
+    fn leave_fetch_record(&mut self, failed: bool) {
         if self.has_lock {
-            self.actions.push_back(Action::Settle { failed });
+            self.actions.push_back(Action::RecordFetch { failed });
         }
     }
 }

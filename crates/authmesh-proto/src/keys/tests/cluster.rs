@@ -115,7 +115,7 @@ fn a_fetch_whose_node_dies_is_repeated_after_the_lock() {
     }
 }
 
-/// A ticket proves something only if its lock was taken after the refresh first looked.
+/// A fetch record proves something only if its lock was taken after the refresh first looked.
 #[test]
 fn a_stalled_node_replaces_no_newer_set() {
     for seed in seeds(4) {
@@ -315,7 +315,8 @@ fn a_key_is_removed_everywhere_after_a_second_fetch() {
     }
 }
 
-/// A ticket is left only if the JWKS was stored. Beside an older JWKS it would prove that a new key does not exist.
+/// A fetch record is left only if the JWKS was stored. Beside an older JWKS it would prove that a new key does not
+/// exist.
 #[test]
 fn a_set_that_l2_cannot_store_proves_nothing() {
     for seed in seeds(25) {

@@ -24,9 +24,9 @@ fn control_without_the_lock_every_node_fetches() {
 }
 
 #[test]
-fn control_without_the_ticket_every_node_asks_a_down_issuer() {
+fn control_without_the_fetch_record_every_node_asks_a_down_issuer() {
     for seed in seeds(50) {
-        let mut world = without(seed, |rules| rules.ticket = false);
+        let mut world = without(seed, |rules| rules.fetch_record = false);
         world.idp.behavior = Behavior::Down;
         world.run(secs(3_600));
         let all = world.idp.requests();

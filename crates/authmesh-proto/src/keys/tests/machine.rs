@@ -2,36 +2,36 @@ use core::time::Duration;
 use std::format;
 
 use super::{at, ms, secs};
-use crate::keys::{End, KeyMachine, KeyPolicy, Need, REPLACED_KID, RefreshRequest, Why};
+use crate::keys::{CallerAction, KeyMachine, KeyPolicy, REPLACED_KID, RefreshOutcome, RefreshReason, RefreshRequest};
 use crate::time::Moment;
 
 const P: KeyPolicy = KeyPolicy::DEFAULT;
 
 fn fetched(machine: &mut KeyMachine, now: Moment) {
     let generation = machine.generation().max(1);
-    let end = End::Fetched {
-        asked: now,
+    let end = RefreshOutcome::Fetched {
+        requested_at: now,
         max_age: None,
         generation,
     };
-    machine.ended(now, end, 0);
+    machine.record_outcome(now, end, 0);
 }
 
 fn taken(machine: &mut KeyMachine, now: Moment, age: u64, generation: u64, jitter: u32) {
-    let end = End::Taken {
+    let end = RefreshOutcome::Shared {
         age: secs(age),
         max_age: None,
         generation,
     };
-    machine.ended(now, end, jitter);
+    machine.record_outcome(now, end, jitter);
 }
 
 fn failed(machine: &mut KeyMachine, now: Moment, jitter: u32) {
-    machine.ended(now, End::Failed { retry_after: None }, jitter);
+    machine.record_outcome(now, RefreshOutcome::Failed { retry_after: None }, jitter);
 }
 
 fn refused(machine: &mut KeyMachine, now: Moment, retry_after: Duration, by_budget: bool) {
-    machine.ended(now, End::Refused { retry_after, by_budget }, 0);
+    machine.record_outcome(now, RefreshOutcome::Skipped { retry_after, by_budget }, 0);
 }
 
 /// A machine whose first JWKS, of generation 3, came from the cluster and was `age` seconds old.
@@ -44,21 +44,21 @@ fn with_taken_set(age: u64, jitter: u32) -> KeyMachine {
 
 fn with_set(now: Moment) -> KeyMachine {
     let mut machine = KeyMachine::new(P, now);
-    assert_eq!(refresh(machine.want_set(now)).why, Why::Cold);
+    assert_eq!(refresh(machine.want_jwks(now)).reason, RefreshReason::Cold);
     fetched(&mut machine, now);
     machine
 }
 
 #[track_caller]
-fn refresh(need: Need) -> RefreshRequest {
+fn refresh(need: CallerAction) -> RefreshRequest {
     match need {
-        Need::Fetch(refresh) => refresh,
+        CallerAction::Fetch(refresh) => refresh,
         other => panic!("{other:?}"),
     }
 }
 
-const fn wait(refresh: u64, proves: bool) -> Need {
-    Need::Wait { refresh, proves }
+const fn wait(refresh: u64, proves: bool) -> CallerAction {
+    CallerAction::Wait { refresh, proves }
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn a_failed_signature_needs_a_later_fetch() {
     let mut machine = with_set(at(0));
     machine.signature_failed(at(1));
     assert_eq!((machine.tick(at(9)), machine.poll_timeout()), (None, at(10)));
-    assert_eq!(machine.tick(at(10)).unwrap().why, Why::UnknownKid);
+    assert_eq!(machine.tick(at(10)).unwrap().reason, RefreshReason::UnknownKid);
     assert_eq!(machine.wanted_kid(), Some(REPLACED_KID));
     // Another node fetched this JWKS before the last failure.
     machine.signature_failed(at(10));
@@ -105,8 +105,8 @@ fn a_failed_signature_waits_for_the_budget_of_unknown_kids() {
 #[test]
 fn a_refresh_that_began_earlier_proves_nothing() {
     let mut machine = KeyMachine::new(P, at(0));
-    assert_eq!(refresh(machine.want_set(at(0))).number, 1);
-    assert_eq!(machine.want_set(at(0)), wait(1, false));
+    assert_eq!(refresh(machine.want_jwks(at(0))).number, 1);
+    assert_eq!(machine.want_jwks(at(0)), wait(1, false));
     assert_eq!(machine.want_kid(at(0), "k"), wait(1, false));
     assert_eq!(machine.want_refresh(at(0)), wait(1, false));
     assert_eq!(machine.tick(at(9_999)), None);
@@ -118,7 +118,10 @@ fn without_a_set_a_refresh_is_due_at_once() {
     let mut machine = KeyMachine::new(P, at(7));
     assert_eq!(machine.poll_timeout(), at(7));
     assert_eq!(machine.trusted_until(), Moment::ORIGIN);
-    assert_eq!(machine.tick(at(7)).map(|refresh| refresh.why), Some(Why::Cold));
+    assert_eq!(
+        machine.tick(at(7)).map(|refresh| refresh.reason),
+        Some(RefreshReason::Cold)
+    );
 }
 
 #[test]
@@ -126,16 +129,19 @@ fn a_set_is_refreshed_early_and_trusted_until_its_hard_limit() {
     let mut machine = with_set(at(0));
     assert_eq!(machine.poll_timeout(), at(600), "no jitter");
     assert_eq!(machine.tick(at(599)), None);
-    assert_eq!(machine.tick(at(600)).map(|refresh| refresh.why), Some(Why::Due));
+    assert_eq!(
+        machine.tick(at(600)).map(|refresh| refresh.reason),
+        Some(RefreshReason::Due)
+    );
     failed(&mut machine, at(600), 0);
     assert_eq!(machine.trusted_until(), at(86_400), "a failure changes nothing");
     machine.tick(at(700)).unwrap();
-    let end = End::Fetched {
-        asked: at(690),
+    let end = RefreshOutcome::Fetched {
+        requested_at: at(690),
         max_age: Some(secs(5)),
         generation: 1,
     };
-    machine.ended(at(700), end, u32::MAX);
+    machine.record_outcome(at(700), end, u32::MAX);
     assert_eq!(
         machine.trusted_until(),
         at(690 + 86_400),
@@ -166,21 +172,27 @@ fn an_empty_budget_does_not_make_a_kid_unknown() {
     let mut machine = with_set(at(0));
     for n in 0..8 {
         let (now, kid) = (at(2).plus(secs(n) + ms(n)), format!("bogus-{n}"));
-        assert_eq!(refresh(machine.want_kid(now, &kid)).why, Why::UnknownKid);
+        assert_eq!(refresh(machine.want_kid(now, &kid)).reason, RefreshReason::UnknownKid);
         fetched(&mut machine, now);
-        machine.is_absent(now, &kid);
-        assert_eq!(machine.want_kid(now, &kid), Need::Absent);
+        machine.record_absent(now, &kid);
+        assert_eq!(machine.want_kid(now, &kid), CallerAction::Absent);
     }
     let now = at(11);
-    assert_eq!(machine.want_kid(now, "real"), Need::NotNow { retry_after: secs(1) });
-    machine.heard(now, 5);
     assert_eq!(
-        machine.tick(now).map(|refresh| refresh.why),
-        Some(Why::Newer(5)),
+        machine.want_kid(now, "real"),
+        CallerAction::RetryLater { retry_after: secs(1) }
+    );
+    machine.record_announcement(now, 5);
+    assert_eq!(
+        machine.tick(now).map(|refresh| refresh.reason),
+        Some(RefreshReason::Newer(5)),
         "the reserve is only for the cluster"
     );
     taken(&mut machine, now, 0, 5, 0);
-    assert_eq!(refresh(machine.want_kid(at(12), "real")).why, Why::UnknownKid);
+    assert_eq!(
+        refresh(machine.want_kid(at(12), "real")).reason,
+        RefreshReason::UnknownKid
+    );
 }
 
 #[test]
@@ -188,13 +200,13 @@ fn failed_attempts_use_the_budget_too() {
     let mut machine = with_set(at(0));
     let mut refreshes = 0;
     let mut now = at(2);
-    while let Need::Fetch(_) = machine.want_kid(now, "k") {
+    while let CallerAction::Fetch(_) = machine.want_kid(now, "k") {
         refreshes += 1;
         failed(&mut machine, now, 0);
         now = machine.retry_at();
     }
     assert_eq!(refreshes, 3, "8 attempts, 3 for each refresh");
-    assert!(matches!(machine.want_kid(now, "k"), Need::NotNow { .. }));
+    assert!(matches!(machine.want_kid(now, "k"), CallerAction::RetryLater { .. }));
 }
 
 #[test]
@@ -220,17 +232,26 @@ fn unknown_kids_wait_for_the_interval_and_then_get_proof() {
     assert_eq!(machine.poll_timeout(), at(11));
     assert_eq!(machine.tick(at(10).plus(ms(999))), None);
     let refresh = machine.tick(at(11)).unwrap();
-    assert_eq!((refresh.number, refresh.why), (2, Why::UnknownKid));
+    assert_eq!((refresh.number, refresh.reason), (2, RefreshReason::UnknownKid));
 }
 
 #[test]
 fn a_requested_refresh_keeps_the_interval_and_the_back_off() {
     let mut machine = with_set(at(10));
     assert_eq!(machine.want_refresh(at(10)), wait(2, true));
-    assert_eq!(machine.tick(at(11)).map(|refresh| refresh.why), Some(Why::Asked));
+    assert_eq!(
+        machine.tick(at(11)).map(|refresh| refresh.reason),
+        Some(RefreshReason::MemberRequest)
+    );
     failed(&mut machine, at(11), u32::MAX);
-    assert_eq!(machine.want_refresh(at(11)), Need::NotNow { retry_after: secs(1) });
-    assert_eq!(refresh(machine.want_refresh(at(12))).why, Why::Asked);
+    assert_eq!(
+        machine.want_refresh(at(11)),
+        CallerAction::RetryLater { retry_after: secs(1) }
+    );
+    assert_eq!(
+        refresh(machine.want_refresh(at(12))).reason,
+        RefreshReason::MemberRequest
+    );
 }
 
 #[test]
@@ -239,16 +260,25 @@ fn an_operator_does_not_wait_for_the_back_off() {
     assert_eq!(machine.want_refresh_now(at(10)), wait(2, true), "the minimum interval");
     machine.tick(at(11)).unwrap();
     let retry_after = Some(secs(30));
-    machine.ended(at(12), End::Failed { retry_after }, 0);
-    assert_eq!(machine.want_refresh(at(13)), Need::NotNow { retry_after: secs(29) });
+    machine.record_outcome(at(12), RefreshOutcome::Failed { retry_after }, 0);
+    assert_eq!(
+        machine.want_refresh(at(13)),
+        CallerAction::RetryLater { retry_after: secs(29) }
+    );
     assert_eq!(
         machine.want_refresh_now(at(12)),
         wait(3, true),
         "again an interval later"
     );
-    assert_eq!(machine.tick(at(13)).map(|refresh| refresh.why), Some(Why::Operator));
-    machine.ended(at(14), End::Failed { retry_after }, 0);
-    assert_eq!(refresh(machine.want_refresh_now(at(15))).why, Why::Operator);
+    assert_eq!(
+        machine.tick(at(13)).map(|refresh| refresh.reason),
+        Some(RefreshReason::Operator)
+    );
+    machine.record_outcome(at(14), RefreshOutcome::Failed { retry_after }, 0);
+    assert_eq!(
+        refresh(machine.want_refresh_now(at(15))).reason,
+        RefreshReason::Operator
+    );
 }
 
 #[test]
@@ -256,11 +286,14 @@ fn a_failed_refresh_tells_callers_when_to_retry() {
     let mut machine = with_set(at(0));
     refresh(machine.want_kid(at(2), "k"));
     let retry_after = Some(secs(20));
-    machine.ended(at(2), End::Failed { retry_after }, 0);
-    assert_eq!(machine.want_kid(at(3), "k"), Need::NotNow { retry_after: secs(19) });
+    machine.record_outcome(at(2), RefreshOutcome::Failed { retry_after }, 0);
+    assert_eq!(
+        machine.want_kid(at(3), "k"),
+        CallerAction::RetryLater { retry_after: secs(19) }
+    );
     assert_eq!(refresh(machine.want_kid(at(22), "k")).number, 3);
     let retry_after = Some(secs(9_999));
-    machine.ended(at(22), End::Failed { retry_after }, 0);
+    machine.record_outcome(at(22), RefreshOutcome::Failed { retry_after }, 0);
     assert_eq!(machine.retry_at(), at(52), "Retry-After is obeyed up to the ceiling");
 }
 
@@ -270,12 +303,12 @@ fn the_circuit_opens_after_failures_and_one_success_closes_it() {
     let mut now = at(600);
     for failures in 0..8 {
         let refresh = machine.tick(now).unwrap();
-        assert_eq!(machine.is_open(), failures >= 5);
+        assert_eq!(machine.is_breaker_open(), failures >= 5);
         assert_eq!(refresh.attempts, if failures >= 5 { 1 } else { 3 });
         assert_eq!(machine.want_kid(now, "k"), wait(refresh.number, false));
         failed(&mut machine, now, u32::MAX);
         assert!(
-            matches!(machine.want_kid(now, "k"), Need::NotNow { .. }),
+            matches!(machine.want_kid(now, "k"), CallerAction::RetryLater { .. }),
             "answered at once"
         );
         now = machine.poll_timeout();
@@ -283,7 +316,7 @@ fn the_circuit_opens_after_failures_and_one_success_closes_it() {
     assert_eq!(now.since(machine.retry_at()), secs(0));
     machine.tick(now).unwrap();
     fetched(&mut machine, now);
-    assert_eq!((machine.failures(), machine.is_open()), (0, false));
+    assert_eq!((machine.failures(), machine.is_breaker_open()), (0, false));
     assert_eq!(refresh(machine.want_kid(now.plus(secs(1)), "k")).attempts, 3);
 }
 
@@ -291,16 +324,22 @@ fn the_circuit_opens_after_failures_and_one_success_closes_it() {
 fn the_clusters_budget_delays_only_unknown_kids() {
     let mut machine = with_set(at(0));
     refresh(machine.want_kid(at(2), "k"));
-    machine.heard(at(2), 9);
+    machine.record_announcement(at(2), 9);
     refused(&mut machine, at(2), secs(25), true);
     assert_eq!(machine.failures(), 0);
-    assert_eq!(machine.want_kid(at(3), "k"), Need::NotNow { retry_after: secs(24) });
+    assert_eq!(
+        machine.want_kid(at(3), "k"),
+        CallerAction::RetryLater { retry_after: secs(24) }
+    );
     assert_eq!(
         machine.poll_timeout(),
         at(2).plus(ms(125)),
         "the refresh for the announced generation goes on"
     );
-    assert_eq!(machine.tick(at(3)).map(|refresh| refresh.why), Some(Why::Newer(9)));
+    assert_eq!(
+        machine.tick(at(3)).map(|refresh| refresh.reason),
+        Some(RefreshReason::Newer(9))
+    );
     refused(&mut machine, at(3), ms(0), false);
     assert_eq!(machine.failures(), 1);
     assert!(machine.retry_at() > at(3), "never again at once");
@@ -311,18 +350,18 @@ fn the_clusters_budget_delays_only_unknown_kids() {
 fn absent_kids_are_limited_and_expire() {
     let mut machine = with_set(at(0));
     for n in 0..5_000 {
-        machine.is_absent(at(1), &format!("{n}"));
+        machine.record_absent(at(1), &format!("{n}"));
     }
     let known = (0..5_000)
-        .filter(|n| machine.want_kid(at(1), &format!("{n}")) == Need::Absent)
+        .filter(|n| machine.want_kid(at(1), &format!("{n}")) == CallerAction::Absent)
         .count();
     assert_eq!(known, P.absent_cap);
-    assert_eq!(machine.want_kid(at(30), "7"), Need::Absent);
-    assert!(!matches!(machine.want_kid(at(31), "7"), Need::Absent));
-    machine.is_absent(at(31), "new");
+    assert_eq!(machine.want_kid(at(30), "7"), CallerAction::Absent);
+    assert!(!matches!(machine.want_kid(at(31), "7"), CallerAction::Absent));
+    machine.record_absent(at(31), "new");
     assert_eq!(
         machine.want_kid(at(31), "new"),
-        Need::Absent,
+        CallerAction::Absent,
         "expired kids make space for new ones"
     );
 }
@@ -331,9 +370,12 @@ fn absent_kids_are_limited_and_expire() {
 fn a_kid_that_is_too_long_is_unknown_and_not_stored() {
     let mut machine = with_set(at(0));
     let kid = "x".repeat(257);
-    assert_eq!(machine.want_kid(at(2), &kid), Need::Absent);
-    machine.is_absent(at(2), &kid);
-    assert_eq!(refresh(machine.want_kid(at(2), &"x".repeat(256))).why, Why::UnknownKid);
+    assert_eq!(machine.want_kid(at(2), &kid), CallerAction::Absent);
+    machine.record_absent(at(2), &kid);
+    assert_eq!(
+        refresh(machine.want_kid(at(2), &"x".repeat(256))).reason,
+        RefreshReason::UnknownKid
+    );
 }
 
 #[test]
@@ -342,7 +384,10 @@ fn an_old_first_set_is_confirmed_within_the_limit() {
         let mut machine = with_taken_set(61, jitter);
         let due = machine.poll_timeout();
         assert!(due <= at(54), "{due:?}");
-        assert_eq!(machine.tick(due).map(|refresh| refresh.why), Some(Why::Confirm));
+        assert_eq!(
+            machine.tick(due).map(|refresh| refresh.reason),
+            Some(RefreshReason::Confirm)
+        );
         taken(&mut machine, due, 0, 3, jitter);
         assert!(machine.poll_timeout() > at(500), "confirmed");
     }
@@ -360,23 +405,32 @@ fn recent_and_replacing_sets_need_no_confirmation() {
 #[test]
 fn a_failed_confirmation_is_repeated() {
     let mut machine = with_taken_set(61, 0);
-    assert_eq!(machine.tick(at(0)).map(|refresh| refresh.why), Some(Why::Confirm));
+    assert_eq!(
+        machine.tick(at(0)).map(|refresh| refresh.reason),
+        Some(RefreshReason::Confirm)
+    );
     failed(&mut machine, at(1), 0);
     assert_eq!(machine.poll_timeout(), at(1).plus(ms(125)));
     // Other refreshes that bring no fresh JWKS do not replace the confirmation.
     refresh(machine.want_kid(at(2), "k"));
     taken(&mut machine, at(2), 63, 3, 0);
-    assert_eq!(machine.tick(at(2)).map(|refresh| refresh.why), Some(Why::Confirm));
+    assert_eq!(
+        machine.tick(at(2)).map(|refresh| refresh.reason),
+        Some(RefreshReason::Confirm)
+    );
 }
 
 #[test]
 fn a_stated_generation_is_fetched_at_once() {
     let mut machine = with_set(at(0));
-    machine.heard(at(5), 4);
-    machine.heard(at(6), 3);
-    assert_eq!(machine.stated(), 4, "an older generation changes nothing");
+    machine.record_announcement(at(5), 4);
+    machine.record_announcement(at(6), 3);
+    assert_eq!(machine.announced_generation(), 4, "an older generation changes nothing");
     assert_eq!(machine.poll_timeout(), at(5));
-    assert_eq!(machine.tick(at(5)).map(|refresh| refresh.why), Some(Why::Newer(4)));
+    assert_eq!(
+        machine.tick(at(5)).map(|refresh| refresh.reason),
+        Some(RefreshReason::Newer(4))
+    );
 }
 
 /// The current JWKS of the issuer gets a greater generation than any announced one. If it does not, the announcement
@@ -384,22 +438,25 @@ fn a_stated_generation_is_fetched_at_once() {
 #[test]
 fn a_generation_whose_announcement_has_expired_is_sought_once() {
     let mut machine = with_set(at(0));
-    machine.heard(at(5), 4);
-    assert_eq!(machine.tick(at(5)).map(|refresh| refresh.why), Some(Why::Newer(4)));
+    machine.record_announcement(at(5), 4);
+    assert_eq!(
+        machine.tick(at(5)).map(|refresh| refresh.reason),
+        Some(RefreshReason::Newer(4))
+    );
     fetched(&mut machine, at(5));
     assert_eq!(machine.tick(at(400)), None);
-    machine.heard(at(401), 4);
-    let again = machine.tick(at(401)).map(|refresh| refresh.why);
-    assert_eq!(again, Some(Why::Newer(4)), "it was announced again");
+    machine.record_announcement(at(401), 4);
+    let again = machine.tick(at(401)).map(|refresh| refresh.reason);
+    assert_eq!(again, Some(RefreshReason::Newer(4)), "it was announced again");
 }
 
 #[test]
 fn without_a_trusted_set_callers_do_not_wait_for_the_interval() {
     let mut machine = with_set(at(0));
     assert_eq!(machine.want_kid(at(0), "k"), wait(2, true));
-    assert_eq!(refresh(machine.want_set(at(0))).why, Why::Cold);
+    assert_eq!(refresh(machine.want_jwks(at(0))).reason, RefreshReason::Cold);
     assert_eq!(
-        machine.under_way().map(|refresh| refresh.number),
+        machine.current_refresh().map(|refresh| refresh.number),
         Some(2),
         "callers who wait for that number are woken"
     );
@@ -412,12 +469,18 @@ fn without_refreshes_ahead_only_the_use_of_a_set_begins_one() {
         ..P
     };
     let mut machine = KeyMachine::new(policy, at(0));
-    assert_eq!(machine.tick(at(0)).map(|refresh| refresh.why), Some(Why::Cold));
+    assert_eq!(
+        machine.tick(at(0)).map(|refresh| refresh.reason),
+        Some(RefreshReason::Cold)
+    );
     fetched(&mut machine, at(0));
-    assert_eq!((machine.tick(at(80_000)), machine.used(at(599))), (None, None));
-    assert_eq!(machine.used(at(600)).map(|refresh| refresh.why), Some(Why::Due));
-    assert_eq!(machine.used(at(601)), None, "one is under way");
+    assert_eq!((machine.tick(at(80_000)), machine.record_use(at(599))), (None, None));
+    assert_eq!(
+        machine.record_use(at(600)).map(|refresh| refresh.reason),
+        Some(RefreshReason::Due)
+    );
+    assert_eq!(machine.record_use(at(601)), None, "one is under way");
     failed(&mut machine, at(601), 0);
-    assert_eq!(machine.used(at(601)), None, "after a failure it waits");
-    assert!(machine.used(at(640)).is_some());
+    assert_eq!(machine.record_use(at(601)), None, "after a failure it waits");
+    assert!(machine.record_use(at(640)).is_some());
 }

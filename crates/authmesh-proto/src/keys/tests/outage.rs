@@ -164,7 +164,7 @@ fn an_issuer_that_returns_gets_one_request() {
         let tried = world.idp.requests();
         assert!(tried <= 40, "seed {seed}: {tried}");
         world.idp.behavior = Behavior::Well;
-        // A node that read the last ticket late waits for an eighth of it.
+        // A node that read the last fetch record late waits for an eighth of it.
         world.run(P.backoff_ceiling / 8 * 9 + secs(2));
         world.assert_all_hold("k1");
         let good = world.idp.requests() - tried;

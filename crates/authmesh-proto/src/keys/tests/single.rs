@@ -146,7 +146,7 @@ fn a_down_issuer_is_asked_rarely_and_used_once_it_returns() {
         );
         let asked = world.idp.requests();
         assert!((10..=100).contains(&asked), "seed {seed}: {asked} requests in 5 min");
-        assert!(world.nodes[0].machine.is_open());
+        assert!(world.nodes[0].machine.is_breaker_open());
         world.idp.behavior = Behavior::Well;
         let until = world.now.plus(P.backoff_ceiling + secs(1));
         let came = world.run_while(until, |world| !world.nodes[0].trusts(world.now, "k1"));

@@ -72,10 +72,11 @@ impl Issuer {
         // Corrected only now, because the `Date` header may have just shown that this machine's clock is wrong.
         let sent_at = node.ports.clock.correct(sent_at);
         let max_age = response.max_age;
-        // The form that nodes share through L2. `asked` and `by` say when and by which node the JWKS was fetched.
-        let to_shared = |document: Vec<u8>, etag: Option<String>| keys::KeySet {
+        // The form that nodes share through L2. `requested_at` and `by` say when and by which node the JWKS was
+        // fetched.
+        let to_shared = |document: Vec<u8>, etag: Option<String>| keys::JwksRecord {
             generation: 0, // Assigned after the fetch.
-            asked: sent_at.wall,
+            requested_at: sent_at.wall,
             max_age: max_age.map(|age| u32::try_from(age.as_secs()).unwrap_or(u32::MAX)),
             etag: etag.filter(|etag| etag.len() <= keys::MAX_ETAG_BYTES),
             by: node.origin,

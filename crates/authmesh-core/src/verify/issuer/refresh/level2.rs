@@ -1,7 +1,7 @@
 //! Stores in L2 each issuer's JWKS with its *generation* (a cluster-wide version number), and its rate limit for
-//! fetches. A third entry holds the single-flight lock during a fetch, and then the *ticket* (its outcome). In names, a
-//! *set* is a JWKS, and `asked` is the time at which it was fetched from the issuer. `seal` encrypts, `open` decrypts,
-//! and `has_log` says that the cluster has Redis.
+//! fetches. A third entry holds the single-flight lock during a fetch, and then the record of its outcome. In names, a
+//! *set* is a JWKS, and `requested_at` is the time at which it was fetched from the issuer. `seal` encrypts, `open`
+//! decrypts, and `has_log` says that the cluster has Redis.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use authmesh_proto::crypto::{Namer, OpenError, ScopeKind};
 use authmesh_proto::fill::{LeaseOutcome, Place};
 use authmesh_proto::ident::{EntryName, Nonce, ScopeId};
-use authmesh_proto::keys::{self, LockOutcome, SharedSet, Ticket, TicketState};
+use authmesh_proto::keys::{self, FetchRecord, FetchState, LockOutcome, SharedJwks};
 use authmesh_proto::log::Head;
 use authmesh_proto::record::{Content, RecordError, Stored};
 
@@ -21,7 +21,7 @@ use crate::jose::KeySet;
 use crate::ports::StoreRead;
 
 const JWKS_NAMESPACE: &str = "authmesh/keys";
-const TICKET_NAMESPACE: &str = "authmesh/keys/ticket";
+const FETCH_RECORD_NAMESPACE: &str = "authmesh/keys/ticket";
 const BUDGET_NAMESPACE: &str = "authmesh/keys/budget";
 const OVER_BUDGET_NAMESPACE: &str = "authmesh/keys/drip";
 /// By how much the announcement of a generation may outlive the trust in its JWKS. An announcement is stored as a
@@ -33,7 +33,7 @@ const MAX_ANNOUNCEMENT_MARGIN: Duration = Duration::from_secs(12 * 3_600);
 pub(in super::super) struct IssuerNames {
     pub(in super::super) scope: ScopeId,
     set: EntryName,
-    pub(super) ticket: EntryName,
+    pub(super) fetch_record: EntryName,
     /// Counts the fetches for unknown `kid`s in a fixed window.
     budget: EntryName,
     /// Counts the attempts per period once `budget` is spent. Only the first attempt of a period may fetch.
@@ -46,7 +46,7 @@ impl IssuerNames {
         Self {
             scope: namer.scope(ScopeKind::KeySet, issuer, b""),
             set: entry(JWKS_NAMESPACE),
-            ticket: entry(TICKET_NAMESPACE),
+            fetch_record: entry(FETCH_RECORD_NAMESPACE),
             budget: entry(BUDGET_NAMESPACE),
             over_budget: entry(OVER_BUDGET_NAMESPACE),
         }
@@ -56,8 +56,8 @@ impl IssuerNames {
 #[derive(Debug)]
 pub(super) struct L2State {
     /// The JWKS in L2, if it can be trusted: a summary for the state machine of the refresh, and the parsed keys.
-    pub(super) set: Option<(SharedSet, ParsedJwks)>,
-    pub(super) ticket: TicketState,
+    pub(super) set: Option<(SharedJwks, ParsedJwks)>,
+    pub(super) fetch_record: FetchState,
     pub(super) stored: StoredSet,
 }
 
@@ -73,19 +73,21 @@ pub(super) struct StoredSet {
 }
 
 impl Issuer {
-    /// Reads the ticket, then the JWKS. In the opposite order, the ticket could be newer than the JWKS. `has_key`
-    /// checks whether a JWKS has the key that callers need.
+    /// Reads the fetch record, then the JWKS. In the opposite order, the fetch record could be newer than the JWKS.
+    /// `has_key` checks whether a JWKS has the key that callers need.
     pub(super) async fn read_l2(&self, node: &Node, has_key: &(dyn Fn(&KeySet) -> bool + Send + Sync)) -> L2State {
-        let ticket = node.call_l2("read", node.ports.store.read(self.names.ticket)).await;
-        let set = match ticket {
+        let fetch_record = node
+            .call_l2("read", node.ports.store.read(self.names.fetch_record))
+            .await;
+        let set = match fetch_record {
             Some(_) => node.call_l2("read", node.ports.store.read(self.names.set)).await,
             None => None,
         };
-        let ticket = ticket.map_or(TicketState::Unknown, |read| self.decode_ticket(node, read));
+        let fetch_record = fetch_record.map_or(FetchState::Unknown, |read| self.decode_fetch_record(node, read));
         let Some(read) = set else {
             return L2State {
                 set: None,
-                ticket,
+                fetch_record,
                 stored: StoredSet::default(),
             };
         };
@@ -96,7 +98,11 @@ impl Issuer {
             bytes: read.value,
         };
         let set = decrypted.and_then(|set| self.accept_shared(node, set, /* is_new_fetch */ false, has_key));
-        L2State { set, ticket, stored }
+        L2State {
+            set,
+            fetch_record,
+            stored,
+        }
     }
 
     /// Validates a JWKS from another node, and summarizes it for the state machine. `None` if it cannot be trusted.
@@ -104,10 +110,10 @@ impl Issuer {
     pub(super) fn accept_shared(
         &self,
         node: &Node,
-        set: keys::KeySet,
+        set: keys::JwksRecord,
         is_new_fetch: bool,
         has_key: &(dyn Fn(&KeySet) -> bool + Send + Sync),
-    ) -> Option<(SharedSet, ParsedJwks)> {
+    ) -> Option<(SharedJwks, ParsedJwks)> {
         let current = self.current_keys();
         let own_generation = current.as_ref().map_or(0, |keys| keys.generation());
         if set.generation < self.announced_generation(node).max(own_generation) {
@@ -129,12 +135,14 @@ impl Issuer {
             }
         };
         let shared = &parsed.shared;
-        let set = SharedSet {
+        let set = SharedJwks {
             generation: shared.generation,
             age,
             max_age: shared.max_age(),
-            newer: current.is_none_or(|keys| shared.asked > keys.shared.asked || shared.generation > keys.generation()),
-            holds: has_key(&parsed.set),
+            newer: current.is_none_or(|keys| {
+                shared.requested_at > keys.shared.requested_at || shared.generation > keys.generation()
+            }),
+            has_kid: has_key(&parsed.set),
             proof: is_new_fetch,
         };
         Some((set, parsed))
@@ -149,7 +157,7 @@ impl Issuer {
             .map(|(generation, _)| generation)
     }
 
-    fn decrypt_jwks(&self, node: &Node, bytes: &[u8]) -> Option<keys::KeySet> {
+    fn decrypt_jwks(&self, node: &Node, bytes: &[u8]) -> Option<keys::JwksRecord> {
         let Ok(Stored {
             epoch: log_id,
             generation: l2_version,
@@ -159,7 +167,7 @@ impl Issuer {
             return None;
         };
         let place = (log_id, l2_version);
-        match keys::KeySet::open(&node.codec.sealer(), &self.names.set, place, expires, &sealed) {
+        match keys::JwksRecord::open(&node.codec.sealer(), &self.names.set, place, expires, &sealed) {
             Ok(set) => Some(set),
             Err(error) => {
                 self.report_undecryptable(node, &error);
@@ -168,36 +176,38 @@ impl Issuer {
         }
     }
 
-    fn decode_ticket(&self, node: &Node, read: StoreRead) -> TicketState {
+    fn decode_fetch_record(&self, node: &Node, read: StoreRead) -> FetchState {
         let Some(head) = &read.head else {
-            return TicketState::Unknown;
+            return FetchState::Unknown;
         };
         let Some(bytes) = read.value else {
-            return TicketState::Nothing(None);
+            return FetchState::Absent(None);
         };
         let Ok(stored) = Stored::decode(&bytes) else {
-            // `Nothing` means that there is no valid entry. Its bytes let a compare-and-swap replace the invalid one.
-            return TicketState::Nothing(Some(bytes));
+            // `Absent` means that there is no valid entry. Its bytes let a compare-and-swap replace the invalid one.
+            return FetchState::Absent(Some(bytes));
         };
         let place = (stored.epoch, stored.generation);
         if place != head.place() {
             // The entry predates a reset of the log or of L2, so taking the lock will overwrite it.
-            return TicketState::Nothing(None);
+            return FetchState::Absent(None);
         }
         match stored.content {
-            Content::Lock(nonce) => TicketState::By(nonce),
+            Content::Lock(nonce) => FetchState::Locked(nonce),
             Content::Record { expires, sealed } => {
-                match Ticket::open(&node.codec.sealer(), &self.names.ticket, place, expires, &sealed) {
-                    // `left` is the remaining backoff, if the fetch failed.
-                    Ok(ticket) => TicketState::Ticket(ticket.lock, ticket.left(expires, node.now().wall)),
+                match FetchRecord::open(&node.codec.sealer(), &self.names.fetch_record, place, expires, &sealed) {
+                    // `backoff_left` is the remaining backoff, if the fetch failed.
+                    Ok(fetch_record) => {
+                        FetchState::Recorded(fetch_record.lock, fetch_record.backoff_left(expires, node.now().wall))
+                    }
                     Err(error) => {
                         self.report_undecryptable(node, &error);
-                        TicketState::Nothing(Some(bytes))
+                        FetchState::Absent(Some(bytes))
                     }
                 }
             }
             // A hold keeps a key uncached during a database write. Only the application's own data has holds.
-            Content::Hold(_) => TicketState::Unknown,
+            Content::Hold(_) => FetchState::Unknown,
         }
     }
 
@@ -216,7 +226,7 @@ impl Issuer {
         replaces: Option<Vec<u8>>,
         ttl: Duration,
     ) -> (LockOutcome, Option<Place>) {
-        match node.take_lease(self.names.ticket, nonce, replaces, ttl).await {
+        match node.take_lease(self.names.fetch_record, nonce, replaces, ttl).await {
             Some(LeaseOutcome::Taken(log_id, l2_version)) => (LockOutcome::Taken, Some((log_id, l2_version))),
             Some(LeaseOutcome::Held(holder)) => (LockOutcome::Held(holder), None),
             Some(LeaseOutcome::Present) => (LockOutcome::Present, None),
@@ -240,16 +250,26 @@ impl Issuer {
         (attempts > 1).then_some(policy.unknown_kid_period)
     }
 
-    /// Replaces our lock with a ticket.
-    pub(super) async fn write_ticket(&self, node: &Node, nonce: Nonce, place: Place, failed: bool, ttl: Duration) {
-        let ticket = Ticket {
+    /// Replaces our lock with a fetch record.
+    pub(super) async fn write_fetch_record(
+        &self,
+        node: &Node,
+        nonce: Nonce,
+        place: Place,
+        failed: bool,
+        ttl: Duration,
+    ) {
+        let fetch_record = FetchRecord {
             lock: nonce,
             failed: failed.then(|| u32::try_from(ttl.as_millis()).unwrap_or(u32::MAX)),
         };
         let expires = node.now().wall.saturating_add(ttl.as_secs() + 1);
         let codec = &node.codec;
-        let sealed = ticket.seal(&codec.sealer(), &self.names.ticket, place, expires, codec.nonce());
-        let call = node.ports.store.store(self.names.ticket, nonce, sealed.encode(), ttl);
+        let sealed = fetch_record.seal(&codec.sealer(), &self.names.fetch_record, place, expires, codec.nonce());
+        let call = node
+            .ports
+            .store
+            .store(self.names.fetch_record, nonce, sealed.encode(), ttl);
         node.call_l2("store", call).await;
     }
 
@@ -265,7 +285,7 @@ impl Issuer {
         };
         let now = node.now().wall;
         let max_trust_age = self.machine.lock().policy().max_trust_age;
-        let expires = keys.shared.asked.saturating_add(max_trust_age.as_secs());
+        let expires = keys.shared.requested_at.saturating_add(max_trust_age.as_secs());
         let ttl = Duration::from_secs(expires.saturating_sub(now));
         let codec = &node.codec;
         let sealed = keys

@@ -1,13 +1,13 @@
 //! Requests a JWKS from other nodes (*members*) by gossip, and serves their requests. Without L2, a few nodes chosen by
-//! hashing (the issuer's *owners*) fetch its JWKS for the cluster. A *generation* is a JWKS's version, and `asked` is
-//! the time at which it was fetched. A `SharedSet` summarizes a received JWKS for the state machine of the refresh.
-//! `set.names(kid)` says whether a JWKS has that key.
+//! hashing (the issuer's *owners*) fetch its JWKS for the cluster. A *generation* is a JWKS's version, and
+//! `requested_at` is the time at which it was fetched. A `SharedJwks` summarizes a received JWKS for the state machine
+//! of the refresh. `set.names(kid)` says whether a JWKS has that key.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_proto::ident::{Digest, Origin};
-use authmesh_proto::keys::{KeyAnswer, KeyQuestion, REPLACED_KID, RefreshConfig, SharedSet, Why};
+use authmesh_proto::keys::{JwksRequest, JwksResponse, REPLACED_KID, RefreshConfig, RefreshReason, SharedJwks};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -52,7 +52,7 @@ impl Issuer {
         owners.sort_by_key(|(rank, _)| *rank);
         owners
             .iter()
-            .take(RefreshConfig::of(self.machine.lock().policy()).owners)
+            .take(RefreshConfig::for_policy(self.machine.lock().policy()).owners)
             .filter_map(|(_, peer)| port_peer(peer))
             .collect()
     }
@@ -63,36 +63,36 @@ impl Issuer {
         &self,
         node: &Node,
         owner: &GossipPeer,
-        why: Why,
-    ) -> Result<(SharedSet, ParsedJwks), Option<Duration>> {
+        why: RefreshReason,
+    ) -> Result<(SharedJwks, ParsedJwks), Option<Duration>> {
         let gossip = node.gossip().ok_or(None)?;
         let current = self.current_keys();
-        let needed_kid = self.wanted_kid().filter(|_| why == Why::UnknownKid);
-        let question = KeyQuestion {
+        let needed_kid = self.wanted_kid().filter(|_| why == RefreshReason::UnknownKid);
+        let question = JwksRequest {
             issuer: self.scope(),
             // The generation and fetch time of this node's JWKS. Zeros mean that it has no trusted one (`Cold`).
             have: current.map_or((0, 0), |keys| match why {
-                Why::Cold => (0, 0),
-                _ => (keys.generation(), keys.shared.asked),
+                RefreshReason::Cold => (0, 0),
+                _ => (keys.generation(), keys.shared.requested_at),
             }),
             generation: match why {
-                Why::Newer(generation) => generation,
+                RefreshReason::Newer(generation) => generation,
                 _ => 0,
             },
             kid: needed_kid.as_deref().map(Into::into),
-            // Another node (`Asked`) or an operator wants a refresh, so the owner must call the issuer again.
-            afresh: matches!(why, Why::Asked | Why::Operator),
+            // Another node or an operator wants a refresh, so the owner must call the issuer again.
+            afresh: matches!(why, RefreshReason::MemberRequest | RefreshReason::Operator),
         };
         let request = send_request(node, &**gossip, owner, question.encode());
         let answer = tokio::time::timeout(OWNER_TIMEOUT, request).await;
         let answer = answer.ok().flatten().ok_or(None)?;
-        match KeyAnswer::decode(&answer) {
-            Ok(KeyAnswer::Set { set, proof }) => {
-                let has_key = |set: &KeySet| needed_kid.as_ref().is_some_and(|kid| set.names(kid));
-                self.accept_shared(node, set, proof, &has_key).ok_or(None)
+        match JwksResponse::decode(&answer) {
+            Ok(JwksResponse::Jwks { jwks, proof }) => {
+                let has_key = |jwks: &KeySet| needed_kid.as_ref().is_some_and(|kid| jwks.names(kid));
+                self.accept_shared(node, jwks, proof, &has_key).ok_or(None)
             }
-            Ok(KeyAnswer::NotNow(millis)) => Err(Some(Duration::from_millis(millis.into()))),
-            Ok(KeyAnswer::Nothing) => Err(None),
+            Ok(JwksResponse::RetryLater(millis)) => Err(Some(Duration::from_millis(millis.into()))),
+            Ok(JwksResponse::Nothing) => Err(None),
             Err(_) => {
                 node.counters.gossip_malformed.add();
                 Err(None)
@@ -104,7 +104,7 @@ impl Issuer {
     pub(super) async fn search(
         self: &Arc<Self>,
         node: &Arc<Node>,
-    ) -> Result<(SharedSet, ParsedJwks), Option<Duration>> {
+    ) -> Result<(SharedJwks, ParsedJwks), Option<Duration>> {
         // An issuer *on trial* only matched a URL pattern, and has had no valid token. An attacker may have made it up.
         let max_members = match self.on_trial() {
             true => SEARCH_BATCH_SIZE,
@@ -124,18 +124,19 @@ impl Issuer {
         jwks.ok().flatten().ok_or(None)
     }
 
-    async fn ask_batch(self: &Arc<Self>, node: &Arc<Node>, members: &[GossipPeer]) -> Option<(SharedSet, ParsedJwks)> {
+    async fn ask_batch(self: &Arc<Self>, node: &Arc<Node>, members: &[GossipPeer]) -> Option<(SharedJwks, ParsedJwks)> {
         let mut requests = JoinSet::new();
         for member in members {
             let (issuer, node, member) = (Arc::clone(self), Arc::clone(node), member.clone());
             requests.spawn(async move { issuer.ask_for_cached(&node, &member).await });
         }
         let mut deadline = Instant::now() + SEARCH_BATCH_TIMEOUT;
-        let mut newest: Option<(SharedSet, ParsedJwks)> = None;
+        let mut newest: Option<(SharedJwks, ParsedJwks)> = None;
         while let Ok(Some(answer)) = tokio::time::timeout_at(deadline, requests.join_next()).await {
             let Ok(Some(jwks)) = answer else { continue };
             deadline = deadline.min(Instant::now() + NEWER_SET_WAIT);
-            let recency = |(_, parsed): &(SharedSet, ParsedJwks)| (parsed.shared.generation, parsed.shared.asked);
+            let recency =
+                |(_, parsed): &(SharedJwks, ParsedJwks)| (parsed.shared.generation, parsed.shared.requested_at);
             if newest.as_ref().is_none_or(|newest| recency(newest) < recency(&jwks)) {
                 newest = Some(jwks);
             }
@@ -143,19 +144,21 @@ impl Issuer {
         newest
     }
 
-    async fn ask_for_cached(&self, node: &Node, member: &GossipPeer) -> Option<(SharedSet, ParsedJwks)> {
-        let question = KeyQuestion {
+    async fn ask_for_cached(&self, node: &Node, member: &GossipPeer) -> Option<(SharedJwks, ParsedJwks)> {
+        let question = JwksRequest {
             issuer: self.scope(),
             // A special value that requests only the cached JWKS, and never causes a fetch.
-            have: KeyQuestion::HELD,
+            have: JwksRequest::HELD,
             generation: 0,
             kid: None,
             afresh: false,
         };
         let answer = send_request(node, &**node.gossip()?, member, question.encode()).await?;
-        match KeyAnswer::decode(&answer) {
-            Ok(KeyAnswer::Set { set, .. }) => self.accept_shared(node, set, /* is_new_fetch */ false, &|_| false),
-            Ok(KeyAnswer::NotNow(_) | KeyAnswer::Nothing) => None,
+        match JwksResponse::decode(&answer) {
+            Ok(JwksResponse::Jwks { jwks, .. }) => {
+                self.accept_shared(node, jwks, /* is_new_fetch */ false, &|_| false)
+            }
+            Ok(JwksResponse::RetryLater(_) | JwksResponse::Nothing) => None,
             Err(_) => {
                 node.counters.gossip_malformed.add();
                 None
@@ -165,18 +168,18 @@ impl Issuer {
 
     /// Serves a member's request, from memory or after a refresh that waits for no other owner. `HELD` requests only
     /// the cached JWKS. In the response, `proof` says that the JWKS was fetched after the request arrived.
-    pub(in super::super) async fn answer(self: &Arc<Self>, node: &Arc<Node>, question: &KeyQuestion) -> KeyAnswer {
-        if question.have == KeyQuestion::HELD {
+    pub(in super::super) async fn answer(self: &Arc<Self>, node: &Arc<Node>, question: &JwksRequest) -> JwksResponse {
+        if question.have == JwksRequest::HELD {
             let keys = self.trusted_keys(node.monotonic_now());
-            return keys.map_or(KeyAnswer::Nothing, |keys| KeyAnswer::Set {
-                set: (*keys.shared).clone(),
+            return keys.map_or(JwksResponse::Nothing, |keys| JwksResponse::Jwks {
+                jwks: (*keys.shared).clone(),
                 proof: false,
             });
         }
         let kid = question.kid.as_deref();
         let is_sufficient = |keys: &Keys| {
             let (_, requester_fetched_at) = question.have;
-            let is_new = keys.shared.asked > requester_fetched_at;
+            let is_new = keys.shared.requested_at > requester_fetched_at;
             let kid = kid.filter(|kid| *kid != REPLACED_KID);
             let has_kid = kid.is_none_or(|kid| keys.set.names(kid));
             // A request for a certain `kid` or generation needs only that. Any other request needs a later fetch.
@@ -185,8 +188,8 @@ impl Issuer {
         // The trusted JWKS as a response, and whether it satisfies the request.
         let cached = |proof| {
             let keys = self.trusted_keys(node.monotonic_now())?;
-            let set = (*keys.shared).clone();
-            Some((is_sufficient(&keys), KeyAnswer::Set { set, proof }))
+            let jwks = (*keys.shared).clone();
+            Some((is_sufficient(&keys), JwksResponse::Jwks { jwks, proof }))
         };
         if !question.afresh
             && let Some((true, answer)) = cached(false)
@@ -197,10 +200,10 @@ impl Issuer {
         // `Ok(true)` if the JWKS was fetched after the request arrived, so a key that it lacks does not exist.
         let proves_absence = match kid {
             _ if !self.is_trusted(node.monotonic_now()) => self
-                .await_refresh(node, 0, may_ask_owners, |machine, now| machine.want_set(now))
+                .await_refresh(node, 0, may_ask_owners, |machine, now| machine.want_jwks(now))
                 .await
                 .map(|completed| completed.proves_absence),
-            Some(kid) => match self.await_key(node, kid, may_ask_owners, |set| set.names(kid)).await {
+            Some(kid) => match self.await_key(node, kid, may_ask_owners, |jwks| jwks.names(kid)).await {
                 Ok(_) => Ok(false),
                 Err(VerifyError::UnknownKey) => Ok(true),
                 Err(error) => Err(error),
@@ -216,12 +219,12 @@ impl Issuer {
                 let millis = u32::try_from(retry_after.as_millis()).unwrap_or(u32::MAX);
                 Some(match cached(false) {
                     Some((true, answer)) => answer,
-                    _ => KeyAnswer::NotNow(millis),
+                    _ => JwksResponse::RetryLater(millis),
                 })
             }
             Err(_) => None,
         };
-        answer.unwrap_or(KeyAnswer::Nothing)
+        answer.unwrap_or(JwksResponse::Nothing)
     }
 }
 

@@ -3,15 +3,15 @@
 //! A refresh always reports its end to the issuer's state machine and wakes the waiting callers, even after a panic or
 //! at shutdown. If L2 fails, the refresh continues without L2.
 //!
-//! With L2, the node that holds the single-flight lock fetches the JWKS. It then replaces the lock with a *ticket*,
-//! which records the outcome. Without L2, rendezvous hashing (Thaler and Ravishankar, 1998) ranks the nodes (*members*)
-//! for each issuer, and the first ones (its *owners*) fetch for the others. A node only asks members that rank before
-//! it, so no two nodes wait for each other. If nodes disagree about who is alive, there are more fetches.
+//! With L2, the node that holds the single-flight lock fetches the JWKS. It then replaces the lock with a record of the
+//! outcome. Without L2, rendezvous hashing (Thaler and Ravishankar, 1998) ranks the nodes (*members*) for each issuer,
+//! and the first ones (its *owners*) fetch for the others. A node only asks members that rank before it, so no two
+//! nodes wait for each other. If nodes disagree about who is alive, there are more fetches.
 //!
 //! A node without a JWKS, with or without L2, asks random members for their cached JWKS.
 //!
-//! A *generation* is the cluster-wide version number of a JWKS. A node *announces* a new one to all members. `asked` is
-//! when the request to the issuer was sent.
+//! A *generation* is the cluster-wide version number of a JWKS. A node *announces* a new one to all members.
+//! `requested_at` is when the request to the issuer was sent.
 
 mod fetch;
 mod level2;
@@ -23,7 +23,8 @@ use std::time::Duration;
 use authmesh_proto::fill::Place;
 use authmesh_proto::ident::Nonce;
 use authmesh_proto::keys::{
-    self, Action, End, FetchEnd, Input, KeyRefresh, LockOutcome, RefreshConfig, RefreshRequest, SharedSet, Source,
+    self, Action, FetchOutcome, Input, KeyRefresh, LockOutcome, RefreshConfig, RefreshOutcome, RefreshRequest,
+    SharedJwks, Source,
 };
 use authmesh_proto::time::Moment;
 use tokio::time::Instant;
@@ -59,8 +60,8 @@ pub(super) struct Refresh {
     /// What the last read found in L2, for the compare-and-swap that replaces it.
     stored_set: StoredSet,
     /// A version stamp (`Place`) of the lock's channel in L2, from when this refresh took the lock. The stamp changes
-    /// when Redis loses writes or all of the channel's entries are invalidated. The ticket carries this stamp, so such
-    /// a change also invalidates the ticket.
+    /// when Redis loses writes or all of the channel's entries are invalidated. The fetch record carries this stamp, so
+    /// such a change also invalidates the fetch record.
     lock_place: Option<Place>,
     /// The JWKS that each source has supplied. The machine picks the one to install.
     from_l2: Option<ParsedJwks>,
@@ -80,7 +81,7 @@ enum ActionResult {
     /// Another node's lock has ended.
     LockGone,
     /// Another node's JWKS. The error holds the retry delay, if that node gave one.
-    PeerJwks(Box<Result<(SharedSet, ParsedJwks), Option<Duration>>>),
+    PeerJwks(Box<Result<(SharedJwks, ParsedJwks), Option<Duration>>>),
     Fetch(Box<Result<JwksResponse, UpstreamError>>),
     LockRenewed(bool),
     /// Whether the JWKS was stored in L2.
@@ -90,7 +91,7 @@ enum ActionResult {
 
 impl Refresh {
     pub(super) fn new(issuer: &Arc<Issuer>, node: &Arc<Node>, request: RefreshRequest, may_ask_owners: bool) -> Self {
-        let config = RefreshConfig::of(issuer.machine.lock().policy());
+        let config = RefreshConfig::for_policy(issuer.machine.lock().policy());
         let (owners, machine) = plan(issuer, node, request, may_ask_owners);
         Self {
             issuer: Arc::clone(issuer),
@@ -184,8 +185,8 @@ impl Refresh {
         let (issuer, node) = (Arc::clone(&self.issuer), Arc::clone(&self.node));
         let (nonce, lock_ttl) = (self.machine.nonce(), self.config.lock_ttl);
         Some(match action {
-            // Reads the JWKS and the ticket from L2.
-            Action::Look => {
+            // Reads the JWKS and the fetch record from L2.
+            Action::ReadL2 => {
                 let kid = issuer.wanted_kid();
                 Box::pin(async move {
                     // `names` says whether the JWKS has a key with this `kid`.
@@ -198,15 +199,18 @@ impl Refresh {
                 ActionResult::Lock(outcome, place)
             }),
             // Charges the fetch to the cluster's rate limit (*budget*) for unknown `kid`s.
-            Action::Draw => Box::pin(async move { ActionResult::BudgetDelay(issuer.charge_budget(&node).await) }),
-            Action::Wait(holder) => Box::pin(async move {
-                // The lock and the ticket share one L2 key. If waiting fails, the next read shows the lock's state.
-                let _ = node.ports.store.gone(issuer.names.ticket, holder).await;
+            Action::ChargeBudget => {
+                Box::pin(async move { ActionResult::BudgetDelay(issuer.charge_budget(&node).await) })
+            }
+            Action::WaitForLock(holder) => Box::pin(async move {
+                // The lock and the fetch record share one L2 key. If waiting fails, the next read shows the lock's
+                // state.
+                let _ = node.ports.store.gone(issuer.names.fetch_record, holder).await;
                 ActionResult::LockGone
             }),
-            Action::Ask(owner) => {
+            Action::AskOwner(owner) => {
                 let peer = self.owners.get(owner).cloned();
-                let why = self.request.why;
+                let why = self.request.reason;
                 let span = span!("authmesh.keys.ask", authmesh.issuer = issuer.label());
                 let ask = async move {
                     let answer = match peer {
@@ -218,36 +222,38 @@ impl Refresh {
                 Box::pin(ask.instrument(span))
             }
             // Asks random members for their cached JWKS.
-            Action::Search => Box::pin(async move { ActionResult::PeerJwks(Box::new(issuer.search(&node).await)) }),
-            Action::Fetch { no_cache } => {
-                // If the cause of the refresh (`why`) calls for bypassing HTTP caches, a 304 response would be useless.
-                let use_etag = !self.request.why.no_cache();
+            Action::SearchMembers => {
+                Box::pin(async move { ActionResult::PeerJwks(Box::new(issuer.search(&node).await)) })
+            }
+            Action::FetchJwks { no_cache } => {
+                // If the cause of the refresh calls for bypassing HTTP caches, a 304 response would be useless.
+                let use_etag = !self.request.reason.no_cache();
                 Box::pin(async move {
                     let fetch_result = issuer.fetch_timed(&node, no_cache, use_etag).await;
                     ActionResult::Fetch(Box::new(fetch_result))
                 })
             }
-            Action::Renew => {
+            Action::RenewLock => {
                 let renew = async move {
-                    node.renew_lease(issuer.names.ticket, nonce, lock_ttl).await;
+                    node.renew_lease(issuer.names.fetch_record, nonce, lock_ttl).await;
                 };
                 self.node.tasks.spawn(renew.in_current_span());
                 return None;
             }
-            // Checks that this node still has the lock. Unlike `Renew`, it waits for the result.
-            Action::Hold => Box::pin(async move {
-                let is_renewed = node.renew_lease(issuer.names.ticket, nonce, lock_ttl).await;
+            // Checks that this node still has the lock. Unlike `RenewLock`, it waits for the result.
+            Action::CheckLock => Box::pin(async move {
+                let is_renewed = node.renew_lease(issuer.names.fetch_record, nonce, lock_ttl).await;
                 ActionResult::LockRenewed(is_renewed)
             }),
-            Action::Take(source) => {
+            Action::UseJwks(source) => {
                 self.install_from(source);
                 return None;
             }
-            Action::End { end, proof } => {
+            Action::Finish { outcome: end, proof } => {
                 self.end(end, proof);
                 return None;
             }
-            Action::Publish { changed } => {
+            Action::PublishJwks { changed } => {
                 let stored_set = std::mem::take(&mut self.stored_set);
                 Box::pin(async move {
                     // Before the JWKS, so that a node that finds the JWKS also finds the issuer's clock.
@@ -255,8 +261,8 @@ impl Refresh {
                     ActionResult::Published(issuer.publish(&node, changed, stored_set).await)
                 })
             }
-            // Replaces the lock with a ticket, which keeps other nodes from fetching again until it expires.
-            Action::Settle { failed } => {
+            // Replaces the lock with a fetch record, which keeps other nodes from fetching again until it expires.
+            Action::RecordFetch { failed } => {
                 let place = self.lock_place?;
                 let ttl = match failed {
                     true => self.retry_at.since(node.monotonic_now()),
@@ -264,12 +270,12 @@ impl Refresh {
                 };
                 Box::pin(async move {
                     let ttl = ttl.max(Duration::from_millis(1));
-                    issuer.write_ticket(&node, nonce, place, failed, ttl).await;
+                    issuer.write_fetch_record(&node, nonce, place, failed, ttl).await;
                     ActionResult::NoInput
                 })
             }
-            Action::Release => Box::pin(async move {
-                node.release_lease(issuer.names.ticket, nonce).await;
+            Action::ReleaseLock => Box::pin(async move {
+                node.release_lease(issuer.names.fetch_record, nonce).await;
                 ActionResult::NoInput
             }),
         })
@@ -279,36 +285,39 @@ impl Refresh {
         Some(match result {
             ActionResult::L2Read(l2) => {
                 self.stored_set = l2.stored;
-                let (set, parsed) = l2.set.unzip();
+                let (jwks, parsed) = l2.set.unzip();
                 self.from_l2 = parsed;
-                let set = set.map(|set| self.with_replaced_key(set));
-                Input::Looked { set, ticket: l2.ticket }
+                let jwks = jwks.map(|jwks| self.with_replaced_key(jwks));
+                Input::L2Read {
+                    jwks,
+                    fetch_record: l2.fetch_record,
+                }
             }
             ActionResult::Lock(end, place) => {
                 self.lock_place = place.or(self.lock_place);
                 Input::LockAttempted(end)
             }
-            ActionResult::BudgetDelay(delay) => Input::Drawn(delay),
-            ActionResult::LockGone => Input::Gone,
-            ActionResult::PeerJwks(answer) => Input::Answered((*answer).map(|(set, parsed)| {
+            ActionResult::BudgetDelay(delay) => Input::BudgetCharged(delay),
+            ActionResult::LockGone => Input::LockEnded,
+            ActionResult::PeerJwks(answer) => Input::MemberResponded((*answer).map(|(jwks, parsed)| {
                 self.from_member = Some(parsed);
-                self.with_replaced_key(set)
+                self.with_replaced_key(jwks)
             })),
             ActionResult::Fetch(fetch_result) => Input::Fetched(self.on_fetched(*fetch_result)),
-            ActionResult::LockRenewed(has_lock) => Input::Holds(has_lock),
+            ActionResult::LockRenewed(has_lock) => Input::LockChecked(has_lock),
             ActionResult::Published(stored) => Input::Published(stored),
             ActionResult::NoInput => return None,
         })
     }
 
     /// After a failed signature, any later JWKS may have the wanted key.
-    fn with_replaced_key(&self, mut set: SharedSet) -> SharedSet {
-        set.holds |= set.newer && self.issuer.machine.lock().wanted_kid() == Some(keys::REPLACED_KID);
+    fn with_replaced_key(&self, mut set: SharedJwks) -> SharedJwks {
+        set.has_kid |= set.newer && self.issuer.machine.lock().wanted_kid() == Some(keys::REPLACED_KID);
         set
     }
 
     /// Compares the result of a fetch with the current JWKS.
-    fn on_fetched(&mut self, fetch_result: Result<JwksResponse, UpstreamError>) -> FetchEnd {
+    fn on_fetched(&mut self, fetch_result: Result<JwksResponse, UpstreamError>) -> FetchOutcome {
         let node = &self.node;
         let response = match fetch_result {
             Ok(response) => response,
@@ -320,7 +329,7 @@ impl Refresh {
                 let retry_after = error.retry_after;
                 self.error = Some(error);
                 let jitter = u32::from_ne_bytes(node.random());
-                return FetchEnd::Failed {
+                return FetchOutcome::Failed {
                     retry_after,
                     transient,
                     pause: self.issuer.machine.lock().policy().backoff(0, jitter),
@@ -336,12 +345,12 @@ impl Refresh {
         let keys_removed = current.is_some_and(|keys| keys.set.added_to(set).next().is_some());
         // A newer generation was announced after the request, so this response may be outdated.
         let is_outdated = self.issuer.announced_generation(node) > response.announced;
-        FetchEnd::Brought {
-            asked: response.sent_at,
+        FetchOutcome::Succeeded {
+            requested_at: response.sent_at,
             max_age: response.max_age,
             changed: self.assign_generation(&response, changed),
             // Makes a second fetch confirm the JWKS, because an HTTP cache may have served an old one.
-            removed: keys_removed || is_outdated,
+            needs_confirmation: keys_removed || is_outdated,
         }
     }
 
@@ -366,7 +375,7 @@ impl Refresh {
             }
             None => (local, false),
         };
-        let shared = keys::KeySet {
+        let shared = keys::JwksRecord {
             generation,
             ..(*response.parsed.shared).clone()
         };
@@ -393,30 +402,32 @@ impl Refresh {
     }
 
     /// Reports the result to [`Issuer`]. `proves_absence`: the JWKS is so fresh that a `kid` it lacks does not exist.
-    fn end(&mut self, end: End, proves_absence: bool) {
+    fn end(&mut self, end: RefreshOutcome, proves_absence: bool) {
         self.has_ended = true;
         let outcome = match &end {
-            End::Fetched { .. } => "fetched",
+            RefreshOutcome::Fetched { .. } => "fetched",
             // Another node fetched the JWKS.
-            End::Taken { .. } => "taken",
-            End::Failed { .. } => "failed",
+            RefreshOutcome::Shared { .. } => "taken",
+            RefreshOutcome::Failed { .. } => "failed",
             // The issuer was not called, because of the rate limit or another node's recent failure.
-            End::Refused { .. } => "refused",
+            RefreshOutcome::Skipped { .. } => "refused",
         };
         Span::current().record("authmesh.end", outcome);
         let (end, error) = match end {
-            End::Fetched { asked, max_age, .. } => {
+            RefreshOutcome::Fetched {
+                requested_at, max_age, ..
+            } => {
                 let generation = self.issuer.current_keys().map_or(0, |keys| keys.generation());
-                let end = End::Fetched {
-                    asked,
+                let end = RefreshOutcome::Fetched {
+                    requested_at,
                     max_age,
                     generation,
                 };
                 (end, None)
             }
-            End::Taken { .. } => (end, None),
-            End::Failed { .. } => (end, self.error.take()),
-            End::Refused { retry_after, by_budget } => {
+            RefreshOutcome::Shared { .. } => (end, None),
+            RefreshOutcome::Failed { .. } => (end, self.error.take()),
+            RefreshOutcome::Skipped { retry_after, by_budget } => {
                 self.node.counters.key_trips_refused.add();
                 let what = match by_budget {
                     true => "the cluster's rate limit for JWKS fetches for unknown keys is reached",
@@ -434,7 +445,7 @@ impl Refresh {
 
 /// Returns the owners that a refresh may ask, and its state machine.
 fn plan(issuer: &Issuer, node: &Node, request: RefreshRequest, may_ask_owners: bool) -> (Vec<GossipPeer>, KeyRefresh) {
-    let config = RefreshConfig::of(issuer.machine.lock().policy());
+    let config = RefreshConfig::for_policy(issuer.machine.lock().policy());
     let owners = match may_ask_owners {
         true => issuer.owners(node),
         false => Vec::new(),
@@ -442,7 +453,7 @@ fn plan(issuer: &Issuer, node: &Node, request: RefreshRequest, may_ask_owners: b
     let (nonce, has_l2) = (Nonce(node.random()), node.ports.has_log);
     let may_ask_any_member = node.gossip().is_some() && !issuer.is_trusted(node.monotonic_now());
     let (owner_count, start) = (owners.len(), Moment::ORIGIN);
-    let machine = KeyRefresh::among(config, request, nonce, owner_count, may_ask_any_member, has_l2, start);
+    let machine = KeyRefresh::with_search(config, request, nonce, owner_count, may_ask_any_member, has_l2, start);
     (owners, machine)
 }
 
@@ -451,7 +462,7 @@ impl Drop for Refresh {
         if !self.has_ended {
             let error = UpstreamError::new(UpstreamFault::Unreachable, "the fetch was aborted");
             self.error = Some(error);
-            self.end(End::Failed { retry_after: None }, false);
+            self.end(RefreshOutcome::Failed { retry_after: None }, false);
         }
     }
 }

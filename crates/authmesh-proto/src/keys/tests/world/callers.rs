@@ -6,7 +6,7 @@ use std::vec::Vec;
 
 use super::node::{Completion, Job, KeyNode, holds};
 use super::{Outcome, Verdict, World, WorldEvent};
-use crate::keys::{End, KeyAnswer, KeyQuestion, Need, RefreshRequest};
+use crate::keys::{CallerAction, JwksRequest, JwksResponse, RefreshOutcome, RefreshRequest};
 use crate::time::Moment;
 
 use super::super::ms;
@@ -14,7 +14,7 @@ use super::super::ms;
 #[derive(Debug, Clone)]
 enum Asker {
     Own,
-    Member(Job, KeyQuestion),
+    Member(Job, JwksRequest),
 }
 
 #[derive(Debug, Clone)]
@@ -55,7 +55,7 @@ impl KeyNode {
         match &caller.asker {
             Asker::Own => named,
             Asker::Member(_, question) => {
-                let newer = own.asked > question.have.1;
+                let newer = own.requested_at > question.have.1;
                 let known = caller.kid.is_some() || question.generation > 0;
                 named && own.generation >= question.generation && (newer || known) && (proof || !question.afresh)
             }
@@ -70,7 +70,7 @@ impl World {
         self.pump(node);
     }
 
-    pub(super) fn question(&mut self, node: usize, job: Job, question: KeyQuestion) {
+    pub(super) fn question(&mut self, node: usize, job: Job, question: JwksRequest) {
         let kid = question.kid.clone();
         let caller = Caller::new(Asker::Member(job, question), kid, self.now);
         self.admit(node, caller);
@@ -90,10 +90,10 @@ impl World {
         let moment = node.moment(now);
         caller.cold = !node.is_trusted(now);
         let need = match &caller.kid {
-            _ if caller.cold => node.machine.want_set(moment),
+            _ if caller.cold => node.machine.want_jwks(moment),
             Some(kid) => {
                 let need = node.machine.want_kid(moment, kid);
-                if matches!(need, Need::Fetch(_) | Need::Wait { proves: true, .. }) {
+                if matches!(need, CallerAction::Fetch(_) | CallerAction::Wait { proves: true, .. }) {
                     node.wanted = Some(kid.clone());
                 }
                 need
@@ -101,16 +101,16 @@ impl World {
             None => node.machine.want_refresh(moment),
         };
         match need {
-            Need::Absent => self.tell(number, caller, Verdict::Unknown { remembered: true }, Duration::ZERO),
-            Need::NotNow { retry_after } => self.tell(number, caller, Verdict::CouldNotAsk, retry_after),
-            Need::Fetch(refresh) => {
+            CallerAction::Absent => self.tell(number, caller, Verdict::Unknown { remembered: true }, Duration::ZERO),
+            CallerAction::RetryLater { retry_after } => self.tell(number, caller, Verdict::CouldNotAsk, retry_after),
+            CallerAction::Fetch(refresh) => {
                 caller.wait = refresh.number;
                 caller.proves = true;
                 let ask_members = matches!(caller.asker, Asker::Own);
                 self.nodes[number].callers.push(caller);
                 self.begin(number, refresh, ask_members);
             }
-            Need::Wait { refresh, proves } => {
+            CallerAction::Wait { refresh, proves } => {
                 caller.wait = refresh;
                 caller.proves = proves || (caller.before > 0 && refresh > caller.before);
                 self.nodes[number].callers.push(caller);
@@ -130,10 +130,10 @@ impl World {
             Asker::Member(job, question) => {
                 let own = self.nodes[number].own.clone();
                 let answer = match (reply, own) {
-                    (Verdict::CouldNotAsk, _) => KeyAnswer::NotNow(retry_after.as_millis() as u32),
-                    (_, None) => KeyAnswer::Nothing,
-                    (reply, Some(set)) => KeyAnswer::Set {
-                        set,
+                    (Verdict::CouldNotAsk, _) => JwksResponse::RetryLater(retry_after.as_millis() as u32),
+                    (_, None) => JwksResponse::Nothing,
+                    (reply, Some(jwks)) => JwksResponse::Jwks {
+                        jwks,
                         proof: question.afresh || reply != Verdict::Served,
                     },
                 };
@@ -144,21 +144,29 @@ impl World {
     }
 
     /// Reports the end of a refresh to the machine, and then to the callers.
-    pub(super) fn end_refresh(&mut self, number: usize, refresh: RefreshRequest, end: End, proof: bool) -> Moment {
+    pub(super) fn end_refresh(
+        &mut self,
+        number: usize,
+        refresh: RefreshRequest,
+        end: RefreshOutcome,
+        proof: bool,
+    ) -> Moment {
         let jitter = self.rng.next() as u32;
         let node = &mut self.nodes[number];
         let now = node.moment(self.now);
         let held = node.own.as_ref().map_or(0, |own| own.generation);
-        let good = matches!(end, End::Fetched { .. } | End::Taken { .. });
+        let good = matches!(end, RefreshOutcome::Fetched { .. } | RefreshOutcome::Shared { .. });
         let end = match end {
-            End::Fetched { asked, max_age, .. } => End::Fetched {
-                asked,
+            RefreshOutcome::Fetched {
+                requested_at, max_age, ..
+            } => RefreshOutcome::Fetched {
+                requested_at,
                 max_age,
                 generation: held,
             },
             other => other,
         };
-        node.machine.ended(now, end, jitter);
+        node.machine.record_outcome(now, end, jitter);
         let retry_at = node.machine.retry_at();
         let (waiting, others): (Vec<_>, Vec<_>) = core::mem::take(&mut node.callers)
             .into_iter()
@@ -186,7 +194,7 @@ impl World {
             && !caller.cold
             && let Some(kid) = &caller.kid
         {
-            node.machine.is_absent(moment, kid);
+            node.machine.record_absent(moment, kid);
             return self.tell(number, caller, Verdict::Unknown { remembered: false }, Duration::ZERO);
         }
         caller.before = refresh;

@@ -1,10 +1,10 @@
-//! L2: an entry for the JWKS, which can be replaced only if it has not changed; an entry for the ticket or lock; and
-//! two counters.
+//! L2: an entry for the JWKS, which can be replaced only if it has not changed; an entry for the fetch record or lock;
+//! and two counters.
 
 use super::node::{Completion, Job};
 use super::{World, WorldEvent};
 use crate::ident::Nonce;
-use crate::keys::{KeySet, LockOutcome, Ticket, TicketState};
+use crate::keys::{FetchRecord, FetchState, JwksRecord, LockOutcome};
 use crate::time::Moment;
 use core::time::Duration;
 
@@ -14,9 +14,9 @@ use super::super::ms;
 const TIMEOUT: Duration = ms(250);
 
 #[derive(Debug, Clone, Copy)]
-enum TicketEntry {
+enum FetchRecordEntry {
     Lock(Nonce, Moment),
-    Ticket(Ticket, Moment),
+    FetchRecord(FetchRecord, Moment),
 }
 
 /// A call of L2.
@@ -28,8 +28,8 @@ pub(super) enum Op {
     Gone(Nonce),
     Renew(Nonce, Duration),
     Hold(Nonce, Duration),
-    Store(KeySet, Option<u64>),
-    Settle(Ticket, Duration),
+    Store(JwksRecord, Option<u64>),
+    Settle(FetchRecord, Duration),
     Release(Nonce),
 }
 
@@ -41,9 +41,9 @@ pub(in crate::keys) struct L2 {
     /// Whether it carries out calls, but loses its responses.
     pub loses_answers: bool,
     /// The JWKS, and the number of this value.
-    pub set: Option<(KeySet, u64)>,
+    pub set: Option<(JwksRecord, u64)>,
     pub values: u64,
-    slot: Option<TicketEntry>,
+    slot: Option<FetchRecordEntry>,
     budget: (Moment, u32),
     drip: (Moment, u32),
 }
@@ -64,7 +64,7 @@ impl L2 {
     }
 
     /// Someone with access to Redis writes this JWKS.
-    pub(in crate::keys) fn put(&mut self, set: Option<KeySet>) {
+    pub(in crate::keys) fn put(&mut self, set: Option<JwksRecord>) {
         self.values += 1;
         self.set = set.map(|set| (set, self.values));
     }
@@ -74,33 +74,33 @@ impl L2 {
         self.slot = None;
     }
 
-    fn slot(&self, now: Moment) -> Option<TicketEntry> {
+    fn slot(&self, now: Moment) -> Option<FetchRecordEntry> {
         self.slot.filter(|slot| match slot {
-            TicketEntry::Lock(_, until) | TicketEntry::Ticket(_, until) => now < *until,
+            FetchRecordEntry::Lock(_, until) | FetchRecordEntry::FetchRecord(_, until) => now < *until,
         })
     }
 
     pub(in crate::keys) fn holder(&self, now: Moment) -> Option<Nonce> {
         match self.slot(now) {
-            Some(TicketEntry::Lock(nonce, _)) => Some(nonce),
+            Some(FetchRecordEntry::Lock(nonce, _)) => Some(nonce),
             _ => None,
         }
     }
 
-    fn held(&self, now: Moment) -> TicketState {
+    fn held(&self, now: Moment) -> FetchState {
         match self.slot(now) {
-            None => TicketState::Nothing(None),
-            Some(TicketEntry::Lock(nonce, _)) => TicketState::By(nonce),
-            Some(TicketEntry::Ticket(ticket, until)) => {
+            None => FetchState::Absent(None),
+            Some(FetchRecordEntry::Lock(nonce, _)) => FetchState::Locked(nonce),
+            Some(FetchRecordEntry::FetchRecord(fetch_record, until)) => {
                 // As in the sealed record: full seconds of the writer's wall clock, rounded up.
                 let wall = |at: Moment| at.since(Moment::ORIGIN).as_secs();
-                TicketState::Ticket(ticket.lock, ticket.left(wall(until) + 1, wall(now)))
+                FetchState::Recorded(fetch_record.lock, fetch_record.backoff_left(wall(until) + 1, wall(now)))
             }
         }
     }
 
     fn owned(&mut self, now: Moment, nonce: Nonce) -> bool {
-        matches!(self.slot(now), Some(TicketEntry::Lock(holder, _)) if holder == nonce)
+        matches!(self.slot(now), Some(FetchRecordEntry::Lock(holder, _)) if holder == nonce)
     }
 }
 
@@ -124,7 +124,7 @@ impl World {
             Op::Look => {
                 let held = match self.rules.lock {
                     true => self.l2.held(now),
-                    false => TicketState::Nothing(None),
+                    false => FetchState::Absent(None),
                 };
                 Completion::Looked(self.l2.set.clone(), held)
             }
@@ -149,9 +149,12 @@ impl World {
                 }
                 Completion::Published(fits)
             }
-            Op::Settle(ticket, ttl) => {
-                if self.l2.owned(now, ticket.lock) {
-                    self.l2.slot = self.rules.ticket.then_some(TicketEntry::Ticket(ticket, now.plus(ttl)));
+            Op::Settle(fetch_record, ttl) => {
+                if self.l2.owned(now, fetch_record.lock) {
+                    self.l2.slot = self
+                        .rules
+                        .fetch_record
+                        .then_some(FetchRecordEntry::FetchRecord(fetch_record, now.plus(ttl)));
                 }
                 return;
             }
@@ -172,10 +175,10 @@ impl World {
 
     fn acquire_lock(&mut self, now: Moment, nonce: Nonce, ttl: Duration) -> LockOutcome {
         match self.l2.slot(now) {
-            Some(TicketEntry::Lock(holder, _)) if holder != nonce && self.rules.lock => LockOutcome::Held(holder),
-            Some(TicketEntry::Ticket(..)) if self.rules.lock => LockOutcome::Present,
+            Some(FetchRecordEntry::Lock(holder, _)) if holder != nonce && self.rules.lock => LockOutcome::Held(holder),
+            Some(FetchRecordEntry::FetchRecord(..)) if self.rules.lock => LockOutcome::Present,
             _ => {
-                self.l2.slot = Some(TicketEntry::Lock(nonce, now.plus(ttl)));
+                self.l2.slot = Some(FetchRecordEntry::Lock(nonce, now.plus(ttl)));
                 LockOutcome::Taken
             }
         }
@@ -184,7 +187,7 @@ impl World {
     fn renew(&mut self, now: Moment, nonce: Nonce, ttl: Duration) -> bool {
         let ours = self.l2.owned(now, nonce);
         if ours {
-            self.l2.slot = Some(TicketEntry::Lock(nonce, now.plus(ttl)));
+            self.l2.slot = Some(FetchRecordEntry::Lock(nonce, now.plus(ttl)));
         }
         ours || !self.rules.lock
     }
@@ -211,7 +214,7 @@ fn count((until, counted): &mut (Moment, u32), now: Moment, lives: Duration) -> 
 /// The result of a call without a response; `None`: the node waits for none.
 fn given_up(op: &Op) -> Option<Completion> {
     match op {
-        Op::Look => Some(Completion::Looked(None, TicketState::Unknown)),
+        Op::Look => Some(Completion::Looked(None, FetchState::Unknown)),
         Op::Lock(..) => Some(Completion::Locked(LockOutcome::Unknown)),
         Op::Draw => Some(Completion::Drawn(None)),
         Op::Gone(_) => Some(Completion::Gone),

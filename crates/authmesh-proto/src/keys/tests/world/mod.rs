@@ -15,7 +15,7 @@ pub(in crate::keys) use node::{Job, KeyNode};
 
 use super::idp::{Idp, IdpRequest, IdpResponse};
 use super::ms;
-use crate::keys::{KeyPolicy, KeyQuestion, KeySet};
+use crate::keys::{JwksRecord, JwksRequest, KeyPolicy};
 use crate::time::{Moment, Unix};
 use l2::Op;
 use node::Completion;
@@ -52,7 +52,7 @@ pub(in crate::keys) struct KeyRules {
     pub lock: bool,
     pub proof: bool,
     pub second_look: bool,
-    pub ticket: bool,
+    pub fetch_record: bool,
     pub generation: bool,
 }
 
@@ -61,7 +61,7 @@ impl KeyRules {
         lock: true,
         proof: true,
         second_look: true,
-        ticket: true,
+        fetch_record: true,
         generation: true,
     };
 }
@@ -105,7 +105,7 @@ enum WorldEvent {
     Question {
         job: Job,
         to: usize,
-        question: KeyQuestion,
+        question: JwksRequest,
     },
 }
 
@@ -314,7 +314,7 @@ impl World {
             WorldEvent::Call(node, kid) if self.nodes[node].up => self.call(node, kid),
             WorldEvent::Heard(node, starts, generation) if self.nodes[node].starts == starts && self.nodes[node].up => {
                 let now = self.nodes[node].moment(self.now);
-                self.nodes[node].machine.heard(now, generation);
+                self.nodes[node].machine.record_announcement(now, generation);
                 self.pump(node);
             }
             WorldEvent::Operate(job, op) if self.lives(&job) => self.operate(job, op),
@@ -358,7 +358,7 @@ impl World {
     }
 
     /// The JWKS in L2.
-    pub(in crate::keys) fn shared(&self) -> Option<KeySet> {
+    pub(in crate::keys) fn shared(&self) -> Option<JwksRecord> {
         self.l2.set.as_ref().map(|(set, _)| set.clone())
     }
 

@@ -10,8 +10,8 @@ use super::l2::Op;
 use super::{WALL, World, WorldEvent};
 use crate::ident::{Nonce, Origin, ScopeId};
 use crate::keys::{
-    Action, FetchEnd, Input, KeyAnswer, KeyMachine, KeyPolicy, KeyQuestion, KeyRefresh, KeySet, LockOutcome,
-    RefreshConfig, RefreshRequest, SharedSet, Source, Ticket, TicketState, Why,
+    Action, FetchOutcome, FetchRecord, FetchState, Input, JwksRecord, JwksRequest, JwksResponse, KeyMachine, KeyPolicy,
+    KeyRefresh, LockOutcome, RefreshConfig, RefreshReason, RefreshRequest, SharedJwks, Source,
 };
 use crate::time::{Moment, Unix};
 
@@ -35,13 +35,13 @@ pub(in crate::keys) struct Job {
 
 #[derive(Debug, Clone)]
 pub(super) enum Completion {
-    Looked(Option<(KeySet, u64)>, TicketState),
+    Looked(Option<(JwksRecord, u64)>, FetchState),
     Locked(LockOutcome),
     Drawn(Option<Duration>),
     Gone,
     Holds(bool),
     Published(bool),
-    Answered(Option<KeyAnswer>),
+    Answered(Option<JwksResponse>),
     Fetched(IdpResponse),
 }
 
@@ -53,9 +53,9 @@ struct Flight {
     owners: Vec<usize>,
     /// The number of the JWKS's value in L2 at the last look, and its generation.
     stand: (Option<u64>, u64),
-    from_l2: Option<KeySet>,
-    from_member: Option<KeySet>,
-    from_issuer: Option<KeySet>,
+    from_l2: Option<JwksRecord>,
+    from_member: Option<JwksRecord>,
+    from_issuer: Option<JwksRecord>,
     sent: Moment,
     sent_wall: Unix,
     stated: u64,
@@ -73,7 +73,7 @@ pub(in crate::keys) struct KeyNode {
     pub wall_off: i64,
     pub stalled_until: Moment,
     pub machine: KeyMachine,
-    pub own: Option<KeySet>,
+    pub own: Option<JwksRecord>,
     pub(super) timer: Option<Moment>,
     born: Moment,
     flights: BTreeMap<u64, Flight>,
@@ -87,7 +87,7 @@ fn kids(document: &[u8]) -> BTreeSet<String> {
     text.split(',').filter(|kid| !kid.is_empty()).map(Into::into).collect()
 }
 
-pub(super) fn holds(set: &KeySet, kid: &str) -> bool {
+pub(super) fn holds(set: &JwksRecord, kid: &str) -> bool {
     kids(&set.document).contains(kid)
 }
 
@@ -133,19 +133,22 @@ impl KeyNode {
     }
 
     /// Describes the JWKS of another node, if this node may trust it.
-    fn describe(&self, now: Moment, set: &KeySet, proof: bool, generation: bool) -> Option<SharedSet> {
+    fn describe(&self, now: Moment, set: &JwksRecord, proof: bool, generation: bool) -> Option<SharedJwks> {
         let age = set.age(self.wall(now), MAX_SKEW)?;
         let own = self.own.as_ref();
-        let least = self.machine.stated().max(own.map_or(0, |own| own.generation));
+        let least = self
+            .machine
+            .announced_generation()
+            .max(own.map_or(0, |own| own.generation));
         if age >= self.machine.policy().max_trust_age || (generation && set.generation < least) {
             return None;
         }
-        Some(SharedSet {
+        Some(SharedJwks {
             generation: set.generation,
             age,
             max_age: set.max_age(),
-            newer: own.is_none_or(|own| set.asked > own.asked || set.generation > own.generation),
-            holds: self.wanted.as_ref().is_some_and(|kid| holds(set, kid)),
+            newer: own.is_none_or(|own| set.requested_at > own.requested_at || set.generation > own.generation),
+            has_kid: self.wanted.as_ref().is_some_and(|kid| holds(set, kid)),
             proof,
         })
     }
@@ -162,10 +165,10 @@ impl World {
         nonce[..8].copy_from_slice(&self.rng.next().to_be_bytes());
         let node = &mut self.nodes[number];
         let now = node.moment(self.now);
-        let config = RefreshConfig::of(node.machine.policy());
+        let config = RefreshConfig::for_policy(node.machine.policy());
         let (count, l2) = (owners.len(), self.l2.exists);
         let searches = self.gossip && !node.is_trusted(self.now);
-        let refresh = KeyRefresh::among(config, request, Nonce(nonce), count, searches, l2, now);
+        let refresh = KeyRefresh::with_search(config, request, Nonce(nonce), count, searches, l2, now);
         let flight = Flight {
             refresh,
             request,
@@ -196,7 +199,7 @@ impl World {
     fn act(&mut self, number: usize, flight: &mut Flight, action: Action) {
         let node = &mut self.nodes[number];
         let now = node.moment(self.now);
-        let lock = RefreshConfig::of(node.machine.policy()).lock_ttl;
+        let lock = RefreshConfig::for_policy(node.machine.policy()).lock_ttl;
         let nonce = flight.refresh.nonce();
         let mut job = Job {
             node: number,
@@ -204,65 +207,67 @@ impl World {
             request: flight.request.number,
             work: flight.work,
         };
-        if !matches!(action, Action::Renew | Action::Take(_) | Action::End { .. }) {
+        if !matches!(action, Action::RenewLock | Action::UseJwks(_) | Action::Finish { .. }) {
             // The node stops waiting for the previous action.
             flight.work += 1;
             job.work = flight.work;
         }
         match action {
-            Action::Look => self.send(job, Op::Look),
+            Action::ReadL2 => self.send(job, Op::Look),
             Action::AcquireLock(_) => self.send(job, Op::Lock(nonce, lock)),
-            Action::Draw => self.send(job, Op::Draw),
-            Action::Wait(holder) => self.send(job, Op::Gone(holder)),
-            Action::Renew => self.send(job, Op::Renew(nonce, lock)),
-            Action::Hold => self.send(job, Op::Hold(nonce, lock)),
-            Action::Release => self.send(job, Op::Release(nonce)),
-            Action::Ask(owner) => self.ask_member(job, flight.owners[owner], flight.request.why),
-            Action::Search => self.search(job),
-            Action::Fetch { no_cache } => {
+            Action::ChargeBudget => self.send(job, Op::Draw),
+            Action::WaitForLock(holder) => self.send(job, Op::Gone(holder)),
+            Action::RenewLock => self.send(job, Op::Renew(nonce, lock)),
+            Action::CheckLock => self.send(job, Op::Hold(nonce, lock)),
+            Action::ReleaseLock => self.send(job, Op::Release(nonce)),
+            Action::AskOwner(owner) => self.ask_member(job, flight.owners[owner], flight.request.reason),
+            Action::SearchMembers => self.search(job),
+            Action::FetchJwks { no_cache } => {
                 flight.sent = now;
                 flight.sent_wall = node.wall(self.now);
-                flight.stated = node.machine.stated();
+                flight.stated = node.machine.announced_generation();
                 let etag = node.own.as_ref().and_then(|own| own.etag.clone());
                 self.after(ms(1), WorldEvent::Request { job, no_cache, etag });
             }
-            Action::Take(source) => {
+            Action::UseJwks(source) => {
                 node.own = match source {
                     Source::L2 => flight.from_l2.clone(),
                     Source::Member => flight.from_member.clone(),
                     Source::Issuer => flight.from_issuer.clone(),
                 };
             }
-            Action::End { end, proof } => flight.retry_at = self.end_refresh(number, flight.request, end, proof),
-            Action::Publish { changed } => self.share(job, flight, changed),
-            Action::Settle { failed } => {
+            Action::Finish { outcome, proof } => {
+                flight.retry_at = self.end_refresh(number, flight.request, outcome, proof)
+            }
+            Action::PublishJwks { changed } => self.share(job, flight, changed),
+            Action::RecordFetch { failed } => {
                 let ttl = match failed {
                     true => flight.retry_at.since(now),
                     false => self.policy.min_interval,
                 };
-                let ticket = Ticket {
+                let fetch_record = FetchRecord {
                     lock: nonce,
                     failed: failed.then_some(ttl.as_millis() as u32),
                 };
-                self.send(job, Op::Settle(ticket, ttl));
+                self.send(job, Op::Settle(fetch_record, ttl));
             }
         }
     }
 
-    fn ask_member(&mut self, job: Job, to: usize, why: Why) {
+    fn ask_member(&mut self, job: Job, to: usize, why: RefreshReason) {
         let node = &self.nodes[job.node];
-        let question = KeyQuestion {
+        let question = JwksRequest {
             issuer: ScopeId([0; 16]),
             have: match (&node.own, why) {
-                (None, _) | (_, Why::Cold) => (0, 0),
-                (Some(own), _) => (own.generation, own.asked),
+                (None, _) | (_, RefreshReason::Cold) => (0, 0),
+                (Some(own), _) => (own.generation, own.requested_at),
             },
             generation: match why {
-                Why::Newer(generation) => generation,
+                RefreshReason::Newer(generation) => generation,
                 _ => 0,
             },
-            kid: node.wanted.clone().filter(|_| why == Why::UnknownKid),
-            afresh: why == Why::Asked,
+            kid: node.wanted.clone().filter(|_| why == RefreshReason::UnknownKid),
+            afresh: why == RefreshReason::MemberRequest,
         };
         let hop = self.hop();
         self.after(hop, WorldEvent::Question { job, to, question });
@@ -271,13 +276,13 @@ impl World {
 
     /// Asks a few random members for the JWKS that they trust. They answer from memory.
     fn search(&mut self, job: Job) {
-        let mut found: Option<KeySet> = None;
+        let mut found: Option<JwksRecord> = None;
         for _ in 0..SEARCH_FANOUT {
             let other = &self.nodes[self.rng.below(self.nodes.len())];
             let own = other.own.as_ref().filter(|_| other.up && other.is_trusted(self.now));
             found = own.filter(|_| found.is_none()).cloned().or(found);
         }
-        let answer = found.map_or(KeyAnswer::Nothing, |set| KeyAnswer::Set { set, proof: false });
+        let answer = found.map_or(JwksResponse::Nothing, |jwks| JwksResponse::Jwks { jwks, proof: false });
         let time = self.hop() + self.hop();
         self.after(time, WorldEvent::Back(job, Completion::Answered(Some(answer))));
     }
@@ -313,31 +318,34 @@ impl World {
         };
         if flight.work == job.work {
             let input = match done {
-                Completion::Looked(found, ticket) => {
+                Completion::Looked(found, fetch_record) => {
                     flight.stand = found
                         .as_ref()
-                        .map_or((None, 0), |(set, value)| (Some(*value), set.generation));
-                    let set = found.map(|(set, _)| set);
-                    let told = set
+                        .map_or((None, 0), |(jwks, value)| (Some(*value), jwks.generation));
+                    let jwks = found.map(|(jwks, _)| jwks);
+                    let told = jwks
                         .as_ref()
-                        .and_then(|set| node.describe(now, set, false, self.rules.generation));
-                    flight.from_l2 = set.filter(|_| told.is_some());
-                    Input::Looked { set: told, ticket }
+                        .and_then(|jwks| node.describe(now, jwks, false, self.rules.generation));
+                    flight.from_l2 = jwks.filter(|_| told.is_some());
+                    Input::L2Read {
+                        jwks: told,
+                        fetch_record,
+                    }
                 }
                 Completion::Locked(end) => Input::LockAttempted(end),
-                Completion::Drawn(wait) => Input::Drawn(wait),
-                Completion::Gone => Input::Gone,
-                Completion::Holds(ours) => Input::Holds(ours),
+                Completion::Drawn(wait) => Input::BudgetCharged(wait),
+                Completion::Gone => Input::LockEnded,
+                Completion::Holds(ours) => Input::LockChecked(ours),
                 Completion::Published(stored) => Input::Published(stored),
-                Completion::Answered(Some(KeyAnswer::Set { set, proof })) => {
-                    let told = node.describe(now, &set, proof, self.rules.generation);
-                    flight.from_member = Some(set);
-                    Input::Answered(told.ok_or(None))
+                Completion::Answered(Some(JwksResponse::Jwks { jwks, proof })) => {
+                    let told = node.describe(now, &jwks, proof, self.rules.generation);
+                    flight.from_member = Some(jwks);
+                    Input::MemberResponded(told.ok_or(None))
                 }
-                Completion::Answered(Some(KeyAnswer::NotNow(millis))) => {
-                    Input::Answered(Err(Some(ms(u64::from(millis)))))
+                Completion::Answered(Some(JwksResponse::RetryLater(millis))) => {
+                    Input::MemberResponded(Err(Some(ms(u64::from(millis)))))
                 }
-                Completion::Answered(_) => Input::Answered(Err(None)),
+                Completion::Answered(_) => Input::MemberResponded(Err(None)),
                 Completion::Fetched(answer) => Input::Fetched(self.fetched(&mut flight, job.node, answer)),
             };
             flight.refresh.handle(moment, input);
@@ -347,11 +355,11 @@ impl World {
     }
 
     /// Compares the result of a fetch with the current JWKS.
-    fn fetched(&mut self, flight: &mut Flight, number: usize, answer: IdpResponse) -> FetchEnd {
+    fn fetched(&mut self, flight: &mut Flight, number: usize, answer: IdpResponse) -> FetchOutcome {
         let pause = self.policy.backoff(0, self.rng.next() as u32);
         let max_age = self.idp.max_age;
         let node = &self.nodes[number];
-        let failed = |retry_after, transient| FetchEnd::Failed {
+        let failed = |retry_after, transient| FetchOutcome::Failed {
             retry_after,
             transient,
             pause,
@@ -366,7 +374,7 @@ impl World {
             (IdpResponse::Refused, _) => return failed(None, true),
             (IdpResponse::TooMany(retry_after), _) => return failed(Some(retry_after), false),
         };
-        let stated = node.machine.stated();
+        let stated = node.machine.announced_generation();
         let own = node.own.as_ref().map_or(0, |own| own.generation);
         let differs = node.own.as_ref().is_none_or(|own| own.document != document);
         let missing = node
@@ -379,19 +387,19 @@ impl World {
             _ if differs || own < stated => (own.max(stated).max(flight.stand.1) + 1, true),
             _ => (own, false),
         };
-        flight.from_issuer = Some(KeySet {
+        flight.from_issuer = Some(JwksRecord {
             generation,
-            asked: flight.sent_wall,
+            requested_at: flight.sent_wall,
             max_age: max_age.map(|age| age.as_secs() as u32),
             etag,
             by: Origin([number as u8; 16]),
             document,
         });
-        FetchEnd::Brought {
-            asked: flight.sent,
+        FetchOutcome::Succeeded {
+            requested_at: flight.sent,
             max_age,
             changed,
-            removed: self.rules.second_look && (missing || stated != flight.stated),
+            needs_confirmation: self.rules.second_look && (missing || stated != flight.stated),
         }
     }
 
