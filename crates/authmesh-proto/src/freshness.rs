@@ -98,9 +98,9 @@ impl InvalidationVersions {
 
     /// Captures every version, for a fill that learns its tags only from the source. Takes about 1 µs.
     #[must_use]
-    pub fn capture_all(&self) -> Captured {
+    pub fn capture_all(&self) -> CapturedVersions {
         let versions = self.counters.iter().map(|counter| counter.load(Ordering::Acquire));
-        Captured(versions.collect())
+        CapturedVersions(versions.collect())
     }
 
     /// Whether nothing in the slot was invalidated since the stamp was captured.
@@ -141,9 +141,9 @@ pub struct VersionSnapshot([u64; CHANNELS]);
 
 /// All invalidation versions, as a fill captured them.
 #[derive(Clone)]
-pub struct Captured(Box<[u64]>);
+pub struct CapturedVersions(Box<[u64]>);
 
-impl Captured {
+impl CapturedVersions {
     /// The stamp of one slot.
     #[must_use]
     pub fn stamp(&self, slot: Slot) -> Stamp {
@@ -151,9 +151,9 @@ impl Captured {
     }
 }
 
-impl fmt::Debug for Captured {
+impl fmt::Debug for CapturedVersions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Captured(..)")
+        f.write_str("CapturedVersions(..)")
     }
 }
 

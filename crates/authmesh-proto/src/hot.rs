@@ -18,24 +18,24 @@ const PREFIX: [u8; 2] = [0xff, 0xfe];
 
 /// Asks another node for the names of the most used (*hot*) entries of one cache namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
-pub struct HotQuestion {
+pub struct HotEntriesRequest {
     /// The namespace, given as the keyed hash of the cache tag that all its entries carry.
-    pub space: ScopeId,
+    pub namespace: ScopeId,
     /// The maximum number of names to return, at most [`MAX_HOT`].
-    pub most: u16,
+    pub limit: u16,
 }
 
-/// The response to a [`HotQuestion`]: entry names, the most used first.
+/// The response to a [`HotEntriesRequest`]: entry names, the most used first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
-pub struct HotAnswer {
+pub struct HotEntriesResponse {
     /// The names.
     pub names: Vec<EntryName>,
 }
 
-impl HotQuestion {
+impl HotEntriesRequest {
     /// Whether `request` is a request for hot entries.
     #[must_use]
-    pub fn is_one(request: &[u8]) -> bool {
+    pub fn matches(request: &[u8]) -> bool {
         matches!(request, [_, first, second, ..] if [*first, *second] == PREFIX)
     }
 
@@ -45,33 +45,33 @@ impl HotQuestion {
         wire::frame(&PREFIX, self)
     }
 
-    /// Reads what [`HotQuestion::encode`] wrote.
+    /// Reads what [`HotEntriesRequest::encode`] wrote.
     ///
     /// # Errors
     /// If the bytes are malformed, request more than [`MAX_HOT`] names, or have another wire version.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let question: Self = wire::unframe(&PREFIX, bytes)?;
-        if usize::from(question.most) > MAX_HOT {
+        if usize::from(question.limit) > MAX_HOT {
             return Err(WireError::Malformed);
         }
         Ok(question)
     }
 }
 
-impl HotAnswer {
+impl HotEntriesResponse {
     /// The bytes to send.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         wire::frame(&PREFIX, self)
     }
 
-    /// Reads what [`HotAnswer::encode`] wrote, as the response to `question`.
+    /// Reads what [`HotEntriesResponse::encode`] wrote, as the response to `question`.
     ///
     /// # Errors
     /// If the bytes are malformed, have more names than were requested, or have another wire version.
-    pub fn decode(bytes: &[u8], question: &HotQuestion) -> Result<Self, WireError> {
+    pub fn decode(bytes: &[u8], question: &HotEntriesRequest) -> Result<Self, WireError> {
         let answer: Self = wire::unframe(&PREFIX, bytes)?;
-        if answer.names.len() > usize::from(question.most) {
+        if answer.names.len() > usize::from(question.limit) {
             return Err(WireError::Malformed);
         }
         Ok(answer)
@@ -88,13 +88,13 @@ mod tests {
     use crate::observe::Question;
     use crate::wire::VERSION;
 
-    const QUESTION: HotQuestion = HotQuestion {
-        space: ScopeId([7; 16]),
-        most: 2,
+    const QUESTION: HotEntriesRequest = HotEntriesRequest {
+        namespace: ScopeId([7; 16]),
+        limit: 2,
     };
 
-    fn answer(names: usize) -> HotAnswer {
-        HotAnswer {
+    fn answer(names: usize) -> HotEntriesResponse {
+        HotEntriesResponse {
             names: vec![EntryName([9; 32]); names],
         }
     }
@@ -106,17 +106,17 @@ mod tests {
         golden.extend([7; 16]);
         golden.push(2);
         assert_eq!(QUESTION.encode(), golden);
-        assert_eq!(HotQuestion::decode(&golden), Ok(QUESTION));
+        assert_eq!(HotEntriesRequest::decode(&golden), Ok(QUESTION));
         let mut golden = vec![VERSION, 0xff, 0xfe, 1];
         golden.extend([9; 32]);
         assert_eq!(answer(1).encode(), golden);
-        assert_eq!(HotAnswer::decode(&golden, &QUESTION), Ok(answer(1)));
+        assert_eq!(HotEntriesResponse::decode(&golden, &QUESTION), Ok(answer(1)));
     }
 
     #[test]
     fn questions_of_different_kinds_are_told_apart() {
         let hot = QUESTION.encode();
-        assert!(HotQuestion::is_one(&hot) && !JwksRequest::matches(&hot));
+        assert!(HotEntriesRequest::matches(&hot) && !JwksRequest::matches(&hot));
         assert!(Question::decode(&hot).is_err());
         let keys = JwksRequest {
             issuer: ScopeId([1; 16]),
@@ -125,33 +125,33 @@ mod tests {
             kid: None,
             afresh: false,
         };
-        assert!(!HotQuestion::is_one(&keys.encode()));
-        assert!(!HotQuestion::is_one(&Question::default().encode()));
+        assert!(!HotEntriesRequest::matches(&keys.encode()));
+        assert!(!HotEntriesRequest::matches(&Question::default().encode()));
         let entries = vec![EntryName([0xfe; 32]); 1024];
         let question = Question {
             entries,
             ..Question::default()
         };
-        assert!(!HotQuestion::is_one(&question.encode()));
+        assert!(!HotEntriesRequest::matches(&question.encode()));
     }
 
     #[test]
     fn questions_and_answers_beyond_the_limit_are_refused() {
-        let most = u16::try_from(MAX_HOT).unwrap();
-        let asking = |most| HotQuestion::decode(&HotQuestion { most, ..QUESTION }.encode());
-        assert!(asking(most).is_ok());
-        assert_eq!(asking(most + 1), Err(WireError::Malformed));
+        let limit = u16::try_from(MAX_HOT).unwrap();
+        let asking = |limit| HotEntriesRequest::decode(&HotEntriesRequest { limit, ..QUESTION }.encode());
+        assert!(asking(limit).is_ok());
+        assert_eq!(asking(limit + 1), Err(WireError::Malformed));
         assert_eq!(
-            HotAnswer::decode(&answer(3).encode(), &QUESTION),
+            HotEntriesResponse::decode(&answer(3).encode(), &QUESTION),
             Err(WireError::Malformed)
         );
         let bytes = answer(2).encode();
-        assert!(HotAnswer::decode(&bytes, &QUESTION).is_ok());
+        assert!(HotEntriesResponse::decode(&bytes, &QUESTION).is_ok());
         for cut in 0..bytes.len() {
-            assert!(HotAnswer::decode(&bytes[..cut], &QUESTION).is_err());
+            assert!(HotEntriesResponse::decode(&bytes[..cut], &QUESTION).is_err());
         }
         let mut other = QUESTION.encode();
         other[0] = VERSION + 1;
-        assert_eq!(HotQuestion::decode(&other), Err(WireError::Version(VERSION + 1)));
+        assert_eq!(HotEntriesRequest::decode(&other), Err(WireError::Version(VERSION + 1)));
     }
 }

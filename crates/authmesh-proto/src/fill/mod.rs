@@ -12,7 +12,7 @@
 //!         -> (the key is on hold) load -> return the value uncached
 //! ```
 //!
-//! Every wait is bounded: a fill waits for at most [`FillConfig::patience`] holders, for each at most
+//! Every wait is bounded: a fill waits for at most [`FillConfig::max_waits`] holders, for each at most
 //! [`FillConfig::wait`]. It never fails because of L2: without L2 it loads the key itself.
 //!
 //! A key is *on hold* while the application writes its source (such as a database row). A fill loads and returns its
@@ -37,7 +37,7 @@ pub struct FillConfig {
     /// How long a fill waits for one holder of the lock. Default: 2 s.
     pub wait: Duration,
     /// How many successive lock holders a fill waits for before it loads without a lock. Default: 3.
-    pub patience: usize,
+    pub max_waits: usize,
 }
 
 impl FillConfig {
@@ -45,7 +45,7 @@ impl FillConfig {
     pub const DEFAULT: Self = Self {
         lock_ttl: Duration::from_secs(1),
         wait: Duration::from_secs(2),
-        patience: 3,
+        max_waits: 3,
     };
 }
 
@@ -90,13 +90,13 @@ pub enum HoldOutcome {
 
 /// What an L2 read found.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Look {
+pub enum L2Lookup {
     /// A valid value: a cache hit. The fill ends.
-    Counts,
+    Hit,
     /// The bytes of an outdated value. A fill may replace it, because every up-to-date node rejects it too.
-    Void(Vec<u8>),
+    Outdated(Vec<u8>),
     /// No value, or a value whose validity this node cannot determine.
-    Nothing,
+    Miss,
     /// The key is on hold: its source is being written.
     OnHold,
 }
@@ -104,10 +104,10 @@ pub enum Look {
 /// Inputs of a fill.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
-    /// The response to [`Action::Look`].
-    Looked {
+    /// The response to [`Action::ReadL2`].
+    L2Read {
         /// What was found.
-        look: Look,
+        lookup: L2Lookup,
         /// The epoch of the entry's channel, as this node knew it just before the read. `None`: the node knew no epoch.
         captured: Option<Epoch>,
         /// Whether the node is coherent. A blind node takes no lock, because it could not store a valid value.
@@ -115,8 +115,8 @@ pub enum Input {
     },
     /// The response to [`Action::AcquireLock`]. `None`: L2 did not answer.
     LockAttempted(Option<LeaseOutcome>),
-    /// The response to [`Action::Wait`]: the lock has ended, or L2 did not respond.
-    Gone,
+    /// The response to [`Action::WaitForLock`]: the lock has ended, or L2 did not respond.
+    LockEnded,
     /// The loader has ended. `true`: it returned a value.
     Loaded(bool),
 }
@@ -125,24 +125,25 @@ pub enum Input {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Capture the epoch and the *invalidation versions*, the [counters](crate::freshness) that reveal later
-    /// invalidations. Then read L2, and respond with [`Input::Looked`].
-    Look,
+    /// invalidations. Then read L2, and respond with [`Input::L2Read`].
+    ReadL2,
     /// Take the lock; respond with [`Input::LockAttempted`]. `Some`: the outdated value that the lock may overwrite.
     AcquireLock(Option<Vec<u8>>),
-    /// Wait until this lock has ended; respond with [`Input::Gone`]. An [`Action::Look`] cancels the wait.
-    Wait(Nonce),
+    /// Wait until this lock has ended; respond with [`Input::LockEnded`]. An [`Action::ReadL2`] cancels the wait.
+    WaitForLock(Nonce),
     /// Run the loader; respond with [`Input::Loaded`].
     Load,
     /// Renew the lock.
-    Renew,
-    /// Store the value in L1 with the invalidation versions of the last [`Action::Look`], and return it to the callers.
-    Keep,
+    RenewLock,
+    /// Store the value in L1 with the invalidation versions of the last [`Action::ReadL2`], and return it to the
+    /// callers.
+    StoreInL1,
     /// Return the value to the callers without caching it: the key is on hold.
-    Answer,
+    ReturnUncached,
     /// In L2, replace the lock with the value, bound to this epoch and generation.
-    Store(Place),
+    StoreInL2(Place),
     /// Release the lock.
-    Release,
+    ReleaseLock,
 }
 
 /// One fill.
@@ -151,7 +152,7 @@ pub struct Fill {
     config: FillConfig,
     nonce: Nonce,
     state: FillState,
-    /// The `captured` field of the last [`Input::Looked`].
+    /// The `captured` field of the last [`Input::L2Read`].
     captured_epoch: Option<Epoch>,
     /// The epoch and generation of the fill lock, if this node has taken one.
     lock_place: Option<Place>,
@@ -183,7 +184,7 @@ impl Fill {
             lock_place: None,
             on_hold: false,
             waited_for: Vec::new(),
-            actions: VecDeque::from([Action::Look]),
+            actions: VecDeque::from([Action::ReadL2]),
         }
     }
 
@@ -222,7 +223,7 @@ impl Fill {
                 self.state = FillState::Loading {
                     renew_at: now.plus(self.config.lock_ttl / 3),
                 };
-                self.actions.push_back(Action::Renew);
+                self.actions.push_back(Action::RenewLock);
             }
             _ => {}
         }
@@ -233,26 +234,26 @@ impl Fill {
         match (self.state, input) {
             (
                 FillState::ReadingL2,
-                Input::Looked {
-                    look,
+                Input::L2Read {
+                    lookup,
                     captured,
                     coherent,
                 },
             ) => {
                 self.captured_epoch = captured;
-                let stale_bytes = match look {
-                    Look::Counts => {
+                let stale_bytes = match lookup {
+                    L2Lookup::Hit => {
                         self.state = FillState::Over;
                         return;
                     }
-                    Look::Void(bytes) => Some(bytes),
-                    Look::Nothing => None,
-                    Look::OnHold => {
+                    L2Lookup::Outdated(bytes) => Some(bytes),
+                    L2Lookup::Miss => None,
+                    L2Lookup::OnHold => {
                         self.on_hold = true;
                         return self.load(now);
                     }
                 };
-                if coherent && self.waited_for.len() < self.config.patience {
+                if coherent && self.waited_for.len() < self.config.max_waits {
                     self.state = FillState::Locking;
                     self.actions.push_back(Action::AcquireLock(stale_bytes));
                 } else {
@@ -260,7 +261,7 @@ impl Fill {
                 }
             }
             (FillState::Locking, Input::LockAttempted(outcome)) => self.on_lock(now, outcome),
-            (FillState::Waiting { .. }, Input::Gone) => self.read_l2(),
+            (FillState::Waiting { .. }, Input::LockEnded) => self.read_l2(),
             (FillState::Loading { .. }, Input::Loaded(has_value)) => self.on_loaded(has_value),
             _ => {}
         }
@@ -268,7 +269,7 @@ impl Fill {
 
     fn read_l2(&mut self) {
         self.state = FillState::ReadingL2;
-        self.actions.push_back(Action::Look);
+        self.actions.push_back(Action::ReadL2);
     }
 
     fn load(&mut self, now: Moment) {
@@ -290,7 +291,7 @@ impl Fill {
                 self.state = FillState::Waiting {
                     until: now.plus(self.config.wait),
                 };
-                self.actions.push_back(Action::Wait(holder));
+                self.actions.push_back(Action::WaitForLock(holder));
             }
             Some(LeaseOutcome::OnHold) => {
                 self.on_hold = true;
@@ -308,16 +309,20 @@ impl Fill {
     fn on_loaded(&mut self, has_value: bool) {
         self.state = FillState::Over;
         if has_value {
-            let action = if self.on_hold { Action::Answer } else { Action::Keep };
+            let action = if self.on_hold {
+                Action::ReturnUncached
+            } else {
+                Action::StoreInL1
+            };
             self.actions.push_back(action);
         }
         if let Some(lock_place) = self.lock_place {
             // If the epoch has changed since the read, an invalidation may have been lost, so the value is not stored.
             let is_same_epoch = self.captured_epoch == Some(lock_place.0);
             self.actions.push_back(if has_value && is_same_epoch {
-                Action::Store(lock_place)
+                Action::StoreInL2(lock_place)
             } else {
-                Action::Release
+                Action::ReleaseLock
             });
         }
     }

@@ -19,9 +19,9 @@ fn drain(fill: &mut Fill) -> Vec<Action> {
     core::iter::from_fn(|| fill.poll()).collect()
 }
 
-fn looked(look: Look) -> Input {
-    Input::Looked {
-        look,
+fn looked(lookup: L2Lookup) -> Input {
+    Input::L2Read {
+        lookup,
         captured: Some(EPOCH),
         coherent: true,
     }
@@ -42,22 +42,22 @@ const TAKEN: Input = Input::LockAttempted(Some(LeaseOutcome::Taken(EPOCH, 3)));
 #[test]
 fn a_value_that_counts_in_l2_ends_the_fill() {
     let mut fill = fill();
-    assert_eq!(run(&mut fill, [looked(Look::Counts)]), vec![Action::Look]);
+    assert_eq!(run(&mut fill, [looked(L2Lookup::Hit)]), vec![Action::ReadL2]);
     assert!(fill.is_over());
 }
 
 #[test]
 fn after_a_miss_the_fill_locks_loads_and_stores() {
     let mut fill = fill();
-    let actions = run(&mut fill, [looked(Look::Nothing), TAKEN, Input::Loaded(true)]);
+    let actions = run(&mut fill, [looked(L2Lookup::Miss), TAKEN, Input::Loaded(true)]);
     assert_eq!(
         actions,
         vec![
-            Action::Look,
+            Action::ReadL2,
             Action::AcquireLock(None),
             Action::Load,
-            Action::Keep,
-            Action::Store((EPOCH, 3))
+            Action::StoreInL1,
+            Action::StoreInL2((EPOCH, 3))
         ]
     );
     assert!(fill.is_over());
@@ -65,49 +65,52 @@ fn after_a_miss_the_fill_locks_loads_and_stores() {
 
 #[test]
 fn the_lock_replaces_exactly_the_void_bytes() {
-    let actions = run(&mut fill(), [looked(Look::Void(vec![9]))]);
-    assert_eq!(actions, vec![Action::Look, Action::AcquireLock(Some(vec![9]))]);
+    let actions = run(&mut fill(), [looked(L2Lookup::Outdated(vec![9]))]);
+    assert_eq!(actions, vec![Action::ReadL2, Action::AcquireLock(Some(vec![9]))]);
 }
 
 #[test]
 fn a_loader_that_fails_releases_the_lock() {
-    let actions = run(&mut fill(), [looked(Look::Nothing), TAKEN, Input::Loaded(false)]);
-    assert_eq!(actions[2..], [Action::Load, Action::Release]);
+    let actions = run(&mut fill(), [looked(L2Lookup::Miss), TAKEN, Input::Loaded(false)]);
+    assert_eq!(actions[2..], [Action::Load, Action::ReleaseLock]);
 }
 
 #[test]
 fn a_value_is_not_stored_for_another_epoch_than_captured() {
     for captured in [None, Some(Epoch([8; 16]))] {
-        let look = Input::Looked {
-            look: Look::Nothing,
+        let lookup = Input::L2Read {
+            lookup: L2Lookup::Miss,
             captured,
             coherent: true,
         };
-        let actions = run(&mut fill(), [look, TAKEN, Input::Loaded(true)]);
-        assert_eq!(actions[2..], [Action::Load, Action::Keep, Action::Release]);
+        let actions = run(&mut fill(), [lookup, TAKEN, Input::Loaded(true)]);
+        assert_eq!(actions[2..], [Action::Load, Action::StoreInL1, Action::ReleaseLock]);
     }
 }
 
 #[test]
 fn without_coherence_or_l2_a_fill_loads_and_stores_nothing() {
-    let blind = Input::Looked {
-        look: Look::Nothing,
+    let blind = Input::L2Read {
+        lookup: L2Lookup::Miss,
         captured: Some(EPOCH),
         coherent: false,
     };
     let actions = run(&mut fill(), [blind, Input::Loaded(true)]);
-    assert_eq!(actions, vec![Action::Look, Action::Load, Action::Keep]);
+    assert_eq!(actions, vec![Action::ReadL2, Action::Load, Action::StoreInL1]);
     for outcome in [None, Some(LeaseOutcome::Unborn)] {
         let mut fill = fill();
         let actions = run(
             &mut fill,
             [
-                looked(Look::Nothing),
+                looked(L2Lookup::Miss),
                 Input::LockAttempted(outcome),
                 Input::Loaded(true),
             ],
         );
-        assert_eq!(actions[1..], [Action::AcquireLock(None), Action::Load, Action::Keep]);
+        assert_eq!(
+            actions[1..],
+            [Action::AcquireLock(None), Action::Load, Action::StoreInL1]
+        );
         assert_eq!(fill.poll_timeout(), Moment::NEVER);
     }
 }
@@ -119,20 +122,20 @@ fn a_fill_waits_once_for_each_holder() {
     let actions = run(
         &mut fill,
         [
-            looked(Look::Nothing),
+            looked(L2Lookup::Miss),
             held(),
-            Input::Gone,
-            looked(Look::Nothing),
+            Input::LockEnded,
+            looked(L2Lookup::Miss),
             held(),
         ],
     );
     assert_eq!(
         actions,
         vec![
-            Action::Look,
+            Action::ReadL2,
             Action::AcquireLock(None),
-            Action::Wait(THEIRS),
-            Action::Look,
+            Action::WaitForLock(THEIRS),
+            Action::ReadL2,
             Action::AcquireLock(None),
             // The same holder again: the fill does not wait twice for it.
             Action::Load,
@@ -146,7 +149,7 @@ fn a_fill_stops_waiting_for_a_holder_after_the_limit() {
     run(
         &mut fill,
         [
-            looked(Look::Nothing),
+            looked(L2Lookup::Miss),
             Input::LockAttempted(Some(LeaseOutcome::Held(THEIRS))),
         ],
     );
@@ -154,9 +157,9 @@ fn a_fill_stops_waiting_for_a_holder_after_the_limit() {
     fill.tick(ms(2000));
     assert_eq!(drain(&mut fill), vec![]);
     fill.tick(ms(2001));
-    assert_eq!(drain(&mut fill), vec![Action::Look]);
+    assert_eq!(drain(&mut fill), vec![Action::ReadL2]);
     // The fill no longer waits, so the end of the lock changes nothing.
-    fill.handle(ms(2002), Input::Gone);
+    fill.handle(ms(2002), Input::LockEnded);
     assert_eq!(drain(&mut fill), vec![]);
 }
 
@@ -165,16 +168,16 @@ fn a_fill_waits_for_a_limited_number_of_holders() {
     let mut fill = fill();
     let mut waits = 0;
     for n in 0..10 {
-        let actions = run(&mut fill, [looked(Look::Nothing)]);
+        let actions = run(&mut fill, [looked(L2Lookup::Miss)]);
         if actions.contains(&Action::Load) {
             break;
         }
         let held = Input::LockAttempted(Some(LeaseOutcome::Held(Nonce([10 + n; 16]))));
-        assert!(matches!(run(&mut fill, [held])[..], [Action::Wait(_)]));
+        assert!(matches!(run(&mut fill, [held])[..], [Action::WaitForLock(_)]));
         waits += 1;
-        fill.handle(ms(0), Input::Gone);
+        fill.handle(ms(0), Input::LockEnded);
     }
-    assert_eq!(waits, FillConfig::default().patience);
+    assert_eq!(waits, FillConfig::default().max_waits);
 }
 
 #[test]
@@ -182,21 +185,21 @@ fn a_value_that_does_not_count_yet_is_read_once_more() {
     let present = || Input::LockAttempted(Some(LeaseOutcome::Present));
     let actions = run(
         &mut fill(),
-        [looked(Look::Nothing), present(), looked(Look::Nothing), present()],
+        [looked(L2Lookup::Miss), present(), looked(L2Lookup::Miss), present()],
     );
-    let twice = [Action::Look, Action::AcquireLock(None)];
+    let twice = [Action::ReadL2, Action::AcquireLock(None)];
     assert_eq!(actions, [&twice[..], &twice[..], &[Action::Load]].concat());
 }
 
 #[test]
 fn a_lock_is_renewed_while_loading() {
     let mut fill = fill();
-    run(&mut fill, [looked(Look::Nothing), TAKEN]);
+    run(&mut fill, [looked(L2Lookup::Miss), TAKEN]);
     let mut due = fill.poll_timeout();
     for _ in 0..3 {
         assert!(due < Moment::NEVER);
         fill.tick(due);
-        assert_eq!(drain(&mut fill), vec![Action::Renew]);
+        assert_eq!(drain(&mut fill), vec![Action::RenewLock]);
         let next = fill.poll_timeout();
         assert_eq!(next.since(due), FillConfig::default().lock_ttl / 3);
         due = next;
@@ -210,15 +213,15 @@ fn a_lock_is_renewed_while_loading() {
 #[test]
 fn the_value_of_a_key_on_hold_is_not_kept() {
     let mut found = fill();
-    let actions = run(&mut found, [looked(Look::OnHold), Input::Loaded(true)]);
-    assert_eq!(actions, vec![Action::Look, Action::Load, Action::Answer]);
+    let actions = run(&mut found, [looked(L2Lookup::OnHold), Input::Loaded(true)]);
+    assert_eq!(actions, vec![Action::ReadL2, Action::Load, Action::ReturnUncached]);
     assert!(found.is_over());
     // The hold came between the read and the lock.
     let mut refused = fill();
     let locked = Input::LockAttempted(Some(LeaseOutcome::OnHold));
-    let actions = run(&mut refused, [looked(Look::Nothing), locked, Input::Loaded(true)]);
-    assert_eq!(actions[2..], [Action::Load, Action::Answer]);
+    let actions = run(&mut refused, [looked(L2Lookup::Miss), locked, Input::Loaded(true)]);
+    assert_eq!(actions[2..], [Action::Load, Action::ReturnUncached]);
     let mut failed = fill();
-    let actions = run(&mut failed, [looked(Look::OnHold), Input::Loaded(false)]);
-    assert_eq!(actions, vec![Action::Look, Action::Load]);
+    let actions = run(&mut failed, [looked(L2Lookup::OnHold), Input::Loaded(false)]);
+    assert_eq!(actions, vec![Action::ReadL2, Action::Load]);
 }

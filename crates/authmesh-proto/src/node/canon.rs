@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
 use super::calls::{CallPurpose, Calls};
-use super::level2::L2Read;
+use super::l2::L2Read;
 use super::{NodeMachine, Rules};
 use crate::canon::ms_until;
 use crate::ident::{ChannelId, Position};
@@ -71,8 +71,9 @@ impl<S: Rules> NodeMachine<S> {
         } = self;
         let uncommitted_count = self.waiting();
         (work.len(), actions.len(), unpositioned, uncommitted_count).hash(hasher);
-        // An L2 read also returns the last entry of the log that its key (`name`) hashes to. `asked` is its send time.
-        let reads = reads.iter().map(|read| (Some(read.name.slot().channel), read.asked));
+        // An L2 read also returns the last entry of the log that its key (`name`) hashes to. `sent_at` is its send
+        // time.
+        let reads = reads.iter().map(|read| (Some(read.name.slot().channel), read.sent_at));
         let reads: Vec<(Option<ChannelId>, Moment)> = calls.reads().chain(reads).collect();
         log_reader.canonical(now, &reads, may_recur, hasher);
         commits.canonical(now, hasher);

@@ -26,7 +26,7 @@
 //! | `statements` | the progress of this node's statements, and which members have applied them |
 //! | `expiry` | how long revocations live, and when they have expired |
 //! | `registration` | when this node registers, and who is registered |
-//! | `level2` | which L2 values are valid |
+//! | `l2` | which L2 values are valid |
 //! | `startup` | whether this node has the revocations, or may serve without them |
 //! | `shared` | the state that request threads read concurrently |
 //!
@@ -37,7 +37,7 @@ mod calls;
 mod canon;
 mod expiry;
 mod io;
-mod level2;
+mod l2;
 mod registration;
 mod rules;
 mod shared;
@@ -65,7 +65,7 @@ use expiry::{COLLECT_PERIOD, ConfirmedTime};
 pub use io::{
     Action, Answer, CALL_TIMEOUT, Call, CallId, CommitProgress, Heads, Input, Members, Message, Report, Table,
 };
-pub use level2::{Judgement, L2Read, judge};
+pub use l2::{L2Read, L2Validity, validate_l2};
 use registration::Registration;
 pub use registration::STALE_AFTER;
 pub use rules::{AllOn, Rule, Rules};

@@ -9,10 +9,10 @@
 use std::time::Duration;
 
 use authmesh_proto::fill::{self, Action, Fill, FillConfig, Input};
-use authmesh_proto::freshness::{Captured, Stamp};
+use authmesh_proto::freshness::{CapturedVersions, Stamp};
 use authmesh_proto::ident::{ChannelId, Epoch, Nonce, Position};
 use authmesh_proto::log::Head;
-use authmesh_proto::node::{self, Judgement, L2Read};
+use authmesh_proto::node::{self, L2Read, L2Validity};
 use authmesh_proto::record::{Content, Record, Stored, TagPosition};
 use authmesh_proto::time::{Moment, Now};
 use authmesh_proto::wire;
@@ -37,7 +37,7 @@ pub(super) struct Flight {
     start_stamps: [Stamp; 2],
     pub(super) fill: Fill,
     /// The node's invalidation counters, and its position in each log, from before the last L2 read.
-    counters: Captured,
+    counters: CapturedVersions,
     log_positions: Vec<Option<(Epoch, Position)>>,
     /// For each caller: the oldest versions that the checker allows, and whether it joined a running fill.
     waiters: Vec<(Expectation, bool)>,
@@ -136,7 +136,7 @@ impl Node {
             match action {
                 // Reads L2. The read is skipped and counts as a miss if the node is blind, or if `begin_read` knows of
                 // an invalidation of the key that is not in the log yet.
-                Action::Look => {
+                Action::ReadL2 => {
                     flight.counters = self.shared.versions.capture_all();
                     flight.log_positions = ChannelId::all().map(|id| self.machine.applied(id)).collect();
                     let is_coherent = self.is_coherent(now);
@@ -146,8 +146,8 @@ impl Node {
                         self.start_call(Job::ReadL2 { flight, read }, Op::Look(name), L2_TIMEOUT);
                     } else {
                         let position = flight.log_positions[name.slot().channel.index()];
-                        let input = Input::Looked {
-                            look: fill::Look::Nothing,
+                        let input = Input::L2Read {
+                            lookup: fill::L2Lookup::Miss,
                             captured: position.map(|(epoch, _)| epoch),
                             coherent: is_coherent,
                         };
@@ -160,7 +160,7 @@ impl Node {
                     let op = Op::Lock { name, nonce, over, ttl };
                     self.start_call(Job::Lock { flight: flight.id }, op, L2_TIMEOUT);
                 }
-                Action::Wait(holder) => self.outputs.push(Output::AwaitLockEnd {
+                Action::WaitForLock(holder) => self.outputs.push(Output::AwaitLockEnd {
                     flight: flight.id,
                     name,
                     nonce: holder,
@@ -169,18 +169,18 @@ impl Node {
                     flight: flight.id,
                     key: flight.key,
                 }),
-                Action::Renew => {
+                Action::RenewLock => {
                     let ttl = nanos(FillConfig::default().lock_ttl);
                     self.start_call(Job::IgnoreResponse, Op::Renew { name, nonce, ttl }, L2_TIMEOUT);
                 }
                 // Would return the value without caching it, because a writer blocks caching. No simulated writer does.
-                Action::Answer => {}
-                Action::Keep => {
+                Action::ReturnUncached => {}
+                Action::StoreInL1 => {
                     if let Some(version) = flight.version {
                         result = Some((self.store_in_l1(now, &flight, version), "source"));
                     }
                 }
-                Action::Store(epoch_and_generation) => {
+                Action::StoreInL2(epoch_and_generation) => {
                     let value = self.encode_record(now, &flight, epoch_and_generation);
                     let ttl = nanos(self.value_ttl);
                     let op = Op::Store {
@@ -191,7 +191,7 @@ impl Node {
                     };
                     self.start_call(Job::IgnoreResponse, op, L2_TIMEOUT);
                 }
-                Action::Release => self.start_call(Job::IgnoreResponse, Op::Release { name, nonce }, L2_TIMEOUT),
+                Action::ReleaseLock => self.start_call(Job::IgnoreResponse, Op::Release { name, nonce }, L2_TIMEOUT),
             }
         }
         match result {
@@ -201,7 +201,7 @@ impl Node {
         }
     }
 
-    fn stamps(&self, key: usize, counters: &Captured) -> Vec<Stamp> {
+    fn stamps(&self, key: usize, counters: &CapturedVersions) -> Vec<Stamp> {
         let key = &self.keys[key];
         let slots = std::iter::once(key.name.slot()).chain(key.tags.iter().map(|tag| tag.slot()));
         slots.map(|slot| counters.stamp(slot)).collect()
@@ -267,24 +267,24 @@ impl Node {
         };
         let (name, tag) = (self.keys[key].name, self.keys[key].tags[0]);
         // `open` would decrypt the record, but the simulation does not encrypt records.
-        let open = |_, _, bytes: &[u8]| wire::decode::<Record>(bytes).map_err(|_| Judgement::Void);
-        let read = L2Read { name, asked: sent_at };
-        let judgement = node::judge(|| &self.machine, now, &read, (&head, &value), tag, open, &self.shared);
-        // `Counts`: the record is valid. `Void`: it is outdated. `OnHold`: a writer blocks caching of the key.
+        let open = |_, _, bytes: &[u8]| wire::decode::<Record>(bytes).map_err(|_| L2Validity::Outdated);
+        let read = L2Read { name, sent_at };
+        let judgement = node::validate_l2(|| &self.machine, now, &read, (&head, &value), tag, open, &self.shared);
+        // `Valid`: the record is valid. `Outdated`: it is outdated. `OnHold`: a writer blocks caching of the key.
         match judgement {
-            Judgement::Counts(record, _) => match <[u8; 8]>::try_from(&record.value[..]) {
+            L2Validity::Valid(record, _) => match <[u8; 8]>::try_from(&record.value[..]) {
                 Ok(version) => L2Lookup::Valid(u64::from_be_bytes(version)),
                 Err(_) => L2Lookup::Invalid(value),
             },
-            Judgement::Void => L2Lookup::Invalid(value),
-            Judgement::OnHold | Judgement::Malformed(_) | Judgement::Nothing => L2Lookup::Miss,
+            L2Validity::Outdated => L2Lookup::Invalid(value),
+            L2Validity::OnHold | L2Validity::Malformed(_) | L2Validity::Miss => L2Lookup::Miss,
         }
     }
 
     pub(super) fn on_l2_read(&mut self, now: Now, id: u64, read: L2Read, answer: Option<Answer>) {
         let Some(mut flight) = self.take_flight(id) else { return };
         let lookup = match answer {
-            Some(Answer::Looked(head, value)) => self.judge(now, flight.key, head, value, read.asked),
+            Some(Answer::Looked(head, value)) => self.judge(now, flight.key, head, value, read.sent_at),
             _ => L2Lookup::Miss,
         };
         let look = match lookup {
@@ -293,12 +293,12 @@ impl Node {
                 let entry = self.store_in_l1(now, &flight, version);
                 return self.finish(flight, &entry, "L2");
             }
-            L2Lookup::Invalid(bytes) => fill::Look::Void(bytes),
-            L2Lookup::Miss => fill::Look::Nothing,
+            L2Lookup::Invalid(bytes) => fill::L2Lookup::Outdated(bytes),
+            L2Lookup::Miss => fill::L2Lookup::Miss,
         };
         let position = flight.log_positions[self.keys[flight.key].name.slot().channel.index()];
-        let input = Input::Looked {
-            look,
+        let input = Input::L2Read {
+            lookup: look,
             captured: position.map(|(epoch, _)| epoch),
             coherent: self.is_coherent(now),
         };
@@ -317,7 +317,7 @@ impl Node {
     /// Handles the end of the fill lock that a flight waits for.
     pub fn on_lock_end(&mut self, now: Now, flight: u64) {
         if let Some(flight) = self.take_flight(flight) {
-            self.advance(now, flight, Some(Input::Gone));
+            self.advance(now, flight, Some(Input::LockEnded));
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use authmesh_proto::crypto::Namer;
-use authmesh_proto::hot::HotQuestion;
+use authmesh_proto::hot::HotEntriesRequest;
 use authmesh_proto::ident::EntryName;
 use parking_lot::Mutex;
 
@@ -48,11 +48,11 @@ impl Caches {
     }
 }
 
-/// Serves other nodes' requests (`HotQuestion`) for the *names* (hashed keys) of this node's most used entries.
+/// Serves other nodes' requests (`HotEntriesRequest`) for the *names* (hashed keys) of this node's most used entries.
 impl Extension for Caches {
     /// Whether this extension handles the request.
     fn answers(&self, request: &[u8]) -> bool {
-        HotQuestion::is_one(request)
+        HotEntriesRequest::matches(request)
     }
 
     fn answer(self: Arc<Self>, node: &Arc<Node>, request: Asked) {

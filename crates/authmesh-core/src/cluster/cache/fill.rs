@@ -160,24 +160,24 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let mut store_place = None;
         while let Some(action) = fill.poll() {
             let input = match action {
-                Action::Look => {
+                Action::ReadL2 => {
                     captured = shared.capture();
                     displaced = None;
                     let is_acceptable = |value: &V| passes_filter(&filter, Some(value));
-                    // `Void`: an outdated value. `OnHold`: a write to the data source is in progress.
-                    let look = match self.read_l2(&name, |slot| captured.stamp(slot), is_acceptable).await {
+                    // `Outdated`: an outdated value. `OnHold`: a write to the data source is in progress.
+                    let lookup = match self.read_l2(&name, |slot| captured.stamp(slot), is_acceptable).await {
                         L2Lookup::Valid(entry) => return Ok(entry),
-                        L2Lookup::Void(bytes) => fill::Look::Void(bytes),
+                        L2Lookup::Void(bytes) => fill::L2Lookup::Outdated(bytes),
                         L2Lookup::Insufficient(bytes, ttl) => {
                             displaced = Some((bytes.clone(), Instant::now() + ttl));
-                            fill::Look::Void(bytes)
+                            fill::L2Lookup::Outdated(bytes)
                         }
-                        L2Lookup::Nothing => fill::Look::Nothing,
-                        L2Lookup::OnHold => fill::Look::OnHold,
+                        L2Lookup::Nothing => fill::L2Lookup::Miss,
+                        L2Lookup::OnHold => fill::L2Lookup::OnHold,
                     };
                     let applied = captured.applied[name.slot().channel.index()];
-                    Input::Looked {
-                        look,
+                    Input::L2Read {
+                        lookup,
                         captured: applied.map(|(epoch, _)| epoch),
                         coherent: shared.node.coherence().is_coherent(),
                     }
@@ -189,10 +189,10 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                     }
                     Input::LockAttempted(shared.acquire_lock(&name, nonce, stale).await)
                 }
-                Action::Wait(holder) => {
+                Action::WaitForLock(holder) => {
                     let lock_end = shared.node.ports.store.gone(name, holder);
                     let _ = tokio::time::timeout(wait_timeout, lock_end).await;
-                    Input::Gone
+                    Input::LockEnded
                 }
                 Action::Load => {
                     let Some(mut loader) = loader.take() else { break };
@@ -220,24 +220,24 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                     }
                     input
                 }
-                Action::Keep => {
+                Action::StoreInL1 => {
                     result = loaded
                         .as_ref()
                         .map(|prepared| Ok(shared.keep_in_l1(&name, |slot| captured.stamp(slot), prepared)));
                     continue;
                 }
                 // A write to the data source is in progress, so the callers get the value, but it is not cached.
-                Action::Answer => {
+                Action::ReturnUncached => {
                     result = loaded
                         .as_ref()
                         .map(|prepared| Ok(shared.entry(&name, |slot| captured.stamp(slot), prepared).0));
                     continue;
                 }
-                Action::Store(place) => {
+                Action::StoreInL2(place) => {
                     store_place = Some(place);
                     continue;
                 }
-                Action::Release => {
+                Action::ReleaseLock => {
                     let writer = Arc::clone(shared);
                     let old_value = displaced
                         .take()
@@ -252,7 +252,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                     continue;
                 }
                 // `load_and_renew` handles the renewals.
-                Action::Renew => continue,
+                Action::RenewLock => continue,
             };
             fill.handle(now(), input);
         }
@@ -291,7 +291,7 @@ async fn load_and_renew<T, F: Future>(
             loaded = &mut loader => return loaded,
             () = tokio::time::sleep(delay) => {
                 fill.tick(now());
-                while let Some(Action::Renew) = fill.poll() {
+                while let Some(Action::RenewLock) = fill.poll() {
                     renew().await;
                 }
             }

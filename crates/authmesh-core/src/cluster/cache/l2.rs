@@ -11,7 +11,7 @@ use std::time::Duration;
 use authmesh_proto::crypto::OpenError;
 use authmesh_proto::freshness::Stamp;
 use authmesh_proto::ident::{EntryName, Epoch, Nonce, ScopeId, Slot};
-use authmesh_proto::node::{self, Judgement};
+use authmesh_proto::node::{self, L2Validity};
 use authmesh_proto::record::{Record, RecordError, TagPosition};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -95,33 +95,33 @@ impl CacheState {
                 if let RecordError::Sealed(OpenError::UnknownKey(key)) = error
                     && node.has_removed(key)
                 {
-                    return Judgement::Void;
+                    return L2Validity::Outdated;
                 }
                 node.counters.unopened.add();
                 tracing::warn!(target: "authmesh::audit", error = label_for_record_error(&error), "a value in L2 cannot be decrypted; treating it as a miss");
                 match error {
                     // This node may not have the key yet: other nodes can still read the value.
-                    RecordError::Sealed(OpenError::UnknownKey(_)) => Judgement::Nothing,
-                    _ => Judgement::Void,
+                    RecordError::Sealed(OpenError::UnknownKey(_)) => L2Validity::Miss,
+                    _ => L2Validity::Outdated,
                 }
             })
         };
         let now = node.now();
         let machine = || node.machine();
-        // `judge` applies the rules above with the node's state machine. `Counts` means that the record is valid.
-        match node::judge(machine, now, &read, (&head, &value), self.namespace_tag, open, node) {
-            Judgement::Counts(record, expires) => {
+        // `validate_l2` applies the rules above with the node's state machine. `Valid` means that the record is valid.
+        match node::validate_l2(machine, now, &read, (&head, &value), self.namespace_tag, open, node) {
+            L2Validity::Valid(record, expires) => {
                 let ttl = Duration::from_secs(expires.saturating_sub(now.wall));
                 L2Lookup::Valid((record, ttl.min(self.namespace.lifetime), value))
             }
-            Judgement::Void => L2Lookup::Void(value),
-            Judgement::OnHold => L2Lookup::OnHold,
-            Judgement::Malformed(error) => {
+            L2Validity::Outdated => L2Lookup::Void(value),
+            L2Validity::OnHold => L2Lookup::OnHold,
+            L2Validity::Malformed(error) => {
                 node.counters.unopened.add();
                 tracing::warn!(target: "authmesh::audit", %error, "a value in L2 has an unknown format; treating it as a miss");
                 L2Lookup::Nothing
             }
-            Judgement::Nothing => L2Lookup::Nothing,
+            L2Validity::Miss => L2Lookup::Nothing,
         }
     }
 

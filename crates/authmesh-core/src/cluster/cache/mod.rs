@@ -29,7 +29,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use authmesh_proto::crypto::ScopeKind;
-use authmesh_proto::freshness::{Captured, InvalidationVersions, Stamp};
+use authmesh_proto::freshness::{CapturedVersions, InvalidationVersions, Stamp};
 use authmesh_proto::ident::{EntryName, Epoch, Nonce, Position, ScopeId, Slot};
 use authmesh_proto::statement::{Note, Revocation, RevocationKey, StatementBody, to_full_hour};
 use authmesh_proto::time::{Moment, Unix};
@@ -596,7 +596,7 @@ impl CacheState {
 /// The invalidation state from before a value was loaded.
 #[derive(Debug)]
 struct FillCapture {
-    versions: Captured,
+    versions: CapturedVersions,
     /// The last applied position in each channel of the revocation log.
     applied: Vec<Option<(Epoch, Position)>>,
 }

@@ -8,7 +8,7 @@ use std::collections::{BinaryHeap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_proto::hot::{HotAnswer, HotQuestion};
+use authmesh_proto::hot::{HotEntriesRequest, HotEntriesResponse};
 use authmesh_proto::ident::{EntryName, ScopeId};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -124,9 +124,9 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 
     async fn ask_members(&self) {
         let node = &self.shared.node;
-        let query = HotQuestion {
-            space: self.shared.namespace_tag,
-            most: self.shared.caches.warmup.max_names,
+        let query = HotEntriesRequest {
+            namespace: self.shared.namespace_tag,
+            limit: self.shared.caches.warmup.max_names,
         };
         let members = async {
             loop {
@@ -162,11 +162,11 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 }
 
 /// Requests the names of a member's hottest entries. `None` if the member fails or responds with invalid data.
-async fn request_hot_names(node: &Node, peer: &GossipPeer, query: &HotQuestion) -> Option<HotAnswer> {
+async fn request_hot_names(node: &Node, peer: &GossipPeer, query: &HotEntriesRequest) -> Option<HotEntriesResponse> {
     // `pull` is a request over TCP, for responses that are too large for a datagram.
     let pull = node.gossip()?.pull(peer, query.encode());
     let answer = tokio::time::timeout(MEMBER_TIMEOUT, pull).await.ok()?.ok()?;
-    let answer = HotAnswer::decode(&answer, query);
+    let answer = HotEntriesResponse::decode(&answer, query);
     if answer.is_err() {
         node.counters.gossip_malformed.add();
     }
@@ -179,7 +179,7 @@ pub(super) fn answer(caches: Arc<Caches>, node: &Arc<Node>, incoming: Asked) {
     let Ok(permit) = Arc::clone(&caches.warmup.request_permits).try_acquire_owned() else {
         return;
     };
-    let Ok(query) = HotQuestion::decode(&incoming.request) else {
+    let Ok(query) = HotEntriesRequest::decode(&incoming.request) else {
         node.counters.gossip_malformed.add();
         tracing::warn!(target: "authmesh::cache::warm", from = hex::encode(incoming.from.origin.0), "another node sent an invalid request for hot entries");
         return;
@@ -196,8 +196,8 @@ pub(super) fn answer(caches: Arc<Caches>, node: &Arc<Node>, incoming: Asked) {
     });
 }
 
-fn find_hottest(node: &Node, caches: &Caches, query: &HotQuestion) -> HotAnswer {
-    let (namespace_tag, max_names) = (query.space, usize::from(query.most));
+fn find_hottest(node: &Node, caches: &Caches, query: &HotEntriesRequest) -> HotEntriesResponse {
+    let (namespace_tag, max_names) = (query.namespace, usize::from(query.limit));
     let now = node.monotonic_now();
     let mut heap = BinaryHeap::with_capacity(max_names + 1);
     for entry in caches.entries.rows() {
@@ -213,5 +213,5 @@ fn find_hottest(node: &Node, caches: &Caches, query: &HotQuestion) -> HotAnswer 
     }
     // Because of `Reverse`, the hottest come first.
     let names = heap.into_sorted_vec().into_iter().map(|Reverse((_, name))| name);
-    HotAnswer { names: names.collect() }
+    HotEntriesResponse { names: names.collect() }
 }

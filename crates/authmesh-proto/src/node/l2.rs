@@ -24,32 +24,33 @@ pub struct L2Read {
     /// The keyed hash of the cache key.
     pub name: EntryName,
     /// The instant before the read was sent.
-    pub asked: Moment,
+    pub sent_at: Moment,
 }
 
 /// How a node judges an L2 value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Judgement {
+pub enum L2Validity {
     /// The value (*record*) is valid, and expires at this Unix time.
-    Counts(Record, Unix),
+    Valid(Record, Unix),
     /// The value has expired or was invalidated, so a fill may replace it.
-    Void,
+    Outdated,
     /// A writer is changing the key's data in the database, so nothing may be cached.
     OnHold,
     /// The bytes are not an L2 value of this wire version.
     Malformed(WireError),
     /// A miss: there is no value, or this node cannot tell whether the value is valid.
-    Nothing,
+    Miss,
 }
 
 impl<S: Rules> NodeMachine<S> {
     /// Begins an L2 read. `None`: treat it as a miss, because an invalidation of the entry has no log position yet.
-    /// [`judge`] checks that too, but would miss an invalidation that gets its position while the read is in flight.
+    /// [`validate_l2`] checks that too, but would miss an invalidation that gets its position while the read is in
+    /// flight.
     #[must_use]
     pub fn begin_read(&self, now: Now, name: EntryName) -> Option<L2Read> {
         let is_blocked = self.awaits_position(Voids::Entry(name)) && self.rules.on(Rule::PositionBeforeRequest);
-        let asked = now.boot;
-        (!is_blocked).then_some(L2Read { name, asked })
+        let sent_at = now.boot;
+        (!is_blocked).then_some(L2Read { name, sent_at })
     }
 
     /// Whether this node has applied everything up to the head that was read with a value. The log must not have lost
@@ -57,7 +58,8 @@ impl<S: Rules> NodeMachine<S> {
     /// head does not show a pending invalidation of the whole channel.
     fn is_caught_up_for(&self, read: &L2Read, head: &Head) -> bool {
         let channel = read.name.slot().channel;
-        let is_proven = self.log_reader.settled(channel).is_some() && self.log_reader.proves(channel, head, read.asked);
+        let is_proven =
+            self.log_reader.settled(channel).is_some() && self.log_reader.proves(channel, head, read.sent_at);
         (is_proven || !self.rules.on(Rule::HeadBesideValue)) && !self.awaits_position(Voids::Entry(read.name))
     }
 
@@ -99,27 +101,27 @@ impl<S: Rules> NodeMachine<S> {
 ///
 /// `machine` locks the state machine, and is not called while `open` runs. `open` decrypts the value, given its place
 /// and expiry; its error becomes the result. `namespace_tag` is the tag that all entries of this cache must have.
-pub fn judge<S: Rules, M: Deref<Target = NodeMachine<S>>>(
+pub fn validate_l2<S: Rules, M: Deref<Target = NodeMachine<S>>>(
     machine: impl Fn() -> M,
     now: Now,
     read: &L2Read,
     (head, value): (&Head, &[u8]),
     namespace_tag: ScopeId,
-    open: impl FnOnce((Epoch, u64), Unix, &[u8]) -> Result<Record, Judgement>,
+    open: impl FnOnce((Epoch, u64), Unix, &[u8]) -> Result<Record, L2Validity>,
     shared: &impl SharedState,
-) -> Judgement {
+) -> L2Validity {
     let (expires, sealed) = match Stored::decode(value) {
-        // A value from another epoch or generation is outdated. Not `Void`: Redis lets a fill replace it anyway.
-        Ok(stored) if (stored.epoch, stored.generation) != head.place() => return Judgement::Nothing,
+        // A value from another epoch or generation is outdated. Not `Outdated`: Redis lets a fill replace it anyway.
+        Ok(stored) if (stored.epoch, stored.generation) != head.place() => return L2Validity::Miss,
         // A hold (a writer is changing the source) needs no check against the log, since it only delays caching.
-        Ok(stored) if matches!(stored.content, Content::Hold(_)) => return Judgement::OnHold,
-        _ if !machine().is_caught_up_for(read, head) => return Judgement::Nothing,
+        Ok(stored) if matches!(stored.content, Content::Hold(_)) => return L2Validity::OnHold,
+        _ if !machine().is_caught_up_for(read, head) => return L2Validity::Miss,
         Ok(Stored {
             content: Content::Record { expires, sealed },
             ..
         }) => (expires, sealed),
-        Ok(_) => return Judgement::Nothing,
-        Err(error) => return Judgement::Malformed(error),
+        Ok(_) => return L2Validity::Miss,
+        Err(error) => return L2Validity::Malformed(error),
     };
     let record = match open(head.place(), expires, &sealed) {
         Ok(record) => record,
@@ -127,8 +129,8 @@ pub fn judge<S: Rules, M: Deref<Target = NodeMachine<S>>>(
     };
     let is_usable = expires > now.wall && record.tags.iter().any(|tag| tag.tag == namespace_tag);
     match machine().are_tags_valid(&record.tags, shared) {
-        None => Judgement::Nothing,
-        Some(tags_valid) if tags_valid && is_usable => Judgement::Counts(record, expires),
-        Some(_) => Judgement::Void,
+        None => L2Validity::Miss,
+        Some(tags_valid) if tags_valid && is_usable => L2Validity::Valid(record, expires),
+        Some(_) => L2Validity::Outdated,
     }
 }
