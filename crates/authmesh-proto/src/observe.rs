@@ -189,7 +189,7 @@ mod tests {
     use alloc::vec;
 
     use super::*;
-    use crate::gossip::message::{Ask, Request};
+    use crate::gossip::message::{Poll, Request};
     use crate::wire::VERSION;
 
     fn element(digest: u8, expires: Unix) -> Element {
@@ -262,12 +262,12 @@ mod tests {
     #[test]
     fn requests_of_gossip_and_of_observers_are_told_apart() {
         let requests = [
-            Request::Ask(Ask::default()),
+            Request::Poll(Poll::default()),
             Request::Changes {
                 since: u64::MAX,
                 counters: Vec::new(),
             },
-            Request::Everything {
+            Request::FullSync {
                 counters: Vec::new(),
                 digests: Vec::new(),
                 after: None,

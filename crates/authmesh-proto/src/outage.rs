@@ -49,7 +49,7 @@ impl Outage {
 
     /// Records the end of a call. `is_answered`: Redis, or a member that may have the revocations, responded, even if
     /// with an error. Returns whether the node may now serve without the revocations.
-    pub fn asked(&mut self, now: Moment, is_answered: bool) -> bool {
+    pub fn record_call(&mut self, now: Moment, is_answered: bool) -> bool {
         let elapsed = now.since(self.last_call_at).min(MAX_SILENCE_PER_CALL);
         self.last_call_at = self.last_call_at.max(now);
         // A new streak of silence starts at the previous call. A new streak of responses starts now.
@@ -78,29 +78,29 @@ mod tests {
     #[test]
     fn only_ten_seconds_of_silence_count_as_an_outage() {
         let mut outage = Outage::new(at(0));
-        assert!((1..10).all(|second| !outage.asked(at(second), false)));
-        assert!(outage.asked(at(10), false));
+        assert!((1..10).all(|second| !outage.record_call(at(second), false)));
+        assert!(outage.record_call(at(10), false));
         let mut refused = Outage::new(at(0));
-        assert!((1..1000).all(|second| !refused.asked(at(second), true)));
+        assert!((1..1000).all(|second| !refused.record_call(at(second), true)));
         let mut wavers = Outage::new(at(0));
-        assert!((1..1000).all(|second| !wavers.asked(at(second), second % 10 == 0)));
+        assert!((1..1000).all(|second| !wavers.record_call(at(second), second % 10 == 0)));
     }
 
     #[test]
     fn time_in_suspend_is_not_silence() {
         let mut outage = Outage::new(at(0));
-        assert!(!outage.asked(at(3600), false));
-        assert!(!outage.asked(at(7200), false));
+        assert!(!outage.record_call(at(3600), false));
+        assert!(!outage.record_call(at(7200), false));
     }
 
     #[test]
     fn after_an_outage_revocations_must_load_within_a_minute() {
         let mut outage = Outage::new(at(0));
-        assert!((1..=10).any(|second| outage.asked(at(second), false)));
-        assert!((11..=70).all(|second| outage.asked(at(second), true)));
-        assert!(!outage.asked(at(71), true), "the node was refused");
+        assert!((1..=10).any(|second| outage.record_call(at(second), false)));
+        assert!((11..=70).all(|second| outage.record_call(at(second), true)));
+        assert!(!outage.record_call(at(71), true), "the node was refused");
         assert!(
-            !outage.asked(at(72), false),
+            !outage.record_call(at(72), false),
             "another ten seconds of silence are needed"
         );
     }

@@ -187,10 +187,9 @@ impl Cluster {
     }
 
     fn execute(&mut self, node: usize, action: Action) {
-        let by_stream = matches!(action, Action::Pull { .. });
+        let by_stream = matches!(action, Action::RequestByTcp { .. });
         match action {
-            // `Ask` sends a request by datagram, and `Pull` by TCP stream.
-            Action::Ask { exchange, to, request } | Action::Pull { exchange, to, request } => {
+            Action::RequestByUdp { exchange, to, request } | Action::RequestByTcp { exchange, to, request } => {
                 let Ok(to) = to.address.parse() else { return };
                 let requester = Requester {
                     node,
@@ -199,7 +198,7 @@ impl Cluster {
                 };
                 self.transmit(to, by_stream, request.len(), SpreadEvent::Request(requester, request));
             }
-            Action::Answer { answer, .. } => {
+            Action::Respond { response: answer, .. } => {
                 if let Some(to) = self.requester.take() {
                     let (bytes, response) = (answer.len(), SpreadEvent::Response(to.exchange, answer));
                     self.transmit(to.node, to.by_stream, bytes, response);
@@ -227,15 +226,15 @@ impl Cluster {
         match event {
             SpreadEvent::Timer if self.nodes[node].timer_at == self.now => self.input(node, None),
             SpreadEvent::Timer => {}
-            SpreadEvent::Response(exchange, answer) => {
-                let answer = Some(answer);
-                self.input(node, Some(Input::Answered { exchange, answer }));
+            SpreadEvent::Response(exchange, response) => {
+                let response = Some(response);
+                self.input(node, Some(Input::Response { exchange, response }));
             }
             SpreadEvent::Request(requester, request) => {
                 self.requester = Some(requester);
-                let input = Input::Asked {
+                let input = Input::Request {
                     // The ID that the response refers to. It is unused, because one request is handled at a time.
-                    token: 0,
+                    request_id: 0,
                     from: peer(requester.node),
                     request,
                     limit: if requester.by_stream {
@@ -251,9 +250,10 @@ impl Cluster {
             SpreadEvent::ReadRedis => {
                 if self.nodes[node].has_redis {
                     let now = local_time(self.now).boot;
-                    // The node renews its registration (`Announced`), and has read all logs to their ends (`Proven`).
+                    // The node renews its registration (`RegistrationWritten`), and has read all logs to their ends
+                    // (`Proven`).
                     self.nodes[node].redis_lease_end = now.plus(self.nodes[node].machine.config().lease);
-                    self.input(node, Some(Input::Announced(now)));
+                    self.input(node, Some(Input::RegistrationWritten(now)));
                     self.input(node, Some(Input::Proven(now)));
                 }
                 self.schedule(self.now + SECOND, node, SpreadEvent::ReadRedis);
@@ -291,12 +291,12 @@ impl Cluster {
     /// Starts all nodes, and runs until they have joined and have polled each other.
     fn join(&mut self, has_redis: bool) {
         let count = self.nodes.len();
-        // A node's record in Redis (its *registration*), which was just renewed (`still_for` is zero, and
-        // `moves` is true). `knows_me` says that the record lists the reading node as a member.
+        // A node's record in Redis (its *registration*), which was just renewed (`unchanged_for` is zero, and
+        // `was_renewed` is true). `knows_me` says that the record lists the reading node as a member.
         let register = |number| Registered {
             peer: peer(number),
-            still_for: Duration::ZERO,
-            moves: true,
+            unchanged_for: Duration::ZERO,
+            was_renewed: true,
             knows_me: true,
         };
         let registered: Vec<Registered> = (0..count).map(register).collect();
@@ -305,7 +305,7 @@ impl Cluster {
             self.now = node as u64 * 200 * MS / count as u64;
             if has_redis {
                 let now = local_time(self.now).boot;
-                self.input(node, Some(Input::Announced(now)));
+                self.input(node, Some(Input::RegistrationWritten(now)));
                 self.now += 1;
                 self.read_registrations(node, &registered);
                 self.input(node, Some(Input::Proven(now)));
@@ -348,7 +348,7 @@ impl Cluster {
         let node_seconds = (self.nodes.len() as u64 * PHASE_DURATION / SECOND) as f64;
         let (datagrams, bytes) = (self.datagrams as f64 / node_seconds, self.bytes as f64 / node_seconds);
 
-        // The last node creates (`Made`) the invalidation of a cache entry, and waits for the confirmations.
+        // The last node creates the invalidation of a cache entry, and waits for the confirmations.
         let (start, sender, entry) = (self.now, self.nodes.len() - 1, EntryName([9; 32]));
         let statement_name = StatementId {
             origin: peer(sender).origin,
@@ -360,7 +360,7 @@ impl Cluster {
             body: StatementBody::KeyInvalidation(entry),
         };
         self.nodes[sender].applied_at = Some(start);
-        self.input(sender, Some(Input::Made(statement)));
+        self.input(sender, Some(Input::Created(statement)));
         self.input(sender, Some(Input::Await(statement_name)));
         self.run(RECEIPT_TIMEOUT, |cluster| cluster.confirmed_at.is_some());
         self.input(sender, Some(Input::Unawait(statement_name)));

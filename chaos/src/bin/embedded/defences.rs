@@ -117,15 +117,14 @@ fn disable(defence: Defence, faults: &Faults, has_broken: &Arc<AtomicBool>) {
 }
 
 /// Rewrites a member's gossip response, so that it reports no revocations. A *statement* is the wire message of a
-/// revocation, and `said` is the number of statements that the member has made itself. `Tell` is the response to a
-/// routine poll. `Everything` and `Buckets` are pages of a full sync.
+/// revocation. `FullSync` and `Buckets` are pages of a full sync.
 fn hide_revocations(bytes: &mut Vec<u8>) {
     let Ok(mut answer) = Response::decode(bytes) else {
         return;
     };
     match &mut answer {
-        Response::Tell(tell) => {
-            (tell.changes, tell.state.said) = (Some(Vec::new()), 0);
+        Response::Poll(tell) => {
+            (tell.changes, tell.state.created) = (Some(Vec::new()), 0);
             tell.statements.clear();
         }
         Response::Changes {
@@ -134,14 +133,14 @@ fn hide_revocations(bytes: &mut Vec<u8>) {
             *changes = Some(Vec::new());
             statements.clear();
         }
-        Response::Everything {
+        Response::FullSync {
             state,
             statements,
             next,
             differing,
             ..
         } => {
-            (state.said, *next) = (0, None);
+            (state.created, *next) = (0, None);
             statements.clear();
             differing.clear();
         }

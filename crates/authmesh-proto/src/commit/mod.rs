@@ -90,13 +90,13 @@ impl Default for CommitConfig {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Attempt {
     /// The whole commit succeeded: the statement is in the log, and has taken effect in the revocation table or L2.
-    Whole {
+    Complete {
         /// How many replicas confirmed the write.
         replicas: u32,
     },
     /// The statement is in the log, so every log reader will apply it. The revocation table or L2 was not updated,
     /// because the channel's Redis Cluster slot is migrating.
-    Announced,
+    LogOnly,
     /// The commit failed, or its outcome is unknown.
     Failed,
 }
@@ -105,7 +105,7 @@ pub enum Attempt {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
     /// This node has made a statement, which is in force here.
-    Made(Statement),
+    Created(Statement),
     /// This node has received a statement of another node that the log does not seem to have. It commits the statement
     /// after a wait, unless another node does so first. Nodes should use different waits.
     Held {
@@ -120,7 +120,7 @@ pub enum Input {
     /// Stop committing this statement of another node. This node invalidates the channel's cached entries instead.
     Forgotten(StatementId),
     /// An attempt to commit a statement ended.
-    Answered(StatementId, Attempt),
+    AttemptEnded(StatementId, Attempt),
     /// This node's log reader has passed a statement in the log.
     Passed {
         /// The statement.
@@ -137,22 +137,22 @@ pub enum Input {
 /// Actions of [`Commits`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Commit a statement; respond with [`Input::Answered`].
+    /// Commit a statement; respond with [`Input::AttemptEnded`].
     Commit {
         /// What to commit.
         statement: Statement,
-        /// Whether an attempt ended with [`Attempt::Announced`]. If so, do not append again while the slot migrates.
-        announced: bool,
+        /// Whether an attempt ended with [`Attempt::LogOnly`]. If so, do not append again while the slot migrates.
+        has_log_only_entry: bool,
     },
     /// Read this channel's log from [`Commits::past`] on, and give [`Input::Passed`] for each statement that
     /// [`Commits::found`] returns.
     Search(ChannelId),
     /// A completed invalidation of this entry or tag is being committed again, and has no position until then.
-    Unpositioned(Voids),
+    Unpositioned(InvalidationTarget),
     /// More statements of this channel may be lost than are remembered: invalidate all of its cached entries.
     InvalidateChannel(ChannelId),
     /// An invalidation of this entry or tag now has its position, which tells whether an L2 value is older.
-    Positioned(Voids),
+    Positioned(InvalidationTarget),
     /// The statement is done, with the number of Redis replicas that confirmed the write.
     Done(StatementId, u32),
 }
@@ -187,7 +187,7 @@ struct PendingCommit {
     is_seen_in_log: bool,
     /// The log reader has read the statement in a log entry whose commit also updated the table or L2.
     is_stored: bool,
-    /// An attempt reached the log, but not the table or L2 ([`Attempt::Announced`]).
+    /// An attempt reached the log, but not the table or L2 ([`Attempt::LogOnly`]).
     had_log_only_attempt: bool,
     /// Another node made the statement.
     foreign: bool,
@@ -383,14 +383,14 @@ impl Commits {
     /// Handles an input.
     pub fn handle(&mut self, now: Moment, input: Input) {
         match input {
-            Input::Made(statement) => self.commit_own(statement),
+            Input::Created(statement) => self.commit_own(statement),
             Input::Held {
                 statement,
                 wait,
                 behind: needs_search,
             } => self.add_foreign(now, statement, wait, needs_search),
             Input::Forgotten(id) => self.forget_foreign(id),
-            Input::Answered(id, attempt) => self.on_answer(now, id, attempt),
+            Input::AttemptEnded(id, attempt) => self.on_answer(now, id, attempt),
             Input::Passed {
                 name: id,
                 whole: is_stored,
@@ -423,7 +423,7 @@ impl Commits {
         if let Some(commit) = self.pending.get(&id).filter(|commit| commit.foreign) {
             // The statement will never get a position here, so stop blocking L2 reads for its entry or tag.
             if !commit.is_seen_in_log {
-                let target = Voids::of(&commit.statement.body);
+                let target = InvalidationTarget::of(&commit.statement.body);
                 self.actions.extend(target.map(Action::Positioned));
             }
             self.remove_pending(id);
@@ -446,7 +446,7 @@ impl Commits {
             }
             self.actions.push_back(Action::Commit {
                 statement: commit.statement.clone(),
-                announced: commit.had_log_only_attempt,
+                has_log_only_entry: commit.had_log_only_attempt,
             });
         }
     }
@@ -474,7 +474,7 @@ impl Commits {
         };
         let (was_in_flight, foreign) = (core::mem::take(&mut commit.in_flight), commit.foreign);
         match attempt {
-            Attempt::Whole { replicas } => {
+            Attempt::Complete { replicas } => {
                 commit.replicas = Some(replicas);
                 self.unpassed.entry(id.channel).or_default().insert(id);
                 self.finish_if_done(now, id);
@@ -484,8 +484,8 @@ impl Commits {
                 commit.replicas = Some(0);
                 self.finish_if_done(now, id);
             }
-            Attempt::Announced | Attempt::Failed => {
-                commit.had_log_only_attempt |= attempt == Attempt::Announced;
+            Attempt::LogOnly | Attempt::Failed => {
+                commit.had_log_only_attempt |= attempt == Attempt::LogOnly;
                 let backoff = self
                     .config
                     .backoff_floor
@@ -507,7 +507,7 @@ impl Commits {
             return;
         };
         if !commit.is_seen_in_log {
-            let target = Voids::of(&commit.statement.body);
+            let target = InvalidationTarget::of(&commit.statement.body);
             self.actions.extend(target.map(Action::Positioned));
         }
         commit.is_seen_in_log = true;
@@ -539,7 +539,7 @@ impl Commits {
         self.completed = remaining;
         for (_, statement) in to_recommit {
             self.actions
-                .extend(Voids::of(&statement.body).map(Action::Unpositioned));
+                .extend(InvalidationTarget::of(&statement.body).map(Action::Unpositioned));
             self.commit_own(statement);
         }
         if self.evicted.remove(&channel).is_some() {
@@ -580,7 +580,7 @@ impl Commits {
             foreign: false,
             ..
         }) = self.remove_pending(id)
-            && Voids::of(&statement.body).is_some()
+            && InvalidationTarget::of(&statement.body).is_some()
         {
             self.remember(now, statement);
         }
@@ -604,16 +604,16 @@ impl Commits {
     }
 }
 
-/// What a statement invalidates (*voids*) in L2.
+/// What a statement invalidates in L2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Voids {
+pub enum InvalidationTarget {
     /// One entry.
     Entry(EntryName),
     /// Everything that carries a tag.
     Tag(ScopeId),
 }
 
-impl Voids {
+impl InvalidationTarget {
     /// `None`: the statement invalidates nothing in L2.
     #[must_use]
     pub fn of(body: &StatementBody) -> Option<Self> {
@@ -629,16 +629,16 @@ impl Voids {
 /// The entries and tags that were invalidated by statements without a position. L2 reads for them are misses, because
 /// nothing shows whether a value is older or newer than the statement.
 #[derive(Debug, Clone, Default, Hash)]
-pub struct Unpositioned(BTreeMap<Voids, u32>);
+pub struct Unpositioned(BTreeMap<InvalidationTarget, u32>);
 
 impl Unpositioned {
     /// Records a statement without a position that invalidates this entry or tag.
-    pub fn add(&mut self, target: Voids) {
+    pub fn add(&mut self, target: InvalidationTarget) {
         *self.0.entry(target).or_insert(0) += 1;
     }
 
     /// Records that one of the statements that invalidate `target` now has its position.
-    pub fn positioned(&mut self, target: &Voids) {
+    pub fn positioned(&mut self, target: &InvalidationTarget) {
         if let Some(count) = self.0.get_mut(target) {
             *count -= 1;
             if *count == 0 {
@@ -661,7 +661,7 @@ impl Unpositioned {
 
     /// Whether a statement that invalidates this entry or tag has no position yet.
     #[must_use]
-    pub fn holds(&self, target: &Voids) -> bool {
+    pub fn holds(&self, target: &InvalidationTarget) -> bool {
         self.0.contains_key(target)
     }
 }

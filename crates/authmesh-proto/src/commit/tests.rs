@@ -25,28 +25,28 @@ fn drain(commits: &mut Commits) -> Vec<Action> {
     core::iter::from_fn(|| commits.poll()).collect()
 }
 
-fn commit(counter: u64, announced: bool) -> Action {
+fn commit(counter: u64, has_log_only_entry: bool) -> Action {
     Action::Commit {
         statement: statement(counter),
-        announced,
+        has_log_only_entry,
     }
 }
 
 /// A statement whose first attempt is in progress.
 fn started() -> (Commits, StatementId) {
     let mut commits = Commits::new(CommitConfig::default());
-    commits.handle(ms(0), Input::Made(statement(1)));
+    commits.handle(ms(0), Input::Created(statement(1)));
     assert_eq!(drain(&mut commits), vec![commit(1, false)]);
     (commits, statement(1).id)
 }
 
-const WHOLE: Attempt = Attempt::Whole { replicas: 2 };
-const POSITIONED: Action = Action::Positioned(Voids::Entry(EntryName([0; 32])));
+const WHOLE: Attempt = Attempt::Complete { replicas: 2 };
+const POSITIONED: Action = Action::Positioned(InvalidationTarget::Entry(EntryName([0; 32])));
 
 #[test]
 fn a_statement_is_done_when_answered_and_passed() {
     let (mut commits, name) = started();
-    commits.handle(ms(1), Input::Answered(name, WHOLE));
+    commits.handle(ms(1), Input::AttemptEnded(name, WHOLE));
     assert_eq!(drain(&mut commits), vec![]);
     commits.handle(ms(2), Input::Passed { name, whole: true });
     assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(name, 2)]);
@@ -55,7 +55,7 @@ fn a_statement_is_done_when_answered_and_passed() {
     let (mut commits, name) = started();
     commits.handle(ms(1), Input::Passed { name, whole: true });
     assert_eq!(drain(&mut commits), vec![POSITIONED]);
-    commits.handle(ms(2), Input::Answered(name, WHOLE));
+    commits.handle(ms(2), Input::AttemptEnded(name, WHOLE));
     assert_eq!(drain(&mut commits), vec![Action::Done(name, 2)]);
     assert_eq!(commits.poll_timeout(), Moment::NEVER);
 }
@@ -65,7 +65,7 @@ fn failed_attempts_are_repeated_with_doubled_waits() {
     let (mut commits, name) = started();
     let mut now = 0;
     for wait in [50, 100, 200, 400, 800, 1600, 2000, 2000] {
-        commits.handle(ms(now), Input::Answered(name, Attempt::Failed));
+        commits.handle(ms(now), Input::AttemptEnded(name, Attempt::Failed));
         assert_eq!(commits.poll_timeout(), ms(now + wait));
         commits.tick(ms(now + wait - 1));
         assert_eq!(drain(&mut commits), vec![]);
@@ -80,21 +80,21 @@ fn a_commit_with_a_lost_answer_is_done_once_the_log_shows_it() {
     // The log shows it first.
     let (mut commits, name) = started();
     commits.handle(ms(1), Input::Passed { name, whole: true });
-    commits.handle(ms(2), Input::Answered(name, Attempt::Failed));
+    commits.handle(ms(2), Input::AttemptEnded(name, Attempt::Failed));
     assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(name, 0)]);
     // The failed answer comes first. The next attempt is not made.
     let (mut commits, name) = started();
-    commits.handle(ms(1), Input::Answered(name, Attempt::Failed));
+    commits.handle(ms(1), Input::AttemptEnded(name, Attempt::Failed));
     commits.handle(ms(2), Input::Passed { name, whole: true });
     assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(name, 0)]);
     assert_eq!(commits.poll_timeout(), Moment::NEVER);
     // While an attempt is in progress, its response is awaited: it says how many replicas hold the statement.
     let (mut commits, name) = started();
-    commits.handle(ms(1), Input::Answered(name, Attempt::Failed));
+    commits.handle(ms(1), Input::AttemptEnded(name, Attempt::Failed));
     commits.tick(ms(51));
     commits.handle(ms(52), Input::Passed { name, whole: true });
     assert_eq!(drain(&mut commits), vec![commit(1, false), POSITIONED]);
-    commits.handle(ms(53), Input::Answered(name, WHOLE));
+    commits.handle(ms(53), Input::AttemptEnded(name, WHOLE));
     assert_eq!(drain(&mut commits), vec![Action::Done(name, 2)]);
 }
 
@@ -104,7 +104,7 @@ fn a_statement_that_a_settled_channel_lacks_is_recommitted() {
     // Nothing happens before the commit was answered.
     commits.handle(ms(1), Input::Settled(name.channel));
     assert_eq!(drain(&mut commits), vec![]);
-    commits.handle(ms(2), Input::Answered(name, WHOLE));
+    commits.handle(ms(2), Input::AttemptEnded(name, WHOLE));
     assert_eq!(commits.unpassed().collect::<Vec<_>>(), vec![name.channel]);
     commits.handle(ms(3), Input::Settled(name.channel));
     assert_eq!(drain(&mut commits), vec![commit(1, false)]);
@@ -112,20 +112,20 @@ fn a_statement_that_a_settled_channel_lacks_is_recommitted() {
     // The response of the first attempt does not count for the second.
     commits.handle(ms(4), Input::Passed { name, whole: true });
     assert_eq!(drain(&mut commits), vec![POSITIONED]);
-    commits.handle(ms(5), Input::Answered(name, Attempt::Whole { replicas: 0 }));
+    commits.handle(ms(5), Input::AttemptEnded(name, Attempt::Complete { replicas: 0 }));
     assert_eq!(drain(&mut commits), vec![Action::Done(name, 0)]);
 }
 
 #[test]
 fn a_log_only_statement_is_committed_until_it_has_its_effect() {
     let (mut commits, name) = started();
-    commits.handle(ms(1), Input::Answered(name, Attempt::Announced));
+    commits.handle(ms(1), Input::AttemptEnded(name, Attempt::LogOnly));
     commits.handle(ms(2), Input::Passed { name, whole: false });
     // Every log reader has it, and the whole L2 of the channel is invalid, so it has a position. It is not done.
     assert_eq!(drain(&mut commits), vec![POSITIONED]);
     commits.tick(ms(51));
     assert_eq!(drain(&mut commits), vec![commit(1, true)]);
-    commits.handle(ms(52), Input::Answered(name, WHOLE));
+    commits.handle(ms(52), Input::AttemptEnded(name, WHOLE));
     assert_eq!(drain(&mut commits), vec![]);
     commits.handle(ms(53), Input::Passed { name, whole: true });
     assert_eq!(drain(&mut commits), vec![Action::Done(name, 2)]);
@@ -135,10 +135,10 @@ fn a_log_only_statement_is_committed_until_it_has_its_effect() {
 fn late_answers_change_nothing() {
     let (mut commits, name) = started();
     commits.handle(ms(1), Input::Passed { name, whole: true });
-    commits.handle(ms(1), Input::Answered(name, WHOLE));
+    commits.handle(ms(1), Input::AttemptEnded(name, WHOLE));
     drain(&mut commits);
     for input in [
-        Input::Answered(name, Attempt::Failed),
+        Input::AttemptEnded(name, Attempt::Failed),
         Input::Passed { name, whole: true },
         Input::Settled(name.channel),
     ] {
@@ -151,10 +151,10 @@ fn late_answers_change_nothing() {
 #[test]
 fn each_statement_has_its_own_wait() {
     let (mut commits, first) = started();
-    commits.handle(ms(1), Input::Made(statement(2)));
+    commits.handle(ms(1), Input::Created(statement(2)));
     assert_eq!(drain(&mut commits), vec![commit(2, false)]);
-    commits.handle(ms(2), Input::Answered(first, Attempt::Failed));
-    commits.handle(ms(3), Input::Answered(statement(2).id, WHOLE));
+    commits.handle(ms(2), Input::AttemptEnded(first, Attempt::Failed));
+    commits.handle(ms(3), Input::AttemptEnded(statement(2).id, WHOLE));
     commits.handle(ms(4), Input::Settled(first.channel));
     // Only the answered one is committed again. The other waits for its own time.
     assert_eq!(drain(&mut commits), vec![commit(2, false)]);
@@ -163,7 +163,7 @@ fn each_statement_has_its_own_wait() {
 
 #[test]
 fn unpositioned_statements_are_counted_for_each_entry() {
-    let voids = Voids::Entry(EntryName([3; 32]));
+    let voids = InvalidationTarget::Entry(EntryName([3; 32]));
     let mut unpositioned = Unpositioned::default();
     unpositioned.positioned(&voids);
     unpositioned.add(voids);
@@ -176,7 +176,7 @@ fn unpositioned_statements_are_counted_for_each_entry() {
 
 /// Commits and passes a statement at an instant.
 fn finish(commits: &mut Commits, id: StatementId, at: u64) {
-    commits.handle(ms(at), Input::Answered(id, WHOLE));
+    commits.handle(ms(at), Input::AttemptEnded(id, WHOLE));
     commits.handle(ms(at), Input::Passed { name: id, whole: true });
 }
 
@@ -186,7 +186,10 @@ fn a_drop_that_a_deposed_primary_took_is_committed_again() {
     finish(&mut commits, name, 1);
     drain(&mut commits);
     commits.handle(ms(59_000), Input::Adopted(name.channel));
-    let again = [Action::Unpositioned(Voids::Entry(EntryName([0; 32]))), commit(1, false)];
+    let again = [
+        Action::Unpositioned(InvalidationTarget::Entry(EntryName([0; 32]))),
+        commit(1, false),
+    ];
     assert_eq!(
         drain(&mut commits),
         again,
@@ -215,7 +218,7 @@ fn after_three_drops() -> Commits {
         ..CommitConfig::default()
     });
     for n in 1..=3 {
-        commits.handle(ms(n), Input::Made(statement(n)));
+        commits.handle(ms(n), Input::Created(statement(n)));
         finish(&mut commits, statement(n).id, n);
     }
     drain(&mut commits);
@@ -360,15 +363,15 @@ fn in_a_storm_statements_wait_for_their_turn() {
     let mut commits = Commits::new(CommitConfig::default());
     let all = u64::try_from(MAX_OWN_IN_FLIGHT).unwrap() + 3;
     for counter in 1..=all {
-        commits.handle(ms(0), Input::Made(statement(counter)));
+        commits.handle(ms(0), Input::Created(statement(counter)));
     }
     assert_eq!(drain(&mut commits).len(), MAX_OWN_IN_FLIGHT);
     // One that another node has committed needs no turn.
     let id = statement(all - 2).id;
     commits.handle(ms(1), Input::Passed { name: id, whole: true });
     assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(id, 0)]);
-    commits.handle(ms(1), Input::Answered(statement(1).id, WHOLE));
-    commits.handle(ms(1), Input::Answered(statement(2).id, Attempt::Failed));
+    commits.handle(ms(1), Input::AttemptEnded(statement(1).id, WHOLE));
+    commits.handle(ms(1), Input::AttemptEnded(statement(2).id, Attempt::Failed));
     let next = drain(&mut commits);
     assert_eq!(next, vec![commit(all - 1, false), commit(all, false)]);
 }

@@ -4,15 +4,15 @@
 //! - A statement's ID includes its *counter*: a sequence number within its origin and channel.
 //! - A *change* is anything that this node has applied, and a *version* is the sequence number of a change.
 //! - A *bucket* is a part of the revocation table with its own digest.
-//! - `Ask` is the periodic poll for changes, and `Tell` is its response.
 //! - A node's *view* is the members that it knows. Its *evidence* of a member is when it last had all of their changes.
-//! - A *full sync* (`Everything`) compares all state, for a requester that cannot catch up from the recent changes.
+//! - A *full sync* compares all state, for a requester that cannot catch up from the recent changes.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::message::{
-    Ask, Change, Counted, MAX_CONFIRM, PAGE_BYTES, Peer, Request, Response, State, Tell, WireStatementId, parse_bucket,
+    Change, Counted, MAX_CONFIRM, PAGE_BYTES, Peer, Poll, PollResponse, Request, Response, State, WireStatementId,
+    parse_bucket,
 };
 use super::round::LENGTH_BYTES;
 use super::{Action, Event, Gossip};
@@ -39,18 +39,18 @@ impl Gossip {
         revocations: &RevocationTable,
     ) {
         let Ok(request) = Request::decode(request) else {
-            // `Action::Tell` reports an event to the operator. It is unrelated to the response `Tell`.
-            self.actions.push_back(Action::Tell(Event::Malformed(from.origin)));
+            // `Action::Report` reports an event to the operator.
+            self.actions.push_back(Action::Report(Event::Malformed(from.origin)));
             return;
         };
         if !self.has_left {
             self.view.add_member(now.boot, from, self.config.member_cap);
             self.view.record_request(now.boot, &from.origin);
         }
-        let answer = match request {
-            Request::Ask(ask) => Response::Tell(self.answer_poll(now, from.origin, &ask, limit)),
+        let response = match request {
+            Request::Poll(ask) => Response::Poll(self.answer_poll(now, from.origin, &ask, limit)),
             Request::Changes { since, counters } => self.answer_changes(from.origin, since, &counters, limit),
-            Request::Everything {
+            Request::FullSync {
                 counters,
                 digests,
                 after,
@@ -61,12 +61,9 @@ impl Gossip {
                 Response::View { members, gone }
             }
         };
-        let answer = answer.encode();
-        if answer.len() <= limit {
-            self.actions.push_back(Action::Answer {
-                token: request_id,
-                answer,
-            });
+        let response = response.encode();
+        if response.len() <= limit {
+            self.actions.push_back(Action::Respond { request_id, response });
         }
     }
 
@@ -79,8 +76,8 @@ impl Gossip {
             origin: self.me.origin,
             version: self.recent.version(),
             // How many statements this node has made, and how many of the requester's it has applied.
-            said: self.made_count,
-            yours: self.recent.applied_count(&requester),
+            created: self.made_count,
+            applied_of_requester: self.recent.applied_count(&requester),
             // `blocks_founding`: this node knows that revocations exist, but lacks them. It then denies knowing the
             // requester, which keeps the requester from bootstrapping a cluster without those revocations.
             knows_you: self.view.contains(&requester) && !self.view.blocks_founding(),
@@ -100,7 +97,7 @@ impl Gossip {
         }
     }
 
-    fn answer_poll(&mut self, now: Now, from: Origin, ask: &Ask, limit: usize) -> Tell {
+    fn answer_poll(&mut self, now: Now, from: Origin, ask: &Poll, limit: usize) -> PollResponse {
         // `push` has the requester's own new statements.
         self.receive_all(now, Some(from), &ask.push);
         // A requester that wants evidence relies on gossip for its lease. This node polls more often to supply it.
@@ -137,7 +134,7 @@ impl Gossip {
             space -= statement.len() + LENGTH_BYTES;
             statements.push(statement.to_vec());
         }
-        Tell {
+        PollResponse {
             state,
             changes,
             statements,
@@ -238,7 +235,7 @@ impl Gossip {
             }
             last = Some(id.into());
         }
-        Response::Everything {
+        Response::FullSync {
             state: self.state(now, requester, true),
             counters: my_counters,
             statements,

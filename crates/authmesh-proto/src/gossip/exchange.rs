@@ -6,15 +6,15 @@
 //! - An *origin* identifies one *run* of a node, from its start to its exit. A *view* is a node's set of members.
 //! - A member numbers the *changes* that it applies, and its *version* is the newest of those numbers.
 //! - A *full sync* compares the *counters* (which statements of each origin are applied) and all *buckets* (parts) of
-//!   the revocation table. Its request is `Everything`.
+//!   the revocation table. Its request is `FullSync`.
 //! - A member *confirms* a statement when it has applied it. A run is *gone* once it has left or was removed.
-//! - `Response::Tell` is the response to a poll, and `Action::Tell` reports an event to the operator.
+//! - `Response::Poll` is the response to a poll, and `Action::Report` reports an event to the operator.
 
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::gone::ViewDigests;
-use super::message::{Change, Counted, Request, Response, State, Tell, WireStatementId, parse_bucket};
+use super::message::{Change, Counted, PollResponse, Request, Response, State, WireStatementId, parse_bucket};
 use super::view::View;
 use super::{Action, Event, Gossip};
 use crate::ident::{CHANNELS, ChannelId, Digest, Origin, StatementId};
@@ -80,11 +80,11 @@ impl Gossip {
     ) {
         if let Some((from, sent_at, to_confirm)) = self.polls.remove(&exchange) {
             match response.map(Response::decode) {
-                Some(Ok(Response::Tell(tell))) => {
+                Some(Ok(Response::Poll(tell))) => {
                     self.note_push_answered(exchange);
                     self.on_poll_response(now, from, sent_at, &to_confirm, tell, revocations);
                 }
-                Some(_) => self.actions.push_back(Action::Tell(Event::Malformed(from))),
+                Some(_) => self.actions.push_back(Action::Report(Event::Malformed(from))),
                 None => {}
             }
         } else if let Some(pending) = self.pulls.remove(&exchange) {
@@ -94,7 +94,7 @@ impl Gossip {
             }
             match response.map(Response::decode) {
                 Some(Ok(response)) => self.on_pull_response(now, pending, response, revocations),
-                Some(Err(_)) => self.actions.push_back(Action::Tell(Event::Malformed(from))),
+                Some(Err(_)) => self.actions.push_back(Action::Report(Event::Malformed(from))),
                 None => {}
             }
         }
@@ -126,7 +126,7 @@ impl Gossip {
         Some(Claim {
             sent_at,
             version: state.version,
-            made_count: state.said,
+            made_count: state.created,
             ages,
             redis_age: state.redis_age.map(|age| Duration::from_millis(age.into())),
             knows_me,
@@ -135,12 +135,13 @@ impl Gossip {
         })
     }
 
-    /// Whether a member has applied more of this node's statements (`yours`) than this node remembers making, as after
-    /// a restore of its VM. Members would ignore its new statements as duplicates, so the node must leave the cluster.
+    /// Whether a member has applied more of this node's statements (`applied_of_requester`) than this node remembers
+    /// making, as after a restore of its VM. Members would ignore its new statements as duplicates, so the node must
+    /// leave the cluster.
     fn leave_if_outdated(&mut self, state: &State) -> bool {
-        let is_outdated = state.yours > self.made_count;
+        let is_outdated = state.applied_of_requester > self.made_count;
         if is_outdated && !self.view.forgotten {
-            self.actions.push_back(Action::Tell(Event::Outdated(state.origin)));
+            self.actions.push_back(Action::Report(Event::Outdated(state.origin)));
             self.view.leave();
         }
         is_outdated
@@ -152,7 +153,7 @@ impl Gossip {
         from: Origin,
         sent_at: Moment,
         to_confirm: &[StatementId],
-        tell: Tell,
+        tell: PollResponse,
         revocations: &RevocationTable,
     ) {
         let all_applied = self.receive_all(now, Some(from), &tell.statements);
@@ -165,7 +166,7 @@ impl Gossip {
         let confirmed = requested.filter(|(bit, _)| tell.confirmed & 1 << bit != 0);
         let mut confirmed: Vec<_> = confirmed.map(|(_, id)| (from, *id)).collect();
         // If the member has every statement of this node, it confirms all those that callers wait for (`awaited`).
-        if tell.state.yours >= self.made_count {
+        if tell.state.applied_of_requester >= self.made_count {
             confirmed = self.awaited.keys().map(|id| (from, *id)).collect();
         }
         // A confirmation counts only if the member's view has this node, and no member unknown to this node.
@@ -226,12 +227,12 @@ impl Gossip {
             match change {
                 Change::Statement(name) => all_applied &= name.parse().is_some_and(|name| self.recent.contains(&name)),
                 Change::Revocations { channel, bucket } => buckets.push((*channel, *bucket)),
-                // The member has invalidated all cache entries of the channel. `BumpChannel` does so in this L1.
-                Change::Void { channel, id } => {
+                // The member has invalidated all cache entries of the channel. `InvalidateLocally` does so in this L1.
+                Change::ChannelInvalidation { channel, id } => {
                     if let Some(channel) = ChannelId::new(*channel)
                         && self.recent.note_invalidation(now.boot, channel, *id)
                     {
-                        self.actions.push_back(Action::BumpChannel(channel));
+                        self.actions.push_back(Action::InvalidateLocally(channel));
                     }
                 }
             }
@@ -258,7 +259,7 @@ impl Gossip {
                 .collect(),
             Some(_) => Vec::new(),
         };
-        let request = Request::Everything {
+        let request = Request::FullSync {
             counters: baseline.clone(),
             digests,
             after,
@@ -329,7 +330,7 @@ impl Gossip {
             }
             (
                 PullStep::Everything { sent_at, baseline },
-                Response::Everything {
+                Response::FullSync {
                     state,
                     counters,
                     statements,
@@ -380,7 +381,7 @@ impl Gossip {
                     None => self.finish_pull(now, pending, revocations),
                 }
             }
-            _ => self.actions.push_back(Action::Tell(Event::Malformed(from))),
+            _ => self.actions.push_back(Action::Report(Event::Malformed(from))),
         }
     }
 
@@ -433,17 +434,17 @@ impl Gossip {
             // This node itself knows best which statements it has made.
             counters.retain(|entry| entry.origin != self.me.origin);
             for channel in self.recent.adopt_counters(now.boot, &counters) {
-                self.actions.push_back(Action::BumpChannel(channel));
+                self.actions.push_back(Action::InvalidateLocally(channel));
             }
-            // `TakenOver` reports a completed full sync.
-            self.actions.push_back(Action::Tell(Event::TakenOver(from)));
+            // `FullSyncCompleted` reports a completed full sync.
+            self.actions.push_back(Action::Report(Event::FullSyncCompleted(from)));
         }
         let applied_count = self.recent.applied_count(&from);
         if applied_count > claim.made_count.saturating_add(MAX_COUNT_LAG) {
             // Another member reported statements that this origin never made. The origin's own count is right.
             self.recent.forget_origin(&from);
             self.actions.extend(ChannelId::all().map(Action::InvalidateChannel));
-            self.actions.push_back(Action::Tell(Event::Lied(from)));
+            self.actions.push_back(Action::Report(Event::PhantomStatements(from)));
             if let Some(member) = self.view.get_mut(&from) {
                 (member.synced_version, member.synced) = (0, false);
             }

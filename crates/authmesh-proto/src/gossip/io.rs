@@ -13,7 +13,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::message::{Peer, Speaks, VoidId};
+use super::message::{InvalidationId, Peer, Speaks};
 use crate::ident::{ChannelId, Origin, StatementId};
 use crate::statement::{Revocation, Statement};
 use crate::time::Moment;
@@ -86,9 +86,9 @@ pub struct Registered {
     /// The member. Its address is empty if it has no gossip.
     pub peer: Peer,
     /// For how long the record has not changed, by this node's clock.
-    pub still_for: Duration,
+    pub unchanged_for: Duration,
     /// Whether this node has seen the member renew the record. A record that was only read once may be a dead node's.
-    pub moves: bool,
+    pub was_renewed: bool,
     /// Whether the record says that the member's view has this node.
     pub knows_me: bool,
 }
@@ -109,12 +109,12 @@ pub enum Input {
     /// This node's registration was missing when it was looked up or written again.
     Unregistered,
     /// This node's registration was written to Redis. Holds the instant just before the write.
-    Announced(Moment),
+    RegistrationWritten(Moment),
     /// The instant of the newest Redis proof, see [`LogReader::proven`](crate::log_reader::LogReader::proven). This
     /// input also means that all revocations were loaded from Redis.
     Proven(Moment),
     /// This node has created a statement, and has applied it locally.
-    Made(Statement),
+    Created(Statement),
     /// A caller waits until every member of the view has applied a statement of this node.
     Await(StatementId),
     /// The caller does not wait any more.
@@ -124,7 +124,7 @@ pub enum Input {
     /// The log reader has applied a statement, so it has a position.
     Logged(Statement),
     /// All cached entries of a channel were invalidated on this node. The ID identifies this invalidation.
-    Voided(ChannelId, VoidId),
+    ChannelInvalidated(ChannelId, InvalidationId),
     /// Revocations were added to this bucket (part) of the table without their statements, from Redis or a member.
     Merged(ChannelId, usize),
     /// The channels whose cached entries must be invalidated on every node, by a new epoch that has not started yet.
@@ -132,9 +132,9 @@ pub enum Input {
     /// A message that a member has sent with [`Action::Broadcast`].
     Item(Vec<u8>),
     /// A member has sent a request to this node.
-    Asked {
-        /// Identifies the request in [`Action::Answer`].
-        token: u64,
+    Request {
+        /// Identifies the request in [`Action::Respond`].
+        request_id: u64,
         /// The requesting member.
         from: Peer,
         /// The request.
@@ -143,11 +143,11 @@ pub enum Input {
         limit: usize,
     },
     /// A member has responded to a request of this node, or has failed to.
-    Answered {
+    Response {
         /// The ID of the exchange.
         exchange: u64,
         /// The response; `None`: it did not come.
-        answer: Option<Vec<u8>>,
+        response: Option<Vec<u8>>,
     },
 }
 
@@ -156,8 +156,8 @@ pub enum Input {
 pub enum Action {
     /// Send a message to all members, best effort.
     Broadcast(Vec<u8>),
-    /// Send a request to a member by UDP; respond with [`Input::Answered`].
-    Ask {
+    /// Send a request to a member by UDP; respond with [`Input::Response`].
+    RequestByUdp {
         /// The ID of the exchange.
         exchange: u64,
         /// The member to ask.
@@ -165,8 +165,8 @@ pub enum Action {
         /// The request.
         request: Vec<u8>,
     },
-    /// Send a request to a member by TCP, for a large response; respond with [`Input::Answered`].
-    Pull {
+    /// Send a request to a member by TCP, for a large response; respond with [`Input::Response`].
+    RequestByTcp {
         /// The ID of the exchange.
         exchange: u64,
         /// The member to ask.
@@ -175,11 +175,11 @@ pub enum Action {
         request: Vec<u8>,
     },
     /// Respond to a member.
-    Answer {
-        /// The request ID from [`Input::Asked`].
-        token: u64,
+    Respond {
+        /// The request ID from [`Input::Request`].
+        request_id: u64,
         /// The response.
-        answer: Vec<u8>,
+        response: Vec<u8>,
     },
     /// Apply a statement that came by gossip: change the revocation table first, then increment the counters that
     /// cache lookups check. The statement has no position yet.
@@ -187,7 +187,7 @@ pub enum Action {
     /// Add these revocations to the table, then send [`Input::Merged`] for each bucket that changed.
     Merge(Vec<Revocation>),
     /// Invalidate all of a channel's L1 entries, on this node only.
-    BumpChannel(ChannelId),
+    InvalidateLocally(ChannelId),
     /// Start a new epoch, to invalidate the channel's cached entries on every node. This makes up for a lost
     /// statement, which may have invalidated one of them.
     InvalidateChannel(ChannelId),
@@ -201,7 +201,7 @@ pub enum Action {
         everywhere: bool,
     },
     /// Report something to the operator.
-    Tell(Event),
+    Report(Event),
 }
 
 /// Reports to the operator.
@@ -213,14 +213,14 @@ pub enum Event {
     /// unreachable for longer than any lease can last.
     Left(Origin),
     /// This node has joined the cluster, and may be coherent from now on.
-    TakenIn,
+    SelfJoined,
     /// An operator has removed this node, or a newer run has replaced it. The node stays blind until it is restarted.
     Forgotten,
     /// This member has applied statements of this node that this node does not remember. This node is therefore an old
     /// copy of itself, such as a virtual machine restored from a memory snapshot. It counts as removed.
     Outdated(Origin),
     /// This node has completed a full sync with this member: it has taken over that member's data.
-    TakenOver(Origin),
+    FullSyncCompleted(Origin),
     /// A statement is lost: no member has it.
     LostStatement(StatementId),
     /// A member sent an invalid message. Nothing was changed.
@@ -228,7 +228,7 @@ pub enum Event {
     /// A member has applied a statement of a kind that this release does not know, so this node gets no evidence of it.
     UnknownKind(Origin, u16),
     /// A statement was rejected because its expiry is implausible, even by the clock of the node that created it.
-    Absurd(StatementId),
+    ImplausibleExpiry(StatementId),
     /// The clock of an origin was ahead of this node's when it made a revocation. Reported once a minute at most.
     ClockAhead {
         /// The origin.
@@ -239,7 +239,7 @@ pub enum Event {
         seconds: u64,
     },
     /// Members report statements of this origin that it never made.
-    Lied(Origin),
+    PhantomStatements(Origin),
     /// The ring buffer evicted an invalidation that had no position, so all of its channel's entries are invalidated.
     Overflow(ChannelId),
 }

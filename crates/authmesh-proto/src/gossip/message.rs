@@ -22,9 +22,9 @@ use crate::revocations::BUCKETS;
 use crate::statement::{Condition, Revocation, RevocationKey, Version2};
 use crate::wire::{self, EXTENDED, VERSION, WireError};
 
-/// Maximum number of statements in [`Ask::confirm`]. Each takes one bit of the response.
+/// Maximum number of statements in [`Poll::confirm`]. Each takes one bit of the response.
 pub(super) const MAX_CONFIRM: usize = 64;
-/// Maximum size of an [`Ask`] or an [`Item`].
+/// Maximum size of an [`Poll`] or an [`Item`].
 pub(super) const MAX_DATAGRAM_BYTES: usize = 1200;
 /// Maximum size of one page of a large response.
 pub(super) const PAGE_BYTES: usize = 512 << 10;
@@ -78,10 +78,10 @@ impl WireStatementId {
     }
 }
 
-/// Identifies one invalidation (*void*) of all cached entries of a channel: an ID from the channel's log, or a random
-/// number. A second invalidation with the same ID has no effect.
+/// Identifies one invalidation of all cached entries of a channel: an ID from the channel's log, or a random number. A
+/// second invalidation with the same ID has no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
-pub struct VoidId(pub [u8; 16]);
+pub struct InvalidationId(pub [u8; 16]);
 
 /// Something that a node has applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Encode, Decode)]
@@ -96,17 +96,17 @@ pub enum Change {
         bucket: u8,
     },
     /// All cached entries of a channel were invalidated.
-    Void {
+    ChannelInvalidation {
         /// The channel.
         channel: u8,
         /// The ID of this invalidation.
-        id: VoidId,
+        id: InvalidationId,
     },
 }
 
 /// A poll: what have you applied since this version?
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
-pub struct Ask {
+pub struct Poll {
     /// The requester has applied the responder's changes up to this version; 0: none.
     pub since: u64,
     /// Encoded statements of the requester, for the responder to apply.
@@ -119,16 +119,16 @@ pub struct Ask {
     pub evidence: bool,
 }
 
-/// The response to [`Ask`].
+/// The response to [`Poll`].
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Tell {
+pub struct PollResponse {
     /// The responding member's state.
     pub state: State,
-    /// The member's changes after [`Ask::since`]; `None`: they do not fit a datagram, or are no longer kept.
+    /// The member's changes after [`Poll::since`]; `None`: they do not fit a datagram, or are no longer kept.
     pub changes: Option<Vec<Change>>,
     /// The statements of `changes` that fit.
     pub statements: Vec<Vec<u8>>,
-    /// A bit mask, lowest bit first, of the statements in [`Ask::confirm`] that the member has applied.
+    /// A bit mask, lowest bit first, of the statements in [`Poll::confirm`] that the member has applied.
     pub confirmed: u64,
 }
 
@@ -140,9 +140,9 @@ pub struct State {
     /// The version of its newest change.
     pub version: u64,
     /// How many statements the member itself has created.
-    pub said: u64,
+    pub created: u64,
     /// How many of the requester's statements the member has applied.
-    pub yours: u64,
+    pub applied_of_requester: u64,
     /// Whether the requester is in its view.
     pub knows_you: bool,
     /// Whether it is coherent.
@@ -182,7 +182,7 @@ pub struct Counted {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Request {
     /// A poll.
-    Ask(Ask),
+    Poll(Poll),
     /// All changes since a version, except statements that the requester already has. The response is paginated.
     Changes {
         /// The version.
@@ -191,7 +191,7 @@ pub enum Request {
         counters: Vec<Counted>,
     },
     /// A full sync: everything that the requester lacks, for when the list of changes does not suffice.
-    Everything {
+    FullSync {
         /// The statements that the requester has applied.
         counters: Vec<Counted>,
         /// The digests of the requester's buckets, 32 for each of the 64 channels.
@@ -213,8 +213,8 @@ pub enum Request {
 /// A member's response to a [`Request`].
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Response {
-    /// To [`Request::Ask`].
-    Tell(Tell),
+    /// To [`Request::Poll`].
+    Poll(PollResponse),
     /// To [`Request::Changes`].
     Changes {
         /// All changes up to this version are included.
@@ -224,8 +224,8 @@ pub enum Response {
         /// Their statements.
         statements: Vec<Vec<u8>>,
     },
-    /// To [`Request::Everything`].
-    Everything {
+    /// To [`Request::FullSync`].
+    FullSync {
         /// The responding member's state.
         state: State,
         /// The statements that the member has applied.

@@ -8,7 +8,7 @@
 //! the set of members that a node knows. A statement has a *position* once the node has read it from the log in Redis.
 //! A *Redis proof* shows that the node had read all logs at some instant. Each node also keeps a *registration* in
 //! Redis. While Redis proofs keep renewing its lease, a node is *calm*, and polls less often. `now.boot` is the
-//! monotonic clock. `Action::Tell` reports an event to the operator, and `speaks` lists the protocol versions and
+//! monotonic clock. `Action::Report` reports an event to the operator, and `speaks` lists the protocol versions and
 //! statement kinds that a node supports.
 //!
 //! Broadcasts are best effort. The guarantee comes from polls, which nodes send each other continuously: *what have you
@@ -55,7 +55,7 @@ use view::{View, ViewChange};
 
 pub use founding::Seeds;
 pub use io::{Action, Confirmations, Event, GossipConfig, Input, Registered};
-pub use message::{Peer, Speaks, VoidId};
+pub use message::{InvalidationId, Peer, Speaks};
 
 #[cfg(test)]
 mod tests;
@@ -376,13 +376,13 @@ impl Gossip {
             }
             Input::Unregistered => self.view.on_unregistered(),
             // This node has written its own registration. `Registered` is a read of all registrations.
-            Input::Announced(sent_at) => self.view.on_registered(at, sent_at),
+            Input::RegistrationWritten(sent_at) => self.view.on_registered(at, sent_at),
             Input::Proven(proven) => {
                 self.redis_lease_until = proven.plus(self.config.lease);
                 self.view.record_proof(at, proven, &self.config);
                 self.poll_with_proof(at);
             }
-            Input::Made(statement) => self.on_made(at, &statement),
+            Input::Created(statement) => self.on_made(at, &statement),
             Input::Await(name) => {
                 self.awaited.entry(name).or_default();
                 self.report_confirmed(at, Vec::from([name]));
@@ -400,7 +400,7 @@ impl Gossip {
                 }
             }
             // All cached entries of the channel were invalidated on this node.
-            Input::Voided(channel, id) => {
+            Input::ChannelInvalidated(channel, id) => {
                 self.recent.note_invalidation(at, channel, id);
             }
             Input::Merged(channel, bucket) => self.recent.note_merged(at, channel, bucket),
@@ -410,13 +410,13 @@ impl Gossip {
                     self.receive_all(now, None, &item.statements);
                 }
             }
-            Input::Asked {
-                token,
+            Input::Request {
+                request_id,
                 from,
                 request,
                 limit,
-            } => self.on_request(now, token, &from, &request, limit, revocations),
-            Input::Answered { exchange, answer } => self.on_response(now, exchange, answer.as_deref(), revocations),
+            } => self.on_request(now, request_id, &from, &request, limit, revocations),
+            Input::Response { exchange, response } => self.on_response(now, exchange, response.as_deref(), revocations),
         }
         self.tick(now);
     }
@@ -445,8 +445,8 @@ impl Gossip {
             self.give_up_lost(at);
         }
         if self.view.try_join(at, &self.config) {
-            // `TakenIn`: this node has joined the cluster.
-            self.actions.push_back(Action::Tell(Event::TakenIn));
+            // `SelfJoined`: this node has joined the cluster.
+            self.actions.push_back(Action::Report(Event::SelfJoined));
         }
         self.report_view_changes(at);
         self.view.removed.tick(at, self.config.lease);
@@ -490,7 +490,7 @@ impl Gossip {
         let was_forgotten = self.view.forgotten;
         remove(&mut self.view, origin);
         if self.view.forgotten && !was_forgotten {
-            self.actions.push_back(Action::Tell(Event::Forgotten));
+            self.actions.push_back(Action::Report(Event::Forgotten));
         }
     }
 
@@ -508,7 +508,7 @@ impl Gossip {
                     Event::Left(origin)
                 }
             };
-            self.actions.push_back(Action::Tell(event));
+            self.actions.push_back(Action::Report(event));
         }
         self.report_confirmed(now, self.awaited_names());
     }
@@ -540,7 +540,7 @@ impl Gossip {
                         StatementError::UnknownKind(kind) => Event::UnknownKind(from, kind),
                         StatementError::Wire(_) => Event::Malformed(from),
                     };
-                    self.actions.push_back(Action::Tell(event));
+                    self.actions.push_back(Action::Report(event));
                 }
                 return false;
             }
@@ -558,7 +558,8 @@ impl Gossip {
                     .max(revocation.not_before)
                     .saturating_add(MAX_REVOCATION_LIFETIME)
             {
-                self.actions.push_back(Action::Tell(Event::Absurd(statement.id)));
+                self.actions
+                    .push_back(Action::Report(Event::ImplausibleExpiry(statement.id)));
                 return false;
             }
             self.warn_if_clock_ahead(now, statement.id.origin, made_at);
@@ -580,7 +581,7 @@ impl Gossip {
             let name = self.view.get(&origin).map(|member| member.name.clone());
             let name = name.unwrap_or_default();
             self.actions
-                .push_back(Action::Tell(Event::ClockAhead { origin, name, seconds }));
+                .push_back(Action::Report(Event::ClockAhead { origin, name, seconds }));
         }
     }
 
@@ -627,17 +628,18 @@ impl Gossip {
             let channel = statement.id.channel;
             // Other nodes can still get a revocation from this node's table, but an invalidation is stored nowhere
             // else. Invalidating its whole channel replaces it.
-            let is_invalidation = crate::commit::Voids::of(&statement.body).is_some();
+            let is_invalidation = crate::commit::InvalidationTarget::of(&statement.body).is_some();
             if is_invalidation {
                 self.actions.push_back(Action::InvalidateChannel(channel));
-                self.actions.push_back(Action::Tell(Event::Overflow(channel)));
+                self.actions.push_back(Action::Report(Event::Overflow(channel)));
             }
             self.actions.push_back(Action::Forget(statement.id));
         }
     }
 
     /// Stops waiting for statements that no member has, although later ones of the same origin arrived. They may have
-    /// been invalidations, so their channels are invalidated: in this node's L1 (`BumpChannel`), and on all nodes.
+    /// been invalidations, so their channels are invalidated: in this node's L1 (`InvalidateLocally`), and on all
+    /// nodes.
     fn give_up_lost(&mut self, now: Moment) {
         for (name, missing_since) in self.recent.gaps(now) {
             let all_polled = self
@@ -646,9 +648,9 @@ impl Gossip {
                 .all(|(_, member)| member.completed_at.is_some_and(|at| at > missing_since));
             if all_polled && now.since(missing_since) > self.config.lease {
                 self.recent.give_up(now, &name);
-                self.actions.push_back(Action::BumpChannel(name.channel));
+                self.actions.push_back(Action::InvalidateLocally(name.channel));
                 self.actions.push_back(Action::InvalidateChannel(name.channel));
-                self.actions.push_back(Action::Tell(Event::LostStatement(name)));
+                self.actions.push_back(Action::Report(Event::LostStatement(name)));
             }
         }
     }
@@ -679,7 +681,7 @@ impl Gossip {
         }
         self.pulls.insert(exchange, pending);
         let request = request.encode();
-        self.actions.push_back(Action::Pull { exchange, to, request });
+        self.actions.push_back(Action::RequestByTcp { exchange, to, request });
     }
 
     /// The next number from SplitMix64. The choice of members need not be secret.

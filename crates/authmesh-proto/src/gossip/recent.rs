@@ -5,13 +5,14 @@
 //!
 //! The changes say what was applied since a given version. The sets of counters say whether a statement was applied. A
 //! change is a statement, an update of one *bucket* (part) of a channel's revocation table (`Change::Revocations`), or
-//! the *invalidation of a channel*, that is, of all cache entries whose keys hash to it (`Change::Void`).
+//! the *invalidation of a channel*, that is, of all cache entries whose keys hash to it
+//! (`Change::ChannelInvalidation`).
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::message::{Change, Counted, VoidId};
+use super::message::{Change, Counted, InvalidationId};
 use super::store::StatementStore;
 use crate::ident::{ChannelId, Origin, StatementId};
 use crate::statement::Statement;
@@ -97,9 +98,9 @@ pub(super) struct RecentStatements {
     pub(super) store: StatementStore,
     pub(super) origins: BTreeMap<Origin, OriginCounters>,
     /// The IDs of recent invalidations of whole channels.
-    pub(super) invalidation_ids: BTreeSet<VoidId>,
+    pub(super) invalidation_ids: BTreeSet<InvalidationId>,
     /// The same IDs, oldest first.
-    pub(super) ids_by_age: VecDeque<VoidId>,
+    pub(super) ids_by_age: VecDeque<InvalidationId>,
 }
 
 impl RecentStatements {
@@ -175,7 +176,7 @@ impl RecentStatements {
     }
 
     /// Records that a channel was invalidated. `false`: this invalidation was already known.
-    pub(super) fn note_invalidation(&mut self, now: Moment, channel: ChannelId, id: VoidId) -> bool {
+    pub(super) fn note_invalidation(&mut self, now: Moment, channel: ChannelId, id: InvalidationId) -> bool {
         if !self.invalidation_ids.insert(id) {
             return false;
         }
@@ -186,7 +187,7 @@ impl RecentStatements {
             self.invalidation_ids.remove(&oldest);
         }
         let channel = channel.number();
-        self.push(now, Change::Void { channel, id });
+        self.push(now, Change::ChannelInvalidation { channel, id });
         true
     }
 
@@ -338,7 +339,7 @@ impl RecentStatements {
                         self.buckets.remove(&(*channel, *bucket));
                     }
                 }
-                Change::Void { .. } => {}
+                Change::ChannelInvalidation { .. } => {}
             }
             self.changes.pop_front();
             self.first += 1;

@@ -292,7 +292,8 @@ impl View {
         let previous_read_at = self.registrations_read_at.filter(|at| self.is_after_registration(*at));
         let listed_origins: BTreeSet<Origin> = list.iter().map(|registered| registered.peer.origin).collect();
         for registered in list {
-            let (origin, has_changed, unchanged_for) = (registered.peer.origin, registered.moves, registered.still_for);
+            let (origin, has_changed, unchanged_for) =
+                (registered.peer.origin, registered.was_renewed, registered.unchanged_for);
             // A dropped member returns only when its registration changes, not because the registration still exists.
             let is_renewed = has_changed && unchanged_for < config.gone_after;
             if origin == self.me || self.dropped.contains_key(&origin) && !is_renewed {

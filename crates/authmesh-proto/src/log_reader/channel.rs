@@ -84,12 +84,15 @@ pub(super) enum LoadPurpose {
 }
 
 impl LoadPurpose {
-    /// The action that invalidates the channel's cached entries. `BumpChannel` invalidates all of them. `Lost` spares
-    /// introspection responses, which stay usable until they expire, except on sensitive routes.
+    /// The action that invalidates the channel's cached entries. `InvalidateLocally` invalidates all of them.
+    /// `InvalidateAfterLoss` spares introspection responses, which stay usable until they expire, except on sensitive
+    /// routes.
     pub(super) const fn invalidation(self, id: ChannelId) -> Action {
         match self {
-            Self::Adopt { has_loss: true } | Self::BeforeNewEpoch { has_loss: true, .. } => Action::Lost(id),
-            _ => Action::BumpChannel(id),
+            Self::Adopt { has_loss: true } | Self::BeforeNewEpoch { has_loss: true, .. } => {
+                Action::InvalidateAfterLoss(id)
+            }
+            _ => Action::InvalidateLocally(id),
         }
     }
 }

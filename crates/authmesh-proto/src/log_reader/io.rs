@@ -155,17 +155,17 @@ pub enum Action {
     /// [`Input::EpochStarted`].
     StartEpoch(ChannelId, Option<Epoch>),
     /// The revocation with this ID, which the next [`Action::Apply`] has, is in the log but not yet in the table.
-    Unmerged(StatementId),
+    NoteLogOnly(StatementId),
     /// Apply a statement of the log. Update this node's revocations first, and then increment the counter that makes
     /// lookups check their cached entries again.
     Apply(Statement, Epoch, Position),
     /// Invalidate all values of the channel that this node has cached.
-    BumpChannel(ChannelId),
+    InvalidateLocally(ChannelId),
     /// Invalidate the channel's cached values, except introspection responses. The log has lost entries, which may have
     /// been invalidations that this node never applied. Revocations are unaffected.
-    Lost(ChannelId),
+    InvalidateAfterLoss(ChannelId),
     /// Report something to the operator.
-    Tell(Event),
+    Report(Event),
 }
 
 /// Reports to the operator.

@@ -3,11 +3,12 @@
 //! Each of the 64 *channels* (shards) has a log of *statements* (revocations and cache invalidations), and a table of
 //! the unexpired revocations. The *head* is a log's last entry, and the *watermark* is the last entry that this node
 //! has applied. An *epoch* identifies a stretch of a log without lost writes; the field `incarnation` holds it. Each
-//! new epoch increments the channel's *generation*, a counter whose change invalidates the channel's L2 values.
-//! To *load* is to merge the table into this node's revocations. To *recommit* is to write those that the table lacks.
-//! A *repair* reads the log or the table to catch up. A *slice* is a read of a log from the watermark on, and a
-//! *notification* is a log entry that arrives by pub/sub. A channel's `has_unreadable_entry` means that its next entry cannot
-//! be applied. `Action::Tell` reports an event to the operator. To *invalidate* a channel is to drop its cached values.
+//! new epoch increments the channel's *generation*, a counter whose change invalidates the channel's L2 values. To
+//! *load* is to merge the table into this node's revocations. To *recommit* is to write those that the table lacks. A
+//! *repair* reads the log or the table to catch up. A *slice* is a read of a log from the watermark on, and a
+//! *notification* is a log entry that arrives by pub/sub. A channel's `has_unreadable_entry` means that its next entry
+//! cannot be applied. `Action::Report` reports an event to the operator. To *invalidate* a channel is to drop its
+//! cached values.
 //!
 //! This is a pure state machine. The event loop decrypts the entries, gives them to [`LogReader::handle`], executes the
 //! actions of [`LogReader::poll`], and calls [`LogReader::tick`] at [`LogReader::poll_timeout`].
@@ -143,7 +144,7 @@ impl LogReader {
     /// invalidates the channel on every node. Call this after the value's source has changed, then [`LogReader::poll`].
     pub fn invalidate_channel(&mut self, id: ChannelId) {
         self.channels[id.index()].dirty = true;
-        self.actions.push_back(Action::BumpChannel(id));
+        self.actions.push_back(Action::InvalidateLocally(id));
     }
 
     /// Whether a head that was read proves that nothing is missing: it is the watermark, or was the watermark until a
@@ -418,9 +419,9 @@ impl LogReader {
                 self.actions.push_back(purpose.invalidation(id));
                 match purpose {
                     LoadPurpose::Join => {}
-                    LoadPurpose::Reload => self.actions.push_back(Action::Tell(Event::Reloaded(id))),
+                    LoadPurpose::Reload => self.actions.push_back(Action::Report(Event::Reloaded(id))),
                     LoadPurpose::Adopt { .. } | LoadPurpose::BeforeNewEpoch { .. } => {
-                        self.actions.push_back(Action::Tell(Event::Adopted(id)))
+                        self.actions.push_back(Action::Report(Event::Adopted(id)))
                     }
                 }
                 // The table may lack revocations even if this node is new, because it has loaded its disk snapshot.
@@ -438,7 +439,7 @@ impl LogReader {
         if channel.watermark.is_none() {
             channel.retry_after(now, self.config.watermark_period);
         } else if self.may_start_epoch(now, id) {
-            self.actions.push_back(Action::Tell(Event::Damaged(id)));
+            self.actions.push_back(Action::Report(Event::Damaged(id)));
             let channel = &mut self.channels[id.index()];
             channel.phase = Phase::Recommitting {
                 expected: head.map(|head| head.incarnation),
@@ -473,7 +474,7 @@ impl LogReader {
     /// Commits the missing revocations and then starts an epoch. `epoch` is the log's current epoch.
     fn on_lost_writes(&mut self, now: Moment, id: ChannelId, epoch: Option<Epoch>) {
         if self.may_start_epoch(now, id) {
-            self.actions.push_back(Action::Tell(Event::LostWrites(id)));
+            self.actions.push_back(Action::Report(Event::LostWrites(id)));
             self.load(id, LoadPurpose::BeforeNewEpoch { epoch, has_loss: true });
         }
     }
@@ -503,7 +504,7 @@ impl LogReader {
             OpenedPayload::Refused(reason) => {
                 let channel = &mut self.channels[id.index()];
                 if !channel.has_unreadable_entry {
-                    self.actions.push_back(Action::Tell(Event::Refused(id, reason)));
+                    self.actions.push_back(Action::Report(Event::Refused(id, reason)));
                 }
                 channel.has_unreadable_entry = true;
                 channel.retry_after(now, self.config.watermark_period);
@@ -520,7 +521,7 @@ impl LogReader {
                     // The revocation is in the log, but not in the table (*unmerged*), as its hash slot was migrating.
                     // Its sender may die before it retries, so a later reload finds and commits what the table lacks.
                     self.channels[id.index()].schedule_reload(now.plus(self.config.mint_period));
-                    self.actions.push_back(Action::Unmerged(statement.id));
+                    self.actions.push_back(Action::NoteLogOnly(statement.id));
                 }
                 self.push_apply(statement, &entry.head);
             }
@@ -540,7 +541,7 @@ impl LogReader {
         let channel = &mut self.channels[id.index()];
         if channel.phase == Phase::Current {
             channel.suspect(now);
-            self.actions.push_back(Action::Tell(Event::Suspect(id)));
+            self.actions.push_back(Action::Report(Event::Suspect(id)));
         }
     }
 }

@@ -6,7 +6,7 @@
 
 use alloc::collections::{BTreeMap, VecDeque};
 
-use super::io::{Action, Answer, Call, CallId, Heads};
+use super::io::{Action, Call, CallId, CallResult, Heads};
 use super::shared::SharedState;
 use super::tables::{ReadPurpose, Repair};
 use super::{NodeMachine, Rule, Rules, Work};
@@ -102,21 +102,21 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     /// `answer` is `None` if the call failed.
-    pub(super) fn on_answer(&mut self, now: Now, id: CallId, answer: Option<Answer>, shared: &impl SharedState) {
+    pub(super) fn on_answer(&mut self, now: Now, id: CallId, answer: Option<CallResult>, shared: &impl SharedState) {
         let Some((purpose, sent_at)) = self.calls.pending.remove(&id) else {
             return;
         };
         self.calls.reads_in_flight -= usize::from(purpose.needs_read_slot());
         match (purpose, answer) {
             (CallPurpose::Heads, answer) => {
-                let is_rejected = matches!(answer, Some(Answer::Heads(None)));
+                let is_rejected = matches!(answer, Some(CallResult::Heads(None)));
                 if is_rejected {
                     // Redis returned an error, so it is up and may have revocations. The node must load them first.
                     self.expect_revocations();
                 }
                 self.on_heads_call_ended(now, answer.is_some());
                 let heads = match answer {
-                    Some(Answer::Heads(Some(Heads { heads, registered }))) => {
+                    Some(CallResult::Heads(Some(Heads { heads, registered }))) => {
                         // The same call also reports whether this node's registration exists.
                         self.on_registration_checked(now, sent_at, registered);
                         Some(heads)
@@ -127,7 +127,7 @@ impl<S: Rules> NodeMachine<S> {
             }
             (CallPurpose::Follow(channel), answer) => {
                 let slice = match answer {
-                    Some(Answer::Log(slice)) => Some(slice),
+                    Some(CallResult::Log(slice)) => Some(slice),
                     _ => None,
                 };
                 self.notify_log_reader(log_reader::Input::Slice(channel, sent_at, slice));
@@ -141,30 +141,30 @@ impl<S: Rules> NodeMachine<S> {
                 answer,
             ) => {
                 let table = match answer {
-                    Some(Answer::Table(table)) => Some(table),
+                    Some(CallResult::Table(table)) => Some(table),
                     _ => None,
                 };
                 self.on_table(now, sent_at, (channel, read_purpose, skips_buckets), table, shared);
             }
-            (CallPurpose::Search(channel), Some(Answer::Log(slice))) => {
+            (CallPurpose::Search(channel), Some(CallResult::Log(slice))) => {
                 self.on_searched(now, channel, slice.entries, shared);
             }
             (CallPurpose::Commit(name), answer) => self.on_commit_answered(name, answer),
             (CallPurpose::Repair(channel, repair), answer) => self.on_repaired(channel, repair, answer.as_ref()),
             (CallPurpose::StartEpoch(channel), answer) => {
-                let is_started = matches!(answer, Some(Answer::EpochStarted(true)));
+                let is_started = matches!(answer, Some(CallResult::EpochStarted(true)));
                 self.notify_log_reader(log_reader::Input::EpochStarted(channel, is_started));
             }
             (CallPurpose::Register, answer) => {
                 let existed = match answer {
-                    Some(Answer::Registered(existed)) => Some(existed),
+                    Some(CallResult::Registered(existed)) => Some(existed),
                     _ => None,
                 };
                 self.on_registered(now, shared.elapsed(now), sent_at, existed);
             }
             (CallPurpose::Members, answer) => {
                 let members = match answer {
-                    Some(Answer::Members(members)) => Some(members),
+                    Some(CallResult::Members(members)) => Some(members),
                     _ => None,
                 };
                 self.on_members(now, sent_at, members);
@@ -176,22 +176,23 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    fn on_commit_answered(&mut self, id: StatementId, answer: Option<Answer>) {
-        // `Attempt::Whole`: the statement is in both the log and the table. `Attempt::Announced`: only in the log.
+    fn on_commit_answered(&mut self, id: StatementId, answer: Option<CallResult>) {
+        // `Attempt::Complete`: the statement is in both the log and the table. `Attempt::LogOnly`: only in the log.
         let attempt = match answer {
-            Some(Answer::Committed { entry, replicas }) => {
+            Some(CallResult::Committed { entry, replicas }) => {
                 self.notify_log_reader(log_reader::Input::Notification(entry));
-                Attempt::Whole { replicas }
+                Attempt::Complete { replicas }
             }
-            Some(Answer::LogOnly) => Attempt::Announced,
+            Some(CallResult::LogOnly) => Attempt::LogOnly,
             // A deliberate bug for the simulator: treat the failed commit as successful and seen in the log (`Passed`).
             _ if !self.rules.on(Rule::RetryCommits) => {
                 self.work
                     .push_back(Work::Commit(commit::Input::Passed { name: id, whole: true }));
-                Attempt::Whole { replicas: 0 }
+                Attempt::Complete { replicas: 0 }
             }
             _ => Attempt::Failed,
         };
-        self.work.push_back(Work::Commit(commit::Input::Answered(id, attempt)));
+        self.work
+            .push_back(Work::Commit(commit::Input::AttemptEnded(id, attempt)));
     }
 }

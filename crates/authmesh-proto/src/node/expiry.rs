@@ -344,7 +344,7 @@ mod tests {
     use crate::log_reader;
     use crate::node::io::{Call, Table};
     use crate::node::tables::ReadPurpose;
-    use crate::node::{Action, AllOn, Invalidation, NodeConfig, Standing, StatementSource};
+    use crate::node::{Action, AllOn, Invalidation, NodeConfig, ServingState, StatementSource};
     use crate::revocations::{RevocationTable, element_digest};
     use crate::statement::{Note, Revocation, RevocationKey};
 
@@ -368,7 +368,7 @@ mod tests {
         }
         fn invalidate(&self, _what: Invalidation) {}
         fn revoked(&self, _scopes: &[ScopeId]) {}
-        fn publish(&self, _standing: Standing) {}
+        fn publish(&self, _standing: ServingState) {}
         fn applies(&self, _statement: &Statement, _from: StatementSource) {}
         fn other_clock(&self, _now: Now) -> Option<Unix> {
             self.other_clock.get()
@@ -435,7 +435,7 @@ mod tests {
     fn table(revocations: Vec<(Revocation, Digest)>) -> Table {
         Table {
             revocations,
-            whole: true,
+            is_complete: true,
             proves: true,
             ..Table::default()
         }

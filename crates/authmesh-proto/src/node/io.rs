@@ -33,7 +33,7 @@ pub enum Input {
     /// The subscriber connection was lost or renewed, so notifications may be missing.
     Disconnected,
     /// A call has ended. `None`: it failed or took too long. It may still have been carried out.
-    Answer(CallId, Option<Answer>),
+    CallEnded(CallId, Option<CallResult>),
     /// An event of gossip.
     Gossip(gossip::Input),
     /// A *notice*: a direct message from a member through Redis, such as the confirmation of a revocation.
@@ -62,42 +62,42 @@ pub enum Action {
 /// A call to Redis.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Call {
-    /// Read, from primaries, all heads and whether this node is registered. Response: [`Answer::Heads`].
+    /// Read, from primaries, all heads and whether this node is registered. Response: [`CallResult::Heads`].
     Heads,
-    /// Read a log from a position on. Response: [`Answer::Log`].
+    /// Read a log from a position on. Response: [`CallResult::Log`].
     Log(ChannelId, Position),
     /// Read the head and the revocation table at the same time. Skip the *buckets* (parts of the table) whose digests
-    /// equal the given ones, because this node already has them. Response: [`Answer::Table`].
+    /// equal the given ones, because this node already has them. Response: [`CallResult::Table`].
     Table(ChannelId, Option<Box<Digests>>),
-    /// Commit a statement. Response: [`Answer::Committed`] or [`Answer::LogOnly`].
+    /// Commit a statement. Response: [`CallResult::Committed`] or [`CallResult::LogOnly`].
     Commit {
         /// What to commit.
         statement: Statement,
         /// Whether an earlier attempt appended the statement to the log, but could not update the table because of a
         /// Redis Cluster slot migration. If so, the statement is not appended again during the migration.
-        announced: bool,
+        has_log_only_entry: bool,
     },
-    /// Remove forged table entries, which no node with the key ring has written. Response: [`Answer::Done`].
+    /// Remove forged table entries, which no node with the key ring has written. Response: [`CallResult::Done`].
     Purge(ChannelId, Vec<StoredMark>),
     /// Start a new epoch if the log is still in this one (`None`: if there is no log). Response:
-    /// [`Answer::EpochStarted`].
+    /// [`CallResult::EpochStarted`].
     StartEpoch(ChannelId, Option<Epoch>),
-    /// Write this node's registration. Response: [`Answer::Registered`].
+    /// Write this node's registration. Response: [`CallResult::Registered`].
     Register {
         /// Grows with each write, which shows the members that this node is alive.
         sequence: u64,
         /// The members that this node knows by gossip.
         view: Vec<Origin>,
     },
-    /// Read all registrations, from a primary. Response: [`Answer::Members`].
+    /// Read all registrations, from a primary. Response: [`CallResult::Members`].
     Members,
-    /// Remove the registration of a member that has stopped or was removed. Response: [`Answer::Done`].
+    /// Remove the registration of a member that has stopped or was removed. Response: [`CallResult::Done`].
     Forget(Origin),
 }
 
 /// The response to a call.
 #[derive(Debug, Clone)]
-pub enum Answer {
+pub enum CallResult {
     /// The heads of all channels. `None`: Redis responded, but rejected the call.
     Heads(Option<Heads>),
     /// A part of a log.
@@ -165,9 +165,9 @@ pub struct Table {
     /// Revocations that were appended to the log during a slot migration, so the table may lack them.
     pub log_only: Vec<(Revocation, Epoch, Position)>,
     /// Forged entries, which no node with the key ring has written.
-    pub garbage: Vec<StoredMark>,
+    pub forged: Vec<StoredMark>,
     /// Whether the table is complete: it matches the checksum (digest) in the head. If not, revocations are missing.
-    pub whole: bool,
+    pub is_complete: bool,
     /// Whether the read proves that the table is current, because the server is a writable primary. If not, the
     /// revocations are valid, but the newest may be missing.
     pub proves: bool,
@@ -176,7 +176,7 @@ pub struct Table {
 impl Table {
     /// Whether the log has this revocation, or a later one for the same target, according to [`Table::log_only`].
     #[must_use]
-    pub fn announces(&self, revocation: &Revocation) -> bool {
+    pub fn has_log_only(&self, revocation: &Revocation) -> bool {
         let mut log_only = self.log_only.iter();
         log_only.any(|(logged, ..)| logged.key == revocation.key && logged.not_before >= revocation.not_before)
     }
@@ -187,8 +187,8 @@ impl Table {
 pub enum Message {
     /// To all members, best effort.
     Broadcast(Vec<u8>),
-    /// To one member. Its response is [`gossip::Input::Answered`].
-    Ask {
+    /// To one member. Its response is [`gossip::Input::Response`].
+    Request {
         /// The ID that pairs the request with its response.
         exchange: u64,
         /// The recipient.
@@ -199,11 +199,11 @@ pub enum Message {
         by_stream: bool,
     },
     /// The response to a member's request.
-    Answer {
-        /// The request ID from [`gossip::Input::Asked`].
-        token: u64,
+    Response {
+        /// The request ID from [`gossip::Input::Request`].
+        request_id: u64,
         /// The response.
-        answer: Vec<u8>,
+        response: Vec<u8>,
     },
 }
 

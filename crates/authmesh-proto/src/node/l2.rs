@@ -11,7 +11,7 @@ use core::ops::Deref;
 
 use super::shared::SharedState;
 use super::{NodeMachine, Rule, Rules};
-use crate::commit::Voids;
+use crate::commit::InvalidationTarget;
 use crate::ident::{EntryName, Epoch, ScopeId};
 use crate::log::Head;
 use crate::record::{Content, Record, Stored, TagPosition};
@@ -48,7 +48,8 @@ impl<S: Rules> NodeMachine<S> {
     /// flight.
     #[must_use]
     pub fn begin_read(&self, now: Now, name: EntryName) -> Option<L2Read> {
-        let is_blocked = self.awaits_position(Voids::Entry(name)) && self.rules.on(Rule::PositionBeforeRequest);
+        let is_blocked =
+            self.awaits_position(InvalidationTarget::Entry(name)) && self.rules.on(Rule::PositionBeforeRequest);
         let sent_at = now.boot;
         (!is_blocked).then_some(L2Read { name, sent_at })
     }
@@ -60,7 +61,8 @@ impl<S: Rules> NodeMachine<S> {
         let channel = read.name.slot().channel;
         let is_proven =
             self.log_reader.settled(channel).is_some() && self.log_reader.proves(channel, head, read.sent_at);
-        (is_proven || !self.rules.on(Rule::HeadBesideValue)) && !self.awaits_position(Voids::Entry(read.name))
+        (is_proven || !self.rules.on(Rule::HeadBesideValue))
+            && !self.awaits_position(InvalidationTarget::Entry(read.name))
     }
 
     /// Whether no tag of a record was invalidated since its writer loaded the value. `None`: this node cannot tell.
@@ -70,7 +72,10 @@ impl<S: Rules> NodeMachine<S> {
     /// lost, and comparing it with the surviving log would be meaningless. The tag's channel must also be settled:
     /// otherwise this node may have the new primary's invalidations, but still the old primary's positions.
     fn are_tags_valid(&self, tags: &[TagPosition], shared: &impl SharedState) -> Option<bool> {
-        if tags.iter().any(|tag| self.awaits_position(Voids::Tag(tag.tag))) {
+        if tags
+            .iter()
+            .any(|tag| self.awaits_position(InvalidationTarget::Tag(tag.tag)))
+        {
             return None;
         }
         let tag_states: Vec<(bool, bool)> = shared.read(|table| {
@@ -92,7 +97,7 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     /// Whether this node has applied an invalidation of an entry or tag (`target`), but not yet read it from the log.
-    fn awaits_position(&self, target: Voids) -> bool {
+    fn awaits_position(&self, target: InvalidationTarget) -> bool {
         self.unpositioned.holds(&target) && self.rules.on(Rule::PositionBeforeRead)
     }
 }

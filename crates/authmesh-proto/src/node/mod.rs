@@ -50,8 +50,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::commit::{self, CommitConfig, Commits, Unpositioned, Voids};
-use crate::gossip::{self, Gossip, GossipConfig, Peer, Registered, VoidId};
+use crate::commit::{self, CommitConfig, Commits, InvalidationTarget, Unpositioned};
+use crate::gossip::{self, Gossip, GossipConfig, InvalidationId, Peer, Registered};
 use crate::ident::{ChannelId, Epoch, Origin, Position, StatementId};
 use crate::log_reader::{self, FollowerConfig, LogReader, OpenedEntry};
 use crate::outage::Outage;
@@ -63,13 +63,13 @@ use crate::time::{Moment, Now};
 use calls::{CallPurpose, Calls};
 use expiry::{COLLECT_PERIOD, ConfirmedTime};
 pub use io::{
-    Action, Answer, CALL_TIMEOUT, Call, CallId, CommitProgress, Heads, Input, Members, Message, Report, Table,
+    Action, CALL_TIMEOUT, Call, CallId, CallResult, CommitProgress, Heads, Input, Members, Message, Report, Table,
 };
 pub use l2::{L2Read, L2Validity, validate_l2};
 use registration::Registration;
 pub use registration::STALE_AFTER;
 pub use rules::{AllOn, Rule, Rules};
-pub use shared::{Invalidation, SharedState, Standing, StatementSource};
+pub use shared::{Invalidation, ServingState, SharedState, StatementSource};
 pub use startup::RevocationSummary;
 use startup::Wait;
 pub use statements::Rejected;
@@ -151,7 +151,7 @@ pub struct NodeMachine<S = AllOn> {
     calls: Calls,
     outage: Outage,
     /// The readiness and lease that were last published to request threads.
-    standing: Standing,
+    standing: ServingState,
     has_snapshot: bool,
     wait: Wait,
     /// The channels that wait for a new epoch (are *dirty*), as last reported to the gossip machine.
@@ -194,7 +194,7 @@ impl<S: Rules> NodeMachine<S> {
             deferred: None,
             calls: Calls::default(),
             outage: Outage::new(now),
-            standing: Standing::default(),
+            standing: ServingState::default(),
             has_snapshot: false,
             wait: Wait::default(),
             forwarded_dirty_channels: Vec::new(),
@@ -261,7 +261,7 @@ impl<S: Rules> NodeMachine<S> {
 
     /// The node's readiness and lease, which decide whether it may serve requests.
     #[must_use]
-    pub const fn standing(&self) -> Standing {
+    pub const fn serving_state(&self) -> ServingState {
         self.standing
     }
 
@@ -337,7 +337,7 @@ impl<S: Rules> NodeMachine<S> {
             Input::Gossip(input) => self.work.push_back(Work::Gossip(input)),
             Input::Notice(from, notice) => self.on_notice(now, from, &notice),
             Input::Unawaited(name) => self.on_unawaited(name),
-            Input::Answer(id, answer) => {
+            Input::CallEnded(id, answer) => {
                 self.on_answer(now, id, answer, shared);
                 self.drain_work(now, shared);
                 // If the log reader is up to date (`settled`) and still has not read a committed statement, it never
@@ -389,10 +389,10 @@ impl<S: Rules> NodeMachine<S> {
     fn invalidate_channel(&mut self, channel: ChannelId, shared: &impl SharedState) {
         shared.invalidate(Invalidation::Channel(channel));
         self.log_reader.invalidate_channel(channel);
-        let invalidation_id = VoidId(shared.random());
+        let invalidation_id = InvalidationId(shared.random());
         self.work.extend([
             Work::Follow(None),
-            Work::Gossip(gossip::Input::Voided(channel, invalidation_id)),
+            Work::Gossip(gossip::Input::ChannelInvalidated(channel, invalidation_id)),
         ]);
     }
 
@@ -405,7 +405,7 @@ impl<S: Rules> NodeMachine<S> {
         self.work.push_back(Work::Follow(Some(input)));
     }
 
-    /// Runs all queued work, then publishes the node's [`Standing`].
+    /// Runs all queued work, then publishes the node's [`ServingState`].
     fn run(&mut self, now: Now, shared: &impl SharedState) {
         self.drain_work(now, shared);
         // Logged statements count as committed once all members know this node (it is *vouched* for).
@@ -446,9 +446,9 @@ impl<S: Rules> NodeMachine<S> {
                     let is_stored = log_only_name.take() != Some(statement.id);
                     self.apply_from_log(now, &statement, is_stored, (epoch, position), shared);
                 }
-                log_reader::Action::Unmerged(id) => log_only_name = Some(id),
-                log_reader::Action::BumpChannel(channel) => shared.invalidate(Invalidation::Channel(channel)),
-                log_reader::Action::Lost(channel) => {
+                log_reader::Action::NoteLogOnly(id) => log_only_name = Some(id),
+                log_reader::Action::InvalidateLocally(channel) => shared.invalidate(Invalidation::Channel(channel)),
+                log_reader::Action::InvalidateAfterLoss(channel) => {
                     self.invalidate_if_missed(now, Invalidation::LostChannel(channel), shared);
                 }
                 log_reader::Action::ReadHeads => self.queue_call(Call::Heads, CallPurpose::Heads),
@@ -458,7 +458,7 @@ impl<S: Rules> NodeMachine<S> {
                 log_reader::Action::StartEpoch(channel, expected) => {
                     self.queue_call(Call::StartEpoch(channel, expected), CallPurpose::StartEpoch(channel));
                 }
-                log_reader::Action::Tell(event) => self.on_log_reader_event(event),
+                log_reader::Action::Report(event) => self.on_log_reader_event(event),
             }
         }
         self.forward_proof();
@@ -476,7 +476,10 @@ impl<S: Rules> NodeMachine<S> {
             _ => None,
         };
         if let Some((channel, invalidation_id)) = invalidation {
-            self.tell_gossip(gossip::Input::Voided(channel, VoidId(invalidation_id)));
+            self.tell_gossip(gossip::Input::ChannelInvalidated(
+                channel,
+                InvalidationId(invalidation_id),
+            ));
             self.work.push_back(Work::Commit(commit::Input::Adopted(channel)));
         }
         self.actions.push_back(Action::Report(Report::Log(event)));
@@ -566,13 +569,22 @@ impl<S: Rules> NodeMachine<S> {
             match action {
                 // Redis has no log yet, and the commit would create one without the cluster's revocations. Retry later.
                 commit::Action::Commit { statement, .. } if self.log_reader.awaits_log(statement.id.channel) => {
-                    let failed = commit::Input::Answered(statement.id, commit::Attempt::Failed);
+                    let failed = commit::Input::AttemptEnded(statement.id, commit::Attempt::Failed);
                     self.work.push_back(Work::Commit(failed));
                 }
-                // `announced`: the log already has the statement, but the table in Redis does not.
-                commit::Action::Commit { statement, announced } => {
+                // `has_log_only_entry`: the log already has the statement, but the table in Redis does not.
+                commit::Action::Commit {
+                    statement,
+                    has_log_only_entry,
+                } => {
                     let purpose = CallPurpose::Commit(statement.id);
-                    self.queue_call(Call::Commit { statement, announced }, purpose);
+                    self.queue_call(
+                        Call::Commit {
+                            statement,
+                            has_log_only_entry,
+                        },
+                        purpose,
+                    );
                 }
                 // Looks for pending statements in the part of the log that precedes the watermark.
                 commit::Action::Search(channel) => {
@@ -615,18 +627,21 @@ impl<S: Rules> NodeMachine<S> {
 
     fn drain_gossip(&mut self, now: Now, shared: &impl SharedState) {
         while let Some(action) = self.gossip.as_mut().and_then(Gossip::poll) {
-            let by_stream = matches!(action, gossip::Action::Pull { .. });
+            let by_stream = matches!(action, gossip::Action::RequestByTcp { .. });
             match action {
                 gossip::Action::Broadcast(item) => self.send(Message::Broadcast(item)),
-                gossip::Action::Ask { exchange, to, request } | gossip::Action::Pull { exchange, to, request } => {
-                    self.send(Message::Ask {
+                gossip::Action::RequestByUdp { exchange, to, request }
+                | gossip::Action::RequestByTcp { exchange, to, request } => {
+                    self.send(Message::Request {
                         exchange,
                         to,
                         request,
                         by_stream,
                     });
                 }
-                gossip::Action::Answer { token, answer } => self.send(Message::Answer { token, answer }),
+                gossip::Action::Respond { request_id, response } => {
+                    self.send(Message::Response { request_id, response })
+                }
                 gossip::Action::Apply(statement) => self.apply_from_gossip(now, statement, shared),
                 gossip::Action::Merge(mut revocations) => {
                     self.read_members_clocks(now, shared);
@@ -653,8 +668,8 @@ impl<S: Rules> NodeMachine<S> {
                         new_buckets.map(|(channel, bucket)| Work::Gossip(gossip::Input::Merged(channel, bucket))),
                     );
                 }
-                // `BumpChannel` affects only this node, and `InvalidateChannel` all nodes.
-                gossip::Action::BumpChannel(channel) => shared.invalidate(Invalidation::Channel(channel)),
+                // `InvalidateLocally` affects only this node, and `InvalidateChannel` all nodes.
+                gossip::Action::InvalidateLocally(channel) => shared.invalidate(Invalidation::Channel(channel)),
                 gossip::Action::InvalidateChannel(channel) => self.invalidate_channel(channel, shared),
                 // Gossip has dropped this statement and invalidated the channel instead, so it needs no commit.
                 gossip::Action::Forget(name) => {
@@ -665,7 +680,7 @@ impl<S: Rules> NodeMachine<S> {
                     id: name,
                     everywhere: by_all,
                 } => self.on_confirmed(now, name, by_all),
-                gossip::Action::Tell(event) => {
+                gossip::Action::Report(event) => {
                     if matches!(event, gossip::Event::Joined(_) | gossip::Event::Left(_)) {
                         self.registration.register_soon();
                     }
@@ -683,7 +698,7 @@ impl<S: Rules> NodeMachine<S> {
     fn apply_from_gossip(&mut self, now: Now, statement: Statement, shared: &impl SharedState) {
         let may_commit = self.rules.on(Rule::HoldUnpositioned);
         if let Some(entry_or_tag) =
-            Voids::of(&statement.body).filter(|_| may_commit && self.rules.on(Rule::ApplyAgainFromLog))
+            InvalidationTarget::of(&statement.body).filter(|_| may_commit && self.rules.on(Rule::ApplyAgainFromLog))
         {
             self.unpositioned.add(entry_or_tag);
         }
@@ -813,7 +828,7 @@ impl<S: Rules> NodeMachine<S> {
         let decrypted = registered.iter().map(|member| {
             let is_old_run = gossip.is_none() && self.config.unique_name.as_ref() == Some(&member.peer.name);
             let limit = if is_old_run { self.old_run_timeout() } else { max_age };
-            (member.peer.origin, member.still_for > limit)
+            (member.peer.origin, member.unchanged_for > limit)
         });
         // A live member rewrites its registration, whether or not this node can decrypt it.
         let undecryptable = self

@@ -274,9 +274,10 @@ impl<S: Rules> NodeMachine<S> {
                     self.on_unregistered();
                 }
                 if self.config.shares_log {
-                    // `Announced` tells gossip of this write, which must happen before the members are read. Then, if
-                    // two nodes register at the same time, one of them sees the other.
-                    self.work.push_back(Work::Gossip(gossip::Input::Announced(sent_at)));
+                    // `RegistrationWritten` tells gossip of this write, which must happen before the members are read.
+                    // Then, if two nodes register at the same time, one of them sees the other.
+                    self.work
+                        .push_back(Work::Gossip(gossip::Input::RegistrationWritten(sent_at)));
                 }
             }
         }
@@ -422,8 +423,8 @@ impl<S: Rules> NodeMachine<S> {
         let registered = members.records.into_iter().map(|(origin, record)| {
             let (unchanged_for, has_changed) = self.registration.observe(now, sent_at, origin, &record);
             Registered {
-                still_for: unchanged_for,
-                moves: has_changed,
+                unchanged_for,
+                was_renewed: has_changed,
                 knows_me: record.views(&self.origin),
                 peer: Peer {
                     origin,

@@ -31,7 +31,7 @@ pub trait SharedState {
     /// Reports new revocations in these scopes, so that cached verdicts are checked against the table again.
     fn revoked(&self, scopes: &[ScopeId]);
     /// Publishes whether this node may serve requests.
-    fn publish(&self, standing: Standing);
+    fn publish(&self, standing: ServingState);
     /// A hook that is called before a statement takes effect on this node, or is applied again because the log has it.
     fn applies(&self, statement: &Statement, from: StatementSource);
     /// A hook for revocations of tokens that were added, or now cover more. Called after the change, and before
@@ -83,7 +83,7 @@ pub enum StatementSource {
 
 /// Whether a node may serve requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Standing {
+pub struct ServingState {
     /// Until when the node is coherent, which means that it has applied every statement that others may rely on.
     /// [`Moment::ORIGIN`] (time zero) if it has never been coherent.
     pub coherent_until: Moment,

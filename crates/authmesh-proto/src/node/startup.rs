@@ -220,9 +220,9 @@ impl<S: Rules> NodeMachine<S> {
             // withhold the confirmation to block the bootstrap, because it knows that revocations are missing.
             let member_responded = |gossip: &Gossip| gossip.hears_coherent_member() || gossip.has_unaware_member();
             let has_response = redis_responded || self.gossip.as_ref().is_some_and(member_responded);
-            // `asked` records the result, and returns whether there has been no response for long enough.
+            // `record_call` records the result, and returns whether there has been no response for long enough.
             // Silence counts only once the node no longer knows of revocations that it lacks.
-            self.standing.cut_off = self.outage.asked(now.boot, has_response || self.wait.is_set());
+            self.standing.cut_off = self.outage.record_call(now.boot, has_response || self.wait.is_set());
         }
     }
 }

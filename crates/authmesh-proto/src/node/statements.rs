@@ -14,7 +14,7 @@ use core::time::Duration;
 use super::io::{Action, CommitProgress};
 use super::shared::{self, SharedState, StatementSource};
 use super::{NodeMachine, Rule, Rules, Work};
-use crate::commit::{self, Voids};
+use crate::commit::{self, InvalidationTarget};
 use crate::gossip::{self, Confirmations, Gossip};
 use crate::ident::{CHANNELS, ChannelId, Origin, StatementId};
 use crate::notice::{MAX_APPLIED, Notice};
@@ -142,7 +142,7 @@ impl<S: Rules> NodeMachine<S> {
     fn originate(&mut self, now: Now, body: StatementBody, shared: &impl SharedState) -> StatementId {
         let id = self.statements.allocate_name(self.origin, body.slot().channel);
         let statement = Statement { id, body };
-        if let Some(target) = Voids::of(&statement.body) {
+        if let Some(target) = InvalidationTarget::of(&statement.body) {
             // `target` is the cache key or tag to invalidate. Its L2 reads miss until the statement has a log position.
             self.unpositioned.add(target);
         }
@@ -158,10 +158,10 @@ impl<S: Rules> NodeMachine<S> {
         };
         self.statements.receipts.insert(id, receipt);
         if self.gossip.is_some() {
-            let inputs = [gossip::Input::Made(statement.clone()), gossip::Input::Await(id)];
+            let inputs = [gossip::Input::Created(statement.clone()), gossip::Input::Await(id)];
             self.work.extend(inputs.map(Work::Gossip));
         }
-        self.work.push_back(Work::Commit(commit::Input::Made(statement)));
+        self.work.push_back(Work::Commit(commit::Input::Created(statement)));
         id
     }
 

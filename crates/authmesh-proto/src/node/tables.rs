@@ -13,7 +13,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::calls::CallPurpose;
-use super::io::{Answer, Call, Table};
+use super::io::{Call, CallResult, Table};
 use super::shared::{self, SharedState};
 use super::{NodeMachine, Rules, Work};
 use crate::gossip;
@@ -81,12 +81,12 @@ pub(super) struct Repair {
 impl Repair {
     fn new(missing: Vec<Revocation>, table: &Table) -> Self {
         let missing = missing.into_iter().map(|revocation| {
-            // `announces`: the revocation is among the table's log-only revocations.
-            let is_in_log = table.announces(&revocation);
+            // `has_log_only`: the revocation is among the table's log-only revocations.
+            let is_in_log = table.has_log_only(&revocation);
             (revocation, is_in_log)
         });
         Self {
-            garbage: table.garbage.clone(),
+            garbage: table.forged.clone(),
             missing: missing.collect(),
             succeeded: true,
             is_awaited: false,
@@ -169,8 +169,8 @@ impl<S: Rules> NodeMachine<S> {
         self.tables.audit_count = self.tables.audit_count.wrapping_add(1);
     }
 
-    /// Handles the response to a read. `table` is `None` if the read failed. Its flags `whole` and `proves` mean the
-    /// same as [`Merge::is_intact`] and [`Merge::is_fresh`].
+    /// Handles the response to a read. `table` is `None` if the read failed. Its flags `is_complete` and `proves` mean
+    /// the same as [`Merge::is_intact`] and [`Merge::is_fresh`].
     pub(super) fn on_table(
         &mut self,
         now: Now,
@@ -185,7 +185,7 @@ impl<S: Rules> NodeMachine<S> {
             }
             return;
         };
-        if !table.whole && skips_buckets {
+        if !table.is_complete && skips_buckets {
             // The table does not match the head's digest, so its bucket digests may be wrong too. Read all of it.
             let purpose = CallPurpose::Table {
                 channel,
@@ -236,7 +236,7 @@ impl<S: Rules> NodeMachine<S> {
             head: table.head,
             equal_buckets: table.same,
             repair,
-            is_intact: table.whole,
+            is_intact: table.is_complete,
             is_fresh: table.proves,
             new_buckets,
         });
@@ -344,7 +344,7 @@ impl<S: Rules> NodeMachine<S> {
         self.repair(channel, repair);
     }
 
-    /// Runs the next step of a repair: first removes the `garbage`, then commits the missing revocations one at a time.
+    /// Runs the next step of a repair: first removes the `forged`, then commits the missing revocations one at a time.
     fn repair(&mut self, channel: ChannelId, mut repair: Repair) {
         let call = if !repair.garbage.is_empty() {
             Call::Purge(channel, core::mem::take(&mut repair.garbage))
@@ -353,7 +353,7 @@ impl<S: Rules> NodeMachine<S> {
             let body = StatementBody::Revocation(revocation);
             Call::Commit {
                 statement: Statement { id, body },
-                announced: is_in_log,
+                has_log_only_entry: is_in_log,
             }
         } else {
             if repair.is_awaited {
@@ -364,8 +364,8 @@ impl<S: Rules> NodeMachine<S> {
         self.queue_call(call, CallPurpose::Repair(channel, repair));
     }
 
-    pub(super) fn on_repaired(&mut self, channel: ChannelId, mut repair: Repair, answer: Option<&Answer>) {
-        let has_succeeded = matches!(answer, Some(Answer::Done | Answer::Committed { .. }));
+    pub(super) fn on_repaired(&mut self, channel: ChannelId, mut repair: Repair, answer: Option<&CallResult>) {
+        let has_succeeded = matches!(answer, Some(CallResult::Done | CallResult::Committed { .. }));
         repair.succeeded &= has_succeeded;
         if !has_succeeded && !repair.is_awaited {
             self.tables.unrepaired.insert(channel);

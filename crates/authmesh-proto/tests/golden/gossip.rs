@@ -1,7 +1,7 @@
 //! Vectors of gossip messages.
 
 use authmesh_proto::gossip::message::{
-    Ask, Change, Counted, Item, Peer, Request, Response, Speaks, State, Tell, VoidId, WireStatementId,
+    Change, Counted, InvalidationId, Item, Peer, Poll, PollResponse, Request, Response, Speaks, State, WireStatementId,
 };
 use authmesh_proto::ident::{Digest, Origin, ScopeId};
 use authmesh_proto::statement::RevocationKey;
@@ -13,8 +13,8 @@ fn state() -> State {
     State {
         origin: Origin(seq(0x01)),
         version: 300,
-        said: 7,
-        yours: 9,
+        created: 7,
+        applied_of_requester: 9,
         knows_you: true,
         coherent: false,
         joined: true,
@@ -56,7 +56,7 @@ const ASK: &str = "
 
 #[test]
 fn a_question() {
-    let ask = Request::Ask(Ask {
+    let ask = Request::Poll(Poll {
         since: 5,
         push: vec![values::drop_statement().encode()],
         confirm: vec![(3, 250)],
@@ -88,14 +88,14 @@ const TELL: &str = "
 #[test]
 fn the_answer_to_a_question() {
     let id: WireStatementId = values::drop_statement().id.into();
-    let tell = Response::Tell(Tell {
+    let tell = Response::Poll(PollResponse {
         state: state(),
         changes: Some(vec![
             Change::Statement(id),
             Change::Revocations { channel: 5, bucket: 31 },
-            Change::Void {
+            Change::ChannelInvalidation {
                 channel: 63,
-                id: VoidId(seq(0x50)),
+                id: InvalidationId(seq(0x50)),
             },
         ]),
         statements: vec![vec![9, 8]],
@@ -137,7 +137,7 @@ const EVERYTHING: &str = "
 
 #[test]
 fn a_comparison_of_everything() {
-    let request = Request::Everything {
+    let request = Request::FullSync {
         counters: vec![Counted {
             origin: Origin(seq(0x20)),
             channels: vec![(4, 9, vec![11, 300])],
@@ -172,7 +172,7 @@ const EVERYTHING_ANSWER: &str = "
 
 #[test]
 fn the_answer_to_a_comparison() {
-    let answer = Response::Everything {
+    let answer = Response::FullSync {
         state: state(),
         counters: Vec::new(),
         statements: vec![vec![7]],

@@ -9,7 +9,7 @@
 use authmesh_proto::ident::{CHANNELS, ChannelId, Epoch, Nonce, StatementId};
 use authmesh_proto::log_reader::{OpenedEntry, OpenedPayload, Slice};
 use authmesh_proto::member::MemberRecord;
-use authmesh_proto::node::{self, Answer, CALL_TIMEOUT, Call, CallId, Input, Members};
+use authmesh_proto::node::{self, CALL_TIMEOUT, Call, CallId, CallResult, Input, Members};
 use authmesh_proto::statement::StatementBody;
 use authmesh_proto::time::{Moment, Now};
 
@@ -29,7 +29,9 @@ pub(super) struct PendingHeads {
 impl Node {
     pub(super) fn make_call(&mut self, now: Now, id: CallId, call: Call) {
         if let Some(answer) = self.local_response(&call) {
-            return self.machine.handle(now, Input::Answer(id, Some(answer)), &self.shared);
+            return self
+                .machine
+                .handle(now, Input::CallEnded(id, Some(answer)), &self.shared);
         }
         if let Call::Commit { statement, .. } = &call
             && !self.rules.has_defect(Defect::WriteBackUnannounced)
@@ -41,12 +43,15 @@ impl Node {
             Call::Heads => Op::Heads,
             Call::Log(channel, from) => Op::Read(channel, from),
             Call::Table(channel, _) => Op::Load(channel),
-            // `announced`: an earlier attempt has left a log-only entry.
-            Call::Commit { statement, announced } => Op::Commit {
+            // `has_log_only_entry`: an earlier attempt has left a log-only entry.
+            Call::Commit {
+                statement,
+                has_log_only_entry,
+            } => Op::Commit {
                 statement,
                 nonce: Nonce(rng.bytes()),
                 first_epoch: Epoch(rng.bytes()),
-                announced,
+                announced: has_log_only_entry,
                 wall: now.wall,
                 key: self.sealing.first(), // The key of the key ring that encrypts.
             },
@@ -82,21 +87,21 @@ impl Node {
     }
 
     /// The response to a call that does not reach Redis, mostly because a defect suppresses it.
-    fn local_response(&self, call: &Call) -> Option<Answer> {
+    fn local_response(&self, call: &Call) -> Option<CallResult> {
         let log_reader = self.machine.log_reader();
         match call {
             Call::Heads if self.rules.has_defect(Defect::HeadsNeverCompared) && log_reader.loaded() => {
-                Some(Answer::Heads(Some(node::Heads {
+                Some(CallResult::Heads(Some(node::Heads {
                     heads: ChannelId::all().map(|channel| log_reader.watermark(channel)).collect(),
                     registered: true,
                 })))
             }
             Call::Commit { statement, .. } => {
                 let is_recommit = statement.id.counter == StatementId::RESTATED;
-                (is_recommit && self.rules.has_defect(Defect::NoRecommit)).then_some(Answer::Done)
+                (is_recommit && self.rules.has_defect(Defect::NoRecommit)).then_some(CallResult::Done)
             }
             // `Purge` removes forged revocations, and nothing forges any in the simulation.
-            Call::Purge(..) => Some(Answer::Done),
+            Call::Purge(..) => Some(CallResult::Done),
             _ => None,
         }
     }
@@ -139,38 +144,38 @@ impl Node {
                     self.jobs.insert(job, Job::Call(id, sent_at, Some(heads)));
                     return;
                 }
-                Some(Answer::Heads(Some(heads.result)))
+                Some(CallResult::Heads(Some(heads.result)))
             }
             (answer, _) => answer.and_then(|answer| self.convert_response(now, sent_at, answer)),
         };
         if self.rules.has_defect(Defect::LeaseFromAnswer) {
             self.answered_at.insert(sent_at, now.boot);
         }
-        self.machine.handle(now, Input::Answer(id, answer), &self.shared);
+        self.machine.handle(now, Input::CallEnded(id, answer), &self.shared);
     }
 
-    fn convert_response(&mut self, now: Now, sent_at: Moment, answer: redis::Answer) -> Option<Answer> {
+    fn convert_response(&mut self, now: Now, sent_at: Moment, answer: redis::Answer) -> Option<CallResult> {
         Some(match answer {
-            redis::Answer::Slice(slice) => Answer::Log(Slice {
+            redis::Answer::Slice(slice) => CallResult::Log(Slice {
                 head: slice.head,
                 first: slice.first,
                 entries: slice.entries.iter().map(|entry| self.open(entry)).collect(),
             }),
-            redis::Answer::Table(table) => Answer::Table(self.read_table(now, table)?),
+            redis::Answer::Table(table) => CallResult::Table(self.read_table(now, table)?),
             redis::Answer::Committed(entry) => match &entry.payload {
                 // `whole`: not log-only. The invalidation of a cache key is complete even if it is log-only.
                 Payload::Statement { statement, whole }
                     if *whole || matches!(statement.body, StatementBody::KeyInvalidation(_)) =>
                 {
-                    Answer::Committed {
+                    CallResult::Committed {
                         entry: self.open(&entry),
                         replicas: 0,
                     }
                 }
-                _ => Answer::LogOnly,
+                _ => CallResult::LogOnly,
             },
-            redis::Answer::EpochStarted(has_started) => Answer::EpochStarted(has_started),
-            redis::Answer::Members(records, replication_id) => Answer::Members(Members {
+            redis::Answer::EpochStarted(has_started) => CallResult::EpochStarted(has_started),
+            redis::Answer::Members(records, replication_id) => CallResult::Members(Members {
                 records,
                 server: replication_id.to_be_bytes().to_vec(),
                 ..Members::default()
@@ -185,9 +190,9 @@ impl Node {
                         received_at: now.boot,
                     }));
                 }
-                Answer::Registered(was_listed)
+                CallResult::Registered(was_listed)
             }
-            redis::Answer::Done => Answer::Done,
+            redis::Answer::Done => CallResult::Done,
             // `on_call_result` handles the first two. The last two belong to L2, which the state machine never calls.
             redis::Answer::Heads(_)
             | redis::Answer::Listed(_)

@@ -323,7 +323,7 @@ impl Node {
     /// Whether it was removed from the cluster, by an operator or by a new node with the same name.
     #[must_use]
     pub const fn is_forgotten(&self) -> bool {
-        self.machine.standing().forgotten
+        self.machine.serving_state().forgotten
     }
 
     #[must_use]

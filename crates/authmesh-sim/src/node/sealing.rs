@@ -135,7 +135,7 @@ impl Node {
             same: Buckets::NONE,
             log_only: log_only.collect(),
             // The table is complete if it matches the digest (*root*) in the log's last entry (*head*).
-            whole: table.root_matches,
+            is_complete: table.root_matches,
             // The server is a writable primary, so the read proves that the table is current.
             proves: true,
             ..node::Table::default()

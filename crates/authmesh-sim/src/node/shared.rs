@@ -6,7 +6,7 @@ use std::cell::{Cell, RefCell};
 use authmesh_proto::crypto::Namer;
 use authmesh_proto::freshness::{InvalidationVersions, RevocationCounter};
 use authmesh_proto::ident::ScopeId;
-use authmesh_proto::node::{Invalidation, SharedState, Standing, StatementSource};
+use authmesh_proto::node::{Invalidation, ServingState, SharedState, StatementSource};
 use authmesh_proto::revocations::RevocationTable;
 use authmesh_proto::statement::{Revocation, Statement};
 use authmesh_proto::time::{Moment, Now, Unix};
@@ -30,7 +30,7 @@ pub(super) struct NodeState {
     pub(super) revocation_counter: RevocationCounter,
     pub(super) revocations: RefCell<RevocationTable>,
     /// The lease and the readiness that the machine last published.
-    pub(super) standing: Cell<Standing>,
+    pub(super) standing: Cell<ServingState>,
     pub(super) rng: RefCell<Rng>,
     pub(super) redis_clock: Cell<Option<ClockReading>>,
     /// Events that wait to be passed to the simulation.
@@ -77,7 +77,7 @@ impl SharedState for NodeState {
         self.revocation_counter.bump();
     }
 
-    fn publish(&self, standing: Standing) {
+    fn publish(&self, standing: ServingState) {
         self.standing.set(standing);
     }
 

@@ -171,16 +171,13 @@ impl World {
     pub(super) fn send_gossip(&mut self, run: RunId, message: Message) {
         match message {
             Message::Broadcast(item) => self.broadcast(run, &item),
-            Message::Ask {
+            Message::Request {
                 exchange,
                 to,
                 request,
                 by_stream,
             } => self.send_request(run, exchange, &to, request, by_stream),
-            Message::Answer {
-                token: request_id,
-                answer,
-            } => self.send_response(run, request_id, answer),
+            Message::Response { request_id, response } => self.send_response(run, request_id, response),
         }
     }
 
@@ -202,8 +199,8 @@ impl World {
 
     pub(super) fn on_gossip_event(&mut self, run: RunId, event: &GossipEvent) {
         self.tally.lost_statements += u64::from(matches!(event, GossipEvent::LostStatement(_)));
-        // `TakenIn`: the node has joined the cluster.
-        if matches!(event, GossipEvent::TakenIn) && self.hosts[run.0].run == run.1 {
+        // `SelfJoined`: the node has joined the cluster.
+        if matches!(event, GossipEvent::SelfJoined) && self.hosts[run.0].run == run.1 {
             self.hosts[run.0].joined = Some(self.now);
         }
         self.trace
@@ -323,17 +320,17 @@ impl World {
                 } else {
                     MAX_DATAGRAM_BYTES
                 };
-                let input = Input::Asked {
-                    token: request_id,
+                let input = Input::Request {
+                    request_id,
                     from: peer,
                     request,
                     limit,
                 };
                 self.feed_gossip(run, input);
             }
-            GossipStep::Response(exchange, answer) => {
-                let answer = answer.map(|answer| alter_response(self.rules.defect, answer));
-                self.feed_gossip(run, Input::Answered { exchange, answer });
+            GossipStep::Response(exchange, response) => {
+                let response = response.map(|response| alter_response(self.rules.defect, response));
+                self.feed_gossip(run, Input::Response { exchange, response });
             }
             GossipStep::Broadcast(item) => self.feed_gossip(run, Input::Item(item)),
             GossipStep::Up(peer) => self.feed_gossip(run, Input::Up(peer)),
@@ -559,36 +556,36 @@ fn node_at(address: &str) -> Option<usize> {
     address.strip_prefix('n')?.split('.').next()?.parse().ok()
 }
 
-/// For the defect `SnapshotsUnshared`: a full sync (`Everything`) sends only the revocations of recent statements.
+/// For the defect `SnapshotsUnshared`: a full sync (`FullSync`) sends only the revocations of recent statements.
 fn hide_differences(bytes: Vec<u8>) -> Vec<u8> {
     let Ok(mut answer) = Response::decode(&bytes) else {
         return bytes;
     };
-    if let Response::Everything { differing, .. } = &mut answer {
+    if let Response::FullSync { differing, .. } = &mut answer {
         differing.clear();
     }
     answer.encode()
 }
 
-/// Alters a member's response as the defect requires. `Tell` responds to a poll, and `Everything` to a full sync.
+/// Alters a member's response as the defect requires.
 fn alter_response(defect: Option<Defect>, bytes: Vec<u8>) -> Vec<u8> {
     let Some(Ok(mut answer)) = defect.map(|_| Response::decode(&bytes)) else {
         return bytes;
     };
     match (defect, &mut answer) {
-        (Some(Defect::AgesLost), Response::Tell(tell)) => {
+        (Some(Defect::AgesLost), Response::Poll(tell)) => {
             // The member claims that it has only just heard from every other member (`evidence`) and from Redis.
             tell.state.evidence.fill(0);
             tell.state.redis_age = tell.state.redis_age.map(|_| 0);
         }
-        (Some(Defect::NoAntiEntropy), Response::Tell(tell)) => {
-            // The member claims to have made no statements (`said`), and to have applied no changes.
-            tell.state.said = 0;
+        (Some(Defect::NoAntiEntropy), Response::Poll(tell)) => {
+            // The member claims to have made no statements, and to have applied no changes.
+            tell.state.created = 0;
             tell.changes = Some(Vec::new());
             tell.statements.clear();
         }
-        (Some(Defect::ViewsNotCompared), Response::Tell(tell)) => tell.state.view = EMPTY_VIEW,
-        (Some(Defect::ViewsNotCompared), Response::Everything { state, .. }) => state.view = EMPTY_VIEW,
+        (Some(Defect::ViewsNotCompared), Response::Poll(tell)) => tell.state.view = EMPTY_VIEW,
+        (Some(Defect::ViewsNotCompared), Response::FullSync { state, .. }) => state.view = EMPTY_VIEW,
         (Some(Defect::ViewsNotCompared), Response::View { members, gone }) => {
             members.clear();
             gone.clear();

@@ -23,7 +23,7 @@ use authmesh_proto::log::LogEntry;
 use authmesh_proto::log_reader::{self, OpenedPayload, Refused, Slice};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::node::{
-    Action, Answer, CALL_TIMEOUT, Call, CallId, Heads, Input, Members, Message, Report, SharedState as _, Table,
+    Action, CALL_TIMEOUT, Call, CallId, CallResult, Heads, Input, Members, Message, Report, SharedState as _, Table,
 };
 use authmesh_proto::notice::{self, Notice};
 use authmesh_proto::revocations::Digests;
@@ -189,7 +189,7 @@ impl Driver {
     fn call(&mut self, id: CallId, call: Call) {
         let node = Arc::clone(&self.node);
         let span = self.span_for(&call);
-        let to_result = move |answer| JobResult::Input(Box::new(Input::Answer(id, answer)));
+        let to_result = move |answer| JobResult::Input(Box::new(Input::CallEnded(id, answer)));
         let answer = async move { to_result(execute_call(&node, call).await) };
         self.spawn(to_result(None), answer.instrument(span));
     }
@@ -214,16 +214,13 @@ impl Driver {
         let Some(port) = self.node.gossip() else { return };
         match message {
             Message::Broadcast(item) => port.broadcast(item),
-            Message::Answer {
-                token: request_id,
-                answer,
-            } => {
+            Message::Response { request_id, response } => {
                 if let Some(responder) = self.responders.remove(&request_id) {
                     // The member may have given up.
-                    let _ = responder.send(answer);
+                    let _ = responder.send(response);
                 }
             }
-            Message::Ask {
+            Message::Request {
                 exchange,
                 to,
                 request,
@@ -235,9 +232,9 @@ impl Driver {
     /// Sends a gossip request to a member: over TCP if `by_stream`, and otherwise as a datagram.
     fn ask(&mut self, exchange_id: u64, to: Peer, request: Vec<u8>, by_stream: bool) {
         let node = Arc::clone(&self.node);
-        let to_result = move |answer| {
+        let to_result = move |response| {
             let exchange = exchange_id;
-            JobResult::Input(Box::new(Input::Gossip(gossip::Input::Answered { exchange, answer })))
+            JobResult::Input(Box::new(Input::Gossip(gossip::Input::Response { exchange, response })))
         };
         let ask = async move { to_result(exchange(&node, &to, request, by_stream).await) };
         self.spawn(to_result(None), ask);
@@ -411,22 +408,24 @@ async fn try_call_redis<T>(
     value.ok_or_else(|| error.unwrap_or_default())
 }
 
-async fn execute_call(node: &Node, call: Call) -> Option<Answer> {
+async fn execute_call(node: &Node, call: Call) -> Option<CallResult> {
     match call {
         Call::Heads => read_heads(node).await,
-        Call::Log(channel, from) => read_log(node, channel, from).await.map(Answer::Log),
+        Call::Log(channel, from) => read_log(node, channel, from).await.map(CallResult::Log),
         Call::Table(channel, digests) => {
             let digests = digests.map(|digests| *digests);
             // Boxed, since only this arm is large and thousands of commits can run at once.
-            Box::pin(load_table(node, channel, digests)).await.map(Answer::Table)
+            Box::pin(load_table(node, channel, digests))
+                .await
+                .map(CallResult::Table)
         }
         Call::Commit {
             statement,
-            announced: is_log_only,
+            has_log_only_entry: is_log_only,
         } => commit(node, &statement, is_log_only).await,
         Call::Purge(channel, elements) => {
             let purge = node.ports.log.purge(channel, elements);
-            call_redis(node, "purge", purge).await.map(|()| Answer::Done)
+            call_redis(node, "purge", purge).await.map(|()| CallResult::Done)
         }
         Call::StartEpoch(channel, expected) => {
             let (epoch, nonce) = (Epoch(node.random()), Nonce(node.random()));
@@ -436,18 +435,18 @@ async fn execute_call(node: &Node, call: Call) -> Option<Answer> {
             if started && expected.is_none() && channel.index() == 0 {
                 warn_of_new_cluster(node);
             }
-            Some(Answer::EpochStarted(started))
+            Some(CallResult::EpochStarted(started))
         }
         Call::Register { sequence, view } => Box::pin(register(node, sequence, &view)).await,
         Call::Members => {
             let registry = call_redis(node, "list", node.ports.members.list_current()).await?;
             let members = node.open_members(&registry.members);
             let server = registry.server;
-            Some(Answer::Members(Members { server, ..members }))
+            Some(CallResult::Members(Members { server, ..members }))
         }
         Call::Forget(member) => {
             let forget = node.ports.members.forget(member.0.to_vec());
-            call_redis(node, "forget", forget).await.map(|()| Answer::Done)
+            call_redis(node, "forget", forget).await.map(|()| CallResult::Done)
         }
     }
 }
@@ -467,7 +466,7 @@ fn warn_of_new_cluster(node: &Node) {
 }
 
 /// `None`: Redis did not respond. `Heads(None)`: it rejected the call.
-async fn read_heads(node: &Node) -> Option<Answer> {
+async fn read_heads(node: &Node) -> Option<CallResult> {
     let (mut has_response, sent_at) = (false, node.monotonic_now());
     let call = async {
         let registered = node.ports.members.is_registered(node.origin.0.to_vec());
@@ -484,7 +483,7 @@ async fn read_heads(node: &Node) -> Option<Answer> {
     if heads.is_some() {
         node.ports.record_log_response(sent_at);
     }
-    has_response.then_some(Answer::Heads(heads))
+    has_response.then_some(CallResult::Heads(heads))
 }
 
 async fn read_log(node: &Node, channel: ChannelId, from: Position) -> Option<Slice> {
@@ -498,7 +497,7 @@ async fn read_log(node: &Node, channel: ChannelId, from: Position) -> Option<Sli
 }
 
 /// `is_log_only`: an earlier attempt wrote the statement to the log but not to the table.
-async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option<Answer> {
+async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option<CallResult> {
     // The log may exist although the table lacks revocations: another node created it, or a backup restored it. Every
     // kind of entry counts, because an old lifetime guarantee is enough to release a node that waits for its cluster.
     let is_write_back = statement.id.counter == StatementId::RESTATED && node.machine().log_reader().is_repairing();
@@ -522,11 +521,11 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
     });
     let call = async {
         match call.await {
-            Ok(committed) => Ok(Answer::Committed {
+            Ok(committed) => Ok(CallResult::Committed {
                 entry: node.codec.open_entry(committed.entry),
                 replicas: committed.replicas,
             }),
-            Err(PortError::Partly(_)) => Ok(Answer::LogOnly),
+            Err(PortError::Partly(_)) => Ok(CallResult::LogOnly),
             Err(error) => Err(error),
         }
     };
@@ -547,7 +546,7 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
 }
 
 /// Writes this node's record, which shows that it is alive, to Redis. `view` is the members that it knows by gossip.
-async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<Answer> {
+async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<CallResult> {
     let gossip_address = node.gossip().and_then(|gossip| gossip.address());
     let (kinds, lifetime) = (statement::KINDS.into_iter(), node.machine().announced_lifetime());
     // `statement_kinds` lists the kinds of statements that this node supports. Two more values encode its maximum
@@ -573,7 +572,7 @@ async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<Answer>
         Ok(Ok((time, was_registered))) => {
             node.reports.record_call(node.monotonic_now(), "register", None);
             node.compare_clocks(time, sent_at);
-            Some(Answer::Registered(was_registered))
+            Some(CallResult::Registered(was_registered))
         }
         Ok(Err(error)) => {
             tracing::debug!(target: "authmesh::node::members", %error, "this node could not register");
@@ -606,7 +605,7 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
             root = root.toggled(digest);
         }
     }
-    let (mut revocations, mut garbage) = (Vec::with_capacity(table.marks.len()), Vec::new());
+    let (mut revocations, mut forged) = (Vec::with_capacity(table.marks.len()), Vec::new());
     let expiry_cutoff = node.machine().past_before(node.now());
     let current_key = node.codec.sealer().key_ids().next();
     let guarantee_scope = lifetimes::scope(&node.codec.namer);
@@ -639,10 +638,10 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
                 return None;
             }
             // A forged entry, which no node with the key ring has written.
-            Err(UnreadableRevocation::Garbage) => garbage.push(stored),
+            Err(UnreadableRevocation::Garbage) => forged.push(stored),
         }
     }
-    if !garbage.is_empty() {
+    if !forged.is_empty() {
         report_unreadable(ChannelEvent::Garbage);
     }
     let mut is_complete = root == table.head.map_or(Digest::EMPTY, |head| head.root);
@@ -684,8 +683,8 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
         revocations,
         same: table.same,
         log_only,
-        garbage,
-        whole: is_complete,
+        forged,
+        is_complete,
         proves,
     })
 }
@@ -705,7 +704,7 @@ pub(crate) struct Differences {
 pub(crate) async fn compare_table(node: &Node, channel: ChannelId) -> Option<Differences> {
     let known_digests = node.revocations().digests(channel);
     let mut table = load_table(node, channel, Some(known_digests)).await?;
-    if !table.whole {
+    if !table.is_complete {
         table = load_table(node, channel, None).await?;
     }
     let now = node.now();
@@ -714,14 +713,14 @@ pub(crate) async fn compare_table(node: &Node, channel: ChannelId) -> Option<Dif
     // A time that both this node's clock and that of Redis have reached.
     let expired_by = node.ports.shared_clock.confirmed_time(now).unwrap_or(0);
     let mut lacking_there = revocations.lacking_in(channel, table_revocations(), table.same, now, expired_by);
-    // `announces`: a log-only entry has the revocation.
-    lacking_there.retain(|revocation| !table.announces(revocation));
+    // `has_log_only`: a log-only entry has the revocation.
+    lacking_there.retain(|revocation| !table.has_log_only(revocation));
     // Each node forgets expired revocations by its own clocks.
     let min_expiry = now.wall.saturating_add(node.max_skew.as_secs());
     let lacking_here =
         table_revocations().filter(|revocation| revocation.expires >= min_expiry && !revocations.covers(revocation));
     Some(Differences {
-        whole: table.whole,
+        whole: table.is_complete,
         lacking_there,
         lacking_here: lacking_here.cloned().collect(),
     })
@@ -790,7 +789,7 @@ fn report_gossip(node: &Node, event: &gossip::Event) {
         gossip::Event::Left(origin) => {
             tracing::info!(target: TARGET, origin = hex::encode(origin.0), "a member was removed from this node's member list");
         }
-        gossip::Event::TakenIn => {
+        gossip::Event::SelfJoined => {
             tracing::info!(target: TARGET, "every member has added this node to its member list; this node can now become coherent")
         }
         gossip::Event::Forgotten => tracing::error!(
@@ -805,7 +804,7 @@ fn report_gossip(node: &Node, event: &gossip::Event) {
              or cloned while running. This node stays blind: restart it"
         ),
         // This node has *taken over* (copied) the member's revocations.
-        gossip::Event::TakenOver(from) => {
+        gossip::Event::FullSyncCompleted(from) => {
             tracing::info!(target: TARGET, from = hex::encode(from.0), "completed a full sync with a member")
         }
         gossip::Event::LostStatement(name) => {
@@ -823,7 +822,7 @@ fn report_gossip(node: &Node, event: &gossip::Event) {
                 "a member has applied a statement of a kind that this version does not support"
             );
         }
-        gossip::Event::Absurd(name) => {
+        gossip::Event::ImplausibleExpiry(name) => {
             counters.gossip_malformed.add();
             tracing::error!(target: "authmesh::audit", name = statement_label(name), "a statement was rejected because its timestamps are invalid");
         }
@@ -832,7 +831,7 @@ fn report_gossip(node: &Node, event: &gossip::Event) {
             "a member made a revocation while its clock was ahead of this node's clock, so the user cannot sign in \
              again until that time. Synchronize the clocks"
         ),
-        gossip::Event::Lied(from) => {
+        gossip::Event::PhantomStatements(from) => {
             counters.gossip_malformed.add();
             tracing::error!(target: "authmesh::audit", from = hex::encode(from.0), "members report statements that the originating node never made");
         }

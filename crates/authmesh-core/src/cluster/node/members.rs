@@ -128,7 +128,7 @@ impl Node {
             (Ok(entries), _) => {
                 let registrations = self.open_members(&entries);
                 let mut machine = self.machine();
-                // For each readable record, in order: how long it has been unchanged (`still_for`).
+                // For each readable record, in order: how long it has been unchanged.
                 let activity = machine.see_members(self.now(), sent_at, registrations.clone());
                 let unreadable: Vec<(Origin, Duration)> = machine.sealed_members(self.now()).collect();
                 drop(machine);
@@ -141,7 +141,7 @@ impl Node {
                 }));
                 let registrations = registrations.records.into_iter().zip(activity);
                 members.extend(registrations.map(|((origin, record), activity)| {
-                    (origin, self.registered_member(origin, record, activity.still_for))
+                    (origin, self.registered_member(origin, record, activity.unchanged_for))
                 }));
             }
             // Gossip alone can list the members.

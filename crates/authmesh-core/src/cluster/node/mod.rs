@@ -39,7 +39,7 @@ use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce, Origin, Position
 use authmesh_proto::lifetimes;
 use authmesh_proto::log_reader::FollowerConfig;
 use authmesh_proto::member::Figures;
-use authmesh_proto::node::{AllOn, Invalidation, NodeConfig, NodeMachine, SharedState, Standing, StatementSource};
+use authmesh_proto::node::{AllOn, Invalidation, NodeConfig, NodeMachine, ServingState, SharedState, StatementSource};
 use authmesh_proto::revocations::{GRACE, RevocationMatch, RevocationTable};
 use authmesh_proto::statement::{Revocation, RevocationKey, Statement};
 use authmesh_proto::time::{Moment, Now, Unix};
@@ -689,11 +689,11 @@ impl SharedState for Node {
         self.feed.add(revocations);
     }
 
-    fn publish(&self, standing: Standing) {
+    fn publish(&self, standing: ServingState) {
         let validity = &self.validity;
         // `standing` says whether the node may serve. It never may if its snapshot is from another key ring or cluster.
         let standing = match self.startup.has_foreign_snapshot() {
-            true => Standing::default(),
+            true => ServingState::default(),
             false => standing,
         };
         // The node is not coherent while other nodes are still writing their revocations into an emptied Redis.

@@ -4,7 +4,7 @@
 use std::sync::OnceLock;
 
 use authmesh_proto::ident::ChannelId;
-use authmesh_proto::node::{RevocationSummary, SharedState as _, Standing};
+use authmesh_proto::node::{RevocationSummary, ServingState, SharedState as _};
 
 use super::Node;
 
@@ -71,7 +71,7 @@ impl Node {
         machine.expect_revocations();
         machine.await_cluster(!may_bootstrap);
         // Publishes "neither loaded nor coherent". Otherwise a node without a cluster would count as coherent at once.
-        self.publish(Standing::default());
+        self.publish(ServingState::default());
     }
 
     /// Makes the node wait until it has these revocations, or they have expired. Call this before the event loop runs.
@@ -79,7 +79,7 @@ impl Node {
         let _ = self.startup.summary_cause.set(cause);
         let mut machine = self.machine();
         machine.await_revocations(summary);
-        self.publish(Standing::default());
+        self.publish(ServingState::default());
     }
 
     /// Returns the summary for the next start, and whether it is final. It has no sample of a revocation that is not

@@ -10,7 +10,7 @@ mod push;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use super::message::{Ask, MAX_CONFIRM, MAX_DATAGRAM_BYTES, Request};
+use super::message::{MAX_CONFIRM, MAX_DATAGRAM_BYTES, Poll, Request};
 use super::view::Member;
 use super::{Action, Gossip};
 use crate::ident::{Origin, StatementId};
@@ -23,7 +23,7 @@ pub(super) use push::{DeferredBroadcast, PushBudget};
 const FRAME_BYTES: usize = 32;
 /// The size of a statement's length prefix.
 pub(super) const LENGTH_BYTES: usize = 3;
-/// The maximum size of one statement ID in [`Ask::confirm`], the list of statements that a member should confirm.
+/// The maximum size of one statement ID in [`Poll::confirm`], the list of statements that a member should confirm.
 const MAX_CONFIRMATION_BYTES: usize = 10;
 /// The timeout of a poll, and the interval for polling a member that SWIM does not reach, in multiples of the time
 /// between two rounds (`config.period`).
@@ -194,7 +194,7 @@ impl Gossip {
         let member_should_poll =
             pushed.len() < unsent.len() || !self.dirty.is_empty() || self.view.removed.is_unaware(&origin);
         let to_confirm: Vec<StatementId> = pushed.iter().map(|(id, _)| *id).collect();
-        let request = Request::Ask(Ask {
+        let request = Request::Poll(Poll {
             since: self.view.get(&origin)?.synced_version,
             push: pushed.iter().map(|(_, statement)| statement.to_vec()).collect(),
             confirm: to_confirm.iter().map(|id| (id.channel.number(), id.counter)).collect(),
@@ -202,7 +202,7 @@ impl Gossip {
         });
         let (exchange, request) = (self.allocate_exchange(), request.encode());
         self.polls.insert(exchange, (origin, now, to_confirm));
-        self.actions.push_back(Action::Ask { exchange, to, request });
+        self.actions.push_back(Action::RequestByUdp { exchange, to, request });
         Some(exchange)
     }
 }

@@ -8,18 +8,18 @@ use crate::gossip::message::Request;
 use crate::gossip::{Event, Registered};
 use crate::ident::Origin;
 
-fn registered(peer: Peer, still_for: Duration, moves: bool) -> Registered {
+fn registered(peer: Peer, unchanged_for: Duration, was_renewed: bool) -> Registered {
     Registered {
         peer,
-        still_for,
-        moves,
+        unchanged_for,
+        was_renewed,
         knows_me: false,
     }
 }
 
 fn announce_and_list(net: &mut Net, number: u8, list: std::vec::Vec<Registered>) {
     let at = net.now.boot;
-    net.input(number, Input::Announced(at));
+    net.input(number, Input::RegistrationWritten(at));
     net.input(number, Input::Registered(at, list));
 }
 
@@ -166,8 +166,8 @@ fn a_member_that_asks_without_its_name_keeps_it() {
             name: Default::default(),
             ..peer(3)
         };
-        let asked = Input::Asked {
-            token: 3 << 48 | 999_999,
+        let asked = Input::Request {
+            request_id: 3 << 48 | 999_999,
             from,
             request: Request::View.encode(),
             limit: 1200,

@@ -4,7 +4,7 @@ use core::time::Duration;
 use std::vec::Vec;
 
 use super::net::{Net, peer};
-use crate::gossip::message::{Response, State, Tell};
+use crate::gossip::message::{PollResponse, Response, State};
 use crate::gossip::{Action, Input, Registered, Speaks};
 use crate::time::Moment;
 
@@ -18,11 +18,11 @@ fn lapsed() -> Net {
     net
 }
 
-fn list(net: &mut Net, still_for: Duration) {
+fn list(net: &mut Net, unchanged_for: Duration) {
     let record = Registered {
         peer: peer(2),
-        still_for,
-        moves: true,
+        unchanged_for,
+        was_renewed: true,
         knows_me: true,
     };
     let at = net.now.boot;
@@ -31,7 +31,7 @@ fn list(net: &mut Net, still_for: Duration) {
 
 fn announce(net: &mut Net) -> Moment {
     let at = net.now.boot;
-    net.input(1, Input::Announced(at));
+    net.input(1, Input::RegistrationWritten(at));
     at
 }
 
@@ -77,22 +77,22 @@ fn an_old_answer_does_not_confirm_a_lapsed_node() {
             };
             node.gossip.tick(at);
             while let Some(action) = node.gossip.poll() {
-                if let Action::Ask { exchange, .. } = action {
+                if let Action::RequestByUdp { exchange, .. } = action {
                     exchanges.push(exchange);
                 }
             }
         }
         *exchanges.last().expect("a question was sent")
     };
-    let knows = |exchange| Input::Answered {
+    let knows = |exchange| Input::Response {
         exchange,
-        answer: Some(
-            Response::Tell(Tell {
+        response: Some(
+            Response::Poll(PollResponse {
                 state: State {
                     origin: peer(2).origin,
                     version: 0,
-                    said: 0,
-                    yours: 0,
+                    created: 0,
+                    applied_of_requester: 0,
                     knows_you: true,
                     coherent: false,
                     joined: false,
@@ -131,8 +131,8 @@ fn an_old_list_does_not_drop_a_member_that_asks() {
     net.input(2, Input::Proven(net.now.boot));
     let still = Registered {
         peer: peer(1),
-        still_for: Duration::from_secs(60),
-        moves: true,
+        unchanged_for: Duration::from_secs(60),
+        was_renewed: true,
         knows_me: false,
     };
     net.input(2, Input::Down(peer(1).origin));

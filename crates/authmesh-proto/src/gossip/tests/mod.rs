@@ -3,7 +3,7 @@ use std::vec::Vec;
 
 use net::{Net, config, expecting, other_run, peer};
 
-use super::message::{Ask, Request, Response};
+use super::message::{Poll, Request, Response};
 use super::*;
 
 mod ended;
@@ -40,7 +40,7 @@ fn nodes_that_find_each_other_found_a_cluster() {
     net.secs(2);
     for number in 1..=3 {
         assert!(net.coherent(number), "node {number}");
-        assert!(net.node(number).events.contains(&Event::TakenIn));
+        assert!(net.node(number).events.contains(&Event::SelfJoined));
     }
 }
 
@@ -191,7 +191,7 @@ fn a_new_node_takes_over_what_changes_no_longer_show() {
     assert!(net.has(4, "alice"));
     assert!((1..=4).all(|number| net.coherent(number)));
     let events = &net.node(4).events;
-    assert!(events.iter().any(|event| matches!(event, Event::TakenOver(_))));
+    assert!(events.iter().any(|event| matches!(event, Event::FullSyncCompleted(_))));
     assert!(
         (1..=3).all(|number| net.node(number).bumped.is_empty()),
         "a new node makes no other node invalidate a channel"
@@ -225,7 +225,7 @@ fn revocations_without_statements_reach_all_members() {
 fn each_node_invalidates_a_channel_once_per_reason() {
     let mut net = Net::after_secs(4, 3);
     let channel = ChannelId::new(5).unwrap();
-    net.input(1, Input::Voided(channel, VoidId([9; 16])));
+    net.input(1, Input::ChannelInvalidated(channel, InvalidationId([9; 16])));
     net.secs(5);
     for number in 2..=4 {
         assert_eq!(net.node(number).bumped, [channel], "node {number}");
@@ -318,15 +318,15 @@ fn a_crashed_member_is_dropped_when_its_record_lapses() {
         let asked = net.now.boot;
         let registered = |number: u8, still| Registered {
             peer: peer(number),
-            still_for: Duration::from_secs(still),
-            moves: true,
+            unchanged_for: Duration::from_secs(still),
+            was_renewed: true,
             knows_me: true,
         };
         for number in [1, 2] {
             let mut list = std::vec![registered(1, 0), registered(2, 0)];
             // The others remove it when it has lapsed.
             list.extend((still <= 38).then(|| registered(3, still)));
-            net.input(number, Input::Announced(asked));
+            net.input(number, Input::RegistrationWritten(asked));
             net.input(number, Input::Registered(asked, list));
             net.input(number, Input::Proven(asked));
         }
@@ -374,7 +374,7 @@ fn an_implausible_expiry_is_refused() {
     };
     net.input(1, broadcast_of(&statement));
     assert!(!net.has(1, "alice"));
-    assert!(net.node(1).events.contains(&Event::Absurd(id)));
+    assert!(net.node(1).events.contains(&Event::ImplausibleExpiry(id)));
 }
 
 /// An hour or two is local time in the hardware clock, until NTP corrects it.
@@ -425,8 +425,8 @@ fn invalid_messages_of_members_change_nothing() {
         &[9, 9, 9],
     ];
     for request in junk {
-        let asked = Input::Asked {
-            token: 1 << 48 | 1,
+        let asked = Input::Request {
+            request_id: 1 << 48 | 1,
             from: peer(2),
             request: request.to_vec(),
             limit: 1200,
@@ -441,7 +441,7 @@ fn invalid_messages_of_members_change_nothing() {
 
 #[test]
 fn messages_of_another_wire_version_are_refused() {
-    let mut request = Request::Ask(Ask::default()).encode();
+    let mut request = Request::Poll(Poll::default()).encode();
     request[0] = 2;
     assert!(Request::decode(&request).is_err());
     assert!(Response::decode(&request).is_err());
@@ -454,7 +454,10 @@ fn a_long_answer_comes_in_several_pages() {
     let names: Vec<_> = (0..6000).map(|at| net.revoke(1, &std::format!("user {at}"))).collect();
     net.node_mut(1).gossip.awaited.clear();
     // A third node joins that knows nothing, so its first request leads to a comparison of everything.
-    net.input(1, Input::Voided(ChannelId::new(1).unwrap(), VoidId([1; 16])));
+    net.input(
+        1,
+        Input::ChannelInvalidated(ChannelId::new(1).unwrap(), InvalidationId([1; 16])),
+    );
     net.node_mut(1).gossip.recent.discard_changes();
     net.broadcasts = false;
     net.start(3, config());
@@ -475,11 +478,11 @@ fn a_new_node_drops_members_that_others_have_dropped() {
     for still in 0..3 {
         let list = [1, 2, 3, 9].map(|number| Registered {
             peer: peer(number),
-            still_for: Duration::from_secs(if number == 9 { still } else { 0 }),
-            moves: number != 9,
+            unchanged_for: Duration::from_secs(if number == 9 { still } else { 0 }),
+            was_renewed: number != 9,
             knows_me: false,
         });
-        net.input(3, Input::Announced(asked));
+        net.input(3, Input::RegistrationWritten(asked));
         net.input(3, Input::Registered(net.now.boot, list.to_vec()));
         net.input(3, Input::Proven(net.now.boot));
         net.redis(&[1, 2], 1);

@@ -71,7 +71,7 @@ pub(super) struct GossipNode {
 impl GossipNode {
     /// Rewrites a response as this node's version would send it.
     fn answer(&self, asker_is_old: bool, answer: Vec<u8>) -> Vec<u8> {
-        let Ok(Response::Tell(mut tell)) = Response::decode(&answer) else {
+        let Ok(Response::Poll(mut tell)) = Response::decode(&answer) else {
             return answer;
         };
         let all = self.gossip.view.digests().all;
@@ -82,7 +82,7 @@ impl GossipNode {
             !asker_is_old || tell.state.view == all,
             "an old node would not know this view"
         );
-        Response::Tell(tell).encode()
+        Response::Poll(tell).encode()
     }
 }
 
@@ -267,9 +267,9 @@ impl Net {
                         }
                     }
                 }
-                Action::BumpChannel(channel) => node.bumped.push(channel),
+                Action::InvalidateLocally(channel) => node.bumped.push(channel),
                 Action::InvalidateChannel(channel) => node.invalidated.push(channel),
-                Action::Tell(event) => node.events.push(event),
+                Action::Report(event) => node.events.push(event),
                 Action::Confirmed { id, everywhere } => {
                     node.confirmations += 1;
                     if everywhere {
@@ -277,11 +277,17 @@ impl Net {
                     }
                 }
                 Action::Forget(_) => {}
-                Action::Answer { token, answer } => {
+                Action::Respond { request_id, response } => {
                     // A token has the number of the requester and the exchange.
-                    let (to, exchange) = ((token >> 48) as u8, token & 0xffff_ffff_ffff);
-                    let answer = Some(node.answer(self.nodes.get(&to).is_some_and(|asker| asker.is_old), answer));
-                    out.push((to, Packet::Answer { exchange, answer }));
+                    let (to, exchange) = ((request_id >> 48) as u8, request_id & 0xffff_ffff_ffff);
+                    let response = Some(node.answer(self.nodes.get(&to).is_some_and(|asker| asker.is_old), response));
+                    out.push((
+                        to,
+                        Packet::Answer {
+                            exchange,
+                            answer: response,
+                        },
+                    ));
                 }
                 Action::Broadcast(item) => {
                     self.items += 1;
@@ -289,13 +295,13 @@ impl Net {
                         out.extend(self.nodes.keys().map(|to| (*to, Packet::Item(item.clone()))));
                     }
                 }
-                Action::Ask { exchange, to, request } => {
+                Action::RequestByUdp { exchange, to, request } => {
                     self.polls += 1;
                     let to = self.number_of(&to);
                     let from = node.peer.clone();
                     out.extend(to.map(|to| (to, Packet::Request(from, exchange, request, 1200))));
                 }
-                Action::Pull { exchange, to, request } => {
+                Action::RequestByTcp { exchange, to, request } => {
                     self.pulls += 1;
                     let to = self.number_of(&to).filter(|_| self.streams);
                     let from = node.peer.clone();
@@ -401,14 +407,17 @@ impl Net {
     fn deliver(&mut self, to: u8, message: Packet) {
         match message {
             Packet::Item(item) => self.input(to, Input::Item(item)),
-            Packet::Answer { exchange, answer } => self.input(to, Input::Answered { exchange, answer }),
+            Packet::Answer {
+                exchange,
+                answer: response,
+            } => self.input(to, Input::Response { exchange, response }),
             Packet::Request(from, exchange, request, limit) => {
                 let Some(number) = self.number_of(&from) else { return };
-                let token = u64::from(number) << 48 | exchange;
+                let request_id = u64::from(number) << 48 | exchange;
                 self.input(
                     to,
-                    Input::Asked {
-                        token,
+                    Input::Request {
+                        request_id,
                         from,
                         request,
                         limit,
@@ -462,7 +471,7 @@ impl Net {
         }
         node.applied.insert(id);
         let statement = Statement { id, body };
-        self.input(number, Input::Made(statement));
+        self.input(number, Input::Created(statement));
         self.input(number, Input::Await(id));
         id
     }
@@ -536,13 +545,13 @@ impl Net {
             .filter_map(|number| self.nodes.get(number))
             .map(|node| Registered {
                 peer: node.peer.clone(),
-                still_for: Duration::ZERO,
-                moves: true,
+                unchanged_for: Duration::ZERO,
+                was_renewed: true,
                 knows_me: false,
             })
             .collect();
         for number in with {
-            self.input(*number, Input::Announced(asked));
+            self.input(*number, Input::RegistrationWritten(asked));
         }
         for number in with {
             self.input(*number, Input::Registered(asked, list.clone()));

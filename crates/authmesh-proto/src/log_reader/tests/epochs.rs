@@ -7,7 +7,7 @@ fn invalidated() -> LogReader {
     let mut log_reader = joined();
     log_reader.invalidate_channel(C);
     assert!(log_reader.settled(C).is_none() && log_reader.is_dirty(C));
-    assert_eq!(drain(&mut log_reader), [Action::BumpChannel(C)]);
+    assert_eq!(drain(&mut log_reader), [Action::InvalidateLocally(C)]);
     log_reader.tick(ms(100));
     let last = joined().watermark(C).unwrap();
     assert_eq!(drain(&mut log_reader), [Action::ReadLog(C, last.position)]);
@@ -17,7 +17,7 @@ fn invalidated() -> LogReader {
         entries: vec![],
     };
     log_reader.handle(ms(101), Input::Slice(C, ms(100), Some(slice)));
-    assert_eq!(drain(&mut log_reader), [Action::BumpChannel(C), Action::Load(C)]);
+    assert_eq!(drain(&mut log_reader), [Action::InvalidateLocally(C), Action::Load(C)]);
     log_reader.handle(ms(102), Input::Loaded(C, ms(101), Some(Some(last))));
     assert_eq!(drain(&mut log_reader), [Action::Recommit(C)]);
     log_reader.handle(ms(103), Input::Recommitted(C, true));
@@ -62,10 +62,10 @@ fn a_loss_that_another_node_repaired_starts_no_epoch() {
     drain(&mut log_reader);
     let behind = untrimmed_slice(head(1, 3), vec![]);
     log_reader.handle(ms(101), Input::Slice(C, ms(100), Some(behind)));
-    assert!(drain(&mut log_reader).contains(&Action::Tell(Event::LostWrites(C))));
+    assert!(drain(&mut log_reader).contains(&Action::Report(Event::LostWrites(C))));
     log_reader.handle(ms(102), Input::Loaded(C, ms(101), Some(Some(head(2, 4)))));
     let actions = drain(&mut log_reader);
-    assert!(actions.contains(&Action::Lost(C)) && actions.contains(&Action::Recommit(C)));
+    assert!(actions.contains(&Action::InvalidateAfterLoss(C)) && actions.contains(&Action::Recommit(C)));
     log_reader.handle(ms(103), Input::Recommitted(C, true));
     assert_eq!(drain(&mut log_reader), [], "no second epoch");
     assert_eq!(log_reader.settled(C).unwrap().incarnation, Epoch([2; 16]));
@@ -80,7 +80,7 @@ fn a_lost_epoch_start_is_detected_and_repeated() {
     log_reader.handle(ms(1_300), Input::Heads(ms(1_299), heads(Some(head(1, 5)))));
     let back = untrimmed_slice(head(1, 5), vec![]);
     let actions = read_slice(&mut log_reader, ms(1_400), back);
-    assert!(actions.contains(&Action::Tell(Event::LostWrites(C))), "{actions:?}");
+    assert!(actions.contains(&Action::Report(Event::LostWrites(C))), "{actions:?}");
     log_reader.handle(ms(1_401), Input::Loaded(C, ms(1_400), Some(Some(head(1, 5)))));
     log_reader.handle(ms(1_402), Input::Recommitted(C, true));
     assert!(drain(&mut log_reader).contains(&Action::StartEpoch(C, Some(Epoch([1; 16])))));
@@ -102,7 +102,7 @@ fn an_epoch_lost_before_the_load_is_not_adopted() {
     );
     let behind = untrimmed_slice(head(1, 3), vec![]);
     let actions = read_slice(&mut log_reader, ms(500), behind);
-    assert!(actions.contains(&Action::Tell(Event::LostWrites(C))), "{actions:?}");
+    assert!(actions.contains(&Action::Report(Event::LostWrites(C))), "{actions:?}");
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn a_former_log_that_returns_gets_a_new_epoch() {
         drain(&mut log_reader);
         let slice = untrimmed_slice(old, since);
         log_reader.handle(ms(101), Input::Slice(C, ms(100), Some(slice)));
-        let found = drain(&mut log_reader).contains(&Action::Tell(Event::LostWrites(C)));
+        let found = drain(&mut log_reader).contains(&Action::Report(Event::LostWrites(C)));
         assert_eq!(found, is_former, "{last}");
         log_reader.handle(ms(102), Input::Loaded(C, ms(101), Some(Some(old))));
         log_reader.handle(ms(103), Input::Recommitted(C, true));
@@ -178,9 +178,9 @@ fn a_lower_generation_shows_a_joiner_that_writes_were_lost() {
         log_reader.handle(ms(301), Input::Slice(C, ms(300), Some(slice)));
         drain(&mut log_reader)
     };
-    assert!(back(1).contains(&Action::Tell(Event::LostWrites(C))));
+    assert!(back(1).contains(&Action::Report(Event::LostWrites(C))));
     // A log that was created since is a new one. Everything was deleted, so nothing is left to lose.
-    assert!(!back(10).contains(&Action::Tell(Event::LostWrites(C))));
+    assert!(!back(10).contains(&Action::Report(Event::LostWrites(C))));
 }
 
 fn adopts_head(log_reader: &mut LogReader, started: Head) {

@@ -148,7 +148,10 @@ fn a_joining_node_commits_its_revocations_until_it_succeeds() {
     let mut log_reader = loading();
     drain(&mut log_reader);
     log_reader.handle(ms(1), Input::Loaded(C, ms(0), Some(Some(head(1, 5)))));
-    assert_eq!(drain(&mut log_reader), [Action::BumpChannel(C), Action::Recommit(C)]);
+    assert_eq!(
+        drain(&mut log_reader),
+        [Action::InvalidateLocally(C), Action::Recommit(C)]
+    );
     assert!(log_reader.settled(C).is_some(), "the commit does not delay the channel");
     log_reader.handle(ms(2), Input::Recommitted(C, false));
     log_reader.tick(ms(10_002));
@@ -207,7 +210,7 @@ fn a_log_only_revocation_applies_at_once_and_is_recommitted() {
     let actions = drain(&mut log_reader);
     assert_eq!(
         actions.first(),
-        Some(&Action::Unmerged(id)),
+        Some(&Action::NoteLogOnly(id)),
         "the node learns that the table lacks it before it applies it"
     );
     assert_eq!(applied(&actions), [6]);
@@ -246,7 +249,7 @@ fn a_log_only_drop_is_complete() {
     log_reader.handle(ms(100), Input::Notification(log_only));
     let actions = drain(&mut log_reader);
     assert_eq!(applied(&actions), [6]);
-    assert!(!actions.iter().any(|action| matches!(action, Action::Unmerged(_))));
+    assert!(!actions.iter().any(|action| matches!(action, Action::NoteLogOnly(_))));
 }
 
 #[test]
@@ -299,11 +302,14 @@ fn another_epoch_is_adopted_without_starting_one() {
     log_reader.tick(ms(101));
     drain(&mut log_reader);
     log_reader.handle(ms(102), Input::Slice(C, ms(101), Some(slice)));
-    assert_eq!(drain(&mut log_reader), [Action::Lost(C), Action::Load(C)]);
+    assert_eq!(
+        drain(&mut log_reader),
+        [Action::InvalidateAfterLoss(C), Action::Load(C)]
+    );
     log_reader.handle(ms(103), Input::Loaded(C, ms(102), Some(Some(head(2, 1)))));
     let actions = drain(&mut log_reader);
     assert!(
-        actions.contains(&Action::Lost(C)),
+        actions.contains(&Action::InvalidateAfterLoss(C)),
         "fills that began during the load must be void"
     );
     assert!(
@@ -328,7 +334,7 @@ fn a_node_behind_a_trimmed_log_reloads_and_starts_no_epoch() {
         panic!("no read")
     };
     log_reader.handle(ms(101), Input::Slice(C, ms(100), Some(slice)));
-    assert_eq!(drain(&mut log_reader), [Action::BumpChannel(C), Action::Load(C)]);
+    assert_eq!(drain(&mut log_reader), [Action::InvalidateLocally(C), Action::Load(C)]);
     log_reader.handle(ms(103), Input::Loaded(C, ms(102), Some(Some(head(1, 900)))));
     assert!(
         !drain(&mut log_reader)
@@ -349,7 +355,7 @@ fn revocations_are_committed_before_a_new_epoch() {
     assert!(actions.contains(&Action::ReadLog(C, position(5, 1))));
     log_reader.handle(ms(101), Input::Slice(C, ms(100), Some(behind.clone())));
     let actions = drain(&mut log_reader);
-    assert!(actions.contains(&Action::Tell(Event::LostWrites(C))));
+    assert!(actions.contains(&Action::Report(Event::LostWrites(C))));
     assert_eq!(actions.last(), Some(&Action::Load(C)));
     log_reader.handle(ms(102), Input::Loaded(C, ms(101), Some(Some(head(1, 3)))));
     assert_eq!(drain(&mut log_reader), [Action::Recommit(C)]);
@@ -416,8 +422,8 @@ fn an_entry_that_does_not_open_stops_the_lease_until_an_epoch() {
     assert_eq!(
         drain(&mut log_reader),
         [
-            Action::Tell(Event::Refused(C, forged)),
-            Action::BumpChannel(C),
+            Action::Report(Event::Refused(C, forged)),
+            Action::InvalidateLocally(C),
             Action::Load(C)
         ]
     );
@@ -431,7 +437,7 @@ fn an_entry_that_does_not_open_stops_the_lease_until_an_epoch() {
     drain(&mut log_reader);
     let slice = untrimmed_slice(head(1, 6), vec![entry(1, 5), refused(6, forged)]);
     log_reader.handle(ms(1_022), Input::Slice(C, ms(1_021), Some(slice)));
-    assert_eq!(drain(&mut log_reader), [Action::BumpChannel(C), Action::Load(C)]);
+    assert_eq!(drain(&mut log_reader), [Action::InvalidateLocally(C), Action::Load(C)]);
     log_reader.handle(ms(1_023), Input::Loaded(C, ms(1_022), Some(Some(head(1, 6)))));
     assert_eq!(drain(&mut log_reader), [Action::Recommit(C)]);
     log_reader.handle(ms(1_024), Input::Recommitted(C, true));
@@ -450,11 +456,14 @@ fn a_node_that_followed_the_log_repairs_a_damaged_table() {
     drain(&mut log_reader);
     let slice = untrimmed_slice(head(2, 9), vec![]);
     log_reader.handle(ms(101), Input::Slice(C, ms(100), Some(slice)));
-    assert_eq!(drain(&mut log_reader), [Action::Lost(C), Action::Load(C)]);
+    assert_eq!(
+        drain(&mut log_reader),
+        [Action::InvalidateAfterLoss(C), Action::Load(C)]
+    );
     log_reader.handle(ms(102), Input::Damaged(C, Some(head(2, 9))));
     assert_eq!(
         drain(&mut log_reader),
-        [Action::Tell(Event::Damaged(C)), Action::Recommit(C)]
+        [Action::Report(Event::Damaged(C)), Action::Recommit(C)]
     );
     log_reader.handle(ms(103), Input::Recommitted(C, true));
     assert_eq!(drain(&mut log_reader), [Action::StartEpoch(C, Some(Epoch([2; 16])))]);
@@ -491,7 +500,7 @@ fn a_head_that_went_back_to_a_known_entry_is_a_loss() {
     let behind = untrimmed_slice(head(1, 5), vec![]);
     assert!(drain(&mut log_reader).contains(&Action::ReadLog(C, position(6, 1))));
     log_reader.handle(ms(1_110), Input::Slice(C, ms(1_100), Some(behind)));
-    assert!(drain(&mut log_reader).contains(&Action::Tell(Event::LostWrites(C))));
+    assert!(drain(&mut log_reader).contains(&Action::Report(Event::LostWrites(C))));
 }
 
 #[test]
@@ -588,7 +597,7 @@ fn adopts(log_reader: &mut LogReader, epoch: u8, now: u64) {
     log_reader.tick(ms(now));
     drain(log_reader);
     log_reader.handle(ms(now + 1), Input::Slice(C, ms(now), Some(slice)));
-    assert_eq!(drain(log_reader), [Action::BumpChannel(C), Action::Load(C)]);
+    assert_eq!(drain(log_reader), [Action::InvalidateLocally(C), Action::Load(C)]);
     log_reader.handle(ms(now + 3), Input::Loaded(C, ms(now + 2), Some(Some(started))));
     drain(log_reader);
     log_reader.handle(ms(now + 4), Input::Recommitted(C, true));

@@ -90,8 +90,9 @@ pub(super) async fn open(node: &Node) -> Option<GossipStream> {
     }
 }
 
-/// Converts a gossip event into an input for the machine, with a response channel if the event is a request (`Asked`).
-/// The machine's response repeats `request_id`. Requests that an [`Extension`](super::Extension) serves yield no input.
+/// Converts a gossip event into an input for the machine, with a response channel if the event is a request
+/// (`Request`). The machine's response repeats `request_id`. Requests that an [`Extension`](super::Extension) serves
+/// yield no input.
 pub(super) fn from_gossip(
     node: &Arc<Node>,
     event: GossipEvent,
@@ -108,8 +109,8 @@ pub(super) fn from_gossip(
                 Arc::clone(extension).answer(node, asked);
                 return (None, None);
             }
-            let input = gossip::Input::Asked {
-                token: request_id,
+            let input = gossip::Input::Request {
+                request_id,
                 from: machine_peer(asked.from),
                 request: asked.request,
                 limit: asked.limit,
