@@ -22,7 +22,7 @@ const CLOCK_BITS: u32 = 13;
 const CLOCK_MASK: u64 = (1 << CLOCK_BITS) - 1;
 
 /// Announces that a member can read *packed* introspection responses in L2. Older members treat them as misses.
-pub const PACKED_ANSWERS: u16 = 0x9000;
+pub const PACKED_RESPONSES: u16 = 0x9000;
 
 /// The longest lifetime of tokens that any node can accept, in hours: 7 days.
 pub const LONGEST_HOURS: u16 = 168;
@@ -79,7 +79,7 @@ mod tests {
         for hours in 1..=LONGEST_HOURS {
             for now in [0, 59, 60, 1_800_000_000, 4_000_000_000] {
                 let [low, high] = clock(now);
-                let kinds = with(&[low, high, PACKED_ANSWERS, lifetime(hours)]);
+                let kinds = with(&[low, high, PACKED_RESPONSES, lifetime(hours)]);
                 assert_eq!(
                     (lifetime_in(&kinds), clock_in(&kinds)),
                     (Some(hours), Some(now / 60 * 60))

@@ -85,7 +85,7 @@ mod tests {
 
     use super::*;
     use crate::keys::JwksRequest;
-    use crate::observe::Question;
+    use crate::observe::CheckRequest;
     use crate::wire::VERSION;
 
     const QUESTION: HotEntriesRequest = HotEntriesRequest {
@@ -117,7 +117,7 @@ mod tests {
     fn questions_of_different_kinds_are_told_apart() {
         let hot = QUESTION.encode();
         assert!(HotEntriesRequest::matches(&hot) && !JwksRequest::matches(&hot));
-        assert!(Question::decode(&hot).is_err());
+        assert!(CheckRequest::decode(&hot).is_err());
         let keys = JwksRequest {
             issuer: ScopeId([1; 16]),
             have: (0, 0),
@@ -126,11 +126,11 @@ mod tests {
             afresh: false,
         };
         assert!(!HotEntriesRequest::matches(&keys.encode()));
-        assert!(!HotEntriesRequest::matches(&Question::default().encode()));
+        assert!(!HotEntriesRequest::matches(&CheckRequest::default().encode()));
         let entries = vec![EntryName([0xfe; 32]); 1024];
-        let question = Question {
+        let question = CheckRequest {
             entries,
-            ..Question::default()
+            ..CheckRequest::default()
         };
         assert!(!HotEntriesRequest::matches(&question.encode()));
     }

@@ -58,9 +58,9 @@ pub struct Guarantee {
     pub until: Unix,
 }
 
-/// The current wall-clock (civil) time by this node's clock and by a second one, such as Redis's. Either may be wrong.
+/// The current wall-clock time by this node's clock and by a second one, such as Redis's. Either may be wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Civil {
+pub struct WallTimeRange {
     /// The earlier reading. Used for expiry, so that a guarantee does not end too early.
     pub earliest: Unix,
     /// The later reading. Used for the start, so that a guarantee does not begin too early.
@@ -127,7 +127,13 @@ pub fn limit(guarantees: &[Guarantee], issued_at: Option<Unix>, now: Unix) -> Du
 /// ([`RevocationTable::revoked_for_less`]). Such a revocation breaks the guarantee, which then begins again after it.
 /// `term` selects how long the new guarantee stays valid.
 #[must_use]
-pub fn due(guarantees: &[Guarantee], hours: u16, now: Civil, shorter_at: Unix, term: Remembered) -> Option<Guarantee> {
+pub fn due(
+    guarantees: &[Guarantee],
+    hours: u16,
+    now: WallTimeRange,
+    shorter_at: Unix,
+    term: Remembered,
+) -> Option<Guarantee> {
     let (latest_now, now) = (now.latest, now.earliest);
     let (lifetime, renew_within) = term.lifetime_and_renewal_secs();
     let unexpired = || guarantees.iter().filter(|entry| entry.until > now);
@@ -204,7 +210,7 @@ mod tests {
 
     /// Adds the guarantee that is due, if any, to `known`. Returns whether one was due.
     fn give(known: &mut Vec<Guarantee>, hours: u16, now: Unix, shorter: Unix) -> bool {
-        let civil = Civil {
+        let civil = WallTimeRange {
             earliest: now,
             latest: now,
         };

@@ -26,8 +26,8 @@ pub struct MemberRecord {
     pub sequence: u64,
     /// The member's gossip address; empty without gossip.
     pub gossip: String,
-    /// Its gossip membership list: the shortened origins ([`MemberRecord::short`]) of up to [`MAX_VIEW`] other members.
-    /// Empty without gossip.
+    /// Its gossip membership list: the shortened origins ([`MemberRecord::short_id`]) of up to [`MAX_VIEW`] other
+    /// members. Empty without gossip.
     pub view: Vec<[u8; 8]>,
 }
 
@@ -37,7 +37,7 @@ pub const MAX_VIEW: usize = 1024;
 impl MemberRecord {
     /// The first eight bytes of an origin, as [`MemberRecord::view`] lists it.
     #[must_use]
-    pub fn short(origin: &Origin) -> [u8; 8] {
+    pub fn short_id(origin: &Origin) -> [u8; 8] {
         let mut short = [0; 8];
         short.copy_from_slice(&origin.as_bytes()[..8]);
         short
@@ -45,14 +45,14 @@ impl MemberRecord {
 
     /// Whether this member knows the member `origin`, that is, whether [`MemberRecord::view`] lists it.
     #[must_use]
-    pub fn views(&self, origin: &Origin) -> bool {
-        self.view.contains(&Self::short(origin))
+    pub fn knows_member(&self, origin: &Origin) -> bool {
+        self.view.contains(&Self::short_id(origin))
     }
 }
 
 /// A member's statistics for operators. Encrypted like its registration, and renewed every 10 s.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Figures {
+pub struct MemberStatistics {
     /// Token verifications in the last minute.
     pub answers_per_minute: u64,
     /// How many of these verifications accepted the token.
@@ -68,10 +68,10 @@ pub struct Figures {
     pub writes: bool,
 }
 
-/// Maximum number of values in encoded [`Figures`]. Later releases may append values.
+/// Maximum number of values in encoded [`MemberStatistics`]. Later releases may append values.
 const MAX_FIGURES: usize = 64;
 
-impl Figures {
+impl MemberStatistics {
     /// Encodes the statistics as a list of numbers.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {

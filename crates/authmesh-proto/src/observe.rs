@@ -28,7 +28,7 @@ const PREFIX: u8 = 0xff;
 
 /// An observer's request.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
-pub struct Question {
+pub struct CheckRequest {
     /// Root digests of the requester's revocations, one for each of the 64 channels. Empty if no digests are wanted.
     pub roots: Vec<Digest>,
     /// Buckets whose revocations are wanted (channel, bucket).
@@ -39,7 +39,7 @@ pub struct Question {
 
 /// The response.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
-pub struct Reply {
+pub struct CheckResponse {
     /// Whether the member is coherent. A blind member is expected to differ.
     pub coherent: bool,
     /// The digests of the buckets, for each channel whose root differs from the requester's.
@@ -47,7 +47,7 @@ pub struct Reply {
     /// The revocations of each wanted bucket; `None`: too many for one response.
     pub buckets: Vec<Option<Vec<Element>>>,
     /// The digest of each requested entry; `None`: the entry is not in the member's L1.
-    pub entries: Vec<Option<Held>>,
+    pub entries: Vec<Option<ValueSummary>>,
 }
 
 /// One revocation of a bucket.
@@ -61,17 +61,17 @@ pub struct Element {
 
 /// The digest and age of a value that a member holds in its L1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
-pub struct Held {
+pub struct ValueSummary {
     /// The keyed digest of the value and of the entry's name (its hashed cache key).
     pub digest: Digest,
     /// When the value was read from its source, by the wall clock of the node that read it.
     pub filled_at: Unix,
 }
 
-impl Question {
+impl CheckRequest {
     /// Whether `request` is an observer request rather than a gossip request.
     #[must_use]
-    pub fn is_one(request: &[u8]) -> bool {
+    pub fn matches(request: &[u8]) -> bool {
         matches!(request, [_, PREFIX, ..])
     }
 
@@ -81,7 +81,7 @@ impl Question {
         wire::frame(&[PREFIX], self)
     }
 
-    /// Reads what [`Question::encode`] wrote.
+    /// Reads what [`CheckRequest::encode`] wrote.
     ///
     /// # Errors
     /// If the bytes are malformed, exceed a limit, or have another wire version.
@@ -101,7 +101,7 @@ impl Question {
     }
 }
 
-impl Reply {
+impl CheckResponse {
     /// The bytes to send.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
@@ -112,7 +112,7 @@ impl Reply {
     ///
     /// # Errors
     /// If the bytes are malformed, do not match the request, or have another wire version.
-    pub fn decode(bytes: &[u8], question: &Question) -> Result<Self, WireError> {
+    pub fn decode(bytes: &[u8], question: &CheckRequest) -> Result<Self, WireError> {
         let reply: Self = decode_prefixed(bytes)?;
         let has_valid_channels = reply
             .channels
@@ -145,26 +145,28 @@ impl Reply {
 
 /// Which of two nodes lacks a revocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Lacks {
+pub enum MissingAt {
     /// This node.
-    Here,
+    ThisNode,
     /// The other node.
-    There,
+    OtherNode,
 }
 
 /// The revocations of a bucket that only one of two nodes has. Revocations that expire before `cutoff` are ignored,
 /// because each node removes expired ones at its own time.
 #[must_use]
-pub fn unequal(own: &[Element], theirs: &[Element], cutoff: Unix) -> Vec<(Element, Lacks)> {
+pub fn missing_elements(own: &[Element], theirs: &[Element], cutoff: Unix) -> Vec<(Element, MissingAt)> {
     // Maps each revocation to the node that lacks it, or to `None` if both have it. If `theirs` lists a revocation
-    // twice, the second copy must not count as a match, so `and_modify` clears only `There` and keeps `Here`.
-    let mut sides: BTreeMap<Element, Option<Lacks>> =
-        own.iter().map(|element| (*element, Some(Lacks::There))).collect();
+    // twice, the second copy must not count as a match, so `and_modify` clears only `OtherNode` and keeps `ThisNode`.
+    let mut sides: BTreeMap<Element, Option<MissingAt>> = own
+        .iter()
+        .map(|element| (*element, Some(MissingAt::OtherNode)))
+        .collect();
     for element in theirs {
         sides
             .entry(*element)
-            .and_modify(|side| *side = side.filter(|side| *side == Lacks::Here))
-            .or_insert(Some(Lacks::Here));
+            .and_modify(|side| *side = side.filter(|side| *side == MissingAt::ThisNode))
+            .or_insert(Some(MissingAt::ThisNode));
     }
     let unexpired = sides.into_iter().filter(|(element, _)| element.expires >= cutoff);
     unexpired.filter_map(|(element, side)| Some((element, side?))).collect()
@@ -177,7 +179,7 @@ fn parse_bucket((channel, number): (u8, u8)) -> Option<(ChannelId, usize)> {
 
 fn decode_prefixed<T: Decode<()>>(bytes: &[u8]) -> Result<T, WireError> {
     // Without the prefix it is not an observer's message, whatever its version.
-    if !Question::is_one(bytes) {
+    if !CheckRequest::matches(bytes) {
         return Err(WireError::Malformed);
     }
     wire::unframe(&[PREFIX], bytes)
@@ -199,20 +201,20 @@ mod tests {
         }
     }
 
-    fn question() -> Question {
-        Question {
+    fn question() -> CheckRequest {
+        CheckRequest {
             roots: vec![Digest([7; 16]); CHANNELS],
             buckets: vec![(3, 31)],
             entries: vec![EntryName([9; 32])],
         }
     }
 
-    fn reply() -> Reply {
-        Reply {
+    fn reply() -> CheckResponse {
+        CheckResponse {
             coherent: true,
             channels: vec![(3, vec![Digest([1; 16]); BUCKETS])],
             buckets: vec![Some(vec![element(4, 3600)])],
-            entries: vec![Some(Held {
+            entries: vec![Some(ValueSummary {
                 digest: Digest([5; 16]),
                 filled_at: 1000,
             })],
@@ -221,16 +223,16 @@ mod tests {
 
     #[test]
     fn encoded_values_decode_to_themselves() {
-        assert_eq!(Question::decode(&question().encode()), Ok(question()));
-        assert_eq!(Reply::decode(&reply().encode(), &question()), Ok(reply()));
-        let empty = Question::default();
-        assert_eq!(Question::decode(&empty.encode()), Ok(empty));
+        assert_eq!(CheckRequest::decode(&question().encode()), Ok(question()));
+        assert_eq!(CheckResponse::decode(&reply().encode(), &question()), Ok(reply()));
+        let empty = CheckRequest::default();
+        assert_eq!(CheckRequest::decode(&empty.encode()), Ok(empty));
     }
 
     /// Nodes of this version already send these bytes, so they must never change.
     #[test]
     fn the_bytes_stay_what_they_are() {
-        let question = Question {
+        let question = CheckRequest {
             roots: Vec::new(),
             buckets: vec![(3, 31), (63, 0)],
             entries: vec![EntryName([9; 32])],
@@ -239,11 +241,11 @@ mod tests {
         golden.extend([9; 32]);
         assert_eq!(question.encode(), golden);
 
-        let reply = Reply {
+        let reply = CheckResponse {
             coherent: true,
             channels: Vec::new(),
             buckets: vec![None, Some(vec![element(4, 3600)])],
-            entries: vec![Some(Held {
+            entries: vec![Some(ValueSummary {
                 digest: Digest([5; 16]),
                 filled_at: 200,
             })],
@@ -256,7 +258,7 @@ mod tests {
         golden.extend([5; 16]);
         golden.push(200);
         assert_eq!(reply.encode(), golden);
-        assert_eq!(Reply::decode(&golden, &question), Ok(reply));
+        assert_eq!(CheckResponse::decode(&golden, &question), Ok(reply));
     }
 
     #[test]
@@ -279,18 +281,18 @@ mod tests {
             Request::View,
         ];
         for request in requests {
-            assert!(!Question::is_one(&request.encode()), "{request:?}");
+            assert!(!CheckRequest::matches(&request.encode()), "{request:?}");
         }
-        assert!(Question::is_one(&question().encode()));
+        assert!(CheckRequest::matches(&question().encode()));
         assert!(Request::decode(&question().encode()).is_err());
     }
 
     #[test]
     fn a_question_beyond_the_limits_is_refused() {
-        let decode_with = |change: fn(&mut Question)| {
+        let decode_with = |change: fn(&mut CheckRequest)| {
             let mut question = question();
             change(&mut question);
-            Question::decode(&question.encode())
+            CheckRequest::decode(&question.encode())
         };
         assert_eq!(decode_with(|q| q.roots.truncate(63)), Err(WireError::Malformed));
         assert_eq!(
@@ -300,11 +302,11 @@ mod tests {
         assert_eq!(decode_with(|q| q.buckets = vec![(64, 0)]), Err(WireError::Malformed));
         assert_eq!(decode_with(|q| q.buckets = vec![(0, 32)]), Err(WireError::Malformed));
         let decode_entries = |count: usize| {
-            let question = Question {
+            let question = CheckRequest {
                 entries: vec![EntryName([0; 32]); count],
-                ..Question::default()
+                ..CheckRequest::default()
             };
-            Question::decode(&question.encode())
+            CheckRequest::decode(&question.encode())
         };
         assert!(decode_entries(MAX_ENTRIES).is_ok());
         assert_eq!(decode_entries(MAX_ENTRIES + 1), Err(WireError::Malformed));
@@ -312,10 +314,10 @@ mod tests {
 
     #[test]
     fn an_answer_to_another_question_is_refused() {
-        let decode_with = |change: fn(&mut Reply)| {
+        let decode_with = |change: fn(&mut CheckResponse)| {
             let mut reply = reply();
             change(&mut reply);
-            Reply::decode(&reply.encode(), &question())
+            CheckResponse::decode(&reply.encode(), &question())
         };
         assert!(decode_with(|_| {}).is_ok());
         assert_eq!(decode_with(|r| r.entries.clear()), Err(WireError::Malformed));
@@ -328,9 +330,9 @@ mod tests {
         );
         let mut bytes = reply().encode();
         bytes[0] = 2;
-        assert_eq!(Reply::decode(&bytes, &question()), Err(WireError::Version(2)));
+        assert_eq!(CheckResponse::decode(&bytes, &question()), Err(WireError::Version(2)));
         for cut in 0..reply().encode().len() {
-            assert!(Reply::decode(&reply().encode()[..cut], &question()).is_err());
+            assert!(CheckResponse::decode(&reply().encode()[..cut], &question()).is_err());
         }
     }
 
@@ -339,15 +341,21 @@ mod tests {
         let own = [element(1, 7200), element(2, 7200), element(3, 3600)];
         let theirs = [element(1, 7200), element(4, 7200), element(5, 3600)];
         assert_eq!(
-            unequal(&own, &theirs, 3601),
-            [(element(2, 7200), Lacks::There), (element(4, 7200), Lacks::Here)]
+            missing_elements(&own, &theirs, 3601),
+            [
+                (element(2, 7200), MissingAt::OtherNode),
+                (element(4, 7200), MissingAt::ThisNode)
+            ]
         );
-        assert_eq!(unequal(&own, &own, 0), []);
+        assert_eq!(missing_elements(&own, &own, 0), []);
         // A revocation that one side lists twice counts once.
-        assert_eq!(unequal(&own[..1], &[element(1, 7200), element(1, 7200)], 0), []);
         assert_eq!(
-            unequal(&[], &[element(1, 7200), element(1, 7200)], 0),
-            [(element(1, 7200), Lacks::Here)]
+            missing_elements(&own[..1], &[element(1, 7200), element(1, 7200)], 0),
+            []
+        );
+        assert_eq!(
+            missing_elements(&[], &[element(1, 7200), element(1, 7200)], 0),
+            [(element(1, 7200), MissingAt::ThisNode)]
         );
     }
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use authmesh::proto::ident::{ChannelId, Digest};
-use authmesh::proto::observe::{Element, Question, Reply};
+use authmesh::proto::observe::{CheckRequest, CheckResponse, Element};
 use authmesh::proto::revocations::BUCKETS;
 use authmesh_testkit as kit;
 
@@ -26,14 +26,14 @@ impl Lie {
             let (kit::Call::Pull { request, .. }, kit::Reply::Bytes(Ok(answer))) = (call, reply) else {
                 return;
             };
-            if let Ok(question) = Question::decode(request) {
+            if let Ok(question) = CheckRequest::decode(request) {
                 *answer = self.instead_of(answer, &question, &looks);
             }
         }
     }
 
-    fn instead_of(self, answer: &[u8], question: &Question, looks: &AtomicU8) -> Vec<u8> {
-        let mut reply = Reply::decode(answer, question).unwrap();
+    fn instead_of(self, answer: &[u8], question: &CheckRequest, looks: &AtomicU8) -> Vec<u8> {
+        let mut reply = CheckResponse::decode(answer, question).unwrap();
         if !question.roots.is_empty() {
             // Everything differs, so that the observer asks for the revocations themselves.
             let is_altered = |channel: &ChannelId| match self {

@@ -51,7 +51,7 @@ pub enum Kind {
     /// A direct message from one node to another through Redis.
     Notice = 8,
     /// A node's statistics for operators.
-    Figures = 9,
+    Statistics = 9,
 }
 
 const KINDS: [Kind; 9] = [
@@ -63,7 +63,7 @@ const KINDS: [Kind; 9] = [
     Kind::Datagram,
     Kind::Snapshot,
     Kind::Notice,
-    Kind::Figures,
+    Kind::Statistics,
 ];
 
 impl Kind {

@@ -13,7 +13,7 @@ use super::{NodeMachine, Rule, Rules};
 use crate::announced::{self, LONGEST_HOURS};
 use crate::gossip::Gossip;
 use crate::ident::{CHANNELS, ChannelId, ScopeId};
-use crate::lifetimes::{self, CLOCK_SKEW_SECS, Civil, Guarantee, Remembered};
+use crate::lifetimes::{self, CLOCK_SKEW_SECS, Guarantee, Remembered, WallTimeRange};
 use crate::revocations::GRACE;
 use crate::statement::{KIND_KEY_SET, Statement, StatementBody};
 use crate::time::{Moment, Now, Unix};
@@ -203,7 +203,7 @@ impl<S: Rules> NodeMachine<S> {
 
     /// The latest possible wall-clock time, for expiries that must not come too early. This node's clock may lag Redis.
     #[must_use]
-    pub fn latest_civil(&self, now: Now, shared: &impl SharedState) -> Unix {
+    pub fn latest_wall_time(&self, now: Now, shared: &impl SharedState) -> Unix {
         let latest = now.wall.saturating_add(MAX_REDIS_CLOCK_AHEAD);
         let other_time = self.other_wall_time(now, shared);
         other_time.map_or(now.wall, |other_time| other_time.min(latest).max(now.wall))
@@ -263,9 +263,9 @@ impl<S: Rules> NodeMachine<S> {
         });
         let is_upgrade = self.has_older_member(now) || has_old_data;
         let other_time = self.other_wall_time(now, shared);
-        let clocks = Civil {
+        let clocks = WallTimeRange {
             earliest: other_time.map_or(now.wall, |other_time| other_time.min(now.wall)),
-            latest: self.latest_civil(now, shared).saturating_sub(wait_time.as_secs()),
+            latest: self.latest_wall_time(now, shared).saturating_sub(wait_time.as_secs()),
         };
         let upgrade_guarantee = is_upgrade.then_some((LONGEST_HOURS, Remembered::ForADay));
         for (hours, validity) in upgrade_guarantee.into_iter().chain([(own_hours, Remembered::ForAWeek)]) {

@@ -79,7 +79,12 @@ impl<S: Rules> NodeMachine<S> {
             return None;
         }
         let tag_states: Vec<(bool, bool)> = shared.read(|table| {
-            let state = |tag: &TagPosition| (table.tag_is_stated(tag.tag), table.tag_allows(tag.tag, tag.applied));
+            let state = |tag: &TagPosition| {
+                (
+                    table.has_tag_invalidation(tag.tag),
+                    table.tag_allows(tag.tag, tag.applied),
+                )
+            };
             tags.iter().map(state).collect()
         });
         let mut all_valid = true;

@@ -425,7 +425,7 @@ impl<S: Rules> NodeMachine<S> {
             Registered {
                 unchanged_for,
                 was_renewed: has_changed,
-                knows_me: record.views(&self.origin),
+                knows_me: record.knows_member(&self.origin),
                 peer: Peer {
                     origin,
                     address: record.gossip,

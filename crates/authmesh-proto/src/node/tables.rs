@@ -219,8 +219,8 @@ impl<S: Rules> NodeMachine<S> {
         self.note_received(redis_revocations.clone(), shared);
         // The revocations that this node has and Redis lacks, except those that have certainly expired.
         let expired_by = self.expired_by(now);
-        let missing =
-            shared.read(|local_table| local_table.lacking_in(channel, redis_revocations, table.same, now, expired_by));
+        let missing = shared
+            .read(|local_table| local_table.missing_from(channel, redis_revocations, table.same, now, expired_by));
         let repair = Repair::new(missing, &table);
         let mut revocations = table.revocations;
         revocations.retain(|(revocation, _)| revocation.expires >= expiry_cutoff);

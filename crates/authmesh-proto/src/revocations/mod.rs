@@ -449,7 +449,7 @@ impl RevocationTable {
 
     /// Whether this node knows of an invalidation of the cache tag.
     #[must_use]
-    pub fn tag_is_stated(&self, tag: ScopeId) -> bool {
+    pub fn has_tag_invalidation(&self, tag: ScopeId) -> bool {
         self.channel(tag).tags.contains_key(&tag)
     }
 
@@ -592,7 +592,7 @@ impl RevocationTable {
     /// buckets whose digests are equal in both tables. Also skips revocations that have expired by this node's wall and
     /// monotonic clocks, or by `expired_by`, a time that a second machine's clock confirms (0: none).
     #[must_use]
-    pub fn lacking_in<'a>(
+    pub fn missing_from<'a>(
         &self,
         channel: ChannelId,
         other_table: impl IntoIterator<Item = &'a Revocation>,
@@ -645,13 +645,13 @@ impl RevocationTable {
 
     /// Garbage collection: removes the revocations that expired over [`GRACE`] ago by both the wall clock and the
     /// monotonic clock. Returns their number.
-    pub fn collect(&mut self, now: Now, namer: &Namer) -> usize {
+    pub fn remove_expired(&mut self, now: Now, namer: &Namer) -> usize {
         ChannelId::all()
             .map(|channel| self.collect_channel(channel, now, 0, namer))
             .sum()
     }
 
-    /// [`RevocationTable::collect`] for one channel, for callers that must not hold the lock for long.
+    /// [`RevocationTable::remove_expired`] for one channel, for callers that must not hold the lock for long.
     ///
     /// It also removes every revocation whose `expires` is below `cutoff`, because the monotonic clock underestimates
     /// the age of a revocation that was loaded late. `cutoff` is a wall-clock time that a second clock, such as that of

@@ -118,7 +118,7 @@ impl Node {
             statement_kinds: kinds.chain(self.machine.announced_lifetime()).collect(),
             sequence,
             gossip: self.address.clone(),
-            view: view.iter().map(MemberRecord::short).collect(),
+            view: view.iter().map(MemberRecord::short_id).collect(),
         }
     }
 

@@ -83,8 +83,8 @@ impl Node {
         if self.machine.config().max_token_lifetime.is_none() {
             return lifetimes::expires(now.wall.max(not_before), self.max_token_hours);
         }
-        // `latest_civil` is the later of this node's wall clock and the cluster's.
-        let from = self.machine.latest_civil(now, &self.shared).max(not_before);
+        // `latest_wall_time` is the later of this node's wall clock and the cluster's.
+        let from = self.machine.latest_wall_time(now, &self.shared).max(not_before);
         self.machine.revocation_expires(now, from, &self.shared)
     }
 }

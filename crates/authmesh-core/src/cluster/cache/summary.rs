@@ -1,11 +1,11 @@
-//! Summaries of cached values: a digest, and the time at which the value was loaded. Nodes exchange them as `Held`. The
-//! observer, a background check, compares them to find nodes with different values.
+//! Summaries of cached values: a digest, and the time at which the value was loaded. Nodes exchange them as
+//! `ValueSummary`. The observer, a background check, compares them to find nodes with different values.
 
 use std::sync::Arc;
 
 use authmesh_proto::crypto::Namer;
 use authmesh_proto::ident::{Digest, EntryName, ScopeId};
-use authmesh_proto::observe::Held;
+use authmesh_proto::observe::ValueSummary;
 use highway::{HighwayHash as _, HighwayHasher, Key};
 
 use super::entry::EntrySummary;
@@ -32,13 +32,13 @@ pub(crate) async fn summarize_l2(
     caches: &Arc<Caches>,
     name: &EntryName,
     namespace_tag: ScopeId,
-) -> Option<Held> {
+) -> Option<ValueSummary> {
     // A placeholder is enough, because `name` is a hash that includes the real namespace. With the longest allowed
     // lifetime, the read rejects no value as too old.
     let namespace = Namespace::new("").lifetime(limits::ENTRY_LIFETIME);
     let reader = CacheState::new(node, caches, namespace, namespace_tag);
     match reader.read_record(name).await {
-        L2Lookup::Valid((record, ..)) => Some(Held {
+        L2Lookup::Valid((record, ..)) => Some(ValueSummary {
             digest: caches.values.digest(name, &record.value),
             filled_at: record.filled_at,
         }),

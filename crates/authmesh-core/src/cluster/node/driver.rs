@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_proto::announced::PACKED_ANSWERS;
+use authmesh_proto::announced::PACKED_RESPONSES;
 use authmesh_proto::crypto::{Context, Kind, OpenError, key_of};
 use authmesh_proto::gossip::{self, Peer};
 use authmesh_proto::ident::{ChannelId, Digest, Epoch, Nonce, Origin, Position, StatementId};
@@ -556,10 +556,10 @@ async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<CallRes
         address: node.address.clone(),
         version: env!("CARGO_PKG_VERSION").into(),
         wire_versions: wire::VERSIONS.to_vec(),
-        statement_kinds: kinds.chain(lifetime).chain([PACKED_ANSWERS]).collect(),
+        statement_kinds: kinds.chain(lifetime).chain([PACKED_RESPONSES]).collect(),
         sequence,
         gossip: gossip_address.map(|address| address.to_string()).unwrap_or_default(),
-        view: view.iter().map(MemberRecord::short).collect(),
+        view: view.iter().map(MemberRecord::short_id).collect(),
     };
     let context = Context::new().name(&node.origin.0);
     let sealed = node
@@ -712,7 +712,7 @@ pub(crate) async fn compare_table(node: &Node, channel: ChannelId) -> Option<Dif
     let table_revocations = || table.revocations.iter().map(|(revocation, _)| revocation);
     // A time that both this node's clock and that of Redis have reached.
     let expired_by = node.ports.shared_clock.confirmed_time(now).unwrap_or(0);
-    let mut lacking_there = revocations.lacking_in(channel, table_revocations(), table.same, now, expired_by);
+    let mut lacking_there = revocations.missing_from(channel, table_revocations(), table.same, now, expired_by);
     // `has_log_only`: a log-only entry has the revocation.
     lacking_there.retain(|revocation| !table.has_log_only(revocation));
     // Each node forgets expired revocations by its own clocks.

@@ -1,5 +1,5 @@
-//! Statistics for operators ([`Figures`]). Each node publishes its own every 10 s, and can read those of the others.
-//! An *origin* is the ID of a node's process, and to *seal* is to encrypt.
+//! Statistics for operators ([`MemberStatistics`]). Each node publishes its own every 10 s, and can read those of the
+//! others. An *origin* is the ID of a node's process, and to *seal* is to encrypt.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use authmesh_proto::crypto::{Context, Kind};
 use authmesh_proto::ident::Origin;
-use authmesh_proto::member::Figures;
+use authmesh_proto::member::MemberStatistics;
 use serde::{Serialize, Serializer};
 
 use super::Node;
@@ -31,11 +31,11 @@ pub(crate) async fn keep_publishing_stats(node: Arc<Node>) {
             let minutes = now.since(*old_time).as_secs_f64().max(1.0) / 60.0;
             let rate =
                 |count: fn(&Counts) -> u64| ((count(&counts) - count(old_counts)) as f64 / minutes).round() as u64;
-            *node.figures.lock() = Figures {
+            *node.figures.lock() = MemberStatistics {
                 answers_per_minute: rate(Counts::answers),
                 accepted_per_minute: rate(Counts::accepted),
                 hits_per_minute: rate(Counts::l1_hits),
-                ..Figures::default()
+                ..MemberStatistics::default()
             };
         }
         history.push_back((now, counts));
@@ -50,10 +50,10 @@ pub(crate) async fn keep_publishing_stats(node: Arc<Node>) {
 }
 
 impl Node {
-    fn own_figures(&self) -> Figures {
+    fn own_figures(&self) -> MemberStatistics {
         let now = self.monotonic_now();
         let lease_end = self.validity.coherent_until();
-        Figures {
+        MemberStatistics {
             coherent: self.coherence_at(now).is_coherent(),
             // The last proof was one lease before `lease_end`. `u64::MAX`: a node without a cluster needs no proof.
             proof_age_ms: match lease_end.as_nanos() {
@@ -70,7 +70,7 @@ impl Node {
         let (id, context) = (self.origin.0.to_vec(), Context::new().name(&self.origin.0));
         let figures = self.own_figures().encode();
         let sealer = self.codec.sealer();
-        let sealed = sealer.seal(Kind::Figures, &context, self.codec.nonce(), &figures);
+        let sealed = sealer.seal(Kind::Statistics, &context, self.codec.nonce(), &figures);
         let published = self.ports.members.publish_figures(id, sealed);
         // Debug level is enough: operators see the missing statistics, and Redis errors are logged elsewhere.
         if let Ok(Err(error)) = tokio::time::timeout(CALL_TIMEOUT, published).await {
@@ -79,7 +79,7 @@ impl Node {
     }
 
     /// The statistics of this node, and of all members that publish theirs.
-    pub(super) async fn all_figures(&self) -> HashMap<Origin, Figures> {
+    pub(super) async fn all_figures(&self) -> HashMap<Origin, MemberStatistics> {
         let mut by_origin = HashMap::from([(self.origin, self.own_figures())]);
         for (entry, figures) in self.published_stats().await.unwrap_or_default() {
             if let Ok(origin) = entry.id.as_slice().try_into().map(Origin) {
@@ -90,20 +90,20 @@ impl Node {
     }
 
     /// The statistics that members have published. `None` if they cannot be read.
-    pub(super) async fn published_stats(&self) -> Option<Vec<(MemberEntry, Figures)>> {
+    pub(super) async fn published_stats(&self) -> Option<Vec<(MemberEntry, MemberStatistics)>> {
         let published = tokio::time::timeout(CALL_TIMEOUT, self.ports.members.figures()).await;
         let published = published.ok()?.ok()?.into_iter();
         let opened = published.filter_map(|entry| {
             let context = Context::new().name(&entry.id);
-            let opened = self.codec.sealer().open(Kind::Figures, &context, &entry.sealed);
-            let figures = Figures::decode(&opened.ok()?)?;
+            let opened = self.codec.sealer().open(Kind::Statistics, &context, &entry.sealed);
+            let figures = MemberStatistics::decode(&opened.ok()?)?;
             Some((entry, figures))
         });
         Some(opened.collect())
     }
 }
 
-/// [`Figures`] as JSON.
+/// [`MemberStatistics`] as JSON.
 #[derive(Serialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(rename = "Figures"))]
 pub(super) struct FiguresJson {
@@ -119,7 +119,7 @@ pub(super) struct FiguresJson {
     proof_age_ms: u64,
 }
 
-pub(super) fn serialize<S: Serializer>(figures: &Option<Figures>, serializer: S) -> Result<S::Ok, S::Error> {
+pub(super) fn serialize<S: Serializer>(figures: &Option<MemberStatistics>, serializer: S) -> Result<S::Ok, S::Error> {
     let json = figures.map(|figures| FiguresJson {
         answers_per_minute: figures.answers_per_minute,
         accepted_per_minute: figures.accepted_per_minute,

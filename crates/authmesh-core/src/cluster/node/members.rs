@@ -8,7 +8,7 @@ use std::time::Duration;
 use authmesh_proto::crypto::{Context, Kind, OpenError};
 use authmesh_proto::gossip::{self, Peer};
 use authmesh_proto::ident::Origin;
-use authmesh_proto::member::{Figures, MemberRecord};
+use authmesh_proto::member::{MemberRecord, MemberStatistics};
 use authmesh_proto::node::{CALL_TIMEOUT, Input, Members, STALE_AFTER};
 use authmesh_proto::time::Moment;
 use authmesh_proto::wire;
@@ -58,7 +58,7 @@ pub struct Member {
     /// statistics.
     #[serde(serialize_with = "figures::serialize")]
     #[cfg_attr(feature = "schemars", schemars(with = "Option<figures::FiguresJson>"))]
-    pub figures: Option<Figures>,
+    pub figures: Option<MemberStatistics>,
 }
 
 /// What a member's registration says about it, and gossip does not.

@@ -38,7 +38,7 @@ use authmesh_proto::freshness::{InvalidationVersions, RevocationCounter};
 use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce, Origin, Position, ScopeId};
 use authmesh_proto::lifetimes;
 use authmesh_proto::log_reader::FollowerConfig;
-use authmesh_proto::member::Figures;
+use authmesh_proto::member::MemberStatistics;
 use authmesh_proto::node::{AllOn, Invalidation, NodeConfig, NodeMachine, ServingState, SharedState, StatementSource};
 use authmesh_proto::revocations::{GRACE, RevocationMatch, RevocationTable};
 use authmesh_proto::statement::{Revocation, RevocationKey, Statement};
@@ -98,7 +98,7 @@ pub(crate) struct Node {
     extensions: Vec<Arc<dyn Extension>>,
     pub(crate) counters: Counters,
     /// The statistics that the node publishes for operators, such as request rates.
-    figures: Mutex<Figures>,
+    figures: Mutex<MemberStatistics>,
     /// The members' details from the last read of their registrations, for an outage of Redis.
     member_details: Mutex<members::DetailsByOrigin>,
     /// Latency histograms. Set if metrics are enabled.
@@ -271,8 +271,8 @@ impl Node {
     /// The expiry of a revocation that is made now and covers tokens issued up to `not_before`.
     pub(crate) fn revocation_expires(&self, now: Now, not_before: Unix) -> Unix {
         let machine = self.machine();
-        // Our wall (*civil*) clock may be behind that of Redis, or of the issuer.
-        let start = machine.latest_civil(now, self).max(not_before);
+        // Our wall clock may be behind that of Redis, or of the issuer.
+        let start = machine.latest_wall_time(now, self).max(not_before);
         machine.revocation_expires(now, start, self)
     }
 

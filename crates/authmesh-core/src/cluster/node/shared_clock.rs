@@ -80,9 +80,9 @@ impl SharedClock {
         self.earliest(now).map(|server_time| server_time.min(now.wall))
     }
 
-    /// The latest possible wall-clock (*civil*) time: our clock, or the shared clock if it proves that ours is behind.
-    /// A reading after `max_time` is implausible, and is ignored.
-    pub(crate) fn latest_civil(&self, now: Now, max_time: Unix) -> Unix {
+    /// The latest possible wall-clock time: our clock, or the shared clock if it proves that ours is behind. A reading
+    /// after `max_time` is implausible, and is ignored.
+    pub(crate) fn latest_wall_time(&self, now: Now, max_time: Unix) -> Unix {
         let later_reading = self.0.lock().reading.filter(|reading| {
             let lower_bound = reading.earliest(now.boot);
             now.wall < lower_bound && lower_bound <= max_time
@@ -119,14 +119,14 @@ mod tests {
 
     #[test]
     fn a_clock_that_agrees_changes_nothing() {
-        assert_eq!(SharedClock::default().latest_civil(at(0, WALL), LATEST), WALL);
+        assert_eq!(SharedClock::default().latest_wall_time(at(0, WALL), LATEST), WALL);
         for millis in 0..1000 {
             let clock = read(Duration::from_millis(millis));
-            assert_eq!(clock.latest_civil(at(1200, WALL), LATEST), WALL);
+            assert_eq!(clock.latest_wall_time(at(1200, WALL), LATEST), WALL);
         }
         // Ours is ahead.
         assert_eq!(
-            read(Duration::ZERO).latest_civil(at(1200, WALL + 60), LATEST),
+            read(Duration::ZERO).latest_wall_time(at(1200, WALL + 60), LATEST),
             WALL + 60
         );
     }
@@ -135,13 +135,13 @@ mod tests {
     fn it_is_believed_where_ours_is_behind_as_late_as_it_can_be() {
         let clock = read(Duration::from_millis(60_900));
         assert_eq!(
-            clock.latest_civil(at(1200, WALL), LATEST),
+            clock.latest_wall_time(at(1200, WALL), LATEST),
             WALL + 61,
             "0.9 s and the 0.2 s of the answer"
         );
-        assert_eq!(clock.latest_civil(at(11_200, WALL + 10), LATEST), WALL + 71);
+        assert_eq!(clock.latest_wall_time(at(11_200, WALL + 10), LATEST), WALL + 71);
         assert_eq!(
-            clock.latest_civil(at(11_200, WALL - 200), LATEST),
+            clock.latest_wall_time(at(11_200, WALL - 200), LATEST),
             WALL + 71,
             "whatever ours does meanwhile"
         );
@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn what_is_absurd_proves_nothing() {
-        let latest = |ahead| read(ahead).latest_civil(at(1200, WALL), LATEST);
+        let latest = |ahead| read(ahead).latest_wall_time(at(1200, WALL), LATEST);
         assert_eq!(latest(Duration::from_secs(300)), LATEST);
         assert_eq!(latest(Duration::from_secs(301)), WALL);
         assert_eq!(latest(Duration::MAX - Duration::from_secs(WALL)), WALL);

@@ -173,7 +173,7 @@ impl AuthMesh {
     #[must_use]
     pub fn cluster_time(&self) -> Unix {
         let node = self.node();
-        node.machine().latest_civil(node.now(), &**node)
+        node.machine().latest_wall_time(node.now(), &**node)
     }
 
     /// The seconds by which this node's clock is ahead of the cluster's or this issuer's, if the node cannot settle

@@ -1,12 +1,12 @@
 //! Serves the consistency checks (the *observer*) of other nodes (members). They compare revocations by digests: first
 //! one per channel (its *root*), then one per *bucket* (part) of a channel, and finally one per revocation (an
-//! *element*). A request (`Question`) may also list hashed cache keys (`entries`), whose cached values are then
+//! *element*). A request (`CheckRequest`) may also list hashed cache keys (`entries`), whose cached values are then
 //! compared.
 
 use std::sync::Arc;
 
 use authmesh_proto::ident::{ChannelId, EntryName, ScopeId};
-use authmesh_proto::observe::{Element, Held, MAX_ELEMENTS, Question, Reply};
+use authmesh_proto::observe::{CheckRequest, CheckResponse, Element, MAX_ELEMENTS, ValueSummary};
 use authmesh_proto::revocations::element_digest;
 use authmesh_proto::time::Unix;
 use tokio::sync::Semaphore;
@@ -35,14 +35,14 @@ impl ObserverResponder {
 // The node passes each request that arrives by gossip (`Asked`) to the `Extension` that `answers` its kind.
 impl Extension for ObserverResponder {
     fn answers(&self, request: &[u8]) -> bool {
-        Question::is_one(request)
+        CheckRequest::matches(request)
     }
 
     fn answer(self: Arc<Self>, node: &Arc<Node>, asked: Asked) {
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
             return;
         };
-        let Ok(question) = Question::decode(&asked.request) else {
+        let Ok(question) = CheckRequest::decode(&asked.request) else {
             node.counters.gossip_malformed.add();
             tracing::warn!(target: "authmesh::observer::answer", from = hex::encode(asked.from.origin.0), "a member sent an invalid request for the consistency check");
             return;
@@ -60,10 +60,10 @@ impl Extension for ObserverResponder {
     }
 }
 
-async fn reply(node: &Node, caches: &Caches, question: &Question) -> Reply {
-    let mut reply = Reply {
+async fn reply(node: &Node, caches: &Caches, question: &CheckRequest) -> CheckResponse {
+    let mut reply = CheckResponse {
         coherent: node.coherence().is_coherent(),
-        ..Reply::default()
+        ..CheckResponse::default()
     };
     {
         let table = node.revocations();
@@ -93,9 +93,9 @@ async fn reply(node: &Node, caches: &Caches, question: &Question) -> Reply {
 }
 
 /// The digest and fill time of the value that L1 would serve for this key.
-fn served_value(node: &Node, caches: &Caches, name: &EntryName) -> Option<Held> {
+fn served_value(node: &Node, caches: &Caches, name: &EntryName) -> Option<ValueSummary> {
     let entry = caches.entries.get(&name.into())?;
-    is_served(node, &entry).then_some(Held {
+    is_served(node, &entry).then_some(ValueSummary {
         digest: entry.summary.digest,
         filled_at: entry.summary.filled_at,
     })

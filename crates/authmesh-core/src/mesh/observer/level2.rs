@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use authmesh_proto::ident::EntryName;
-use authmesh_proto::observe::Held as ValueSummary;
+use authmesh_proto::observe::ValueSummary;
 use tokio::task::JoinSet;
 
 use super::report::{Checked, Explained, Inconsistency, LastingDifference};

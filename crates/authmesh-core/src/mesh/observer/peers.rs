@@ -10,7 +10,10 @@ use std::time::Duration;
 
 use authmesh_proto::ident::{ChannelId, Digest, EntryName, ScopeId};
 use authmesh_proto::lifetimes;
-use authmesh_proto::observe::{Element, Held, Lacks, MAX_BUCKETS, MAX_ELEMENTS, MAX_ENTRIES, Question, Reply, unequal};
+use authmesh_proto::observe::{
+    CheckRequest, CheckResponse, Element, MAX_BUCKETS, MAX_ELEMENTS, MAX_ENTRIES, MissingAt, ValueSummary,
+    missing_elements,
+};
 use authmesh_proto::time::Unix;
 
 use super::answer::{BucketEntry, elements};
@@ -33,7 +36,7 @@ pub(super) struct PeerMismatch {
 enum Difference {
     Revocation(MissingElement),
     /// A cache key, this node's entry, and the digest and fill time of the member's value.
-    Value(EntryName, Arc<Entry>, Held),
+    Value(EntryName, Arc<Entry>, ValueSummary),
 }
 
 struct MissingElement {
@@ -41,7 +44,7 @@ struct MissingElement {
     bucket: usize,
     element: Element,
     /// Whether this node or the member lacks the revocation.
-    lacks: Lacks,
+    lacks: MissingAt,
     /// The keyed hash of the revoked ID, and the revocation's creation time. `None` if this node does not have it.
     scope_and_time: Option<(ScopeId, Unix)>,
 }
@@ -79,7 +82,7 @@ async fn compare_peer(
     // Only entries that this node would return to a caller.
     let served = sample.iter().filter(|(_, entry)| is_served(node, entry));
     let served: Vec<_> = served.take(MAX_ENTRIES).collect();
-    let question = Question {
+    let question = CheckRequest {
         roots: {
             let revocations = node.revocations();
             ChannelId::all().map(|channel| revocations.root(channel)).collect()
@@ -108,21 +111,21 @@ async fn compare_peer(
     Some(diffs)
 }
 
-fn differs(shared: &VerifierState, name: &EntryName, entry: &Arc<Entry>, peer_value: &Held) -> bool {
+fn differs(shared: &VerifierState, name: &EntryName, entry: &Arc<Entry>, peer_value: &ValueSummary) -> bool {
     peer_value.digest != entry.summary.digest && is_still_served(shared, name, entry)
 }
 
 /// Finds the revocations that only one side has. `buckets` holds pairs of a channel number and a bucket number.
 async fn find_missing(node: &Node, peer: &GossipPeer, buckets: Vec<(u8, u8)>) -> Option<Vec<MissingElement>> {
-    let question = Question {
+    let question = CheckRequest {
         buckets,
-        ..Question::default()
+        ..CheckRequest::default()
     };
     let reply = ask(node, peer, &question).await?;
     Some(diff_buckets(node, &question, &reply))
 }
 
-fn diff_buckets(node: &Node, question: &Question, reply: &Reply) -> Vec<MissingElement> {
+fn diff_buckets(node: &Node, question: &CheckRequest, reply: &CheckResponse) -> Vec<MissingElement> {
     // Ignore revocations that expire soon, because a node whose clock is ahead may already have removed them.
     let min_expiry = node.now().wall.saturating_add(node.max_skew.as_secs());
     let lifetime_limit_scope = lifetimes::scope(&node.codec.namer);
@@ -135,7 +138,7 @@ fn diff_buckets(node: &Node, question: &Question, reply: &Reply) -> Vec<MissingE
         let by_digest: BTreeMap<Digest, &BucketEntry> =
             entries.iter().map(|entry| (entry.element.digest, entry)).collect();
         let elements: Vec<Element> = entries.iter().map(|entry| entry.element).collect();
-        for (element, lacks) in unequal(&elements, peer_elements, min_expiry) {
+        for (element, lacks) in missing_elements(&elements, peer_elements, min_expiry) {
             let entry = by_digest.get(&element.digest);
             // Ignore the entries by which nodes announce their maximum token lifetime. They are stored as revocations,
             // but revoke nothing, and members renew them.
@@ -154,11 +157,11 @@ fn diff_buckets(node: &Node, question: &Question, reply: &Reply) -> Vec<MissingE
     differences
 }
 
-async fn ask(node: &Node, peer: &GossipPeer, question: &Question) -> Option<Reply> {
+async fn ask(node: &Node, peer: &GossipPeer, question: &CheckRequest) -> Option<CheckResponse> {
     let gossip = node.gossip()?;
     let call = tokio::time::timeout(MEMBER_TIMEOUT, gossip.pull(peer, question.encode()));
     let answer = call.await.ok()?.ok()?;
-    match Reply::decode(&answer, question) {
+    match CheckResponse::decode(&answer, question) {
         // A blind member may lack revocations.
         Ok(reply) => reply.coherent.then_some(reply),
         Err(error) => {
@@ -192,7 +195,7 @@ async fn recheck_peer(shared: &VerifierState, peer: &GossipPeer, differences: Ve
             Difference::Value(name, entry, _) => entries.push((name, entry)),
         }
     }
-    let question = Question {
+    let question = CheckRequest {
         roots: Vec::new(),
         buckets: buckets.into_iter().collect(),
         entries: entries.iter().map(|(name, _)| *name).collect(),
@@ -226,8 +229,8 @@ impl PeerMismatch {
             Difference::Revocation(missing) => (
                 Inconsistency::PeerMarks,
                 match missing.lacks {
-                    Lacks::There => "a member lacks a revocation that this node has, but claims to be coherent",
-                    Lacks::Here => "this node lacks a revocation that a member has, but claims to be coherent",
+                    MissingAt::OtherNode => "a member lacks a revocation that this node has, but claims to be coherent",
+                    MissingAt::ThisNode => "this node lacks a revocation that a member has, but claims to be coherent",
                 }
                 .to_owned(),
                 match missing.scope_and_time {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use authmesh_proto::ident::ChannelId;
-use authmesh_proto::observe::Lacks;
+use authmesh_proto::observe::MissingAt;
 use authmesh_proto::statement::{Revocation, RevocationKey};
 use authmesh_proto::time::Unix;
 
@@ -17,8 +17,8 @@ use crate::cluster::node::{Node, compare_table};
 /// A revocation that one side lacks. If its times change between two comparisons, it counts as a different one.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct MissingRevocation {
-    /// Whether this node (`Here`) or Redis (`There`) lacks the revocation.
-    lacks: Lacks,
+    /// Whether this node (`ThisNode`) or Redis (`OtherNode`) lacks the revocation.
+    lacks: MissingAt,
     /// What is revoked, as a keyed hash.
     key: RevocationKey,
     /// The revocation covers tokens that were issued up to this time.
@@ -79,8 +79,14 @@ async fn compare_channel(node: &Node, channel: ChannelId) -> Option<Vec<TableMis
             }
         }
     };
-    let only_here = differences.lacking_there.into_iter().map(to_mismatch(Lacks::There));
-    let only_in_redis = differences.lacking_here.into_iter().map(to_mismatch(Lacks::Here));
+    let only_here = differences
+        .lacking_there
+        .into_iter()
+        .map(to_mismatch(MissingAt::OtherNode));
+    let only_in_redis = differences
+        .lacking_here
+        .into_iter()
+        .map(to_mismatch(MissingAt::ThisNode));
     Some(damaged.into_iter().chain(only_here).chain(only_in_redis).collect())
 }
 
@@ -115,8 +121,8 @@ impl TableMismatch {
             ),
             Some((missing, _)) => (
                 match missing.lacks {
-                    Lacks::There => "the revocation table in Redis lacks a revocation that this node has",
-                    Lacks::Here => "this node lacks a revocation that is in the revocation table in Redis",
+                    MissingAt::OtherNode => "the revocation table in Redis lacks a revocation that this node has",
+                    MissingAt::ThisNode => "this node lacks a revocation that is in the revocation table in Redis",
                 },
                 hex::encode(missing.key.scope.as_bytes()),
             ),

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use authmesh_proto::crypto::{KeyRing, Namer, ScopeKind};
-use authmesh_proto::observe::{Question, Reply};
+use authmesh_proto::observe::{CheckRequest, CheckResponse};
 use authmesh_proto::statement::{Note, Revocation, RevocationKey};
 use authmesh_testkit::{ISSUER, TestClock, TestIssuer, eventually};
 use tokio::sync::oneshot;
@@ -161,7 +161,7 @@ async fn a_served_verdict_that_is_revoked_is_found() {
 }
 
 /// A question as a member sends it, and the answer.
-fn asked(from: &Node, question: &Question) -> (Asked, oneshot::Receiver<Vec<u8>>) {
+fn asked(from: &Node, question: &CheckRequest) -> (Asked, oneshot::Receiver<Vec<u8>>) {
     let (answer, answered) = oneshot::channel();
     let from = GossipPeer {
         origin: from.origin,
@@ -189,7 +189,7 @@ async fn one_round_and_one_answer_at_a_time() {
     let node = a.node();
     let answers = ObserverResponder::new(&a.0.shared.caches);
     let permit = answers.permits.clone().try_acquire_owned().unwrap();
-    let (asked, answered) = asked(node, &Question::default());
+    let (asked, answered) = asked(node, &CheckRequest::default());
     answers.answer(node, asked);
     assert!(answered.await.is_err(), "the question is dropped");
     drop(permit);
@@ -243,7 +243,7 @@ fn a_sample_is_fair() {
 async fn a_blind_node_answers_that_it_is_blind() {
     let world = World::new();
     let [a, b] = world.pair().await;
-    let question = Question {
+    let question = CheckRequest {
         entries: vec![namer().entry("users", b"alice")],
         ..Default::default()
     };
@@ -255,7 +255,7 @@ async fn a_blind_node_answers_that_it_is_blind() {
         }
         let (asked, answered) = asked(a.node(), &question);
         ObserverResponder::new(&b.0.shared.caches).answer(b.node(), asked);
-        let reply = Reply::decode(&answered.await.unwrap(), &question).unwrap();
+        let reply = CheckResponse::decode(&answered.await.unwrap(), &question).unwrap();
         assert_eq!(reply.coherent, !is_blind);
     }
 }

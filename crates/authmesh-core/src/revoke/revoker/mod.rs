@@ -125,8 +125,8 @@ impl Revoker {
     /// issuer's `Date` header and the Redis clock are capped at `max_time`. `None` if the issuer is unknown.
     fn issuer_time(&self, issuer: &str, now: Now, max_time: Unix) -> Option<Unix> {
         let shared = &self.verifier.shared;
-        // The wall-clock (`civil`) time of Redis, or ours if ours is not behind.
-        let redis_time = shared.node.ports.shared_clock.latest_civil(now, max_time);
+        // The wall-clock time of Redis, or ours if ours is not behind.
+        let redis_time = shared.node.ports.shared_clock.latest_wall_time(now, max_time);
         let estimate = match (shared.issuer(issuer), shared.upstreams.get(issuer)) {
             (Some(issuer), _) => Some(issuer.time(now, max_time)),
             (None, Some(upstream)) => Some(upstream.provider.time(now)),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use authmesh_proto::announced::PACKED_ANSWERS;
+use authmesh_proto::announced::PACKED_RESPONSES;
 use authmesh_proto::ident::EntryName;
 use authmesh_proto::time::Now;
 use tokio::sync::oneshot;
@@ -183,7 +183,7 @@ impl Upstream {
         let answer = answer.and_then(|state| match state {
             TokenState::Active(token) => validate_claims(&token).map(|claims| {
                 // The compact (*packed*) L2 encoding may be used only if all nodes announce that they can read it.
-                let may_pack = node.machine().all_announce(sent_at, PACKED_ANSWERS);
+                let may_pack = node.machine().all_announce(sent_at, PACKED_RESPONSES);
                 Some(ProviderAnswer::new(*token, claims, sent_at, may_pack))
             }),
             TokenState::Inactive => Ok(None),

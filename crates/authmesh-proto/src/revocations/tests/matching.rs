@@ -186,7 +186,7 @@ proptest! {
         }
         let later = Now { boot: NOW.boot.plus(MAX_LIFETIME + GRACE), wall: NOW.wall + 1_000_000 };
         prop_assert_eq!(revocations.extended_until().is_some(), revoked.iter().any(|revoked| revoked.revocation(&namer).version() == 2));
-        revocations.collect(later, &namer);
+        revocations.remove_expired(later, &namer);
         prop_assert_eq!(revocations.extended_until(), None);
         prop_assert!(revocations.is_empty());
         for issuer in ["one", "two"] {

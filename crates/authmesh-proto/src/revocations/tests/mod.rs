@@ -123,11 +123,11 @@ fn a_revocation_is_removed_only_when_both_clocks_agree() {
     revocations.apply(NOW, subject(&namer, 100, None), None, &namer);
     let kept = 8_000 + GRACE.as_secs();
     let jumped = after(0, 1_000_000);
-    assert_eq!(revocations.collect(jumped, &namer), 0, "only the wall clock ran");
+    assert_eq!(revocations.remove_expired(jumped, &namer), 0, "only the wall clock ran");
     let slow = after(kept, 0);
-    assert_eq!(revocations.collect(slow, &namer), 0, "only the boot clock ran");
+    assert_eq!(revocations.remove_expired(slow, &namer), 0, "only the boot clock ran");
     let both = after(kept, 8_000 + 3_600);
-    assert_eq!(revocations.collect(both, &namer), 1);
+    assert_eq!(revocations.remove_expired(both, &namer), 1);
     assert!(ChannelId::all().all(|c| revocations.root(c) == Digest::EMPTY));
 }
 
@@ -141,7 +141,7 @@ fn an_expired_revocation_is_not_missing_anywhere() {
     let channel = revocation.key.scope.slot().channel;
     let lacking = |boot, wall| {
         let now = after(boot, wall);
-        revocations.lacking_in(channel, &[], Buckets::NONE, now, 0).len()
+        revocations.missing_from(channel, &[], Buckets::NONE, now, 0).len()
     };
     assert_eq!(lacking(0, 0), 1);
     assert_eq!(
@@ -159,7 +159,11 @@ fn a_wall_clock_that_is_ahead_does_not_shorten_a_revocations_life() {
     let ahead = after(0, 1_000_000);
     revocations.apply(ahead, subject(&namer, 100, None), None, &namer);
     let soon = after(GRACE.as_secs() + 1, 1_000_000 + 3_601);
-    assert_eq!(revocations.collect(soon, &namer), 0, "the origin gave it 8,000 s");
+    assert_eq!(
+        revocations.remove_expired(soon, &namer),
+        0,
+        "the origin gave it 8,000 s"
+    );
 }
 
 #[test]
@@ -292,7 +296,7 @@ proptest! {
         theirs.iter().for_each(|m| { b.apply(NOW, m.clone(), None, &namer); });
         for channel in ChannelId::all() {
             let of_b: Vec<_> = b.of_channel(channel).collect();
-            for revocation in a.lacking_in(channel, &of_b, Buckets::NONE, NOW, 0) {
+            for revocation in a.missing_from(channel, &of_b, Buckets::NONE, NOW, 0) {
                 b.apply(NOW, revocation, None, &namer);
             }
             for revocation in of_b {
