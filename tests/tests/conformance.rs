@@ -20,11 +20,11 @@ const CLUSTERS: [Memory; 2] = [Memory { faulty: false }, Memory { faulty: true }
 impl ClusterFactory for Memory {
     fn cluster(&self) -> BoxFuture<'_, [Peer; 2]> {
         let cluster = Arc::new(memory::Cluster::new());
-        let peer = || match self.faulty {
+        let member_info = || match self.faulty {
             false => Peer::of(Arc::clone(&cluster)),
             true => Peer::of(Faulty::new(Faulty::new(Arc::clone(&cluster)))),
         };
-        Box::pin(std::future::ready([peer(), peer()]))
+        Box::pin(std::future::ready([member_info(), member_info()]))
     }
 
     fn abilities(&self) -> Abilities {
@@ -98,20 +98,23 @@ async fn in_memory_gossip_conforms() {
 #[tokio::test]
 async fn both_ends_notice_a_cut_and_its_end() {
     let hub = memory::Hub::new();
-    let mut peers = Vec::new();
+    let mut members = Vec::new();
     for name in ["a", "b", "c"] {
-        peers.push(gossip::GossipMember::open(Arc::new(hub.node()), name, "cut").await);
+        members.push(gossip::GossipMember::open(Arc::new(hub.node()), name, "cut").await);
     }
-    for peer in &mut peers {
-        peer.company(2).await;
+    for member_info in &mut members {
+        member_info.company(2).await;
     }
-    let [a, b] = [0, 1].map(|n: usize| peers[n].gossip.address().unwrap());
+    let [a, b] = [0, 1].map(|n: usize| members[n].gossip.address().unwrap());
     hub.cut(a, b, true);
-    let there = [peers[0].company(1).await, peers[1].company(1).await];
-    assert!(there.iter().flatten().all(|peer| peer.name == "c"), "{there:?}");
+    let there = [members[0].company(1).await, members[1].company(1).await];
+    assert!(
+        there.iter().flatten().all(|member_info| member_info.name == "c"),
+        "{there:?}"
+    );
     hub.cut(a, b, false);
-    for peer in &mut peers {
-        peer.company(2).await;
+    for member_info in &mut members {
+        member_info.company(2).await;
     }
 }
 

@@ -24,3 +24,8 @@ pub mod statement {
 pub mod follower {
     pub use authmesh_proto::log_reader::FollowerConfig;
 }
+
+#[doc(hidden)]
+pub mod gossip {
+    pub use authmesh_proto::gossip::{MemberInfo as Peer, *};
+}

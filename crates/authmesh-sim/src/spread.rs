@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use authmesh_proto::gossip::{Action, Gossip, GossipConfig, Input, Peer, Registered, Speaks};
+use authmesh_proto::gossip::{Action, Gossip, GossipConfig, Input, MemberInfo, Registered, Speaks};
 use authmesh_proto::ident::{EntryName, Origin, StatementId};
 use authmesh_proto::revocations::RevocationTable;
 use authmesh_proto::statement::{KINDS, Statement, StatementBody};
@@ -146,8 +146,8 @@ struct Cluster {
     report: Report,
 }
 
-fn peer(number: usize) -> Peer {
-    Peer {
+fn member_info(number: usize) -> MemberInfo {
+    MemberInfo {
         origin: Origin(Rng::new(number as u64).bytes()),
         address: number.to_string(),
         name: String::new(),
@@ -235,7 +235,7 @@ impl Cluster {
                 let input = Input::Request {
                     // The ID that the response refers to. It is unused, because one request is handled at a time.
                     request_id: 0,
-                    from: peer(requester.node),
+                    from: member_info(requester.node),
                     request,
                     limit: if requester.by_stream {
                         MAX_STREAM_BYTES
@@ -294,7 +294,7 @@ impl Cluster {
         // A node's record in Redis (its *registration*), which was just renewed (`unchanged_for` is zero, and
         // `was_renewed` is true). `knows_me` says that the record lists the reading node as a member.
         let register = |number| Registered {
-            peer: peer(number),
+            info: member_info(number),
             unchanged_for: Duration::ZERO,
             was_renewed: true,
             knows_me: true,
@@ -313,7 +313,7 @@ impl Cluster {
                 self.schedule(first_read, node, SpreadEvent::ReadRedis);
             }
             for member in &registered {
-                self.input(node, Some(Input::Up(member.peer.clone())));
+                self.input(node, Some(Input::Up(member.info.clone())));
             }
         }
         if has_redis {
@@ -351,7 +351,7 @@ impl Cluster {
         // The last node creates the invalidation of a cache entry, and waits for the confirmations.
         let (start, sender, entry) = (self.now, self.nodes.len() - 1, EntryName([9; 32]));
         let statement_name = StatementId {
-            origin: peer(sender).origin,
+            origin: member_info(sender).origin,
             channel: entry.slot().channel,
             counter: self.report.phases.len() as u64 + 1,
         };
@@ -397,7 +397,7 @@ pub fn measure(nodes: usize, has_redis: bool, loss_per_mille: u64, seed: u64) ->
             ..GossipConfig::default()
         };
         SpreadNode {
-            machine: Gossip::new(config, peer(number), local_time(0).boot),
+            machine: Gossip::new(config, member_info(number), local_time(0).boot),
             timer_at: 0,
             has_redis,
             redis_lease_end: Moment::ORIGIN,

@@ -84,7 +84,7 @@ pub struct GossipMember {
     events: GossipStream,
     /// Whether to respond to requests with their reversed bytes.
     responds: bool,
-    known_peers: BTreeSet<GossipPeer>,
+    known_members: BTreeSet<GossipPeer>,
 }
 
 impl fmt::Debug for GossipMember {
@@ -113,7 +113,7 @@ impl GossipMember {
             origin,
             events,
             responds: true,
-            known_peers: BTreeSet::new(),
+            known_members: BTreeSet::new(),
         }
     }
 
@@ -122,12 +122,12 @@ impl GossipMember {
         loop {
             let event = self.events.next().await.expect("the stream does not end");
             match &event {
-                GossipEvent::Up(peer) => {
-                    self.known_peers.retain(|known| known.origin != peer.origin);
-                    self.known_peers.insert(peer.clone());
+                GossipEvent::Up(member) => {
+                    self.known_members.retain(|known| known.origin != member.origin);
+                    self.known_members.insert(member.clone());
                 }
                 GossipEvent::Down(origin) | GossipEvent::Left(origin) => {
-                    self.known_peers.retain(|known| known.origin != *origin);
+                    self.known_members.retain(|known| known.origin != *origin);
                 }
                 _ => {}
             }
@@ -161,14 +161,14 @@ impl GossipMember {
     /// Waits until this node knows exactly this number of others.
     pub async fn company(&mut self, others: usize) -> BTreeSet<GossipPeer> {
         let waiting = async {
-            while self.known_peers.len() != others {
+            while self.known_members.len() != others {
                 self.event().await;
             }
         };
         if timeout(TIMEOUT, waiting).await.is_err() {
-            panic!("{others} others: {:?}", self.known_peers);
+            panic!("{others} others: {:?}", self.known_members);
         }
-        self.known_peers.clone()
+        self.known_members.clone()
     }
 
     /// Processes events while a future runs.
@@ -185,71 +185,71 @@ impl GossipMember {
 
 /// Opens nodes of one cluster, and waits until they know each other.
 pub async fn open(factory: &dyn GossipFactory, nodes: usize) -> Vec<GossipMember> {
-    let mut peers = Vec::new();
+    let mut members = Vec::new();
     for (n, gossip) in factory.nodes(nodes).await.into_iter().enumerate() {
-        peers.push(GossipMember::open(gossip, &format!("node-{n}"), "conformance").await);
+        members.push(GossipMember::open(gossip, &format!("node-{n}"), "conformance").await);
     }
-    for peer in &mut peers {
-        peer.company(nodes - 1).await;
+    for member in &mut members {
+        member.company(nodes - 1).await;
     }
-    peers
+    members
 }
 
 /// Returns what `peer` knows about `other`.
-fn view_of_peer(peer: &GossipMember, other: &GossipMember) -> GossipPeer {
-    let seen = peer.known_peers.iter().find(|seen| seen.origin == other.origin);
+fn view_of_member(member: &GossipMember, other: &GossipMember) -> GossipPeer {
+    let seen = member.known_members.iter().find(|seen| seen.origin == other.origin);
     seen.cloned().expect("the nodes know each other")
 }
 
 async fn all_nodes_find_each_other(factory: &dyn GossipFactory) {
-    let peers = open(factory, 3).await;
-    for (n, peer) in peers.iter().enumerate() {
-        for (other, there) in peers.iter().enumerate().filter(|(other, _)| *other != n) {
-            let known = view_of_peer(peer, there);
+    let members = open(factory, 3).await;
+    for (n, member) in members.iter().enumerate() {
+        for (other, there) in members.iter().enumerate().filter(|(other, _)| *other != n) {
+            let known = view_of_member(member, there);
             assert_eq!(known.name, format!("node-{other}"));
             assert_eq!(Some(known.address), there.gossip.address());
         }
-        assert_eq!(peer.gossip.counts().members, 2);
+        assert_eq!(member.gossip.counts().members, 2);
     }
 }
 
 async fn items_reach_all_other_nodes(factory: &dyn GossipFactory) {
-    let mut peers = open(factory, 3).await;
+    let mut members = open(factory, 3).await;
     for length in [1, 100, MAX_SMALL] {
         let item = vec![length as u8; length];
-        peers[0].gossip.broadcast(item.clone());
-        for peer in &mut peers[1..] {
+        members[0].gossip.broadcast(item.clone());
+        for member in &mut members[1..] {
             let wanted = |event: &GossipEvent| matches!(event, GossipEvent::Item(received) if *received == item);
-            peer.until("the item", wanted).await;
+            member.until("the item", wanted).await;
         }
     }
 }
 
 async fn long_items_and_requests_are_refused(factory: &dyn GossipFactory) {
-    let mut peers = open(factory, 2).await;
-    let to = view_of_peer(&peers[0], &peers[1]);
-    peers[0].gossip.broadcast(vec![1; MAX_SMALL + 1]);
-    peers[0].gossip.broadcast(b"after it".to_vec());
-    let item = peers[1]
+    let mut members = open(factory, 2).await;
+    let to = view_of_member(&members[0], &members[1]);
+    members[0].gossip.broadcast(vec![1; MAX_SMALL + 1]);
+    members[0].gossip.broadcast(b"after it".to_vec());
+    let item = members[1]
         .until("an item", |event| matches!(event, GossipEvent::Item(_)))
         .await;
     assert!(
         matches!(item, GossipEvent::Item(item) if item == b"after it"),
         "the longer item must be refused"
     );
-    let asked = peers[0].gossip.ask(&to, vec![1; MAX_SMALL + 1]).await;
+    let asked = members[0].gossip.ask(&to, vec![1; MAX_SMALL + 1]).await;
     assert!(matches!(asked, Err(PortError::Refused(_))), "{asked:?}");
-    let pulled = peers[0].gossip.pull(&to, vec![1; MAX_LARGE + 1]).await;
+    let pulled = members[0].gossip.pull(&to, vec![1; MAX_LARGE + 1]).await;
     assert!(matches!(pulled, Err(PortError::Refused(_))), "{pulled:?}");
 }
 
 async fn requests_get_responses(factory: &dyn GossipFactory) {
-    let mut peers = open(factory, 2).await;
-    let to = view_of_peer(&peers[0], &peers[1]);
-    let client = Arc::clone(&peers[0].gossip);
+    let mut members = open(factory, 2).await;
+    let to = view_of_member(&members[0], &members[1]);
+    let client = Arc::clone(&members[0].gossip);
     for length in [0, 1, MAX_SMALL] {
         let request: Vec<u8> = (0..length).map(|n| n as u8).collect();
-        let answer = peers[1]
+        let answer = members[1]
             .during(client.ask(&to, request.clone()))
             .await
             .expect("an answer");
@@ -257,16 +257,16 @@ async fn requests_get_responses(factory: &dyn GossipFactory) {
     }
     for length in [0, MAX_SMALL + 1, MAX_LARGE] {
         let request: Vec<u8> = (0..length).map(|n| (n % 251) as u8).collect();
-        let answer = peers[1]
+        let answer = members[1]
             .during(client.pull(&to, request.clone()))
             .await
             .expect("an answer");
         assert!(answer.iter().rev().eq(&request), "{length}");
     }
-    peers[1].responds = false;
+    members[1].responds = false;
     let request = client.ask(&to, b"who am I".to_vec());
     let response = async {
-        let event = peers[1]
+        let event = members[1]
             .until("a request", |event| matches!(event, GossipEvent::Asked(_)))
             .await;
         let GossipEvent::Asked(asked) = event else {
@@ -282,19 +282,19 @@ async fn requests_get_responses(factory: &dyn GossipFactory) {
         asked.from.origin
     };
     let (answer, from) = tokio::join!(request, response);
-    assert_eq!((answer.as_deref(), from), (Ok(&b"node-0"[..]), peers[0].origin));
+    assert_eq!((answer.as_deref(), from), (Ok(&b"node-0"[..]), members[0].origin));
 }
 
 async fn requests_without_a_response_fail(factory: &dyn GossipFactory) {
-    let mut peers = open(factory, 2).await;
-    let to = view_of_peer(&peers[0], &peers[1]);
-    let client = Arc::clone(&peers[0].gossip);
-    peers[1].responds = false;
-    let unanswered = peers[1].during(client.ask(&to, b"?".to_vec())).await;
+    let mut members = open(factory, 2).await;
+    let to = view_of_member(&members[0], &members[1]);
+    let client = Arc::clone(&members[0].gossip);
+    members[1].responds = false;
+    let unanswered = members[1].during(client.ask(&to, b"?".to_vec())).await;
     assert!(matches!(unanswered, Err(PortError::Unknown(_))), "{unanswered:?}");
-    let unanswered = peers[1].during(client.pull(&to, b"?".to_vec())).await;
+    let unanswered = members[1].during(client.pull(&to, b"?".to_vec())).await;
     assert!(matches!(unanswered, Err(PortError::Unknown(_))), "{unanswered:?}");
-    drop(peers.pop());
+    drop(members.pop());
     let gone = timeout(TIMEOUT, client.pull(&to, b"?".to_vec()))
         .await
         .expect("the request does not end");
@@ -302,50 +302,54 @@ async fn requests_without_a_response_fail(factory: &dyn GossipFactory) {
 }
 
 async fn nodes_can_leave_and_rejoin(factory: &dyn GossipFactory) {
-    let mut peers = open(factory, 3).await;
-    let gone = peers[2].origin;
-    peers[2].gossip.leave().await;
-    for peer in &mut peers[..2] {
+    let mut members = open(factory, 3).await;
+    let gone = members[2].origin;
+    members[2].gossip.leave().await;
+    for member in &mut members[..2] {
         let wanted = |event: &GossipEvent| matches!(event, GossipEvent::Left(origin) if *origin == gone);
-        peer.until("the node's leave message", wanted).await;
-        assert_eq!(peer.company(1).await.len(), 1);
+        member.until("the node's leave message", wanted).await;
+        assert_eq!(member.company(1).await.len(), 1);
     }
-    let gossip = Arc::clone(&peers[2].gossip);
+    let gossip = Arc::clone(&members[2].gossip);
     let mut restarted = GossipMember::open(gossip, "node-2", "conformance").await;
     restarted.company(2).await;
-    for peer in &mut peers[..2] {
-        let there = peer.company(2).await;
-        assert!(there.iter().any(|peer| peer.origin == restarted.origin), "{there:?}");
+    for member in &mut members[..2] {
+        let there = member.company(2).await;
+        assert!(
+            there.iter().any(|member| member.origin == restarted.origin),
+            "{there:?}"
+        );
     }
     // A new run also replaces a node that did not leave.
     let gossip = Arc::clone(&restarted.gossip);
     let before = restarted.origin;
     let mut restarted = GossipMember::open(gossip, "node-2", "conformance").await;
     restarted.company(2).await;
-    for peer in &mut peers[..2] {
-        peer.until(
-            "the new start",
-            |event| matches!(event, GossipEvent::Up(peer) if peer.origin == restarted.origin),
-        )
-        .await;
-        let there = peer.company(2).await;
-        assert!(there.iter().all(|peer| peer.origin != before), "{there:?}");
+    for member in &mut members[..2] {
+        member
+            .until(
+                "the new start",
+                |event| matches!(event, GossipEvent::Up(member) if member.origin == restarted.origin),
+            )
+            .await;
+        let there = member.company(2).await;
+        assert!(there.iter().all(|member| member.origin != before), "{there:?}");
     }
 }
 
 async fn other_clusters_are_ignored(factory: &dyn GossipFactory) {
     let adapters = factory.nodes(3).await;
-    let mut peers = Vec::new();
+    let mut members = Vec::new();
     for (gossip, cluster) in adapters.into_iter().zip(["one", "one", "another"]) {
-        peers.push(GossipMember::open(gossip, "node", cluster).await);
+        members.push(GossipMember::open(gossip, "node", cluster).await);
     }
-    let mut foreign_node = peers.pop().expect("three were opened");
-    for peer in &mut peers {
-        peer.company(1).await;
+    let mut foreign_node = members.pop().expect("three were opened");
+    for member in &mut members {
+        member.company(1).await;
     }
     foreign_node.gossip.broadcast(b"other cluster".to_vec());
-    peers[0].gossip.broadcast(b"same cluster".to_vec());
-    let item = peers[1]
+    members[0].gossip.broadcast(b"same cluster".to_vec());
+    let item = members[1]
         .until("an item", |event| matches!(event, GossipEvent::Item(_)))
         .await;
     assert!(matches!(item, GossipEvent::Item(item) if item == b"same cluster"));

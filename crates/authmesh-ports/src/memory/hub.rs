@@ -50,7 +50,7 @@ struct Node {
     info: GossipNode,
     events: mpsc::Sender<GossipEvent>,
     /// The members that were reported to this node as up.
-    peers: BTreeMap<Origin, SocketAddr>,
+    members: BTreeMap<Origin, SocketAddr>,
     has_left: bool,
 }
 
@@ -118,17 +118,17 @@ impl HubState {
             && receiver.info.seal.open(&sender.info.seal.seal(b"hello")).is_ok()
     }
 
-    /// Sends each node `Up` and `Down` events for the peers that have become reachable or unreachable.
+    /// Sends each node `Up` and `Down` events for the members that have become reachable or unreachable.
     fn sync_membership(&mut self) {
         self.nodes.retain(|_, node| !node.events.is_closed());
         let addresses: Vec<_> = self.nodes.keys().copied().collect();
         let mut overflowed = Vec::new();
         for addr in &addresses {
-            let peers: BTreeMap<Origin, GossipPeer> = addresses
+            let members: BTreeMap<Origin, GossipPeer> = addresses
                 .iter()
                 .filter(|other| self.can_reach(**other, *addr) && self.can_reach(*addr, **other))
                 .filter_map(|other| self.nodes.get(other).map(|node| (node, *other)))
-                .map(|(node, address)| (node.info.origin, peer(&node.info, address)))
+                .map(|(node, address)| (node.info.origin, member_info(&node.info, address)))
                 .collect();
             let Some(node) = self.nodes.get_mut(addr) else {
                 continue;
@@ -137,14 +137,14 @@ impl HubState {
                 continue;
             }
             let mut is_delivered = true;
-            node.peers.retain(|origin, _| {
-                let is_up = peers.contains_key(origin);
+            node.members.retain(|origin, _| {
+                let is_up = members.contains_key(origin);
                 is_delivered &= is_up || node.events.try_send(GossipEvent::Down(*origin)).is_ok();
                 is_up
             });
-            for (origin, peer) in peers {
-                if node.peers.insert(origin, peer.address).is_none() {
-                    is_delivered &= node.events.try_send(GossipEvent::Up(peer)).is_ok();
+            for (origin, member_info) in members {
+                if node.members.insert(origin, member_info.address).is_none() {
+                    is_delivered &= node.events.try_send(GossipEvent::Up(member_info)).is_ok();
                 }
             }
             if !is_delivered {
@@ -157,7 +157,7 @@ impl HubState {
     }
 }
 
-fn peer(node: &GossipNode, address: SocketAddr) -> GossipPeer {
+fn member_info(node: &GossipNode, address: SocketAddr) -> GossipPeer {
     GossipPeer {
         origin: node.origin,
         address,
@@ -191,7 +191,7 @@ impl HubGossip {
         let node = Node {
             info: me,
             events,
-            peers: BTreeMap::new(),
+            members: BTreeMap::new(),
             has_left: false,
         };
         state.nodes.insert(self.address, node);
@@ -229,7 +229,7 @@ impl HubGossip {
             };
             self.counters.sent.fetch_add(1, Ordering::Relaxed);
             let event = GossipEvent::Asked(Asked {
-                from: peer(&sender.info, self.address),
+                from: member_info(&sender.info, self.address),
                 request,
                 limit: max_bytes,
                 answer: reply_sender,
@@ -303,7 +303,7 @@ impl Gossip for HubGossip {
             node.has_left = true;
             let origin = node.info.origin;
             for node in state.nodes.values_mut() {
-                if node.peers.remove(&origin).is_some() {
+                if node.members.remove(&origin).is_some() {
                     // This message can be lost, like a datagram.
                     let _ = node.events.try_send(GossipEvent::Left(origin));
                 }
@@ -334,7 +334,7 @@ impl Gossip for HubGossip {
 
     fn counts(&self) -> GossipCounts {
         let state = self.hub.state();
-        let members = state.nodes.get(&self.address).map_or(0, |node| node.peers.len());
+        let members = state.nodes.get(&self.address).map_or(0, |node| node.members.len());
         GossipCounts {
             datagrams_sent: self.counters.sent.load(Ordering::Relaxed),
             dropped: self.counters.dropped.load(Ordering::Relaxed),

@@ -59,7 +59,7 @@ pub trait Gossip: fmt::Debug + Send + Sync {
     /// As [`Gossip::ask`]; [`PortError::Unavailable`] when connecting failed.
     fn pull(&self, to: &GossipPeer, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, PortError>>;
 
-    /// Suggests peers that have registered their addresses in Redis. The adapter contacts them like seeds.
+    /// Suggests members that have registered their addresses in Redis. The adapter contacts them like seeds.
     fn suggest(&self, peers: Vec<GossipPeer>);
 
     /// Announces that this node is leaving. Takes at most 1 s.

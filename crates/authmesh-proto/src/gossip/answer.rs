@@ -11,8 +11,8 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::message::{
-    Change, Counted, MAX_CONFIRM, PAGE_BYTES, Peer, Poll, PollResponse, Request, Response, State, WireStatementId,
-    parse_bucket,
+    Change, Counted, MAX_CONFIRM, MemberInfo, PAGE_BYTES, Poll, PollResponse, Request, Response, State,
+    WireStatementId, parse_bucket,
 };
 use super::round::LENGTH_BYTES;
 use super::{Action, Event, Gossip};
@@ -33,7 +33,7 @@ impl Gossip {
         &mut self,
         now: Now,
         request_id: u64,
-        from: &Peer,
+        from: &MemberInfo,
         request: &[u8],
         limit: usize,
         revocations: &RevocationTable,

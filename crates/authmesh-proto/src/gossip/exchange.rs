@@ -278,21 +278,21 @@ impl Gossip {
         let from = pending.from;
         match (core::mem::replace(&mut pending.step, PullStep::View), response) {
             (PullStep::View, Response::View { members, gone }) => {
-                let digests = ViewDigests::from_listing(members.iter().map(|peer| &peer.origin), &gone);
+                let digests = ViewDigests::from_listing(members.iter().map(|info| &info.origin), &gone);
                 for origin in &gone {
                     self.remove_by(*origin, View::learn_gone);
                 }
                 self.view.on_member_view(&from, &members, &gone);
                 let cap = self.config.member_cap;
-                for peer in members.iter().take(cap) {
-                    self.remove_if_earlier_run(peer);
-                    self.view.learn_from_view(now.boot, peer, cap);
+                for info in members.iter().take(cap) {
+                    self.remove_if_earlier_run(info);
+                    self.view.learn_from_view(now.boot, info, cap);
                 }
                 let sender = self.view.get(&from);
                 if sender.is_some_and(|member| member.joined && member.coherent) {
                     self.view.drop_unlisted(now.boot, &members, &self.config);
                 }
-                let lists_gone_run = members.iter().any(|peer| self.view.gone.contains(&peer.origin));
+                let lists_gone_run = members.iter().any(|info| self.view.gone.contains(&info.origin));
                 // While the member's view keeps these digests, this node need not fetch the view again.
                 if let Some(member) = self.view.get_mut(&from) {
                     member.fetched_view_digests = Some(digests);

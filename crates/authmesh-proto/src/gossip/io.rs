@@ -13,7 +13,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::message::{InvalidationId, Peer, Speaks};
+use super::message::{InvalidationId, MemberInfo, Speaks};
 use crate::ident::{ChannelId, Origin, StatementId};
 use crate::statement::{Revocation, Statement};
 use crate::time::Moment;
@@ -84,7 +84,7 @@ impl Default for GossipConfig {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Registered {
     /// The member. Its address is empty if it has no gossip.
-    pub peer: Peer,
+    pub info: MemberInfo,
     /// For how long the record has not changed, by this node's clock.
     pub unchanged_for: Duration,
     /// Whether this node has seen the member renew the record. A record that was only read once may be a dead node's.
@@ -97,7 +97,7 @@ pub struct Registered {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
     /// SWIM reaches a member.
-    Up(Peer),
+    Up(MemberInfo),
     /// SWIM does not reach a member any more.
     Down(Origin),
     /// A member reports that it has left the cluster, and so has given up its lease.
@@ -136,7 +136,7 @@ pub enum Input {
         /// Identifies the request in [`Action::Respond`].
         request_id: u64,
         /// The requesting member.
-        from: Peer,
+        from: MemberInfo,
         /// The request.
         request: Vec<u8>,
         /// The maximum size of the response, in bytes.
@@ -161,7 +161,7 @@ pub enum Action {
         /// The ID of the exchange.
         exchange: u64,
         /// The member to ask.
-        to: Peer,
+        to: MemberInfo,
         /// The request.
         request: Vec<u8>,
     },
@@ -170,7 +170,7 @@ pub enum Action {
         /// The ID of the exchange.
         exchange: u64,
         /// The member to ask.
-        to: Peer,
+        to: MemberInfo,
         /// The request.
         request: Vec<u8>,
     },
@@ -208,7 +208,7 @@ pub enum Action {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// A member was added to the view.
-    Joined(Peer),
+    Joined(MemberInfo),
     /// A member was removed from the view. It left, an operator removed it, a new run replaced it, or it was
     /// unreachable for longer than any lease can last.
     Left(Origin),
@@ -248,7 +248,7 @@ pub enum Event {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Confirmations {
     /// Members of the view that have applied it; not this node.
-    pub confirmed: Vec<Peer>,
+    pub confirmed: Vec<MemberInfo>,
     /// The other members of the view.
-    pub missing: Vec<Peer>,
+    pub missing: Vec<MemberInfo>,
 }

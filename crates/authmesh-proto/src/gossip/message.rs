@@ -33,7 +33,7 @@ const NO_PREFIX: &[u8] = &[];
 
 /// A member, as members refer to it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-pub struct Peer {
+pub struct MemberInfo {
     /// The ID of the member's run.
     pub origin: Origin,
     /// The IP address and port for its datagrams and streams.
@@ -250,7 +250,7 @@ pub enum Response {
     /// To [`Request::View`].
     View {
         /// The members.
-        members: Vec<Peer>,
+        members: Vec<MemberInfo>,
         /// Members that have left, or that an operator removed.
         gone: Vec<Origin>,
     },

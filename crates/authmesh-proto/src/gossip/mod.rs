@@ -55,7 +55,7 @@ use view::{View, ViewChange};
 
 pub use founding::Seeds;
 pub use io::{Action, Confirmations, Event, GossipConfig, Input, Registered};
-pub use message::{InvalidationId, Peer, Speaks};
+pub use message::{InvalidationId, MemberInfo, Speaks};
 
 #[cfg(test)]
 mod tests;
@@ -73,7 +73,7 @@ const BATCH_DELAY: Duration = Duration::from_millis(2);
 #[derive(Debug, Clone)]
 pub struct Gossip {
     config: GossipConfig,
-    me: Peer,
+    me: MemberInfo,
     /// The statements that this node has applied lately, which it keeps for its members' polls.
     recent: RecentStatements,
     view: View,
@@ -116,7 +116,7 @@ pub struct Gossip {
 impl Gossip {
     /// A node that knows no members. It is not coherent until it has joined.
     #[must_use]
-    pub fn new(mut config: GossipConfig, me: Peer, now: Moment) -> Self {
+    pub fn new(mut config: GossipConfig, me: MemberInfo, now: Moment) -> Self {
         // Two feature flags, which are announced as if they were protocol versions.
         config.speaks.versions.extend([COMPARES_MEMBERS, FETCHES_EVIDENCE]);
         Self {
@@ -223,9 +223,10 @@ impl Gossip {
     }
 
     /// The other members of the view, each with whether SWIM reaches it, and the instant of this node's evidence of it.
-    pub fn members(&self) -> impl Iterator<Item = (Peer, bool, Option<Moment>)> + '_ {
-        let member =
-            |(origin, member): (&Origin, &view::Member)| Some((self.view.peer(origin)?, member.is_up, member.evidence));
+    pub fn members(&self) -> impl Iterator<Item = (MemberInfo, bool, Option<Moment>)> + '_ {
+        let member = |(origin, member): (&Origin, &view::Member)| {
+            Some((self.view.member_info(origin)?, member.is_up, member.evidence))
+        };
         self.view.iter().filter_map(member)
     }
 
@@ -264,9 +265,9 @@ impl Gossip {
     }
 
     /// The members that have not confirmed yet that they know this node. It joins once all of them have.
-    pub fn waits_for(&self) -> impl Iterator<Item = Peer> + '_ {
+    pub fn waits_for(&self) -> impl Iterator<Item = MemberInfo> + '_ {
         let unaware = self.view.iter().filter(|(_, member)| !member.knows_me);
-        unaware.filter_map(|(origin, _)| self.view.peer(origin))
+        unaware.filter_map(|(origin, _)| self.view.member_info(origin))
     }
 
     /// The members that this node's registration may list. A new node that finds itself listed there can join
@@ -312,7 +313,7 @@ impl Gossip {
         let peers = |members: Vec<(&Origin, _)>| {
             members
                 .into_iter()
-                .filter_map(|(origin, _)| self.view.peer(origin))
+                .filter_map(|(origin, _)| self.view.member_info(origin))
                 .collect()
         };
         Some(Confirmations {
@@ -356,7 +357,7 @@ impl Gossip {
     pub fn handle(&mut self, now: Now, input: Input, revocations: &RevocationTable) {
         let at = now.boot;
         match input {
-            Input::Up(peer) => self.on_up(at, &peer),
+            Input::Up(info) => self.on_up(at, &info),
             Input::Down(origin) => {
                 if let Some(member) = self.view.get_mut(&origin) {
                     member.is_up = false;
@@ -370,7 +371,7 @@ impl Gossip {
             Input::Forget(origin) => self.forget(origin),
             Input::Registered(sent_at, list) => {
                 for registered in &list {
-                    self.remove_if_earlier_run(&registered.peer);
+                    self.remove_if_earlier_run(&registered.info);
                 }
                 self.view.on_registrations(at, sent_at, list, &self.config);
             }
@@ -456,12 +457,12 @@ impl Gossip {
         }
     }
 
-    fn on_up(&mut self, now: Moment, peer: &Peer) {
-        for earlier_run in self.view.superseded_by(peer) {
+    fn on_up(&mut self, now: Moment, info: &MemberInfo) {
+        for earlier_run in self.view.superseded_by(info) {
             self.remove(earlier_run);
         }
-        if self.view.add_member(now, peer, self.config.member_cap)
-            && let Some(member) = self.view.get_mut(&peer.origin)
+        if self.view.add_member(now, info, self.config.member_cap)
+            && let Some(member) = self.view.get_mut(&info.origin)
         {
             member.is_up = true;
             member.heard_at = now;
@@ -469,10 +470,11 @@ impl Gossip {
     }
 
     /// Removes an earlier run of this node, which registrations and other members' views may still list.
-    fn remove_if_earlier_run(&mut self, peer: &Peer) {
-        let is_same_node = !peer.address.is_empty() && (&peer.address, &peer.name) == (&self.me.address, &self.me.name);
-        if is_same_node && peer.origin != self.me.origin {
-            self.remove(peer.origin);
+    fn remove_if_earlier_run(&mut self, member: &MemberInfo) {
+        let is_same_node =
+            !member.address.is_empty() && (&member.address, &member.name) == (&self.me.address, &self.me.name);
+        if is_same_node && member.origin != self.me.origin {
+            self.remove(member.origin);
         }
     }
 
@@ -501,7 +503,7 @@ impl Gossip {
         }
         for change in changes {
             let event = match change {
-                ViewChange::Joined(peer) => Event::Joined(peer),
+                ViewChange::Joined(member) => Event::Joined(member),
                 ViewChange::Left(origin) => {
                     self.pulls.retain(|_, pending| pending.from != origin);
                     self.last_departure = Some(now);
@@ -673,7 +675,7 @@ impl Gossip {
 
     fn start_pull(&mut self, pending: PendingPull, request: &Request) {
         let exchange = self.allocate_exchange();
-        let Some(to) = self.view.peer(&pending.from) else {
+        let Some(to) = self.view.member_info(&pending.from) else {
             return;
         };
         if let Some(member) = self.view.get_mut(&pending.from) {

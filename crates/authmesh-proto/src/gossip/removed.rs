@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::Gossip;
-use super::message::Peer;
+use super::message::MemberInfo;
 use super::view::View;
 use crate::ident::Origin;
 use crate::time::Moment;
@@ -91,7 +91,7 @@ impl View {
     }
 
     /// Records a member as aware if its view (`members`) and its list of `gone` runs show all removals.
-    pub(super) fn on_member_view(&mut self, member: &Origin, members: &[Peer], gone: &[Origin]) {
+    pub(super) fn on_member_view(&mut self, member: &Origin, members: &[MemberInfo], gone: &[Origin]) {
         // Once its `gone` list is full, a member no longer adds runs that it never had in its view. It is then enough
         // that the removed run is not in that member's view.
         let is_full = gone.len() >= self.gone.cap;

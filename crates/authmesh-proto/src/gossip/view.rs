@@ -25,7 +25,7 @@ use core::time::Duration;
 use super::founding::Seeds;
 use super::gone::{GoneRuns, ViewDigests, member_digest};
 use super::io::GossipConfig;
-use super::message::Peer;
+use super::message::MemberInfo;
 use super::removed::RemovedMembers;
 use crate::ident::Origin;
 use crate::time::Moment;
@@ -79,7 +79,7 @@ pub(super) struct Member {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ViewChange {
-    Joined(Peer),
+    Joined(MemberInfo),
     Left(Origin),
 }
 
@@ -180,9 +180,9 @@ impl View {
         self.members.len()
     }
 
-    pub(super) fn peer(&self, origin: &Origin) -> Option<Peer> {
+    pub(super) fn member_info(&self, origin: &Origin) -> Option<MemberInfo> {
         let member = self.members.get(origin)?;
-        Some(Peer {
+        Some(MemberInfo {
             origin: *origin,
             address: member.address.clone(),
             name: member.name.clone(),
@@ -190,8 +190,12 @@ impl View {
     }
 
     /// All members, including this node, and the runs that have left or were removed.
-    pub(super) fn members_and_gone(&self, me: Peer) -> (Vec<Peer>, Vec<Origin>) {
-        let mut members: Vec<Peer> = self.members.keys().filter_map(|origin| self.peer(origin)).collect();
+    pub(super) fn members_and_gone(&self, me: MemberInfo) -> (Vec<MemberInfo>, Vec<Origin>) {
+        let mut members: Vec<MemberInfo> = self
+            .members
+            .keys()
+            .filter_map(|origin| self.member_info(origin))
+            .collect();
         if !self.gone.contains(&self.me) {
             members.push(me);
         }
@@ -199,10 +203,10 @@ impl View {
     }
 
     /// Adds a member from another member's view.
-    pub(super) fn learn_from_view(&mut self, now: Moment, peer: &Peer, max_members: usize) {
+    pub(super) fn learn_from_view(&mut self, now: Moment, member: &MemberInfo, max_members: usize) {
         // Another member's view must not bring back a member whose registration this node has seen lapse.
-        if !self.dropped.contains_key(&peer.origin) {
-            self.add_member(now, peer, max_members);
+        if !self.dropped.contains_key(&member.origin) {
+            self.add_member(now, member, max_members);
         }
     }
 
@@ -214,28 +218,28 @@ impl View {
     }
 
     /// Adds or updates a member. `false`: the peer is this node or is gone, or the view (with this node) is full.
-    pub(super) fn add_member(&mut self, now: Moment, peer: &Peer, max_members: usize) -> bool {
-        if peer.origin == self.me || self.gone.contains(&peer.origin) {
+    pub(super) fn add_member(&mut self, now: Moment, info: &MemberInfo, max_members: usize) -> bool {
+        if info.origin == self.me || self.gone.contains(&info.origin) {
             return false;
         }
-        if let Some(member) = self.members.get_mut(&peer.origin) {
-            if !peer.address.is_empty() {
-                member.address.clone_from(&peer.address);
+        if let Some(member) = self.members.get_mut(&info.origin) {
+            if !info.address.is_empty() {
+                member.address.clone_from(&info.address);
             }
             // A request from a member that SWIM does not reach carries only its origin, so the known name and address
             // stay.
-            if !peer.name.is_empty() {
-                member.name.clone_from(&peer.name);
+            if !info.name.is_empty() {
+                member.name.clone_from(&info.name);
             }
             return true;
         }
         if self.members.len() + 1 >= max_members {
             return false;
         }
-        self.dropped.remove(&peer.origin);
+        self.dropped.remove(&info.origin);
         let member = Member {
-            address: peer.address.clone(),
-            name: peer.name.clone(),
+            address: info.address.clone(),
+            name: info.name.clone(),
             predates_join: !self.joined,
             heard_at: now,
             last_active: now,
@@ -243,16 +247,16 @@ impl View {
             next_poll: now,
             ..Member::default()
         };
-        self.members.insert(peer.origin, member);
-        self.members_digest ^= member_digest(&peer.origin);
-        self.changes.push(ViewChange::Joined(peer.clone()));
+        self.members.insert(info.origin, member);
+        self.members_digest ^= member_digest(&info.origin);
+        self.changes.push(ViewChange::Joined(info.clone()));
         true
     }
 
     /// The earlier runs with the same name and address as a member that SWIM has found. These runs have ended.
-    pub(super) fn superseded_by(&mut self, peer: &Peer) -> Vec<Origin> {
+    pub(super) fn superseded_by(&mut self, info: &MemberInfo) -> Vec<Origin> {
         let earlier_runs = self.members.iter().filter(|(origin, member)| {
-            **origin != peer.origin && member.address == peer.address && member.name == peer.name
+            **origin != info.origin && member.address == info.address && member.name == info.name
         });
         earlier_runs.map(|(origin, _)| *origin).collect()
     }
@@ -290,16 +294,16 @@ impl View {
         config: &GossipConfig,
     ) {
         let previous_read_at = self.registrations_read_at.filter(|at| self.is_after_registration(*at));
-        let listed_origins: BTreeSet<Origin> = list.iter().map(|registered| registered.peer.origin).collect();
+        let listed_origins: BTreeSet<Origin> = list.iter().map(|registered| registered.info.origin).collect();
         for registered in list {
             let (origin, has_changed, unchanged_for) =
-                (registered.peer.origin, registered.was_renewed, registered.unchanged_for);
+                (registered.info.origin, registered.was_renewed, registered.unchanged_for);
             // A dropped member returns only when its registration changes, not because the registration still exists.
             let is_renewed = has_changed && unchanged_for < config.gone_after;
             if origin == self.me || self.dropped.contains_key(&origin) && !is_renewed {
                 continue;
             }
-            if !self.add_member(now, &registered.peer, config.member_cap) {
+            if !self.add_member(now, &registered.info, config.member_cap) {
                 continue;
             }
             if let Some(member) = self.members.get_mut(&origin) {
@@ -310,7 +314,7 @@ impl View {
                 // certain if it changed after `previous_read_at`, because this node was already registered by then.
                 let is_recent = has_changed && previous_read_at.is_some() && written_at > previous_read_at;
                 // A member without gossip renews its lease by Redis alone, and need not know other members.
-                member.knows_me |= registered.knows_me && is_recent || registered.peer.address.is_empty();
+                member.knows_me |= registered.knows_me && is_recent || registered.info.address.is_empty();
             }
         }
         self.registrations_read_at = self.registrations_read_at.max(Some(sent_at));
@@ -322,13 +326,13 @@ impl View {
     }
 
     /// While this node is joining, drops the unreachable members that a coherent member's view (`members`) lacks.
-    pub(super) fn drop_unlisted(&mut self, now: Moment, members: &[Peer], config: &GossipConfig) {
+    pub(super) fn drop_unlisted(&mut self, now: Moment, members: &[MemberInfo], config: &GossipConfig) {
         if self.joined {
             return;
         }
         let unreachable = self.members.iter().filter(|(origin, member)| {
             let is_renewed = member.was_renewed && now.since(member.last_active) < config.gone_after;
-            !member.is_up && !is_renewed && !members.iter().any(|peer| peer.origin == **origin)
+            !member.is_up && !is_renewed && !members.iter().any(|info| info.origin == **origin)
         });
         let unreachable: Vec<Origin> = unreachable.map(|(origin, _)| *origin).collect();
         for origin in unreachable {

@@ -9,7 +9,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::gossip::{self, Peer};
+use crate::gossip::{self, MemberInfo};
 use crate::ident::{ChannelId, Digest, Epoch, Origin, Position, StatementId};
 use crate::log::Head;
 use crate::log_reader::{self, OpenedEntry, Slice};
@@ -192,7 +192,7 @@ pub enum Message {
         /// The ID that pairs the request with its response.
         exchange: u64,
         /// The recipient.
-        to: Peer,
+        to: MemberInfo,
         /// The request.
         request: Vec<u8>,
         /// Whether to use a stream instead of a datagram, because the response may be large.

@@ -51,7 +51,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::commit::{self, CommitConfig, Commits, InvalidationTarget, Unpositioned};
-use crate::gossip::{self, Gossip, GossipConfig, InvalidationId, Peer, Registered};
+use crate::gossip::{self, Gossip, GossipConfig, InvalidationId, MemberInfo, Registered};
 use crate::ident::{ChannelId, Epoch, Origin, Position, StatementId};
 use crate::log_reader::{self, FollowerConfig, LogReader, OpenedEntry};
 use crate::outage::Outage;
@@ -212,7 +212,7 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     /// Adds gossip. Call it before the first [`NodeMachine::tick`].
-    pub fn join(&mut self, mut config: GossipConfig, me: Peer) {
+    pub fn join(&mut self, mut config: GossipConfig, me: MemberInfo) {
         // Members learn this node's maximum token lifetime from its list of supported message types (`speaks.kinds`).
         if !config.speaks.kinds.is_empty() {
             config.speaks.kinds.extend(self.announced_lifetime());
@@ -826,9 +826,9 @@ impl<S: Rules> NodeMachine<S> {
         let max_age = STALE_AFTER.saturating_add(self.config.log_reader.lease);
         let gossip = self.gossip.as_ref();
         let decrypted = registered.iter().map(|member| {
-            let is_old_run = gossip.is_none() && self.config.unique_name.as_ref() == Some(&member.peer.name);
+            let is_old_run = gossip.is_none() && self.config.unique_name.as_ref() == Some(&member.info.name);
             let limit = if is_old_run { self.old_run_timeout() } else { max_age };
-            (member.peer.origin, member.unchanged_for > limit)
+            (member.info.origin, member.unchanged_for > limit)
         });
         // A live member rewrites its registration, whether or not this node can decrypt it.
         let undecryptable = self

@@ -18,7 +18,7 @@ use core::time::Duration;
 use super::calls::CallPurpose;
 use super::io::{Action, Call, Members};
 use super::{NodeMachine, Rule, Rules, Work};
-use crate::gossip::{self, Gossip, Peer, Registered};
+use crate::gossip::{self, Gossip, MemberInfo, Registered};
 use crate::ident::{Origin, StatementId};
 use crate::log_reader;
 use crate::member::{MAX_VIEW, MemberRecord};
@@ -180,9 +180,9 @@ impl Registration {
     }
 
     /// A member that is only known by its record, without an address.
-    pub(super) fn peer(&self, origin: Origin) -> Peer {
+    pub(super) fn member_info(&self, origin: Origin) -> MemberInfo {
         let name = self.states.get(&origin).map(|state| state.name.clone());
-        Peer {
+        MemberInfo {
             origin,
             address: String::new(),
             name: name.unwrap_or_default(),
@@ -426,7 +426,7 @@ impl<S: Rules> NodeMachine<S> {
                 unchanged_for,
                 was_renewed: has_changed,
                 knows_me: record.knows_member(&self.origin),
-                peer: Peer {
+                info: MemberInfo {
                     origin,
                     address: record.gossip,
                     name: record.name,

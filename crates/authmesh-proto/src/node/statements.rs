@@ -453,15 +453,15 @@ impl<S: Rules> NodeMachine<S> {
                     None => self.registration.members().collect(),
                 };
                 let is_missing = |origin: &&Origin| **origin != self.origin && !receipt.applied_by.contains(*origin);
-                let peer = |origin: &Origin| self.registration.peer(*origin);
+                let member = |origin: &Origin| self.registration.member_info(*origin);
                 Confirmations {
-                    confirmed: receipt.applied_by.iter().map(peer).collect(),
-                    missing: confirmers.iter().filter(is_missing).map(peer).collect(),
+                    confirmed: receipt.applied_by.iter().map(member).collect(),
+                    missing: confirmers.iter().filter(is_missing).map(member).collect(),
                 }
             }
         };
         if confirmations.missing.is_empty() && !receipt.progress.everywhere {
-            confirmations.missing.push(self.registration.peer(self.origin));
+            confirmations.missing.push(self.registration.member_info(self.origin));
         }
         Some(confirmations)
     }

@@ -1,7 +1,8 @@
 //! Vectors of gossip messages.
 
 use authmesh_proto::gossip::message::{
-    Change, Counted, InvalidationId, Item, Peer, Poll, PollResponse, Request, Response, Speaks, State, WireStatementId,
+    Change, Counted, InvalidationId, Item, MemberInfo, Poll, PollResponse, Request, Response, Speaks, State,
+    WireStatementId,
 };
 use authmesh_proto::ident::{Digest, Origin, ScopeId};
 use authmesh_proto::statement::RevocationKey;
@@ -255,7 +256,7 @@ fn a_view() {
     };
     assert_bytes(&changes.encode(), "0101fbfb0000");
     let answer = Response::View {
-        members: vec![Peer {
+        members: vec![MemberInfo {
             origin: Origin(seq(0x01)),
             address: "10.0.0.1:7946".into(),
             name: "a".into(),

@@ -64,8 +64,8 @@ impl World {
                     ));
                 }
             }
-            for (peer, _, evidence) in node.machine.members() {
-                let Some((of, evidence)) = self.place_of(&peer.origin).zip(evidence) else {
+            for (member, _, evidence) in node.machine.members() {
+                let Some((of, evidence)) = self.place_of(&member.origin).zip(evidence) else {
                     continue;
                 };
                 let Some(other) = self.node(of) else { continue };
@@ -92,10 +92,10 @@ impl World {
         let mut line = format!("tick {}:", self.tick);
         for at in 0..NODES {
             let Some(node) = self.node(at) else { continue };
-            let members = node.machine.members().map(|(peer, is_up, evidence)| {
+            let members = node.machine.members().map(|(member, is_up, evidence)| {
                 let age = evidence.map(|at| moment(self.tick).since(at).as_secs());
                 let up = if is_up { "" } else { "?" };
-                format!("{}{up}:{}", peer.name, age.map_or("-".into(), |age| age.to_string()))
+                format!("{}{up}:{}", member.name, age.map_or("-".into(), |age| age.to_string()))
             });
             let members: Vec<String> = members.collect();
             let word = match (self.coherent(at), node.machine.joined()) {

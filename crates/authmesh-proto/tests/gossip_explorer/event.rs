@@ -6,7 +6,7 @@ use authmesh_proto::gossip::Input;
 use authmesh_proto::ident::Origin;
 
 use crate::gossip_explorer::scenarios::{Mode, Scenario, Swim};
-use crate::gossip_explorer::world::{At, NODES, Said, World, pairs, peer};
+use crate::gossip_explorer::world::{At, NODES, Said, World, member_info, pairs};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Event {
@@ -164,8 +164,8 @@ impl World {
                 && let Some(node) = self.node(at)
             {
                 let members = node.machine.members();
-                let ended = members.filter(|(peer, ..)| self.place_of(&peer.origin).is_none());
-                out.extend(ended.map(|(peer, ..)| Event::Forget(at, peer.origin)));
+                let ended = members.filter(|(member_info, ..)| self.place_of(&member_info.origin).is_none());
+                out.extend(ended.map(|(member_info, ..)| Event::Forget(at, member_info.origin)));
             }
         }
     }
@@ -297,7 +297,7 @@ impl World {
             }
             Event::Leave(at, hearer) => {
                 next.budget.leave -= 1;
-                let origin = peer(at, next.starts[at]).origin;
+                let origin = member_info(at, next.starts[at]).origin;
                 next.stop(at);
                 next.input(hearer, Input::Gone(origin));
             }

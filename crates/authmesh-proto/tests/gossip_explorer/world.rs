@@ -43,7 +43,7 @@ pub(crate) fn tick_of(at: Moment) -> Tick {
 }
 
 /// How a node of a start is called.
-pub(crate) fn peer(at: At, start: u8) -> Peer {
+pub(crate) fn member_info(at: At, start: u8) -> Peer {
     Peer {
         origin: Origin([1 + at as u8 + 16 * start; 16]),
         address: format!("10.0.0.{at}:7946"),
@@ -62,7 +62,7 @@ pub(crate) struct Seen {
 /// A registration in Redis.
 #[derive(Debug, Clone)]
 pub(crate) struct Record {
-    pub(crate) peer: Peer,
+    pub(crate) info: Peer,
     pub(crate) written: Tick,
     pub(crate) view: Vec<Origin>,
 }
@@ -71,7 +71,7 @@ pub(crate) struct Record {
 #[derive(Debug, Clone)]
 pub(crate) struct Node {
     pub(crate) machine: Gossip,
-    pub(crate) peer: Peer,
+    pub(crate) info: Peer,
     /// When it applied each statement, or voided its channel.
     pub(crate) applied: [Option<Tick>; STATEMENTS],
     /// What its log reader has passed.
@@ -201,18 +201,18 @@ impl World {
     }
 
     pub(crate) fn place_of(&self, origin: &Origin) -> Option<At> {
-        (0..NODES).find(|at| self.node(*at).is_some_and(|node| node.peer.origin == *origin))
+        (0..NODES).find(|at| self.node(*at).is_some_and(|node| node.member_info.origin == *origin))
     }
 
     pub(crate) fn start(&mut self, scenario: &Scenario, at: At) {
-        let peer = peer(at, self.starts[at]);
+        let member_info = member_info(at, self.starts[at]);
         let config = GossipConfig {
             seed: at as u64,
             ..scenario.config()
         };
         self.nodes[at] = Some(Rc::new(Node {
-            machine: Gossip::new(config, peer.clone(), moment(self.tick)),
-            peer,
+            machine: Gossip::new(config, member_info.clone(), moment(self.tick)),
+            member_info,
             applied: [None; STATEMENTS],
             passed: [false; STATEMENTS],
             proven: None,
@@ -349,7 +349,7 @@ impl World {
     /// A question reaches whom it is for. `false`: it is lost.
     pub(crate) fn reach(&mut self, index: usize) -> bool {
         let call = self.calls[index].clone();
-        let from = self.node(call.from).map(|node| node.peer.clone());
+        let from = self.node(call.from).map(|node| node.member_info.clone());
         let Some(from) = from else { return false };
         let input = Input::Asked {
             token: 0,
@@ -461,13 +461,13 @@ impl World {
         let (Some(one), Some(other)) = (self.node(a), self.node(b)) else {
             return false;
         };
-        let up = |(peer, is_up, _): (Peer, bool, _)| is_up && peer.origin == other.peer.origin;
+        let up = |(member_info, is_up, _): (Peer, bool, _)| is_up && member_info.origin == other.member_info.origin;
         a != b && !one.machine.members().any(up)
     }
 
     pub(crate) fn up(&mut self, a: At, b: At) {
         if self.finds(a, b)
-            && let Some(other) = self.node(b).map(|node| node.peer.clone())
+            && let Some(other) = self.node(b).map(|node| node.member_info.clone())
         {
             self.input(a, Input::Up(other));
         }
@@ -478,8 +478,8 @@ impl World {
         let former: Vec<Origin> = node
             .machine
             .members()
-            .filter(|(peer, is_up, _)| *is_up && peer.address == self::peer(b, 0).address)
-            .map(|(peer, ..)| peer.origin)
+            .filter(|(member_info, is_up, _)| *is_up && member_info.address == self::member_info(b, 0).address)
+            .map(|(member_info, ..)| member_info.origin)
             .collect();
         for origin in former {
             self.input(a, Input::Down(origin));
@@ -489,7 +489,7 @@ impl World {
     pub(crate) fn say(&mut self, said: Said, at: At) {
         let Some(node) = self.node(at) else { return };
         let id = StatementId {
-            origin: node.peer.origin,
+            origin: node.member_info.origin,
             channel: body(said).slot().channel,
             counter: 1,
         };
@@ -542,7 +542,7 @@ impl World {
             };
             let vouched = node.machine.vouched(moment(self.tick)) || self.control == Some(Control::CommittedUnvouched);
             if self.fates[said].confirmed.is_none()
-                && name.origin == node.peer.origin
+                && name.origin == node.member_info.origin
                 && node.passed[said]
                 && vouched
                 && !node.forgotten

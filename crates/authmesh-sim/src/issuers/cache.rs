@@ -96,17 +96,17 @@ struct ActiveRefresh {
     from_member: Option<CachedJwks>,
     from_issuer: Option<CachedJwks>,
     /// The newest JWKS seen from another node, trusted or not. A fetch with the same keys reuses its generation.
-    peer_jwks: Option<CachedJwks>,
+    member_jwks: Option<CachedJwks>,
     /// When the fetch started, by the exact and by the node's clock, and the newest announced generation at that time.
     fetch_start: (Nanos, Now, u64),
     retry_at: Moment,
 }
 
 impl ActiveRefresh {
-    fn record_peer_jwks(&mut self, jwks: &CachedJwks) {
-        let generation = self.peer_jwks.as_ref().map_or(0, |peer| peer.set.generation);
+    fn record_member_jwks(&mut self, jwks: &CachedJwks) {
+        let generation = self.member_jwks.as_ref().map_or(0, |member| member.set.generation);
         if jwks.set.generation > generation {
-            self.peer_jwks = Some(jwks.clone());
+            self.member_jwks = Some(jwks.clone());
         }
     }
 }
@@ -213,7 +213,7 @@ impl KeyWorld {
             from_redis: None,
             from_member: None,
             from_issuer: None,
-            peer_jwks: None,
+            member_jwks: None,
             fetch_start: (self.now, now, 0),
             retry_at: now.boot,
         };
@@ -376,7 +376,7 @@ impl KeyWorld {
                 ActionResult::Redis(Reply::Stored(stored)) => Input::Published(stored),
                 ActionResult::Members(MemberResponse::Set(jwks, proof)) => {
                     let summary = self.summarize(id, &jwks, proof);
-                    active.record_peer_jwks(&jwks);
+                    active.record_member_jwks(&jwks);
                     active.from_member = Some(jwks);
                     Input::MemberResponded(summary.ok_or(None))
                 }
@@ -402,7 +402,7 @@ impl KeyWorld {
             None => (None, 0),
         };
         let summary = l2_value.as_ref().and_then(|(jwks, _)| self.summarize(id, jwks, false));
-        l2_value.iter().for_each(|(jwks, _)| active.record_peer_jwks(jwks));
+        l2_value.iter().for_each(|(jwks, _)| active.record_member_jwks(jwks));
         active.from_redis = l2_value.map(|(jwks, _)| jwks).filter(|_| summary.is_some());
         Input::L2Read {
             jwks: summary,
@@ -429,11 +429,11 @@ impl KeyWorld {
         let old_keys = cache.jwks.as_ref().map(CachedJwks::keys);
         let has_removed_keys = old_keys.as_ref().is_some_and(|old_keys| !old_keys.is_subset(&keys));
         let newest = own_generation.max(announced);
-        let peer_with_same_keys = active.peer_jwks.as_ref().filter(|peer| peer.keys() == keys);
+        let member_with_same_keys = active.member_jwks.as_ref().filter(|member| member.keys() == keys);
         // Reuse the generation that another node has given these keys, if it is the newest. Otherwise assign a new one,
         // unless the keys are unchanged and their generation is current.
-        let (generation, changed) = match peer_with_same_keys {
-            Some(peer) if peer.set.generation >= newest => (peer.set.generation, false),
+        let (generation, changed) = match member_with_same_keys {
+            Some(member) if member.set.generation >= newest => (member.set.generation, false),
             _ if old_keys.as_ref() != Some(&keys) || own_generation < announced || own_generation == 0 => {
                 (newest.max(active.l2_generation) + 1, true)
             }

@@ -346,8 +346,8 @@ impl KeyWorld {
 
     /// The newest JWKS that another node trusts, by generation and then by fetch time (`requested_at`).
     fn newest_member_jwks(&self, id: CacheId) -> Option<CachedJwks> {
-        let peers = (0..self.nodes.len()).filter(|node| *node != id.node && self.nodes[*node].is_up);
-        let jwks = peers.filter_map(|node| {
+        let members = (0..self.nodes.len()).filter(|node| *node != id.node && self.nodes[*node].is_up);
+        let jwks = members.filter_map(|node| {
             let now = self.local_time(node).boot;
             self.cache(CacheId { node, ..id }).trusted(now)
         });

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use authmesh_proto::gossip::{self, Gossip, GossipConfig, Peer};
+use authmesh_proto::gossip::{self, Gossip, GossipConfig, MemberInfo};
 use authmesh_proto::ident::{ChannelId, EntryName, Nonce, Origin, ScopeId, StatementId};
 use authmesh_proto::lifetimes;
 use authmesh_proto::log_reader::{Event, FollowerConfig};
@@ -265,7 +265,7 @@ impl Node {
             .map(|gossip| (gossip.address.clone(), gossip.name.clone()));
         let (address, name) = identity.unwrap_or_default();
         if let Some(gossip) = gossip {
-            let me = Peer {
+            let me = MemberInfo {
                 origin,
                 address: gossip.address,
                 name: gossip.name,

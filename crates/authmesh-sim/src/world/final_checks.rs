@@ -158,8 +158,8 @@ impl World {
     /// Why a node may be unable to become coherent, or to get its statements confirmed, after all repairs.
     fn excuse_for_stall(&self, node: usize) -> Option<Excuse> {
         let mut members = self.hosts[node].node.as_ref()?.machine.gossip()?.members();
-        let peer_excuse = members.find_map(|(peer, ..)| self.excuse_for_waiting(node, peer.origin));
-        peer_excuse.or_else(|| self.cannot_bootstrap().then_some(Excuse::TooFewNodes))
+        let member_excuse = members.find_map(|(member, ..)| self.excuse_for_waiting(node, member.origin));
+        member_excuse.or_else(|| self.cannot_bootstrap().then_some(Excuse::TooFewNodes))
     }
 
     /// Whether there is neither Redis nor a running cluster, and fewer nodes run than a new cluster needs (`expect`).
@@ -194,7 +194,7 @@ impl World {
                 continue;
             };
             let (me, unconfirmed) = (node.machine.origin(), node.machine.unconfirmed());
-            let view: Vec<Origin> = gossip.members().map(|(peer, ..)| peer.origin).collect();
+            let view: Vec<Origin> = gossip.members().map(|(member, ..)| member.origin).collect();
             let missing_run = live_runs.iter().find(|origin| **origin != me && !view.contains(origin));
             let mut dead_runs = view.iter().filter(|origin| !live_runs.contains(origin));
             excuses.extend(

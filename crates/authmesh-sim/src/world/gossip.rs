@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use authmesh_proto::gossip::message::Response;
-use authmesh_proto::gossip::{Event as GossipEvent, Input, Peer, Seeds};
+use authmesh_proto::gossip::{Event as GossipEvent, Input, MemberInfo, Seeds};
 use authmesh_proto::ident::{Origin, StatementId};
 use authmesh_proto::node::{self, Message};
 
@@ -46,7 +46,7 @@ pub(super) enum GossipStep {
         to: Origin,
         from: RunId,
         /// The sender, as the receiver sees it.
-        peer: Peer,
+        member: MemberInfo,
         exchange: u64,
         request: Vec<u8>,
         by_stream: bool,
@@ -55,7 +55,7 @@ pub(super) enum GossipStep {
     Response(u64, Option<Vec<u8>>),
     Broadcast(Vec<u8>),
     /// SWIM has found a member.
-    Up(Peer),
+    Up(MemberInfo),
     /// SWIM declares a member down.
     Down(Origin),
     /// A member's leave message arrives.
@@ -98,7 +98,7 @@ pub(super) struct Network {
     pending: BTreeMap<u64, PendingRequest>,
     next_request_id: u64,
     /// For each pair of nodes: the run that the first node's SWIM has found, and the number of failed probes since.
-    swim_peers: BTreeMap<(usize, usize), (Origin, u32)>,
+    swim_members: BTreeMap<(usize, usize), (Origin, u32)>,
     /// How many streams were opened.
     pub(super) streams: u64,
 }
@@ -144,8 +144,8 @@ impl World {
         format!("n{node}.{}", self.hosts[node].replacements)
     }
 
-    fn peer_at(&self, node: usize, origin: Origin) -> Peer {
-        Peer {
+    fn member_at(&self, node: usize, origin: Origin) -> MemberInfo {
+        MemberInfo {
             origin,
             address: self.node_address(node),
             name: self.node_name(node),
@@ -213,7 +213,7 @@ impl World {
         self.hosts[node].node.as_ref().map(|node| node.machine.origin())
     }
 
-    fn send_request(&mut self, run: RunId, exchange: u64, to: &Peer, request: Vec<u8>, by_stream: bool) {
+    fn send_request(&mut self, run: RunId, exchange: u64, to: &MemberInfo, request: Vec<u8>, by_stream: bool) {
         let timeout = if by_stream { STREAM_TIMEOUT } else { DATAGRAM_TIMEOUT };
         self.gossip_after(timeout, run, GossipStep::Response(exchange, None));
         self.network.streams += u64::from(by_stream);
@@ -224,7 +224,7 @@ impl World {
         let step = GossipStep::Request {
             to: to.origin,
             from: run,
-            peer: self.peer_at(run.0, origin),
+            member: self.member_at(run.0, origin),
             exchange,
             request,
             by_stream,
@@ -296,7 +296,7 @@ impl World {
             GossipStep::Request {
                 to,
                 from,
-                peer,
+                member,
                 exchange,
                 request,
                 by_stream,
@@ -322,7 +322,7 @@ impl World {
                 };
                 let input = Input::Request {
                     request_id,
-                    from: peer,
+                    from: member,
                     request,
                     limit,
                 };
@@ -333,7 +333,7 @@ impl World {
                 self.feed_gossip(run, Input::Response { exchange, response });
             }
             GossipStep::Broadcast(item) => self.feed_gossip(run, Input::Item(item)),
-            GossipStep::Up(peer) => self.feed_gossip(run, Input::Up(peer)),
+            GossipStep::Up(member) => self.feed_gossip(run, Input::Up(member)),
             GossipStep::Down(origin) => self.feed_gossip(run, Input::Down(origin)),
             GossipStep::Gone(origin) => self.feed_gossip(run, Input::Gone(origin)),
             GossipStep::Leave(since) => self.leave(run, since),
@@ -383,10 +383,10 @@ impl World {
         if !self.gossip().is_some_and(|gossip| gossip.seeds) || self.has_defect(Defect::FoundedByFew) {
             return;
         }
-        let swim_peers = &self.network.swim_peers;
+        let swim_members = &self.network.swim_members;
         let origin_at = |target| match target == prober {
             true => self.node_origin(prober),
-            false => swim_peers.get(&(prober, target)).map(|(origin, _)| *origin),
+            false => swim_members.get(&(prober, target)).map(|(origin, _)| *origin),
         };
         let seeds = Seeds {
             resolved: true,
@@ -410,9 +410,9 @@ impl World {
     fn probe(&mut self, prober: usize, target: usize, indirect: bool, probe_errors: u64, max_failed_probes: u32) {
         let has_link = |world: &Self, a: usize, b: usize| world.can_reach(a, b) && world.can_reach(b, a);
         let is_up = self.hosts[target].suspended_until <= self.now && !self.hosts[target].is_leaving;
-        let peer = self.hosts[target].node.as_ref().filter(|_| is_up);
-        let peer = peer.map(|node| self.peer_at(target, node.machine.origin()));
-        let reached_peer = peer.filter(|_| {
+        let member = self.hosts[target].node.as_ref().filter(|_| is_up);
+        let member = member.map(|node| self.member_at(target, node.machine.origin()));
+        let reached_member = member.filter(|_| {
             has_link(self, prober, target)
                 || indirect
                     && (0..self.hosts.len()).any(|third| {
@@ -424,41 +424,43 @@ impl World {
                     })
         });
         let run = (prober, self.hosts[prober].run);
-        let known_peer = self.network.swim_peers.get(&(prober, target)).copied();
+        let known_member = self.network.swim_members.get(&(prober, target)).copied();
         let delay = self.rng.below(300 * MS);
         let is_mistake = self.now < self.scenario.faults_end && self.rng.per_mille(probe_errors);
-        match (reached_peer, known_peer) {
-            (Some(peer), Some((origin, _))) if peer.origin == origin => {
+        match (reached_member, known_member) {
+            (Some(member), Some((origin, _))) if member.origin == origin => {
                 if is_mistake {
-                    self.network.swim_peers.remove(&(prober, target));
+                    self.network.swim_members.remove(&(prober, target));
                     self.gossip_after(delay, run, GossipStep::Down(origin));
                 } else {
-                    self.network.swim_peers.insert((prober, target), (origin, 0));
+                    self.network.swim_members.insert((prober, target), (origin, 0));
                 }
             }
-            (Some(peer), known_peer) => {
-                if let Some((old_run, _)) = known_peer {
-                    self.network.swim_peers.remove(&(prober, target));
+            (Some(member), known_member) => {
+                if let Some((old_run, _)) = known_member {
+                    self.network.swim_members.remove(&(prober, target));
                     self.gossip_after(delay, run, GossipStep::Down(old_run));
                 }
                 if !is_mistake && self.rng.per_mille(600) {
-                    self.network.swim_peers.insert((prober, target), (peer.origin, 0));
-                    self.gossip_after(delay, run, GossipStep::Up(peer));
+                    self.network.swim_members.insert((prober, target), (member.origin, 0));
+                    self.gossip_after(delay, run, GossipStep::Up(member));
                 }
             }
             (None, Some((origin, failures))) if failures >= max_failed_probes => {
-                self.network.swim_peers.remove(&(prober, target));
+                self.network.swim_members.remove(&(prober, target));
                 self.gossip_after(delay, run, GossipStep::Down(origin));
             }
             (None, Some((origin, failures))) => {
-                self.network.swim_peers.insert((prober, target), (origin, failures + 1));
+                self.network
+                    .swim_members
+                    .insert((prober, target), (origin, failures + 1));
             }
             (None, None) => {}
         }
     }
 
     pub(super) fn reset_swim(&mut self, node: usize) {
-        self.network.swim_peers.retain(|(prober, _), _| *prober != node);
+        self.network.swim_members.retain(|(prober, _), _| *prober != node);
     }
 
     /// Partitions the network. Bit `n` of `sides` is the side of node `n`. The node `bridge` still reaches both sides.

@@ -93,7 +93,7 @@ impl World {
         }
         let dead_members = gossip
             .members()
-            .filter(|(peer, ..)| self.departures.ended.contains_key(&peer.origin));
+            .filter(|(info, ..)| self.departures.ended.contains_key(&info.origin));
         let survivors = self
             .hosts
             .iter()

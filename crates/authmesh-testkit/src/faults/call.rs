@@ -111,7 +111,7 @@ ops! {
         Ask,
         /// Sends a request to a member over a stream: [`Gossip::pull`](authmesh::ports::Gossip::pull).
         Pull,
-        /// Suggests peers to contact: [`Gossip::suggest`](authmesh::ports::Gossip::suggest).
+        /// Suggests members to contact: [`Gossip::suggest`](authmesh::ports::Gossip::suggest).
         Suggest,
         /// Announces that this node is leaving: [`Gossip::leave`](authmesh::ports::Gossip::leave).
         Leave,

@@ -248,9 +248,9 @@ counters! {
     /// Revocations that this node or the table in Redis lacked.
     inconsistent_table: "authmesh.inconsistencies", "kind" = "table";
     /// Revocations that this node or a coherent member lacked.
-    inconsistent_peer_revocations: "authmesh.inconsistencies", "kind" = "peer_marks";
+    inconsistent_member_revocations: "authmesh.inconsistencies", "kind" = "peer_marks";
     /// Entries with a different value on a coherent member.
-    inconsistent_peer_values: "authmesh.inconsistencies", "kind" = "peer_value";
+    inconsistent_member_values: "authmesh.inconsistencies", "kind" = "peer_value";
 }
 
 #[cfg(test)]

@@ -138,8 +138,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             }
         };
         // The first node of a cluster finds no members.
-        for peer in tokio::time::timeout(JOIN_TIMEOUT, members).await.unwrap_or_default() {
-            let Some(answer) = request_hot_names(node, &peer, &query)
+        for member in tokio::time::timeout(JOIN_TIMEOUT, members).await.unwrap_or_default() {
+            let Some(answer) = request_hot_names(node, &member, &query)
                 .await
                 .filter(|answer| !answer.names.is_empty())
             else {
@@ -155,16 +155,16 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                 let (added, still_missing) = self.warm_names(missing_names).await;
                 (warm_count, missing_names) = (warm_count + added, still_missing);
             }
-            tracing::info!(target: "authmesh::cache::warm", namespace = %self.shared.namespace.name, from = %peer.name, named = name_count, warm = warm_count, "warmed the cache with the hot entries of another node");
+            tracing::info!(target: "authmesh::cache::warm", namespace = %self.shared.namespace.name, from = %member.name, named = name_count, warm = warm_count, "warmed the cache with the hot entries of another node");
             return;
         }
     }
 }
 
 /// Requests the names of a member's hottest entries. `None` if the member fails or responds with invalid data.
-async fn request_hot_names(node: &Node, peer: &GossipPeer, query: &HotEntriesRequest) -> Option<HotEntriesResponse> {
+async fn request_hot_names(node: &Node, member: &GossipPeer, query: &HotEntriesRequest) -> Option<HotEntriesResponse> {
     // `pull` is a request over TCP, for responses that are too large for a datagram.
-    let pull = node.gossip()?.pull(peer, query.encode());
+    let pull = node.gossip()?.pull(member, query.encode());
     let answer = tokio::time::timeout(MEMBER_TIMEOUT, pull).await.ok()?.ok()?;
     let answer = HotEntriesResponse::decode(&answer, query);
     if answer.is_err() {

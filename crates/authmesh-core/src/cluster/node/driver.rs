@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use authmesh_proto::announced::PACKED_RESPONSES;
 use authmesh_proto::crypto::{Context, Kind, OpenError, key_of};
-use authmesh_proto::gossip::{self, Peer};
+use authmesh_proto::gossip::{self, MemberInfo};
 use authmesh_proto::ident::{ChannelId, Digest, Epoch, Nonce, Origin, Position, StatementId};
 use authmesh_proto::log::LogEntry;
 use authmesh_proto::log_reader::{self, OpenedPayload, Refused, Slice};
@@ -230,7 +230,7 @@ impl Driver {
     }
 
     /// Sends a gossip request to a member: over TCP if `by_stream`, and otherwise as a datagram.
-    fn ask(&mut self, exchange_id: u64, to: Peer, request: Vec<u8>, by_stream: bool) {
+    fn ask(&mut self, exchange_id: u64, to: MemberInfo, request: Vec<u8>, by_stream: bool) {
         let node = Arc::clone(&self.node);
         let to_result = move |response| {
             let exchange = exchange_id;
@@ -783,8 +783,8 @@ fn statement_label(name: &StatementId) -> String {
 fn report_gossip(node: &Node, event: &gossip::Event) {
     let counters = &node.counters;
     match event {
-        gossip::Event::Joined(peer) => {
-            tracing::info!(target: TARGET, name = %peer.name, address = %peer.address, "a member was added to this node's member list");
+        gossip::Event::Joined(member) => {
+            tracing::info!(target: TARGET, name = %member.name, address = %member.address, "a member was added to this node's member list");
         }
         gossip::Event::Left(origin) => {
             tracing::info!(target: TARGET, origin = hex::encode(origin.0), "a member was removed from this node's member list");

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use authmesh_proto::crypto::{Context, Kind, OpenError};
-use authmesh_proto::gossip::{self, Peer};
+use authmesh_proto::gossip::{self, MemberInfo};
 use authmesh_proto::ident::Origin;
 use authmesh_proto::member::{MemberRecord, MemberStatistics};
 use authmesh_proto::node::{CALL_TIMEOUT, Input, Members, STALE_AFTER};
@@ -14,7 +14,7 @@ use authmesh_proto::time::Moment;
 use authmesh_proto::wire;
 use hex::FromHex as _;
 
-use super::gossip::port_peer;
+use super::gossip::to_gossip_peer;
 use super::{Node, figures};
 use crate::ports::{MemberEntry, PortError};
 
@@ -110,12 +110,12 @@ impl Node {
             });
             *self.member_details.lock() = details.collect();
             let others = members.records.iter().filter(|(origin, _)| *origin != self.origin);
-            let peers = others.map(|(origin, record)| Peer {
+            let peers = others.map(|(origin, record)| MemberInfo {
                 origin: *origin,
                 address: record.gossip.clone(),
                 name: record.name.clone(),
             });
-            port.suggest(peers.filter_map(|peer| port_peer(&peer)).collect());
+            port.suggest(peers.filter_map(|member| to_gossip_peer(&member)).collect());
         }
         members
     }
@@ -188,8 +188,8 @@ impl Node {
             return;
         };
         let now = self.monotonic_now();
-        let waited_for: Vec<Origin> = gossip.waits_for().map(|peer| peer.origin).collect();
-        let this_peer = Peer {
+        let waited_for: Vec<Origin> = gossip.waits_for().map(|info| info.origin).collect();
+        let this_member = MemberInfo {
             origin: self.origin,
             address: port.address().map(|at| at.to_string()).unwrap_or_default(),
             name: self.name.clone(),
@@ -197,8 +197,8 @@ impl Node {
         // *Evidence* is when this node last caught up with a member. This node is always caught up with itself, unless
         // it was removed from the cluster (*forgotten*).
         let own_evidence = (!gossip.forgotten()).then_some(now);
-        for (peer, is_up, evidence) in gossip.members().chain([(this_peer, true, own_evidence)]) {
-            let is_self = peer.origin == self.origin;
+        for (info, is_up, evidence) in gossip.members().chain([(this_member, true, own_evidence)]) {
+            let is_self = info.origin == self.origin;
             let MemberDetails { address, version } = match is_self {
                 true => MemberDetails {
                     address: self.address.clone(),
@@ -207,13 +207,13 @@ impl Node {
                 false => self
                     .member_details
                     .lock()
-                    .get(&peer.origin)
+                    .get(&info.origin)
                     .cloned()
                     .unwrap_or_default(),
             };
-            let member = members.entry(peer.origin).or_insert_with(|| Member {
-                node: peer.name.clone(),
-                incarnation: hex::encode(peer.origin.0),
+            let member = members.entry(info.origin).or_insert_with(|| Member {
+                node: info.name.clone(),
+                incarnation: hex::encode(info.origin.0),
                 address,
                 version,
                 age_seconds: 0,
@@ -228,11 +228,11 @@ impl Node {
                 figures: None,
             });
             member.live |= is_up;
-            member.gossip = peer.address;
+            member.gossip = info.address;
             member.found = Some(is_up);
             member.in_view = !is_self || own_evidence.is_some();
             member.evidence_age_ms = evidence.map(|at| u64::try_from(now.since(at).as_millis()).unwrap_or(u64::MAX));
-            member.waited_for = waited_for.contains(&peer.origin);
+            member.waited_for = waited_for.contains(&info.origin);
         }
     }
 

@@ -59,7 +59,7 @@ pub(crate) use codec::Codec;
 pub(crate) use driver::{Driver, compare_table, keep_reporting};
 pub(crate) use figures::keep_publishing_stats;
 pub use gossip::{GossipHealth, GossipStats};
-pub(crate) use gossip::{gossip_node, port_peer};
+pub(crate) use gossip::{gossip_node, to_gossip_peer};
 pub(crate) use joining::start_join_tasks;
 pub use members::Member;
 use ports::split_result;

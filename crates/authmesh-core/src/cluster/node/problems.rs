@@ -62,12 +62,12 @@ impl Node {
     fn find_unreachable_members(&self, review: &mut Review<'_>) {
         let machine = self.machine();
         let members = machine.gossip().into_iter().flat_map(|gossip| gossip.members());
-        for (peer, ..) in members.filter(|(_, is_up, _)| !is_up) {
-            let cause = match peer.address.as_str() {
+        for (member, ..) in members.filter(|(_, is_up, _)| !is_up) {
+            let cause = match member.address.as_str() {
                 "" => "the member does not use gossip".to_owned(),
                 address => format!("{address} does not respond to UDP"),
             };
-            review.raise(kinds::GOSSIP_UNREACHABLE, Some(&peer.name), &cause);
+            review.raise(kinds::GOSSIP_UNREACHABLE, Some(&member.name), &cause);
         }
     }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_proto::crypto::{KeyRing, ScopeKind, Sealer};
-use authmesh_proto::gossip::{GossipConfig, Peer, Speaks};
+use authmesh_proto::gossip::{GossipConfig, MemberInfo, Speaks};
 use authmesh_proto::hot::MAX_HOT;
 use authmesh_proto::keys::KeyPolicy;
 use authmesh_proto::time::Moment;
@@ -418,7 +418,7 @@ async fn open_gossip(
             format!("could not be started: {error}. Check that its address is free and belongs to this machine");
         BuildError::new("gossip", problem)
     })?;
-    let me = Peer {
+    let me = MemberInfo {
         // The random ID that the node gets at each start.
         origin: node.origin,
         address: port.address().map(|address| address.to_string()).unwrap_or_default(),

@@ -7,7 +7,7 @@
 
 mod answer;
 mod level2;
-mod peers;
+mod members;
 mod report;
 mod revocations;
 mod round;
@@ -64,8 +64,8 @@ impl Observation {
 
     /// Sets the number of members.
     #[must_use]
-    pub fn peers(mut self, peers: usize) -> Self {
-        self.peers = peers;
+    pub fn peers(mut self, members: usize) -> Self {
+        self.peers = members;
         self
     }
 

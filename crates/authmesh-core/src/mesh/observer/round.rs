@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::report::{Checked, Inconsistency, LastingDifference, Report, by_kind, millis};
-use super::{Observation, Observer, level2, peers, revocations, sample, table};
+use super::{Observation, Observer, level2, members, revocations, sample, table};
 use crate::cluster::node::Node;
 use crate::verify::verifier::VerifierState;
 
@@ -31,12 +31,12 @@ struct Suspects {
     in_l2: Vec<level2::L2Mismatch>,
     /// Between this node's revocation table and that in Redis.
     in_table: Vec<table::TableMismatch>,
-    at_peers: Vec<peers::PeerMismatch>,
+    at_members: Vec<members::MemberMismatch>,
 }
 
 impl Suspects {
     fn len(&self) -> usize {
-        self.in_l1.len() + self.in_l2.len() + self.in_table.len() + self.at_peers.len()
+        self.in_l1.len() + self.in_l2.len() + self.in_table.len() + self.at_members.len()
     }
 
     /// Moves the differences that have lasted long enough to `findings`.
@@ -53,7 +53,7 @@ impl Suspects {
         }
         if elapsed >= settle {
             findings.extend(self.in_l2.drain(..).map(|suspect| suspect.explain(node, seconds)));
-            findings.extend(self.at_peers.drain(..).map(|suspect| suspect.explain(node, seconds)));
+            findings.extend(self.at_members.drain(..).map(|suspect| suspect.explain(node, seconds)));
         }
         if elapsed >= settle.max(MAX_COMMIT_DELAY) {
             findings.extend(self.in_table.drain(..).map(|suspect| suspect.explain(node, seconds)));
@@ -73,7 +73,7 @@ impl Suspects {
         }
         level2::confirm_suspects(shared, &mut self.in_l2).await;
         table::confirm_suspects(node, &mut self.in_table).await;
-        peers::confirm_suspects(shared, &mut self.at_peers).await;
+        members::confirm_suspects(shared, &mut self.at_members).await;
     }
 }
 
@@ -93,8 +93,8 @@ impl Observer {
         if coherent {
             suspects.in_l2 = level2::compare(shared, &sample.entries, &mut checked).await;
             suspects.in_table = table::compare(node, observation.channels, &mut checked, &mut failure_count).await;
-            let (entries, peers) = (&sample.entries, observation.peers);
-            suspects.at_peers = peers::compare(shared, entries, peers, &mut checked, &mut failure_count).await;
+            let (entries, members) = (&sample.entries, observation.peers);
+            suspects.at_members = members::compare(shared, entries, members, &mut checked, &mut failure_count).await;
         }
         let initial_count = suspects.len();
         let (compared_at, mut findings) = (Instant::now(), Vec::new());
@@ -133,8 +133,8 @@ impl Observer {
                 Inconsistency::Marks => &counters.inconsistent_revocations,
                 Inconsistency::Level2 => &counters.inconsistent_level2,
                 Inconsistency::Table => &counters.inconsistent_table,
-                Inconsistency::PeerMarks => &counters.inconsistent_peer_revocations,
-                Inconsistency::PeerValue => &counters.inconsistent_peer_values,
+                Inconsistency::PeerMarks => &counters.inconsistent_member_revocations,
+                Inconsistency::PeerValue => &counters.inconsistent_member_values,
             };
             counter.add();
             if self.logged.is_first(*kind) {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use authmesh_proto::gossip::Peer;
+use authmesh_proto::gossip::MemberInfo;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -43,12 +43,12 @@ pub struct Confirmer {
     pub incarnation: String,
 }
 
-impl From<Peer> for Confirmer {
-    fn from(peer: Peer) -> Self {
+impl From<MemberInfo> for Confirmer {
+    fn from(member: MemberInfo) -> Self {
         Self {
-            node: peer.name,
-            address: peer.address,
-            incarnation: hex::encode(peer.origin.as_bytes()),
+            node: member.name,
+            address: member.address,
+            incarnation: hex::encode(member.origin.as_bytes()),
         }
     }
 }
@@ -88,8 +88,8 @@ pub(super) fn this_node(node: &Node) -> Confirmer {
 pub(super) fn split_confirmers(node: &Node, statement: &SubmittedStatement) -> (Vec<Confirmer>, Vec<Confirmer>) {
     let confirmations = statement.name.and_then(|name| node.machine().confirmations(&name));
     let confirmations = confirmations.unwrap_or_default();
-    let sorted = |peers: Vec<Peer>| {
-        let mut confirmers: Vec<Confirmer> = peers.into_iter().map(Confirmer::from).collect();
+    let sorted = |members: Vec<MemberInfo>| {
+        let mut confirmers: Vec<Confirmer> = members.into_iter().map(Confirmer::from).collect();
         confirmers.sort_by(|a, b| a.node.cmp(&b.node).then_with(|| a.incarnation.cmp(&b.incarnation)));
         confirmers
     };

@@ -176,7 +176,10 @@ impl Gossip {
     /// Polls one member. Pushes the new statements `unsent`, or if there are none, those that it has yet to confirm.
     /// Returns the ID that pairs the request with its response, or `None` if the member has no address.
     fn poll_member(&mut self, now: Moment, origin: Origin, unsent: &[StatementId]) -> Option<u64> {
-        let to = self.view.peer(&origin).filter(|peer| !peer.address.is_empty())?;
+        let to = self
+            .view
+            .member_info(&origin)
+            .filter(|member| !member.address.is_empty())?;
         // `unsent` is empty in a regular round. Only those rounds carry awaited statements, because there may be many.
         let ids: Vec<StatementId> = match unsent.is_empty() {
             true => {

@@ -3,7 +3,7 @@
 use core::time::Duration;
 use std::vec::Vec;
 
-use super::net::{Net, config, peer};
+use super::net::{Net, config, member_info};
 use crate::gossip::Input;
 use crate::ident::Origin;
 
@@ -67,7 +67,7 @@ fn old_and_new_versions_form_one_cluster() {
         net.leave(former);
         net.nodes.remove(&former);
         for other in net.nodes.keys().copied().collect::<Vec<_>>() {
-            net.input(other, Input::Gone(peer(former).origin));
+            net.input(other, Input::Gone(member_info(former).origin));
         }
         net.start(NODES + former, config());
         net.secs(2);
@@ -81,7 +81,7 @@ fn a_member_that_missed_a_goodbye_learns_of_it_from_the_others() {
     let mut net = Net::after_secs(2, 2);
     net.start(3, config());
     net.secs(2);
-    let left = peer(3).origin;
+    let left = member_info(3).origin;
     net.leave(3);
     net.nodes.remove(&3);
     net.input(1, Input::Gone(left));

@@ -3,14 +3,14 @@
 use core::time::Duration;
 use std::vec::Vec;
 
-use super::net::{Net, expecting, peer};
+use super::net::{Net, expecting, member_info};
 use super::{GossipConfig, Moment};
 use crate::gossip::Seeds;
 use crate::gossip::view::View;
 use crate::ident::Origin;
 
 fn seeds(named: &[u8], answering: &[u8]) -> Seeds {
-    let who = |number: &u8| answering.contains(number).then(|| peer(*number).origin);
+    let who = |number: &u8| answering.contains(number).then(|| member_info(*number).origin);
     Seeds {
         resolved: true,
         addresses: named.iter().map(who).collect(),
@@ -20,10 +20,10 @@ fn seeds(named: &[u8], answering: &[u8]) -> Seeds {
 /// Whether a member of `group`, which has met only that group, would found a cluster so many seconds after its start.
 fn may_found(group: &[u8], named: &[u8], secs: u64) -> bool {
     group.iter().any(|me| {
-        let mut view = View::new(peer(*me).origin, Moment::ORIGIN);
+        let mut view = View::new(member_info(*me).origin, Moment::ORIGIN);
         for other in group.iter().filter(|other| *other != me) {
-            assert!(view.add_member(Moment::ORIGIN, &peer(*other), 100));
-            let member = view.get_mut(&peer(*other).origin).unwrap();
+            assert!(view.add_member(Moment::ORIGIN, &member_info(*other), 100));
+            let member = view.get_mut(&member_info(*other).origin).unwrap();
             member.synced = true;
         }
         view.seeds = Some(seeds(named, group));

@@ -2,15 +2,15 @@
 
 use core::time::Duration;
 
-use super::net::{Net, expecting, other_run, peer};
-use super::{GossipConfig, Input, Moment, Peer, with_log};
+use super::net::{Net, expecting, member_info, other_run};
+use super::{GossipConfig, Input, MemberInfo, Moment, with_log};
 use crate::gossip::message::Request;
 use crate::gossip::{Event, Registered};
 use crate::ident::Origin;
 
-fn registered(peer: Peer, unchanged_for: Duration, was_renewed: bool) -> Registered {
+fn registered(member_info: MemberInfo, unchanged_for: Duration, was_renewed: bool) -> Registered {
     Registered {
-        peer,
+        info: member_info,
         unchanged_for,
         was_renewed,
         knows_me: false,
@@ -35,20 +35,23 @@ fn an_unchanged_record_does_not_restore_a_dropped_member() {
     // A member that died has left their views, but its registration still exists.
     net.start(3, config);
     net.prove(3, net.now.boot);
-    let dead = registered(peer(9), Duration::from_millis(100), false);
+    let dead = registered(member_info(9), Duration::from_millis(100), false);
     announce_and_list(&mut net, 3, std::vec![dead.clone()]);
     net.redis(&[1, 2], 2);
     let names = |net: &Net| -> std::vec::Vec<Origin> {
         let members = net.node(3).gossip.members();
-        members.map(|(peer, ..)| peer.origin).collect()
+        members.map(|(member_info, ..)| member_info.origin).collect()
     };
-    assert!(!names(&net).contains(&peer(9).origin), "the others have dropped it");
+    assert!(
+        !names(&net).contains(&member_info(9).origin),
+        "the others have dropped it"
+    );
     announce_and_list(&mut net, 3, std::vec![dead]);
-    assert!(!names(&net).contains(&peer(9).origin));
-    let moves = registered(peer(9), Duration::from_millis(100), true);
+    assert!(!names(&net).contains(&member_info(9).origin));
+    let moves = registered(member_info(9), Duration::from_millis(100), true);
     announce_and_list(&mut net, 3, std::vec![moves]);
     assert!(
-        names(&net).contains(&peer(9).origin),
+        names(&net).contains(&member_info(9).origin),
         "a member whose record changes is running"
     );
 }
@@ -92,7 +95,7 @@ fn a_new_node_joins_only_with_all_confirmed_statements() {
 fn only_members_that_know_a_node_confirm_its_statements() {
     let mut net = Net::after_secs(3, 2);
     for number in [2, 3] {
-        net.input(number, Input::Gone(peer(1).origin));
+        net.input(number, Input::Gone(member_info(1).origin));
     }
     let name = net.revoke(1, "alice");
     net.run(Duration::from_millis(20));
@@ -106,7 +109,7 @@ fn only_members_that_know_a_node_confirm_its_statements() {
 #[test]
 fn members_known_to_others_must_confirm_too() {
     let mut net = Net::after_secs(2, 2);
-    net.input(2, Input::Up(peer(9)));
+    net.input(2, Input::Up(member_info(9)));
     let name = net.revoke(1, "alice");
     net.secs(2);
     assert!(net.has(2, "alice"));
@@ -114,7 +117,7 @@ fn members_known_to_others_must_confirm_too() {
         !net.node(1).whole.contains(&name),
         "node 9 is a member, and has not heard of it"
     );
-    net.input(1, Input::Gone(peer(9).origin));
+    net.input(1, Input::Gone(member_info(9).origin));
     net.secs(2);
     assert!(net.node(1).whole.contains(&name));
 }
@@ -150,7 +153,7 @@ fn joining_needs_fewer_nodes_than_founding() {
     net.secs(2);
     for number in [2, 3] {
         net.nodes.remove(&number);
-        net.input(1, Input::Gone(peer(number).origin));
+        net.input(1, Input::Gone(member_info(number).origin));
     }
     net.start_as(2, other_run(2, 99), expecting(3));
     net.secs(3);
@@ -162,9 +165,9 @@ fn joining_needs_fewer_nodes_than_founding() {
 fn a_member_that_asks_without_its_name_keeps_it() {
     let mut net = Net::after_secs(3, 3);
     for number in [1, 2] {
-        let from = Peer {
+        let from = MemberInfo {
             name: Default::default(),
-            ..peer(3)
+            ..member_info(3)
         };
         let asked = Input::Request {
             request_id: 3 << 48 | 999_999,
@@ -173,7 +176,11 @@ fn a_member_that_asks_without_its_name_keeps_it() {
             limit: 1200,
         };
         net.input(number, asked);
-        let names = net.node(number).gossip.members().map(|(peer, ..)| peer.name);
+        let names = net
+            .node(number)
+            .gossip
+            .members()
+            .map(|(member_info, ..)| member_info.name);
         assert!(
             names.into_iter().all(|name| !name.is_empty()),
             "node {number} still knows its name"
@@ -191,15 +198,15 @@ fn a_member_that_asks_without_its_name_keeps_it() {
 fn a_removed_node_tells_the_others() {
     let mut net = Net::after_secs(3, 3);
     net.partition(&[2], &[1, 3]);
-    net.input(1, Input::Gone(peer(3).origin));
+    net.input(1, Input::Gone(member_info(3).origin));
     net.secs(1);
     assert!(net.node(3).gossip.forgotten());
     net.nodes.remove(&1);
-    net.input(2, Input::Gone(peer(1).origin));
+    net.input(2, Input::Gone(member_info(1).origin));
     net.heal();
     net.secs(1);
     assert!(
-        net.node(2).events.contains(&Event::Left(peer(3).origin)),
+        net.node(2).events.contains(&Event::Left(member_info(3).origin)),
         "node 2 reports that node 3 was removed"
     );
     net.nodes.remove(&3);

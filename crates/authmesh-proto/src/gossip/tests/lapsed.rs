@@ -3,7 +3,7 @@
 use core::time::Duration;
 use std::vec::Vec;
 
-use super::net::{Net, peer};
+use super::net::{Net, member_info};
 use crate::gossip::message::{PollResponse, Response, State};
 use crate::gossip::{Action, Input, Registered, Speaks};
 use crate::time::Moment;
@@ -20,7 +20,7 @@ fn lapsed() -> Net {
 
 fn list(net: &mut Net, unchanged_for: Duration) {
     let record = Registered {
-        peer: peer(2),
+        info: member_info(2),
         unchanged_for,
         was_renewed: true,
         knows_me: true,
@@ -68,7 +68,7 @@ fn an_old_answer_does_not_confirm_a_lapsed_node() {
     let ask = |net: &mut Net| {
         let now = net.now;
         let node = net.node_mut(1);
-        node.gossip.handle(now, Input::Up(peer(2)), &node.revocations);
+        node.gossip.handle(now, Input::Up(member_info(2)), &node.revocations);
         let mut exchanges = Vec::new();
         for _ in 0..20 {
             let at = crate::time::Now {
@@ -89,7 +89,7 @@ fn an_old_answer_does_not_confirm_a_lapsed_node() {
         response: Some(
             Response::Poll(PollResponse {
                 state: State {
-                    origin: peer(2).origin,
+                    origin: member_info(2).origin,
                     version: 0,
                     created: 0,
                     applied_of_requester: 0,
@@ -130,12 +130,12 @@ fn an_old_list_does_not_drop_a_member_that_asks() {
     net.run(Duration::from_secs(2));
     net.input(2, Input::Proven(net.now.boot));
     let still = Registered {
-        peer: peer(1),
+        info: member_info(1),
         unchanged_for: Duration::from_secs(60),
         was_renewed: true,
         knows_me: false,
     };
-    net.input(2, Input::Down(peer(1).origin));
+    net.input(2, Input::Down(member_info(1).origin));
     net.input(2, Input::Registered(asked, Vec::from([still])));
     assert_eq!(net.node(2).gossip.members().count(), 1);
 }
@@ -148,7 +148,7 @@ fn after_outage(nodes: u8, crash: u8) -> (Net, Vec<u8>) {
     for number in crashed {
         net.nodes.remove(&number);
         for other in &left {
-            net.input(*other, Input::Down(peer(number).origin));
+            net.input(*other, Input::Down(member_info(number).origin));
         }
     }
     net.secs(30);

@@ -1,7 +1,7 @@
 use core::time::Duration;
 use std::vec::Vec;
 
-use net::{Net, config, expecting, other_run, peer};
+use net::{Net, config, expecting, member_info, other_run};
 
 use super::message::{Poll, Request, Response};
 use super::*;
@@ -110,7 +110,10 @@ fn a_cut_off_member_ends_all_leases() {
     let name = net.revoke(1, "alice");
     net.secs(2);
     assert!(!net.node(1).whole.contains(&name));
-    assert_eq!(net.node(1).gossip.confirmations(&name).unwrap().missing, [peer(4)]);
+    assert_eq!(
+        net.node(1).gossip.confirmations(&name).unwrap().missing,
+        [member_info(4)]
+    );
     net.heal();
     net.secs(2);
     assert!((1..=4).all(|number| net.coherent(number) && net.has(number, "alice")));
@@ -137,7 +140,7 @@ fn removing_the_missing_member_makes_others_coherent() {
     net.partition(&[3], &[1, 2]);
     net.secs(4);
     assert!(!net.coherent(1));
-    net.input(1, Input::Gone(peer(3).origin));
+    net.input(1, Input::Gone(member_info(3).origin));
     net.secs(2);
     assert!(
         net.coherent(1) && net.coherent(2),
@@ -174,7 +177,7 @@ fn leases_do_not_need_a_member_that_has_left() {
     let mut net = Net::after_secs(3, 3);
     net.leave(3);
     // Only one of the others hears that it leaves.
-    net.input(1, Input::Gone(peer(3).origin));
+    net.input(1, Input::Gone(member_info(3).origin));
     net.secs(4);
     assert!(net.coherent(1) && net.coherent(2));
 }
@@ -240,7 +243,7 @@ fn a_lost_statement_invalidates_its_channel() {
     net.broadcasts = false;
     net.partition(&[3], &[1, 2]);
     let lost = net.drop_entry(3, 50);
-    let origin = peer(3).origin;
+    let origin = member_info(3).origin;
     let second = Statement {
         id: StatementId { counter: 2, ..lost },
         body: crate::statement::StatementBody::KeyInvalidation(crate::ident::EntryName([50; 32])),
@@ -285,7 +288,7 @@ fn a_new_node_is_coherent_only_once_all_members_know_it() {
     net.partition(&[3], &[2]);
     net.redis(&[1, 2, 3], 10);
     assert!(!net.coherent(3), "node 2 may renew its lease without it");
-    assert!(net.node(3).gossip.waits_for().any(|waited| waited == peer(2)));
+    assert!(net.node(3).gossip.waits_for().any(|waited| waited == member_info(2)));
     net.heal();
     net.redis(&[1, 2, 3], 2);
     assert!(net.coherent(3));
@@ -312,12 +315,12 @@ fn a_majority_gives_a_lease_only_with_a_redis_proof() {
 fn a_crashed_member_is_dropped_when_its_record_lapses() {
     let mut net = Net::after_redis(3, 5);
     net.nodes.remove(&3);
-    net.input(1, Input::Down(peer(3).origin));
-    net.input(2, Input::Down(peer(3).origin));
+    net.input(1, Input::Down(member_info(3).origin));
+    net.input(2, Input::Down(member_info(3).origin));
     let list = |net: &mut Net, still: u64| {
         let asked = net.now.boot;
         let registered = |number: u8, still| Registered {
-            peer: peer(number),
+            info: member_info(number),
             unchanged_for: Duration::from_secs(still),
             was_renewed: true,
             knows_me: true,
@@ -393,7 +396,7 @@ fn a_clock_that_is_ahead_makes_no_member_blind() {
                 assert!(net.coherent(node) && net.has(node, "alice"), "node {node}");
             }
         }
-        let is_ahead = |event: &&Event| matches!(event, Event::ClockAhead { origin, seconds, .. } if *origin == peer(1).origin && ahead - seconds < 5);
+        let is_ahead = |event: &&Event| matches!(event, Event::ClockAhead { origin, seconds, .. } if *origin == member_info(1).origin && ahead - seconds < 5);
         assert_eq!(net.node(2).events.iter().filter(is_ahead).count(), 1);
     }
 }
@@ -427,14 +430,14 @@ fn invalid_messages_of_members_change_nothing() {
     for request in junk {
         let asked = Input::Request {
             request_id: 1 << 48 | 1,
-            from: peer(2),
+            from: member_info(2),
             request: request.to_vec(),
             limit: 1200,
         };
         net.input(1, asked);
         net.input(1, Input::Item(request.to_vec()));
     }
-    assert!(net.node(1).events.contains(&Event::Malformed(peer(2).origin)));
+    assert!(net.node(1).events.contains(&Event::Malformed(member_info(2).origin)));
     net.secs(1);
     assert!(net.coherent(1));
 }
@@ -477,7 +480,7 @@ fn a_new_node_drops_members_that_others_have_dropped() {
     let asked = net.now.boot;
     for still in 0..3 {
         let list = [1, 2, 3, 9].map(|number| Registered {
-            peer: peer(number),
+            info: member_info(number),
             unchanged_for: Duration::from_secs(if number == 9 { still } else { 0 }),
             was_renewed: number != 9,
             knows_me: false,
@@ -488,7 +491,12 @@ fn a_new_node_drops_members_that_others_have_dropped() {
         net.redis(&[1, 2], 1);
     }
     assert!(net.node(3).gossip.joined());
-    assert!(net.node(3).gossip.members().all(|(member, ..)| member != peer(9)));
+    assert!(
+        net.node(3)
+            .gossip
+            .members()
+            .all(|(member, ..)| member != member_info(9))
+    );
 }
 
 #[test]

@@ -9,7 +9,7 @@ use core::time::Duration;
 
 use crate::crypto::{KeyRing, Namer, ScopeKind};
 use crate::gossip::message::Response;
-use crate::gossip::{Action, Event, Gossip, GossipConfig, Input, Peer, Registered, Speaks};
+use crate::gossip::{Action, Event, Gossip, GossipConfig, Input, MemberInfo, Registered, Speaks};
 use crate::ident::{ChannelId, EntryName, Origin, ScopeId, StatementId};
 use crate::revocations::{BUCKETS, RevocationTable};
 use crate::statement::{KINDS, Note, Revocation, RevocationKey, Statement, StatementBody};
@@ -21,8 +21,8 @@ pub(super) const HOUR: u64 = 3600;
 const WALL: u64 = 1_700_000_000 / HOUR * HOUR;
 const LATENCY: Duration = Duration::from_millis(1);
 
-pub(super) fn peer(number: u8) -> Peer {
-    Peer {
+pub(super) fn member_info(number: u8) -> MemberInfo {
+    MemberInfo {
         origin: Origin([number; 16]),
         address: format!("10.0.0.{number}:7946"),
         name: number.to_string(),
@@ -30,9 +30,12 @@ pub(super) fn peer(number: u8) -> Peer {
 }
 
 /// Another run of the node with this number: the same name and address, but another origin.
-pub(super) fn other_run(number: u8, origin: u8) -> Peer {
+pub(super) fn other_run(number: u8, origin: u8) -> MemberInfo {
     let origin = Origin([origin; 16]);
-    Peer { origin, ..peer(number) }
+    MemberInfo {
+        origin,
+        ..member_info(number)
+    }
 }
 
 /// It takes this many nodes to found a cluster.
@@ -55,7 +58,7 @@ pub(super) fn config() -> GossipConfig {
 pub(super) struct GossipNode {
     pub(super) gossip: Gossip,
     pub(super) revocations: RevocationTable,
-    pub(super) peer: Peer,
+    pub(super) member: MemberInfo,
     pub(super) applied: BTreeSet<StatementId>,
     pub(super) bumped: Vec<ChannelId>,
     pub(super) invalidated: Vec<ChannelId>,
@@ -89,7 +92,7 @@ impl GossipNode {
 enum Packet {
     Item(Vec<u8>),
     /// The requester, the exchange, the request, and the most bytes that the response may have.
-    Request(Peer, u64, Vec<u8>, usize),
+    Request(MemberInfo, u64, Vec<u8>, usize),
     Answer {
         exchange: u64,
         answer: Option<Vec<u8>>,
@@ -178,12 +181,12 @@ impl Net {
     }
 
     pub(super) fn start(&mut self, number: u8, config: GossipConfig) {
-        self.start_as(number, peer(number), config);
+        self.start_as(number, member_info(number), config);
     }
 
-    pub(super) fn start_as(&mut self, number: u8, peer: Peer, mut config: GossipConfig) {
+    pub(super) fn start_as(&mut self, number: u8, member_info: MemberInfo, mut config: GossipConfig) {
         config.seed = u64::from(number);
-        let mut gossip = Gossip::new(config, peer.clone(), self.now.boot);
+        let mut gossip = Gossip::new(config, member_info.clone(), self.now.boot);
         if self.starts_old {
             gossip.config.speaks.versions = std::vec![VERSION];
         }
@@ -191,7 +194,7 @@ impl Net {
         let node = GossipNode {
             gossip,
             revocations: RevocationTable::new(100_000),
-            peer: peer.clone(),
+            member: member_info.clone(),
             applied: BTreeSet::new(),
             bumped: Vec::new(),
             invalidated: Vec::new(),
@@ -201,16 +204,16 @@ impl Net {
             counters: BTreeMap::new(),
             is_old: self.starts_old,
         };
-        let others: Vec<(u8, Peer)> = self
+        let others: Vec<(u8, MemberInfo)> = self
             .nodes
             .iter()
-            .map(|(number, node)| (*number, node.peer.clone()))
+            .map(|(number, node)| (*number, node.member.clone()))
             .collect();
         self.nodes.insert(number, node);
         for (other, known) in others {
             if other != number {
                 self.input(number, Input::Up(known));
-                self.input(other, Input::Up(peer.clone()));
+                self.input(other, Input::Up(member_info.clone()));
             }
         }
     }
@@ -298,13 +301,13 @@ impl Net {
                 Action::RequestByUdp { exchange, to, request } => {
                     self.polls += 1;
                     let to = self.number_of(&to);
-                    let from = node.peer.clone();
+                    let from = node.member.clone();
                     out.extend(to.map(|to| (to, Packet::Request(from, exchange, request, 1200))));
                 }
                 Action::RequestByTcp { exchange, to, request } => {
                     self.pulls += 1;
                     let to = self.number_of(&to).filter(|_| self.streams);
-                    let from = node.peer.clone();
+                    let from = node.member.clone();
                     let limit = 1 << 20;
                     match to {
                         Some(to) => out.push((to, Packet::Request(from, exchange, request, limit))),
@@ -322,10 +325,10 @@ impl Net {
         }
     }
 
-    fn number_of(&self, peer: &Peer) -> Option<u8> {
+    fn number_of(&self, member_info: &MemberInfo) -> Option<u8> {
         self.nodes
             .iter()
-            .find(|(_, node)| node.peer == *peer)
+            .find(|(_, node)| node.member == *member_info)
             .map(|(number, _)| *number)
     }
 
@@ -462,7 +465,7 @@ impl Net {
         let counter = node.counters.entry(channel).or_insert(0);
         *counter += 1;
         let id = StatementId {
-            origin: node.peer.origin,
+            origin: node.member.origin,
             channel,
             counter: *counter,
         };
@@ -513,7 +516,7 @@ impl Net {
         for a in one {
             for b in other {
                 self.cut.extend([(*a, *b), (*b, *a)]);
-                let (on_a, on_b) = (peer(*a), peer(*b));
+                let (on_a, on_b) = (member_info(*a), member_info(*b));
                 self.input(*a, Input::Down(on_b.origin));
                 self.input(*b, Input::Down(on_a.origin));
             }
@@ -523,7 +526,7 @@ impl Net {
     pub(super) fn heal(&mut self) {
         for (a, b) in core::mem::take(&mut self.cut) {
             if self.nodes.contains_key(&b) {
-                let known = self.nodes[&b].peer.clone();
+                let known = self.nodes[&b].member.clone();
                 self.input(a, Input::Up(known));
             }
         }
@@ -544,7 +547,7 @@ impl Net {
             .iter()
             .filter_map(|number| self.nodes.get(number))
             .map(|node| Registered {
-                peer: node.peer.clone(),
+                info: node.member.clone(),
                 unchanged_for: Duration::ZERO,
                 was_renewed: true,
                 knows_me: false,

@@ -93,7 +93,7 @@ fn an_older_member_keeps_all_nodes_at_full_speed() {
     net.redis(&all, 10);
     assert!((1..=8).all(|number| !net.node(number).gossip.is_calm()));
     net.nodes.remove(&9);
-    net.input(1, Input::Gone(peer(9).origin));
+    net.input(1, Input::Gone(member_info(9).origin));
     net.redis(&all[..8], 12);
     assert!((1..=8).all(|number| net.node(number).gossip.is_calm()));
 }
@@ -103,9 +103,9 @@ fn calm_members_learn_of_a_removal_within_a_few_rounds() {
     let (mut net, all) = calm_cluster(40);
     net.read_redis(&all);
     net.run(STEP);
-    net.input(1, Input::Forget(peer(40).origin));
+    net.input(1, Input::Forget(member_info(40).origin));
     net.run(Duration::from_millis(900));
-    assert!((1..40).all(|number| net.node(number).gossip.has_removed(&peer(40).origin)));
+    assert!((1..40).all(|number| net.node(number).gossip.has_removed(&member_info(40).origin)));
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn a_stream_of_statements_exhausts_the_budget_for_pushes_to_all() {
 #[test]
 fn members_that_swim_has_not_found_get_pushes_and_are_polled_in_turn() {
     let (mut net, all) = calm_cluster(12);
-    (2..=12).for_each(|number| net.input(1, Input::Down(peer(number).origin)));
+    (2..=12).for_each(|number| net.input(1, Input::Down(member_info(number).origin)));
     let since = net.now.boot;
     net.redis(&all, 12);
     assert!(net.node(1).gossip.heard_all(since, None));

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use super::net::{Net, peer};
+use super::net::{Net, member_info};
 use crate::gossip::Input;
 
 /// Two nodes that have just lost the third one.
@@ -15,7 +15,7 @@ fn cut_off() -> Net {
 #[test]
 fn statements_are_whole_once_a_removed_member_has_no_lease() {
     let mut net = cut_off();
-    net.input(1, Input::Forget(peer(3).origin));
+    net.input(1, Input::Forget(member_info(3).origin));
     let name = net.revoke(1, "alice");
     while net.coherent(3) {
         assert!(!net.has(3, "alice") && !net.node(1).whole.contains(&name));
@@ -32,7 +32,7 @@ fn every_member_must_know_that_one_was_removed() {
     net.cut.clear();
     net.cut.extend([(1, 3), (3, 1)]);
     net.streams = false;
-    net.input(1, Input::Forget(peer(3).origin));
+    net.input(1, Input::Forget(member_info(3).origin));
     let name = net.revoke(1, "alice");
     net.secs(10);
     assert!(
@@ -50,7 +50,7 @@ fn no_statement_waits_for_a_member_that_has_left() {
     let mut net = cut_off();
     net.leave(3);
     for number in [1, 2] {
-        net.input(number, Input::Gone(peer(3).origin));
+        net.input(number, Input::Gone(member_info(3).origin));
     }
     let name = net.revoke(1, "alice");
     net.run(Duration::from_millis(500));

@@ -60,7 +60,7 @@ impl World {
                 return problem("liveness: every statement is committed", message);
             }
             let gossip = node.machine.gossip()?;
-            let view: BTreeSet<Origin> = gossip.members().map(|(peer, ..)| peer.origin).collect();
+            let view: BTreeSet<Origin> = gossip.members().map(|(member, ..)| member.origin).collect();
             let me = node.machine.origin();
             if let Some(origin) = origins.iter().find(|origin| **origin != me && !view.contains(origin)) {
                 let message = format!("does not have {origin:?} in its view");

@@ -261,7 +261,7 @@ impl World {
         let members = nodes()
             .filter_map(|node| node.machine.gossip())
             .flat_map(Gossip::members);
-        let members = members.map(|(peer, ..)| peer.origin);
+        let members = members.map(|(member, ..)| member.origin);
         members.filter(|origin| !live_runs.contains(origin)).collect()
     }
 

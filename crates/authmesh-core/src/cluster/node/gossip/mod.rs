@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_proto::crypto::{Context, Kind, OpenError};
-use authmesh_proto::gossip::{self, Peer};
+use authmesh_proto::gossip::{self, MemberInfo};
 use tokio::sync::oneshot;
 use tracing::Instrument as _;
 
@@ -52,21 +52,21 @@ impl DatagramSeal for DatagramSealer {
     }
 }
 
-fn machine_peer(peer: GossipPeer) -> Peer {
-    Peer {
-        origin: peer.origin,
-        address: peer.address.to_string(),
-        name: peer.name,
+fn to_member_info(member: GossipPeer) -> MemberInfo {
+    MemberInfo {
+        origin: member.origin,
+        address: member.address.to_string(),
+        name: member.name,
     }
 }
 
 /// Converts the state machine's peer type to the port's. Returns `None` if the peer has no valid address.
-pub(crate) fn port_peer(peer: &Peer) -> Option<GossipPeer> {
-    let address: SocketAddr = peer.address.parse().ok()?;
+pub(crate) fn to_gossip_peer(member: &MemberInfo) -> Option<GossipPeer> {
+    let address: SocketAddr = member.address.parse().ok()?;
     Some(GossipPeer {
-        origin: peer.origin,
+        origin: member.origin,
         address,
-        name: peer.name.clone(),
+        name: member.name.clone(),
     })
 }
 
@@ -99,7 +99,7 @@ pub(super) fn from_gossip(
     request_id: u64,
 ) -> (Option<gossip::Input>, Option<oneshot::Sender<Vec<u8>>>) {
     let input = match event {
-        GossipEvent::Up(peer) => gossip::Input::Up(machine_peer(peer)),
+        GossipEvent::Up(member) => gossip::Input::Up(to_member_info(member)),
         GossipEvent::Down(origin) => gossip::Input::Down(origin),
         GossipEvent::Left(origin) => gossip::Input::Gone(origin),
         GossipEvent::Item(item) => gossip::Input::Item(item),
@@ -111,7 +111,7 @@ pub(super) fn from_gossip(
             }
             let input = gossip::Input::Request {
                 request_id,
-                from: machine_peer(asked.from),
+                from: to_member_info(asked.from),
                 request: asked.request,
                 limit: asked.limit,
             };
@@ -127,8 +127,8 @@ pub(super) fn from_gossip(
 }
 
 /// Sends a request to a member, by datagram or by stream. Returns `None` if there is no response.
-pub(super) async fn exchange(node: &Node, to: &Peer, request: Vec<u8>, by_stream: bool) -> Option<Vec<u8>> {
-    let (to, port) = (port_peer(to)?, node.gossip()?);
+pub(super) async fn exchange(node: &Node, to: &MemberInfo, request: Vec<u8>, by_stream: bool) -> Option<Vec<u8>> {
+    let (to, port) = (to_gossip_peer(to)?, node.gossip()?);
     let transport = if by_stream { "stream" } else { "datagram" };
     let span = span!("authmesh.gossip.exchange", authmesh.transport = transport, error.type = Empty);
     let call = match by_stream {
@@ -151,17 +151,17 @@ pub(super) async fn exchange(node: &Node, to: &Peer, request: Vec<u8>, by_stream
 
 impl Node {
     /// The other nodes that SWIM can reach.
-    pub(crate) fn members_up(&self) -> Vec<Peer> {
+    pub(crate) fn members_up(&self) -> Vec<MemberInfo> {
         let machine = self.machine();
         let members = machine.gossip().into_iter().flat_map(gossip::Gossip::members);
-        let peers = members.filter(|(peer, is_up, _)| *is_up && peer.origin != self.origin);
-        peers.map(|(peer, ..)| peer).collect()
+        let others = members.filter(|(member, is_up, _)| *is_up && member.origin != self.origin);
+        others.map(|(member, ..)| member).collect()
     }
 
     /// A uniform random sample of the reachable members.
     pub(crate) fn random_members(&self, max_count: usize) -> Vec<GossipPeer> {
-        let peers = self.members_up();
-        let peers = peers.iter().filter_map(port_peer);
-        reservoir(max_count, u64::from_le_bytes(self.random()), peers)
+        let members = self.members_up();
+        let members = members.iter().filter_map(to_gossip_peer);
+        reservoir(max_count, u64::from_le_bytes(self.random()), members)
     }
 }

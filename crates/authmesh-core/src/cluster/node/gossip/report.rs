@@ -63,7 +63,7 @@ impl Node {
         let machine = self.machine();
         let gossip = machine.gossip()?;
         let (redis_lease_end, gossip_lease_end) = gossip.leases(now, machine.log_reader().coherent_until());
-        let mut waits_for: Vec<String> = gossip.waits_for().map(|peer| peer.name).collect();
+        let mut waits_for: Vec<String> = gossip.waits_for().map(|member| member.name).collect();
         waits_for.sort();
         let evidence: Option<Vec<_>> = gossip.members().map(|(_, _, evidence_at)| evidence_at).collect();
         let oldest = evidence.and_then(|evidence| evidence.into_iter().min());

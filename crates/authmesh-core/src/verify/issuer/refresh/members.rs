@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::super::{Issuer, Keys, ParsedJwks};
 use crate::base::error::VerifyError;
-use crate::cluster::node::{Node, port_peer};
+use crate::cluster::node::{Node, to_gossip_peer};
 use crate::jose::KeySet;
 use crate::ports::{Gossip, GossipPeer, PortError};
 
@@ -44,16 +44,16 @@ impl Issuer {
     /// The owners of this issuer that rank before this node.
     pub(super) fn owners(&self, node: &Node) -> Vec<GossipPeer> {
         let own_rank = rank(node, self, node.origin);
-        let peers = node.members_up().into_iter();
-        let mut owners: Vec<_> = peers
-            .map(|peer| (rank(node, self, peer.origin), peer))
+        let members = node.members_up().into_iter();
+        let mut owners: Vec<_> = members
+            .map(|member| (rank(node, self, member.origin), member))
             .filter(|(rank, _)| *rank < own_rank)
             .collect();
         owners.sort_by_key(|(rank, _)| *rank);
         owners
             .iter()
             .take(RefreshConfig::for_policy(self.machine.lock().policy()).owners)
-            .filter_map(|(_, peer)| port_peer(peer))
+            .filter_map(|(_, member)| to_gossip_peer(member))
             .collect()
     }
 

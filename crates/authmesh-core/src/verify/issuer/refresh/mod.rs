@@ -81,7 +81,7 @@ enum ActionResult {
     /// Another node's lock has ended.
     LockGone,
     /// Another node's JWKS. The error holds the retry delay, if that node gave one.
-    PeerJwks(Box<Result<(SharedJwks, ParsedJwks), Option<Duration>>>),
+    MemberJwks(Box<Result<(SharedJwks, ParsedJwks), Option<Duration>>>),
     Fetch(Box<Result<JwksResponse, UpstreamError>>),
     LockRenewed(bool),
     /// Whether the JWKS was stored in L2.
@@ -209,21 +209,21 @@ impl Refresh {
                 ActionResult::LockGone
             }),
             Action::AskOwner(owner) => {
-                let peer = self.owners.get(owner).cloned();
+                let member = self.owners.get(owner).cloned();
                 let why = self.request.reason;
                 let span = span!("authmesh.keys.ask", authmesh.issuer = issuer.label());
                 let ask = async move {
-                    let answer = match peer {
-                        Some(peer) => issuer.ask_owner(&node, &peer, why).await,
+                    let answer = match member {
+                        Some(member) => issuer.ask_owner(&node, &member, why).await,
                         None => Err(None),
                     };
-                    ActionResult::PeerJwks(Box::new(answer))
+                    ActionResult::MemberJwks(Box::new(answer))
                 };
                 Box::pin(ask.instrument(span))
             }
             // Asks random members for their cached JWKS.
             Action::SearchMembers => {
-                Box::pin(async move { ActionResult::PeerJwks(Box::new(issuer.search(&node).await)) })
+                Box::pin(async move { ActionResult::MemberJwks(Box::new(issuer.search(&node).await)) })
             }
             Action::FetchJwks { no_cache } => {
                 // If the cause of the refresh calls for bypassing HTTP caches, a 304 response would be useless.
@@ -299,7 +299,7 @@ impl Refresh {
             }
             ActionResult::BudgetDelay(delay) => Input::BudgetCharged(delay),
             ActionResult::LockGone => Input::LockEnded,
-            ActionResult::PeerJwks(answer) => Input::MemberResponded((*answer).map(|(jwks, parsed)| {
+            ActionResult::MemberJwks(answer) => Input::MemberResponded((*answer).map(|(jwks, parsed)| {
                 self.from_member = Some(parsed);
                 self.with_replaced_key(jwks)
             })),

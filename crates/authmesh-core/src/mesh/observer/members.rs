@@ -28,8 +28,8 @@ use crate::verify::verifier::VerifierState;
 
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) struct PeerMismatch {
-    peer: GossipPeer,
+pub(super) struct MemberMismatch {
+    member: GossipPeer,
     difference: Difference,
 }
 
@@ -49,32 +49,32 @@ struct MissingElement {
     scope_and_time: Option<(ScopeId, Unix)>,
 }
 
-/// Compares this node with `peer_count` random members. `failure_count` counts those that could not be compared.
+/// Compares this node with `member_count` random members. `failure_count` counts those that could not be compared.
 pub(super) async fn compare(
     shared: &VerifierState,
     sample: &[(EntryName, Arc<Entry>)],
-    peer_count: usize,
+    member_count: usize,
     checked: &mut Checked,
     failure_count: &mut u64,
-) -> Vec<PeerMismatch> {
+) -> Vec<MemberMismatch> {
     let mut suspects = Vec::new();
-    for peer in shared.node.random_members(peer_count) {
-        let Some(differences) = compare_peer(shared, &peer, sample, checked).await else {
+    for member in shared.node.random_members(member_count) {
+        let Some(differences) = compare_member(shared, &member, sample, checked).await else {
             *failure_count += 1;
             continue;
         };
         checked.peers += 1;
         let free_capacity = MAX_TRACKED - suspects.len().min(MAX_TRACKED);
         let differences = differences.into_iter().take(free_capacity);
-        suspects.extend(differences.map(|difference| PeerMismatch::new(&peer, difference)));
+        suspects.extend(differences.map(|difference| MemberMismatch::new(&member, difference)));
     }
     suspects
 }
 
 /// `None`: the member did not answer, or is blind.
-async fn compare_peer(
+async fn compare_member(
     shared: &VerifierState,
-    peer: &GossipPeer,
+    member: &GossipPeer,
     sample: &[(EntryName, Arc<Entry>)],
     checked: &mut Checked,
 ) -> Option<Vec<Difference>> {
@@ -90,14 +90,14 @@ async fn compare_peer(
         buckets: Vec::new(),
         entries: served.iter().map(|(name, _)| *name).collect(),
     };
-    let reply = ask(node, peer, &question).await?;
+    let reply = ask(node, member, &question).await?;
     let mut diffs = Vec::new();
-    for ((name, entry), peer_value) in served.into_iter().zip(&reply.entries) {
-        let Some(peer_value) = peer_value else { continue };
+    for ((name, entry), member_value) in served.into_iter().zip(&reply.entries) {
+        let Some(member_value) = member_value else { continue };
         // Counts the values that were compared with a member's.
         checked.at_peers += 1;
-        if differs(shared, name, entry, peer_value) {
-            diffs.push(Difference::Value(*name, Arc::clone(entry), *peer_value));
+        if differs(shared, name, entry, member_value) {
+            diffs.push(Difference::Value(*name, Arc::clone(entry), *member_value));
         }
     }
     let buckets = reply.differing(|channel| node.revocations().digests(channel));
@@ -105,23 +105,23 @@ async fn compare_peer(
     // A random sample of the differing buckets.
     let buckets = reservoir(MAX_BUCKETS, seed, buckets.into_iter());
     if !buckets.is_empty() {
-        let missing = find_missing(node, peer, buckets).await?;
+        let missing = find_missing(node, member, buckets).await?;
         diffs.extend(missing.into_iter().map(Difference::Revocation));
     }
     Some(diffs)
 }
 
-fn differs(shared: &VerifierState, name: &EntryName, entry: &Arc<Entry>, peer_value: &ValueSummary) -> bool {
-    peer_value.digest != entry.summary.digest && is_still_served(shared, name, entry)
+fn differs(shared: &VerifierState, name: &EntryName, entry: &Arc<Entry>, member_value: &ValueSummary) -> bool {
+    member_value.digest != entry.summary.digest && is_still_served(shared, name, entry)
 }
 
 /// Finds the revocations that only one side has. `buckets` holds pairs of a channel number and a bucket number.
-async fn find_missing(node: &Node, peer: &GossipPeer, buckets: Vec<(u8, u8)>) -> Option<Vec<MissingElement>> {
+async fn find_missing(node: &Node, member: &GossipPeer, buckets: Vec<(u8, u8)>) -> Option<Vec<MissingElement>> {
     let question = CheckRequest {
         buckets,
         ..CheckRequest::default()
     };
-    let reply = ask(node, peer, &question).await?;
+    let reply = ask(node, member, &question).await?;
     Some(diff_buckets(node, &question, &reply))
 }
 
@@ -130,15 +130,15 @@ fn diff_buckets(node: &Node, question: &CheckRequest, reply: &CheckResponse) -> 
     let min_expiry = node.now().wall.saturating_add(node.max_skew.as_secs());
     let lifetime_limit_scope = lifetimes::scope(&node.codec.namer);
     let mut differences = Vec::new();
-    for ((channel, bucket), peer_elements) in question.asked_buckets().zip(&reply.buckets) {
+    for ((channel, bucket), member_elements) in question.asked_buckets().zip(&reply.buckets) {
         let entries = elements(node, channel, bucket, MAX_ELEMENTS);
-        let (Some(entries), Some(peer_elements)) = (entries, peer_elements) else {
+        let (Some(entries), Some(member_elements)) = (entries, member_elements) else {
             continue;
         };
         let by_digest: BTreeMap<Digest, &BucketEntry> =
             entries.iter().map(|entry| (entry.element.digest, entry)).collect();
         let elements: Vec<Element> = entries.iter().map(|entry| entry.element).collect();
-        for (element, lacks) in missing_elements(&elements, peer_elements, min_expiry) {
+        for (element, lacks) in missing_elements(&elements, member_elements, min_expiry) {
             let entry = by_digest.get(&element.digest);
             // Ignore the entries by which nodes announce their maximum token lifetime. They are stored as revocations,
             // but revoke nothing, and members renew them.
@@ -157,33 +157,33 @@ fn diff_buckets(node: &Node, question: &CheckRequest, reply: &CheckResponse) -> 
     differences
 }
 
-async fn ask(node: &Node, peer: &GossipPeer, question: &CheckRequest) -> Option<CheckResponse> {
+async fn ask(node: &Node, member: &GossipPeer, question: &CheckRequest) -> Option<CheckResponse> {
     let gossip = node.gossip()?;
-    let call = tokio::time::timeout(MEMBER_TIMEOUT, gossip.pull(peer, question.encode()));
+    let call = tokio::time::timeout(MEMBER_TIMEOUT, gossip.pull(member, question.encode()));
     let answer = call.await.ok()?.ok()?;
     match CheckResponse::decode(&answer, question) {
         // A blind member may lack revocations.
         Ok(reply) => reply.coherent.then_some(reply),
         Err(error) => {
-            tracing::debug!(target: "authmesh::observer::peers", %error, peer = %peer.name, "a member sent an invalid response to the consistency check");
+            tracing::debug!(target: "authmesh::observer::peers", %error, peer = %member.name, "a member sent an invalid response to the consistency check");
             None
         }
     }
 }
 
-pub(super) async fn confirm_suspects(shared: &VerifierState, suspects: &mut Vec<PeerMismatch>) {
-    let mut by_peer: BTreeMap<GossipPeer, Vec<Difference>> = BTreeMap::new();
-    for PeerMismatch { peer, difference } in suspects.drain(..) {
-        by_peer.entry(peer).or_default().push(difference);
+pub(super) async fn confirm_suspects(shared: &VerifierState, suspects: &mut Vec<MemberMismatch>) {
+    let mut by_member: BTreeMap<GossipPeer, Vec<Difference>> = BTreeMap::new();
+    for MemberMismatch { member, difference } in suspects.drain(..) {
+        by_member.entry(member).or_default().push(difference);
     }
-    for (peer, differences) in by_peer {
-        let remaining = recheck_peer(shared, &peer, differences).await.into_iter();
-        suspects.extend(remaining.map(|difference| PeerMismatch::new(&peer, difference)));
+    for (member, differences) in by_member {
+        let remaining = recheck_member(shared, &member, differences).await.into_iter();
+        suspects.extend(remaining.map(|difference| MemberMismatch::new(&member, difference)));
     }
 }
 
 /// Returns the differences that remain. The list is empty if the member does not respond.
-async fn recheck_peer(shared: &VerifierState, peer: &GossipPeer, differences: Vec<Difference>) -> Vec<Difference> {
+async fn recheck_member(shared: &VerifierState, member: &GossipPeer, differences: Vec<Difference>) -> Vec<Difference> {
     let node = &shared.node;
     let (mut buckets, mut suspected, mut entries) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for difference in differences {
@@ -200,26 +200,26 @@ async fn recheck_peer(shared: &VerifierState, peer: &GossipPeer, differences: Ve
         buckets: buckets.into_iter().collect(),
         entries: entries.iter().map(|(name, _)| *name).collect(),
     };
-    let Some(reply) = ask(node, peer, &question).await else {
+    let Some(reply) = ask(node, member, &question).await else {
         return Vec::new();
     };
     let revocations = diff_buckets(node, &question, &reply).into_iter();
     let revocations = revocations.filter(|missing| suspected.contains(&(missing.element, missing.lacks)));
     let mut remaining: Vec<Difference> = revocations.map(Difference::Revocation).collect();
-    for ((name, entry), peer_value) in entries.into_iter().zip(&reply.entries) {
-        if let Some(peer_value) = peer_value
-            && differs(shared, &name, &entry, peer_value)
+    for ((name, entry), member_value) in entries.into_iter().zip(&reply.entries) {
+        if let Some(member_value) = member_value
+            && differs(shared, &name, &entry, member_value)
         {
-            remaining.push(Difference::Value(name, entry, *peer_value));
+            remaining.push(Difference::Value(name, entry, *member_value));
         }
     }
     remaining
 }
 
-impl PeerMismatch {
-    fn new(peer: &GossipPeer, difference: Difference) -> Self {
-        let peer = peer.clone();
-        Self { peer, difference }
+impl MemberMismatch {
+    fn new(member: &GossipPeer, difference: Difference) -> Self {
+        let member = member.clone();
+        Self { member, difference }
     }
 
     /// Describes a mismatch that has lasted for `seconds_tracked`.
@@ -240,16 +240,16 @@ impl PeerMismatch {
                 missing.channel,
                 missing.scope_and_time.map_or(0, |(_, at)| wall.saturating_sub(at)),
             ),
-            Difference::Value(name, entry, peer_value) => (
+            Difference::Value(name, entry, member_value) => (
                 Inconsistency::PeerValue,
                 format!(
                     "this node serves a value loaded {} s ago, but the member serves a different value loaded {} s ago",
                     wall.saturating_sub(entry.summary.filled_at),
-                    wall.saturating_sub(peer_value.filled_at)
+                    wall.saturating_sub(member_value.filled_at)
                 ),
                 hex::encode(name.as_bytes()),
                 name.slot().channel,
-                seconds_different(node, entry, peer_value),
+                seconds_different(node, entry, member_value),
             ),
         };
         LastingDifference {
@@ -258,7 +258,7 @@ impl PeerMismatch {
                 what,
                 name,
                 channel: channel.number(),
-                peer: Some(self.peer.name),
+                peer: Some(self.member.name),
                 age_seconds: seconds_tracked.max(age),
             },
         }
