@@ -41,7 +41,7 @@ impl Apache {
     pub async fn start(authmesh: SocketAddr, upstream: SocketAddr, client: &str, secret: &str) -> Self {
         tools::require("apache2");
         if !fs::exists(format!("{MODULES_DIR}/mod_auth_openidc.so")).unwrap_or(false) {
-            tools::missing("mod_auth_openidc is not installed (on Debian, `cargo xtask peers` installs it)");
+            tools::missing("mod_auth_openidc is not installed (on Debian, `cargo xtask integration` installs it)");
         }
         let authority = Authority::new();
         let signed = authority.sign("authmesh");

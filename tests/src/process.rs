@@ -103,8 +103,8 @@ impl Process {
             .stderr(Stdio::piped());
         let mut child = spawn_from_permanent_thread(command).unwrap_or_else(|error| {
             panic!(
-                "could not start {name}: {error}. This requires `setpriv` (util-linux), which `cargo xtask peers` \
-                    installs."
+                "could not start {name}: {error}. This requires `setpriv` (util-linux), which \
+                    `cargo xtask integration` installs."
             )
         });
         let log = Log::default();

@@ -44,7 +44,7 @@ pub fn require(program: &str) {
         .is_some_and(|path| std::env::split_paths(&path).any(|folder| folder.join(program).is_file()));
     if !found {
         missing(&format!(
-            "`{program}` is not installed (on Debian, `cargo xtask test` or `cargo xtask peers` installs it)"
+            "`{program}` is not installed (on Debian, `cargo xtask test` or `cargo xtask integration` installs it)"
         ));
     }
 }
@@ -74,7 +74,7 @@ pub fn authmesh_binary() -> PathBuf {
     found.unwrap_or_else(|missing| {
         panic!(
             "the binary under test is missing: {} does not exist. Run `cargo build` first, or set \
-             AUTHMESH_BIN; `cargo xtask peers` does both.",
+             AUTHMESH_BIN; `cargo xtask integration` does both.",
             missing.display()
         )
     })

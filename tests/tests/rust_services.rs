@@ -69,7 +69,7 @@ fn reuse_dependencies_of_the_workspace(project: &Path) {
     std::fs::create_dir_all(helper.join("src")).unwrap();
     std::fs::write(helper.join("src/lib.rs"), "").unwrap();
 
-    // The packages that `cargo xtask peers` selects.
+    // The packages that `cargo xtask integration` selects.
     let compiled = libraries(&root(), &["--locked", "--workspace", "--exclude=authmesh-chaos"]);
     let mut needed = BTreeMap::new();
     // A feature may bring more libraries, which need their features too.

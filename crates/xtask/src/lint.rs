@@ -122,7 +122,7 @@ fn lint_go(workspace: &Workspace, tools: &Tools) -> Result<()> {
 
 fn clippy(workspace: &Workspace, tools: &Tools) -> Result<()> {
     // `--all-targets` omits the test programs that `cargo test` does not run by default.
-    let extra_targets = ["--test=peers", "--test=soak", "--test=searches", "--test=suite"];
+    let extra_targets = ["--test=integration", "--test=soak", "--test=searches", "--test=suite"];
     let lint = |targets: &[&str]| {
         let mut clippy = tools.cargo(workspace);
         clippy.args(["clippy", "--workspace"]).args(targets);

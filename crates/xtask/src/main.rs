@@ -2,7 +2,7 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | [`mod@test`], [`peers`] | run the quick tests; run the tests that need external programs such as nginx |
+//! | [`mod@test`], [`integration`] | run the quick tests; run the tests that need external programs such as nginx |
 //! | [`artifacts`], [`suite`] | build test programs, and run them in parallel |
 //! | [`watchdog`], [`libtest`] | kill a test program that hangs; read its output |
 //! | [`instructions`] | counts the instructions of a cache hit |
@@ -32,6 +32,7 @@ mod deny;
 mod dist;
 mod features;
 mod instructions;
+mod integration;
 mod kubernetes;
 mod layers;
 mod libtest;
@@ -39,7 +40,6 @@ mod lint;
 mod machine;
 mod manual;
 mod pages;
-mod peers;
 mod plot;
 mod previous;
 mod probe;
@@ -88,7 +88,8 @@ enum Command {
     /// Tests whose program is missing are skipped and listed.
     ///
     /// Exit codes: 0 all passed, 1 a test failed.
-    Peers(suite::TestSelection),
+    #[command(alias = "peers")]
+    Integration(suite::TestSelection),
     /// Check formatting, lints, import rules, licences, advisories, documentation, and that authmesh-proto needs no std.
     ///
     /// Exit codes: 0 all passed, 1 a check failed.
@@ -182,7 +183,7 @@ fn main() -> ExitCode {
     let cli = Cli::parse();
     let result = Workspace::find().and_then(|workspace| match cli.command {
         Command::Test(options) => test::run(&workspace, &options),
-        Command::Peers(selection) => peers::run(&workspace, &selection),
+        Command::Integration(selection) => integration::run(&workspace, &selection),
         Command::Providers(options) => providers::run(&workspace, &options),
         Command::Lint => lint::run(&workspace),
         Command::Api => api::run(&workspace),

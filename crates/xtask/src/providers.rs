@@ -4,7 +4,7 @@ use clap::{Args, ValueEnum};
 
 use crate::tools::{Need, Tools};
 use crate::workspace::Workspace;
-use crate::{Exit, Result, peers, python, shell};
+use crate::{Exit, Result, integration, python, shell};
 
 /// Arguments of `cargo xtask providers`.
 #[derive(Debug, Default, Args)]
@@ -64,10 +64,16 @@ pub(crate) fn run(workspace: &Workspace, options: &ProvidersOptions) -> Result<E
     python::run_suite(workspace, &tools, &arguments)
 }
 
-/// Runs the Go middleware's tests. They are in the test program `peers`, marked `#[ignore]` because they need Go.
+/// Runs the Go middleware's tests. They are in the test program `integration`, marked `#[ignore]` because they need Go.
 fn test_go_middleware(workspace: &Workspace, tools: &Tools) -> Result<()> {
-    shell::run(tools.cargo(workspace).arg("build").args(peers::TARGETS))?;
+    shell::run(tools.cargo(workspace).arg("build").args(integration::TARGETS))?;
     let mut test = tools.cargo(workspace);
-    test.args(["test", "--workspace", "--exclude", "authmesh-chaos", "--test=peers"]);
+    test.args([
+        "test",
+        "--workspace",
+        "--exclude",
+        "authmesh-chaos",
+        "--test=integration",
+    ]);
     shell::run(test.args(["--", "--ignored", "go_middleware"]))
 }

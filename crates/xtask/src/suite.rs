@@ -20,8 +20,7 @@ use crate::tools::Tools;
 use crate::watchdog;
 use crate::{Error, Exit, Result};
 
-// `peers` is the xtask command for the tests that need real programs, such as Redis and nginx.
-/// Arguments that `test` and `peers` share.
+/// Arguments that `test` and `integration` share.
 #[derive(Debug, Args)]
 pub(crate) struct TestSelection {
     /// Run only tests whose name contains EXPR.

@@ -1,4 +1,5 @@
-//! Counts the instructions of `authmesh serve` for a hit, by callgrind, so that `cargo xtask peers` can limit them.
+//! Counts the instructions of `authmesh serve` for a hit, by callgrind, so that `cargo xtask integration` can limit
+//! them.
 //!
 //! ```text
 //! door-probe [HITS]

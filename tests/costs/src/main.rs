@@ -1,4 +1,4 @@
-//! Makes cache hits, so that `cargo xtask peers` can count their instructions with callgrind.
+//! Makes cache hits, so that `cargo xtask integration` can count their instructions with callgrind.
 //!
 //! ```text
 //! hit-probe HITS

@@ -1,4 +1,4 @@
-//! Tests with real programs: proxies, an identity provider and Helm. `cargo xtask peers` runs them.
+//! Tests with real programs: proxies, an identity provider and Helm. `cargo xtask integration` runs them.
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 

@@ -1,5 +1,5 @@
-//! `cargo xtask peers`: runs the tests that need external programs (*peers*) such as nginx, and counts the CPU
-//! instructions of a cache hit.
+//! `cargo xtask integration`: runs the tests that need external programs such as nginx, and counts the CPU instructions
+//! of a cache hit.
 
 use crate::artifacts::BuildArtifacts;
 use crate::suite::{self, RunOptions, TestSelection};
@@ -17,7 +17,7 @@ pub(crate) const TARGETS: [&str; 11] = [
     "--bin=authmesh",
     "--bin=authmesh-dist",
     "--bin=harness-parent",
-    "--test=peers",
+    "--test=integration",
     "--test=allocations",
     "--test=weights",
     "--bin=hit-probe",
@@ -25,7 +25,7 @@ pub(crate) const TARGETS: [&str; 11] = [
 ];
 
 pub(crate) fn run(workspace: &Workspace, selection: &TestSelection) -> Result<Exit> {
-    let tools = Tools::prepare(workspace, Need::Peers)?;
+    let tools = Tools::prepare(workspace, Need::Integration)?;
     let build = BuildArtifacts::build(workspace, &tools, &TARGETS, |_| {})?;
     let run_options = RunOptions {
         filter: selection.filter.as_deref(),
@@ -41,5 +41,5 @@ pub(crate) fn run(workspace: &Workspace, selection: &TestSelection) -> Result<Ex
     if selection.filter.is_none() {
         counts.add_check("instructions of a hit", instructions::run(workspace, &tools, &build));
     }
-    Ok(suite::conclude("peers", &counts, !selection.no_skip))
+    Ok(suite::conclude("integration", &counts, !selection.no_skip))
 }
