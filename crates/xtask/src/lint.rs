@@ -59,7 +59,7 @@ fn check_format(workspace: &Workspace, tools: &Tools) -> Result<()> {
         "crates/authmesh-proto/probe/src/lib.rs",
         "tests/rivals/src/main.rs",
         "tests/rivals/src/memory.rs",
-        "tests/rivals/src/peers/main.rs",
+        "tests/rivals/src/rivals/main.rs",
         "tests/services/mistakes/feature_off.rs",
         "tests/services/mistakes/no_prelude.rs",
         "tests/services/tests/services/main.rs",

@@ -16,7 +16,7 @@ use crate::load::{Outcome, Work};
 /// Builds the other crates. Returns `None` if that fails, for example without a network. Then the table omits their
 /// rows.
 pub(crate) fn build() -> Option<PathBuf> {
-    let program = rivals::build("authmesh-rivals");
+    let program = rivals::build("authmesh-keys");
     if program.is_none() {
         eprintln!("keys: skipping the other crates, because they do not build (see above)");
     }

@@ -1,7 +1,7 @@
 //! Runs nodes of another crate in one process, controlled by standard input.
 //!
 //! ```text
-//! authmesh-rivals WHICH NODES ISSUER AUDIENCE
+//! authmesh-keys WHICH NODES ISSUER AUDIENCE
 //! ```
 //!
 //! Each input line is a JSON array of a number and a load, and each output line one of the number and the results.
@@ -31,7 +31,7 @@ use tower_oauth2_resource_server::tenant::TenantConfiguration;
 async fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [which, nodes, issuer, audience] = &arguments[..] else {
-        panic!("usage: authmesh-rivals WHICH NODES ISSUER AUDIENCE")
+        panic!("usage: authmesh-keys WHICH NODES ISSUER AUDIENCE")
     };
     let nodes: usize = nodes.parse().expect("a number of nodes");
     match which.as_str() {

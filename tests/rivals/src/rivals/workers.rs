@@ -154,15 +154,15 @@ fn work(turn: &Turn<'_>, scatter: &mut Scatter, time: Duration) -> [f64; 2] {
     [clock, processor].map(|spent| spent.as_nanos() as f64 / operations as f64)
 }
 
-/// Creates the figures of a chart. The first rate is the one of authmesh, which must be faster than each of `peers`.
-pub(crate) fn figures(chart: &'static str, rates: &[Rate], peers: &[&str]) -> Vec<Figure> {
+/// Creates the figures of a chart. The first rate is the one of authmesh, which must be faster than each of `rivals`.
+pub(crate) fn figures(chart: &'static str, rates: &[Rate], rivals: &[&str]) -> Vec<Figure> {
     let ours = &rates[0];
     let mut figures = Vec::new();
     for rate in rates {
         let name = rate.name;
         let figure = |threads: &'static str, value: f64, reference: f64| {
             let figure = Figure::new(format!("{chart}: {name}, {threads}"), value, "ns").drawn(chart, name, threads);
-            match peers.contains(&name) {
+            match rivals.contains(&name) {
                 true => figure.beside(ours.name, reference).at_least_times(1.0),
                 false => figure,
             }

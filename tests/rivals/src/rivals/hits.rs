@@ -94,9 +94,9 @@ pub(crate) fn measure(effort: &Effort) -> Vec<Figure> {
             }
         }),
     ];
-    let peers = [QUICK, MOKA, CHECK, AUTHORIZER, TOWER];
+    let rivals = [QUICK, MOKA, CHECK, AUTHORIZER, TOWER];
     let rates = take_turns(&turns, effort.cycles, effort.slice, runtime.handle());
-    let mut all = figures("Hit, 1,000 hot tokens", &rates, &peers);
+    let mut all = figures("Hit, 1,000 hot tokens", &rates, &rivals);
 
     let turns = [
         each(OURS, &many, BATCH, |token| hit(&verifier, token)),
@@ -106,7 +106,7 @@ pub(crate) fn measure(effort: &Effort) -> Vec<Figure> {
         each(CHECK, &hot, CHECKS, |token| drop(black_box(checker.check(token)))),
     ];
     let rates = take_turns(&turns, effort.cycles, effort.slice, runtime.handle());
-    all.extend(figures("Hit, uniform over 200,000 tokens", &rates, &peers));
+    all.extend(figures("Hit, uniform over 200,000 tokens", &rates, &rivals));
     all
 }
 
@@ -122,7 +122,7 @@ fn fill<'a>(moka: &ByHand<Moka>, quick: &ByHand<Quick>, tokens: impl Iterator<It
         every(quick, tokens);
     });
     println!(
-        "peers: filled the other caches in {:.0} s",
+        "rivals: filled the other caches in {:.0} s",
         begin.elapsed().as_secs_f64()
     );
 }

@@ -1,7 +1,7 @@
 //! Compares authmesh with similar crates, with a program in `tests/rivals`.
 //!
 //! ```text
-//! cargo bench -p authmesh-tests --bench peers -- [--json FILE] [--quick] [--part hits|generic|redis|web|nginx|envoy]
+//! cargo bench -p authmesh-tests --bench rivals -- [--json FILE] [--quick] [--part hits|generic|redis|web|nginx|envoy]
 //! ```
 //!
 //! The parts `nginx` and `envoy` need the server. `AUTHMESH_BIN` names it; without it, the benchmark builds one.
@@ -16,10 +16,10 @@ fn main() -> ExitCode {
     let mut environment = Vec::new();
     if needs_server && std::env::var_os("AUTHMESH_BIN").is_none() {
         let Some(server) = rivals::build_server() else {
-            eprintln!("peers: could not build the server (see above)");
+            eprintln!("rivals: could not build the server (see above)");
             return ExitCode::FAILURE;
         };
         environment.push(("AUTHMESH_BIN", server));
     }
-    rivals::run("authmesh-peers", &environment)
+    rivals::run("authmesh-rivals", &environment)
 }

@@ -30,7 +30,7 @@ pub(crate) fn stay_on(processor: usize) {
     let mut set = CpuSet::new();
     set.set(processor);
     if sched_setaffinity(None, &set).is_err() {
-        eprintln!("peers: could not pin a thread to processor {processor}, which does not exist");
+        eprintln!("rivals: could not pin a thread to processor {processor}, which does not exist");
     }
 }
 

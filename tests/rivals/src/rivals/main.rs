@@ -1,10 +1,10 @@
 //! Compares authmesh with similar crates, using the same tokens and keys in one process.
 //!
 //! ```text
-//! authmesh-peers [--json FILE] [--quick] [--part hits|generic|redis|web|nginx|envoy]
+//! authmesh-rivals [--json FILE] [--quick] [--part hits|generic|redis|web|nginx|envoy]
 //! ```
 //!
-//! `cargo xtask bench --filter peers` builds and runs this program. `docs/benchmarks.md` lists the checks that other
+//! `cargo xtask bench --filter rivals` builds and runs this program. `docs/benchmarks.md` lists the checks that other
 //! crates omit.
 
 #![forbid(unsafe_code)]
@@ -72,7 +72,7 @@ fn main() -> ExitCode {
         }
         return ExitCode::SUCCESS;
     }
-    bench::run("peers", |options| {
+    bench::run("rivals", |options| {
         let effort = if options.quick { &QUICK } else { &FULL };
         // A missing program ends the run, so look for these two before minutes of measuring.
         if options.wants("nginx") {
