@@ -13,9 +13,9 @@ use std::sync::{Arc, Barrier};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use authmesh::clock::SystemClock;
-use authmesh::ports::Clock as _;
-use authmesh::{Cache, Namespace, Verifier};
+use authmesh_core::clock::SystemClock;
+use authmesh_core::ports::Clock as _;
+use authmesh_core::{Cache, Namespace, Verifier};
 use authmesh_tests::bench::issuer::{Issuer, node};
 use authmesh_tests::bench::{self, Figure, Scatter, median, per_item, runtime};
 

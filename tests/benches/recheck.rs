@@ -15,9 +15,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use authmesh::memory::{Cluster, Limits};
-use authmesh::ports::{BoxFuture, TokenSource, TokenState, UpstreamError};
-use authmesh::{AuthMesh, KeyRing, UpstreamRules, Verifier};
+use authmesh_core::memory::{Cluster, Limits};
+use authmesh_core::ports::{BoxFuture, TokenSource, TokenState, UpstreamError};
+use authmesh_core::{AuthMesh, KeyRing, UpstreamRules, Verifier};
 use authmesh_testkit::TestClock;
 use authmesh_tests::bench::issuer::{ISSUER, Issuer, builder};
 use authmesh_tests::bench::{self, Figure, Scatter, median, per_item, runtime};

@@ -15,10 +15,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use authmesh::clock::SystemClock;
-use authmesh::memory::Cluster;
-use authmesh::ports::Clock as _;
-use authmesh::{AuthMesh, KeyRing, Subject};
+use authmesh_core::clock::SystemClock;
+use authmesh_core::memory::Cluster;
+use authmesh_core::ports::Clock as _;
+use authmesh_core::{AuthMesh, KeyRing, Subject};
 use authmesh_proto::crypto::{Namer, ScopeKind};
 use authmesh_proto::freshness::RevocationCounter;
 use authmesh_proto::ident::ScopeId;

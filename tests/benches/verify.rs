@@ -19,7 +19,7 @@ use std::process::ExitCode;
 use std::sync::Barrier;
 use std::time::{Duration, Instant};
 
-use authmesh::{Outcome, Verifier};
+use authmesh_core::{Outcome, Verifier};
 use authmesh_tests::bench::issuer::{AUDIENCE, ISSUER, Issuer, TOKEN_BYTES, node};
 use authmesh_tests::bench::{self, Figure, Scatter, median, per_item, runtime};
 use aws_lc_rs::digest::{SHA256, digest};

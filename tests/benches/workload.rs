@@ -17,10 +17,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use authmesh::memory::{Cluster, Limits};
-use authmesh::ports::{ActiveToken, BoxFuture, Clock, TokenSource, TokenState, UpstreamError};
-use authmesh::proto::time::{Moment, Now};
-use authmesh::{AuthMesh, KeyRing, Level, UpstreamRules};
+use authmesh_core::memory::{Cluster, Limits};
+use authmesh_core::ports::{ActiveToken, BoxFuture, Clock, TokenSource, TokenState, UpstreamError};
+use authmesh_core::proto::time::{Moment, Now};
+use authmesh_core::{AuthMesh, KeyRing, Level, UpstreamRules};
 use authmesh_tests::bench::{self, Figure, Scatter};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};

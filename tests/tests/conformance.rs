@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::memory;
-use authmesh::ports::{BoxFuture, Gossip, KeySource};
+use authmesh_core::memory;
+use authmesh_core::ports::{BoxFuture, Gossip, KeySource};
 use authmesh_oidc::{HttpClient, HttpKeySource};
 use authmesh_testkit::{Faulty, Op, TestIssuer};
 use authmesh_tests::conformance::{self, Abilities, ClusterFactory, Peer, gossip, key_source};

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use authmesh::{AuthMesh, KeyPolicy, KeyRing, Rules, VerifyError};
+use authmesh_core::{AuthMesh, KeyPolicy, KeyRing, Rules, VerifyError};
 use authmesh_oidc::{HttpClient, HttpKeySource};
 use authmesh_tests::forge;
 use authmesh_tests::idp_double::{AUDIENCE, Edge, IdpDouble, MockBehavior, Page};

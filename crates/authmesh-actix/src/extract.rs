@@ -118,7 +118,7 @@ where
     })
 }
 
-/// The caller. Derefs to [`authmesh_tower::Auth`], and from there to the [`Verdict`](authmesh::Verdict):
+/// The caller. Derefs to [`authmesh_tower::Auth`], and from there to the [`Verdict`](authmesh_core::Verdict):
 /// `auth.claims()`, `auth.subject()`, `auth.answer()`.
 ///
 /// Rejects with 401 if there is no valid token, or if the claims cannot be read into `C` (`unfit-claims`).

@@ -1,6 +1,7 @@
 //! authmesh for actix-web 4: a middleware that admits only requests with a valid token, and extractors.
 //!
 //! ```no_run
+//! # use authmesh_core as authmesh;
 //! use actix_web::{App, HttpServer, Responder, web};
 //! use authmesh_actix::{Auth, Fresh, Protect as _};
 //! use serde::Deserialize;
@@ -49,8 +50,8 @@
 //!
 //! # Sockets and streams
 //!
-//! A socket or stream outlives its request. It should also wait for [`Answer::revoked`](authmesh::Answer::revoked) on
-//! [`Auth::answer`](authmesh_tower::Auth::answer), and close when that resolves.
+//! A socket or stream outlives its request. It should also wait for [`Answer::revoked`](authmesh_core::Answer::revoked)
+//! on [`Auth::answer`](authmesh_tower::Auth::answer), and close when that resolves.
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]
 
@@ -59,7 +60,7 @@ mod head;
 mod protection;
 mod respond;
 
-use authmesh::{AuthMesh, Verifier};
+use authmesh_core::{AuthMesh, Verifier};
 pub use authmesh_tower::{
     CertificateThumbprint, Guard, MapRejection, NoClaims, PolicyError, Rejection, RequestScope, RoutePolicy,
     TokenSource, scope,

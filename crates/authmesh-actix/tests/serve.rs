@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 
 use actix_web::dev::{ServerHandle, ServiceFactory, ServiceRequest, ServiceResponse};
 use actix_web::{App, Error, FromRequest as _, HttpServer, web};
-use authmesh::{AuthMesh, Subject};
 use authmesh_actix::{
     Auth, CertificateThumbprint, Fresh, Guard, NoClaims, OptionalAuth, Protect as _, Protection, Rejection,
     RequireScope, RoutePolicy, TokenSource,
 };
+use authmesh_core::{AuthMesh, Subject};
 use authmesh_testkit::{TestIssuer, forge, soon};
 use authmesh_tests::guesses::{self, Reply};
 use authmesh_tower::head::RequestHead;

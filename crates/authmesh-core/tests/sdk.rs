@@ -2,9 +2,6 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-// As users name it.
-extern crate authmesh_core as authmesh;
-
 mod invariants;
 mod issuers;
 mod observer;

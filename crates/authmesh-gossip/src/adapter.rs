@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::clock::SystemClock;
-use authmesh::ports::{
+use authmesh_core::clock::SystemClock;
+use authmesh_core::ports::{
     BoxFuture, Clock as _, DatagramSeal, Gossip, GossipCounts, GossipNode, GossipPeer, GossipSeeds, GossipStream,
     MAX_LARGE, MAX_SMALL, PortError,
 };

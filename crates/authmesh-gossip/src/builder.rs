@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use authmesh::{BuildError, Builder};
+use authmesh_core::{BuildError, Builder};
 
 use crate::{GossipConfig, SwimGossip};
 
 /// Adds the gossip methods to [`Builder`].
 ///
 /// ```no_run
+/// # use authmesh_core as authmesh;
 /// use authmesh_gossip::WithSwim as _;
 ///
 /// # fn doc(builder: authmesh::Builder) -> authmesh::Builder {
@@ -58,8 +59,8 @@ fn add_gossip(builder: Builder, settings: GossipConfig) -> Result<Builder, Build
 
 #[cfg(test)]
 mod tests {
-    use authmesh::memory::FixedKeys;
-    use authmesh::{AuthMesh, Rules};
+    use authmesh_core::memory::FixedKeys;
+    use authmesh_core::{AuthMesh, Rules};
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use authmesh::ports::GossipCounts;
+use authmesh_core::ports::GossipCounts;
 
 #[derive(Debug, Default)]
 pub(crate) struct Counter(AtomicU64);

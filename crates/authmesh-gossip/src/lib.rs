@@ -1,7 +1,8 @@
 //! Gossip between authmesh nodes, over UDP and TCP: membership, broadcasts to all members, and requests to one.
 //!
-//! [`SwimGossip`] implements the [`Gossip`](authmesh::ports::Gossip) trait. It needs one port number, for both UDP and
-//! TCP, and the address of any other node. It only transports bytes; `authmesh_proto::gossip` defines their meaning.
+//! [`SwimGossip`] implements the [`Gossip`](authmesh_core::ports::Gossip) trait. It needs one port number, for both UDP
+//! and TCP, and the address of any other node. It only transports bytes; `authmesh_proto::gossip` defines their
+//! meaning.
 //!
 //! | module | role |
 //! | --- | --- |

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::ports::MAX_SMALL;
+use authmesh_core::ports::MAX_SMALL;
 use authmesh_proto::ident::Origin;
 use authmesh_proto::time::Moment;
 use rand::SeedableRng;

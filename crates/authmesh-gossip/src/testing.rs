@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use authmesh::ports::DatagramSeal;
+use authmesh_core::ports::DatagramSeal;
 use authmesh_proto::crypto::{Context, KeyRing, Kind, NONCE_BYTES, OpenError, SECRET_BYTES, Sealer};
 use authmesh_proto::ident::Origin;
 use authmesh_proto::time::Moment;

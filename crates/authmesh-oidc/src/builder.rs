@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use authmesh::{BuildError, Builder, Rules};
+use authmesh_core::{BuildError, Builder, Rules};
 
 use crate::presets::Provider;
 use crate::{HttpClient, HttpKeySource};
@@ -10,6 +10,7 @@ use crate::{HttpClient, HttpKeySource};
 /// Adds OpenID Connect issuers to a [`Builder`].
 ///
 /// ```no_run
+/// # use authmesh_core as authmesh;
 /// use authmesh::{AuthMesh, Rules};
 /// use authmesh_oidc::WithOidc as _;
 ///
@@ -61,7 +62,7 @@ impl WithOidc for Builder {
 
 fn add_issuer(
     builder: Builder,
-    key_source: Result<HttpKeySource, authmesh::ports::UpstreamError>,
+    key_source: Result<HttpKeySource, authmesh_core::ports::UpstreamError>,
     issuer: String,
     rules: Rules,
 ) -> Result<Builder, BuildError> {
@@ -75,7 +76,7 @@ fn add_issuer(
 
 #[cfg(test)]
 mod tests {
-    use authmesh::AuthMesh;
+    use authmesh_core::AuthMesh;
 
     use super::*;
     use crate::presets;

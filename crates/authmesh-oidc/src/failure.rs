@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use authmesh::ports::{UpstreamError, UpstreamFault};
+use authmesh_core::ports::{UpstreamError, UpstreamFault};
 use reqwest::StatusCode;
 
 use crate::address::NonPublicAddress;
@@ -126,7 +126,9 @@ fn causes(error: &reqwest::Error) -> impl Iterator<Item = &(dyn Error + 'static)
 /// The innermost cause. The outer errors add nothing but the whole URL, which may contain a credential.
 pub(crate) fn root_cause(error: &reqwest::Error) -> String {
     match causes(error).last() {
-        Some(inner) if !inner.is::<reqwest::Error>() => authmesh::text::tls_in_words(&one_line(&inner.to_string())),
+        Some(inner) if !inner.is::<reqwest::Error>() => {
+            authmesh_core::text::tls_in_words(&one_line(&inner.to_string()))
+        }
         _ => "no further cause is known".to_owned(),
     }
 }

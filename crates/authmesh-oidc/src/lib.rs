@@ -11,9 +11,9 @@
 //! | end a user's sessions at the provider | [`SignOut`] |
 //! | set timeouts, limits and allowed addresses | [`HttpClient`]; build one and share it between all issuers |
 //!
-//! [`HttpKeySource`] is the [`KeySource`](authmesh::ports::KeySource) for real identity providers. It finds the JWKS by
-//! discovery or uses a given URL. [`Introspection`] and [`UserInfo`] are
-//! [`TokenSource`](authmesh::ports::TokenSource)s.
+//! [`HttpKeySource`] is the [`KeySource`](authmesh_core::ports::KeySource) for real identity providers. It finds the
+//! JWKS by discovery or uses a given URL. [`Introspection`] and [`UserInfo`] are
+//! [`TokenSource`](authmesh_core::ports::TokenSource)s.
 //!
 //! ```
 //! use authmesh_oidc::{ClientAuth, HttpClient, HttpKeySource, Introspection, presets};

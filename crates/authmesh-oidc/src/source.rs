@@ -3,8 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use authmesh::clock::SystemClock;
-use authmesh::ports::{BoxFuture, Clock as _, Fetched, FetchedBody, KeyFetch, KeySource, UpstreamError};
+use authmesh_core::clock::SystemClock;
+use authmesh_core::ports::{BoxFuture, Clock as _, Fetched, FetchedBody, KeyFetch, KeySource, UpstreamError};
 use parking_lot::Mutex;
 use reqwest::Url;
 
@@ -51,7 +51,7 @@ impl HttpKeySource {
     /// `iss` in its tokens, including that slash.
     ///
     /// # Errors
-    /// [`UpstreamFault::Configuration`](authmesh::ports::UpstreamFault::Configuration) when `http` does not allow
+    /// [`UpstreamFault::Configuration`](authmesh_core::ports::UpstreamFault::Configuration) when `http` does not allow
     /// the URL `issuer`, or when it has a query.
     pub fn discover(issuer: &str, http: &HttpClient) -> Result<Self, UpstreamError> {
         Location::discover(EndpointKind::JwksUri, issuer, None, http).map(Self::new)
@@ -61,7 +61,7 @@ impl HttpKeySource {
     /// must still belong to `issuer`.
     ///
     /// # Errors
-    /// [`UpstreamFault::Configuration`](authmesh::ports::UpstreamFault::Configuration) when `http` does not allow
+    /// [`UpstreamFault::Configuration`](authmesh_core::ports::UpstreamFault::Configuration) when `http` does not allow
     /// `metadata_url`.
     pub fn discover_at(issuer: &str, metadata_url: &str, http: &HttpClient) -> Result<Self, UpstreamError> {
         Location::discover(EndpointKind::JwksUri, issuer, Some(metadata_url), http).map(Self::new)
@@ -73,7 +73,7 @@ impl HttpKeySource {
     /// before the first fetch.
     ///
     /// # Errors
-    /// [`UpstreamFault::Configuration`](authmesh::ports::UpstreamFault::Configuration) when `http` does not allow
+    /// [`UpstreamFault::Configuration`](authmesh_core::ports::UpstreamFault::Configuration) when `http` does not allow
     /// `url`.
     pub fn jwks_url(url: &str, http: &HttpClient) -> Result<Self, UpstreamError> {
         Location::at(EndpointKind::JwksUri, url, http).map(Self::new)

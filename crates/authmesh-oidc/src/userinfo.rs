@@ -3,8 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use authmesh::jose::{CompactJws, json};
-use authmesh::ports::{ActiveToken, BoxFuture, TokenSource, TokenState, UpstreamError, UpstreamFault};
+use authmesh_core::jose::{CompactJws, json};
+use authmesh_core::ports::{ActiveToken, BoxFuture, TokenSource, TokenState, UpstreamError, UpstreamFault};
 use reqwest::StatusCode;
 use reqwest::header::AUTHORIZATION;
 use serde_json::Value;

@@ -1,7 +1,7 @@
 //! `public_addresses_only`: addresses that the client refuses.
 
 use crate::provider::{KEYS, Provider, assert_error, fetch_keys, json, local};
-use authmesh::ports::{Fetched, UpstreamError, UpstreamFault};
+use authmesh_core::ports::{Fetched, UpstreamError, UpstreamFault};
 use authmesh_oidc::{HttpClient, HttpClientBuilder, HttpKeySource};
 
 fn strict() -> HttpClientBuilder {

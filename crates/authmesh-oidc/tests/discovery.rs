@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::provider::{
     KEYS, OPENID, Provider, Reply, Request, assert_error, fetch_keys, json, json_with, local, status,
 };
-use authmesh::ports::{FetchedBody, KeyFetch, KeySource, UpstreamFault};
+use authmesh_core::ports::{FetchedBody, KeyFetch, KeySource, UpstreamFault};
 use authmesh_oidc::HttpKeySource;
 
 const OAUTH: &str = "/.well-known/oauth-authorization-server";

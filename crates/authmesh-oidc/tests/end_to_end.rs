@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
 use crate::provider::{OPENID, Provider, basic, json, local, status};
-use authmesh::{AuthMesh, Fault, Subject, UpstreamRules};
+use authmesh_core::{AuthMesh, Fault, Subject, UpstreamRules};
 use authmesh_oidc::Introspection;
 
 #[tokio::test]

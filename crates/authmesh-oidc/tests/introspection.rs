@@ -7,9 +7,9 @@ use std::time::Duration;
 use crate::provider::{
     Flood, NOW, OPENID, Provider, Reply, Request, answer, assert_error, basic, clock, json, json_with, local, status,
 };
-use authmesh::jose::{Algorithm, AlgorithmSet, KeySet, KeySetLimits, verify_jws};
-use authmesh::ports::UpstreamFault::{Answer, Configuration, Timeout, Unreachable};
-use authmesh::ports::{ActiveToken, TokenSource, TokenState, UpstreamError};
+use authmesh_core::jose::{Algorithm, AlgorithmSet, KeySet, KeySetLimits, verify_jws};
+use authmesh_core::ports::UpstreamFault::{Answer, Configuration, Timeout, Unreachable};
+use authmesh_core::ports::{ActiveToken, TokenSource, TokenState, UpstreamError};
 use authmesh_oidc::{
     AssertionAudience, ClientAuth, HttpClient, HttpClientBuilder, Introspection, PrivateKeyJwt, SigningKey,
 };

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use crate::provider::{NOW, OPENID, Provider, Request, answer, assert_error, basic, clock, json, local, status};
 use crate::signer::{self, changed};
-use authmesh::clock::ManualClock;
-use authmesh::jose::pair::KeyPair;
-use authmesh::jose::{Algorithm, AlgorithmSet};
-use authmesh::memory::FixedKeys;
-use authmesh::ports::{TokenSource, TokenState, UpstreamError, UpstreamFault};
+use authmesh_core::clock::ManualClock;
+use authmesh_core::jose::pair::KeyPair;
+use authmesh_core::jose::{Algorithm, AlgorithmSet};
+use authmesh_core::memory::FixedKeys;
+use authmesh_core::ports::{TokenSource, TokenState, UpstreamError, UpstreamFault};
 use authmesh_oidc::{ClientAuth, HttpKeySource, Introspection, SignedAnswers};
 use serde_json::{Value, json};
 

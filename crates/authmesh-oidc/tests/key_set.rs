@@ -4,8 +4,8 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use crate::provider::{Flood, KEYS, Provider, Reply, answer, assert_error, fetch_keys, json, json_with, local, status};
-use authmesh::ports::UpstreamFault::{Answer, Configuration, Timeout, Unreachable};
-use authmesh::ports::{Fetched, FetchedBody, KeyFetch, KeySource, UpstreamError};
+use authmesh_core::ports::UpstreamFault::{Answer, Configuration, Timeout, Unreachable};
+use authmesh_core::ports::{Fetched, FetchedBody, KeyFetch, KeySource, UpstreamError};
 use authmesh_oidc::{HttpClient, HttpClientBuilder, HttpKeySource};
 use flate2::Compression;
 use flate2::write::GzEncoder;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::ports::UpstreamFault;
+use authmesh_core::ports::UpstreamFault;
 use authmesh_oidc::HttpKeySource;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};

@@ -3,8 +3,8 @@
 //! `tests/tls/` contains a root certificate for this test, whose private key no longer exists, and a certificate for
 //! 127.0.0.1 that it signed. Both are valid from 2020 to 2120. The server's key is public and protects nothing.
 
-use authmesh::ports::FetchedBody;
-use authmesh::ports::UpstreamFault::Unreachable;
+use authmesh_core::ports::FetchedBody;
+use authmesh_core::ports::UpstreamFault::Unreachable;
 use authmesh_oidc::{HttpClient, HttpClientBuilder, HttpKeySource};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;

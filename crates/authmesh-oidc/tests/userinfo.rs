@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::provider::recording::{HYDRA, KEYCLOAKS};
 use crate::provider::{OPENID, Provider, Reply, Request, answer, assert_error, json, json_with, local, status};
-use authmesh::ports::{ActiveToken, TokenSource, TokenState, UpstreamError, UpstreamFault};
+use authmesh_core::ports::{ActiveToken, TokenSource, TokenState, UpstreamError, UpstreamFault};
 use authmesh_oidc::{UserInfo, presets};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

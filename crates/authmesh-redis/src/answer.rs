@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::ports::PortError;
+use authmesh_core::ports::PortError;
 use authmesh_proto::ident::{ChannelId, Nonce, Position, StreamId};
 use authmesh_proto::log::{Head, LogEntry};
 use redis::Value;

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use authmesh::{BuildError, Builder};
+use authmesh_core::{BuildError, Builder};
 
 use crate::{ConnectError, RedisAdapter, RedisConfig};
 
 /// Adds the Redis methods to [`Builder`].
 ///
 /// ```no_run
+/// # use authmesh_core as authmesh;
 /// use authmesh_redis::WithRedis as _;
 ///
 /// # fn doc(builder: authmesh::Builder) -> authmesh::Builder {

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use authmesh::ports::{Commit, Committed, Effect, PortError, StoredMark};
+use authmesh_core::ports::{Commit, Committed, Effect, PortError, StoredMark};
 use authmesh_proto::ident::ChannelId;
 use authmesh_proto::log::LogEntry;
 use redis::Value;

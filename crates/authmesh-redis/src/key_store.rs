@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use authmesh::ports::{BoxFuture, KeyStore, PortError};
+use authmesh_core::ports::{BoxFuture, KeyStore, PortError};
 use redis::Value;
 
 use crate::RedisAdapter;

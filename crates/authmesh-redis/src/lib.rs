@@ -4,6 +4,7 @@
 //! [`WithRedis`] adds it to a builder in one line. To use the adapter directly:
 //!
 //! ```no_run
+//! # use authmesh_core as authmesh;
 //! use std::sync::Arc;
 //! use authmesh_redis::{ConnectError, RedisAdapter, RedisConfig, Secret};
 //!
@@ -32,7 +33,7 @@
 //! | `c:NAME` | string | a counter, with a time to live |
 //! | `tracking` | string | written and deleted at once, to test `CLIENT TRACKING` |
 //! | `bell` | pub/sub channel | sharded pub/sub: each log entry when it is appended |
-//! | `key:ISSUER:KID`, under the tag `members` | string | a signing key as a JWK for other programs ([`KeyStore`](authmesh::ports::KeyStore)), with a time to live; characters of `KID` other than letters, digits, `.`, `_` and `-` are percent-encoded |
+//! | `key:ISSUER:KID`, under the tag `members` | string | a signing key as a JWK for other programs ([`KeyStore`](authmesh_core::ports::KeyStore)), with a time to live; characters of `KID` other than letters, digits, `.`, `_` and `-` are percent-encoded |
 //! | `identity:NONCE`, under the tag `members` | hash | written and deleted at once, to test that two connections lead to the same data |
 //! | `m`, under the tag `members` | hash | the members: ID and encrypted record |
 //!
@@ -70,7 +71,7 @@
 //!
 //! # When Redis fails
 //!
-//! | fault | what callers get (a [`PortError`](authmesh::ports::PortError), except in the last row) |
+//! | fault | what callers get (a [`PortError`](authmesh_core::ports::PortError), except in the last row) |
 //! | --- | --- |
 //! | no connection within 1 s, or refused | `Unavailable`; the next attempt waits 50 ms, doubling up to 1 s |
 //! | no reply within 1 s, or the connection broke | `Unknown`: the request may have been executed |
@@ -79,7 +80,7 @@
 //! | above `maxmemory` | `Full`; commits still work, and so does the reset of a log that has lost writes |
 //! | one primary of a cluster is unavailable | as above for its channels; reading the heads fails as a whole, within the timeout |
 //! | a Redis node is cut off from its cluster, or no Redis node serves a slot | `Unavailable` |
-//! | a subscriber connection is silent for 0.3 to 1 s (eight times its slowest recent reply), ends, or one of its slots moves | [`BusEvent::Broken`](authmesh::ports::BusEvent::Broken), and again once all channels are resubscribed |
+//! | a subscriber connection is silent for 0.3 to 1 s (eight times its slowest recent reply), ends, or one of its slots moves | [`BusEvent::Broken`](authmesh_core::ports::BusEvent::Broken), and again once all channels are resubscribed |
 //!
 //! Queued commits of one channel are sent in batches of at most 64. Each commit has its own result, so a rejected
 //! commit does not affect the others. If the connection breaks, any commit of the batch may have been executed.
@@ -93,7 +94,7 @@
 //! Heads, logs, L2 values and counters have one key each, and stay available. A commit uses two keys, and Redis rejects
 //! it while they are on two servers. After three attempts within 100 ms, the statement is appended as a *log-only*
 //! entry, which invalidates the channel's L2 entries. That completes a cache invalidation. For a revocation the caller
-//! gets [`PortError::Partly`](authmesh::ports::PortError::Partly), and a later retry of the commit adds it to the
+//! gets [`PortError::Partly`](authmesh_core::ports::PortError::Partly), and a later retry of the commit adds it to the
 //! table. Single-flight locks and L2 writes in that channel fail meanwhile, which counts as a miss. A channel without a
 //! log gets its log only after the slot has moved.
 
@@ -135,9 +136,9 @@ use queue::Queues;
 use scripts::Scripts;
 use values::Values;
 
-/// Implements [`Log`](authmesh::ports::Log), [`Bus`](authmesh::ports::Bus), [`Store`](authmesh::ports::Store)
-/// and [`Members`](authmesh::ports::Members) on one Redis server or a Redis Cluster. Clones share the connections for
-/// commands; each subscription to the bus has its own.
+/// Implements [`Log`](authmesh_core::ports::Log), [`Bus`](authmesh_core::ports::Bus),
+/// [`Store`](authmesh_core::ports::Store) and [`Members`](authmesh_core::ports::Members) on one Redis server or a Redis
+/// Cluster. Clones share the connections for commands; each subscription to the bus has its own.
 #[derive(Clone)]
 pub struct RedisAdapter(Arc<AdapterState>);
 

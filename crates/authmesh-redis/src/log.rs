@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use authmesh::ports::{BoxFuture, Commit, Committed, Effect, Log, LogSlice, MarkTable, PortError, StoredMark};
+use authmesh_core::ports::{BoxFuture, Commit, Committed, Effect, Log, LogSlice, MarkTable, PortError, StoredMark};
 use authmesh_proto::ident::{ChannelId, Digest, Epoch, Nonce, Position};
 use authmesh_proto::log::{Head, LogEntry, MAX_PAYLOAD};
 use authmesh_proto::revocations::{Buckets, Digests, bucket_of_hour};

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use authmesh::ports::{BoxFuture, MAX_FIGURES, MemberEntry, Members, PortError, Registry};
+use authmesh_core::ports::{BoxFuture, MAX_FIGURES, MemberEntry, Members, PortError, Registry};
 use redis::Value;
 
 use crate::RedisAdapter;

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use authmesh::ports::{Commit, Effect, PortError};
+use authmesh_core::ports::{Commit, Effect, PortError};
 use authmesh_proto::ident::{CHANNELS, ChannelId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use authmesh::ports::{BoxFuture, HoldOutcome, LeaseOutcome, PortError, Store, StoreRead};
+use authmesh_core::ports::{BoxFuture, HoldOutcome, LeaseOutcome, PortError, Store, StoreRead};
 use authmesh_proto::ident::{EntryName, Epoch, Nonce};
 use authmesh_proto::record::{Content, Stored};
 use redis::Value;

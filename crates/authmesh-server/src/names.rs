@@ -6,7 +6,7 @@
 //! trailing comments and spreadsheet escapes. The *forms* of an ID are its spellings: as given, cleaned and
 //! percent-decoded. An overlong ID has none.
 
-use authmesh::text::{bare, id, is_placeholder};
+use authmesh_core::text::{bare, id, is_placeholder};
 
 /// Returns why the ID cannot be revoked.
 pub(crate) fn rejection(raw_id: &str) -> Option<&'static str> {

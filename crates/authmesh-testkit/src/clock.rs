@@ -2,8 +2,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use authmesh::ports::Clock;
-use authmesh::proto::time::{Moment, Now, Unix};
+use authmesh_core::ports::Clock;
+use authmesh_core::proto::time::{Moment, Now, Unix};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -4,6 +4,7 @@
 //! outage of the issuer does not cause 401, and what happens in a network partition:
 //!
 //! ```
+//! # use authmesh_core as authmesh;
 //! use authmesh::{Subject, VerifyError};
 //! use authmesh_testkit::TestMesh;
 //!

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use authmesh::clock::SystemEntropy;
-use authmesh::memory::{Cluster, FixedKeys, Hub, HubGossip};
-use authmesh::ports::{
+use authmesh_core::clock::SystemEntropy;
+use authmesh_core::memory::{Cluster, FixedKeys, Hub, HubGossip};
+use authmesh_core::ports::{
     Bus, BusEvent, Commit, DatagramSeal, Effect, Entropy as _, Gossip, GossipEvent, GossipNode, GossipStream, KeyFetch,
     KeySource, Log, Members, PortError, Store, TokenState, UpstreamError, UpstreamFault,
 };
-use authmesh::proto::crypto::OpenError;
-use authmesh::proto::ident::{EntryName, Epoch, Nonce, Origin};
+use authmesh_core::proto::crypto::OpenError;
+use authmesh_core::proto::ident::{EntryName, Epoch, Nonce, Origin};
 use authmesh_testkit::{Action, Call, Fault, Faulty, Heard, Op, Port, Reply, TestIssuer, When, soon};
 use tokio::time::Instant;
 use tokio_stream::StreamExt as _;
@@ -40,7 +40,7 @@ fn cluster() -> Arc<Faulty<Cluster>> {
 /// Calls each method of log, bus, store and members once, and returns the results.
 async fn every_call(port: &Faulty<Cluster>) -> Vec<(Op, Result<(), PortError>)> {
     let channel = NAME.slot().channel;
-    let start = authmesh::proto::ident::Position {
+    let start = authmesh_core::proto::ident::Position {
         id: Default::default(),
         nonce: NONCE,
     };
@@ -262,7 +262,7 @@ async fn heard_with(fault: impl Fn(When<'_>) -> Fault) -> Vec<Option<u8>> {
     while let Ok(Some(event)) = tokio::time::timeout(silence, notifications.next()).await {
         got.push(match event {
             BusEvent::Bell(bytes) => {
-                let entry = authmesh::proto::log::LogEntry::decode(&bytes).unwrap();
+                let entry = authmesh_core::proto::log::LogEntry::decode(&bytes).unwrap();
                 Some(entry.head.position.nonce.0[0])
             }
             BusEvent::Broken => None,
@@ -397,7 +397,7 @@ async fn requests_fail_and_hang_and_answers_are_altered() {
             }
         }
     });
-    let peer = authmesh::ports::GossipPeer {
+    let peer = authmesh_core::ports::GossipPeer {
         origin: Origin([2; 16]),
         address: plain.address().unwrap(),
         name: "n2".into(),

@@ -2,8 +2,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use authmesh::jose::Algorithm;
-use authmesh::{AuthMesh, Rules, UpstreamRules, VerifyError};
+use authmesh_core::jose::Algorithm;
+use authmesh_core::{AuthMesh, Rules, UpstreamRules, VerifyError};
 use authmesh_testkit::{TestIssuer, TestMesh, forge, soon};
 use serde_json::json;
 

@@ -2,7 +2,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::{Confirm, Policy, Subject, VerifyError, WhenBlind};
+use authmesh_core::{Confirm, Policy, Subject, VerifyError, WhenBlind};
 use authmesh_testkit::{MeshBuilder, Op, TestClock, TestIssuer, TestMesh, eventually, forge};
 
 fn alice(mesh: &TestMesh) -> Subject {

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 #[cfg(feature = "sql")]
-use authmesh::WriteRules;
-use authmesh::jose::base64url;
-use authmesh::{AuthMesh, BuildError, Cache, CacheError, Namespace};
+use authmesh_core::WriteRules;
+use authmesh_core::jose::base64url;
+use authmesh_core::{AuthMesh, BuildError, Cache, CacheError, Namespace};
 use authmesh_proto::time::Unix;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -214,7 +214,7 @@ impl RecordCache {
     }
 
     async fn try_lock_job(&self, job: &str, period: Duration) -> Result<bool, CacheError<()>> {
-        let lock = authmesh::Load::new(()).lifetime(period);
+        let lock = authmesh_core::Load::new(()).lifetime(period);
         self.job_locks.insert_if_absent(job, lock).await
     }
 }

@@ -9,7 +9,7 @@
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use authmesh::ports::Clock;
+use authmesh_core::ports::Clock;
 use authmesh_proto::time::{Moment, Now, Unix};
 use parking_lot::RwLock;
 
@@ -102,7 +102,7 @@ impl Clock for TableClock {
 mod tests {
     use std::time::Duration;
 
-    use authmesh::clock::ManualClock;
+    use authmesh_core::clock::ManualClock;
 
     use super::*;
 

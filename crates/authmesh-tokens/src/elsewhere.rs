@@ -1,7 +1,7 @@
 //! A *token record* is the database row of an API key or session that authmesh issued. A node without that table finds
 //! out here whether a revoked token has a record that must be marked as revoked (*ended*) too.
 
-use authmesh::{API_KEYS_SUFFIX, AuthMesh};
+use authmesh_core::{API_KEYS_SUFFIX, AuthMesh};
 use authmesh_proto::time::Unix;
 
 use crate::cache::is_announced;

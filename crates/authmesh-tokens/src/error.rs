@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use authmesh::jose::pair::RefusedKey;
-use authmesh::{BuildError, RevokeError, WriteError};
+use authmesh_core::jose::pair::RefusedKey;
+use authmesh_core::{BuildError, RevokeError, WriteError};
 
 use crate::store::StoreError;
 

@@ -2,6 +2,7 @@
 //! reset), one-time codes, refresh tokens and signing keys.
 //!
 //! ```no_run
+//! # use authmesh_core as authmesh;
 //! # #[cfg(feature = "sql")] mod doc {
 //! use authmesh::AuthMesh;
 //! use authmesh_tokens::{New, Table, WithTokens as _};

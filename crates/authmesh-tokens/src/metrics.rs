@@ -5,7 +5,7 @@ use std::slice::from_ref;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
-use authmesh::ports::BoxFuture;
+use authmesh_core::ports::BoxFuture;
 use authmesh_proto::time::Unix;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Counter, Histogram, Meter};
@@ -42,10 +42,11 @@ impl fmt::Debug for Metrics {
 }
 
 impl Metrics {
-    /// Registers the metrics of a node, once. Units and descriptions come from [`authmesh::metrics`].
+    /// Registers the metrics of a node, once. Units and descriptions come from
+    /// [`authmesh::metrics`](authmesh_core::metrics).
     pub(crate) fn register(&self, meter: &Meter, node: &str, signing: Weak<SigningKeys>) {
         let describe = |name: &str| {
-            let metric = authmesh::metrics().iter().find(|metric| metric.name == name);
+            let metric = authmesh_core::metrics().iter().find(|metric| metric.name == name);
             metric.map_or(("", ""), |metric| (metric.unit, metric.meaning))
         };
         let counter = |name: &'static str| {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::ports::{
+use authmesh_core::ports::{
     ActiveToken, BoxFuture, Clock as _, Fetched, FetchedBody, KeyFetch, KeySource, TokenSource, TokenState,
     UpstreamError, UpstreamFault,
 };

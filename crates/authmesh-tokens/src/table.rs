@@ -4,11 +4,11 @@
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-use authmesh::clock::SystemClock;
+use authmesh_core::clock::SystemClock;
 #[cfg(feature = "sql")]
-use authmesh::keyring;
-use authmesh::ports::Clock;
-use authmesh::{API_KEYS_SUFFIX, AuthMesh, BuildError, Builder, KeyRing, Rules, UpstreamRules};
+use authmesh_core::keyring;
+use authmesh_core::ports::Clock;
+use authmesh_core::{API_KEYS_SUFFIX, AuthMesh, BuildError, Builder, KeyRing, Rules, UpstreamRules};
 use opentelemetry::metrics::Meter;
 
 use crate::clock::TableClock;

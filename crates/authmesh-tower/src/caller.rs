@@ -6,7 +6,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::{Answer, Verdict};
+use authmesh_core::{Answer, Verdict};
 use serde::de::DeserializeOwned;
 
 use crate::claims::NoClaims;

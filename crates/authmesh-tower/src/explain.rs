@@ -2,7 +2,7 @@
 //!
 //! They reveal the state of the cluster, so send them only if the operator enables them.
 
-use authmesh::Answer;
+use authmesh_core::Answer;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 const OUTCOME: HeaderName = HeaderName::from_static("x-authmesh-outcome");
@@ -16,8 +16,8 @@ const BLIND_FOR: HeaderName = HeaderName::from_static("x-authmesh-blind-for");
 ///
 /// | header | value |
 /// | --- | --- |
-/// | `X-Authmesh-Outcome` | how the result was reached, such as a cache hit ([`Outcome`](authmesh::Outcome)) |
-/// | `X-Authmesh-Level` | where the result came from: `l1`, `l2` or `source` ([`Level`](authmesh::Level)) |
+/// | `X-Authmesh-Outcome` | how the result was reached, such as a cache hit ([`Outcome`](authmesh_core::Outcome)) |
+/// | `X-Authmesh-Level` | where the result came from: `l1`, `l2` or `source` ([`Level`](authmesh_core::Level)) |
 /// | `X-Authmesh-Age` | seconds since the token was verified, by its signature or by the provider, rounded down |
 /// | `X-Authmesh-Issuer` | `iss` |
 /// | `X-Authmesh-Key-Generation` | the version of the issuer's JWKS that had the signing key; absent if the provider verified the token |

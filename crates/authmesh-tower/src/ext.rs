@@ -1,6 +1,6 @@
 //! Reads the authenticated caller from a request's extensions, for tonic and other frameworks without extractors.
 
-use authmesh::Answer;
+use authmesh_core::Answer;
 use http::{Extensions, Request};
 
 use crate::rejection::Rejection;

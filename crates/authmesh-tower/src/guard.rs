@@ -13,8 +13,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use authmesh::possession::RequestProof;
-use authmesh::{Answer, Kept, Verifier, VerifyError};
+use authmesh_core::possession::RequestProof;
+use authmesh_core::{Answer, Kept, Verifier, VerifyError};
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, COOKIE, HOST, SEC_WEBSOCKET_PROTOCOL, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue, Response};

@@ -1,6 +1,7 @@
 //! authmesh middleware: a tower layer, extractors for axum, support for tonic, and components for other frameworks.
 //!
 //! ```no_run
+//! # use authmesh_core as authmesh;
 //! # #[cfg(feature = "axum")]
 //! # fn doc(mesh: authmesh::AuthMesh) {
 //! use authmesh_tower::Protect as _;

@@ -6,6 +6,7 @@
 //! Without them, all such tokens are rejected.
 //!
 //! ```no_run
+//! # use authmesh_core as authmesh;
 //! use authmesh_tower::Protect as _;
 //! # fn doc(mesh: authmesh::AuthMesh) -> Result<(), authmesh_tower::PolicyError> {
 //! let layer = mesh.layer().origins(["https://api.example.com"])?;
@@ -16,7 +17,7 @@
 //! itself, put a [`CertificateThumbprint`] into the request's extensions. If a proxy does, configure the
 //! [header](crate::Guard::client_cert_header) in which it passes the certificate.
 
-use authmesh::possession::{Presentation, RequestProof, RequestUri, Scheme, certificate_sha256};
+use authmesh_core::possession::{Presentation, RequestProof, RequestUri, Scheme, certificate_sha256};
 use http::header::HOST;
 use http::{HeaderName, HeaderValue};
 

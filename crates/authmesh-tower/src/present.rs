@@ -4,8 +4,8 @@
 //! `used_proof` throughout a request. It remembers the request's DPoP proof, so that a second check is not a replay.
 //! A `Guard` is the configuration of one middleware layer, and a `RequestHead` is a request without its body.
 
-use authmesh::Verifier;
-use authmesh::possession::{Presentation, RequestProof};
+use authmesh_core::Verifier;
+use authmesh_core::possession::{Presentation, RequestProof};
 
 use crate::bearer::{self, CredentialError, Place, Rivals, Token, TokenSource};
 use crate::guard::Guard;

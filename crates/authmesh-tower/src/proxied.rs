@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use authmesh::possession::{RequestProof, RequestUri};
-use authmesh::{Answer, VerifyError};
+use authmesh_core::possession::{RequestProof, RequestUri};
+use authmesh_core::{Answer, VerifyError};
 use http::HeaderValue;
 use http::header::USER_AGENT;
 

@@ -1,6 +1,7 @@
-//! Logs rejected requests, if the node is configured to ([`Builder::log_refusals`](authmesh::Builder::log_refusals)).
+//! Logs rejected requests, if the node is configured to
+//! ([`Builder::log_refusals`](authmesh_core::Builder::log_refusals)).
 
-use authmesh::{Refusal, Verifier};
+use authmesh_core::{Refusal, Verifier};
 use http::header::HOST;
 
 use crate::bearer::{self, TokenSource};

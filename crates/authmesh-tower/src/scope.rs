@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use authmesh::possession::RequestProof;
-use authmesh::{Answer, Kept, Verdict, Verifier, VerifyError};
+use authmesh_core::possession::RequestProof;
+use authmesh_core::{Answer, Kept, Verdict, Verifier, VerifyError};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 

@@ -1,7 +1,7 @@
 //! Headers and refusals from the answers of a real node.
 use std::time::Duration;
 
-use authmesh::{Answer, Outcome};
+use authmesh_core::{Answer, Outcome};
 use authmesh_testkit::{ISSUER, TestIssuer};
 use authmesh_tower::explain::explain_headers;
 use authmesh_tower::identity::IdentityHeaders;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use authmesh::{AuthMesh, KeyRing, Rules, Verifier};
+use authmesh_core::{AuthMesh, KeyRing, Rules, Verifier};
 use authmesh_oidc::{HttpClient, HttpKeySource};
 use authmesh_redis::{RedisAdapter, RedisConfig};
 use authmesh_tests::idp_double::{AUDIENCE, IdpDouble};

@@ -66,7 +66,7 @@ impl Subject {
     fn refreshes_per_hour(&self) -> f64 {
         match self {
             // `KeyPolicy::soft_lifetime`
-            Self::Own { .. } => 3600.0 / authmesh::KeyPolicy::default().soft_lifetime.as_secs_f64(),
+            Self::Own { .. } => 3600.0 / authmesh_core::KeyPolicy::default().soft_lifetime.as_secs_f64(),
             // `jwks_refresh_interval`: 60 s
             Self::Rival { which, .. } if which.starts_with("tower") => 60.0,
             // `RefreshStrategy::KeyNotFound`

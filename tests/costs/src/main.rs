@@ -12,7 +12,7 @@
 
 use std::hint::black_box;
 
-use authmesh::Verifier;
+use authmesh_core::Verifier;
 use authmesh_tests::bench::issuer::{Issuer, node};
 use authmesh_tests::bench::runtime;
 

@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use authmesh::{AuthMesh, Cache, Namespace, Outcome, Verifier};
+use authmesh_core::{AuthMesh, Cache, Namespace, Outcome, Verifier};
 use authmesh_testkit::TestIssuer;
 
 #[global_allocator]

@@ -4,7 +4,7 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-use authmesh::AuthMesh;
+use authmesh_core::AuthMesh;
 use authmesh_testkit::TestIssuer;
 use serde_json::{Value, json};
 

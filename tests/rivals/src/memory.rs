@@ -14,7 +14,7 @@ use std::alloc::System;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use authmesh::AuthMesh;
+use authmesh_core::AuthMesh;
 use authmesh_tests::bench::issuer::{Issuer, node};
 use authmesh_tests::bench::{self, Figure, runtime};
 use base64::Engine as _;

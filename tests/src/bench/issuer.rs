@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use authmesh::jose::Algorithm;
-use authmesh::jose::pair::KeyPair;
-use authmesh::memory::FixedKeys;
-use authmesh::{AuthMesh, Builder, Policy, Rules};
+use authmesh_core::jose::Algorithm;
+use authmesh_core::jose::pair::KeyPair;
+use authmesh_core::memory::FixedKeys;
+use authmesh_core::{AuthMesh, Builder, Policy, Rules};
 use serde_json::{Value, json};
 
 /// A key set without keys, for nodes that verify no tokens.

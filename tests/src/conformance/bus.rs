@@ -1,9 +1,10 @@
-//! Tests the contract of [`Bus`](authmesh::ports::Bus), which notifies subscribers of each entry in the revocation log.
+//! Tests the contract of [`Bus`](authmesh_core::ports::Bus), which notifies subscribers of each entry in the revocation
+//! log.
 //!
 //! A broken connection may lose notifications, which the bus reports as [`BusEvent::Broken`]. A check then retries,
 //! which should not happen in practice.
 
-use authmesh::ports::{BusEvent, BusStream};
+use authmesh_core::ports::{BusEvent, BusStream};
 use authmesh_proto::ident::{ChannelId, Nonce};
 use authmesh_proto::log::{LogEntry, Payload};
 use authmesh_proto::record::Stored;
@@ -156,7 +157,7 @@ async fn failed_commits_do_not_notify(env: TestEnv) {
     let mut notifications = subscribe(&env.b).await;
     let (lost, refused) = (
         nonce(),
-        commit(c, authmesh::ports::Effect::Drop(entry_name(c, 1)), vec![]),
+        commit(c, authmesh_core::ports::Effect::Drop(entry_name(c, 1)), vec![]),
     );
     assert_eq!(env.a.log.mint(c, None, epoch(), lost).await, Ok(false));
     assert!(env.a.log.commit(refused.clone()).await.is_err());

@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use authmesh::ports::{Commit, Committed, Effect, LeaseOutcome, StoredMark};
+use authmesh_core::ports::{Commit, Committed, Effect, LeaseOutcome, StoredMark};
 use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce};
 use authmesh_proto::log::Head;
 use authmesh_proto::record::{Content, Stored};

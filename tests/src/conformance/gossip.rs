@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use authmesh::clock::{SystemClock, SystemEntropy};
-use authmesh::ports::{
+use authmesh_core::clock::{SystemClock, SystemEntropy};
+use authmesh_core::ports::{
     BoxFuture, Clock as _, DatagramSeal, Entropy as _, Gossip, GossipEvent, GossipNode, GossipPeer, GossipStream,
     MAX_LARGE, MAX_SMALL, PortError,
 };

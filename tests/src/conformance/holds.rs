@@ -1,7 +1,7 @@
 //! Tests holds. A writer puts an L2 cache entry on hold while it updates the source, so that no node stores a stale
 //! value. A drop is an invalidation.
 
-use authmesh::ports::{HoldOutcome, LeaseOutcome};
+use authmesh_core::ports::{HoldOutcome, LeaseOutcome};
 use authmesh_proto::ident::{EntryName, Nonce};
 use authmesh_proto::record::MAX_HOLDERS;
 

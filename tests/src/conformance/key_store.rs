@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::ports::KeyStore;
+use authmesh_core::ports::KeyStore;
 
 const ISSUER: &str = "https://login.example.com:8443/a";
 const DAY: Duration = Duration::from_secs(86_400);

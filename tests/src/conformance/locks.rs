@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use authmesh::ports::LeaseOutcome;
+use authmesh_core::ports::LeaseOutcome;
 use authmesh_proto::ident::{EntryName, Nonce};
 use authmesh_proto::record::{Content, Stored};
 

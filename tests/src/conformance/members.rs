@@ -1,9 +1,9 @@
-//! Tests the contract of [`Members`](authmesh::ports::Members): the registry in which each node announces itself with
-//! an encrypted record, and publishes its statistics ("figures").
+//! Tests the contract of [`Members`](authmesh_core::ports::Members): the registry in which each node announces itself
+//! with an encrypted record, and publishes its statistics ("figures").
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use authmesh::ports::{MAX_FIGURES, MemberEntry, PortError};
+use authmesh_core::ports::{MAX_FIGURES, MemberEntry, PortError};
 
 use super::{ClusterFactory, Peer, TestEnv, checks};
 

@@ -1,7 +1,8 @@
 //! Conformance suites. A port is a trait such as [`Log`], and an adapter is an implementation of it.
 //!
-//! There is one suite per port of [`authmesh::ports`]. Before each check, a suite gets an empty cluster from a factory.
-//! It only uses the ports, so all adapters must pass the same checks. [`Abilities`] describes optional features.
+//! There is one suite per port of [`authmesh::ports`](authmesh_core::ports). Before each check, a suite gets an empty
+//! cluster from a factory. It only uses the ports, so all adapters must pass the same checks. [`Abilities`] describes
+//! optional features.
 //!
 //! ```no_run
 //! use authmesh_tests::conformance::{self, ClusterFactory};
@@ -20,9 +21,9 @@
 //! | [`bus`] | [`Bus`]: log notifications, which must follow the effect |
 //! | [`store`] | [`Store`]: fill locks, values, waiting for locks, counters |
 //! | [`members`] | [`Members`]: announce, forget, list |
-//! | [`gossip`] | [`Gossip`](authmesh::ports::Gossip): members, items, requests |
-//! | [`key_store`] | [`KeyStore`](authmesh::ports::KeyStore): names, lifetimes |
-//! | [`key_source`] | [`KeySource`](authmesh::ports::KeySource): fetches of key sets |
+//! | [`gossip`] | [`Gossip`](authmesh_core::ports::Gossip): members, items, requests |
+//! | [`key_store`] | [`KeyStore`](authmesh_core::ports::KeyStore): names, lifetimes |
+//! | [`key_source`] | [`KeySource`](authmesh_core::ports::KeySource): fetches of key sets |
 //!
 //! Failed checks panic with their name. Checks wait with a timeout ([`Abilities::patience`]). They only wait for a
 //! fixed time to verify that something does *not* happen.
@@ -43,7 +44,7 @@ mod waiting;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::ports::{BoxFuture, Bus, Log, Members, Store};
+use authmesh_core::ports::{BoxFuture, Bus, Log, Members, Store};
 use authmesh_proto::ident::{ChannelId, EntryName};
 use authmesh_proto::log::Head;
 

@@ -1,8 +1,8 @@
-//! Tests the contract of [`Store`](authmesh::ports::Store), the L2 cache.
+//! Tests the contract of [`Store`](authmesh_core::ports::Store), the L2 cache.
 //!
 //! This file tests values and counters. `locks.rs` tests locks, `waiting.rs` waiting for them, and `holds.rs` holds.
 
-use authmesh::ports::{LeaseOutcome, PortError};
+use authmesh_core::ports::{LeaseOutcome, PortError};
 use authmesh_proto::ident::EntryName;
 
 use super::fixture::{LONG_TTL, SHORT_TTL, channel, entry_name, invalidation_commit, record};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::ports::{LeaseOutcome, PortError};
+use authmesh_core::ports::{LeaseOutcome, PortError};
 use authmesh_proto::ident::{EntryName, Nonce};
 use tokio::task::JoinHandle;
 

@@ -2,8 +2,8 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use authmesh::jose::Algorithm;
-use authmesh::jose::pair::KeyPair;
+use authmesh_core::jose::Algorithm;
+use authmesh_core::jose::pair::KeyPair;
 use serde_json::{Value, json};
 
 use super::AUDIENCE;

@@ -136,7 +136,7 @@ async fn envoy_proves_client_certificates() {
     let pem = String::from_utf8(read(&own.certificate)).unwrap();
     let base64: String = pem.lines().filter(|line| !line.starts_with('-')).collect();
     let der = base64::engine::general_purpose::STANDARD.decode(base64).unwrap();
-    let thumbprint = URL_SAFE_NO_PAD.encode(authmesh::possession::certificate_sha256(&der));
+    let thumbprint = URL_SAFE_NO_PAD.encode(authmesh_core::possession::certificate_sha256(&der));
     let token = idp.token_with(json!({"cnf": {"x5t#S256": thumbprint}}));
     for (signed, expected) in [(Some(&own), 200), (Some(&other), 401), (None, 401)] {
         let root = reqwest::Certificate::from_pem(&read(authority.certificate())).unwrap();

@@ -3,9 +3,9 @@
 use std::fs::File;
 use std::io::Write as _;
 
-use authmesh::jose::Algorithm;
-use authmesh::ports::UpstreamError;
-use authmesh::{Claim, Client, JwtId, RevocationOrder, Session, SigningKey, Subject, Target, Token, WholeIssuer};
+use authmesh_core::jose::Algorithm;
+use authmesh_core::ports::UpstreamError;
+use authmesh_core::{Claim, Client, JwtId, RevocationOrder, Session, SigningKey, Subject, Target, Token, WholeIssuer};
 use authmesh_testkit::{TestIssuer, TestMesh, forge};
 use authmesh_tests::dice::Dice;
 use authmesh_tests::process::run;

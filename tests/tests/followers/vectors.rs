@@ -3,8 +3,8 @@
 use std::fs::File;
 use std::io::Write as _;
 
-use authmesh::KeyRing;
-use authmesh::jose::base64url;
+use authmesh_core::KeyRing;
+use authmesh_core::jose::base64url;
 use authmesh_proto::crypto::{Namer, ScopeKind, claim_value};
 use authmesh_tests::process::run;
 use serde_json::{Value, json};

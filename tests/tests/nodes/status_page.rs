@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use authmesh::keyring::RingFile;
-use authmesh::ports::Members as _;
+use authmesh_core::keyring::RingFile;
+use authmesh_core::ports::Members as _;
 use authmesh_proto::crypto::{Context, Kind, Sealer};
 use authmesh_proto::member::{Figures, MemberRecord};
 use authmesh_proto::{statement, wire};

@@ -5,9 +5,9 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::ports::Clock as _;
-use authmesh::{AuthMesh, Fault, RevocationOrder, RevokeError, Session, Subject, Token};
 use authmesh_chaos::shift::Shift;
+use authmesh_core::ports::Clock as _;
+use authmesh_core::{AuthMesh, Fault, RevocationOrder, RevokeError, Session, Subject, Token};
 use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::http::header::AUTHORIZATION;

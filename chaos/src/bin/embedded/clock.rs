@@ -1,9 +1,9 @@
 //! A clock whose wall time can be shifted while the service runs.
 
-use authmesh::clock::SystemClock;
-use authmesh::ports::Clock;
-use authmesh::proto::time::Now;
 use authmesh_chaos::shift::Shift;
+use authmesh_core::clock::SystemClock;
+use authmesh_core::ports::Clock;
+use authmesh_core::proto::time::Now;
 use parking_lot::Mutex;
 
 /// The system clocks, with a shift of wall time. The monotonic clock, which measures leases, is never shifted,

@@ -9,9 +9,9 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use authmesh::Builder;
-use authmesh::ports::BusEvent;
-use authmesh::proto::gossip::message::Response;
+use authmesh_core::Builder;
+use authmesh_core::ports::BusEvent;
+use authmesh_core::proto::gossip::message::Response;
 use authmesh_gossip::SwimGossip;
 use authmesh_redis::RedisAdapter;
 use authmesh_testkit::{Action, Call, Faults, Faulty, Op, Reply};

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use authmesh::ports::{BoxFuture, Commit, Committed, Effect, Log, LogSlice, MarkTable, PortError, StoredMark};
-use authmesh::proto::ident::{ChannelId, EntryName, Epoch, Nonce, Position};
-use authmesh::proto::log::Head;
-use authmesh::proto::revocations::Digests;
+use authmesh_core::ports::{BoxFuture, Commit, Committed, Effect, Log, LogSlice, MarkTable, PortError, StoredMark};
+use authmesh_core::proto::ident::{ChannelId, EntryName, Epoch, Nonce, Position};
+use authmesh_core::proto::log::Head;
+use authmesh_core::proto::revocations::Digests;
 
 /// A commit of a revocation older than this must be a recommit, because the first commit happens at once.
 const RECOMMIT_AGE_SECS: u64 = 3;

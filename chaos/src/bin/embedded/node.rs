@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::proto::gossip;
-use authmesh::{AuthMesh, Rules, keyring};
+use authmesh_core::proto::gossip;
+use authmesh_core::{AuthMesh, Rules, keyring};
 use authmesh_gossip::{GossipConfig, SwimGossip, WithSwim as _};
 use authmesh_oidc::{HttpClient, WithOidc as _};
 use authmesh_redis::{RedisAdapter, RedisConfig, WithRedis as _};

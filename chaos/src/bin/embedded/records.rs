@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use authmesh::{AuthMesh, Cache, Namespace, WhenBlind, Written};
+use authmesh_core::{AuthMesh, Cache, Namespace, WhenBlind, Written};
 use authmesh_tests::client::{Client, Method, http, try_send};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;

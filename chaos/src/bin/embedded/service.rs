@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use authmesh::AuthMesh;
+use authmesh_core::AuthMesh;
 use authmesh_tower::{Protect as _, RoutePolicy};
 use axum::Router;
 use axum::extract::{Request, State};

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::clock::ManualClock;
-use authmesh::possession::{DpopRules, Presentation, ProofError, ProofMemory, RequestProof, RequestUri, Scheme};
-use authmesh::{AuthMesh, Builder, CommitState, Fault, Outcome, Policy, Rules, Token, Verifier, VerifyError};
+use authmesh_core::clock::ManualClock;
+use authmesh_core::possession::{DpopRules, Presentation, ProofError, ProofMemory, RequestProof, RequestUri, Scheme};
+use authmesh_core::{AuthMesh, Builder, CommitState, Fault, Outcome, Policy, Rules, Token, Verifier, VerifyError};
 use serde_json::{Value, json};
 
 use crate::support::{

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::memory::{Cluster, HubGossip};
-use authmesh::proto::log_reader::FollowerConfig;
-use authmesh::{Outcome, Subject, VerifyError};
+use authmesh_core::memory::{Cluster, HubGossip};
+use authmesh_core::proto::log_reader::FollowerConfig;
+use authmesh_core::{Outcome, Subject, VerifyError};
 
 use crate::support::{Place, Site, builder, eventually, is_revoked, pass, until, wired};
 

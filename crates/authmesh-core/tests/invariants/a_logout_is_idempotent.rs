@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::jose::{Algorithm, AlgorithmSet};
-use authmesh::memory::Cluster;
-use authmesh::ports::Log as _;
-use authmesh::proto::crypto::ScopeKind;
-use authmesh::proto::ident::Digest;
-use authmesh::{
+use authmesh_core::jose::{Algorithm, AlgorithmSet};
+use authmesh_core::memory::Cluster;
+use authmesh_core::ports::Log as _;
+use authmesh_core::proto::crypto::ScopeKind;
+use authmesh_core::proto::ident::Digest;
+use authmesh_core::{
     AuthMesh, CommitState, Fault, KeyPolicy, LogoutError, LogoutRules, MarkQuery, RevokeError, Rules, Subject,
     VerifyError,
 };

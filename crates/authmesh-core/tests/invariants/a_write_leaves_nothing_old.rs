@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use authmesh::clock::ManualClock;
-use authmesh::memory::Cluster;
-use authmesh::ports::Effect;
-use authmesh::{AuthMesh, RevokeError, WriteError, WriteRules};
+use authmesh_core::clock::ManualClock;
+use authmesh_core::memory::Cluster;
+use authmesh_core::ports::Effect;
+use authmesh_core::{AuthMesh, RevokeError, WriteError, WriteRules};
 use authmesh_testkit::{Action, Call, Fault, Faults};
 use tokio::sync::{Notify, oneshot};
 

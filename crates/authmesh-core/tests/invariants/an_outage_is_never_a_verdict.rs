@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use authmesh::clock::ManualClock;
-use authmesh::{AuthMesh, Fault, KeyPolicy, Outcome, VerifyError};
+use authmesh_core::clock::ManualClock;
+use authmesh_core::{AuthMesh, Fault, KeyPolicy, Outcome, VerifyError};
 use authmesh_testkit::forge::with_broken_signature;
 use serde_json::json;
 

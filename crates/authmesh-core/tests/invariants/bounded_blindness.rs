@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::memory::Cluster;
-use authmesh::{CommitState, Outcome, Subject, VerifyError, WhenBlind};
+use authmesh_core::memory::Cluster;
+use authmesh_core::{CommitState, Outcome, Subject, VerifyError, WhenBlind};
 use serde_json::json;
 
 use crate::support::{

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use authmesh::memory::Cluster;
-use authmesh::{Level, Policy, RevokeError, Subject, VerifyError};
+use authmesh_core::memory::Cluster;
+use authmesh_core::{Level, Policy, RevokeError, Subject, VerifyError};
 use authmesh_testkit::{Op, soon};
 use serde_json::json;
 

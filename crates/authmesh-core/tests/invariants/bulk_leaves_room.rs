@@ -2,8 +2,8 @@
 
 use std::cell::Cell;
 
-use authmesh::memory::Cluster;
-use authmesh::{AuthMesh, RevocationOrder, RevokeError, Subject};
+use authmesh_core::memory::Cluster;
+use authmesh_core::{AuthMesh, RevocationOrder, RevokeError, Subject};
 use authmesh_testkit::Op;
 use tokio::time::Instant;
 

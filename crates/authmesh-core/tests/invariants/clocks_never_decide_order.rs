@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::clock::ManualClock;
-use authmesh::proto::crypto::ScopeKind;
-use authmesh::proto::time::Unix;
-use authmesh::{AuthMesh, Outcome, Subject, VerifyError};
+use authmesh_core::clock::ManualClock;
+use authmesh_core::proto::crypto::ScopeKind;
+use authmesh_core::proto::time::Unix;
+use authmesh_core::{AuthMesh, Outcome, Subject, VerifyError};
 use serde_json::json;
 
 use crate::support::{

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::ports::Gossip as _;
-use authmesh::proto::gossip::GossipConfig;
-use authmesh::{CommitState, Status, Subject, VerifyError, WhenBlind};
+use authmesh_core::ports::Gossip as _;
+use authmesh_core::proto::gossip::GossipConfig;
+use authmesh_core::{CommitState, Status, Subject, VerifyError, WhenBlind};
 use serde_json::json;
 use tokio::time::Instant;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::{Builder, CommitState, Confirm, Confirmer, Receipt, RevokeError, Subject};
+use authmesh_core::{Builder, CommitState, Confirm, Confirmer, Receipt, RevokeError, Subject};
 use tokio::time::Instant;
 
 use crate::support::{Place, Site, Wire, builder, eventually, pass, until, wired};

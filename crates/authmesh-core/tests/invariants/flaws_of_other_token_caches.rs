@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use authmesh::jose::{Algorithm, AlgorithmSet};
-use authmesh::memory::Cluster;
-use authmesh::{AuthMesh, KeyPolicy, Outcome, Rules, VerifyError};
+use authmesh_core::jose::{Algorithm, AlgorithmSet};
+use authmesh_core::memory::Cluster;
+use authmesh_core::{AuthMesh, KeyPolicy, Outcome, Rules, VerifyError};
 use serde_json::{Value, json};
 
 use crate::support::{

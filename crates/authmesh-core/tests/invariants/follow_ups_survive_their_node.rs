@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use authmesh::clock::ManualClock;
-use authmesh::{MarkQuery, RevocationOrder, Subject};
+use authmesh_core::clock::ManualClock;
+use authmesh_core::{MarkQuery, RevocationOrder, Subject};
 use serde_json::json;
 
 use crate::support::{TestIssuer, accepted, clocked, clocked_node, node, until_revoked};

@@ -1,7 +1,7 @@
 //! Invariant 7: unverified input evicts no verified entry, makes no revocation, and causes only a budgeted number of upstream
 //! calls.
 
-use authmesh::{KeyPolicy, RevokeError, Token, VerifyError};
+use authmesh_core::{KeyPolicy, RevokeError, Token, VerifyError};
 use authmesh_testkit::forge::with_broken_signature;
 use serde_json::json;
 

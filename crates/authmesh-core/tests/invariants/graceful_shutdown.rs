@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::{CacheError, RevokeError, Subject, VerifyError};
+use authmesh_core::{CacheError, RevokeError, Subject, VerifyError};
 use authmesh_testkit::Op;
 
 use crate::support::{

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use authmesh::proto::crypto::ScopeKind;
-use authmesh::{Ended, Kept, Outcome, Rules, Subject, Verifier, VerifyError, WhenBlind};
+use authmesh_core::proto::crypto::ScopeKind;
+use authmesh_core::{Ended, Kept, Outcome, Rules, Subject, Verifier, VerifyError, WhenBlind};
 use serde_json::json;
 
 use crate::support::{

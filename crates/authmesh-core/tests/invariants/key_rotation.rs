@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use authmesh::memory::Cluster;
-use authmesh::ports::Log as _;
-use authmesh::proto::crypto::{Kind, key_of};
-use authmesh::proto::ident::ChannelId;
-use authmesh::{AuthMesh, FollowerConfig, KeyRing, Subject};
+use authmesh_core::memory::Cluster;
+use authmesh_core::ports::Log as _;
+use authmesh_core::proto::crypto::{Kind, key_of};
+use authmesh_core::proto::ident::ChannelId;
+use authmesh_core::{AuthMesh, FollowerConfig, KeyRing, Subject};
 use authmesh_testkit::Op;
 use serde_json::json;
 

@@ -1,6 +1,6 @@
 //! An ID is revoked as it was given, and in the forms that the caller may have meant.
 
-use authmesh::{Client, RevokeError, Session, Subject};
+use authmesh_core::{Client, RevokeError, Session, Subject};
 use serde_json::json;
 
 use crate::support::{is_revoked, one_node};

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use authmesh::memory::Cluster;
-use authmesh::proto::ident::ChannelId;
-use authmesh::{AuthMesh, CommitState, Subject};
+use authmesh_core::memory::Cluster;
+use authmesh_core::proto::ident::ChannelId;
+use authmesh_core::{AuthMesh, CommitState, Subject};
 use authmesh_testkit::{Faults, Op};
 use serde_json::json;
 
@@ -246,7 +246,7 @@ async fn a_statement_skipped_by_a_reload_is_still_confirmed() {
     loads.holds(1).await;
     commits.lift();
     eventually("the log has both", || async {
-        let heads = authmesh::ports::Log::heads(&cluster).await.unwrap();
+        let heads = authmesh_core::ports::Log::heads(&cluster).await.unwrap();
         heads.iter().flatten().count() == 2
     })
     .await;

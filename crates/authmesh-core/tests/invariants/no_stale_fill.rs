@@ -5,7 +5,7 @@ use std::future::Future as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
 
-use authmesh::{AuthMesh, Cache, Load, Namespace};
+use authmesh_core::{AuthMesh, Cache, Load, Namespace};
 use authmesh_testkit::Op;
 
 use crate::support::{

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use authmesh::ports::Store as _;
-use authmesh::proto::crypto::ScopeKind;
-use authmesh::{AuthMesh, KeyPolicy, MarkQuery, Outcome, VerifyError};
+use authmesh_core::ports::Store as _;
+use authmesh_core::proto::crypto::ScopeKind;
+use authmesh_core::{AuthMesh, KeyPolicy, MarkQuery, Outcome, VerifyError};
 use serde_json::json;
 
 use crate::support::{

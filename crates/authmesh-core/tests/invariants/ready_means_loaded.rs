@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::memory::Cluster;
-use authmesh::ports::PortError;
-use authmesh::proto::node::RevocationSummary;
-use authmesh::{AuthMesh, Builder, FollowerConfig, KeyRing, Subject, VerifyError};
+use authmesh_core::memory::Cluster;
+use authmesh_core::ports::PortError;
+use authmesh_core::proto::node::RevocationSummary;
+use authmesh_core::{AuthMesh, Builder, FollowerConfig, KeyRing, Subject, VerifyError};
 use authmesh_testkit::{Call, Op, TestClock};
 use tempfile::TempDir;
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use authmesh::memory::Cluster;
-use authmesh::ports::{Log as _, Store, StoredMark};
-use authmesh::proto::crypto::ScopeKind;
-use authmesh::proto::ident::{ChannelId, Digest, EntryName};
-use authmesh::{Client, JwtId, KeyRing, Load, Member, Outcome, Session, Subject, Token, VerifyError};
+use authmesh_core::memory::Cluster;
+use authmesh_core::ports::{Log as _, Store, StoredMark};
+use authmesh_core::proto::crypto::ScopeKind;
+use authmesh_core::proto::ident::{ChannelId, Digest, EntryName};
+use authmesh_core::{Client, JwtId, KeyRing, Load, Member, Outcome, Session, Subject, Token, VerifyError};
 use authmesh_testkit::{Call, Op};
 use serde_json::json;
 

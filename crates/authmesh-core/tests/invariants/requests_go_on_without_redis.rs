@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::ports::PortError;
-use authmesh::proto::log_reader::FollowerConfig;
-use authmesh::{AuthMesh, CommitState, Outcome, Policy, Subject, VerifyError, WhenBlind};
+use authmesh_core::ports::PortError;
+use authmesh_core::proto::log_reader::FollowerConfig;
+use authmesh_core::{AuthMesh, CommitState, Outcome, Policy, Subject, VerifyError, WhenBlind};
 use serde_json::json;
 
 use crate::support::{Place, Wire, builder, eventually, is_revoked, pass, refused, until, wired};

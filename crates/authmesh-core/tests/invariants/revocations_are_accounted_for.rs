@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use authmesh::memory::Cluster;
-use authmesh::proto::crypto::ScopeKind;
-use authmesh::{
+use authmesh_core::memory::Cluster;
+use authmesh_core::proto::crypto::ScopeKind;
+use authmesh_core::{
     AuthMesh, Client, CommitState, JwtId, MarkInfo, MarkQuery, RevocationOrder, RevokeError, Session, SigningKey,
     Subject, Target, Token, VerifyError, WholeIssuer,
 };

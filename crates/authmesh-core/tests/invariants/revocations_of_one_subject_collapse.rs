@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use authmesh::memory::Cluster;
-use authmesh::proto::time::Unix;
-use authmesh::{AuthMesh, CommitState, KeyPolicy, Receipt, RevocationOrder, Subject, Token, VerifyError};
+use authmesh_core::memory::Cluster;
+use authmesh_core::proto::time::Unix;
+use authmesh_core::{AuthMesh, CommitState, KeyPolicy, Receipt, RevocationOrder, Subject, Token, VerifyError};
 use serde_json::json;
 
 use crate::support::{START, TestIssuer, assert_all_revoked, builder_with, clocked, eventually, join, node, one_node};

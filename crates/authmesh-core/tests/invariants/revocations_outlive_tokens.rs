@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use crate::support::{START, TestIssuer, accepted, builder_with, clocked, eventually, join, quick, refused};
-use authmesh::memory::Cluster;
-use authmesh::proto::crypto::ScopeKind;
-use authmesh::{AuthMesh, MarkQuery, Subject, VerifyError};
+use authmesh_core::memory::Cluster;
+use authmesh_core::proto::crypto::ScopeKind;
+use authmesh_core::{AuthMesh, MarkQuery, Subject, VerifyError};
 
 const HOUR: u64 = 3600;
 

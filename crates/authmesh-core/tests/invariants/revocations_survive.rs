@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use authmesh::memory::Cluster;
-use authmesh::ports::Log as _;
-use authmesh::proto::crypto::{Context, Kind, Sealer};
-use authmesh::proto::ident::{ChannelId, Nonce, Position, StatementId, StreamId};
-use authmesh::proto::log::Payload;
-use authmesh::proto::statement::Statement;
-use authmesh::{AuthMesh, CommitState, JwtId, Session, Subject};
+use authmesh_core::memory::Cluster;
+use authmesh_core::ports::Log as _;
+use authmesh_core::proto::crypto::{Context, Kind, Sealer};
+use authmesh_core::proto::ident::{ChannelId, Nonce, Position, StatementId, StreamId};
+use authmesh_core::proto::log::Payload;
+use authmesh_core::proto::statement::Statement;
+use authmesh_core::{AuthMesh, CommitState, JwtId, Session, Subject};
 use authmesh_testkit::Op;
 use serde_json::json;
 

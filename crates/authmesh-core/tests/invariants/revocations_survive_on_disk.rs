@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::memory::Cluster;
-use authmesh::proto::ident::ChannelId;
-use authmesh::{AuthMesh, CommitState, FollowerConfig, KeyRing, Session, Subject, VerifyError};
+use authmesh_core::memory::Cluster;
+use authmesh_core::proto::ident::ChannelId;
+use authmesh_core::{AuthMesh, CommitState, FollowerConfig, KeyRing, Session, Subject, VerifyError};
 use authmesh_testkit::Op;
 use serde_json::json;
 use tempfile::TempDir;
@@ -302,7 +302,7 @@ async fn past_revocations_in_a_file_are_not_committed() {
     // The node has committed what it knows and the table lacks by the time it is ready.
     assert!(a.is_ready());
     for channel in ChannelId::all() {
-        let table = authmesh::ports::Log::load(&cluster, channel, None).await.unwrap();
+        let table = authmesh_core::ports::Log::load(&cluster, channel, None).await.unwrap();
         assert!(table.marks.is_empty(), "no node needs them");
     }
 }

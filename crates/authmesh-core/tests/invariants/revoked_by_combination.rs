@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use authmesh::proto::crypto::ScopeKind;
-use authmesh::{
+use authmesh_core::proto::crypto::ScopeKind;
+use authmesh_core::{
     AuthMesh, Claim, Client, CommitState, Confirm, Ended, JwtId, MarkQuery, RevocationOrder, RevokeError, Session,
     Subject, Target, WholeIssuer,
 };
@@ -166,7 +166,7 @@ async fn they_come_back_from_the_disk_with_their_claims() {
     a.revoke(Claim::new(issuer, "/groups", "admin")).await.unwrap();
     a.revoke(Subject::new(issuer, "bob")).await.unwrap();
     a.shutdown().await;
-    let emptied = authmesh::memory::Cluster::with(authmesh::memory::Limits::default(), place.issuer.clock());
+    let emptied = authmesh_core::memory::Cluster::with(authmesh_core::memory::Limits::default(), place.issuer.clock());
     let a = join(keeping(), &emptied).await;
     assert_eq!(revoked(&a, &tokens).await, [true, false, true, true]);
     // It commits them again, and others read them from there.

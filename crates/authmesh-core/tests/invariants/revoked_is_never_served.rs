@@ -5,9 +5,9 @@ use std::sync::Barrier;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use authmesh::memory::Cluster;
-use authmesh::proto::crypto::ScopeKind;
-use authmesh::{AuthMesh, Client, JwtId, KeyPolicy, Outcome, RevokeError, Session, Subject, Token, VerifyError};
+use authmesh_core::memory::Cluster;
+use authmesh_core::proto::crypto::ScopeKind;
+use authmesh_core::{AuthMesh, Client, JwtId, KeyPolicy, Outcome, RevokeError, Session, Subject, Token, VerifyError};
 use serde_json::json;
 
 use crate::support::{

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::{CommitState, Subject};
+use authmesh_core::{CommitState, Subject};
 use authmesh_testkit::Op;
 use serde_json::json;
 

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::proto::time::Unix;
-use authmesh::{AuthMesh, Fault, Status, Subject};
+use authmesh_core::proto::time::Unix;
+use authmesh_core::{AuthMesh, Fault, Status, Subject};
 use authmesh_testkit::TestClock;
 use serde_json::json;
 

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
-use authmesh::memory::Cluster;
-use authmesh::proto::crypto::ScopeKind;
-use authmesh::proto::keys::KeyPolicy;
-use authmesh::{Answer, Ended, SigningKey, Subject, WhenBlind};
+use authmesh_core::memory::Cluster;
+use authmesh_core::proto::crypto::ScopeKind;
+use authmesh_core::proto::keys::KeyPolicy;
+use authmesh_core::{Answer, Ended, SigningKey, Subject, WhenBlind};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::Instant;

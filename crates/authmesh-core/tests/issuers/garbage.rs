@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use authmesh::{AuthMesh, IssuerTemplate, Outcome, Status, VerifyError};
+use authmesh_core::{AuthMesh, IssuerTemplate, Outcome, Status, VerifyError};
 use authmesh_testkit::forge::with_broken_signature;
 use serde_json::json;
 

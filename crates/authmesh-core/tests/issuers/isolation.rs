@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::{AuthMesh, VerifyError};
+use authmesh_core::{AuthMesh, VerifyError};
 use tokio::time::Instant;
 
 use crate::issuers::provider::rules;

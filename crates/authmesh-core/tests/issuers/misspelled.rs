@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::{AuthMesh, Status, VerifyError};
+use authmesh_core::{AuthMesh, Status, VerifyError};
 use authmesh_testkit::forge::with_broken_signature;
 use serde_json::json;
 

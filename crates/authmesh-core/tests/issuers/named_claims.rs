@@ -1,6 +1,6 @@
 //! A claim has one name, wherever an issuer puts it.
 
-use authmesh::{AuthMesh, Rules, Session, Subject, claim_has};
+use authmesh_core::{AuthMesh, Rules, Session, Subject, claim_has};
 use serde_json::json;
 
 use crate::issuers::provider::{PATTERN, Provider, rules, url};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::AuthMesh;
+use authmesh_core::AuthMesh;
 
 use crate::support::{Place, Site, accepted, pass};
 

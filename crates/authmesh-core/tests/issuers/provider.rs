@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use authmesh::ports::{BoxFuture, Clock, Fetched, KeyFetch, KeySource, UpstreamError, UpstreamFault};
-use authmesh::{AuthMesh, Builder, IssuerTemplate, KeyPolicy, Rules};
+use authmesh_core::ports::{BoxFuture, Clock, Fetched, KeyFetch, KeySource, UpstreamError, UpstreamFault};
+use authmesh_core::{AuthMesh, Builder, IssuerTemplate, KeyPolicy, Rules};
 use authmesh_testkit::forge::with_broken_signature;
 
 use crate::support::{Place, TestIssuer, join, ring};

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use authmesh::memory::{FixedKeys, MemoryKeys};
-use authmesh::ports::{BoxFuture, KeyStore, PortError};
-use authmesh::{AuthMesh, KeyPolicy, Rules, VerifyError};
+use authmesh_core::memory::{FixedKeys, MemoryKeys};
+use authmesh_core::ports::{BoxFuture, KeyStore, PortError};
+use authmesh_core::{AuthMesh, KeyPolicy, Rules, VerifyError};
 
 use serde_json::{Value, json};
 

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::jose::Algorithm;
-use authmesh::memory::MemoryKeys;
-use authmesh::ports::KeyStore as _;
-use authmesh::{AuthMesh, IssuerTemplate, KeyPolicy, LogoutRules, SigningKey, Token, VerifyError};
+use authmesh_core::jose::Algorithm;
+use authmesh_core::memory::MemoryKeys;
+use authmesh_core::ports::KeyStore as _;
+use authmesh_core::{AuthMesh, IssuerTemplate, KeyPolicy, LogoutRules, SigningKey, Token, VerifyError};
 use authmesh_testkit::forge::with_broken_signature;
 use serde_json::json;
 use tokio::time::Instant;
@@ -20,7 +20,7 @@ const PERIOD: Duration = KeyPolicy::DEFAULT.unknown_kid_period;
 const SECOND: Duration = Duration::from_secs(1);
 const NODES: usize = 3;
 
-fn builder(place: &Place) -> authmesh::Builder {
+fn builder(place: &Place) -> authmesh_core::Builder {
     builder_with(&place.issuer, KeyPolicy::DEFAULT, place.issuer.rules()).follower(sleepy())
 }
 

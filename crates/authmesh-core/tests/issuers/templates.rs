@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::ports::{UpstreamError, UpstreamFault};
-use authmesh::{
+use authmesh_core::ports::{UpstreamError, UpstreamFault};
+use authmesh_core::{
     AuthMesh, Decision, IssuerTemplate, KeyPolicy, LogoutRules, Outcome, RevokeError, Rules, SigningKey, Subject,
     VerifyError,
 };

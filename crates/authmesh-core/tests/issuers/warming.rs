@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::{AuthMesh, Cache, Namespace};
+use authmesh_core::{AuthMesh, Cache, Namespace};
 
 use crate::support::{Place, Site, builder, node, pass, until};
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use authmesh::{AuthMesh, Checked, Load, Subject};
+use authmesh_core::{AuthMesh, Checked, Load, Subject};
 use serde_json::json;
 
 use super::{is_sound, observe, put_back, stored};

@@ -2,9 +2,9 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use authmesh::proto::ident::{ChannelId, Digest};
-use authmesh::proto::observe::{CheckRequest, CheckResponse, Element};
-use authmesh::proto::revocations::BUCKETS;
+use authmesh_core::proto::ident::{ChannelId, Digest};
+use authmesh_core::proto::observe::{CheckRequest, CheckResponse, Element};
+use authmesh_core::proto::revocations::BUCKETS;
 use authmesh_testkit as kit;
 
 /// How an answer is altered.

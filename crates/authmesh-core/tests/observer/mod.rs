@@ -5,10 +5,10 @@ mod lies;
 
 use std::time::Duration;
 
-use authmesh::ports::Store as _;
-use authmesh::proto::ident::{Digest, EntryName};
-use authmesh::proto::observe::Element;
-use authmesh::{AuthMesh, CommitState, Explained, Inconsistency, Observation, ObserveError, Report, Subject};
+use authmesh_core::ports::Store as _;
+use authmesh_core::proto::ident::{Digest, EntryName};
+use authmesh_core::proto::observe::Element;
+use authmesh_core::{AuthMesh, CommitState, Explained, Inconsistency, Observation, ObserveError, Report, Subject};
 use authmesh_testkit::{Faulty, Op};
 
 use crate::support::{

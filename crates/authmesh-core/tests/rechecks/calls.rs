@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::{AuthMesh, ExplainedRecheck, Subject, UpstreamRules};
+use authmesh_core::{AuthMesh, ExplainedRecheck, Subject, UpstreamRules};
 use serde_json::json;
 
 use super::world::{Condition, LIFETIME, S, World, timed};
@@ -135,7 +135,7 @@ async fn the_direct_verification_of_a_rollout_adds_no_calls() {
     let world = World::new();
     let (mesh, token) = (world.node("a").await, world.old_token("alice"));
     for _ in 0..5 {
-        let presentation = authmesh::possession::Presentation::bearer(&token);
+        let presentation = authmesh_core::possession::Presentation::bearer(&token);
         let answer = mesh.verifier().answer_directly(&presentation).await.unwrap();
         assert_eq!(answer.outcome.as_str(), "verified");
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::Verifier;
+use authmesh_core::Verifier;
 use serde_json::{Value, json};
 
 use super::world::{Condition, LIFETIME, S, World};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use authmesh::ports::Store as _;
-use authmesh::proto::ident::EntryName;
-use authmesh::{AuthMesh, ExplainedRecheck, Token};
+use authmesh_core::ports::Store as _;
+use authmesh_core::proto::ident::EntryName;
+use authmesh_core::{AuthMesh, ExplainedRecheck, Token};
 use sha2::{Digest as _, Sha256};
 
 use super::calls::explained;

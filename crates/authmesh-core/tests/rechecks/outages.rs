@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::{ExplainedRecheck, Status};
+use authmesh_core::{ExplainedRecheck, Status};
 
 use super::calls::explained;
 use super::world::{Condition, LIFETIME, S, SOFT_TIMEOUT, World, timed};

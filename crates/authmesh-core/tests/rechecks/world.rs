@@ -4,9 +4,9 @@ use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use authmesh::memory::{Cluster, Limits};
-use authmesh::ports::{BoxFuture, TokenSource, TokenState, UpstreamError, UpstreamFault};
-use authmesh::{AuthMesh, Builder, UpstreamRules, Verifier};
+use authmesh_core::memory::{Cluster, Limits};
+use authmesh_core::ports::{BoxFuture, TokenSource, TokenState, UpstreamError, UpstreamFault};
+use authmesh_core::{AuthMesh, Builder, UpstreamRules, Verifier};
 use authmesh_testkit::{TestClock, TestIssuer};
 use tokio::time::Instant;
 
@@ -101,7 +101,7 @@ impl TokenSource for Provider {
             };
             self.with(|state| state.responses.push(response));
             // The response contradicts the token, so that a test notices if its claims are used.
-            let active = authmesh::ports::ActiveToken {
+            let active = authmesh_core::ports::ActiveToken {
                 subject: Some("someone else".to_owned()),
                 audiences: Some(vec!["another service".to_owned()]),
                 max_age: Some(Duration::ZERO),
@@ -141,7 +141,7 @@ pub(super) struct World {
 impl World {
     pub(super) fn new() -> Self {
         let clock = Arc::new(TestClock::at(START));
-        let issuer = TestIssuer::builder().algorithm(authmesh::jose::Algorithm::ES256);
+        let issuer = TestIssuer::builder().algorithm(authmesh_core::jose::Algorithm::ES256);
         Self {
             cluster: Cluster::with(Limits::default(), Arc::clone(&clock) as _),
             issuer: issuer.clock(clock).build(),

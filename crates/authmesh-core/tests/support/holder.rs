@@ -1,6 +1,6 @@
 //! A client whose tokens are bound to its own key.
 
-use authmesh::jose::Algorithm;
+use authmesh_core::jose::Algorithm;
 use authmesh_testkit::TestIssuer;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

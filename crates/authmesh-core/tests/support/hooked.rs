@@ -3,9 +3,9 @@
 use std::fmt;
 use std::sync::{Arc, Mutex};
 
-use authmesh::clock::SystemClock;
-use authmesh::ports::Clock;
-use authmesh::proto::time::Now;
+use authmesh_core::clock::SystemClock;
+use authmesh_core::ports::Clock;
+use authmesh_core::proto::time::Now;
 
 type Hook = Box<dyn FnOnce() + Send>;
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use authmesh::ports::Clock;
-use authmesh::proto::time::Now;
+use authmesh_core::ports::Clock;
+use authmesh_core::proto::time::Now;
 
 /// A clock whose coarse reading still shows the second before.
 #[derive(Debug)]

@@ -10,15 +10,15 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use authmesh::clock::ManualClock;
-use authmesh::jose::Algorithm;
-use authmesh::memory::{Cluster, Limits};
-use authmesh::ports::BoxFuture;
-use authmesh::proto::crypto::{Namer, ScopeKind};
-use authmesh::proto::ident::{EntryName, ScopeId};
-use authmesh::proto::log_reader::FollowerConfig;
-use authmesh::proto::time::{Moment, Now, Unix};
-use authmesh::{
+use authmesh_core::clock::ManualClock;
+use authmesh_core::jose::Algorithm;
+use authmesh_core::memory::{Cluster, Limits};
+use authmesh_core::ports::BoxFuture;
+use authmesh_core::proto::crypto::{Namer, ScopeKind};
+use authmesh_core::proto::ident::{EntryName, ScopeId};
+use authmesh_core::proto::log_reader::FollowerConfig;
+use authmesh_core::proto::time::{Moment, Now, Unix};
+use authmesh_core::{
     Answer, AuthMesh, Builder, Cache, Client, JwtId, KeyPolicy, Load, Namespace, Outcome, Policy, Rules, Session,
     Subject, Target, Token, Verdict, Verifier, VerifyError, WholeIssuer,
 };

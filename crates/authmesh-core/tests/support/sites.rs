@@ -5,15 +5,15 @@ use std::borrow::Borrow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::memory::{Cluster, Hub, HubGossip, Limits};
-use authmesh::ports::{Clock, Gossip as _, Members as _};
-use authmesh::proto::crypto::{Context, Kind, NONCE_BYTES, Sealer};
-use authmesh::proto::gossip::GossipConfig;
-use authmesh::proto::log_reader::FollowerConfig;
-use authmesh::proto::member::MemberRecord;
-use authmesh::proto::time::Now;
-use authmesh::proto::wire;
-use authmesh::{AuthMesh, Builder, Member};
+use authmesh_core::memory::{Cluster, Hub, HubGossip, Limits};
+use authmesh_core::ports::{Clock, Gossip as _, Members as _};
+use authmesh_core::proto::crypto::{Context, Kind, NONCE_BYTES, Sealer};
+use authmesh_core::proto::gossip::GossipConfig;
+use authmesh_core::proto::log_reader::FollowerConfig;
+use authmesh_core::proto::member::MemberRecord;
+use authmesh_core::proto::time::Now;
+use authmesh_core::proto::wire;
+use authmesh_core::{AuthMesh, Builder, Member};
 use authmesh_testkit::TestClock;
 
 use super::{START, TestIssuer, Wire, builder, eventually, leisurely, ring, wired};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::ports::UpstreamFault;
-use authmesh::{Answer, Client, Level, Outcome, Rules, VerifyError, VouchedBy};
+use authmesh_core::ports::UpstreamFault;
+use authmesh_core::{Answer, Client, Level, Outcome, Rules, VerifyError, VouchedBy};
 use serde_json::json;
 
 use crate::support::{Lagging, START, accepted, answer, outcome, pass, policy, refused};

@@ -1,7 +1,7 @@
 //! Opaque tokens that are bound (RFC 9449 section 6.2, RFC 8705 section 3.2): nodes share the binding with the answer.
 
-use authmesh::possession::{Presentation, RequestUri, Scheme};
-use authmesh::{AuthMesh, Level, VerifyError};
+use authmesh_core::possession::{Presentation, RequestUri, Scheme};
+use authmesh_core::{AuthMesh, Level, VerifyError};
 use serde_json::json;
 
 use super::provider::{S, Says, World, active_with};

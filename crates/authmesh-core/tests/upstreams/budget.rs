@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::ports::UpstreamFault;
+use authmesh_core::ports::UpstreamFault;
 use tokio::time::Instant;
 
 use crate::support::{outcome, outcome_of, pass};

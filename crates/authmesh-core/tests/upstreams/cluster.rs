@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::proto::crypto::ScopeKind;
-use authmesh::{Decision, Ended, Level, Outcome, Session, Subject, Token, VerifyError};
+use authmesh_core::proto::crypto::ScopeKind;
+use authmesh_core::{Decision, Ended, Level, Outcome, Session, Subject, Token, VerifyError};
 use serde_json::json;
 use tokio::time::Instant;
 

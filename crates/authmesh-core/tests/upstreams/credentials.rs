@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use authmesh::ports::{BoxFuture, TokenSource, TokenState, UpstreamError, UpstreamFault};
-use authmesh::{AuthMesh, Rules, Status, UpstreamRules};
+use authmesh_core::ports::{BoxFuture, TokenSource, TokenState, UpstreamError, UpstreamFault};
+use authmesh_core::{AuthMesh, Rules, Status, UpstreamRules};
 use authmesh_testkit::TestClock;
 
 use super::provider::{ISSUER, Provider, S, Says, active};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::ports::{Store as _, UpstreamFault};
-use authmesh::{AuthMesh, Fault, RevokeError, Subject, Token, VerifyError, WhenBlind};
+use authmesh_core::ports::{Store as _, UpstreamFault};
+use authmesh_core::{AuthMesh, Fault, RevokeError, Subject, Token, VerifyError, WhenBlind};
 use serde_json::json;
 
 use crate::support::{

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::ports::{UpstreamError, UpstreamFault};
-use authmesh::{Decision, Fault, Level, Outcome, Status, Subject, VerifyError, WhenBlind};
+use authmesh_core::ports::{UpstreamError, UpstreamFault};
+use authmesh_core::{Decision, Fault, Level, Outcome, Status, Subject, VerifyError, WhenBlind};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -52,7 +52,7 @@ async fn without_a_stale_answer_a_caller_waits_at_most_10_s() {
 }
 
 /// For how many seconds after its call an answer is served while the provider is down.
-async fn served_for(world: &World, token: &str, rules: authmesh::UpstreamRules) -> u64 {
+async fn served_for(world: &World, token: &str, rules: authmesh_core::UpstreamRules) -> u64 {
     let mesh = world.node_with("a", rules).await;
     let began = Instant::now();
     assert_eq!(outcome(&mesh, token).await, "verified");

@@ -4,10 +4,10 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use authmesh::memory::{Cluster, Limits};
-use authmesh::ports::{ActiveToken, BoxFuture, TokenSource, TokenState, UpstreamError, UpstreamFault};
-use authmesh::proto::log_reader::FollowerConfig;
-use authmesh::{AuthMesh, Builder, Rules, UpstreamRules};
+use authmesh_core::memory::{Cluster, Limits};
+use authmesh_core::ports::{ActiveToken, BoxFuture, TokenSource, TokenState, UpstreamError, UpstreamFault};
+use authmesh_core::proto::log_reader::FollowerConfig;
+use authmesh_core::{AuthMesh, Builder, Rules, UpstreamRules};
 use authmesh_testkit::{Faulty, Op, TestClock};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;

@@ -1,6 +1,6 @@
 //! One caller refreshes an answer before it ends.
 
-use authmesh::ports::UpstreamFault;
+use authmesh_core::ports::UpstreamFault;
 
 use crate::support::{answer, outcome, pass};
 use crate::upstreams::provider::{LIFETIME, S, Says, World};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use authmesh::{Subject, VerifyError};
+use authmesh_core::{Subject, VerifyError};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::json;

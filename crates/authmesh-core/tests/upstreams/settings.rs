@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::memory::FixedKeys;
-use authmesh::{BuildError, Namespace, Rules, UpstreamRules};
+use authmesh_core::memory::FixedKeys;
+use authmesh_core::{BuildError, Namespace, Rules, UpstreamRules};
 
 use crate::support::policy;
 use crate::upstreams::provider::{ISSUER, Provider, S, World, rules, shut, with};

@@ -10,8 +10,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::clock::SystemClock;
-use authmesh::ports::{Asked, Clock as _, GossipEvent, GossipPeer};
+use authmesh_core::clock::SystemClock;
+use authmesh_core::ports::{Asked, Clock as _, GossipEvent, GossipPeer};
 use authmesh_proto::gossip::Seeds;
 use authmesh_proto::time::Moment;
 use tokio::sync::{mpsc, oneshot, watch};

@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::ports::{DatagramSeal, GossipPeer, MAX_SMALL};
+use authmesh_core::ports::{DatagramSeal, GossipPeer, MAX_SMALL};
 use authmesh_proto::ident::Origin;
 use authmesh_proto::time::Moment;
 use tokio::sync::oneshot;

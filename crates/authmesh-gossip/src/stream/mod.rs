@@ -24,7 +24,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::ports::{DatagramSeal, MAX_LARGE};
+use authmesh_core::ports::{DatagramSeal, MAX_LARGE};
 use authmesh_proto::crypto::ENVELOPE_OVERHEAD;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use authmesh::ports::DatagramSeal;
+use authmesh_core::ports::DatagramSeal;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
 use super::{Direction, Frames, Nonces, StreamError};

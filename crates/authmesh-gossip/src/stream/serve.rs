@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use authmesh::ports::{Asked, DatagramSeal, GossipEvent, MAX_LARGE};
+use authmesh_core::ports::{Asked, DatagramSeal, GossipEvent, MAX_LARGE};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;

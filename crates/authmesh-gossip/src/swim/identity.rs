@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use authmesh::ports::GossipPeer;
+use authmesh_core::ports::GossipPeer;
 use authmesh_proto::ident::Origin;
 
 pub(crate) const MAX_NAME_BYTES: usize = 64;

@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
 
-use authmesh::ports::GossipPeer;
+use authmesh_core::ports::GossipPeer;
 use authmesh_proto::ident::Origin;
 use authmesh_proto::time::Moment;
 use foca::{Config, Foca, Member, NoCustomBroadcast, Notification, PeriodicParams, Runtime, State, Timer};

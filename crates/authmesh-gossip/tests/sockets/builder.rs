@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::memory::FixedKeys;
-use authmesh::proto::gossip::GossipConfig;
-use authmesh::{AuthMesh, Builder, KeyRing, Rules};
+use authmesh_core::memory::FixedKeys;
+use authmesh_core::proto::gossip::GossipConfig;
+use authmesh_core::{AuthMesh, Builder, KeyRing, Rules};
 use authmesh_gossip::WithSwim as _;
 
 use crate::{address, config};

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use authmesh::ports::{BoxFuture, Gossip};
+use authmesh_core::ports::{BoxFuture, Gossip};
 use authmesh_gossip::{GossipConfig, SwimGossip};
 use authmesh_tests::conformance::{self, gossip};
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use authmesh::ports::{Gossip, GossipEvent};
+use authmesh_core::ports::{Gossip, GossipEvent};
 use authmesh_gossip::{PacketFilter, SwimGossip};
 use authmesh_proto::ident::Origin;
 use authmesh_tests::conformance::gossip::GossipMember;

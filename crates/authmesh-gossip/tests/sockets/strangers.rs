@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::ports::GossipEvent;
+use authmesh_core::ports::GossipEvent;
 use authmesh_gossip::SwimGossip;
 use authmesh_tests::conformance::gossip::GossipMember;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::json;
 use zeroize::Zeroizing;
 
-use authmesh::proto::time::Unix;
+use authmesh_core::proto::time::Unix;
 
 use super::{CredentialError, SigningKey, validated};
 use crate::discovery::Metadata;

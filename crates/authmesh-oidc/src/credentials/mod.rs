@@ -14,7 +14,7 @@ use reqwest::RequestBuilder;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use zeroize::Zeroizing;
 
-use authmesh::proto::time::Unix;
+use authmesh_core::proto::time::Unix;
 
 pub use assertion::{AssertionAudience, PrivateKeyJwt};
 pub use signing_key::SigningKey;
@@ -135,7 +135,7 @@ impl ClientAuth {
     }
 
     /// A bearer token for this service (RFC 6750). `name` takes the place of a client ID in `Debug` and in the prefix
-    /// of cache keys ([`TokenSource::identity`](authmesh::ports::TokenSource::identity)). It is not sent.
+    /// of cache keys ([`TokenSource::identity`](authmesh_core::ports::TokenSource::identity)). It is not sent.
     ///
     /// # Errors
     /// As [`client_secret_basic`](Self::client_secret_basic).
@@ -321,7 +321,7 @@ mod tests {
     fn an_unusable_new_token_leaves_the_former_in_use() {
         let (folder, token) = (tempfile::tempdir().unwrap(), TokenFileCache::default());
         let path = folder.path().join("token");
-        let read = || token.read(&path, authmesh::text::token);
+        let read = || token.read(&path, authmesh_core::text::token);
         read().unwrap_err();
         for (text, used) in [("one\n", "one"), ("", "one"), ("two", "two")] {
             std::fs::write(&path, text).unwrap();

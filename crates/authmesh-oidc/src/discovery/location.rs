@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::ports::UpstreamError;
+use authmesh_core::ports::UpstreamError;
 use aws_lc_rs::digest::{SHA256, digest};
 
 use super::{Discovery, EndpointKind, Metadata};

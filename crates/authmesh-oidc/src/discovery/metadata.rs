@@ -2,8 +2,8 @@
 
 use serde_json::{Map, Value};
 
-use authmesh::jose::json;
-use authmesh::ports::UpstreamError;
+use authmesh_core::jose::json;
+use authmesh_core::ports::UpstreamError;
 
 use crate::endpoint::{Endpoint, UrlPolicy};
 use crate::failure::{quoted, quoted_url, response_error};
@@ -156,7 +156,7 @@ fn without_slash(issuer: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use authmesh::ports::UpstreamFault;
+    use authmesh_core::ports::UpstreamFault;
 
     use super::*;
 

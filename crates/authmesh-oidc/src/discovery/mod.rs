@@ -7,7 +7,7 @@ mod well_known;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::ports::{UpstreamError, UpstreamFault};
+use authmesh_core::ports::{UpstreamError, UpstreamFault};
 use parking_lot::Mutex;
 use reqwest::StatusCode;
 use tokio::time::Instant;

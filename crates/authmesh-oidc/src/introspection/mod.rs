@@ -7,9 +7,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::clock::SystemClock;
-use authmesh::jose::json;
-use authmesh::ports::{BoxFuture, Clock, TokenSource, TokenState, UpstreamError, UpstreamFault};
+use authmesh_core::clock::SystemClock;
+use authmesh_core::jose::json;
+use authmesh_core::ports::{BoxFuture, Clock, TokenSource, TokenState, UpstreamError, UpstreamFault};
 use parking_lot::RwLock;
 use reqwest::StatusCode;
 

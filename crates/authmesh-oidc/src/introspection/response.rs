@@ -1,7 +1,7 @@
 //! Parses introspection responses (RFC 7662 section 2.2).
 
-use authmesh::ports::{ActiveToken, TokenState};
-use authmesh::proto::time::Unix;
+use authmesh_core::ports::{ActiveToken, TokenState};
+use authmesh_core::proto::time::Unix;
 use serde_json::{Map, Value};
 
 use crate::members;

@@ -4,9 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::jose::{AlgorithmSet, JwsError, KeySet, KeySetLimits, VerifiedJws, verify_jws};
-use authmesh::ports::{FetchedBody, KeyFetch, KeySource, UpstreamError, UpstreamFault};
-use authmesh::proto::time::{Moment, Now};
+use authmesh_core::jose::{AlgorithmSet, JwsError, KeySet, KeySetLimits, VerifiedJws, verify_jws};
+use authmesh_core::ports::{FetchedBody, KeyFetch, KeySource, UpstreamError, UpstreamFault};
+use authmesh_core::proto::time::{Moment, Now};
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
 

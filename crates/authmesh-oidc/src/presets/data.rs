@@ -142,7 +142,7 @@ pub(super) struct TokenRules {
     /// The allowed signature algorithms. An empty list allows all.
     #[serde(default)]
     pub(super) algorithms: Vec<String>,
-    /// The allowed `typ` headers. An empty list selects the default of [`Rules::types`](authmesh::Rules::types).
+    /// The allowed `typ` headers. An empty list selects the default of [`Rules::types`](authmesh_core::Rules::types).
     #[serde(default)]
     pub(super) types: Vec<String>,
     /// The claims that every token must have.
@@ -159,7 +159,7 @@ pub(super) struct TokenRules {
     /// Provider-independent names for claims, such as `roles`, each with the JSON pointer to the claim.
     #[serde(default)]
     pub(super) claims: BTreeMap<String, String>,
-    /// A second claim with the user's ID: see [`Rules::also_subject`](authmesh::Rules::also_subject).
+    /// A second claim with the user's ID: see [`Rules::also_subject`](authmesh_core::Rules::also_subject).
     pub(super) also_subject: Option<String>,
     pub(super) leeway_seconds: Option<u64>,
     pub(super) max_lifetime_seconds: Option<u64>,

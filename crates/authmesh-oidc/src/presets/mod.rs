@@ -42,8 +42,8 @@ mod template;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use authmesh::Rules;
-use authmesh::jose::AlgorithmSet;
+use authmesh_core::Rules;
+use authmesh_core::jose::AlgorithmSet;
 
 pub use error::PresetError;
 pub use provider::{IssuerTemplate, Provider, SignOutPlan};

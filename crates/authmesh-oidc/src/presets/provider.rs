@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use authmesh::ports::UpstreamError;
-use authmesh::{LogoutRules, Rules};
+use authmesh_core::ports::UpstreamError;
+use authmesh_core::{LogoutRules, Rules};
 
 use super::Preset;
 use super::data::LogoutSettings;
@@ -16,7 +16,7 @@ use crate::sign_out::ListSettings;
 use crate::source::HttpKeySource;
 use crate::userinfo::UserInfo;
 
-/// A configured provider, ready for [`Builder::issuer`](authmesh::Builder::issuer).
+/// A configured provider, ready for [`Builder::issuer`](authmesh_core::Builder::issuer).
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Provider {
@@ -93,7 +93,7 @@ impl Provider {
     /// [`public_addresses_only`](crate::HttpClientBuilder::public_addresses_only).
     ///
     /// # Errors
-    /// [`UpstreamFault::Configuration`](authmesh::ports::UpstreamFault::Configuration) when `http` does not allow
+    /// [`UpstreamFault::Configuration`](authmesh_core::ports::UpstreamFault::Configuration) when `http` does not allow
     /// the address.
     pub fn key_source(&self, http: &HttpClient) -> Result<HttpKeySource, UpstreamError> {
         let http = &self.restricted_client(http)?;
@@ -104,8 +104,8 @@ impl Provider {
         }
     }
 
-    /// The rules for its logout tokens, for [`Builder::logout`](authmesh::Builder::logout). `client_ids` are those of
-    /// your application.
+    /// The rules for its logout tokens, for [`Builder::logout`](authmesh_core::Builder::logout). `client_ids` are those
+    /// of your application.
     #[must_use]
     pub fn logout_rules<S: Into<String>>(&self, client_ids: impl IntoIterator<Item = S>) -> LogoutRules {
         let mut rules = LogoutRules::for_clients(client_ids);

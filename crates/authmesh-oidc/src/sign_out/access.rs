@@ -4,10 +4,10 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use authmesh::clock::SystemClock;
-use authmesh::jose::json;
-use authmesh::ports::{Clock as _, UpstreamError};
-use authmesh::text;
+use authmesh_core::clock::SystemClock;
+use authmesh_core::jose::json;
+use authmesh_core::ports::{Clock as _, UpstreamError};
+use authmesh_core::text;
 use parking_lot::RwLock;
 use reqwest::StatusCode;
 use reqwest::header::HeaderValue;

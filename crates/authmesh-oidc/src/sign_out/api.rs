@@ -2,8 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
-use authmesh::jose::json;
-use authmesh::ports::{UpstreamError, UpstreamFault};
+use authmesh_core::jose::json;
+use authmesh_core::ports::{UpstreamError, UpstreamFault};
 use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE};
 use reqwest::{Method, Response, StatusCode, Url};
 use serde_json::Value;

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use authmesh::jose::json;
-use authmesh::ports::UpstreamError;
+use authmesh_core::jose::json;
+use authmesh_core::ports::UpstreamError;
 use serde::Deserialize;
 use serde_json::Value;
 

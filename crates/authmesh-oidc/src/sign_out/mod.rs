@@ -8,7 +8,7 @@ mod request;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use authmesh::ports::{UpstreamError, UpstreamFault};
+use authmesh_core::ports::{UpstreamError, UpstreamFault};
 use serde_json::Value;
 
 use crate::client::HttpClient;

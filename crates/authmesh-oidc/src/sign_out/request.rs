@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use authmesh::ports::UpstreamError;
+use authmesh_core::ports::UpstreamError;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::{Method, Url};
 use serde_json::Value;

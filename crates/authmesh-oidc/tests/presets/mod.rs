@@ -12,9 +12,9 @@ mod template;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::memory::FixedKeys;
-use authmesh::ports::KeySource;
-use authmesh::{AuthMesh, Verdict, Verifier};
+use authmesh_core::memory::FixedKeys;
+use authmesh_core::ports::KeySource;
+use authmesh_core::{AuthMesh, Verdict, Verifier};
 use authmesh_oidc::presets::Provider;
 use serde_json::{Value, json};
 

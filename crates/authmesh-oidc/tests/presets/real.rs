@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use authmesh::ports::{TokenSource as _, TokenState};
-use authmesh::{AuthMesh, UpstreamRules};
+use authmesh_core::ports::{TokenSource as _, TokenState};
+use authmesh_core::{AuthMesh, UpstreamRules};
 use authmesh_oidc::ClientAuth;
 use authmesh_oidc::presets::{self, Preset};
 

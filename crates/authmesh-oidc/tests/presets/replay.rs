@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use authmesh::AuthMesh;
+use authmesh_core::AuthMesh;
 use authmesh_oidc::presets::{self, Preset};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -113,7 +113,7 @@ async fn other_kinds_of_tokens_are_rejected() {
     ] {
         for name in ["id", "refresh", "logout"] {
             let error = replay.mesh.verifier().verify(replay.token(name)).await.unwrap_err();
-            assert_eq!(error.fault(), authmesh::Fault::Token, "{name}: {error}");
+            assert_eq!(error.fault(), authmesh_core::Fault::Token, "{name}: {error}");
             assert_ne!(error.code(), "wrong_audience", "{name}");
         }
     }

@@ -1,6 +1,6 @@
 //! Providers from a template, whose keys must come from the public internet.
 
-use authmesh::ports::{KeyFetch, KeySource, TokenSource, UpstreamFault};
+use authmesh_core::ports::{KeyFetch, KeySource, TokenSource, UpstreamFault};
 use authmesh_oidc::{ClientAuth, presets};
 
 use crate::presets::World;

@@ -6,9 +6,9 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use authmesh::clock::ManualClock;
-use authmesh::ports::{Fetched, KeyFetch, KeySource as _, UpstreamError, UpstreamFault};
-use authmesh::proto::time::{Moment, Now};
+use authmesh_core::clock::ManualClock;
+use authmesh_core::ports::{Fetched, KeyFetch, KeySource as _, UpstreamError, UpstreamFault};
+use authmesh_core::proto::time::{Moment, Now};
 use authmesh_oidc::{ClientAuth, HttpClient, HttpClientBuilder, HttpKeySource};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};

@@ -5,7 +5,7 @@ mod lists;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use authmesh::ports::UpstreamFault;
+use authmesh_core::ports::UpstreamFault;
 use authmesh_oidc::presets::{self, Preset};
 use authmesh_oidc::{SignOut, SignedOut};
 

@@ -1,7 +1,7 @@
 //! Signs tokens and responses for fake providers, with the keys of `tests/keys`.
 
-use authmesh::jose::Algorithm;
-use authmesh::jose::pair::KeyPair;
+use authmesh_core::jose::Algorithm;
+use authmesh_core::jose::pair::KeyPair;
 use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject;
 use serde_json::Value;

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use authmesh::AuthMesh;
+use authmesh_core::AuthMesh;
 use authmesh_tests::bench::{Figure, median};
 
 use crate::server::Server;

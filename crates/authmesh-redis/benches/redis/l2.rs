@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use authmesh::{Cache, Namespace};
+use authmesh_core::{Cache, Namespace};
 use authmesh_redis::{RedisAdapter, RedisConfig};
 use authmesh_tests::bench::{Figure, median, quantile};
 use redis::aio::MultiplexedConnection;

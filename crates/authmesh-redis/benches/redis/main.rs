@@ -21,8 +21,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use authmesh::ports::Bus;
-use authmesh::{AuthMesh, KeyRing, Subject};
+use authmesh_core::ports::Bus;
+use authmesh_core::{AuthMesh, KeyRing, Subject};
 use authmesh_redis::{RedisAdapter, RedisConfig};
 use authmesh_tests::bench::issuer::{ISSUER, NO_KEYS, builder};
 use authmesh_tests::bench::{self, runtime};

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Instant;
 
-use authmesh::ports::{BoxFuture, Bus, BusEvent, BusStream, PortError};
-use authmesh::{AuthMesh, Namespace};
+use authmesh_core::ports::{BoxFuture, Bus, BusEvent, BusStream, PortError};
+use authmesh_core::{AuthMesh, Namespace};
 use authmesh_redis::RedisAdapter;
 use authmesh_tests::bench::{Figure, quantile};
 use redis::aio::MultiplexedConnection;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use authmesh::ports::{BusEvent, PortError};
+use authmesh_core::ports::{BusEvent, PortError};
 use authmesh_proto::ident::{CHANNELS, ChannelId};
 use parking_lot::Mutex;
 use redis::{Cmd, PushInfo, PushKind, Value};

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use authmesh::ports::{BoxFuture, Bus, BusEvent, BusStream, Origin, PortError};
+use authmesh_core::ports::{BoxFuture, Bus, BusEvent, BusStream, Origin, PortError};
 use authmesh_proto::ident::ChannelId;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use authmesh::ports::PortError;
+use authmesh_core::ports::PortError;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 

@@ -3,7 +3,7 @@
 //! A server that expects the other scheme closes the connection or stays silent, and so does a proxy whose Redis is
 //! down. Only a reply in the other protocol proves that waiting will not help. The probes send no credentials.
 
-use authmesh::ports::PortError;
+use authmesh_core::ports::PortError;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 

@@ -4,7 +4,7 @@
 mod advice;
 mod tls;
 
-use authmesh::ports::PortError;
+use authmesh_core::ports::PortError;
 use redis::{ErrorKind, RedisError, ServerError};
 
 use crate::address::Address;

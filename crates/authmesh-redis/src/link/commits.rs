@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use authmesh::ports::PortError;
+use authmesh_core::ports::PortError;
 use parking_lot::Mutex;
 use redis::{Cmd, Value};
 use tokio::sync::Semaphore;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use authmesh::ports::PortError;
+use authmesh_core::ports::PortError;
 use authmesh_proto::ident::{CHANNELS, ChannelId};
 use authmesh_proto::log::Head;
 use redis::Cmd;

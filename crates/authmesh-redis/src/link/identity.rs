@@ -9,7 +9,7 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 
-use authmesh::ports::PortError;
+use authmesh_core::ports::PortError;
 use redis::Value;
 use tokio::task::JoinSet;
 

@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
-use authmesh::ports::PortError;
+use authmesh_core::ports::PortError;
 use parking_lot::Mutex;
 use redis::{Cmd, Value};
 use tokio::sync::watch;

@@ -5,7 +5,7 @@
 //! *commit* (a write to the revocation log). The script comes *first*: otherwise a lagging replica could serve the read
 //! and be promoted before the script runs.
 
-use authmesh::ports::PortError;
+use authmesh_core::ports::PortError;
 use redis::{Cmd, Value};
 
 use crate::address::Address;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use authmesh::ports::PortError;
+use authmesh_core::ports::PortError;
 use redis::Value;
 use tokio::task::JoinSet;
 use tokio::time::Instant;

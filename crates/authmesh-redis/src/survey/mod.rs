@@ -11,7 +11,7 @@ mod trial;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use authmesh::ports::PortError;
+use authmesh_core::ports::PortError;
 use redis::{AsyncConnectionConfig, Value};
 
 use crate::address::Address;

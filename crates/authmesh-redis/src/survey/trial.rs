@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use authmesh::ports::{Bus, BusEvent, Commit, Effect, Log, Members, PortError, Store, StoredMark};
+use authmesh_core::ports::{Bus, BusEvent, Commit, Effect, Log, Members, PortError, Store, StoredMark};
 use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce, Position, StreamId};
 use tokio_stream::StreamExt as _;
 

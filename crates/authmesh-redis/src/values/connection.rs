@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use authmesh::ports::PortError;
+use authmesh_core::ports::PortError;
 use redis::aio::ConnectionLike as _;
 use redis::{Pipeline, Value};
 use tokio::time::Instant;

@@ -7,7 +7,7 @@ mod node;
 
 use std::sync::Arc;
 
-use authmesh::ports::PortError;
+use authmesh_core::ports::PortError;
 use parking_lot::Mutex;
 use redis::cluster::ClusterClient;
 use redis::cluster_async::ClusterConnection;

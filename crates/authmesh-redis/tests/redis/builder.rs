@@ -1,6 +1,6 @@
 //! The builder's `redis` methods.
 
-use authmesh::{AuthMesh, Builder};
+use authmesh_core::{AuthMesh, Builder};
 use authmesh_redis::{RedisConfig, WithRedis as _};
 use authmesh_testkit::{TestIssuer, key_ring};
 

@@ -1,6 +1,6 @@
 //! The conformance suites of the ports.
 
-use authmesh::ports::BoxFuture;
+use authmesh_core::ports::BoxFuture;
 use authmesh_tests::conformance::{self, Abilities, ClusterFactory, Peer};
 
 use crate::server::{Server, new_cluster};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::ports::{Log, PortError};
+use authmesh_core::ports::{Log, PortError};
 use authmesh_redis::RedisAdapter;
 
 use crate::fixture::{

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use authmesh::ports::{Log, PortError};
+use authmesh_core::ports::{Log, PortError};
 use authmesh_redis::{ConnectError, RedisAdapter, RedisConfig};
 use authmesh_tests::ports::Port;
 

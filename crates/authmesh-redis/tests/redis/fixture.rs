@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use authmesh::ports::{Bus, BusEvent, BusStream, Commit, Effect, Log, PortError, StoredMark};
+use authmesh_core::ports::{Bus, BusEvent, BusStream, Commit, Effect, Log, PortError, StoredMark};
 use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce};
 use authmesh_proto::log::{Head, LogEntry};
 use authmesh_redis::RedisAdapter;

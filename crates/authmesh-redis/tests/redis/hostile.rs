@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use authmesh::ports::{Effect, LeaseOutcome, Log, Members, PortError, Store};
+use authmesh_core::ports::{Effect, LeaseOutcome, Log, Members, PortError, Store};
 use authmesh_proto::log::Payload;
 use authmesh_redis::{ConnectError, RedisAdapter, RedisConfig, Secret};
 use redis::aio::MultiplexedConnection;

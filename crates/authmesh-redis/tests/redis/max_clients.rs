@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::ports::{Log, Members};
+use authmesh_core::ports::{Log, Members};
 
 use crate::demoted::pair;
 use crate::fixture::{channel, commits, dropping, eventually, head, notifies_again, subscribe};

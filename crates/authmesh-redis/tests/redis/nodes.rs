@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::proto::log_reader::FollowerConfig;
-use authmesh::{AuthMesh, CommitState, Outcome, Subject, VerifyError};
+use authmesh_core::proto::log_reader::FollowerConfig;
+use authmesh_core::{AuthMesh, CommitState, Outcome, Subject, VerifyError};
 use authmesh_redis::RedisAdapter;
 use authmesh_testkit::{ISSUER, TestIssuer, key_ring};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::{AuthMesh, CommitState, Confirm, Receipt, Subject, UpstreamRules, VerifyError};
+use authmesh_core::{AuthMesh, CommitState, Confirm, Receipt, Subject, UpstreamRules, VerifyError};
 use authmesh_redis::RedisAdapter;
 use authmesh_testkit::{AUDIENCE, Faulty, ISSUER, TestIssuer, key_ring};
 

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use authmesh::ports::{Log, PortError};
+use authmesh_core::ports::{Log, PortError};
 use authmesh_redis::survey::{Missing, survey};
 use authmesh_redis::{ConnectError, RedisAdapter, RedisConfig};
 use authmesh_tests::certificates::Authority;

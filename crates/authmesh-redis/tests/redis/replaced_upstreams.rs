@@ -1,6 +1,6 @@
 //! A proxy that replaces its own connections to Redis, and keeps its clients connected.
 
-use authmesh::ports::{Log, Members};
+use authmesh_core::ports::{Log, Members};
 use authmesh_redis::RedisConfig;
 
 use crate::demoted::pair;

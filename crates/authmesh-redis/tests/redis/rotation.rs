@@ -2,9 +2,9 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use authmesh::ports::Log as _;
-use authmesh::proto::log_reader::FollowerConfig;
-use authmesh::{AuthMesh, KeyRing, Subject};
+use authmesh_core::ports::Log as _;
+use authmesh_core::proto::log_reader::FollowerConfig;
+use authmesh_core::{AuthMesh, KeyRing, Subject};
 use authmesh_proto::crypto::{Context, Kind, NONCE_BYTES, SealKeyId, Sealer, key_of};
 use authmesh_proto::ident::{ChannelId, Digest, Epoch, Origin, Position, StatementId, StreamId};
 use authmesh_proto::log::{Head, LogEntry, Payload};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::ports::{Bus, Log, Members, PortError};
+use authmesh_core::ports::{Bus, Log, Members, PortError};
 use authmesh_redis::survey::survey;
 use authmesh_redis::{RedisAdapter, Secret};
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use authmesh::ports::{BusEvent, Commit, Committed, Log, PortError};
+use authmesh_core::ports::{BusEvent, Commit, Committed, Log, PortError};
 use authmesh_redis::{RedisAdapter, Secret};
 
 use crate::fixture::{commits, dropping, head, marking, next, revocation, soon, subscribe, table};

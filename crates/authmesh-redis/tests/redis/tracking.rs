@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::ports::{Log, Members};
+use authmesh_core::ports::{Log, Members};
 use authmesh_proto::ident::{CHANNELS, ChannelId, Digest, Epoch};
 use authmesh_redis::{RedisAdapter, Secret};
 

@@ -7,8 +7,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::ports::Gossip;
-use authmesh::{AuthMesh, KeyRing, Rules, memory};
+use authmesh_core::ports::Gossip;
+use authmesh_core::{AuthMesh, KeyRing, Rules, memory};
 use authmesh_gossip::{GossipConfig, SwimGossip};
 use authmesh_oidc::{HttpClient, HttpKeySource, SignOut};
 use authmesh_tokens::WithTokens as _;

@@ -7,9 +7,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use authmesh::ports::{BusEvent, Commit, Effect, GossipEvent, GossipPeer, KeyFetch, StoredMark};
-use authmesh::proto::ident::{ChannelId, EntryName, Epoch, Nonce, Origin, Position};
-use authmesh::proto::revocations::Digests;
+use authmesh_core::ports::{BusEvent, Commit, Effect, GossipEvent, GossipPeer, KeyFetch, StoredMark};
+use authmesh_core::proto::ident::{ChannelId, EntryName, Epoch, Nonce, Origin, Position};
+use authmesh_core::proto::revocations::Digests;
 
 macro_rules! ops {
     ($($port:ident { $($(#[$doc:meta])* $op:ident),* $(,)? })*) => {
@@ -47,83 +47,86 @@ macro_rules! ops {
 
 ops! {
     Log {
-        /// Writes a revocation or an invalidation to Redis: [`Log::commit`](authmesh::ports::Log::commit).
+        /// Writes a revocation or an invalidation to Redis: [`Log::commit`](authmesh_core::ports::Log::commit).
         Commit,
-        /// Reads the last entry of every log: [`Log::heads`](authmesh::ports::Log::heads).
+        /// Reads the last entry of every log: [`Log::heads`](authmesh_core::ports::Log::heads).
         Heads,
-        /// Reads entries of a log: [`Log::read`](authmesh::ports::Log::read).
+        /// Reads entries of a log: [`Log::read`](authmesh_core::ports::Log::read).
         ReadLog,
-        /// Reads a revocation table: [`Log::load`](authmesh::ports::Log::load).
+        /// Reads a revocation table: [`Log::load`](authmesh_core::ports::Log::load).
         Load,
-        /// Starts a new epoch of a log, after Redis has lost writes: [`Log::mint`](authmesh::ports::Log::mint).
+        /// Starts a new epoch of a log, after Redis has lost writes: [`Log::mint`](authmesh_core::ports::Log::mint).
         Mint,
-        /// Removes invalid elements from a revocation table: [`Log::purge`](authmesh::ports::Log::purge).
+        /// Removes invalid elements from a revocation table: [`Log::purge`](authmesh_core::ports::Log::purge).
         Purge,
-        /// Re-encrypts elements of a revocation table: [`Log::reseal`](authmesh::ports::Log::reseal).
+        /// Re-encrypts elements of a revocation table: [`Log::reseal`](authmesh_core::ports::Log::reseal).
         Reseal,
     }
     Bus {
-        /// Subscribes to pub/sub notifications: [`Bus::subscribe`](authmesh::ports::Bus::subscribe).
+        /// Subscribes to pub/sub notifications: [`Bus::subscribe`](authmesh_core::ports::Bus::subscribe).
         Subscribe,
         /// An incoming pub/sub notification.
         Bell,
-        /// Sends a message to a member through Redis: [`Bus::tell`](authmesh::ports::Bus::tell).
+        /// Sends a message to a member through Redis: [`Bus::tell`](authmesh_core::ports::Bus::tell).
         Tell,
     }
     Store {
-        /// Reads an L2 value: [`Store::read`](authmesh::ports::Store::read).
+        /// Reads an L2 value: [`Store::read`](authmesh_core::ports::Store::read).
         ReadValue,
-        /// Takes the single-flight lock in L2: [`Store::lease`](authmesh::ports::Store::lease).
+        /// Takes the single-flight lock in L2: [`Store::lease`](authmesh_core::ports::Store::lease).
         Lease,
-        /// Extends a fill lock: [`Store::renew`](authmesh::ports::Store::renew).
+        /// Extends a fill lock: [`Store::renew`](authmesh_core::ports::Store::renew).
         Renew,
-        /// Writes an L2 value: [`Store::store`](authmesh::ports::Store::store).
+        /// Writes an L2 value: [`Store::store`](authmesh_core::ports::Store::store).
         StoreValue,
-        /// Keeps an entry uncached during a database write: [`Store::hold`](authmesh::ports::Store::hold).
+        /// Keeps an entry uncached during a database write: [`Store::hold`](authmesh_core::ports::Store::hold).
         Hold,
-        /// Makes such an entry cacheable again: [`Store::unhold`](authmesh::ports::Store::unhold).
+        /// Makes such an entry cacheable again: [`Store::unhold`](authmesh_core::ports::Store::unhold).
         Unhold,
-        /// Releases a fill lock without a value: [`Store::release`](authmesh::ports::Store::release).
+        /// Releases a fill lock without a value: [`Store::release`](authmesh_core::ports::Store::release).
         Release,
-        /// Waits until a fill lock has ended: [`Store::gone`](authmesh::ports::Store::gone).
+        /// Waits until a fill lock has ended: [`Store::gone`](authmesh_core::ports::Store::gone).
         Gone,
-        /// Writes an L2 value unless one exists: [`Store::insert_if_absent`](authmesh::ports::Store::insert_if_absent).
+        /// Writes an L2 value unless one exists:
+        /// [`Store::insert_if_absent`](authmesh_core::ports::Store::insert_if_absent).
         InsertIfAbsent,
-        /// Increments a counter in L2: [`Store::increment`](authmesh::ports::Store::increment).
+        /// Increments a counter in L2: [`Store::increment`](authmesh_core::ports::Store::increment).
         Increment,
     }
     Members {
-        /// Writes a member's registration: [`Members::announce`](authmesh::ports::Members::announce), or `register`.
+        /// Writes a member's registration: [`Members::announce`](authmesh_core::ports::Members::announce), or
+        /// `register`.
         Announce,
-        /// Checks whether a member is registered: [`Members::is_registered`](authmesh::ports::Members::is_registered).
+        /// Checks whether a member is registered:
+        /// [`Members::is_registered`](authmesh_core::ports::Members::is_registered).
         IsRegistered,
-        /// Removes a member's registration: [`Members::forget`](authmesh::ports::Members::forget).
+        /// Removes a member's registration: [`Members::forget`](authmesh_core::ports::Members::forget).
         Forget,
-        /// Lists the registrations: [`Members::list`](authmesh::ports::Members::list), or `list_current`.
+        /// Lists the registrations: [`Members::list`](authmesh_core::ports::Members::list), or `list_current`.
         List,
     }
     Gossip {
-        /// Starts gossip: [`Gossip::open`](authmesh::ports::Gossip::open).
+        /// Starts gossip: [`Gossip::open`](authmesh_core::ports::Gossip::open).
         Open,
-        /// Broadcasts to all members: [`Gossip::broadcast`](authmesh::ports::Gossip::broadcast).
+        /// Broadcasts to all members: [`Gossip::broadcast`](authmesh_core::ports::Gossip::broadcast).
         Broadcast,
-        /// Sends a request to a member in a datagram: [`Gossip::ask`](authmesh::ports::Gossip::ask).
+        /// Sends a request to a member in a datagram: [`Gossip::ask`](authmesh_core::ports::Gossip::ask).
         Ask,
-        /// Sends a request to a member over a stream: [`Gossip::pull`](authmesh::ports::Gossip::pull).
+        /// Sends a request to a member over a stream: [`Gossip::pull`](authmesh_core::ports::Gossip::pull).
         Pull,
-        /// Suggests members to contact: [`Gossip::suggest`](authmesh::ports::Gossip::suggest).
+        /// Suggests members to contact: [`Gossip::suggest`](authmesh_core::ports::Gossip::suggest).
         Suggest,
-        /// Announces that this node is leaving: [`Gossip::leave`](authmesh::ports::Gossip::leave).
+        /// Announces that this node is leaving: [`Gossip::leave`](authmesh_core::ports::Gossip::leave).
         Leave,
         /// An incoming gossip event.
         Hear,
     }
     Keys {
-        /// Fetches a JWKS: [`KeySource::fetch`](authmesh::ports::KeySource::fetch).
+        /// Fetches a JWKS: [`KeySource::fetch`](authmesh_core::ports::KeySource::fetch).
         Fetch,
     }
     Tokens {
-        /// Introspects a token: [`TokenSource::ask`](authmesh::ports::TokenSource::ask).
+        /// Introspects a token: [`TokenSource::ask`](authmesh_core::ports::TokenSource::ask).
         AskToken,
     }
 }
@@ -132,19 +135,19 @@ ops! {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Port {
-    /// The revocation logs and tables: [`Log`](authmesh::ports::Log).
+    /// The revocation logs and tables: [`Log`](authmesh_core::ports::Log).
     Log,
-    /// Redis pub/sub: [`Bus`](authmesh::ports::Bus).
+    /// Redis pub/sub: [`Bus`](authmesh_core::ports::Bus).
     Bus,
-    /// The L2 cache: [`Store`](authmesh::ports::Store).
+    /// The L2 cache: [`Store`](authmesh_core::ports::Store).
     Store,
-    /// The members' registrations: [`Members`](authmesh::ports::Members).
+    /// The members' registrations: [`Members`](authmesh_core::ports::Members).
     Members,
-    /// SWIM gossip: [`Gossip`](authmesh::ports::Gossip).
+    /// SWIM gossip: [`Gossip`](authmesh_core::ports::Gossip).
     Gossip,
-    /// JWKS fetches: [`KeySource`](authmesh::ports::KeySource).
+    /// JWKS fetches: [`KeySource`](authmesh_core::ports::KeySource).
     Keys,
-    /// Token introspection: [`TokenSource`](authmesh::ports::TokenSource).
+    /// Token introspection: [`TokenSource`](authmesh_core::ports::TokenSource).
     Tokens,
 }
 

@@ -5,6 +5,7 @@
 //! share one `Faults`, and a wrapper can wrap another one.
 //!
 //! ```
+//! # use authmesh_core as authmesh;
 //! use std::sync::Arc;
 //! use std::time::Duration;
 //! use authmesh::memory::FixedKeys;
@@ -39,7 +40,7 @@
 //! Faults apply in the order in which they were created, and all that match take effect: two delays add up. An error
 //! ends the call, so later faults do not see it. Faults that are created while a call hangs apply to it as well.
 //!
-//! [`BusEvent::Broken`]: authmesh::ports::BusEvent::Broken
+//! [`BusEvent::Broken`]: authmesh_core::ports::BusEvent::Broken
 
 mod call;
 mod ports;
@@ -48,7 +49,7 @@ mod rule;
 mod stream;
 mod when;
 
-use authmesh::ports::BoxFuture;
+use authmesh_core::ports::BoxFuture;
 use parking_lot::Mutex;
 use std::fmt;
 use std::sync::Arc;

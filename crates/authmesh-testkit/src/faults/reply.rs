@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use authmesh::ports::{
+use authmesh_core::ports::{
     BusStream, Committed, Fetched, GossipStream, HoldOutcome, LeaseOutcome, LogSlice, MarkTable, MemberEntry,
     PortError, StoreRead, TokenState, UpstreamError, UpstreamFault,
 };
-use authmesh::proto::log::Head;
+use authmesh_core::proto::log::Head;
 
 /// The result of a call, which a fault can change.
 #[derive(Debug)]

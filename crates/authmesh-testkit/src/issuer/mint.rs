@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::proto::time::Unix;
+use authmesh_core::proto::time::Unix;
 use serde_json::{Value, json};
 
 use super::{TestIssuer, merge_json};

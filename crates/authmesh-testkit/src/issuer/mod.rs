@@ -9,11 +9,11 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::jose::Algorithm;
-use authmesh::jose::pair::KeyPair;
-use authmesh::ports::{Clock, KeySource, TokenSource};
-use authmesh::proto::time::Unix;
-use authmesh::{Builder, KeyPolicy, Rules};
+use authmesh_core::jose::Algorithm;
+use authmesh_core::jose::pair::KeyPair;
+use authmesh_core::ports::{Clock, KeySource, TokenSource};
+use authmesh_core::proto::time::Unix;
+use authmesh_core::{Builder, KeyPolicy, Rules};
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 

@@ -5,8 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::clock::SystemEntropy;
-use authmesh::ports::{ActiveToken, BoxFuture, Clock, Entropy as _, TokenSource, TokenState, UpstreamError};
+use authmesh_core::clock::SystemEntropy;
+use authmesh_core::ports::{ActiveToken, BoxFuture, Clock, Entropy as _, TokenSource, TokenState, UpstreamError};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;

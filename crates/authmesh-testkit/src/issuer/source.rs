@@ -3,8 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use authmesh::ports::{BoxFuture, Fetched, FetchedBody, KeyFetch, KeySource, UpstreamError};
-use authmesh::proto::time::Unix;
+use authmesh_core::ports::{BoxFuture, Fetched, FetchedBody, KeyFetch, KeySource, UpstreamError};
+use authmesh_core::proto::time::Unix;
 use parking_lot::Mutex;
 
 /// A mock JWKS endpoint: a document and its HTTP headers. Returns "not modified" to a fetch with the current `ETag`.

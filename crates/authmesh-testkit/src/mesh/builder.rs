@@ -4,10 +4,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::memory::{Cluster, Hub, Limits};
-use authmesh::proto::gossip::GossipConfig;
-use authmesh::proto::log_reader::FollowerConfig;
-use authmesh::{AuthMesh, Builder, KeyRing};
+use authmesh_core::memory::{Cluster, Hub, Limits};
+use authmesh_core::proto::gossip::GossipConfig;
+use authmesh_core::proto::log_reader::FollowerConfig;
+use authmesh_core::{AuthMesh, Builder, KeyRing};
 
 use super::{TestMesh, TestNode, as_dyn_clock, start_node};
 use crate::clock::TestClock;

@@ -6,9 +6,9 @@ mod node;
 use std::ops::Index;
 use std::sync::Arc;
 
-use authmesh::memory::{Cluster, Hub};
-use authmesh::ports::Gossip as _;
-use authmesh::{AuthMesh, Verdict, VerifyError};
+use authmesh_core::memory::{Cluster, Hub};
+use authmesh_core::ports::Gossip as _;
+use authmesh_core::{AuthMesh, Verdict, VerifyError};
 
 use crate::clock::TestClock;
 use crate::issuer::TestIssuer;
@@ -25,6 +25,7 @@ use builder::Settings;
 /// `mesh[0]` is the first node.
 ///
 /// ```
+/// # use authmesh_core as authmesh;
 /// use authmesh::Subject;
 /// use authmesh_testkit::TestMesh;
 ///
@@ -238,13 +239,13 @@ impl TestMesh {
     }
 }
 
-async fn start_node(builder: authmesh::Builder, node: usize) -> AuthMesh {
+async fn start_node(builder: authmesh_core::Builder, node: usize) -> AuthMesh {
     match builder.start().await {
         Ok(mesh) => mesh,
         Err(error) => panic!("node {node} does not start: {error}"),
     }
 }
 
-fn as_dyn_clock(clock: &Arc<TestClock>) -> Arc<dyn authmesh::ports::Clock> {
+fn as_dyn_clock(clock: &Arc<TestClock>) -> Arc<dyn authmesh_core::ports::Clock> {
     Arc::clone(clock) as _
 }

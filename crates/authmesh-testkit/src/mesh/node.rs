@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use authmesh::AuthMesh;
-use authmesh::memory::{Cluster, HubGossip};
+use authmesh_core::AuthMesh;
+use authmesh_core::memory::{Cluster, HubGossip};
 use parking_lot::Mutex;
 
 use crate::faults::{Fault, Faults, Faulty};

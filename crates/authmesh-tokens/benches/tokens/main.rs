@@ -14,7 +14,7 @@ mod sweep;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use authmesh::{AuthMesh, KeyRing};
+use authmesh_core::{AuthMesh, KeyRing};
 use authmesh_tests::bench::{self, Figure, median, runtime};
 use authmesh_tests::postgres::Postgres;
 use authmesh_tokens::{New, Table, TokenId, Tokens, WithTokens as _};

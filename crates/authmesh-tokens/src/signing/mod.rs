@@ -13,9 +13,9 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::jose::base64url::encode;
-use authmesh::jose::pair::KeyPair;
-use authmesh::ports::Clock as _;
+use authmesh_core::jose::base64url::encode;
+use authmesh_core::jose::pair::KeyPair;
+use authmesh_core::ports::Clock as _;
 use authmesh_proto::time::Unix;
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};

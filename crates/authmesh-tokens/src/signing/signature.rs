@@ -1,6 +1,6 @@
 //! The algorithms of signing keys.
 
-use authmesh::jose::Algorithm;
+use authmesh_core::jose::Algorithm;
 
 /// The algorithm of new signing keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -1,9 +1,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use authmesh::KeyRing;
-use authmesh::clock::ManualClock;
-use authmesh::ports::{BoxFuture, Now};
+use authmesh_core::KeyRing;
+use authmesh_core::clock::ManualClock;
+use authmesh_core::ports::{BoxFuture, Now};
 
 use super::*;
 use crate::store::{MemoryStore, StoreError, Sweep};
@@ -44,7 +44,7 @@ fn node(store: &Arc<dyn Store>, clock: &Arc<ManualClock>, keys: &[u8]) -> Signin
 /// The `kid` of a token that a node signs.
 fn signer(node: &SigningKeys) -> String {
     let token = node.sign(&Claims::new("alice", "orders-api")).unwrap();
-    let header = authmesh::jose::base64url::decode(token.split('.').next().unwrap().as_bytes()).unwrap();
+    let header = authmesh_core::jose::base64url::decode(token.split('.').next().unwrap().as_bytes()).unwrap();
     let header: Json = serde_json::from_slice(&header).unwrap();
     header["kid"].as_str().unwrap().to_owned()
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use authmesh::ports::BoxFuture;
+use authmesh_core::ports::BoxFuture;
 use authmesh_proto::time::Unix;
 use parking_lot::Mutex;
 

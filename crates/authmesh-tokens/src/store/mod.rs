@@ -24,7 +24,7 @@ mod url;
 
 use std::fmt;
 
-use authmesh::ports::BoxFuture;
+use authmesh_core::ports::BoxFuture;
 use authmesh_proto::time::Unix;
 
 use crate::value::TokenId;

@@ -6,8 +6,8 @@ use std::str::FromStr as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::ports::BoxFuture;
-use authmesh::text::tls_in_words;
+use authmesh_core::ports::BoxFuture;
+use authmesh_core::text::tls_in_words;
 use authmesh_proto::time::Unix;
 use sqlx::error::DatabaseError;
 use sqlx::migrate::MigrateError;

@@ -1,6 +1,6 @@
 //! The SQL statements for the table of API keys, sessions and links. PostgreSQL and SQLite share most of them.
 
-use authmesh::ports::BoxFuture;
+use authmesh_core::ports::BoxFuture;
 use authmesh_proto::time::Unix;
 use sqlx::database::HasStatementCache;
 use sqlx::postgres::PgRow;

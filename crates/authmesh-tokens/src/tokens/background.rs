@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::ports::Clock as _;
+use authmesh_core::ports::Clock as _;
 use authmesh_proto::time::Moment;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::{CommitState, JwtId, RevocationOrder, Session, Subject};
+use authmesh_core::{CommitState, JwtId, RevocationOrder, Session, Subject};
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::time::Unix;
 

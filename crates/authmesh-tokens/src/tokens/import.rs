@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use authmesh::text;
+use authmesh_core::text;
 use authmesh_proto::time::Unix;
 use hex::FromHex as _;
 use serde_json::Value as Json;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::jose::base64url;
-use authmesh::{KeyRing, SigningKey};
+use authmesh_core::jose::base64url;
+use authmesh_core::{KeyRing, SigningKey};
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::time::Unix;
 

@@ -15,8 +15,8 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use authmesh::AuthMesh;
-use authmesh::ports::Clock as _;
+use authmesh_core::AuthMesh;
+use authmesh_core::ports::Clock as _;
 use authmesh_proto::crypto::SealKeyId;
 use authmesh_proto::time::Unix;
 use parking_lot::RwLock;

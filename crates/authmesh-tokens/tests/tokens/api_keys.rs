@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::{Subject, VerifyError};
+use authmesh_core::{Subject, VerifyError};
 use authmesh_tokens::{Imported, MemoryStore, NEVER, New, Refusal, Row, Store as _, Table, WithTokens as _};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
@@ -150,12 +150,12 @@ async fn unused_tokens_of_all_owners_are_found() {
 #[tokio::test]
 async fn a_table_has_one_issuer() {
     let table = Table::new(MemoryStore::default());
-    let mesh = authmesh::AuthMesh::builder()
+    let mesh = authmesh_core::AuthMesh::builder()
         .tokens(&table, ISSUER, AUDIENCE)
         .start()
         .await
         .unwrap();
-    let other = authmesh::AuthMesh::builder().tokens(&table, "https://other.example.com", AUDIENCE);
+    let other = authmesh_core::AuthMesh::builder().tokens(&table, "https://other.example.com", AUDIENCE);
     assert!(other.start().await.unwrap_err().to_string().contains(ISSUER));
     mesh.shutdown().await;
 }
@@ -191,7 +191,11 @@ async fn values_with_a_former_prefix_go_on_working() {
         verifier.verify(&new.value).await.unwrap();
         if is_imported {
             tokens.consume("reset", &link.value).await.unwrap();
-            after.node(0).revoke(authmesh::Token::new(&*key.value)).await.unwrap();
+            after
+                .node(0)
+                .revoke(authmesh_core::Token::new(&*key.value))
+                .await
+                .unwrap();
             assert_eq!(
                 tokens
                     .end_revoked(authmesh_tokens::Revoked::Value(&key.value))

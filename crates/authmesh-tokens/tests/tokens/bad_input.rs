@@ -96,7 +96,7 @@ async fn new_tokens_have_limits() {
 async fn a_process_without_the_ring_says_so() {
     use authmesh_tokens::WithTokens as _;
     let table = Table::new(MemoryStore::default());
-    let mesh = authmesh::AuthMesh::builder()
+    let mesh = authmesh_core::AuthMesh::builder()
         .tokens(&table, "https://a.example.com", AUDIENCE)
         .start()
         .await

@@ -27,7 +27,7 @@ async fn insert_old(store: &impl Store) -> Row {
 async fn the_clock_of_the_database_protects_records() {
     use std::sync::Arc;
 
-    use authmesh::Builder;
+    use authmesh_core::Builder;
     use authmesh_testkit::{TestMesh, key_ring};
     use authmesh_tests::eventually;
     use authmesh_tests::postgres::Postgres;

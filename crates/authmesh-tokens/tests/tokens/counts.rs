@@ -1,6 +1,6 @@
 //! How many tokens a call has ended, also if another node wrote their end first.
 
-use authmesh::ports::BoxFuture;
+use authmesh_core::ports::BoxFuture;
 use authmesh_tokens::{MemoryStore, New, Row, Store, StoreError, Sweep, TokenId};
 
 use crate::world::World;

@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use authmesh::ports::BoxFuture;
+use authmesh_core::ports::BoxFuture;
 use authmesh_tests::eventually;
 use authmesh_tokens::{Issued, MemoryStore, New, Refusal, Row, Store, StoreError, Sweep, Table, TokenId, Tokens};
 use tokio::sync::Notify;

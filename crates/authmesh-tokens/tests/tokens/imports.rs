@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::VerifyError;
+use authmesh_core::VerifyError;
 use authmesh_tests::eventually;
 use authmesh_tests::postgres::Postgres;
 use authmesh_tokens::{

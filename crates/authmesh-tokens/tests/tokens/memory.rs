@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use authmesh::Namespace;
+use authmesh_core::Namespace;
 use authmesh_tokens::{MemoryStore, conformance};
 
 use crate::world::World;

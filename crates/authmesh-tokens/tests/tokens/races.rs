@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use authmesh::Fault;
+use authmesh_core::Fault;
 use authmesh_tests::eventually;
 use authmesh_tests::postgres::Postgres;
 use authmesh_tokens::{Done, Error, New, Refusal, SqlStore, Table};

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::memory::FixedKeys;
-use authmesh::ports::Clock as _;
-use authmesh::{AuthMesh, JwtId, Rules, Session, Subject, Token, VerifyError};
+use authmesh_core::memory::FixedKeys;
+use authmesh_core::ports::Clock as _;
+use authmesh_core::{AuthMesh, JwtId, Rules, Session, Subject, Token, VerifyError};
 use authmesh_testkit::{TestClock, TestMesh, key_ring};
 use authmesh_tests::eventually;
 use authmesh_tokens::{Claims, Elsewhere, MemoryStore, New, Refusal, Revoked, Store, Table, TokenId, WithTokens as _};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::KeyRing;
+use authmesh_core::KeyRing;
 use authmesh_testkit::TestClock;
 use authmesh_tests::eventually;
 use authmesh_tests::postgres::Postgres;
@@ -16,7 +16,7 @@ fn ring(keys: &[u8]) -> KeyRing {
     KeyRing::new([1; 32], keys.iter().map(|key| [*key; 32])).unwrap()
 }
 
-fn id(key: u8) -> authmesh::proto::crypto::SealKeyId {
+fn id(key: u8) -> authmesh_core::proto::crypto::SealKeyId {
     ring(&[key]).key_ids().next().unwrap()
 }
 

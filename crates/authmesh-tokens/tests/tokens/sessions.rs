@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::Subject;
+use authmesh_core::Subject;
 use authmesh_tests::eventually;
 use authmesh_tokens::{Issued, New, Refusal, Tokens};
 

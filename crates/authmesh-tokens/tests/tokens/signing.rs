@@ -21,7 +21,7 @@ pub(crate) fn sign(tokens: &Tokens) -> String {
 }
 
 pub(crate) fn kid(token: &str) -> String {
-    let header = authmesh::jose::base64url::decode(token.split('.').next().unwrap().as_bytes()).unwrap();
+    let header = authmesh_core::jose::base64url::decode(token.split('.').next().unwrap().as_bytes()).unwrap();
     serde_json::from_slice::<Value>(&header).unwrap()["kid"]
         .as_str()
         .unwrap()

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use authmesh::proto::log_reader::FollowerConfig;
-use authmesh::{AuthMesh, Builder, KeyRing};
+use authmesh_core::proto::log_reader::FollowerConfig;
+use authmesh_core::{AuthMesh, Builder, KeyRing};
 use authmesh_testkit::{TestClock, TestMesh, key_ring, quick};
 use authmesh_tests::eventually;
 #[cfg(feature = "sql")]

@@ -16,6 +16,7 @@ use crate::scope::RequestScope;
 /// response, so [`explain`](AuthLayer::explain) adds no headers.
 ///
 /// ```no_run
+/// # use authmesh_core as authmesh;
 /// use authmesh_tower::axum::{Auth, Guarded};
 /// use authmesh_tower::{AuthLayer, Protect as _};
 /// use axum::Router;

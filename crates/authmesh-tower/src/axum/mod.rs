@@ -1,6 +1,7 @@
 //! Extractors for axum 0.8.
 //!
 //! ```no_run
+//! # use authmesh_core as authmesh;
 //! use authmesh_tower::Protect as _;
 //! use authmesh_tower::axum::{Auth, Fresh, RequireScope};
 //! use axum::Router;

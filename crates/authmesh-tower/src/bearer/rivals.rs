@@ -3,7 +3,7 @@
 //! A browser may have two cookies with the same name: one for the site, and one for a path or a parent domain. Often
 //! one is expired or belongs to another application. Signing in again does not remove it, so it must be tolerated.
 
-use authmesh::{Answer, Fault, Verdict, VerifyError};
+use authmesh_core::{Answer, Fault, Verdict, VerifyError};
 
 use super::places::cookies;
 use super::{CredentialError, Place, Token, TokenSource, find_outside_cookies};

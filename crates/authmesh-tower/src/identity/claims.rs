@@ -4,15 +4,15 @@
 //! booleans are written as in JSON. An object becomes the list of its keys. The header is empty if the claim is absent,
 //! or is a list that contains an object or a list.
 
-use authmesh::text::claim_values;
-use authmesh::{Verdict, claim_text};
+use authmesh_core::text::claim_values;
+use authmesh_core::{Verdict, claim_text};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use serde_json::Value;
 
 use super::strip;
 use crate::rejection::Rejection;
 
-/// Headers that forward named claims ([`Rules::named_claim`](authmesh::Rules::named_claim)), such as the caller's
+/// Headers that forward named claims ([`Rules::named_claim`](authmesh_core::Rules::named_claim)), such as the caller's
 /// roles.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ClaimHeaders(Vec<(String, HeaderName)>);

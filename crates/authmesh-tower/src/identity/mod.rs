@@ -17,7 +17,7 @@
 
 mod claims;
 
-use authmesh::Verdict;
+use authmesh_core::Verdict;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 pub use claims::ClaimHeaders;

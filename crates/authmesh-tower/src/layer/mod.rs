@@ -3,6 +3,7 @@
 //! Works with every service of `http` requests: axum, tonic, hyper with `tower`.
 //!
 //! ```no_run
+//! # use authmesh_core as authmesh;
 //! use authmesh_tower::Protect as _;
 //! use tower_layer::Layer as _;
 //! # fn doc<S>(mesh: authmesh::AuthMesh, service: S) {
@@ -20,7 +21,7 @@ mod future;
 
 use std::task::{Context, Poll};
 
-use authmesh::{AuthMesh, Verifier};
+use authmesh_core::{AuthMesh, Verifier};
 use http::{HeaderName, Request, Response};
 use tower_layer::Layer;
 use tower_service::Service;

@@ -18,8 +18,8 @@ mod tests;
 
 use std::time::Duration;
 
-use authmesh::text::is_pointer;
-use authmesh::{ClaimNames, Verdict, Verifier, claim_has};
+use authmesh_core::text::is_pointer;
+use authmesh_core::{ClaimNames, Verdict, Verifier, claim_has};
 use serde_json::Value;
 
 use crate::rejection::Rejection;
@@ -148,7 +148,7 @@ impl RoutePolicy {
 
     /// Named claims must have these values: `tenant=acme`. Values of the same claim are alternatives, and different
     /// claims must all match. If a claim is a list, one element has to match. The issuer's rules define the names
-    /// ([`Rules::named_claim`](authmesh::Rules::named_claim)).
+    /// ([`Rules::named_claim`](authmesh_core::Rules::named_claim)).
     pub fn claims<S: AsRef<str>>(mut self, values: impl IntoIterator<Item = S>) -> Self {
         let mut requirements: Vec<Requirement> = Vec::new();
         for text in values {
@@ -174,10 +174,9 @@ impl RoutePolicy {
         self
     }
 
-    /// Sets the claim that later role requirements read, as a JSON pointer (RFC 6901): `/realm_access/roles`
-    /// for Keycloak. The claim must be a list of roles, an object with roles as keys, or a single role.
-    /// Default: the claim that the issuer's rules name `roles` ([`Rules::named_claim`](authmesh::Rules::named_claim)),
-    /// else `/roles`.
+    /// Sets the claim that later role requirements read, as a JSON pointer (RFC 6901): `/realm_access/roles` for
+    /// Keycloak. The claim must be a list of roles, an object with roles as keys, or a single role. Default: the claim
+    /// that the issuer's rules name `roles` ([`Rules::named_claim`](authmesh_core::Rules::named_claim)), else `/roles`.
     pub fn roles_at_claim(mut self, pointer: impl Into<String>) -> Self {
         self.roles_at = Some(pointer.into());
         self

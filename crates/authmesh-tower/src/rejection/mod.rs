@@ -23,9 +23,9 @@ mod tests;
 use std::borrow::Cow;
 use std::time::Duration;
 
-use authmesh::jose::{Algorithm, AlgorithmSet, ED25519};
-use authmesh::possession::ProofError;
-use authmesh::{Fault, VerifyError};
+use authmesh_core::jose::{Algorithm, AlgorithmSet, ED25519};
+use authmesh_core::possession::ProofError;
+use authmesh_core::{Fault, VerifyError};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderValue, Response, StatusCode};
 use serde_json::json;

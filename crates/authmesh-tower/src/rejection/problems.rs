@@ -9,8 +9,8 @@ pub const PREFIX: &str = "https://authmesh.dev/problems/";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ProblemType {
-    /// The last part of the type's URI. For a verification error, this is its [`code`](authmesh::VerifyError::code)
-    /// with hyphens instead of underscores.
+    /// The last part of the type's URI. For a verification error, this is its
+    /// [`code`](authmesh_core::VerifyError::code) with hyphens instead of underscores.
     pub name: &'static str,
     /// The HTTP status.
     pub status: StatusCode,

@@ -1,6 +1,6 @@
 use std::collections::BTreeSet;
 
-use authmesh::proto::crypto::ScopeKind;
+use authmesh_core::proto::crypto::ScopeKind;
 use proptest::prelude::*;
 
 use super::*;

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use authmesh::VerifyError;
+use authmesh_core::VerifyError;
 use http::Request;
 use http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
 

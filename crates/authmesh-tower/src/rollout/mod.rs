@@ -8,8 +8,8 @@ mod tests;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use authmesh::possession::Presentation;
-use authmesh::{Answer, Verifier, VerifyError};
+use authmesh_core::possession::Presentation;
+use authmesh_core::{Answer, Verifier, VerifyError};
 
 use crate::policy::PolicyError;
 

@@ -1,6 +1,6 @@
 //! An axum service behind the layer: extractors, policies, the request scope.
 
-use authmesh::Subject;
+use authmesh_core::Subject;
 use authmesh_testkit::ISSUER;
 use authmesh_tower::axum::{Auth, Fresh, FreshWithin, Guarded, OptionalAuth, RequireScope};
 use authmesh_tower::{AuthExt as _, AuthLayer, Protect as _, RequestScope, RoutePolicy, TokenSource};

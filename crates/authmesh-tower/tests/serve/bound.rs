@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use authmesh::Policy;
-use authmesh::jose::Algorithm;
-use authmesh::jose::pair::KeyPair;
+use authmesh_core::Policy;
+use authmesh_core::jose::Algorithm;
+use authmesh_core::jose::pair::KeyPair;
 use authmesh_tower::axum::{Auth, Fresh};
 use authmesh_tower::{AuthLayer, CertificateThumbprint, Protect as _, RoutePolicy};
 use aws_lc_rs::digest::{SHA256, digest};

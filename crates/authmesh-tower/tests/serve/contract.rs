@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
-use authmesh::AuthMesh;
-use authmesh::clock::SystemClock;
-use authmesh::ports::{Clock, Now};
+use authmesh_core::AuthMesh;
+use authmesh_core::clock::SystemClock;
+use authmesh_core::ports::{Clock, Now};
 use authmesh_testkit::{DEADLINE, TestIssuer, soon};
 use authmesh_tower::axum::Auth;
 use authmesh_tower::{Protect as _, RequestScope, TokenSource};

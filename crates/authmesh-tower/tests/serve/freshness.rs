@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::clock::ManualClock;
-use authmesh::memory::{Cluster, Limits};
-use authmesh::ports::{Clock as _, TokenState};
-use authmesh::{AuthMesh, UpstreamRules};
+use authmesh_core::clock::ManualClock;
+use authmesh_core::memory::{Cluster, Limits};
+use authmesh_core::ports::{Clock as _, TokenState};
+use authmesh_core::{AuthMesh, UpstreamRules};
 use authmesh_testkit::{Op, Reply, TestClock, TestIssuer, eventually, key_ring};
 use authmesh_tower::axum::{Auth, Fresh, FreshWithin};
 use authmesh_tower::{AuthExt as _, Protect as _, RoutePolicy};

@@ -1,6 +1,6 @@
 //! A mesh, its issuer, and a client that sends requests unchanged.
 
-use authmesh::{AuthMesh, Subject};
+use authmesh_core::{AuthMesh, Subject};
 use authmesh_testkit::{ISSUER, TestIssuer, forge};
 use authmesh_tests::guesses;
 pub(crate) use authmesh_tests::guesses::Reply;

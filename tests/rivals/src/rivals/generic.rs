@@ -3,7 +3,7 @@
 use std::hint::black_box;
 use std::time::Duration;
 
-use authmesh::Namespace;
+use authmesh_core::Namespace;
 use authmesh_tests::bench::issuer::{NO_KEYS, builder};
 use authmesh_tests::bench::{Figure, runtime};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use authmesh::{AuthMesh, Cache, KeyRing, Namespace};
+use authmesh_core::{AuthMesh, Cache, KeyRing, Namespace};
 use authmesh_redis::{RedisAdapter, RedisConfig};
 use authmesh_tests::bench::issuer::{NO_KEYS, builder};
 use authmesh_tests::bench::{Figure, median, quantile, runtime};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use authmesh::Verifier;
+use authmesh_core::Verifier;
 use authmesh_tests::bench::issuer::{AUDIENCE, ISSUER};
 use aws_lc_rs::digest::{SHA256, digest};
 use http::{Request, Response};

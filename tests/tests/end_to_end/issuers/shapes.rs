@@ -2,8 +2,8 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use authmesh::jose::pair::KeyPair;
-use authmesh::jose::{Algorithm, base64url};
+use authmesh_core::jose::pair::KeyPair;
+use authmesh_core::jose::{Algorithm, base64url};
 use authmesh_tests::client::{http, send};
 use authmesh_tests::fleet::key_ring;
 use authmesh_tests::gateway::{Gateway, Kind};

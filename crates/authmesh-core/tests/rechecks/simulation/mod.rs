@@ -8,7 +8,7 @@ mod checks;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::{AuthMesh, UpstreamRules};
+use authmesh_core::{AuthMesh, UpstreamRules};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 

@@ -1,4 +1,4 @@
-use authmesh::jose::{AlgorithmSet, KeySet, KeySetLimits, verify_jws};
+use authmesh_core::jose::{AlgorithmSet, KeySet, KeySetLimits, verify_jws};
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! The conformance suites of the ports, on a cluster.
 
-use authmesh::ports::BoxFuture;
+use authmesh_core::ports::BoxFuture;
 use authmesh_tests::conformance::{self, Abilities, ClusterFactory, Peer};
 
 use super::{ClusterLoan, adapter, config, shared};

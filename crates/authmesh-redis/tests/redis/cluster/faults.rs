@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use authmesh::ports::{Bus, BusEvent, Commit, LeaseOutcome, Log, Members, PortError, Store};
+use authmesh_core::ports::{Bus, BusEvent, Commit, LeaseOutcome, Log, Members, PortError, Store};
 use authmesh_proto::ident::Epoch;
 use authmesh_proto::log::Payload;
 use authmesh_redis::{ConnectError, RedisAdapter, RedisConfig};
@@ -271,7 +271,7 @@ async fn a_moving_slot_takes_revocations_and_loses_none() {
 }
 
 /// Waits for this notification, and ignores all other events.
-async fn notification_of(notifications: &mut authmesh::ports::BusStream, notification: &[u8], step: &str) {
+async fn notification_of(notifications: &mut authmesh_core::ports::BusStream, notification: &[u8], step: &str) {
     let heard = async {
         while let Some(event) = notifications.next().await {
             if event == BusEvent::Bell(notification.to_vec()) {

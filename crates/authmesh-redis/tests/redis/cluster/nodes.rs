@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use authmesh::ports::Log as _;
-use authmesh::{AuthMesh, CommitState, Subject};
+use authmesh_core::ports::Log as _;
+use authmesh_core::{AuthMesh, CommitState, Subject};
 use authmesh_proto::crypto::Namer;
 use authmesh_proto::ident::{ChannelId, Nonce, Position, StreamId};
 use authmesh_proto::lifetimes;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use authmesh::ports::{BusEvent, Log};
+use authmesh_core::ports::{BusEvent, Log};
 use authmesh_redis::RedisAdapter;
 use authmesh_tests::redis_cluster::RedisCluster;
 use tokio_stream::StreamExt;

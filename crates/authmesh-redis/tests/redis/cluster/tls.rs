@@ -1,6 +1,6 @@
 //! A cluster that accepts only TLS, also between its nodes, and requires client certificates.
 
-use authmesh::ports::Store;
+use authmesh_core::ports::Store;
 use authmesh_redis::{ConnectError, RedisAdapter, RedisConfig};
 use authmesh_tests::certificates::Authority;
 use authmesh_tests::redis_cluster::RedisCluster;
@@ -55,6 +55,6 @@ async fn each_connection_reads_and_checks_the_certificates() {
 }
 
 async fn cannot_subscribe(adapter: &RedisAdapter) {
-    let refused = authmesh::ports::Bus::subscribe(adapter).await;
+    let refused = authmesh_core::ports::Bus::subscribe(adapter).await;
     assert!(refused.is_err(), "a new connection uses the current certificate");
 }

@@ -1,6 +1,6 @@
 //! Commits that go to a Redis Cluster in one call.
 
-use authmesh::ports::{Log, PortError};
+use authmesh_core::ports::{Log, PortError};
 use authmesh_proto::log::Payload;
 
 use super::{adapter, config, shared};

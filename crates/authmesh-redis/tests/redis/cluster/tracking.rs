@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use authmesh::ports::Log;
+use authmesh_core::ports::Log;
 use authmesh_redis::RedisAdapter;
 use authmesh_tests::redis_cluster::RedisCluster;
 

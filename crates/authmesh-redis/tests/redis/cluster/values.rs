@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::ports::{LeaseOutcome, Log, PortError, Store};
+use authmesh_core::ports::{LeaseOutcome, Log, PortError, Store};
 use authmesh_proto::ident::EntryName;
 use authmesh_redis::RedisAdapter;
 use authmesh_tests::redis_cluster::{NODES, RedisCluster};

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use authmesh::ports::Store;
+use authmesh_core::ports::Store;
 use authmesh_proto::log::Head;
 use authmesh_redis::{RedisAdapter, RedisConfig};
 use authmesh_sim::redis::{Op, ScriptContext, State};

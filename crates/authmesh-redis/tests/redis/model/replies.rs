@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use authmesh::ports::{
+use authmesh_core::ports::{
     Commit, Effect, LeaseOutcome, Log, LogSlice, MarkTable, MemberEntry, Members, PortError, Store, StoreRead,
     StoredMark,
 };

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use authmesh::text;
+use authmesh_core::text;
 use clap::Args;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use reqwest::redirect::Policy;
@@ -437,5 +437,5 @@ pub(crate) fn root_cause(error: &reqwest::Error) -> String {
         cause = Some(next);
     }
     let cause = cause.map_or_else(|| "unknown cause".to_owned(), ToString::to_string);
-    sanitize(&authmesh::text::tls_in_words(&cause))
+    sanitize(&authmesh_core::text::tls_in_words(&cause))
 }

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use authmesh::VerifyError;
-use authmesh::proto::time::Unix;
-use authmesh::text;
+use authmesh_core::VerifyError;
+use authmesh_core::proto::time::Unix;
+use authmesh_core::text;
 use tokio::runtime::Runtime;
 
 use super::text::sanitize;

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use authmesh::text::bare as strip_quotes_and_blanks;
+use authmesh_core::text::bare as strip_quotes_and_blanks;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use serde_json::{Map, Value};

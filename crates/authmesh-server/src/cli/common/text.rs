@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::io;
 use std::path::Path;
 
-use authmesh::proto::time::Unix;
+use authmesh_core::proto::time::Unix;
 use time::UtcDateTime;
 
 const MAX_SHOWN_CHARS: usize = 512;

@@ -4,7 +4,7 @@
 use std::ffi::OsStr;
 use std::path::PathBuf;
 
-use authmesh::keyring::{self, RingFile};
+use authmesh_core::keyring::{self, RingFile};
 use clap::Args;
 
 use crate::cli::common::io::{Exit, Failure, Io};

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use authmesh::keyring::RingFile;
+use authmesh_core::keyring::RingFile;
 use clap::{Args, Subcommand};
 
 use crate::cli::common::args::CONFIG_VARIABLE;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use authmesh::text::{is_placeholder, line};
+use authmesh_core::text::{is_placeholder, line};
 
 use super::rules;
 

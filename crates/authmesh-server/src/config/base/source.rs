@@ -5,7 +5,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use authmesh::text;
+use authmesh_core::text;
 
 use super::problem::{ConfigProblem, Location, printable_name};
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use authmesh::text;
+use authmesh_core::text;
 use authmesh_oidc::HttpClient;
 use authmesh_redis::check_client_certificate;
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use authmesh::ClaimNames;
+use authmesh_core::ClaimNames;
 
 use crate::config::base::problem::Diagnostics;
 use crate::config::engine::value_map::ValueMap;

@@ -7,8 +7,8 @@
 
 use std::path::Path;
 
-use authmesh::text::{self, bare as trim_and_unquote};
-use authmesh::{KeyPolicy, UpstreamRules};
+use authmesh_core::text::{self, bare as trim_and_unquote};
+use authmesh_core::{KeyPolicy, UpstreamRules};
 use authmesh_oidc::SigningKey;
 use authmesh_oidc::presets::Provider;
 

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::path::Path;
 
-use authmesh::text::bare;
+use authmesh_core::text::bare;
 
 use super::common::reject_if_set;
 use crate::config::base::problem::Diagnostics;

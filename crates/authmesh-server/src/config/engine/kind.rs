@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use authmesh::text;
+use authmesh_core::text;
 
 use super::value::{Value, WhenBlind};
 use crate::config::base::problem::{Diagnostics, Location};

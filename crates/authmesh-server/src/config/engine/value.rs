@@ -155,7 +155,7 @@ pub enum WhenBlind {
     Serve(Duration),
 }
 
-impl From<WhenBlind> for authmesh::WhenBlind {
+impl From<WhenBlind> for authmesh_core::WhenBlind {
     fn from(rule: WhenBlind) -> Self {
         match rule {
             WhenBlind::Deny => Self::Deny,

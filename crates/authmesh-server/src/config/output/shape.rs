@@ -151,7 +151,8 @@ pub(crate) fn for_setting(setting: &str) -> Option<Shape> {
     Some(Shape { max_bytes, checks })
 }
 
-/// Patterns that no string setting may match, with the reasons. The node checks them with [`authmesh::text::unfit`].
+/// Patterns that no string setting may match, with the reasons. The node checks them with
+/// [`authmesh::text::unfit`](authmesh_core::text::unfit).
 pub(crate) const PASTE_MISTAKES: [(&str, &str); 3] = [
     (
         concat!(

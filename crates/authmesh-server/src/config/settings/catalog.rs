@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use authmesh::{KeyPolicy, UpstreamRules};
+use authmesh_core::{KeyPolicy, UpstreamRules};
 
 use super::table::{
     Admin, Audit, Cache, CacheApi, Cluster, Danger, Gossip, Headers, Issuer, IssuerHttp, IssuerKeys, IssuerLogout,

@@ -62,7 +62,7 @@ impl IssuerPreset {
 
 /// One memory limit for both cached tokens and the user's own cached data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CacheMemory(pub authmesh::CacheMemory);
+pub struct CacheMemory(pub authmesh_core::CacheMemory);
 
 impl FromValue for CacheMemory {
     fn from_value(value: Option<Value>) -> Option<Self> {

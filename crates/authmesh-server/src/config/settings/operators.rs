@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use authmesh::text::{self, bare as trim_and_unquote};
+use authmesh_core::text::{self, bare as trim_and_unquote};
 
 use crate::config::base::problem::Diagnostics;
 use crate::config::base::secret::Secret;

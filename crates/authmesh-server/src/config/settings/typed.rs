@@ -1,6 +1,6 @@
 //! The typed configuration, which contains only checked values.
 
-use authmesh::possession::DpopRules;
+use authmesh_core::possession::DpopRules;
 
 use super::fields::Access;
 use super::operators::Operator;

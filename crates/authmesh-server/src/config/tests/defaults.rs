@@ -85,7 +85,7 @@ fn defaults_match_the_documentation() {
     assert_eq!(headers, names.map(|name| Some(format!("X-Auth-{name}"))));
     assert_eq!(
         config.possession.dpop_rules(),
-        authmesh::possession::DpopRules::default()
+        authmesh_core::possession::DpopRules::default()
     );
     assert!(config.possession.origins.is_empty() && config.possession.client_cert_header.is_none());
     assert_eq!(config.admin.listen.unwrap().to_string(), "127.0.0.1:8500");
@@ -101,7 +101,7 @@ fn defaults_match_the_documentation() {
     assert!(!issuer.require_bound);
     assert_eq!(issuer.leeway, Duration::from_secs(30));
     assert_eq!(issuer.max_token_lifetime, Duration::from_secs(24 * 3600));
-    assert_eq!(issuer.keys.policy(), authmesh::KeyPolicy::DEFAULT);
+    assert_eq!(issuer.keys.policy(), authmesh_core::KeyPolicy::DEFAULT);
     assert!(issuer.preset.is_none() && issuer.upstream.is_none());
     assert_eq!(issuer.http.connect_timeout, Duration::from_secs(2));
     assert_eq!(issuer.http.total_timeout, Duration::from_secs(5));

@@ -1,7 +1,7 @@
 //! The signing keys of the development issuer, and their JWKS.
 
-use authmesh::jose::Algorithm;
-use authmesh::jose::pair::KeyPair;
+use authmesh_core::jose::Algorithm;
+use authmesh_core::jose::pair::KeyPair;
 use aws_lc_rs::digest::{SHA256, digest};
 use serde::Serialize;
 use serde_json::json;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::{AuthMesh, Cache, CacheError, Load, Namespace, RedisHealth};
+use authmesh_core::{AuthMesh, Cache, CacheError, Load, Namespace, RedisHealth};
 use axum::body::Body;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, Request, State};

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use authmesh::text::{self, bare, id};
-use authmesh::{
+use authmesh_core::text::{self, bare, id};
+use authmesh_core::{
     API_KEYS_SUFFIX, AuthMesh, Claim, Client, Confirm, JwtId, RevocationOrder, Session, SigningKey, Subject, Target,
     WholeIssuer,
 };

@@ -1,6 +1,6 @@
 //! The kinds of problems that the server adds to those of the SDK. `AuthMesh::set_problem` raises and clears them.
 
-authmesh::problem_kinds! {
+authmesh_core::problem_kinds! {
     #[cfg(test)]
     pub(crate) const SERVER_PROBLEM_KINDS;
 

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use authmesh::keyring::RingFile;
-use authmesh::{AuthMesh, KeyRing, text};
+use authmesh_core::keyring::RingFile;
+use authmesh_core::{AuthMesh, KeyRing, text};
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};

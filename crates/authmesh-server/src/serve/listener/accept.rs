@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::AuthMesh;
+use authmesh_core::AuthMesh;
 use axum::middleware;
 use http::header::CONNECTION;
 use http::{Extensions, HeaderValue};

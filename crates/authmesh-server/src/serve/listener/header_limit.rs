@@ -7,7 +7,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use authmesh::{AuthMesh, Refusal};
+use authmesh_core::{AuthMesh, Refusal};
 use authmesh_tower::rejection::Rejection;
 use tokio::io::AsyncWrite;
 

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use authmesh::{Builder, KeyRing, keyring};
+use authmesh_core::{Builder, KeyRing, keyring};
 use authmesh_tokens::{Table, WithTokens as _};
 
 use super::issuer::IssuerClients;

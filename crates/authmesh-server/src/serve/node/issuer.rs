@@ -6,9 +6,9 @@ use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 
-use authmesh::jose::{Algorithm, AlgorithmSet};
-use authmesh::ports::TokenSource;
-use authmesh::{Rules, UpstreamRules};
+use authmesh_core::jose::{Algorithm, AlgorithmSet};
+use authmesh_core::ports::TokenSource;
+use authmesh_core::{Rules, UpstreamRules};
 use authmesh_oidc::presets::{Provider, SignOutPlan};
 use authmesh_oidc::{
     AssertionAudience, ClientAuth, CredentialError, HttpClient, HttpKeySource, Introspection, PrivateKeyJwt, SignOut,

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use authmesh::proto::gossip::GossipConfig;
-use authmesh::{AuthMesh, Builder, KeyRing, LogoutRules, Policy, keyring};
+use authmesh_core::proto::gossip::GossipConfig;
+use authmesh_core::{AuthMesh, Builder, KeyRing, LogoutRules, Policy, keyring};
 use authmesh_redis::RedisAdapter;
 
 use super::issuer::{self, IssuerClients};

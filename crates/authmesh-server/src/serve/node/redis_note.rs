@@ -11,11 +11,11 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use authmesh::proto::node::RevocationSummary;
-use authmesh::proto::revocations::Sample;
-use authmesh::proto::statement::RevocationKey;
-use authmesh::proto::time::Unix;
-use authmesh::{AuthMesh, KeyRing};
+use authmesh_core::proto::node::RevocationSummary;
+use authmesh_core::proto::revocations::Sample;
+use authmesh_core::proto::statement::RevocationKey;
+use authmesh_core::proto::time::Unix;
+use authmesh_core::{AuthMesh, KeyRing};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
@@ -199,7 +199,7 @@ impl RedisNote {
         };
         // Other nodes on this machine may write the same file.
         let (json, suffix) = (serde_json::to_vec(&note)?, format!(".{}.new", std::process::id()));
-        authmesh::replace_file(&self.path, &suffix, 0o600, |mut file| file.write_all(&json))
+        authmesh_core::replace_file(&self.path, &suffix, 0o600, |mut file| file.write_all(&json))
     }
 }
 
@@ -237,8 +237,8 @@ fn host_and_port(url: &str) -> String {
 mod tests {
     use std::time::SystemTime;
 
-    use authmesh::proto::ident::{CHANNELS, ScopeId};
-    use authmesh::proto::statement::Condition;
+    use authmesh_core::proto::ident::{CHANNELS, ScopeId};
+    use authmesh_core::proto::statement::Condition;
 
     use super::*;
     use crate::config::tests::clustered_config_with as config;

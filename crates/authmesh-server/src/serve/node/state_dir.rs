@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use authmesh::keyring::{self, RingFile};
+use authmesh_core::keyring::{self, RingFile};
 
 use crate::config::{Config, Secret};
 use crate::random;

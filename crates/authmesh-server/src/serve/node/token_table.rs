@@ -1,6 +1,6 @@
 //! Opens the table of token records: the API keys, sessions, one-time links and one-time codes that authmesh issues.
 
-use authmesh::KeyRing;
+use authmesh_core::KeyRing;
 use authmesh_tokens::{Signature, Table};
 
 use super::database;

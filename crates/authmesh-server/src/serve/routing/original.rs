@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::net::Ipv6Addr;
 use std::sync::OnceLock;
 
-use authmesh::possession::RequestUri;
+use authmesh_core::possession::RequestUri;
 use http::header::HOST;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue};

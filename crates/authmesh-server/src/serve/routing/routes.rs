@@ -9,7 +9,7 @@
 use std::iter;
 use std::sync::Once;
 
-use authmesh::{AuthMesh, Verifier};
+use authmesh_core::{AuthMesh, Verifier};
 use authmesh_tower::policy::RoutePolicy;
 use authmesh_tower::{Guard, RolloutStats};
 use http::HeaderMap;
@@ -309,7 +309,7 @@ pub(crate) fn restrict_to_audiences(
 }
 
 /// The policy of [`restrict_to_audiences`]. It has no issuers if none accepts one of the audiences.
-pub(crate) fn policy_for_audiences(base_verifier: &Verifier, audiences: &[String]) -> authmesh::Policy {
+pub(crate) fn policy_for_audiences(base_verifier: &Verifier, audiences: &[String]) -> authmesh_core::Policy {
     let mut policy = base_verifier.policy().clone();
     for rules in policy.issuers.values_mut() {
         let common_audiences: Vec<String> = match rules.audiences() {

@@ -1,6 +1,6 @@
 //! Serves the APIs of a node on its sockets.
 
-use authmesh::AuthMesh;
+use authmesh_core::AuthMesh;
 use axum::Extension;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;

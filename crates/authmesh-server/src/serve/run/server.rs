@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::AuthMesh;
+use authmesh_core::AuthMesh;
 
 use super::running_node::RunningNode;
 use super::sockets::Sockets;

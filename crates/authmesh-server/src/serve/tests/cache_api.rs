@@ -33,9 +33,9 @@ async fn values_are_kept_as_they_were_sent() {
     );
     assert_eq!(client.send("GET", "p/a%2Fb", &[], "").await, (200, value.to_owned()));
     // Another service in Rust can read it.
-    let same = world
-        .mesh
-        .cache::<Box<serde_json::value::RawValue>>(authmesh::Namespace::new("p").lifetime(Duration::from_secs(86_400)));
+    let same = world.mesh.cache::<Box<serde_json::value::RawValue>>(
+        authmesh_core::Namespace::new("p").lifetime(Duration::from_secs(86_400)),
+    );
     assert_eq!(same.unwrap().get("a/b").await.unwrap().get(), value);
 
     let once = [("If-None-Match", "*")];

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use authmesh::ports::{KeyFetch, KeySource as _};
+use authmesh_core::ports::{KeyFetch, KeySource as _};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use authmesh::Rules;
-use authmesh::jose::AlgorithmSet;
+use authmesh_core::Rules;
+use authmesh_core::jose::AlgorithmSet;
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::Ed25519KeyPair;
 use base64::Engine as _;

@@ -16,8 +16,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use authmesh::memory::{Cluster, FixedKeys};
-use authmesh::{AuthMesh, KeyRing, Policy, Subject};
+use authmesh_core::memory::{Cluster, FixedKeys};
+use authmesh_core::{AuthMesh, KeyRing, Policy, Subject};
 use axum::Router;
 use axum::body::Body;
 use http::{Request, Response, StatusCode};

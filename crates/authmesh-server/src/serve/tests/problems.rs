@@ -3,14 +3,14 @@
 
 use std::path::PathBuf;
 
-use authmesh::memory::{self, Hub, HubGossip};
-use authmesh::ports::{
+use authmesh_core::memory::{self, Hub, HubGossip};
+use authmesh_core::ports::{
     ActiveToken, BoxFuture, ChannelId, Clock, Commit, Committed, Digests, Epoch, Fetched, Gossip as _, Head, KeyFetch,
     KeySource, Log, LogSlice, MarkTable, Nonce, PortError, Position, StoredMark, TokenSource, TokenState,
     UpstreamError, UpstreamFault,
 };
-use authmesh::proto::time::{Moment, Now, Unix};
-use authmesh::{PROBLEM_KINDS, ProblemKind, Rules, Severity, Status, UpstreamRules};
+use authmesh_core::proto::time::{Moment, Now, Unix};
+use authmesh_core::{PROBLEM_KINDS, ProblemKind, Rules, Severity, Status, UpstreamRules};
 use authmesh_tokens::{MemoryStore, New, Row, Store, StoreError, Sweep, Table, TokenId, Tokens, WithTokens as _};
 use parking_lot::Mutex;
 use tempfile::TempDir;

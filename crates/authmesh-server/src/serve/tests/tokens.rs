@@ -1,6 +1,6 @@
 //! Tests what services and operators can do with token records.
 
-use authmesh::Builder;
+use authmesh_core::Builder;
 use authmesh_tokens::{MemoryStore, Table, WithTokens as _};
 
 use super::*;
@@ -400,8 +400,9 @@ async fn requests_without_an_issuer_are_for_the_identity_provider() {
 
     let provider = DevIssuer::with_shared_keys(super::ISSUER);
     let keys = Arc::new(FixedKeys::new(fetch_jwks(&provider).await));
-    let apis =
-        Fixture::beside(|builder| builder.issuer(super::ISSUER, keys, authmesh::Rules::for_audiences(["dev-api"])));
+    let apis = Fixture::beside(|builder| {
+        builder.issuer(super::ISSUER, keys, authmesh_core::Rules::for_audiences(["dev-api"]))
+    });
     let apis = apis.await;
     assert_eq!(concerned(&apis.operators).await, [false, true]);
     apis.mesh.shutdown().await;
@@ -479,8 +480,8 @@ async fn what_operators_revoke_ends_its_records() {
 /// Without Redis, no other node can have the table.
 #[tokio::test]
 async fn a_node_without_the_table_names_the_command_that_ends_records() {
-    let keys = Arc::new(authmesh::memory::FixedKeys::new(r#"{"keys":[]}"#));
-    let rules = authmesh::Rules::for_audiences(["orders-api"]);
+    let keys = Arc::new(authmesh_core::memory::FixedKeys::new(r#"{"keys":[]}"#));
+    let rules = authmesh_core::Rules::for_audiences(["orders-api"]);
     let mesh = AuthMesh::builder().issuer(ISSUER, keys, rules).start().await.unwrap();
     let operators = admin_api(mesh.clone(), CREDENTIAL);
     let apis = Fixture::open().await;

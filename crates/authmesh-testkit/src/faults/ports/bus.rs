@@ -1,7 +1,7 @@
 //! Injects faults into the `Bus` port (Redis pub/sub). An `Origin` is a node's ID, `tell` sends a message to one node,
 //! and a `Bell` is an incoming notification.
 
-use authmesh::ports::{BoxFuture, Bus, BusEvent, BusStream, Origin, PortError};
+use authmesh_core::ports::{BoxFuture, Bus, BusEvent, BusStream, Origin, PortError};
 
 use crate::faults::stream::{FaultyStream, MessageKind};
 use crate::faults::{Call, Faulty};

@@ -5,7 +5,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use authmesh::ports::{
+use authmesh_core::ports::{
     BoxFuture, Gossip, GossipCounts, GossipEvent, GossipNode, GossipPeer, GossipSeeds, GossipStream, PortError,
 };
 

@@ -1,6 +1,6 @@
 //! Injects faults into JWKS fetches.
 
-use authmesh::ports::{BoxFuture, Fetched, KeyFetch, KeySource, UpstreamError};
+use authmesh_core::ports::{BoxFuture, Fetched, KeyFetch, KeySource, UpstreamError};
 
 use crate::faults::{Call, Faulty};
 

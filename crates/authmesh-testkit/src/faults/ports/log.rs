@@ -3,10 +3,10 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use authmesh::ports::{BoxFuture, Commit, Committed, Log, LogSlice, MarkTable, PortError, StoredMark};
-use authmesh::proto::ident::{ChannelId, Epoch, Nonce, Position};
-use authmesh::proto::log::Head;
-use authmesh::proto::revocations::Digests;
+use authmesh_core::ports::{BoxFuture, Commit, Committed, Log, LogSlice, MarkTable, PortError, StoredMark};
+use authmesh_core::proto::ident::{ChannelId, Epoch, Nonce, Position};
+use authmesh_core::proto::log::Head;
+use authmesh_core::proto::revocations::Digests;
 
 use crate::faults::{Call, Faulty};
 

@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use authmesh::ports::{BoxFuture, MemberEntry, Members, PortError, Registry};
+use authmesh_core::ports::{BoxFuture, MemberEntry, Members, PortError, Registry};
 use parking_lot::Mutex;
 
 use crate::faults::{Call, Faulty};

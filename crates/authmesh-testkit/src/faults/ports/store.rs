@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use authmesh::ports::{BoxFuture, HoldOutcome, LeaseOutcome, PortError, Store, StoreRead};
-use authmesh::proto::ident::{EntryName, Nonce};
+use authmesh_core::ports::{BoxFuture, HoldOutcome, LeaseOutcome, PortError, Store, StoreRead};
+use authmesh_core::proto::ident::{EntryName, Nonce};
 
 use crate::faults::{Call, Faulty};
 

@@ -3,8 +3,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use authmesh::ports::{BoxFuture, TokenSource, TokenState, UpstreamError};
-use authmesh::proto::time::Unix;
+use authmesh_core::ports::{BoxFuture, TokenSource, TokenState, UpstreamError};
+use authmesh_core::proto::time::Unix;
 
 use crate::faults::{Call, Faulty, TokenText};
 

@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use authmesh::proto::log_reader::FollowerConfig;
-use authmesh::{AuthMesh, Builder};
+use authmesh_core::proto::log_reader::FollowerConfig;
+use authmesh_core::{AuthMesh, Builder};
 use authmesh_testkit::{TestClock, TestMesh, key_ring};
 use authmesh_tokens::{Table, Tokens, WithTokens as _};
 use tokio::time::{advance, sleep};

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use authmesh::ports::BoxFuture;
+use authmesh_core::ports::BoxFuture;
 use authmesh_testkit::TestClock;
 use authmesh_tokens::{MemoryStore, Row, Store, StoreError, Sweep, TokenId};
 use tokio::time::sleep;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::{JwtId, Subject, Token};
+use authmesh_core::{JwtId, Subject, Token};
 use authmesh_tokens::{Done, Error, Issued, New, Refusal};
 use tokio::time::sleep;
 

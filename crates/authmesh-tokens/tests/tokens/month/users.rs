@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use authmesh::VerifyError;
+use authmesh_core::VerifyError;
 use authmesh_sim::rng::Rng;
 use authmesh_tokens::{EndedEarlier, Error, Issued, Refusal, Tokens, Value};
 use tokio::time::sleep;
@@ -96,7 +96,7 @@ impl<T> From<&Result<T, VerifyError>> for Said {
     fn from(answer: &Result<T, VerifyError>) -> Self {
         match answer {
             Ok(_) => Self::Yes,
-            Err(error) if error.fault() == authmesh::Fault::Service => Self::CouldNotAsk,
+            Err(error) if error.fault() == authmesh_core::Fault::Service => Self::CouldNotAsk,
             Err(_) => Self::No,
         }
     }

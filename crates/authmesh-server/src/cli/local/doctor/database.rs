@@ -1,6 +1,6 @@
 //! The `authmesh doctor` checks for token records (API keys and sessions): their database and their own key ring.
 
-use authmesh::keyring;
+use authmesh_core::keyring;
 
 use super::report::Findings;
 use crate::config::Config;

@@ -3,8 +3,8 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use authmesh::jose::{KeySet, KeySetLimits};
-use authmesh::ports::{FetchedBody, KeyFetch, KeySource as _, TokenState, UpstreamFault};
+use authmesh_core::jose::{KeySet, KeySetLimits};
+use authmesh_core::ports::{FetchedBody, KeyFetch, KeySource as _, TokenState, UpstreamFault};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use tokio::task::JoinSet;
@@ -164,7 +164,7 @@ async fn check_sign_out(issuer: &Issuer, settings: &IssuerSignOut, allow_http: b
         if client.ends_sessions() && !has_listed_sessions {
             client.end_session(&random_uuid).await?;
         }
-        Ok::<_, authmesh::ports::UpstreamError>(())
+        Ok::<_, authmesh_core::ports::UpstreamError>(())
     };
     match result.await {
         Ok(()) => report.ok(format!(

@@ -1,11 +1,11 @@
 //! The `authmesh doctor` check of the key ring file.
 
-use authmesh::KeyRing;
+use authmesh_core::KeyRing;
 
 use super::report::Findings;
 use crate::cli::common::text::{count, path_name};
 use crate::config::Config;
-use authmesh::keyring::{RingFile, is_open_to_others};
+use authmesh_core::keyring::{RingFile, is_open_to_others};
 
 /// Returns the key ring if one is configured and can be read.
 pub(super) fn check(config: &Config, report: &mut Findings) -> Option<KeyRing> {

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use authmesh::KeyRing;
-use authmesh::ports::PortError;
-use authmesh::proto::time::Unix;
+use authmesh_core::KeyRing;
+use authmesh_core::ports::PortError;
+use authmesh_core::proto::time::Unix;
 use authmesh_redis::RedisAdapter;
 use authmesh_redis::survey::{Missing, SLOTS, Server, Survey, Tested, survey};
 

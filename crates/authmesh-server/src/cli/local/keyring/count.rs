@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use authmesh::KeyRing;
-use authmesh::ports::{Log, Members, PortError};
-use authmesh::proto::crypto::{Kind, SealKeyId, key_of};
-use authmesh::proto::ident::{ChannelId, Nonce, Position, StreamId};
-use authmesh::proto::log::{LogEntry, Payload};
-use authmesh::proto::time::Unix;
+use authmesh_core::KeyRing;
+use authmesh_core::ports::{Log, Members, PortError};
+use authmesh_core::proto::crypto::{Kind, SealKeyId, key_of};
+use authmesh_core::proto::ident::{ChannelId, Nonce, Position, StreamId};
+use authmesh_core::proto::log::{LogEntry, Payload};
+use authmesh_core::proto::time::Unix;
 
 const PAGE_ENTRIES: usize = 512;
 /// Page limit for one log. Nodes trim a log to `redis.log_entries`, which is at most 1,000,000. The factor 2 allows
@@ -161,10 +161,10 @@ async fn count_log(
 
 #[cfg(test)]
 mod tests {
-    use authmesh::memory::Cluster;
-    use authmesh::ports::{Commit, Effect, StoredMark};
-    use authmesh::proto::crypto::{Context, NONCE_BYTES, Sealer};
-    use authmesh::proto::ident::{Digest, Epoch};
+    use authmesh_core::memory::Cluster;
+    use authmesh_core::ports::{Commit, Effect, StoredMark};
+    use authmesh_core::proto::crypto::{Context, NONCE_BYTES, Sealer};
+    use authmesh_core::proto::ident::{Digest, Epoch};
 
     use super::*;
 

@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 
 use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::text::{path_name, sanitize};
-use authmesh::keyring::{Place, RingFile};
+use authmesh_core::keyring::{Place, RingFile};
 
 const ROTATION_HELP: &str = "\
 To rotate keys without downtime:

@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use authmesh::KeyRing;
-use authmesh::proto::crypto::SealKeyId;
-use authmesh::proto::time::Unix;
+use authmesh_core::KeyRing;
+use authmesh_core::proto::crypto::SealKeyId;
+use authmesh_core::proto::time::Unix;
 use authmesh_redis::RedisAdapter;
 use clap::Args;
 
@@ -15,7 +15,7 @@ use crate::cli::common::io::{Exit, Failure, Io, runtime};
 use crate::cli::common::text::{TextTable, format_time, path_name, sanitize, thousands};
 use crate::config::Config;
 use crate::redis;
-use authmesh::keyring::{self, RingFile};
+use authmesh_core::keyring::{self, RingFile};
 
 const EXAMPLES: &str = "\
 The command prints only key IDs and decrypts nothing. With a configuration, it also counts the values in

@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use authmesh::KeyRing;
-use authmesh::proto::crypto::SealKeyId;
+use authmesh_core::KeyRing;
+use authmesh_core::proto::crypto::SealKeyId;
 use authmesh_tokens::KeyUse;
 
 use super::status::{print_title, role, warn_if_readable_by_others};

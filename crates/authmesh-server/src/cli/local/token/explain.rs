@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use authmesh::jose::{CompactJws, json};
-use authmesh::proto::time::Unix;
+use authmesh_core::jose::{CompactJws, json};
+use authmesh_core::proto::time::Unix;
 use clap::Args;
 use serde::Deserialize;
 use serde_json::Value;

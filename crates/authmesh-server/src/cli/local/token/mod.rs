@@ -8,8 +8,8 @@ mod verify;
 
 use std::io;
 
-use authmesh::offline::Offline;
-use authmesh::proto::time::Unix;
+use authmesh_core::offline::Offline;
+use authmesh_core::proto::time::Unix;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::Subcommand;

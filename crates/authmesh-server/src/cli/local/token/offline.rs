@@ -1,7 +1,7 @@
 //! Explains a token offline: its claims, its key, and the check that fails.
 
-use authmesh::jose::{CompactJws, JwsError, KeySet, json, verify_jws};
-use authmesh::proto::time::Unix;
+use authmesh_core::jose::{CompactJws, JwsError, KeySet, json, verify_jws};
+use authmesh_core::proto::time::Unix;
 use serde_json::{Map, Value};
 
 use super::rules::RuleArgs;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use authmesh::Rules;
-use authmesh::jose::{Algorithm, AlgorithmSet, KeySet};
-use authmesh::offline::{self, Offline};
-use authmesh::proto::time::Unix;
+use authmesh_core::Rules;
+use authmesh_core::jose::{Algorithm, AlgorithmSet, KeySet};
+use authmesh_core::offline::{self, Offline};
+use authmesh_core::proto::time::Unix;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 

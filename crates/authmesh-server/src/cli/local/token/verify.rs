@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use authmesh::VerifyError;
-use authmesh::jose::{JwsError, KeySet, verify_jws};
+use authmesh_core::VerifyError;
+use authmesh_core::jose::{JwsError, KeySet, verify_jws};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::Args;

@@ -7,8 +7,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use authmesh::Confirmer;
-use authmesh::text::id;
+use authmesh_core::Confirmer;
+use authmesh_core::text::id;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

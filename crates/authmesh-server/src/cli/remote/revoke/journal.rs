@@ -228,6 +228,6 @@ impl Journal {
 
     fn write(&self, path: &Path) -> io::Result<()> {
         let json = serde_json::to_vec(self)?;
-        authmesh::replace_file(path, ".tmp", 0o600, |mut file| file.write_all(&json))
+        authmesh_core::replace_file(path, ".tmp", 0o600, |mut file| file.write_all(&json))
     }
 }

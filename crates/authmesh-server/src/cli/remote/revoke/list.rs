@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::HashSet;
 
-use authmesh::text;
+use authmesh_core::text;
 
 use super::json;
 use crate::cli::common::text::sanitize;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use authmesh::text::id;
+use authmesh_core::text::id;
 use authmesh_tokens::TokenId;
 use clap::Args;
 use serde::Deserialize;

@@ -8,7 +8,7 @@ mod restored;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use authmesh::proto::time::Unix;
+use authmesh_core::proto::time::Unix;
 use authmesh_tokens::TokenId;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};

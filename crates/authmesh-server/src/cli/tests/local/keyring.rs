@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::cli::common::io::Exit;
 use crate::cli::tests::forge::{ISSUER, file};
 use crate::cli::tests::{CommandOutput, authmesh};
-use authmesh::keyring::RingFile;
+use authmesh_core::keyring::RingFile;
 
 fn keyring(args: &[&str]) -> CommandOutput {
     authmesh(&[&["keyring"], args].concat()).run()
@@ -130,7 +130,7 @@ fn status_fails_if_redis_is_unreachable() {
 #[cfg(feature = "tokens")]
 #[test]
 fn status_counts_what_needs_the_keys_of_a_table() {
-    use authmesh::AuthMesh;
+    use authmesh_core::AuthMesh;
     use authmesh_tokens::{New, Table, WithTokens as _};
 
     let folder = tempfile::tempdir().unwrap();

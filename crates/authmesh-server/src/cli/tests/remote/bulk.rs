@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, mpsc};
 
-use authmesh::memory::{Cluster, FixedKeys};
-use authmesh::{AuthMesh, KeyRing, MarkQuery, Rules};
+use authmesh_core::memory::{Cluster, FixedKeys};
+use authmesh_core::{AuthMesh, KeyRing, MarkQuery, Rules};
 use axum::Router;
 use axum::extract::Request;
 use axum::middleware::{Next, from_fn};

@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, mpsc};
 
-use authmesh::memory::{Cluster, FixedKeys};
-use authmesh::{AuthMesh, KeyRing, Rules};
+use authmesh_core::memory::{Cluster, FixedKeys};
+use authmesh_core::{AuthMesh, KeyRing, Rules};
 use serde_json::json;
 
 use crate::cli::common::io::Exit;

@@ -8,7 +8,7 @@ pub(crate) mod conditions;
 pub(crate) mod identity;
 pub(crate) mod telemetry;
 
-use authmesh::{CacheMemory, ClaimNames};
+use authmesh_core::{CacheMemory, ClaimNames};
 use http::Uri;
 
 use super::units;

@@ -6,7 +6,7 @@
 //! numbers of `count`, `seconds`, `millis` and `list` are a minimum and a maximum (for `list`, of its length). `text`
 //! and `list` also take a noun for error messages, and a function that checks a string.
 
-use authmesh::{KeyPolicy, Rules, UpstreamRules};
+use authmesh_core::{KeyPolicy, Rules, UpstreamRules};
 
 use super::*;
 use crate::config::engine::value::ToVariable;

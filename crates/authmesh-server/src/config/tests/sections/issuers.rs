@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use authmesh::{KeyPolicy, Rules, UpstreamRules};
+use authmesh_core::{KeyPolicy, Rules, UpstreamRules};
 use authmesh_oidc::presets;
 
 use crate::config::settings::catalog::settings_in;

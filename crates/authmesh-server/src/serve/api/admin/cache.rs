@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::{AgeLimit, Cleaned};
+use authmesh_core::{AgeLimit, Cleaned};
 use axum::Json;
 use axum::extract::State;
 use axum::response::NoContent;

@@ -1,6 +1,6 @@
 //! Returns the signing keys of issuers, for services that verify tokens themselves.
 
-use authmesh::{Fault, RevokeError, VerifyError};
+use authmesh_core::{Fault, RevokeError, VerifyError};
 use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use authmesh::{Member, RedisHealth};
+use authmesh_core::{Member, RedisHealth};
 use axum::extract::State;
 use axum::{Extension, Json};
 use schemars::JsonSchema;
@@ -232,6 +232,6 @@ async fn fetch_members(app: &AdminState) -> Result<Vec<Member>, Problem> {
     app.node.mesh.members().await.map_err(store_problem)
 }
 
-fn store_problem(error: authmesh::ports::PortError) -> Problem {
+fn store_problem(error: authmesh_core::ports::PortError) -> Problem {
     Problem::new(problem::STORE, error.to_string())
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::{Observation, ObserveError, Report};
+use authmesh_core::{Observation, ObserveError, Report};
 use axum::Json;
 use axum::extract::State;
 use schemars::JsonSchema;

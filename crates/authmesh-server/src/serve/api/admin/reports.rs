@@ -1,6 +1,6 @@
 //! Read-only reports about a node: counters, health, and the recent events of its audit trail.
 
-use authmesh::{Health, MissReport, Stats};
+use authmesh_core::{Health, MissReport, Stats};
 use axum::Json;
 use axum::extract::State;
 use schemars::JsonSchema;

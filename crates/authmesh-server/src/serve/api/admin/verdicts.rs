@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use authmesh::Explanation;
+use authmesh_core::Explanation;
 use axum::extract::State;
 use axum::{Extension, Json};
 use schemars::JsonSchema;

@@ -1,7 +1,7 @@
 //! Decides whether a client's request is allowed, and which identity headers it gets. A *rule* is a configured route,
 //! and its *guard* checks the token against the route's requirements.
 
-use authmesh::possession::{RequestProof, RequestUri};
+use authmesh_core::possession::{RequestProof, RequestUri};
 use authmesh_tower::guard::Guard;
 use authmesh_tower::head::RequestHead;
 use authmesh_tower::proxied::{self, Admitted, ClientRequest};

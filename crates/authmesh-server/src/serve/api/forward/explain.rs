@@ -1,6 +1,6 @@
 //! Explains how the routes would decide about a token and a request.
 
-use authmesh::{Decision, Explanation, Verdict};
+use authmesh_core::{Decision, Explanation, Verdict};
 use authmesh_tower::guard::Guard;
 use authmesh_tower::rejection::Rejection;
 use http::{HeaderMap, HeaderValue};

@@ -10,7 +10,7 @@ mod settings;
 
 use std::sync::Arc;
 
-use authmesh::AuthMesh;
+use authmesh_core::AuthMesh;
 use authmesh_tower::head::RequestHead;
 use authmesh_tower::rejection::Rejection;
 use axum::Router;

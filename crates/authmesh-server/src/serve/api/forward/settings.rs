@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::AuthMesh;
+use authmesh_core::AuthMesh;
 use authmesh_tower::bearer::TokenSource;
 use authmesh_tower::guard::Guard;
 use authmesh_tower::identity::{ClaimHeaders, IdentityHeaders};

@@ -10,7 +10,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::{CommitState, Fault, LogoutError};
+use authmesh_core::{CommitState, Fault, LogoutError};
 use axum::Router;
 use axum::extract::rejection::FormRejection;
 use axum::extract::{DefaultBodyLimit, Form, FromRequest as _, Request, State};

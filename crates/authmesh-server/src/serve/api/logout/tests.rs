@@ -1,9 +1,9 @@
 //! Tests the router of the logout listener without a socket.
 
-use authmesh::jose::Algorithm;
-use authmesh::jose::pair::KeyPair;
-use authmesh::memory::{Cluster, FixedKeys};
-use authmesh::{AuthMesh, KeyRing, LogoutRules, Rules, VerifyError};
+use authmesh_core::jose::Algorithm;
+use authmesh_core::jose::pair::KeyPair;
+use authmesh_core::memory::{Cluster, FixedKeys};
+use authmesh_core::{AuthMesh, KeyRing, LogoutRules, Rules, VerifyError};
 use axum::body::{Body as HttpBody, Bytes};
 use http::Method;
 use http::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use authmesh::Verdict;
-use authmesh::proto::time::Unix;
+use authmesh_core::Verdict;
+use authmesh_core::proto::time::Unix;
 use serde_json::{Map, Value, json};
 
 /// How long clients may use a response. They must not cache it beyond `exp` (RFC 7662 section 4), and many cache it

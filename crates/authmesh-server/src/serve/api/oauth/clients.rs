@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use authmesh::{AuthMesh, Topic, Verifier};
+use authmesh_core::{AuthMesh, Topic, Verifier};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::header::AUTHORIZATION;

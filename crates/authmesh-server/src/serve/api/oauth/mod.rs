@@ -13,7 +13,7 @@ mod revoke;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::{Answer, Refusal, Verifier, VerifyError};
+use authmesh_core::{Answer, Refusal, Verifier, VerifyError};
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::middleware::{Next, from_fn};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::{Fault, RevocationOrder, RevokeError, VerifyError};
+use authmesh_core::{Fault, RevocationOrder, RevokeError, VerifyError};
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;

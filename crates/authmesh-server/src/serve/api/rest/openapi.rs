@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use authmesh::proto::crypto::ScopeKind;
+use authmesh_core::proto::crypto::ScopeKind;
 use schemars::generate::{SchemaGenerator, SchemaSettings};
 use schemars::transform::{RecursiveTransform, Transform as _};
 use schemars::{JsonSchema, Schema};

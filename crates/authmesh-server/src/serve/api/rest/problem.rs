@@ -1,6 +1,6 @@
 //! The errors of the JSON APIs, as problem details (RFC 9457).
 
-use authmesh::{BatchError, Fault, RevokeError};
+use authmesh_core::{BatchError, Fault, RevokeError};
 use authmesh_tower::rejection;
 use axum::Json;
 use axum::response::{IntoResponse, Response};

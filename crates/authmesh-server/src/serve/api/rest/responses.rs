@@ -1,6 +1,6 @@
 //! Parts of responses that several APIs share.
 
-use authmesh::CommitState;
+use authmesh_core::CommitState;
 use schemars::JsonSchema;
 use serde::Serialize;
 

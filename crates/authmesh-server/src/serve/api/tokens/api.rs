@@ -7,7 +7,7 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use authmesh::AuthMesh;
+use authmesh_core::AuthMesh;
 use authmesh_tokens::{Ended, Error, ImportOutcome, Imported, Record, Refusal, Rotated, TokenId, Tokens};
 use axum::extract::{FromRef, FromRequestParts, Query};
 use axum::{Extension, Json, Router};

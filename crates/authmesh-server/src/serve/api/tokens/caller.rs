@@ -1,6 +1,6 @@
 //! Checks the API key and scopes of a service that calls the *token records API*, which issues and revokes tokens.
 
-use authmesh::{AuthMesh, Fault, Topic, VerifyError, without_tokens};
+use authmesh_core::{AuthMesh, Fault, Topic, VerifyError, without_tokens};
 use authmesh_tokens::Tokens;
 use axum::Router;
 use axum::extract::{MatchedPath, Request, State};

@@ -1,7 +1,7 @@
 //! Finds revoked API keys in the audit log. Restoring the database from a backup makes the keys that were revoked since
 //! valid again, so they must be revoked once more. [`EndedEarlier`] selects such keys: by ID, or by owner and time.
 
-use authmesh::proto::time::Unix;
+use authmesh_core::proto::time::Unix;
 use authmesh_tokens::EndedEarlier;
 use serde_json::Value;
 use time::UtcDateTime;

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use authmesh::{BatchError, BulkProgress};
+use authmesh_core::{BatchError, BulkProgress};
 use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::time::Instant;

@@ -1,6 +1,6 @@
 //! Checks whether a revoked ID is likely to match any token. Revoking a mistyped ID succeeds, but signs no one out.
 
-use authmesh::{AuthMesh, Doubt, Target};
+use authmesh_core::{AuthMesh, Doubt, Target};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

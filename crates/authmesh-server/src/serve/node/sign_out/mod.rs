@@ -13,8 +13,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::proto::time::Unix;
-use authmesh::{AuthMesh, BatchError, Confirm, Receipt, RevocationBatch, RevocationOrder, Session, Target, Token};
+use authmesh_core::proto::time::Unix;
+use authmesh_core::{AuthMesh, BatchError, Confirm, Receipt, RevocationBatch, RevocationOrder, Session, Target, Token};
 use authmesh_tokens::Tokens;
 use tokio::time::Instant;
 

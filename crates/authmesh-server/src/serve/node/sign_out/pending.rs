@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use authmesh::RevocationOrder;
+use authmesh_core::RevocationOrder;
 use tokio::time::timeout_at;
 
 use super::providers::{QueuePlace, count_abandoned_call};

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use authmesh::API_KEYS_SUFFIX;
+use authmesh_core::API_KEYS_SUFFIX;
 use authmesh_tokens::{Elsewhere, Error, Refusal, Revoked};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -2,8 +2,8 @@
 //! matching *token records* (the API keys and sessions in authmesh's own database).
 //! The CLI and the status page both show the result's [effects](SignOutResult::list_effects), so they always agree.
 
-use authmesh::proto::time::Unix;
-use authmesh::{CommitState, Confirmer, Receipt};
+use authmesh_core::proto::time::Unix;
+use authmesh_core::{CommitState, Confirmer, Receipt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::{BatchError, Receipt, RevocationOrder, without_tokens};
+use authmesh_core::{BatchError, Receipt, RevocationOrder, without_tokens};
 use serde::Serialize;
 use tokio::time::Instant;
 

@@ -3,7 +3,7 @@
 
 mod lines;
 
-use authmesh::text::bare;
+use authmesh_core::text::bare;
 use tracing_subscriber::filter::{EnvFilter, FilterExt as _, LevelFilter, filter_fn};
 use tracing_subscriber::layer::{Filter, Layer, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;

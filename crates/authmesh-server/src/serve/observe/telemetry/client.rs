@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use authmesh::proto::time::Moment;
-use authmesh::text::tls_in_words;
-use authmesh::{Outage, without_tokens};
+use authmesh_core::proto::time::Moment;
+use authmesh_core::text::tls_in_words;
+use authmesh_core::{Outage, without_tokens};
 use http::HeaderMap;
 use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
 use parking_lot::{Mutex, RwLock};

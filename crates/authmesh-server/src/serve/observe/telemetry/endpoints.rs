@@ -117,7 +117,10 @@ impl EndpointMetrics {
 
 /// Gives an instrument its unit and description from the SDK's catalog of metrics.
 pub(crate) fn with_metadata<I, M>(builder: AsyncInstrumentBuilder<'_, I, M>) -> AsyncInstrumentBuilder<'_, I, M> {
-    match authmesh::metrics().iter().find(|metric| metric.name == builder.name) {
+    match authmesh_core::metrics()
+        .iter()
+        .find(|metric| metric.name == builder.name)
+    {
         Some(metric) => builder.with_unit(metric.unit).with_description(metric.meaning),
         None => builder,
     }

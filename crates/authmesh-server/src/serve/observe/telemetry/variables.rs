@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::path::PathBuf;
 
-use authmesh::text;
+use authmesh_core::text;
 use http::Uri;
 
 /// OpenTelemetry's term for a kind of telemetry.

@@ -2,8 +2,8 @@
 
 use std::fmt::Debug;
 
-use authmesh::clock::SystemClock;
-use authmesh::ports::Clock as _;
+use authmesh_core::clock::SystemClock;
+use authmesh_core::ports::Clock as _;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use tracing::field::{Field, Visit};

@@ -1,6 +1,6 @@
 //! Tests revocations in bulk by the admin API.
 
-use authmesh::Subject;
+use authmesh_core::Subject;
 use axum::body::Body;
 use http::Request;
 use serde_json::{Value, json};

@@ -1,8 +1,8 @@
 //! Tests members and confirmations by the admin API, with nodes that gossip.
 
-use authmesh::Builder;
-use authmesh::memory::{Hub, HubGossip};
-use authmesh::proto::gossip::GossipConfig;
+use authmesh_core::Builder;
+use authmesh_core::memory::{Hub, HubGossip};
+use authmesh_core::proto::gossip::GossipConfig;
 
 use crate::serve::tests::*;
 
@@ -55,7 +55,7 @@ impl Nodes {
     }
 
     fn cut(&self, node: usize) {
-        use authmesh::ports::Gossip as _;
+        use authmesh_core::ports::Gossip as _;
         let at = self.adapters[node].address().unwrap();
         for (other, adapter) in self.adapters.iter().enumerate() {
             if other != node {
@@ -80,7 +80,7 @@ fn node(name: &str, adapter: Arc<HubGossip>, expect: usize) -> Builder {
         .issuer(
             ISSUER,
             Arc::new(FixedKeys::new(r#"{"keys":[]}"#)),
-            authmesh::Rules::for_audiences(["dev-api"]),
+            authmesh_core::Rules::for_audiences(["dev-api"]),
         )
         .gossip(adapter)
         .gossip_config(GossipConfig {

@@ -133,7 +133,7 @@ async fn broad_revocations_need_confirmation() {
 async fn two_values_or_a_claim_select_what_is_revoked() {
     let world = World::new(&[("ISSUERS_0_CLAIMS", "user=/sub")]).await;
     // It reads them right after its start.
-    while !world.mesh.may_send(authmesh::proto::statement::KIND_EXTENDED) {
+    while !world.mesh.may_send(authmesh_core::proto::statement::KIND_EXTENDED) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let (alice, bob) = (world.token("alice", "read"), world.token("bob", "read"));

@@ -2,9 +2,9 @@
 
 use std::sync::Mutex;
 
-use authmesh::Rules;
-use authmesh::clock::ManualClock;
-use authmesh::proto::time::{Moment, Now};
+use authmesh_core::Rules;
+use authmesh_core::clock::ManualClock;
+use authmesh_core::proto::time::{Moment, Now};
 use axum::extract::{Path, State};
 use axum::routing::{delete, get, post};
 

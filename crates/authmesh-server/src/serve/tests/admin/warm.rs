@@ -8,7 +8,11 @@ use crate::serve::tests::{ISSUER, World};
 async fn warmed_tokens_are_cache_hits() {
     let world = World::new(&[]).await;
     let (alice, bob) = (world.token("alice", "read"), world.token("bob", "read"));
-    world.mesh.revoke(authmesh::Subject::new(ISSUER, "bob")).await.unwrap();
+    world
+        .mesh
+        .revoke(authmesh_core::Subject::new(ISSUER, "bob"))
+        .await
+        .unwrap();
     let order = json!({ "tokens": [alice, bob, "garbage", "more.garbage.x"] });
     let (status, results) = world.post("/v1/warm", order).await;
     assert_eq!(status, 200, "{results}");

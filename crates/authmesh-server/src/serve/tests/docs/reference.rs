@@ -38,7 +38,7 @@ fn reference_of_problems_is_up_to_date() {
 #[test]
 fn reference_of_the_problems_of_a_node_is_up_to_date() {
     let mut part = String::new();
-    for kind in authmesh::PROBLEM_KINDS.iter().chain(SERVER_PROBLEM_KINDS) {
+    for kind in authmesh_core::PROBLEM_KINDS.iter().chain(SERVER_PROBLEM_KINDS) {
         let (name, severity) = (kind.name, serde_json::to_value(kind.severity).unwrap());
         let (severity, (first, rest)) = (severity.as_str().unwrap(), kind.summary.split_at(1));
         let summary = format!("{}{rest}", first.to_uppercase());
@@ -134,7 +134,7 @@ fn reference_of_the_admin_api_is_up_to_date() {
 
 #[test]
 fn metrics_in_the_manual_exist() {
-    let known: Vec<String> = authmesh::metrics()
+    let known: Vec<String> = authmesh_core::metrics()
         .iter()
         .map(|metric| metric.prometheus_name())
         .collect();

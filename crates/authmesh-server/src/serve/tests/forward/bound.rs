@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use authmesh::jose::Algorithm;
-use authmesh::jose::pair::KeyPair;
-use authmesh::memory::FixedKeys;
-use authmesh::{AuthMesh, Policy, Rules};
+use authmesh_core::jose::Algorithm;
+use authmesh_core::jose::pair::KeyPair;
+use authmesh_core::memory::FixedKeys;
+use authmesh_core::{AuthMesh, Policy, Rules};
 use aws_lc_rs::digest::{SHA256, digest};
 use axum::Router;
 use axum::body::Body;

@@ -130,7 +130,7 @@ async fn any_text_in_a_claim_stays_text() {
     ];
     let service = Service::with(&settings).await;
     let world = &service.world;
-    while !world.mesh.may_send(authmesh::proto::statement::KIND_EXTENDED) {
+    while !world.mesh.may_send(authmesh_core::proto::statement::KIND_EXTENDED) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let long = "\u{e9},".repeat(35_000); // over 100 KiB

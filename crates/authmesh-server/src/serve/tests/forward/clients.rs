@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use authmesh::Subject;
-use authmesh::keyring::RingFile;
+use authmesh_core::Subject;
+use authmesh_core::keyring::RingFile;
 use axum::body::Body;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

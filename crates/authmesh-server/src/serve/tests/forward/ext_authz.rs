@@ -292,7 +292,7 @@ async fn gateways_may_forward_the_certificate_in_the_header_of_envoy() {
     let settings = [("POSSESSION_CLIENT_CERT_HEADER", "X-Forwarded-Client-Cert")];
     let world = super::bound::BoundFixture::new(&settings).await;
     let (certificate, cnf) = super::bound::certificate();
-    let sha256 = authmesh::possession::certificate_sha256_of_header(certificate.as_bytes()).unwrap();
+    let sha256 = authmesh_core::possession::certificate_sha256_of_header(certificate.as_bytes()).unwrap();
     let hex = hex::encode(sha256);
     let bearer = format!("Bearer {}", world.token(cnf));
     let (own, other) = (

@@ -1,7 +1,7 @@
 //! Tests the endpoints for followers.
 
-use authmesh::keyring::RingFile;
-use authmesh::{Claim, Session, Subject};
+use authmesh_core::keyring::RingFile;
+use authmesh_core::{Claim, Session, Subject};
 use aws_lc_rs::hmac;
 use axum::body::{Body, BodyDataStream};
 use base64::Engine as _;
@@ -351,7 +351,7 @@ async fn a_sign_out_returns_its_revocations_and_names_the_follower() {
         (&response["marks"], &response["key"]),
         (&json!(revocations(&messages)), &messages[0]["key"])
     );
-    let listed = followed.world.mesh.marks(authmesh::MarkQuery::default()).marks;
+    let listed = followed.world.mesh.marks(authmesh_core::MarkQuery::default()).marks;
     assert_eq!((&*listed[0].by, &*listed[0].why), ("follower orders-api", "left"));
 
     // A token that is already revoked can be signed out again, as a retry does.

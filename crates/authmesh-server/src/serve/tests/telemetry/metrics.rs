@@ -5,9 +5,9 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::memory::{Cluster, FixedKeys, Hub};
-use authmesh::proto::gossip::GossipConfig;
-use authmesh::{AuthMesh, Confirm, KeyRing, MetricKind, Namespace, Rules, Subject, UpstreamRules};
+use authmesh_core::memory::{Cluster, FixedKeys, Hub};
+use authmesh_core::proto::gossip::GossipConfig;
+use authmesh_core::{AuthMesh, Confirm, KeyRing, MetricKind, Namespace, Rules, Subject, UpstreamRules};
 use authmesh_oidc::{ClientAuth, HttpClient, Introspection};
 use authmesh_tokens::{MemoryStore, New, Table, WithTokens as _};
 use axum::body::Bytes;
@@ -174,10 +174,10 @@ async fn exported_metrics_match_the_table() {
 
     let all = decode(&collector.bodies("metrics").await);
     let exported: BTreeSet<&str> = all.iter().map(|metric| metric.name.as_str()).collect();
-    let known: BTreeSet<&str> = authmesh::metrics().iter().map(|metric| metric.name).collect();
+    let known: BTreeSet<&str> = authmesh_core::metrics().iter().map(|metric| metric.name).collect();
     assert_eq!(exported, known);
     for exported in &all {
-        let metric = authmesh::metrics()
+        let metric = authmesh_core::metrics()
             .iter()
             .find(|metric| metric.name == exported.name)
             .unwrap();
@@ -225,7 +225,7 @@ fn reference_of_metrics_is_up_to_date() {
     );
     // The texts name metrics as OpenTelemetry does. Readers search for the names in the first column.
     let in_prometheus = |text: &str| {
-        let known = authmesh::metrics().iter();
+        let known = authmesh_core::metrics().iter();
         known.fold(cell(text), |text, metric| {
             text.replace(
                 &format!("`{}`", metric.name),
@@ -233,8 +233,8 @@ fn reference_of_metrics_is_up_to_date() {
             )
         })
     };
-    for metric in authmesh::metrics() {
-        let attribute = |attribute: &authmesh::MetricAttribute| {
+    for metric in authmesh_core::metrics() {
+        let attribute = |attribute: &authmesh_core::MetricAttribute| {
             let words: Vec<String> = attribute.values.iter().map(|value| format!("`{value}`")).collect();
             let about = match (words.is_empty(), attribute.about) {
                 (true, about) => about.to_owned(),

@@ -14,7 +14,7 @@ use super::double::{CLIENT_SECRET, MockIntrospection, OPAQUE, SUBJECT, SpanStore
 use crate::serve::api::forward;
 use crate::serve::node::mesh;
 use crate::serve::{ForwardSettings, IssuerClients, Limits, Metrics, WatchedFiles, admin_api};
-use authmesh::AuthMesh;
+use authmesh_core::AuthMesh;
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const CALLER: &str = "00f067aa0ba902b7";

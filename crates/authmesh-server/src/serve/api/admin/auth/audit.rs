@@ -1,6 +1,6 @@
 //! The audit log of the admin API: every change, and requests without a valid credential.
 
-use authmesh::{AuthMesh, Topic, without_tokens};
+use authmesh_core::{AuthMesh, Topic, without_tokens};
 use axum::extract::{MatchedPath, Request};
 use axum::response::Response;
 use http::Method;

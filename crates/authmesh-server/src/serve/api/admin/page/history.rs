@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::clock::SystemClock;
-use authmesh::ports::Clock as _;
-use authmesh::{AuthMesh, Durations, Latency, Stats};
+use authmesh_core::clock::SystemClock;
+use authmesh_core::ports::Clock as _;
+use authmesh_core::{AuthMesh, Durations, Latency, Stats};
 use authmesh_tower::rejection::problem_types;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
@@ -174,8 +174,8 @@ fn push_bounded<T>(queue: &mut VecDeque<T>, capacity: usize, item: T) {
 
 #[cfg(test)]
 mod tests {
-    use authmesh::memory::FixedKeys;
-    use authmesh::{KeyRing, Rules};
+    use authmesh_core::memory::FixedKeys;
+    use authmesh_core::{KeyRing, Rules};
 
     use super::*;
 

@@ -4,7 +4,7 @@
 pub(super) mod sign_out;
 pub(super) mod verify;
 
-use authmesh::Verifier;
+use authmesh_core::Verifier;
 use axum::body::Bytes;
 use axum::extract::{FromRequest as _, Request};
 use axum::response::Response;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::{Fault, Verifier, VerifyError};
+use authmesh_core::{Fault, Verifier, VerifyError};
 use axum::Json;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::{Answer, CacheTerms, Fault, Verifier, VerifyError, WhenBlind};
+use authmesh_core::{Answer, CacheTerms, Fault, Verifier, VerifyError, WhenBlind};
 use axum::Json;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
