@@ -216,8 +216,8 @@ fn check_length(value: &[u8]) -> Result<(), PortError> {
     )))
 }
 
-/// Whether the entry still contains the lock with this nonce. A lock is void once the log has another epoch
-/// (`epoch`), because Redis lost writes, or another generation, because the whole channel was invalidated.
+/// Whether the entry still contains the lock with this nonce. A lock is void once the log has another epoch,
+/// because Redis lost writes, or another generation, because the whole channel was invalidated.
 fn is_locked(read: &StoreRead, nonce: Nonce) -> bool {
     let (Some(head), Some(value)) = (&read.head, &read.value) else {
         return false;

@@ -3,7 +3,7 @@
 //! - The table has `BUCKETS` *buckets*, and a revocation's expiry hour selects its bucket.
 //! - A *hold* keeps an entry out of L2 during a database write.
 //! - The log's *head* is its state after the last entry. A channel without a log is `Unborn`.
-//! - The head's *epoch* (`epoch`) changes when writes were lost. A `Mint` entry starts an epoch.
+//! - The head's *epoch* changes when writes were lost. A `Mint` entry starts an epoch.
 //! - A commit's *effect* adds a revocation to the table, or deletes an L2 value.
 //! - A `Bare` entry is in the log without its effect. It increments the head's *generation*, as a `Mint` entry does.
 //! - An L2 value is valid only while it has the head's epoch and generation.

@@ -3,7 +3,7 @@
 //! A *statement* carries an invalidation of one cache entry, or of a *tag*, which labels a group of entries. It has a
 //! *position* once the log reader has read it there. A channel is *settled* while the log reader has nothing to catch
 //! up on. A value is read together with the *head* (last entry) of its channel's log. A head's *place* is the log's
-//! epoch (`epoch`), which changes when Redis loses writes, and a counter (`generation`). A change of either invalidates
+//! epoch, which changes when Redis loses writes, and a counter (`generation`). A change of either invalidates
 //! the channel's values. Only the simulator turns a safety `Rule` off.
 
 use alloc::vec::Vec;

@@ -39,7 +39,6 @@ pub enum Rejected {
 /// The progress of a statement of this node, kept until it is in the log and no caller needs it.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Receipt {
-    /// Its flag `everywhere` means that every coherent node has applied the statement.
     pub(super) progress: CommitProgress,
     has_waiting_caller: bool,
     revokes_tokens: bool,

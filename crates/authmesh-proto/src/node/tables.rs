@@ -81,7 +81,6 @@ pub(super) struct Repair {
 impl Repair {
     fn new(missing: Vec<Revocation>, table: &Table) -> Self {
         let missing = missing.into_iter().map(|revocation| {
-            // `has_log_only`: the revocation is among the table's log-only revocations.
             let is_in_log = table.has_log_only(&revocation);
             (revocation, is_in_log)
         });

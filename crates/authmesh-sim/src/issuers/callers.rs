@@ -21,7 +21,7 @@ const MAX_ROUNDS: u8 = 2;
 /// A member's request to an *owner*: a member that fetches an issuer's JWKS for the cluster when Redis is unavailable.
 #[derive(Debug, Clone)]
 pub(super) struct MemberRequest {
-    /// The JWKS's fetch time (`requested_at`) must be after this time. Ignored if a real `kid` or `generation` is set.
+    /// The JWKS's fetch time must be after this time. Ignored if a real `kid` or `generation` is set.
     pub(super) newer_than: Unix,
     /// The lowest acceptable generation (the cluster-wide version of the JWKS). 0: any.
     pub(super) generation: u64,

@@ -344,7 +344,7 @@ impl KeyWorld {
         owners
     }
 
-    /// The newest JWKS that another node trusts, by generation and then by fetch time (`requested_at`).
+    /// The newest JWKS that another node trusts, by generation and then by fetch time.
     fn newest_member_jwks(&self, id: CacheId) -> Option<CachedJwks> {
         let members = (0..self.nodes.len()).filter(|node| *node != id.node && self.nodes[*node].is_up);
         let jwks = members.filter_map(|node| {

@@ -558,7 +558,7 @@ fn node_at(address: &str) -> Option<usize> {
     address.strip_prefix('n')?.split('.').next()?.parse().ok()
 }
 
-/// For the defect `SnapshotsUnshared`: a full sync (`FullSync`) sends only the revocations of recent statements.
+/// For the defect `SnapshotsUnshared`: a full sync sends only the revocations of recent statements.
 fn hide_differences(bytes: Vec<u8>) -> Vec<u8> {
     let Ok(mut answer) = Response::decode(&bytes) else {
         return bytes;

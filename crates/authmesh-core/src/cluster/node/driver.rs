@@ -713,7 +713,6 @@ pub(crate) async fn compare_table(node: &Node, channel: ChannelId) -> Option<Dif
     // A time that both this node's clock and that of Redis have reached.
     let expired_by = node.ports.shared_clock.confirmed_time(now).unwrap_or(0);
     let mut lacking_there = revocations.missing_from(channel, table_revocations(), table.same, now, expired_by);
-    // `has_log_only`: a log-only entry has the revocation.
     lacking_there.retain(|revocation| !table.has_log_only(revocation));
     // Each node forgets expired revocations by its own clocks.
     let min_expiry = now.wall.saturating_add(node.max_skew.as_secs());
