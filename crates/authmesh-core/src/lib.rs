@@ -126,21 +126,17 @@ mod base {
     pub(crate) mod thread;
 }
 
-/// The protocol crate. It is wrapped in a module, because rustdoc would show a re-exported crate in the documentation
-/// of `authmesh` despite `doc(hidden)`.
 #[doc(hidden)]
-pub mod proto {
-    pub use authmesh_proto::*;
-}
+pub mod proto;
 
 #[doc(inline)]
 pub use authmesh_jose as jose;
 #[doc(inline)]
 pub use authmesh_ports::{clock, memory, ports};
 pub use authmesh_proto::crypto::{KeyRing, KeyRingError};
-pub use authmesh_proto::follower::FollowerConfig;
 pub use authmesh_proto::gossip::GossipConfig;
 pub use authmesh_proto::keys::KeyPolicy;
+pub use authmesh_proto::log_reader::FollowerConfig;
 #[doc(hidden)]
 pub use base::atomic_file::replace_file;
 pub use base::error::{BatchError, BuildError, CacheError, Fault, RevokeError, VerifyError, WriteError};

@@ -1,5 +1,7 @@
 //! The pure core of authmesh.
 //!
+//! **This crate has no stable API.** Use the types that `authmesh` re-exports.
+//!
 //! This crate contains the protocol's data types, wire format and state machines. They do no I/O, read no clock,
 //! generate no random numbers and use no unordered maps: time and random numbers are arguments. A whole cluster can
 //! therefore run inside a unit test, and the same seed gives the same trace.
@@ -13,10 +15,10 @@
 //! | [`wire`] | how values are encoded: bincode with limits |
 //! | [`statement`] | the messages that carry revocations and cache invalidations |
 //! | [`log`] | the entries of a channel's revocation log, and the log's state after each entry |
-//! | [`marks`] | the in-memory revocation table |
+//! | [`revocations`] | the in-memory revocation table |
 //! | [`lifetimes`] | how long revocations live |
 //! | [`freshness`] | whether a cached entry may still be served |
-//! | [`follower`] | whether this node has applied everything that the logs in Redis hold |
+//! | [`log_reader`] | whether this node has applied everything that the logs in Redis hold |
 //! | [`commit`] | how this node's revocations and invalidations get into the log |
 //! | [`fill`] | which node loads a key for the cluster, and which ones wait |
 //! | [`gossip`] | whether this node has applied everything that the other nodes (*members*) have |
@@ -45,7 +47,6 @@ pub mod clocks;
 pub mod commit;
 pub mod crypto;
 pub mod fill;
-pub mod follower;
 pub mod freshness;
 pub mod gossip;
 pub mod hot;
@@ -53,7 +54,7 @@ pub mod ident;
 pub mod keys;
 pub mod lifetimes;
 pub mod log;
-pub mod marks;
+pub mod log_reader;
 pub mod member;
 pub mod node;
 pub mod notice;
@@ -61,6 +62,7 @@ pub mod observe;
 pub mod outage;
 mod queue;
 pub mod record;
+pub mod revocations;
 pub mod snapshot;
 pub mod statement;
 pub mod time;

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use authmesh_proto::gossip::{Action, Gossip, GossipConfig, Input, Peer, Registered, Speaks};
-use authmesh_proto::ident::{EntryName, Origin, StatementName};
-use authmesh_proto::marks::Revocations;
-use authmesh_proto::statement::{Body, KINDS, Statement};
+use authmesh_proto::gossip::{Action, Gossip, GossipConfig, Input, MemberInfo, Registered, Speaks};
+use authmesh_proto::ident::{EntryName, Origin, StatementId};
+use authmesh_proto::revocations::RevocationTable;
+use authmesh_proto::statement::{KINDS, Statement, StatementBody};
 use authmesh_proto::time::{Moment, Now};
 use authmesh_proto::{announced, wire};
 
@@ -131,7 +131,7 @@ struct Cluster {
     now: Nanos,
     nodes: Vec<SpreadNode>,
     /// The revocation table of all nodes. It stays empty, because only invalidations are sent.
-    revocations: Revocations,
+    revocations: RevocationTable,
     /// Events by time and order of creation, each with its node.
     queue: BTreeMap<(Nanos, u64), (usize, SpreadEvent)>,
     sequence: u64,
@@ -146,8 +146,8 @@ struct Cluster {
     report: Report,
 }
 
-fn peer(number: usize) -> Peer {
-    Peer {
+fn member_info(number: usize) -> MemberInfo {
+    MemberInfo {
         origin: Origin(Rng::new(number as u64).bytes()),
         address: number.to_string(),
         name: String::new(),
@@ -187,10 +187,9 @@ impl Cluster {
     }
 
     fn execute(&mut self, node: usize, action: Action) {
-        let by_stream = matches!(action, Action::Pull { .. });
+        let by_stream = matches!(action, Action::RequestByTcp { .. });
         match action {
-            // `Ask` sends a request by datagram, and `Pull` by TCP stream.
-            Action::Ask { exchange, to, request } | Action::Pull { exchange, to, request } => {
+            Action::RequestByUdp { exchange, to, request } | Action::RequestByTcp { exchange, to, request } => {
                 let Ok(to) = to.address.parse() else { return };
                 let requester = Requester {
                     node,
@@ -199,15 +198,14 @@ impl Cluster {
                 };
                 self.transmit(to, by_stream, request.len(), SpreadEvent::Request(requester, request));
             }
-            Action::Answer { answer, .. } => {
+            Action::Respond { response: answer, .. } => {
                 if let Some(to) = self.requester.take() {
                     let (bytes, response) = (answer.len(), SpreadEvent::Response(to.exchange, answer));
                     self.transmit(to.node, to.by_stream, bytes, response);
                 }
             }
             Action::Apply(_) => self.nodes[node].applied_at = Some(self.now),
-            // `whole`: every member has confirmed the statement.
-            Action::Confirmed { whole: true, .. } => self.confirmed_at = self.confirmed_at.or(Some(self.now)),
+            Action::Confirmed { everywhere: true, .. } => self.confirmed_at = self.confirmed_at.or(Some(self.now)),
             _ => {}
         }
     }
@@ -228,16 +226,16 @@ impl Cluster {
         match event {
             SpreadEvent::Timer if self.nodes[node].timer_at == self.now => self.input(node, None),
             SpreadEvent::Timer => {}
-            SpreadEvent::Response(exchange, answer) => {
-                let answer = Some(answer);
-                self.input(node, Some(Input::Answered { exchange, answer }));
+            SpreadEvent::Response(exchange, response) => {
+                let response = Some(response);
+                self.input(node, Some(Input::Response { exchange, response }));
             }
             SpreadEvent::Request(requester, request) => {
                 self.requester = Some(requester);
-                let input = Input::Asked {
+                let input = Input::Request {
                     // The ID that the response refers to. It is unused, because one request is handled at a time.
-                    token: 0,
-                    from: peer(requester.node),
+                    request_id: 0,
+                    from: member_info(requester.node),
                     request,
                     limit: if requester.by_stream {
                         MAX_STREAM_BYTES
@@ -252,9 +250,10 @@ impl Cluster {
             SpreadEvent::ReadRedis => {
                 if self.nodes[node].has_redis {
                     let now = local_time(self.now).boot;
-                    // The node renews its registration (`Announced`), and has read all logs to their ends (`Proven`).
+                    // The node renews its registration (`RegistrationWritten`), and has read all logs to their ends
+                    // (`Proven`).
                     self.nodes[node].redis_lease_end = now.plus(self.nodes[node].machine.config().lease);
-                    self.input(node, Some(Input::Announced(now)));
+                    self.input(node, Some(Input::RegistrationWritten(now)));
                     self.input(node, Some(Input::Proven(now)));
                 }
                 self.schedule(self.now + SECOND, node, SpreadEvent::ReadRedis);
@@ -292,12 +291,12 @@ impl Cluster {
     /// Starts all nodes, and runs until they have joined and have polled each other.
     fn join(&mut self, has_redis: bool) {
         let count = self.nodes.len();
-        // A node's record in Redis (its *registration*), which was just renewed (`still_for` is zero, and
-        // `moves` is true). `knows_me` says that the record lists the reading node as a member.
+        // A node's record in Redis (its *registration*), which was just renewed (`unchanged_for` is zero, and
+        // `was_renewed` is true). `knows_me` says that the record lists the reading node as a member.
         let register = |number| Registered {
-            peer: peer(number),
-            still_for: Duration::ZERO,
-            moves: true,
+            info: member_info(number),
+            unchanged_for: Duration::ZERO,
+            was_renewed: true,
             knows_me: true,
         };
         let registered: Vec<Registered> = (0..count).map(register).collect();
@@ -306,7 +305,7 @@ impl Cluster {
             self.now = node as u64 * 200 * MS / count as u64;
             if has_redis {
                 let now = local_time(self.now).boot;
-                self.input(node, Some(Input::Announced(now)));
+                self.input(node, Some(Input::RegistrationWritten(now)));
                 self.now += 1;
                 self.read_registrations(node, &registered);
                 self.input(node, Some(Input::Proven(now)));
@@ -314,7 +313,7 @@ impl Cluster {
                 self.schedule(first_read, node, SpreadEvent::ReadRedis);
             }
             for member in &registered {
-                self.input(node, Some(Input::Up(member.peer.clone())));
+                self.input(node, Some(Input::Up(member.info.clone())));
             }
         }
         if has_redis {
@@ -349,19 +348,19 @@ impl Cluster {
         let node_seconds = (self.nodes.len() as u64 * PHASE_DURATION / SECOND) as f64;
         let (datagrams, bytes) = (self.datagrams as f64 / node_seconds, self.bytes as f64 / node_seconds);
 
-        // The last node creates (`Made`) the invalidation of a cache entry (`Drop`), and waits for the confirmations.
+        // The last node creates the invalidation of a cache entry, and waits for the confirmations.
         let (start, sender, entry) = (self.now, self.nodes.len() - 1, EntryName([9; 32]));
-        let statement_name = StatementName {
-            origin: peer(sender).origin,
+        let statement_name = StatementId {
+            origin: member_info(sender).origin,
             channel: entry.slot().channel,
             counter: self.report.phases.len() as u64 + 1,
         };
         let statement = Statement {
-            name: statement_name,
-            body: Body::Drop(entry),
+            id: statement_name,
+            body: StatementBody::KeyInvalidation(entry),
         };
         self.nodes[sender].applied_at = Some(start);
-        self.input(sender, Some(Input::Made(statement)));
+        self.input(sender, Some(Input::Created(statement)));
         self.input(sender, Some(Input::Await(statement_name)));
         self.run(RECEIPT_TIMEOUT, |cluster| cluster.confirmed_at.is_some());
         self.input(sender, Some(Input::Unawait(statement_name)));
@@ -398,7 +397,7 @@ pub fn measure(nodes: usize, has_redis: bool, loss_per_mille: u64, seed: u64) ->
             ..GossipConfig::default()
         };
         SpreadNode {
-            machine: Gossip::new(config, peer(number), local_time(0).boot),
+            machine: Gossip::new(config, member_info(number), local_time(0).boot),
             timer_at: 0,
             has_redis,
             redis_lease_end: Moment::ORIGIN,
@@ -410,7 +409,7 @@ pub fn measure(nodes: usize, has_redis: bool, loss_per_mille: u64, seed: u64) ->
     let mut cluster = Cluster {
         now: 0,
         nodes: (0..nodes).map(start_node).collect(),
-        revocations: Revocations::new(1),
+        revocations: RevocationTable::new(1),
         queue: BTreeMap::new(),
         sequence: 0,
         rng,

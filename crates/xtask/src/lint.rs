@@ -59,7 +59,7 @@ fn check_format(workspace: &Workspace, tools: &Tools) -> Result<()> {
         "crates/authmesh-proto/probe/src/lib.rs",
         "tests/rivals/src/main.rs",
         "tests/rivals/src/memory.rs",
-        "tests/rivals/src/peers/main.rs",
+        "tests/rivals/src/rivals/main.rs",
         "tests/services/mistakes/feature_off.rs",
         "tests/services/mistakes/no_prelude.rs",
         "tests/services/tests/services/main.rs",
@@ -122,7 +122,7 @@ fn lint_go(workspace: &Workspace, tools: &Tools) -> Result<()> {
 
 fn clippy(workspace: &Workspace, tools: &Tools) -> Result<()> {
     // `--all-targets` omits the test programs that `cargo test` does not run by default.
-    let extra_targets = ["--test=peers", "--test=soak", "--test=searches", "--test=suite"];
+    let extra_targets = ["--test=integration", "--test=soak", "--test=searches", "--test=suite"];
     let lint = |targets: &[&str]| {
         let mut clippy = tools.cargo(workspace);
         clippy.args(["clippy", "--workspace"]).args(targets);

@@ -1,4 +1,4 @@
-//! Makes cache hits, so that `cargo xtask peers` can count their instructions with callgrind.
+//! Makes cache hits, so that `cargo xtask integration` can count their instructions with callgrind.
 //!
 //! ```text
 //! hit-probe HITS
@@ -12,7 +12,7 @@
 
 use std::hint::black_box;
 
-use authmesh::Verifier;
+use authmesh_core::Verifier;
 use authmesh_tests::bench::issuer::{Issuer, node};
 use authmesh_tests::bench::runtime;
 

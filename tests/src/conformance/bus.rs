@@ -1,15 +1,16 @@
-//! Tests the contract of [`Bus`](authmesh::ports::Bus), which notifies subscribers of each entry in the revocation log.
+//! Tests the contract of [`Bus`](authmesh_core::ports::Bus), which notifies subscribers of each entry in the revocation
+//! log.
 //!
 //! A broken connection may lose notifications, which the bus reports as [`BusEvent::Broken`]. A check then retries,
 //! which should not happen in practice.
 
-use authmesh::ports::{BusEvent, BusStream};
+use authmesh_core::ports::{BusEvent, BusStream};
 use authmesh_proto::ident::{ChannelId, Nonce};
 use authmesh_proto::log::{LogEntry, Payload};
 use authmesh_proto::record::Stored;
 use tokio_stream::StreamExt;
 
-use super::fixture::{channel, commit, entry_name, epoch, invalidation_commit, mark, nonce, revocation_commit};
+use super::fixture::{channel, commit, entry_name, epoch, invalidation_commit, nonce, revocation, revocation_commit};
 use super::log::{read_all, table};
 use super::{ClusterFactory, Peer, TestEnv, checks};
 
@@ -76,7 +77,7 @@ async fn commits_notify_with_the_bytes_of_their_entry(env: TestEnv) {
     for n in 0..4 {
         let request = || match n % 2 {
             0 => invalidation_commit(entry_name(c, n)),
-            _ => revocation_commit(c, &mark(1, n, 1)),
+            _ => revocation_commit(c, &revocation(1, n, 1)),
         };
         let (notification, committed) = expect_notification(&env, &mut notifications, async || {
             let request = request();
@@ -156,7 +157,7 @@ async fn failed_commits_do_not_notify(env: TestEnv) {
     let mut notifications = subscribe(&env.b).await;
     let (lost, refused) = (
         nonce(),
-        commit(c, authmesh::ports::Effect::Drop(entry_name(c, 1)), vec![]),
+        commit(c, authmesh_core::ports::Effect::Drop(entry_name(c, 1)), vec![]),
     );
     assert_eq!(env.a.log.mint(c, None, epoch(), lost).await, Ok(false));
     assert!(env.a.log.commit(refused.clone()).await.is_err());
@@ -198,14 +199,14 @@ async fn notifications_follow_the_effect_and_the_entry(env: TestEnv) {
         }
         commit.await.expect("the commit does not panic");
 
-        let mark = mark(2, n, 1);
-        let request = revocation_commit(c, &mark);
+        let revocation = revocation(2, n, 1);
+        let request = revocation_commit(c, &revocation);
         let nonce = request.nonce;
         let peer = env.a.clone();
         let commit = tokio::spawn(async move { peer.commit(request).await });
         if wait_for_notification(&env, &mut notifications, nonce).await.is_some() {
             assert!(
-                table(&env.b, c).await.marks.contains(&mark),
+                table(&env.b, c).await.marks.contains(&revocation),
                 "the revocation must be stored before the notification"
             );
         }

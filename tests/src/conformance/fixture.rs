@@ -1,12 +1,12 @@
 //! Names, commits and values for the suites. All nonces and digests are unique.
 //!
 //! The log has 64 channels. A channel's head describes its newest log entry, and its epoch is a random ID that changes
-//! after a loss of writes. A mark is a stored revocation, and a statement is the payload of a log entry.
+//! after a loss of writes. A statement is the payload of a log entry.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use authmesh::ports::{Commit, Committed, Effect, LeaseOutcome, StoredMark};
+use authmesh_core::ports::{Commit, Committed, Effect, LeaseOutcome, StoredMark};
 use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce};
 use authmesh_proto::log::Head;
 use authmesh_proto::record::{Content, Stored};
@@ -67,7 +67,7 @@ pub(super) fn invalidation_commit(name: EntryName) -> Commit {
 }
 
 /// Creates a revocation with a unique digest. Of two with the same `hour` and `field`, the higher `rank` is kept.
-pub(super) fn mark(hour: u64, field: u8, rank: u64) -> StoredMark {
+pub(super) fn revocation(hour: u64, field: u8, rank: u64) -> StoredMark {
     StoredMark {
         hour,
         field: [field; 33],
@@ -77,21 +77,21 @@ pub(super) fn mark(hour: u64, field: u8, rank: u64) -> StoredMark {
     }
 }
 
-pub(super) fn revocation_commit(channel: ChannelId, mark: &StoredMark) -> Commit {
-    commit(channel, Effect::Mark(mark.clone()), *b"an encrypted revocation")
+pub(super) fn revocation_commit(channel: ChannelId, revocation: &StoredMark) -> Commit {
+    commit(channel, Effect::Mark(revocation.clone()), *b"an encrypted revocation")
 }
 
 /// The digest of a channel's table: the XOR of the digests of its revocations.
-pub(super) fn root<'a>(marks: impl IntoIterator<Item = &'a StoredMark>) -> Digest {
-    marks
+pub(super) fn root<'a>(revocations: impl IntoIterator<Item = &'a StoredMark>) -> Digest {
+    revocations
         .into_iter()
-        .fold(Digest::EMPTY, |root, mark| root.toggled(mark.digest))
+        .fold(Digest::EMPTY, |root, revocation| root.toggled(revocation.digest))
 }
 
 /// Encodes a cached value for a channel with this head. The store reads only its unencrypted part.
 pub(super) fn record(head: &Head, content: impl Into<Vec<u8>>) -> Vec<u8> {
     let stored = Stored {
-        incarnation: head.incarnation,
+        epoch: head.incarnation,
         generation: head.generation,
         content: Content::Record {
             expires: 4_000_000_000,
@@ -127,25 +127,25 @@ impl Peer {
         self.store.read(name).await.expect("could not read a value").value
     }
 
-    pub(super) async fn request_lease(&self, name: EntryName, nonce: Nonce, ttl: Duration) -> LeaseOutcome {
+    pub(super) async fn request_lock(&self, name: EntryName, nonce: Nonce, ttl: Duration) -> LeaseOutcome {
         self.store
             .lease(name, nonce, None, ttl)
             .await
-            .expect("could not request a lease")
+            .expect("could not request a lock")
     }
 
-    /// Takes the lease (the lock for a fill) of a cache entry, which must be free. Returns its nonce.
-    pub(super) async fn take_lease(&self, name: EntryName) -> Nonce {
+    /// Takes the single-flight lock of a cache entry, which must be free. Returns its nonce.
+    pub(super) async fn take_lock(&self, name: EntryName) -> Nonce {
         let nonce = nonce();
-        let outcome = self.request_lease(name, nonce, LONG_TTL).await;
+        let outcome = self.request_lock(name, nonce, LONG_TTL).await;
         assert!(
             matches!(outcome, LeaseOutcome::Taken(..)),
-            "the lease is not free: {outcome:?}"
+            "the lock is not free: {outcome:?}"
         );
         nonce
     }
 
-    /// Stores a value with the lease of this nonce. Returns whether it was stored.
+    /// Stores a value with the lock of this nonce. Returns whether it was stored.
     pub(super) async fn store_value(&self, name: EntryName, nonce: Nonce, value: Vec<u8>) -> bool {
         self.store
             .store(name, nonce, value, LONG_TTL)
@@ -153,13 +153,13 @@ impl Peer {
             .expect("the store answers")
     }
 
-    /// Takes a lease, and stores and returns a value.
+    /// Takes a lock, and stores and returns a value.
     pub(super) async fn fill(&self, name: EntryName, content: &str) -> Vec<u8> {
-        let nonce = self.take_lease(name).await;
+        let nonce = self.take_lock(name).await;
         let value = record(&self.head(name.slot().channel).await, content);
         assert!(
             self.store_value(name, nonce, value.clone()).await,
-            "could not store a value with a lease"
+            "could not store a value with a lock"
         );
         value
     }

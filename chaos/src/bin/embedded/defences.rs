@@ -9,9 +9,9 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use authmesh::Builder;
-use authmesh::ports::BusEvent;
-use authmesh::proto::gossip::message::Response;
+use authmesh_core::Builder;
+use authmesh_core::ports::BusEvent;
+use authmesh_core::proto::gossip::message::Response;
 use authmesh_gossip::SwimGossip;
 use authmesh_redis::RedisAdapter;
 use authmesh_testkit::{Action, Call, Faults, Faulty, Op, Reply};
@@ -117,15 +117,14 @@ fn disable(defence: Defence, faults: &Faults, has_broken: &Arc<AtomicBool>) {
 }
 
 /// Rewrites a member's gossip response, so that it reports no revocations. A *statement* is the wire message of a
-/// revocation, a *mark* is its table entry, and `said` is the number of statements that the member has made itself.
-/// `Tell` is the response to a routine poll. `Everything` and `Buckets` are pages of a full sync.
+/// revocation. `FullSync` and `Buckets` are pages of a full sync.
 fn hide_revocations(bytes: &mut Vec<u8>) {
     let Ok(mut answer) = Response::decode(bytes) else {
         return;
     };
     match &mut answer {
-        Response::Tell(tell) => {
-            (tell.changes, tell.state.said) = (Some(Vec::new()), 0);
+        Response::Poll(tell) => {
+            (tell.changes, tell.state.created) = (Some(Vec::new()), 0);
             tell.statements.clear();
         }
         Response::Changes {
@@ -134,20 +133,20 @@ fn hide_revocations(bytes: &mut Vec<u8>) {
             *changes = Some(Vec::new());
             statements.clear();
         }
-        Response::Everything {
+        Response::FullSync {
             state,
             statements,
             next,
             differing,
             ..
         } => {
-            (state.said, *next) = (0, None);
+            (state.created, *next) = (0, None);
             statements.clear();
             differing.clear();
         }
-        Response::Buckets { marks, next } => {
+        Response::Buckets { revocations, next } => {
             *next = None;
-            marks.clear();
+            revocations.clear();
         }
         Response::View { .. } => return,
     }

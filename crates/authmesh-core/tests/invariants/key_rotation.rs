@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use authmesh::memory::Cluster;
-use authmesh::ports::Log as _;
-use authmesh::proto::crypto::{Kind, key_of};
-use authmesh::proto::ident::ChannelId;
-use authmesh::{AuthMesh, FollowerConfig, KeyRing, Subject};
+use authmesh_core::memory::Cluster;
+use authmesh_core::ports::Log as _;
+use authmesh_core::proto::crypto::{Kind, key_of};
+use authmesh_core::proto::ident::ChannelId;
+use authmesh_core::{AuthMesh, FollowerConfig, KeyRing, Subject};
 use authmesh_testkit::Op;
 use serde_json::json;
 
@@ -90,8 +90,11 @@ async fn starts(name: &str, keys: &[[u8; 32]], cluster: &Cluster, issuer: &TestI
 async fn is_needed(cluster: &Cluster, key: [u8; 32]) -> bool {
     let id = of(&[key]).key_ids().next();
     for channel in ChannelId::all() {
-        let marks = cluster.load(channel, None).await.unwrap().marks;
-        if marks.iter().any(|mark| key_of(Kind::Mark, &mark.sealed).ok() == id) {
+        let revocations = cluster.load(channel, None).await.unwrap().marks;
+        if revocations
+            .iter()
+            .any(|revocation| key_of(Kind::Revocation, &revocation.sealed).ok() == id)
+        {
             return true;
         }
     }

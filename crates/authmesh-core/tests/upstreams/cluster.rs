@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::proto::crypto::ScopeKind;
-use authmesh::{Decision, Ended, Level, Outcome, Session, Subject, Token, VerifyError};
+use authmesh_core::proto::crypto::ScopeKind;
+use authmesh_core::{Decision, Ended, Level, Outcome, Session, Subject, Token, VerifyError};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -147,8 +147,8 @@ async fn opaque_tokens_can_be_previewed_explained_and_revoked() {
     assert!(soon("the stream ends", ended).await.unwrap().is_verdict());
     eventually("b has the revocation", || is_revoked(&b, "good")).await;
     let explained = b.verifier().explain("good").await;
-    let mark = explained.revoked.unwrap();
-    assert_eq!((mark.scope, mark.why.as_str()), ("token", "lost laptop"));
+    let revocation = explained.revoked.unwrap();
+    assert_eq!((revocation.scope, revocation.why.as_str()), ("token", "lost laptop"));
     assert_eq!(explained.code, Some("revoked"));
     assert_eq!(b.explain_marks(Token::new("good")).await.unwrap().len(), 1);
     // Only an active token can be revoked.
@@ -184,7 +184,7 @@ async fn a_revocation_can_spare_an_opaque_token() {
     pass(LIFETIME).await;
 }
 
-/// To get a younger answer, a node replaces the one in L2 by its lease. If the call fails, it puts the old one back.
+/// To get a younger answer, a node replaces the one in L2 by its lock. If the call fails, it puts the old one back.
 #[tokio::test(start_paused = true)]
 async fn a_failed_call_for_a_younger_answer_leaves_l2_as_it_was() {
     let world = World::new();

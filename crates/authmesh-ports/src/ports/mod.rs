@@ -26,7 +26,7 @@
 //! | sealed | encrypted and authenticated with the key ring |
 //! | origin | the ID of one run of a node |
 //! | epoch | the random ID of a log's history. It changes when Redis has lost writes |
-//! | fill lease | the single-flight lock of an L2 entry |
+//! | lease | in [`Store`], the single-flight lock of an L2 entry |
 //! | hold | a lock that keeps an entry out of L2 while a writer changes its source |
 
 mod bus;
@@ -44,7 +44,7 @@ pub use authmesh_proto::fill::{HoldOutcome, LeaseOutcome};
 pub use authmesh_proto::gossip::Seeds as GossipSeeds;
 pub use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce, Origin, Position};
 pub use authmesh_proto::log::{Head, LogEntry};
-pub use authmesh_proto::marks::{Buckets, Digests};
+pub use authmesh_proto::revocations::{Buckets, Digests};
 pub use authmesh_proto::time::{Moment, Now, Unix};
 pub use bus::{Bus, BusEvent, BusStream};
 pub use clock::{Clock, Entropy};

@@ -1,27 +1,27 @@
 //! Commits *statements* (revocations and cache invalidations) to the log in Redis: this node's own, and those from
 //! gossip that their *origin* (the node that made them) has not committed. A statement's *position* is its place in the
-//! log of its channel, known once this node has read it there. The *follower* applies the logs, and its *watermark* is
-//! the last applied entry. After Redis has lost writes, a log gets a new ID (*epoch*), which the follower *adopts*.
+//! log of its channel, known once this node has read it there. The log reader applies the logs, and its *watermark* is
+//! the last applied entry. After Redis has lost writes, a log gets a new ID (*epoch*), which the log reader *adopts*.
 //! An invalidation targets one cache key or one *tag*, which names a group of cache entries.
 //!
 //! A commit appends the statement to the log and applies its *effect*: it updates the revocation table in Redis, or
-//! deletes the L2 entry. A statement's `name` is its ID, and a *foreign* or *held* statement is another node's.
+//! deletes the L2 entry. A *foreign* or *held* statement is another node's.
 //!
-//! A pure state machine. A statement is *done* when its commit has succeeded **and** this node's follower has *passed*
-//! (read and applied) it in the log. The response alone could come from a deposed primary, and the log alone does not
-//! show how many replicas have the statement. Until then the node retries with exponential backoff. It never gives up:
-//! the statement is in effect on this node, so it must take effect everywhere.
+//! A pure state machine. A statement is *done* when its commit has succeeded **and** this node's log reader has
+//! *passed* (read and applied) it in the log. The response alone could come from a deposed primary, and the log alone
+//! does not show how many replicas have the statement. Until then the node retries with exponential backoff. It never
+//! gives up: the statement is in effect on this node, so it must take effect everywhere.
 //!
 //! | situation | reaction |
 //! | --- | --- |
-//! | the commit succeeded, and the follower has not passed the statement | wait for the follower |
-//! | the commit succeeded, and the follower has read the whole log without passing the statement | the statement was lost, or the follower skipped it by loading the revocation table: commit it again |
-//! | the commit failed, but the follower has passed the statement | done: only the response was lost |
+//! | the commit succeeded, and the log reader has not passed the statement | wait for the log reader |
+//! | the commit succeeded, and the log reader has read the whole log without passing the statement | the statement was lost, or the log reader skipped it by loading the revocation table: commit it again |
+//! | the commit failed, but the log reader has passed the statement | done: only the response was lost |
 //! | the commit failed | commit again after a wait |
 //! | the log has the statement, but the table or L2 lacks its effect | commit it again after a wait, without a second log entry |
 //! | another node's statement, whose origin is committing its backlog | leave it to the origin, for 10 s at most |
 //! | another node's statement, which the log may have had before this node joined | look for it in the log before committing it: gossip sends a new node all recent statements, even logged ones |
-//! | a key or tag invalidation is done, and soon afterwards the follower adopts a new epoch | commit it again: a primary that was about to be deposed may have accepted it |
+//! | a key or tag invalidation is done, and soon afterwards the log reader adopts a new epoch | commit it again: a primary that was about to be deposed may have accepted it |
 //!
 //! Completed token revocations need not be remembered: a node that adopts a new epoch commits every revocation that the
 //! log's table lacks.
@@ -31,11 +31,11 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::crypto::ScopeKind;
-use crate::follower::{OpenedEntry, OpenedPayload};
-use crate::ident::{ChannelId, EntryName, Nonce, Origin, Position, ScopeId, StatementName, StreamId};
+use crate::ident::{ChannelId, EntryName, Nonce, Origin, Position, ScopeId, StatementId, StreamId};
 use crate::log::Head;
+use crate::log_reader::{OpenedEntry, OpenedPayload};
 use crate::queue::take_first;
-use crate::statement::{Body, Statement};
+use crate::statement::{Statement, StatementBody};
 use crate::time::Moment;
 
 mod canon; // Hashes the state, for the model checker.
@@ -90,13 +90,13 @@ impl Default for CommitConfig {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Attempt {
     /// The whole commit succeeded: the statement is in the log, and has taken effect in the revocation table or L2.
-    Whole {
+    Complete {
         /// How many replicas confirmed the write.
         replicas: u32,
     },
-    /// The statement is in the log, so every follower will apply it. The revocation table or L2 was not updated,
+    /// The statement is in the log, so every log reader will apply it. The revocation table or L2 was not updated,
     /// because the channel's Redis Cluster slot is migrating.
-    Announced,
+    LogOnly,
     /// The commit failed, or its outcome is unknown.
     Failed,
 }
@@ -105,7 +105,7 @@ pub enum Attempt {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
     /// This node has made a statement, which is in force here.
-    Made(Statement),
+    Created(Statement),
     /// This node has received a statement of another node that the log does not seem to have. It commits the statement
     /// after a wait, unless another node does so first. Nodes should use different waits.
     Held {
@@ -118,60 +118,60 @@ pub enum Input {
         behind: bool,
     },
     /// Stop committing this statement of another node. This node invalidates the channel's cached entries instead.
-    Forgotten(StatementName),
+    Forgotten(StatementId),
     /// An attempt to commit a statement ended.
-    Answered(StatementName, Attempt),
-    /// This node's follower has passed a statement in the log.
+    AttemptEnded(StatementId, Attempt),
+    /// This node's log reader has passed a statement in the log.
     Passed {
         /// The statement.
-        name: StatementName,
+        name: StatementId,
         /// Whether the table or L2 has the statement's effect too.
         whole: bool,
     },
-    /// A channel is settled: the follower has applied everything that its log has.
+    /// A channel is settled: the log reader has applied everything that its log has.
     Settled(ChannelId),
-    /// The follower has adopted another epoch of a channel, or reloaded a trimmed log.
+    /// The log reader has adopted another epoch of a channel, or reloaded a trimmed log.
     Adopted(ChannelId),
 }
 
 /// Actions of [`Commits`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Commit a statement; respond with [`Input::Answered`].
+    /// Commit a statement; respond with [`Input::AttemptEnded`].
     Commit {
         /// What to commit.
         statement: Statement,
-        /// Whether an attempt ended with [`Attempt::Announced`]. If so, do not append again while the slot migrates.
-        announced: bool,
+        /// Whether an attempt ended with [`Attempt::LogOnly`]. If so, do not append again while the slot migrates.
+        has_log_only_entry: bool,
     },
     /// Read this channel's log from [`Commits::past`] on, and give [`Input::Passed`] for each statement that
     /// [`Commits::found`] returns.
     Search(ChannelId),
     /// A completed invalidation of this entry or tag is being committed again, and has no position until then.
-    Unpositioned(Voids),
+    Unpositioned(InvalidationTarget),
     /// More statements of this channel may be lost than are remembered: invalidate all of its cached entries.
     InvalidateChannel(ChannelId),
     /// An invalidation of this entry or tag now has its position, which tells whether an L2 value is older.
-    Positioned(Voids),
+    Positioned(InvalidationTarget),
     /// The statement is done, with the number of Redis replicas that confirmed the write.
-    Done(StatementName, u32),
+    Done(StatementId, u32),
 }
 
 /// The state machine that commits statements, and tracks each one until it is done.
 #[derive(Debug, Clone)]
 pub struct Commits {
     config: CommitConfig,
-    pending: BTreeMap<StatementName, PendingCommit>,
+    pending: BTreeMap<StatementId, PendingCommit>,
     foreign_in_flight: usize,
     own_in_flight: usize,
     /// This node's statements that wait because of [`MAX_OWN_IN_FLIGHT`].
-    queued: VecDeque<StatementName>,
-    /// When the follower last passed a statement of each origin, for those that were active recently.
+    queued: VecDeque<StatementId>,
+    /// When the log reader last passed a statement of each origin, for those that were active recently.
     last_seen: BTreeMap<Origin, Moment>,
-    /// Statements whose commit succeeded, but which the follower has not passed.
-    unpassed: BTreeMap<ChannelId, BTreeSet<StatementName>>,
+    /// Statements whose commit succeeded, but which the log reader has not passed.
+    unpassed: BTreeMap<ChannelId, BTreeSet<StatementId>>,
     /// The next attempt of each statement that waits for one, earliest first.
-    due: BTreeSet<(Moment, StatementName)>,
+    due: BTreeSet<(Moment, StatementId)>,
     /// Completed key and tag invalidations with their completion times, oldest first.
     completed: VecDeque<(Moment, Statement)>,
     /// Per channel, the completion time of the newest invalidation that was evicted from `completed`.
@@ -185,9 +185,9 @@ struct PendingCommit {
     /// How many Redis replicas confirmed the write. `None` until a commit has succeeded; 0 if its response is missing.
     replicas: Option<u32>,
     is_seen_in_log: bool,
-    /// The follower has read the statement in a log entry whose commit also updated the table or L2.
+    /// The log reader has read the statement in a log entry whose commit also updated the table or L2.
     is_stored: bool,
-    /// An attempt reached the log, but not the table or L2 ([`Attempt::Announced`]).
+    /// An attempt reached the log, but not the table or L2 ([`Attempt::LogOnly`]).
     had_log_only_attempt: bool,
     /// Another node made the statement.
     foreign: bool,
@@ -256,7 +256,7 @@ impl Commits {
         self.pending.len()
     }
 
-    /// The channels that need [`Input::Settled`]: a commit succeeded there, but the follower has not passed it.
+    /// The channels that need [`Input::Settled`]: a commit succeeded there, but the log reader has not passed it.
     pub fn unpassed(&self) -> impl Iterator<Item = ChannelId> + '_ {
         self.unpassed.keys().copied()
     }
@@ -274,34 +274,34 @@ impl Commits {
 
     /// Starts all work that is due at `now`.
     pub fn tick(&mut self, now: Moment) {
-        while let Some((at, name)) = self.due.first().copied()
+        while let Some((at, id)) = self.due.first().copied()
             && now >= at
         {
-            if self.defer_to_origin(now, &name) {
-                self.defer(name, now.plus(ACTIVE_WINDOW));
+            if self.defer_to_origin(now, &id) {
+                self.defer(id, now.plus(ACTIVE_WINDOW));
                 continue;
             }
-            let commit = self.pending.get(&name);
+            let commit = self.pending.get(&id);
             if commit.is_some_and(|commit| commit.needs_search) {
                 self.search(now);
             } else if commit.is_some_and(|commit| commit.foreign) && self.foreign_in_flight >= self.config.held_at_once
             {
                 // These commits pile up while Redis is unavailable, and none of them is urgent.
-                self.defer(name, now.plus(self.config.backoff_ceiling));
+                self.defer(id, now.plus(self.config.backoff_ceiling));
             } else {
-                self.due.remove(&(at, name));
-                self.attempt(name);
+                self.due.remove(&(at, id));
+                self.attempt(id);
             }
         }
     }
 
     /// Whether to defer another node's statement because its origin is still committing. Counts the deferral.
-    fn defer_to_origin(&mut self, now: Moment, name: &StatementName) -> bool {
+    fn defer_to_origin(&mut self, now: Moment, id: &StatementId) -> bool {
         let is_active = |at: &Moment| now.since(*at) < ACTIVE_WINDOW;
-        let Some(commit) = self.pending.get_mut(name).filter(|commit| commit.foreign) else {
+        let Some(commit) = self.pending.get_mut(id).filter(|commit| commit.foreign) else {
             return false;
         };
-        let should_defer = commit.deferrals < MAX_DEFERRALS && self.last_seen.get(&name.origin).is_some_and(is_active);
+        let should_defer = commit.deferrals < MAX_DEFERRALS && self.last_seen.get(&id.origin).is_some_and(is_active);
         commit.deferrals += u8::from(should_defer);
         should_defer
     }
@@ -312,28 +312,28 @@ impl Commits {
         }
     }
 
-    fn defer(&mut self, name: StatementName, deadline: Moment) {
-        if let Some(commit) = self.pending.get_mut(&name)
+    fn defer(&mut self, id: StatementId, deadline: Moment) {
+        if let Some(commit) = self.pending.get_mut(&id)
             && let Some(due) = commit.due.replace(deadline)
         {
-            self.due.remove(&(due, name));
-            self.due.insert((deadline, name));
+            self.due.remove(&(due, id));
+            self.due.insert((deadline, id));
         }
     }
 
     /// Starts one search per channel for all statements that need one. Those not found in time are committed.
     fn search(&mut self, now: Moment) {
         let deadline = now.plus(self.config.search);
-        let mut names = BTreeSet::new();
-        for (name, commit) in &mut self.pending {
+        let mut ids = BTreeSet::new();
+        for (id, commit) in &mut self.pending {
             if core::mem::take(&mut commit.needs_search) {
-                names.insert(*name);
+                ids.insert(*id);
             }
         }
-        let channels: BTreeSet<ChannelId> = names.iter().map(|name| name.channel).collect();
+        let channels: BTreeSet<ChannelId> = ids.iter().map(|id| id.channel).collect();
         self.actions.extend(channels.into_iter().map(Action::Search));
-        for name in names {
-            self.defer(name, deadline);
+        for id in ids {
+            self.defer(id, deadline);
         }
     }
 
@@ -376,22 +376,25 @@ impl Commits {
             OpenedPayload::LogOnly(statement) => Some((statement, false)),
             OpenedPayload::Nothing | OpenedPayload::Refused(_) => None,
         });
-        let matches = statements.filter(|(statement, _)| self.pending.contains_key(&statement.name));
+        let matches = statements.filter(|(statement, _)| self.pending.contains_key(&statement.id));
         (matches.collect(), next)
     }
 
     /// Handles an input.
     pub fn handle(&mut self, now: Moment, input: Input) {
         match input {
-            Input::Made(statement) => self.commit_own(statement),
+            Input::Created(statement) => self.commit_own(statement),
             Input::Held {
                 statement,
                 wait,
                 behind: needs_search,
             } => self.add_foreign(now, statement, wait, needs_search),
-            Input::Forgotten(name) => self.forget_foreign(name),
-            Input::Answered(name, attempt) => self.on_answer(now, name, attempt),
-            Input::Passed { name, whole: is_stored } => self.on_passed(now, name, is_stored),
+            Input::Forgotten(id) => self.forget_foreign(id),
+            Input::AttemptEnded(id, attempt) => self.on_answer(now, id, attempt),
+            Input::Passed {
+                name: id,
+                whole: is_stored,
+            } => self.on_passed(now, id, is_stored),
             Input::Settled(channel) => self.on_settled(channel),
             Input::Adopted(channel) => self.on_adopted(now, channel),
         }
@@ -399,40 +402,40 @@ impl Commits {
     }
 
     fn commit_own(&mut self, statement: Statement) {
-        let name = statement.name;
-        self.pending.insert(name, PendingCommit::new(statement, false));
-        self.attempt(name);
+        let id = statement.id;
+        self.pending.insert(id, PendingCommit::new(statement, false));
+        self.attempt(id);
     }
 
     fn add_foreign(&mut self, now: Moment, statement: Statement, wait: Duration, needs_search: bool) {
-        let name = statement.name;
-        if !self.pending.contains_key(&name) {
+        let id = statement.id;
+        if !self.pending.contains_key(&id) {
             let mut commit = PendingCommit::new(statement, true);
             let due = now.plus(wait);
             commit.due = Some(due);
             commit.needs_search = needs_search;
-            self.due.insert((due, name));
-            self.pending.insert(name, commit);
+            self.due.insert((due, id));
+            self.pending.insert(id, commit);
         }
     }
 
-    fn forget_foreign(&mut self, name: StatementName) {
-        if let Some(commit) = self.pending.get(&name).filter(|commit| commit.foreign) {
+    fn forget_foreign(&mut self, id: StatementId) {
+        if let Some(commit) = self.pending.get(&id).filter(|commit| commit.foreign) {
             // The statement will never get a position here, so stop blocking L2 reads for its entry or tag.
             if !commit.is_seen_in_log {
-                let target = Voids::of(&commit.statement.body);
+                let target = InvalidationTarget::of(&commit.statement.body);
                 self.actions.extend(target.map(Action::Positioned));
             }
-            self.remove_pending(name);
+            self.remove_pending(id);
         }
     }
 
-    fn attempt(&mut self, name: StatementName) {
-        if let Some(commit) = self.pending.get_mut(&name) {
+    fn attempt(&mut self, id: StatementId) {
+        if let Some(commit) = self.pending.get_mut(&id) {
             commit.due = None;
             if !commit.in_flight {
                 if !commit.foreign && self.own_in_flight >= MAX_OWN_IN_FLIGHT {
-                    self.queued.push_back(name);
+                    self.queued.push_back(id);
                     return;
                 }
                 commit.in_flight = true;
@@ -443,7 +446,7 @@ impl Commits {
             }
             self.actions.push_back(Action::Commit {
                 statement: commit.statement.clone(),
-                announced: commit.had_log_only_attempt,
+                has_log_only_entry: commit.had_log_only_attempt,
             });
         }
     }
@@ -456,33 +459,33 @@ impl Commits {
         }
         self.own_in_flight -= 1;
         while self.own_in_flight < MAX_OWN_IN_FLIGHT
-            && let Some(name) = take_first(&mut self.queued)
+            && let Some(id) = take_first(&mut self.queued)
         {
             // The statement may have completed, or may be in flight again.
-            if self.pending.get(&name).is_some_and(|commit| !commit.in_flight) {
-                self.attempt(name);
+            if self.pending.get(&id).is_some_and(|commit| !commit.in_flight) {
+                self.attempt(id);
             }
         }
     }
 
-    fn on_answer(&mut self, now: Moment, name: StatementName, attempt: Attempt) {
-        let Some(commit) = self.pending.get_mut(&name) else {
+    fn on_answer(&mut self, now: Moment, id: StatementId, attempt: Attempt) {
+        let Some(commit) = self.pending.get_mut(&id) else {
             return;
         };
         let (was_in_flight, foreign) = (core::mem::take(&mut commit.in_flight), commit.foreign);
         match attempt {
-            Attempt::Whole { replicas } => {
+            Attempt::Complete { replicas } => {
                 commit.replicas = Some(replicas);
-                self.unpassed.entry(name.channel).or_default().insert(name);
-                self.finish_if_done(now, name);
+                self.unpassed.entry(id.channel).or_default().insert(id);
+                self.finish_if_done(now, id);
             }
             // Only the commit's response was lost.
             Attempt::Failed if commit.is_stored => {
                 commit.replicas = Some(0);
-                self.finish_if_done(now, name);
+                self.finish_if_done(now, id);
             }
-            Attempt::Announced | Attempt::Failed => {
-                commit.had_log_only_attempt |= attempt == Attempt::Announced;
+            Attempt::LogOnly | Attempt::Failed => {
+                commit.had_log_only_attempt |= attempt == Attempt::LogOnly;
                 let backoff = self
                     .config
                     .backoff_floor
@@ -490,7 +493,7 @@ impl Commits {
                 commit.failed_attempts += 1;
                 let due = now.plus(backoff.min(self.config.backoff_ceiling));
                 commit.due = Some(due);
-                self.due.insert((due, name));
+                self.due.insert((due, id));
             }
         }
         if was_in_flight {
@@ -498,13 +501,13 @@ impl Commits {
         }
     }
 
-    fn on_passed(&mut self, now: Moment, name: StatementName, is_stored: bool) {
-        self.record_origin_activity(now, name.origin);
-        let Some(commit) = self.pending.get_mut(&name) else {
+    fn on_passed(&mut self, now: Moment, id: StatementId, is_stored: bool) {
+        self.record_origin_activity(now, id.origin);
+        let Some(commit) = self.pending.get_mut(&id) else {
             return;
         };
         if !commit.is_seen_in_log {
-            let target = Voids::of(&commit.statement.body);
+            let target = InvalidationTarget::of(&commit.statement.body);
             self.actions.extend(target.map(Action::Positioned));
         }
         commit.is_seen_in_log = true;
@@ -514,17 +517,17 @@ impl Commits {
             // Either the attempt succeeded although it was reported as failed, or another node was faster.
             commit.replicas = Some(0);
         }
-        self.finish_if_done(now, name);
+        self.finish_if_done(now, id);
     }
 
-    /// The follower has read the whole log, so the `unpassed` statements were lost or skipped. Commits them again.
+    /// The log reader has read the whole log, so the `unpassed` statements were lost or skipped. Commits them again.
     fn on_settled(&mut self, channel: ChannelId) {
-        for name in self.unpassed.remove(&channel).unwrap_or_default() {
-            if let Some(commit) = self.pending.get_mut(&name) {
+        for id in self.unpassed.remove(&channel).unwrap_or_default() {
+            if let Some(commit) = self.pending.get_mut(&id) {
                 commit.replicas = None;
                 commit.had_log_only_attempt = false;
             }
-            self.attempt(name);
+            self.attempt(id);
         }
     }
 
@@ -532,11 +535,11 @@ impl Commits {
         self.forget_old(now);
         let (to_recommit, remaining) = core::mem::take(&mut self.completed)
             .into_iter()
-            .partition(|(_, statement)| statement.name.channel == channel);
+            .partition(|(_, statement)| statement.id.channel == channel);
         self.completed = remaining;
         for (_, statement) in to_recommit {
             self.actions
-                .extend(Voids::of(&statement.body).map(Action::Unpositioned));
+                .extend(InvalidationTarget::of(&statement.body).map(Action::Unpositioned));
             self.commit_own(statement);
         }
         if self.evicted.remove(&channel).is_some() {
@@ -560,64 +563,65 @@ impl Commits {
         if self.completed.len() > self.config.remembered
             && let Some((at, oldest)) = self.completed.pop_front()
         {
-            self.evicted.insert(oldest.name.channel, at);
+            self.evicted.insert(oldest.id.channel, at);
         }
     }
 
-    fn finish_if_done(&mut self, now: Moment, name: StatementName) {
-        let Some(commit) = self.pending.get(&name) else { return };
+    fn finish_if_done(&mut self, now: Moment, id: StatementId) {
+        let Some(commit) = self.pending.get(&id) else { return };
         let (Some(replicas), true) = (commit.replicas, commit.is_stored) else {
             return;
         };
-        self.actions.push_back(Action::Done(name, replicas));
+        self.actions.push_back(Action::Done(id, replicas));
         // Remember this node's invalidations, because the revocation table would not show their loss: it does not store
         // key invalidations, and does not distinguish repeated invalidations of a tag.
         if let Some(PendingCommit {
             statement,
             foreign: false,
             ..
-        }) = self.remove_pending(name)
-            && Voids::of(&statement.body).is_some()
+        }) = self.remove_pending(id)
+            && InvalidationTarget::of(&statement.body).is_some()
         {
             self.remember(now, statement);
         }
     }
 
-    fn remove_pending(&mut self, name: StatementName) -> Option<PendingCommit> {
-        let commit = self.pending.remove(&name)?;
+    fn remove_pending(&mut self, id: StatementId) -> Option<PendingCommit> {
+        let commit = self.pending.remove(&id)?;
         if commit.in_flight {
             self.end_attempt(commit.foreign);
         }
         if let Some(due) = commit.due {
-            self.due.remove(&(due, name));
+            self.due.remove(&(due, id));
         }
-        if let Some(unpassed) = self.unpassed.get_mut(&name.channel) {
-            unpassed.remove(&name);
+        if let Some(unpassed) = self.unpassed.get_mut(&id.channel) {
+            unpassed.remove(&id);
             if unpassed.is_empty() {
-                self.unpassed.remove(&name.channel);
+                self.unpassed.remove(&id.channel);
             }
         }
         Some(commit)
     }
 }
 
-/// What a statement invalidates (*voids*) in L2.
+/// What a statement invalidates in L2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Voids {
+pub enum InvalidationTarget {
     /// One entry.
     Entry(EntryName),
     /// Everything that carries a tag.
     Tag(ScopeId),
 }
 
-impl Voids {
+impl InvalidationTarget {
     /// `None`: the statement invalidates nothing in L2.
     #[must_use]
-    pub fn of(body: &Body) -> Option<Self> {
-        // `Drop` is a key invalidation. `Mark` is a revocation, or a tag invalidation.
+    pub fn of(body: &StatementBody) -> Option<Self> {
         match body {
-            Body::Drop(name) => Some(Self::Entry(*name)),
-            Body::Mark(mark) => (mark.kind == ScopeKind::Tag).then_some(Self::Tag(mark.key.scope)),
+            StatementBody::KeyInvalidation(name) => Some(Self::Entry(*name)),
+            StatementBody::Revocation(revocation) => {
+                (revocation.kind == ScopeKind::Tag).then_some(Self::Tag(revocation.key.scope))
+            }
         }
     }
 }
@@ -625,16 +629,16 @@ impl Voids {
 /// The entries and tags that were invalidated by statements without a position. L2 reads for them are misses, because
 /// nothing shows whether a value is older or newer than the statement.
 #[derive(Debug, Clone, Default, Hash)]
-pub struct Unpositioned(BTreeMap<Voids, u32>);
+pub struct Unpositioned(BTreeMap<InvalidationTarget, u32>);
 
 impl Unpositioned {
     /// Records a statement without a position that invalidates this entry or tag.
-    pub fn add(&mut self, target: Voids) {
+    pub fn add(&mut self, target: InvalidationTarget) {
         *self.0.entry(target).or_insert(0) += 1;
     }
 
     /// Records that one of the statements that invalidate `target` now has its position.
-    pub fn positioned(&mut self, target: &Voids) {
+    pub fn positioned(&mut self, target: &InvalidationTarget) {
         if let Some(count) = self.0.get_mut(target) {
             *count -= 1;
             if *count == 0 {
@@ -657,7 +661,7 @@ impl Unpositioned {
 
     /// Whether a statement that invalidates this entry or tag has no position yet.
     #[must_use]
-    pub fn holds(&self, target: &Voids) -> bool {
+    pub fn holds(&self, target: &InvalidationTarget) -> bool {
         self.0.contains_key(target)
     }
 }

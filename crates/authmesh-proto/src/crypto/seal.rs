@@ -37,7 +37,7 @@ pub enum Kind {
     /// The message that carries a revocation or a cache invalidation in a channel's log.
     Statement = 1,
     /// A revocation in a channel's revocation table.
-    Mark = 2,
+    Revocation = 2,
     /// A record in L2: the value of a cache entry.
     Record = 3,
     /// A node's registration: the record in Redis that lists it as a member of the cluster.
@@ -51,25 +51,25 @@ pub enum Kind {
     /// A direct message from one node to another through Redis.
     Notice = 8,
     /// A node's statistics for operators.
-    Figures = 9,
+    Statistics = 9,
 }
 
 const KINDS: [Kind; 9] = [
     Kind::Statement,
-    Kind::Mark,
+    Kind::Revocation,
     Kind::Record,
     Kind::Member,
     Kind::KeySet,
     Kind::Datagram,
     Kind::Snapshot,
     Kind::Notice,
-    Kind::Figures,
+    Kind::Statistics,
 ];
 
 impl Kind {
     /// `VERSION` is wire version 1. `EXTENDED` is version 2, for the revocations that version 1 cannot express.
     const fn supports_version(self, version: u8) -> bool {
-        version == VERSION || (version == EXTENDED && matches!(self, Self::Mark | Self::Snapshot))
+        version == VERSION || (version == EXTENDED && matches!(self, Self::Revocation | Self::Snapshot))
     }
 }
 
@@ -108,7 +108,7 @@ impl Context {
     /// Binds the epoch (or incarnation) of a channel's log, an ID that changes when Redis loses writes, and its
     /// generation, a counter. A change of either invalidates all L2 values of the channel.
     #[must_use]
-    pub fn incarnation(self, epoch: Epoch, generation: u64) -> Self {
+    pub fn epoch(self, epoch: Epoch, generation: u64) -> Self {
         self.field(3, epoch.as_bytes()).field(4, &generation.to_be_bytes())
     }
 

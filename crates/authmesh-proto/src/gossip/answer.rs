@@ -1,24 +1,24 @@
 //! Responds to the gossip requests of other members. `limit` is always the maximum size of the response, in bytes.
 //!
-//! - A *statement* carries one revocation (*mark*) or invalidation. Its *origin* is the run of the node that made it.
-//! - A statement's `name` is its ID, which includes its *counter*: a sequence number within its origin and channel.
+//! - A *statement* carries one revocation or invalidation. Its *origin* is the run of the node that made it.
+//! - A statement's ID includes its *counter*: a sequence number within its origin and channel.
 //! - A *change* is anything that this node has applied, and a *version* is the sequence number of a change.
 //! - A *bucket* is a part of the revocation table with its own digest.
-//! - `Ask` is the periodic poll for changes, and `Tell` is its response.
 //! - A node's *view* is the members that it knows. Its *evidence* of a member is when it last had all of their changes.
-//! - A *full sync* (`Everything`) compares all state, for a requester that cannot catch up from the recent changes.
+//! - A *full sync* compares all state, for a requester that cannot catch up from the recent changes.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::message::{
-    Ask, Change, Counted, MAX_CONFIRM, Name, PAGE_BYTES, Peer, Request, Response, State, Tell, parse_bucket,
+    Change, Counted, MAX_CONFIRM, MemberInfo, PAGE_BYTES, Poll, PollResponse, Request, Response, State,
+    WireStatementId, parse_bucket,
 };
 use super::round::LENGTH_BYTES;
 use super::{Action, Event, Gossip};
-use crate::ident::{CHANNELS, ChannelId, Digest, Origin, StatementName};
-use crate::marks::{BUCKETS, Revocations};
-use crate::statement::{Mark, MarkKey};
+use crate::ident::{CHANNELS, ChannelId, Digest, Origin, StatementId};
+use crate::revocations::{BUCKETS, RevocationTable};
+use crate::statement::{Revocation, RevocationKey};
 use crate::time::Now;
 
 const MAX_BUCKETS: usize = CHANNELS * BUCKETS;
@@ -26,47 +26,44 @@ const MAX_CHANGE_BYTES: usize = 28;
 /// The size of a response without its statements and per-member data.
 const RESPONSE_OVERHEAD_BYTES: usize = 120;
 /// The most revocations in one page. Each takes at most 640 bytes, of which up to 512 are its author and reason.
-const MAX_PAGE_MARKS: usize = PAGE_BYTES / 640;
+const MAX_PAGE_REVOCATIONS: usize = PAGE_BYTES / 640;
 
 impl Gossip {
     pub(super) fn on_request(
         &mut self,
         now: Now,
         request_id: u64,
-        from: &Peer,
+        from: &MemberInfo,
         request: &[u8],
         limit: usize,
-        marks: &Revocations,
+        revocations: &RevocationTable,
     ) {
         let Ok(request) = Request::decode(request) else {
-            // `Action::Tell` reports an event to the operator. It is unrelated to the response `Tell`.
-            self.actions.push_back(Action::Tell(Event::Malformed(from.origin)));
+            // `Action::Report` reports an event to the operator.
+            self.actions.push_back(Action::Report(Event::Malformed(from.origin)));
             return;
         };
         if !self.has_left {
             self.view.add_member(now.boot, from, self.config.member_cap);
             self.view.record_request(now.boot, &from.origin);
         }
-        let answer = match request {
-            Request::Ask(ask) => Response::Tell(self.answer_poll(now, from.origin, &ask, limit)),
+        let response = match request {
+            Request::Poll(ask) => Response::Poll(self.answer_poll(now, from.origin, &ask, limit)),
             Request::Changes { since, counters } => self.answer_changes(from.origin, since, &counters, limit),
-            Request::Everything {
+            Request::FullSync {
                 counters,
                 digests,
                 after,
-            } => self.answer_full_sync(now, from.origin, &counters, &digests, after, limit, marks),
-            Request::Buckets { buckets, after } => self.answer_buckets(&buckets, after, marks),
+            } => self.answer_full_sync(now, from.origin, &counters, &digests, after, limit, revocations),
+            Request::Buckets { buckets, after } => self.answer_buckets(&buckets, after, revocations),
             Request::View => {
                 let (members, gone) = self.view.members_and_gone(self.me.clone());
                 Response::View { members, gone }
             }
         };
-        let answer = answer.encode();
-        if answer.len() <= limit {
-            self.actions.push_back(Action::Answer {
-                token: request_id,
-                answer,
-            });
+        let response = response.encode();
+        if response.len() <= limit {
+            self.actions.push_back(Action::Respond { request_id, response });
         }
     }
 
@@ -79,8 +76,8 @@ impl Gossip {
             origin: self.me.origin,
             version: self.recent.version(),
             // How many statements this node has made, and how many of the requester's it has applied.
-            said: self.made_count,
-            yours: self.recent.applied_count(&requester),
+            created: self.made_count,
+            applied_of_requester: self.recent.applied_count(&requester),
             // `blocks_founding`: this node knows that revocations exist, but lacks them. It then denies knowing the
             // requester, which keeps the requester from bootstrapping a cluster without those revocations.
             knows_you: self.view.contains(&requester) && !self.view.blocks_founding(),
@@ -100,7 +97,7 @@ impl Gossip {
         }
     }
 
-    fn answer_poll(&mut self, now: Now, from: Origin, ask: &Ask, limit: usize) -> Tell {
+    fn answer_poll(&mut self, now: Now, from: Origin, ask: &Poll, limit: usize) -> PollResponse {
         // `push` has the requester's own new statements.
         self.receive_all(now, Some(from), &ask.push);
         // A requester that wants evidence relies on gossip for its lease. This node polls more often to supply it.
@@ -110,12 +107,12 @@ impl Gossip {
         // Bit n says that this node has applied the nth statement in `ask.confirm`.
         let mut confirmed = 0;
         for (bit, (channel, counter)) in ask.confirm.iter().enumerate().take(MAX_CONFIRM) {
-            let name = ChannelId::new(*channel).map(|channel| StatementName {
+            let id = ChannelId::new(*channel).map(|channel| StatementId {
                 origin: from,
                 channel,
                 counter: *counter,
             });
-            if name.is_some_and(|name| self.recent.contains(&name)) {
+            if id.is_some_and(|id| self.recent.contains(&id)) {
                 confirmed |= 1 << bit;
             }
         }
@@ -127,8 +124,8 @@ impl Gossip {
         let changes = self.changes_within(from, ask.since, &mut space);
         let mut statements = Vec::new();
         for change in changes.iter().flatten() {
-            let Change::Statement(name) = change else { continue };
-            let Some(statement) = name.parse().and_then(|name| self.recent.statement(&name)) else {
+            let Change::Statement(id) = change else { continue };
+            let Some(statement) = id.parse().and_then(|id| self.recent.statement(&id)) else {
                 continue;
             };
             if statement.len() + LENGTH_BYTES > space {
@@ -137,7 +134,7 @@ impl Gossip {
             space -= statement.len() + LENGTH_BYTES;
             statements.push(statement.to_vec());
         }
-        Tell {
+        PollResponse {
             state,
             changes,
             statements,
@@ -172,14 +169,14 @@ impl Gossip {
         let (mut changes, mut statements, mut reached) = (Vec::new(), Vec::new(), self.recent.version());
         let mut space = limit.min(PAGE_BYTES).saturating_sub(RESPONSE_OVERHEAD_BYTES);
         for (version, change) in recent_changes {
-            let name = match &change {
-                Change::Statement(name) => name.parse(),
+            let id = match &change {
+                Change::Statement(id) => id.parse(),
                 _ => None,
             };
-            if is_made_by(&change, requester) || name.is_some_and(|name| applied.contains(&name)) {
+            if is_made_by(&change, requester) || id.is_some_and(|id| applied.contains(&id)) {
                 continue;
             }
-            let statement = name.and_then(|name| self.recent.statement(&name));
+            let statement = id.and_then(|id| self.recent.statement(&id));
             let size = MAX_CHANGE_BYTES + statement.map_or(0, |statement| statement.len() + LENGTH_BYTES);
             if size > space {
                 reached = version - 1;
@@ -205,9 +202,9 @@ impl Gossip {
         requester: Origin,
         counters: &[Counted],
         digests: &[Digest],
-        after: Option<Name>,
+        after: Option<WireStatementId>,
         limit: usize,
-        marks: &Revocations,
+        revocations: &RevocationTable,
     ) -> Response {
         let applied = RequesterCounters::new(counters);
         let mut space = limit.min(PAGE_BYTES).saturating_sub(RESPONSE_OVERHEAD_BYTES);
@@ -216,7 +213,7 @@ impl Gossip {
         if is_first_page {
             my_counters = self.recent.counters();
             for channel in ChannelId::all() {
-                for (bucket, digest) in marks.digests(channel).into_iter().enumerate() {
+                for (bucket, digest) in revocations.digests(channel).into_iter().enumerate() {
                     if digests.get(channel.index() * BUCKETS + bucket) != Some(&digest) {
                         differing.push((channel.number(), bucket as u8));
                     }
@@ -227,18 +224,18 @@ impl Gossip {
             space = space.saturating_sub(counter_bytes + 2 * differing.len());
         }
         let (mut statements, mut next, mut last) = (Vec::new(), None, after);
-        for (name, statement) in self.recent.store.after(after.and_then(Name::parse)) {
-            if !applied.contains(&name) {
+        for (id, statement) in self.recent.store.after(after.and_then(WireStatementId::parse)) {
+            if !applied.contains(&id) {
                 if statement.len() + LENGTH_BYTES > space {
-                    next = last.or(Some(Name::FIRST));
+                    next = last.or(Some(WireStatementId::FIRST));
                     break;
                 }
                 space -= statement.len() + LENGTH_BYTES;
                 statements.push(statement.to_vec());
             }
-            last = Some(name.into());
+            last = Some(id.into());
         }
-        Response::Everything {
+        Response::FullSync {
             state: self.state(now, requester, true),
             counters: my_counters,
             statements,
@@ -252,29 +249,34 @@ impl Gossip {
     /// One page of the revocations in the requested buckets, each given as (channel, bucket, the requester's digest).
     /// `after` is the last revocation of the previous page, and applies only to the first bucket. The response's `next`
     /// is the index in `buckets` at which to continue, and the `after` for that request.
-    fn answer_buckets(&self, buckets: &[(u8, u8, Digest)], after: Option<MarkKey>, marks: &Revocations) -> Response {
+    fn answer_buckets(
+        &self,
+        buckets: &[(u8, u8, Digest)],
+        after: Option<RevocationKey>,
+        revocations: &RevocationTable,
+    ) -> Response {
         let (mut page, mut after) = (Vec::new(), after);
         for (index, (channel, number, digest)) in buckets.iter().enumerate().take(MAX_BUCKETS) {
             let Some((channel, number)) = parse_bucket(*channel, *number) else {
                 continue;
             };
-            if marks.digests(channel)[number] == *digest {
+            if revocations.digests(channel)[number] == *digest {
                 after = None;
                 continue;
             }
-            for mark in marks.of_bucket(channel, number, after.take()) {
-                if page.len() >= MAX_PAGE_MARKS {
-                    let last = page.last().map(|mark: &Mark| mark.key);
+            for revocation in revocations.of_bucket(channel, number, after.take()) {
+                if page.len() >= MAX_PAGE_REVOCATIONS {
+                    let last = page.last().map(|revocation: &Revocation| revocation.key);
                     return Response::Buckets {
-                        marks: page,
+                        revocations: page,
                         next: Some((index as u32, last)),
                     };
                 }
-                page.push(mark);
+                page.push(revocation);
             }
         }
         Response::Buckets {
-            marks: page,
+            revocations: page,
             next: None,
         }
     }
@@ -282,7 +284,7 @@ impl Gossip {
 
 fn is_made_by(change: &Change, requester: Origin) -> bool {
     match change {
-        Change::Statement(name) => name.parse().is_some_and(|name| name.origin == requester),
+        Change::Statement(id) => id.parse().is_some_and(|id| id.origin == requester),
         _ => false,
     }
 }
@@ -300,8 +302,8 @@ impl<'a> RequesterCounters<'a> {
         Self(ranges.collect())
     }
 
-    fn contains(&self, name: &StatementName) -> bool {
-        let range = self.0.get(&(name.origin, name.channel.number()));
-        range.is_some_and(|(upto, ahead)| name.counter <= *upto || ahead.contains(&name.counter))
+    fn contains(&self, id: &StatementId) -> bool {
+        let range = self.0.get(&(id.origin, id.channel.number()));
+        range.is_some_and(|(upto, ahead)| id.counter <= *upto || ahead.contains(&id.counter))
     }
 }

@@ -2,24 +2,24 @@
 //! applied: its *claim* (unrelated to JWT claims). This node fetches what it lacks over TCP (a *pull*). The claim then
 //! becomes *evidence*, which renews the lease: this node has everything that the member had when it was polled.
 //!
-//! - A *statement* carries one revocation (*mark*) or cache invalidation.
+//! - A *statement* carries one revocation or cache invalidation.
 //! - An *origin* identifies one *run* of a node, from its start to its exit. A *view* is a node's set of members.
 //! - A member numbers the *changes* that it applies, and its *version* is the newest of those numbers.
 //! - A *full sync* compares the *counters* (which statements of each origin are applied) and all *buckets* (parts) of
-//!   the revocation table. Its request is `Everything`.
+//!   the revocation table. Its request is `FullSync`.
 //! - A member *confirms* a statement when it has applied it. A run is *gone* once it has left or was removed.
-//! - `Response::Tell` is the response to a poll, and `Action::Tell` reports an event to the operator.
+//! - `Response::Poll` is the response to a poll, and `Action::Report` reports an event to the operator.
 
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::gone::ViewDigests;
-use super::message::{Change, Counted, Name, Request, Response, State, Tell, parse_bucket};
+use super::message::{Change, Counted, PollResponse, Request, Response, State, WireStatementId, parse_bucket};
 use super::view::View;
 use super::{Action, Event, Gossip};
-use crate::ident::{CHANNELS, ChannelId, Digest, Origin, StatementName};
-use crate::marks::{BUCKETS, Revocations};
-use crate::statement::MarkKey;
+use crate::ident::{CHANNELS, ChannelId, Digest, Origin, StatementId};
+use crate::revocations::{BUCKETS, RevocationTable};
+use crate::statement::RevocationKey;
 use crate::time::{Moment, Now};
 
 /// How many statements a member can plausibly have made since it sent its response. If this node has counted more than
@@ -71,14 +71,20 @@ pub(super) enum PullStep {
 
 impl Gossip {
     /// `exchange` is the ID of the request. `response` is `None` if the request failed.
-    pub(super) fn on_response(&mut self, now: Now, exchange: u64, response: Option<&[u8]>, marks: &Revocations) {
+    pub(super) fn on_response(
+        &mut self,
+        now: Now,
+        exchange: u64,
+        response: Option<&[u8]>,
+        revocations: &RevocationTable,
+    ) {
         if let Some((from, sent_at, to_confirm)) = self.polls.remove(&exchange) {
             match response.map(Response::decode) {
-                Some(Ok(Response::Tell(tell))) => {
+                Some(Ok(Response::Poll(tell))) => {
                     self.note_push_answered(exchange);
-                    self.on_poll_response(now, from, sent_at, &to_confirm, tell, marks);
+                    self.on_poll_response(now, from, sent_at, &to_confirm, tell, revocations);
                 }
-                Some(_) => self.actions.push_back(Action::Tell(Event::Malformed(from))),
+                Some(_) => self.actions.push_back(Action::Report(Event::Malformed(from))),
                 None => {}
             }
         } else if let Some(pending) = self.pulls.remove(&exchange) {
@@ -87,8 +93,8 @@ impl Gossip {
                 member.tcp_request = None;
             }
             match response.map(Response::decode) {
-                Some(Ok(response)) => self.on_pull_response(now, pending, response, marks),
-                Some(Err(_)) => self.actions.push_back(Action::Tell(Event::Malformed(from))),
+                Some(Ok(response)) => self.on_pull_response(now, pending, response, revocations),
+                Some(Err(_)) => self.actions.push_back(Action::Report(Event::Malformed(from))),
                 None => {}
             }
         }
@@ -120,7 +126,7 @@ impl Gossip {
         Some(Claim {
             sent_at,
             version: state.version,
-            made_count: state.said,
+            made_count: state.created,
             ages,
             redis_age: state.redis_age.map(|age| Duration::from_millis(age.into())),
             knows_me,
@@ -129,12 +135,13 @@ impl Gossip {
         })
     }
 
-    /// Whether a member has applied more of this node's statements (`yours`) than this node remembers making, as after
-    /// a restore of its VM. Members would ignore its new statements as duplicates, so the node must leave the cluster.
+    /// Whether a member has applied more of this node's statements (`applied_of_requester`) than this node remembers
+    /// making, as after a restore of its VM. Members would ignore its new statements as duplicates, so the node must
+    /// leave the cluster.
     fn leave_if_outdated(&mut self, state: &State) -> bool {
-        let is_outdated = state.yours > self.made_count;
+        let is_outdated = state.applied_of_requester > self.made_count;
         if is_outdated && !self.view.forgotten {
-            self.actions.push_back(Action::Tell(Event::Outdated(state.origin)));
+            self.actions.push_back(Action::Report(Event::Outdated(state.origin)));
             self.view.leave();
         }
         is_outdated
@@ -145,9 +152,9 @@ impl Gossip {
         now: Now,
         from: Origin,
         sent_at: Moment,
-        to_confirm: &[StatementName],
-        tell: Tell,
-        marks: &Revocations,
+        to_confirm: &[StatementId],
+        tell: PollResponse,
+        revocations: &RevocationTable,
     ) {
         let all_applied = self.receive_all(now, Some(from), &tell.statements);
         // A response from a later run at the same address proves nothing about the polled run.
@@ -157,10 +164,10 @@ impl Gossip {
         // `tell.confirmed` has one bit for each statement of `to_confirm`.
         let requested = to_confirm.iter().enumerate();
         let confirmed = requested.filter(|(bit, _)| tell.confirmed & 1 << bit != 0);
-        let mut confirmed: Vec<_> = confirmed.map(|(_, name)| (from, *name)).collect();
+        let mut confirmed: Vec<_> = confirmed.map(|(_, id)| (from, *id)).collect();
         // If the member has every statement of this node, it confirms all those that callers wait for (`awaited`).
-        if tell.state.yours >= self.made_count {
-            confirmed = self.awaited.keys().map(|name| (from, *name)).collect();
+        if tell.state.applied_of_requester >= self.made_count {
+            confirmed = self.awaited.keys().map(|id| (from, *id)).collect();
         }
         // A confirmation counts only if the member's view has this node, and no member unknown to this node.
         let is_valid = tell.state.knows_you && self.view.covers(&from, tell.state.view);
@@ -202,12 +209,12 @@ impl Gossip {
         // An older release does not list the revocations that it loaded from its snapshot as changes. So the changes
         // suffice only after a full sync, or once this node has `loaded` the cluster's revocations.
         if has_all_changes && (has_full_sync || self.view.loaded) {
-            self.finish_pull(now, pending, marks);
+            self.finish_pull(now, pending, revocations);
         } else if self.is_calm() && !to_confirm.is_empty() {
             // The node is in slow (*calm*) polling, and polled every member only to deliver new statements. It does not
             // pull from all of them at once: its routine polls catch up later.
         } else if since == 0 && !has_full_sync {
-            self.full_sync(now.boot, pending, None, marks);
+            self.full_sync(now.boot, pending, None, revocations);
         } else {
             self.pull_changes(pending, since);
         }
@@ -219,13 +226,13 @@ impl Gossip {
         for change in changes {
             match change {
                 Change::Statement(name) => all_applied &= name.parse().is_some_and(|name| self.recent.contains(&name)),
-                Change::Marks { channel, bucket } => buckets.push((*channel, *bucket)),
-                // The member has invalidated all cache entries of the channel. `BumpChannel` does so in this L1.
-                Change::Void { channel, id } => {
+                Change::Revocations { channel, bucket } => buckets.push((*channel, *bucket)),
+                // The member has invalidated all cache entries of the channel. `InvalidateLocally` does so in this L1.
+                Change::ChannelInvalidation { channel, id } => {
                     if let Some(channel) = ChannelId::new(*channel)
                         && self.recent.note_invalidation(now.boot, channel, *id)
                     {
-                        self.actions.push_back(Action::BumpChannel(channel));
+                        self.actions.push_back(Action::InvalidateLocally(channel));
                     }
                 }
             }
@@ -239,18 +246,20 @@ impl Gossip {
         &mut self,
         now: Moment,
         mut pending: PendingPull,
-        after: Option<(Vec<Counted>, Name)>,
-        marks: &Revocations,
+        after: Option<(Vec<Counted>, WireStatementId)>,
+        revocations: &RevocationTable,
     ) {
         let (baseline, after) = match after {
             Some((baseline, after)) => (baseline, Some(after)),
             None => (self.recent.counters(), None),
         };
         let digests = match after {
-            None => ChannelId::all().flat_map(|channel| marks.digests(channel)).collect(),
+            None => ChannelId::all()
+                .flat_map(|channel| revocations.digests(channel))
+                .collect(),
             Some(_) => Vec::new(),
         };
-        let request = Request::Everything {
+        let request = Request::FullSync {
             counters: baseline.clone(),
             digests,
             after,
@@ -259,25 +268,31 @@ impl Gossip {
         self.start_pull(pending, &request);
     }
 
-    fn on_pull_response(&mut self, now: Now, mut pending: PendingPull, response: Response, marks: &Revocations) {
+    fn on_pull_response(
+        &mut self,
+        now: Now,
+        mut pending: PendingPull,
+        response: Response,
+        revocations: &RevocationTable,
+    ) {
         let from = pending.from;
         match (core::mem::replace(&mut pending.step, PullStep::View), response) {
             (PullStep::View, Response::View { members, gone }) => {
-                let digests = ViewDigests::from_listing(members.iter().map(|peer| &peer.origin), &gone);
+                let digests = ViewDigests::from_listing(members.iter().map(|info| &info.origin), &gone);
                 for origin in &gone {
                     self.remove_by(*origin, View::learn_gone);
                 }
                 self.view.on_member_view(&from, &members, &gone);
                 let cap = self.config.member_cap;
-                for peer in members.iter().take(cap) {
-                    self.remove_if_earlier_run(peer);
-                    self.view.learn_from_view(now.boot, peer, cap);
+                for info in members.iter().take(cap) {
+                    self.remove_if_earlier_run(info);
+                    self.view.learn_from_view(now.boot, info, cap);
                 }
                 let sender = self.view.get(&from);
                 if sender.is_some_and(|member| member.joined && member.coherent) {
                     self.view.drop_unlisted(now.boot, &members, &self.config);
                 }
-                let lists_gone_run = members.iter().any(|peer| self.view.gone.contains(&peer.origin));
+                let lists_gone_run = members.iter().any(|info| self.view.gone.contains(&info.origin));
                 // While the member's view keeps these digests, this node need not fetch the view again.
                 if let Some(member) = self.view.get_mut(&from) {
                     member.fetched_view_digests = Some(digests);
@@ -293,7 +308,7 @@ impl Gossip {
                 },
             ) => {
                 let Some(changes) = changes else {
-                    self.full_sync(now.boot, pending, None, marks);
+                    self.full_sync(now.boot, pending, None, revocations);
                     return;
                 };
                 let all_applied = self.receive_all(now, Some(from), &statements);
@@ -301,7 +316,7 @@ impl Gossip {
                     // Either the member no longer keeps a statement that it lists, or this node has rejected one. A
                     // full sync helps only in the first case.
                     if all_applied {
-                        self.full_sync(now.boot, pending, None, marks);
+                        self.full_sync(now.boot, pending, None, revocations);
                     }
                     return;
                 }
@@ -310,12 +325,12 @@ impl Gossip {
                 if reached < target && reached > since {
                     self.pull_changes(pending, reached);
                 } else if reached >= target {
-                    self.finish_pull(now, pending, marks);
+                    self.finish_pull(now, pending, revocations);
                 }
             }
             (
                 PullStep::Everything { sent_at, baseline },
-                Response::Everything {
+                Response::FullSync {
                     state,
                     counters,
                     statements,
@@ -345,22 +360,28 @@ impl Gossip {
                     }
                 }
                 match next {
-                    Some(next) => self.full_sync(now.boot, pending, Some((baseline, next)), marks),
-                    None => self.finish_pull(now, pending, marks),
+                    Some(next) => self.full_sync(now.boot, pending, Some((baseline, next)), revocations),
+                    None => self.finish_pull(now, pending, revocations),
                 }
             }
-            (PullStep::Buckets { requested }, Response::Buckets { marks: new_marks, next }) => {
-                self.view.has_stored_marks |= !new_marks.is_empty();
-                self.actions.push_back(Action::Merge(new_marks));
+            (
+                PullStep::Buckets { requested },
+                Response::Buckets {
+                    revocations: new_revocations,
+                    next,
+                },
+            ) => {
+                self.view.has_stored_revocations |= !new_revocations.is_empty();
+                self.actions.push_back(Action::Merge(new_revocations));
                 match next {
                     Some((complete_buckets, after)) => {
                         let remaining: Vec<_> = requested.into_iter().skip(complete_buckets as usize).collect();
                         self.pull_buckets(pending, remaining, after);
                     }
-                    None => self.finish_pull(now, pending, marks),
+                    None => self.finish_pull(now, pending, revocations),
                 }
             }
-            _ => self.actions.push_back(Action::Tell(Event::Malformed(from))),
+            _ => self.actions.push_back(Action::Report(Event::Malformed(from))),
         }
     }
 
@@ -370,7 +391,7 @@ impl Gossip {
         self.start_pull(pending, &Request::Changes { since, counters });
     }
 
-    fn pull_buckets(&mut self, mut pending: PendingPull, buckets: Vec<(u8, u8, Digest)>, after: Option<MarkKey>) {
+    fn pull_buckets(&mut self, mut pending: PendingPull, buckets: Vec<(u8, u8, Digest)>, after: Option<RevocationKey>) {
         let request = Request::Buckets {
             buckets: buckets.clone(),
             after,
@@ -380,7 +401,7 @@ impl Gossip {
     }
 
     /// Call this once all statements are applied. Fetches the buckets that still differ, then completes the pull.
-    fn finish_pull(&mut self, now: Now, mut pending: PendingPull, marks: &Revocations) {
+    fn finish_pull(&mut self, now: Now, mut pending: PendingPull, revocations: &RevocationTable) {
         let mut buckets = core::mem::take(&mut pending.missing_buckets);
         buckets.sort_unstable();
         buckets.dedup();
@@ -388,7 +409,7 @@ impl Gossip {
             .into_iter()
             .filter_map(|(channel, number)| {
                 let (id, index) = parse_bucket(channel, number)?;
-                Some((channel, number, marks.digests(id)[index]))
+                Some((channel, number, revocations.digests(id)[index]))
             })
             .take(CHANNELS * BUCKETS)
             .collect();
@@ -413,17 +434,17 @@ impl Gossip {
             // This node itself knows best which statements it has made.
             counters.retain(|entry| entry.origin != self.me.origin);
             for channel in self.recent.adopt_counters(now.boot, &counters) {
-                self.actions.push_back(Action::BumpChannel(channel));
+                self.actions.push_back(Action::InvalidateLocally(channel));
             }
-            // `TakenOver` reports a completed full sync.
-            self.actions.push_back(Action::Tell(Event::TakenOver(from)));
+            // `FullSyncCompleted` reports a completed full sync.
+            self.actions.push_back(Action::Report(Event::FullSyncCompleted(from)));
         }
         let applied_count = self.recent.applied_count(&from);
         if applied_count > claim.made_count.saturating_add(MAX_COUNT_LAG) {
             // Another member reported statements that this origin never made. The origin's own count is right.
             self.recent.forget_origin(&from);
             self.actions.extend(ChannelId::all().map(Action::InvalidateChannel));
-            self.actions.push_back(Action::Tell(Event::Lied(from)));
+            self.actions.push_back(Action::Report(Event::PhantomStatements(from)));
             if let Some(member) = self.view.get_mut(&from) {
                 (member.synced_version, member.synced) = (0, false);
             }

@@ -2,8 +2,8 @@
 //!
 //! - A *member* is another node, and the *view* is the set of known members. A *run* of a node lasts until it restarts,
 //!   and is identified by an *origin*. A *registration* is the record that each node keeps renewing in Redis.
-//! - A *statement* carries one revocation (*mark*) or cache invalidation. Its *name* is its ID. It has a *position*
-//!   (in a log) once the *follower*, the part of a node that reads the logs in Redis, has read it there.
+//! - A *statement* carries one revocation or cache invalidation. It has a *position* (in a log) once the log reader has
+//!   read it there.
 //! - A *Redis proof* shows that the node had read all logs at some instant. *Evidence* shows that the node has applied
 //!   everything that a member had applied at some instant.
 //! - An *epoch* is a stretch of a log without lost writes. Starting a new one invalidates the channel's cached entries.
@@ -13,9 +13,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::message::{Peer, Speaks, VoidId};
-use crate::ident::{ChannelId, Origin, StatementName};
-use crate::statement::{Mark, Statement};
+use super::message::{InvalidationId, MemberInfo, Speaks};
+use crate::ident::{ChannelId, Origin, StatementId};
+use crate::statement::{Revocation, Statement};
 use crate::time::Moment;
 
 /// Periods and limits of gossip.
@@ -84,11 +84,11 @@ impl Default for GossipConfig {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Registered {
     /// The member. Its address is empty if it has no gossip.
-    pub peer: Peer,
+    pub info: MemberInfo,
     /// For how long the record has not changed, by this node's clock.
-    pub still_for: Duration,
+    pub unchanged_for: Duration,
     /// Whether this node has seen the member renew the record. A record that was only read once may be a dead node's.
-    pub moves: bool,
+    pub was_renewed: bool,
     /// Whether the record says that the member's view has this node.
     pub knows_me: bool,
 }
@@ -97,7 +97,7 @@ pub struct Registered {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
     /// SWIM reaches a member.
-    Up(Peer),
+    Up(MemberInfo),
     /// SWIM does not reach a member any more.
     Down(Origin),
     /// A member reports that it has left the cluster, and so has given up its lease.
@@ -109,22 +109,22 @@ pub enum Input {
     /// This node's registration was missing when it was looked up or written again.
     Unregistered,
     /// This node's registration was written to Redis. Holds the instant just before the write.
-    Announced(Moment),
-    /// The instant of the newest Redis proof, see [`Follower::proven`](crate::follower::Follower::proven). This input
-    /// also means that all revocations were loaded from Redis.
+    RegistrationWritten(Moment),
+    /// The instant of the newest Redis proof, see [`LogReader::proven`](crate::log_reader::LogReader::proven). This
+    /// input also means that all revocations were loaded from Redis.
     Proven(Moment),
     /// This node has created a statement, and has applied it locally.
-    Made(Statement),
+    Created(Statement),
     /// A caller waits until every member of the view has applied a statement of this node.
-    Await(StatementName),
+    Await(StatementId),
     /// The caller does not wait any more.
-    Unawait(StatementName),
+    Unawait(StatementId),
     /// A member that does not use gossip has acknowledged these statements of this node.
-    Confirmed(Origin, Vec<StatementName>),
-    /// The follower has applied a statement, so it has a position.
+    Confirmed(Origin, Vec<StatementId>),
+    /// The log reader has applied a statement, so it has a position.
     Logged(Statement),
     /// All cached entries of a channel were invalidated on this node. The ID identifies this invalidation.
-    Voided(ChannelId, VoidId),
+    ChannelInvalidated(ChannelId, InvalidationId),
     /// Revocations were added to this bucket (part) of the table without their statements, from Redis or a member.
     Merged(ChannelId, usize),
     /// The channels whose cached entries must be invalidated on every node, by a new epoch that has not started yet.
@@ -132,22 +132,22 @@ pub enum Input {
     /// A message that a member has sent with [`Action::Broadcast`].
     Item(Vec<u8>),
     /// A member has sent a request to this node.
-    Asked {
-        /// Identifies the request in [`Action::Answer`].
-        token: u64,
+    Request {
+        /// Identifies the request in [`Action::Respond`].
+        request_id: u64,
         /// The requesting member.
-        from: Peer,
+        from: MemberInfo,
         /// The request.
         request: Vec<u8>,
         /// The maximum size of the response, in bytes.
         limit: usize,
     },
     /// A member has responded to a request of this node, or has failed to.
-    Answered {
+    Response {
         /// The ID of the exchange.
         exchange: u64,
         /// The response; `None`: it did not come.
-        answer: Option<Vec<u8>>,
+        response: Option<Vec<u8>>,
     },
 }
 
@@ -156,79 +156,79 @@ pub enum Input {
 pub enum Action {
     /// Send a message to all members, best effort.
     Broadcast(Vec<u8>),
-    /// Send a request to a member by UDP; respond with [`Input::Answered`].
-    Ask {
+    /// Send a request to a member by UDP; respond with [`Input::Response`].
+    RequestByUdp {
         /// The ID of the exchange.
         exchange: u64,
         /// The member to ask.
-        to: Peer,
+        to: MemberInfo,
         /// The request.
         request: Vec<u8>,
     },
-    /// Send a request to a member by TCP, for a large response; respond with [`Input::Answered`].
-    Pull {
+    /// Send a request to a member by TCP, for a large response; respond with [`Input::Response`].
+    RequestByTcp {
         /// The ID of the exchange.
         exchange: u64,
         /// The member to ask.
-        to: Peer,
+        to: MemberInfo,
         /// The request.
         request: Vec<u8>,
     },
     /// Respond to a member.
-    Answer {
-        /// The request ID from [`Input::Asked`].
-        token: u64,
+    Respond {
+        /// The request ID from [`Input::Request`].
+        request_id: u64,
         /// The response.
-        answer: Vec<u8>,
+        response: Vec<u8>,
     },
     /// Apply a statement that came by gossip: change the revocation table first, then increment the counters that
     /// cache lookups check. The statement has no position yet.
     Apply(Statement),
     /// Add these revocations to the table, then send [`Input::Merged`] for each bucket that changed.
-    Merge(Vec<Mark>),
+    Merge(Vec<Revocation>),
     /// Invalidate all of a channel's L1 entries, on this node only.
-    BumpChannel(ChannelId),
+    InvalidateLocally(ChannelId),
     /// Start a new epoch, to invalidate the channel's cached entries on every node. This makes up for a lost
     /// statement, which may have invalidated one of them.
     InvalidateChannel(ChannelId),
     /// Stop committing this statement. It was evicted from the ring buffer before it had a position.
-    Forget(StatementName),
+    Forget(StatementId),
     /// A member has confirmed that it applied a statement of this node.
     Confirmed {
         /// The statement.
-        name: StatementName,
+        id: StatementId,
         /// Whether every member of the view has confirmed it now.
-        whole: bool,
+        everywhere: bool,
     },
     /// Report something to the operator.
-    Tell(Event),
+    Report(Event),
 }
 
 /// Reports to the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// A member was added to the view.
-    Joined(Peer),
+    Joined(MemberInfo),
     /// A member was removed from the view. It left, an operator removed it, a new run replaced it, or it was
     /// unreachable for longer than any lease can last.
     Left(Origin),
     /// This node has joined the cluster, and may be coherent from now on.
-    TakenIn,
+    SelfJoined,
     /// An operator has removed this node, or a newer run has replaced it. The node stays blind until it is restarted.
     Forgotten,
     /// This member has applied statements of this node that this node does not remember. This node is therefore an old
     /// copy of itself, such as a virtual machine restored from a memory snapshot. It counts as removed.
     Outdated(Origin),
     /// This node has completed a full sync with this member: it has taken over that member's data.
-    TakenOver(Origin),
+    FullSyncCompleted(Origin),
     /// A statement is lost: no member has it.
-    LostStatement(StatementName),
+    LostStatement(StatementId),
     /// A member sent an invalid message. Nothing was changed.
     Malformed(Origin),
     /// A member has applied a statement of a kind that this release does not know, so this node gets no evidence of it.
     UnknownKind(Origin, u16),
     /// A statement was rejected because its expiry is implausible, even by the clock of the node that created it.
-    Absurd(StatementName),
+    ImplausibleExpiry(StatementId),
     /// The clock of an origin was ahead of this node's when it made a revocation. Reported once a minute at most.
     ClockAhead {
         /// The origin.
@@ -239,7 +239,7 @@ pub enum Event {
         seconds: u64,
     },
     /// Members report statements of this origin that it never made.
-    Lied(Origin),
+    PhantomStatements(Origin),
     /// The ring buffer evicted an invalidation that had no position, so all of its channel's entries are invalidated.
     Overflow(ChannelId),
 }
@@ -248,7 +248,7 @@ pub enum Event {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Confirmations {
     /// Members of the view that have applied it; not this node.
-    pub confirmed: Vec<Peer>,
+    pub confirmed: Vec<MemberInfo>,
     /// The other members of the view.
-    pub missing: Vec<Peer>,
+    pub missing: Vec<MemberInfo>,
 }

@@ -1,7 +1,7 @@
 //! The messages of gossip: requests, their responses, and broadcast items.
 //!
 //! - A *view* is the set of nodes (*members*) that a node knows. An *origin* identifies one *run* of a node's process.
-//! - A *statement* carries one revocation (*mark*) or invalidation. Its *name* is its origin, channel and counter.
+//! - A *statement* carries one revocation or invalidation. Its ID is its origin, channel and counter.
 //! - A member numbers the [`Change`]s that it applies. A *version* is such a number, unless it is a *wire version*.
 //! - *Evidence* of a member shows that a node has applied everything that this member had applied at some instant. A
 //!   *Redis proof* shows that a node had read all revocation logs in Redis at some instant.
@@ -17,14 +17,14 @@ use alloc::vec::Vec;
 
 use bincode::{Decode, Encode};
 
-use crate::ident::{ChannelId, Digest, Origin, StatementName};
-use crate::marks::BUCKETS;
-use crate::statement::{Condition, Mark, MarkKey, Version2};
+use crate::ident::{ChannelId, Digest, Origin, StatementId};
+use crate::revocations::BUCKETS;
+use crate::statement::{Condition, Revocation, RevocationKey, Version2};
 use crate::wire::{self, EXTENDED, VERSION, WireError};
 
-/// Maximum number of statements in [`Ask::confirm`]. Each takes one bit of the response.
+/// Maximum number of statements in [`Poll::confirm`]. Each takes one bit of the response.
 pub(super) const MAX_CONFIRM: usize = 64;
-/// Maximum size of an [`Ask`] or an [`Item`].
+/// Maximum size of an [`Poll`] or an [`Item`].
 pub(super) const MAX_DATAGRAM_BYTES: usize = 1200;
 /// Maximum size of one page of a large response.
 pub(super) const PAGE_BYTES: usize = 512 << 10;
@@ -33,7 +33,7 @@ const NO_PREFIX: &[u8] = &[];
 
 /// A member, as members refer to it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-pub struct Peer {
+pub struct MemberInfo {
     /// The ID of the member's run.
     pub origin: Origin,
     /// The IP address and port for its datagrams and streams.
@@ -42,25 +42,25 @@ pub struct Peer {
     pub name: String,
 }
 
-/// The name of a statement on the wire.
+/// The ID of a statement on the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
-pub struct Name {
+pub struct WireStatementId {
     origin: Origin,
     channel: u8,
     counter: u64,
 }
 
-impl From<StatementName> for Name {
-    fn from(name: StatementName) -> Self {
+impl From<StatementId> for WireStatementId {
+    fn from(id: StatementId) -> Self {
         Self {
-            origin: name.origin,
-            channel: name.channel.number(),
-            counter: name.counter,
+            origin: id.origin,
+            channel: id.channel.number(),
+            counter: id.counter,
         }
     }
 }
 
-impl Name {
+impl WireStatementId {
     /// Sorts before every other name.
     pub(super) const FIRST: Self = Self {
         origin: Origin([0; 16]),
@@ -69,8 +69,8 @@ impl Name {
     };
 
     /// `None`: the channel does not exist.
-    pub(super) fn parse(self) -> Option<StatementName> {
-        Some(StatementName {
+    pub(super) fn parse(self) -> Option<StatementId> {
+        Some(StatementId {
             origin: self.origin,
             channel: ChannelId::new(self.channel)?,
             counter: self.counter,
@@ -78,35 +78,35 @@ impl Name {
     }
 }
 
-/// Identifies one invalidation (*void*) of all cached entries of a channel: an ID from the channel's log, or a random
-/// number. A second invalidation with the same ID has no effect.
+/// Identifies one invalidation of all cached entries of a channel: an ID from the channel's log, or a random number. A
+/// second invalidation with the same ID has no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
-pub struct VoidId(pub [u8; 16]);
+pub struct InvalidationId(pub [u8; 16]);
 
 /// Something that a node has applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum Change {
     /// A statement.
-    Statement(Name),
+    Statement(WireStatementId),
     /// Revocations were added to a bucket without their statements.
-    Marks {
+    Revocations {
         /// The channel.
         channel: u8,
         /// The bucket.
         bucket: u8,
     },
     /// All cached entries of a channel were invalidated.
-    Void {
+    ChannelInvalidation {
         /// The channel.
         channel: u8,
         /// The ID of this invalidation.
-        id: VoidId,
+        id: InvalidationId,
     },
 }
 
 /// A poll: what have you applied since this version?
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
-pub struct Ask {
+pub struct Poll {
     /// The requester has applied the responder's changes up to this version; 0: none.
     pub since: u64,
     /// Encoded statements of the requester, for the responder to apply.
@@ -119,16 +119,16 @@ pub struct Ask {
     pub evidence: bool,
 }
 
-/// The response to [`Ask`].
+/// The response to [`Poll`].
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Tell {
+pub struct PollResponse {
     /// The responding member's state.
     pub state: State,
-    /// The member's changes after [`Ask::since`]; `None`: they do not fit a datagram, or are no longer kept.
+    /// The member's changes after [`Poll::since`]; `None`: they do not fit a datagram, or are no longer kept.
     pub changes: Option<Vec<Change>>,
     /// The statements of `changes` that fit.
     pub statements: Vec<Vec<u8>>,
-    /// A bit mask, lowest bit first, of the statements in [`Ask::confirm`] that the member has applied.
+    /// A bit mask, lowest bit first, of the statements in [`Poll::confirm`] that the member has applied.
     pub confirmed: u64,
 }
 
@@ -140,9 +140,9 @@ pub struct State {
     /// The version of its newest change.
     pub version: u64,
     /// How many statements the member itself has created.
-    pub said: u64,
+    pub created: u64,
     /// How many of the requester's statements the member has applied.
-    pub yours: u64,
+    pub applied_of_requester: u64,
     /// Whether the requester is in its view.
     pub knows_you: bool,
     /// Whether it is coherent.
@@ -182,7 +182,7 @@ pub struct Counted {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Request {
     /// A poll.
-    Ask(Ask),
+    Poll(Poll),
     /// All changes since a version, except statements that the requester already has. The response is paginated.
     Changes {
         /// The version.
@@ -191,20 +191,20 @@ pub enum Request {
         counters: Vec<Counted>,
     },
     /// A full sync: everything that the requester lacks, for when the list of changes does not suffice.
-    Everything {
+    FullSync {
         /// The statements that the requester has applied.
         counters: Vec<Counted>,
         /// The digests of the requester's buckets, 32 for each of the 64 channels.
         digests: Vec<Digest>,
         /// The pagination cursor: send only statements after this one.
-        after: Option<Name>,
+        after: Option<WireStatementId>,
     },
     /// The revocations of these buckets (channel, bucket, the requester's digest), where the digests differ.
     Buckets {
         /// The buckets.
         buckets: Vec<(u8, u8, Digest)>,
         /// The pagination cursor: of the first bucket, send only the revocations after this one.
-        after: Option<MarkKey>,
+        after: Option<RevocationKey>,
     },
     /// The view.
     View,
@@ -213,8 +213,8 @@ pub enum Request {
 /// A member's response to a [`Request`].
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Response {
-    /// To [`Request::Ask`].
-    Tell(Tell),
+    /// To [`Request::Poll`].
+    Poll(PollResponse),
     /// To [`Request::Changes`].
     Changes {
         /// All changes up to this version are included.
@@ -224,8 +224,8 @@ pub enum Response {
         /// Their statements.
         statements: Vec<Vec<u8>>,
     },
-    /// To [`Request::Everything`].
-    Everything {
+    /// To [`Request::FullSync`].
+    FullSync {
         /// The responding member's state.
         state: State,
         /// The statements that the member has applied.
@@ -233,7 +233,7 @@ pub enum Response {
         /// Statements that the requester lacks.
         statements: Vec<Vec<u8>>,
         /// Where the next page begins; `None`: there is none.
-        next: Option<Name>,
+        next: Option<WireStatementId>,
         /// The buckets whose digests differ, as (channel, bucket).
         differing: Vec<(u8, u8)>,
         /// Channels in which the member has invalidated all cached entries, which Redis does not record yet.
@@ -242,32 +242,28 @@ pub enum Response {
     /// To [`Request::Buckets`].
     Buckets {
         /// The revocations.
-        marks: Vec<Mark>,
+        revocations: Vec<Revocation>,
         /// Where the next page begins: the number of complete buckets, and the last revocation sent from the next
         /// bucket. `None`: this is the last page.
-        next: Option<(u32, Option<MarkKey>)>,
+        next: Option<(u32, Option<RevocationKey>)>,
     },
     /// To [`Request::View`].
     View {
         /// The members.
-        members: Vec<Peer>,
+        members: Vec<MemberInfo>,
         /// Members that have left, or that an operator removed.
         gone: Vec<Origin>,
     },
 }
 
-// An alias, kept for compatibility.
-#[doc(hidden)]
-pub use Response as Answer;
-
 /// The variant index of [`Response::Buckets`] on the wire.
 const BUCKETS_VARIANT_INDEX: u32 = 3;
-type BucketsCursor = Option<(u32, Option<MarkKey>)>;
+type BucketsCursor = Option<(u32, Option<RevocationKey>)>;
 
 /// The lowest wire version that can express a pagination cursor.
-const fn cursor_version(after: Option<&MarkKey>) -> u8 {
+const fn cursor_version(after: Option<&RevocationKey>) -> u8 {
     match after {
-        Some(MarkKey {
+        Some(RevocationKey {
             condition: Condition::Only(_),
             ..
         }) => EXTENDED,
@@ -310,9 +306,12 @@ impl Response {
     /// The lowest wire version that can express this response.
     fn version(&self) -> u8 {
         match self {
-            Self::Buckets { marks, next } => {
+            Self::Buckets { revocations, next } => {
                 let after = next.as_ref().and_then(|(_, after)| after.as_ref());
-                marks.iter().map(Mark::version).fold(cursor_version(after), u8::max)
+                revocations
+                    .iter()
+                    .map(Revocation::version)
+                    .fold(cursor_version(after), u8::max)
             }
             _ => VERSION,
         }
@@ -322,9 +321,9 @@ impl Response {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         match self {
-            Self::Buckets { marks, next } if self.version() == EXTENDED => {
-                let marks: Vec<_> = marks.iter().map(Version2).collect();
-                wire::frame_in(EXTENDED, NO_PREFIX, &(BUCKETS_VARIANT_INDEX, marks, next))
+            Self::Buckets { revocations, next } if self.version() == EXTENDED => {
+                let revocations: Vec<_> = revocations.iter().map(Version2).collect();
+                wire::frame_in(EXTENDED, NO_PREFIX, &(BUCKETS_VARIANT_INDEX, revocations, next))
             }
             _ => wire::frame(NO_PREFIX, self),
         }
@@ -336,9 +335,9 @@ impl Response {
     /// If the bytes are malformed or have another wire version.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let answer = match bytes.split_first() {
-            Some((&EXTENDED, rest)) => match wire::decode::<(u32, Vec<Version2<Mark>>, BucketsCursor)>(rest)? {
-                (BUCKETS_VARIANT_INDEX, marks, next) => Self::Buckets {
-                    marks: marks.into_iter().map(|Version2(mark)| mark).collect(),
+            Some((&EXTENDED, rest)) => match wire::decode::<(u32, Vec<Version2<Revocation>>, BucketsCursor)>(rest)? {
+                (BUCKETS_VARIANT_INDEX, revocations, next) => Self::Buckets {
+                    revocations: revocations.into_iter().map(|Version2(revocation)| revocation).collect(),
                     next,
                 },
                 _ => return Err(WireError::Malformed),

@@ -1,14 +1,14 @@
 //! Gossip: how nodes stay coherent when Redis is unreachable or not configured.
 //!
-//! A pure state machine, like the [`follower`](crate::follower) that reads the logs in Redis. The event loop gives it
-//! inputs ([`Gossip::handle`]), carries out its actions ([`Gossip::poll`]), and calls it again at
-//! [`Gossip::poll_timeout`]. It reads the node's revocations (*marks*), but only the event loop changes them.
+//! A pure state machine, like the [log reader](crate::log_reader). The event loop gives it inputs ([`Gossip::handle`]),
+//! carries out its actions ([`Gossip::poll`]), and calls it again at [`Gossip::poll_timeout`]. It reads the node's
+//! revocations, but only the event loop changes them.
 //!
 //! A *statement* carries one revocation or invalidation. An *origin* identifies one run of a node, and the *view* is
 //! the set of members that a node knows. A statement has a *position* once the node has read it from the log in Redis.
 //! A *Redis proof* shows that the node had read all logs at some instant. Each node also keeps a *registration* in
 //! Redis. While Redis proofs keep renewing its lease, a node is *calm*, and polls less often. `now.boot` is the
-//! monotonic clock. `Action::Tell` reports an event to the operator, and `speaks` lists the protocol versions and
+//! monotonic clock. `Action::Report` reports an event to the operator, and `speaks` lists the protocol versions and
 //! statement kinds that a node supports.
 //!
 //! Broadcasts are best effort. The guarantee comes from polls, which nodes send each other continuously: *what have you
@@ -41,10 +41,10 @@ mod round;
 mod store;
 mod view;
 
-use crate::ident::{ChannelId, Origin, StatementName};
-use crate::marks::Revocations;
+use crate::ident::{ChannelId, Origin, StatementId};
 use crate::queue::take_first;
-use crate::statement::{Body, Statement, StatementError};
+use crate::revocations::RevocationTable;
+use crate::statement::{Statement, StatementBody, StatementError};
 use crate::time::{Moment, Now, Unix};
 use exchange::PendingPull;
 use gone::COMPARES_MEMBERS;
@@ -55,13 +55,13 @@ use view::{View, ViewChange};
 
 pub use founding::Seeds;
 pub use io::{Action, Confirmations, Event, GossipConfig, Input, Registered};
-pub use message::{Peer, Speaks, VoidId};
+pub use message::{InvalidationId, MemberInfo, Speaks};
 
 #[cfg(test)]
 mod tests;
 
 /// The longest plausible lifetime of a revocation, in seconds. Longer than any node would choose.
-const MAX_MARK_LIFETIME: Unix = 8 * 86_400 + 3600;
+const MAX_REVOCATION_LIFETIME: Unix = 8 * 86_400 + 3600;
 /// If another node's clock is at least this many seconds ahead of this node's, the operator is warned.
 const CLOCK_WARNING_THRESHOLD: Unix = 300;
 const CLOCK_WARNING_PERIOD: Duration = Duration::from_secs(60);
@@ -73,21 +73,21 @@ const BATCH_DELAY: Duration = Duration::from_millis(2);
 #[derive(Debug, Clone)]
 pub struct Gossip {
     config: GossipConfig,
-    me: Peer,
+    me: MemberInfo,
     /// The statements that this node has applied lately, which it keeps for its members' polls.
     recent: RecentStatements,
     view: View,
     actions: VecDeque<Action>,
     /// Polls in flight, by exchange ID: the member, when the poll was sent, and the statements that it should confirm.
-    polls: BTreeMap<u64, (Origin, Moment, Vec<StatementName>)>,
+    polls: BTreeMap<u64, (Origin, Moment, Vec<StatementId>)>,
     /// Exchanges by stream (*pulls*) by their IDs, at most one for each member.
     pulls: BTreeMap<u64, PendingPull>,
     /// The next ID for an *exchange*: a request and its response.
     next_exchange: u64,
     /// Own statements that a caller waits for, and the members that have confirmed them.
-    awaited: BTreeMap<StatementName, BTreeSet<Origin>>,
+    awaited: BTreeMap<StatementId, BTreeSet<Origin>>,
     /// Own statements that are sent together at `flush_at`.
-    unsent: Vec<StatementName>,
+    unsent: Vec<StatementId>,
     flush_at: Moment,
     last_flush: Moment,
     /// Rate-limits *pushes*: datagrams that send new statements directly to each member.
@@ -107,7 +107,7 @@ pub struct Gossip {
     /// Whether the view was *complete* at the last tick: it contained every node that may hold a lease.
     is_view_complete: bool,
     last_departure: Option<Moment>,
-    /// The end of the lease from this node's own Redis proof, as the follower last reported it.
+    /// The end of the lease from this node's own Redis proof, as the log reader last reported it.
     redis_lease_until: Moment,
     has_left: bool,
     next_clock_warning: Moment,
@@ -116,7 +116,7 @@ pub struct Gossip {
 impl Gossip {
     /// A node that knows no members. It is not coherent until it has joined.
     #[must_use]
-    pub fn new(mut config: GossipConfig, me: Peer, now: Moment) -> Self {
+    pub fn new(mut config: GossipConfig, me: MemberInfo, now: Moment) -> Self {
         // Two feature flags, which are announced as if they were protocol versions.
         config.speaks.versions.extend([COMPARES_MEMBERS, FETCHES_EVIDENCE]);
         Self {
@@ -223,9 +223,10 @@ impl Gossip {
     }
 
     /// The other members of the view, each with whether SWIM reaches it, and the instant of this node's evidence of it.
-    pub fn members(&self) -> impl Iterator<Item = (Peer, bool, Option<Moment>)> + '_ {
-        let member =
-            |(origin, member): (&Origin, &view::Member)| Some((self.view.peer(origin)?, member.is_up, member.evidence));
+    pub fn members(&self) -> impl Iterator<Item = (MemberInfo, bool, Option<Moment>)> + '_ {
+        let member = |(origin, member): (&Origin, &view::Member)| {
+            Some((self.view.member_info(origin)?, member.is_up, member.evidence))
+        };
         self.view.iter().filter_map(member)
     }
 
@@ -264,9 +265,9 @@ impl Gossip {
     }
 
     /// The members that have not confirmed yet that they know this node. It joins once all of them have.
-    pub fn waits_for(&self) -> impl Iterator<Item = Peer> + '_ {
+    pub fn waits_for(&self) -> impl Iterator<Item = MemberInfo> + '_ {
         let unaware = self.view.iter().filter(|(_, member)| !member.knows_me);
-        unaware.filter_map(|(origin, _)| self.view.peer(origin))
+        unaware.filter_map(|(origin, _)| self.view.member_info(origin))
     }
 
     /// The members that this node's registration may list. A new node that finds itself listed there can join
@@ -303,8 +304,8 @@ impl Gossip {
 
     /// Which members have confirmed a statement of this node that a caller waits for.
     #[must_use]
-    pub fn confirmations(&self, name: &StatementName) -> Option<Confirmations> {
-        let confirmed_by = self.awaited.get(name)?;
+    pub fn confirmations(&self, id: &StatementId) -> Option<Confirmations> {
+        let confirmed_by = self.awaited.get(id)?;
         let (confirmed, missing) = self
             .view
             .iter()
@@ -312,7 +313,7 @@ impl Gossip {
         let peers = |members: Vec<(&Origin, _)>| {
             members
                 .into_iter()
-                .filter_map(|(origin, _)| self.view.peer(origin))
+                .filter_map(|(origin, _)| self.view.member_info(origin))
                 .collect()
         };
         Some(Confirmations {
@@ -329,8 +330,8 @@ impl Gossip {
 
     /// Whether this node has applied a statement.
     #[must_use]
-    pub fn has_applied(&self, name: &StatementName) -> bool {
-        self.recent.contains(name)
+    pub fn has_applied(&self, id: &StatementId) -> bool {
+        self.recent.contains(id)
     }
 
     /// When to call [`Gossip::tick`] next.
@@ -353,10 +354,10 @@ impl Gossip {
     }
 
     /// Handles an input.
-    pub fn handle(&mut self, now: Now, input: Input, marks: &Revocations) {
+    pub fn handle(&mut self, now: Now, input: Input, revocations: &RevocationTable) {
         let at = now.boot;
         match input {
-            Input::Up(peer) => self.on_up(at, &peer),
+            Input::Up(info) => self.on_up(at, &info),
             Input::Down(origin) => {
                 if let Some(member) = self.view.get_mut(&origin) {
                     member.is_up = false;
@@ -370,19 +371,19 @@ impl Gossip {
             Input::Forget(origin) => self.forget(origin),
             Input::Registered(sent_at, list) => {
                 for registered in &list {
-                    self.remove_if_earlier_run(&registered.peer);
+                    self.remove_if_earlier_run(&registered.info);
                 }
                 self.view.on_registrations(at, sent_at, list, &self.config);
             }
             Input::Unregistered => self.view.on_unregistered(),
             // This node has written its own registration. `Registered` is a read of all registrations.
-            Input::Announced(sent_at) => self.view.on_registered(at, sent_at),
+            Input::RegistrationWritten(sent_at) => self.view.on_registered(at, sent_at),
             Input::Proven(proven) => {
                 self.redis_lease_until = proven.plus(self.config.lease);
                 self.view.record_proof(at, proven, &self.config);
                 self.poll_with_proof(at);
             }
-            Input::Made(statement) => self.on_made(at, &statement),
+            Input::Created(statement) => self.on_made(at, &statement),
             Input::Await(name) => {
                 self.awaited.entry(name).or_default();
                 self.report_confirmed(at, Vec::from([name]));
@@ -390,17 +391,17 @@ impl Gossip {
             Input::Unawait(name) => {
                 self.awaited.remove(&name);
             }
-            Input::Confirmed(from, names) => {
-                let confirmed: Vec<_> = names.into_iter().map(|name| (from, name)).collect();
+            Input::Confirmed(from, ids) => {
+                let confirmed: Vec<_> = ids.into_iter().map(|name| (from, name)).collect();
                 self.confirm(at, &confirmed);
             }
             Input::Logged(statement) => {
                 if self.recent.offer(at, &statement, /* is_in_log */ true) == OfferOutcome::Duplicate {
-                    self.recent.store.mark_positioned(&statement.name);
+                    self.recent.store.mark_positioned(&statement.id);
                 }
             }
             // All cached entries of the channel were invalidated on this node.
-            Input::Voided(channel, id) => {
+            Input::ChannelInvalidated(channel, id) => {
                 self.recent.note_invalidation(at, channel, id);
             }
             Input::Merged(channel, bucket) => self.recent.note_merged(at, channel, bucket),
@@ -410,13 +411,13 @@ impl Gossip {
                     self.receive_all(now, None, &item.statements);
                 }
             }
-            Input::Asked {
-                token,
+            Input::Request {
+                request_id,
                 from,
                 request,
                 limit,
-            } => self.on_request(now, token, &from, &request, limit, marks),
-            Input::Answered { exchange, answer } => self.on_response(now, exchange, answer.as_deref(), marks),
+            } => self.on_request(now, request_id, &from, &request, limit, revocations),
+            Input::Response { exchange, response } => self.on_response(now, exchange, response.as_deref(), revocations),
         }
         self.tick(now);
     }
@@ -445,8 +446,8 @@ impl Gossip {
             self.give_up_lost(at);
         }
         if self.view.try_join(at, &self.config) {
-            // `TakenIn`: this node has joined the cluster.
-            self.actions.push_back(Action::Tell(Event::TakenIn));
+            // `SelfJoined`: this node has joined the cluster.
+            self.actions.push_back(Action::Report(Event::SelfJoined));
         }
         self.report_view_changes(at);
         self.view.removed.tick(at, self.config.lease);
@@ -456,12 +457,12 @@ impl Gossip {
         }
     }
 
-    fn on_up(&mut self, now: Moment, peer: &Peer) {
-        for earlier_run in self.view.superseded_by(peer) {
+    fn on_up(&mut self, now: Moment, info: &MemberInfo) {
+        for earlier_run in self.view.superseded_by(info) {
             self.remove(earlier_run);
         }
-        if self.view.add_member(now, peer, self.config.member_cap)
-            && let Some(member) = self.view.get_mut(&peer.origin)
+        if self.view.add_member(now, info, self.config.member_cap)
+            && let Some(member) = self.view.get_mut(&info.origin)
         {
             member.is_up = true;
             member.heard_at = now;
@@ -469,10 +470,11 @@ impl Gossip {
     }
 
     /// Removes an earlier run of this node, which registrations and other members' views may still list.
-    fn remove_if_earlier_run(&mut self, peer: &Peer) {
-        let is_same_node = !peer.address.is_empty() && (&peer.address, &peer.name) == (&self.me.address, &self.me.name);
-        if is_same_node && peer.origin != self.me.origin {
-            self.remove(peer.origin);
+    fn remove_if_earlier_run(&mut self, member: &MemberInfo) {
+        let is_same_node =
+            !member.address.is_empty() && (&member.address, &member.name) == (&self.me.address, &self.me.name);
+        if is_same_node && member.origin != self.me.origin {
+            self.remove(member.origin);
         }
     }
 
@@ -490,7 +492,7 @@ impl Gossip {
         let was_forgotten = self.view.forgotten;
         remove(&mut self.view, origin);
         if self.view.forgotten && !was_forgotten {
-            self.actions.push_back(Action::Tell(Event::Forgotten));
+            self.actions.push_back(Action::Report(Event::Forgotten));
         }
     }
 
@@ -501,14 +503,14 @@ impl Gossip {
         }
         for change in changes {
             let event = match change {
-                ViewChange::Joined(peer) => Event::Joined(peer),
+                ViewChange::Joined(member) => Event::Joined(member),
                 ViewChange::Left(origin) => {
                     self.pulls.retain(|_, pending| pending.from != origin);
                     self.last_departure = Some(now);
                     Event::Left(origin)
                 }
             };
-            self.actions.push_back(Action::Tell(event));
+            self.actions.push_back(Action::Report(event));
         }
         self.report_confirmed(now, self.awaited_names());
     }
@@ -517,7 +519,7 @@ impl Gossip {
         // `recent` never rejects an own statement: its capacity exceeds the node's limit on uncommitted statements.
         self.recent.offer(now, statement, /* is_in_log */ false);
         self.made_count += 1;
-        self.unsent.push(statement.name);
+        self.unsent.push(statement.id);
         self.flush_at = self.flush_at.min(self.last_flush.plus(BATCH_DELAY).max(now));
     }
 
@@ -540,24 +542,29 @@ impl Gossip {
                         StatementError::UnknownKind(kind) => Event::UnknownKind(from, kind),
                         StatementError::Wire(_) => Event::Malformed(from),
                     };
-                    self.actions.push_back(Action::Tell(event));
+                    self.actions.push_back(Action::Report(event));
                 }
                 return false;
             }
         };
         // A *restated* revocation is already in force, and is only being committed again to a log that lacks it.
-        if statement.name.counter == StatementName::RESTATED || self.recent.contains(&statement.name) {
+        if statement.id.counter == StatementId::RESTATED || self.recent.contains(&statement.id) {
             return true;
         }
-        if let Body::Mark(mark) = &statement.body {
+        if let StatementBody::Revocation(revocation) = &statement.body {
             // Uses the latest of all times, because rejecting a statement for a wrong clock would make this node blind.
             // If both nodes' clocks are behind, only `not_before` has the issuer's time.
-            let made_at = mark.note.at.max(now.wall);
-            if mark.expires > made_at.max(mark.not_before).saturating_add(MAX_MARK_LIFETIME) {
-                self.actions.push_back(Action::Tell(Event::Absurd(statement.name)));
+            let made_at = revocation.note.at.max(now.wall);
+            if revocation.expires
+                > made_at
+                    .max(revocation.not_before)
+                    .saturating_add(MAX_REVOCATION_LIFETIME)
+            {
+                self.actions
+                    .push_back(Action::Report(Event::ImplausibleExpiry(statement.id)));
                 return false;
             }
-            self.warn_if_clock_ahead(now, statement.name.origin, made_at);
+            self.warn_if_clock_ahead(now, statement.id.origin, made_at);
         }
         match self.recent.offer(now.boot, &statement, /* is_in_log */ false) {
             OfferOutcome::New => {
@@ -576,43 +583,43 @@ impl Gossip {
             let name = self.view.get(&origin).map(|member| member.name.clone());
             let name = name.unwrap_or_default();
             self.actions
-                .push_back(Action::Tell(Event::ClockAhead { origin, name, seconds }));
+                .push_back(Action::Report(Event::ClockAhead { origin, name, seconds }));
         }
     }
 
-    /// Records that members have applied statements. `whole` says that every node has now confirmed the statement.
-    fn confirm(&mut self, now: Moment, confirmations: &[(Origin, StatementName)]) {
+    /// Records that members have applied statements. `everywhere` says that every node has now confirmed the statement.
+    fn confirm(&mut self, now: Moment, confirmations: &[(Origin, StatementId)]) {
         let is_view_complete = self.view.is_complete(now, &self.config);
-        for (origin, name) in confirmations {
-            let Some(confirmers) = self.awaited.get_mut(name) else {
+        for (origin, id) in confirmations {
+            let Some(confirmers) = self.awaited.get_mut(id) else {
                 continue;
             };
             if self.view.get(origin).is_some() && confirmers.insert(*origin) {
-                let whole = is_view_complete
+                let everywhere = is_view_complete
                     && confirmers.len() >= self.view.member_count()
                     && self.view.iter().all(|(origin, _)| confirmers.contains(origin));
-                self.actions.push_back(Action::Confirmed { name: *name, whole });
+                self.actions.push_back(Action::Confirmed { id: *id, everywhere });
             }
         }
     }
 
     /// Reports which of `names` the whole view has confirmed. Called when the view changes or becomes complete, and
     /// when a caller starts to wait.
-    fn report_confirmed(&mut self, now: Moment, names: Vec<StatementName>) {
+    fn report_confirmed(&mut self, now: Moment, ids: Vec<StatementId>) {
         // With an empty view, "all members have confirmed" proves nothing, so the commit to the log must decide.
         let is_alone = self.view.member_count() == 0 && self.config.has_log;
         if is_alone || !self.view.is_complete(now, &self.config) {
             return;
         }
-        for name in names {
-            let confirmers = self.awaited.get(&name);
+        for id in ids {
+            let confirmers = self.awaited.get(&id);
             if confirmers.is_some_and(|confirmers| self.view.iter().all(|(origin, _)| confirmers.contains(origin))) {
-                self.actions.push_back(Action::Confirmed { name, whole: true });
+                self.actions.push_back(Action::Confirmed { id, everywhere: true });
             }
         }
     }
 
-    fn awaited_names(&self) -> Vec<StatementName> {
+    fn awaited_names(&self) -> Vec<StatementId> {
         self.awaited.keys().copied().collect()
     }
 
@@ -620,20 +627,21 @@ impl Gossip {
     fn trim(&mut self, now: Moment) {
         let (view, recent) = (&self.view, &mut self.recent);
         for statement in recent.trim(now, |origin| view.contains(origin)) {
-            let channel = statement.name.channel;
+            let channel = statement.id.channel;
             // Other nodes can still get a revocation from this node's table, but an invalidation is stored nowhere
             // else. Invalidating its whole channel replaces it.
-            let is_invalidation = crate::commit::Voids::of(&statement.body).is_some();
+            let is_invalidation = crate::commit::InvalidationTarget::of(&statement.body).is_some();
             if is_invalidation {
                 self.actions.push_back(Action::InvalidateChannel(channel));
-                self.actions.push_back(Action::Tell(Event::Overflow(channel)));
+                self.actions.push_back(Action::Report(Event::Overflow(channel)));
             }
-            self.actions.push_back(Action::Forget(statement.name));
+            self.actions.push_back(Action::Forget(statement.id));
         }
     }
 
     /// Stops waiting for statements that no member has, although later ones of the same origin arrived. They may have
-    /// been invalidations, so their channels are invalidated: in this node's L1 (`BumpChannel`), and on all nodes.
+    /// been invalidations, so their channels are invalidated: in this node's L1 (`InvalidateLocally`), and on all
+    /// nodes.
     fn give_up_lost(&mut self, now: Moment) {
         for (name, missing_since) in self.recent.gaps(now) {
             let all_polled = self
@@ -642,9 +650,9 @@ impl Gossip {
                 .all(|(_, member)| member.completed_at.is_some_and(|at| at > missing_since));
             if all_polled && now.since(missing_since) > self.config.lease {
                 self.recent.give_up(now, &name);
-                self.actions.push_back(Action::BumpChannel(name.channel));
+                self.actions.push_back(Action::InvalidateLocally(name.channel));
                 self.actions.push_back(Action::InvalidateChannel(name.channel));
-                self.actions.push_back(Action::Tell(Event::LostStatement(name)));
+                self.actions.push_back(Action::Report(Event::LostStatement(name)));
             }
         }
     }
@@ -667,7 +675,7 @@ impl Gossip {
 
     fn start_pull(&mut self, pending: PendingPull, request: &Request) {
         let exchange = self.allocate_exchange();
-        let Some(to) = self.view.peer(&pending.from) else {
+        let Some(to) = self.view.member_info(&pending.from) else {
             return;
         };
         if let Some(member) = self.view.get_mut(&pending.from) {
@@ -675,7 +683,7 @@ impl Gossip {
         }
         self.pulls.insert(exchange, pending);
         let request = request.encode();
-        self.actions.push_back(Action::Pull { exchange, to, request });
+        self.actions.push_back(Action::RequestByTcp { exchange, to, request });
     }
 
     /// The next number from SplitMix64. The choice of members need not be secret.

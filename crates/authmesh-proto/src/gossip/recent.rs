@@ -3,17 +3,18 @@
 //! number is the statement's *counter*. Origin, channel and counter together are its *name*. A statement is
 //! *positioned* once this node has read it from the log in Redis. A *member* is another node.
 //!
-//! The changes say what was applied since a given version. The sets of counters say whether a statement was applied.
-//! A change is a statement, an update of one *bucket* (part) of a channel's revocation table (`Change::Marks`), or the
-//! *invalidation of a channel*, that is, of all cache entries whose keys hash to it (`Change::Void`).
+//! The changes say what was applied since a given version. The sets of counters say whether a statement was applied. A
+//! change is a statement, an update of one *bucket* (part) of a channel's revocation table (`Change::Revocations`), or
+//! the *invalidation of a channel*, that is, of all cache entries whose keys hash to it
+//! (`Change::ChannelInvalidation`).
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::message::{Change, Counted, VoidId};
+use super::message::{Change, Counted, InvalidationId};
 use super::store::StatementStore;
-use crate::ident::{ChannelId, Origin, StatementName};
+use crate::ident::{ChannelId, Origin, StatementId};
 use crate::statement::Statement;
 use crate::time::Moment;
 
@@ -97,9 +98,9 @@ pub(super) struct RecentStatements {
     pub(super) store: StatementStore,
     pub(super) origins: BTreeMap<Origin, OriginCounters>,
     /// The IDs of recent invalidations of whole channels.
-    pub(super) invalidation_ids: BTreeSet<VoidId>,
+    pub(super) invalidation_ids: BTreeSet<InvalidationId>,
     /// The same IDs, oldest first.
-    pub(super) ids_by_age: VecDeque<VoidId>,
+    pub(super) ids_by_age: VecDeque<InvalidationId>,
 }
 
 impl RecentStatements {
@@ -130,52 +131,52 @@ impl RecentStatements {
 
     fn push(&mut self, now: Moment, change: Change) {
         self.changes.push_back((now, change));
-        if let Change::Marks { channel, bucket } = change {
+        if let Change::Revocations { channel, bucket } = change {
             self.buckets.insert((channel, bucket), self.version());
         }
     }
 
-    pub(super) fn contains(&self, name: &StatementName) -> bool {
-        let entry = self.origins.get(&name.origin);
-        let set = entry.and_then(|entry| entry.sets.get(&name.channel));
-        set.is_some_and(|set| set.contains(name.counter))
+    pub(super) fn contains(&self, id: &StatementId) -> bool {
+        let entry = self.origins.get(&id.origin);
+        let set = entry.and_then(|entry| entry.sets.get(&id.channel));
+        set.is_some_and(|set| set.contains(id.counter))
     }
 
     /// Counts a statement as applied, and keeps it so that other members can fetch it.
     pub(super) fn offer(&mut self, now: Moment, statement: &Statement, positioned: bool) -> OfferOutcome {
-        let name = statement.name;
+        let id = statement.id;
         // A *restated* statement only writes a known revocation back to Redis. It has no counter of its own.
-        if name.counter == StatementName::RESTATED || self.contains(&name) {
+        if id.counter == StatementId::RESTATED || self.contains(&id) {
             return OfferOutcome::Duplicate;
         }
-        if !self.origins.contains_key(&name.origin) && self.origins.len() >= self.origin_cap {
+        if !self.origins.contains_key(&id.origin) && self.origins.len() >= self.origin_cap {
             return OfferOutcome::Rejected;
         }
-        let entry = self.origins.entry(name.origin).or_default();
-        let set = entry.sets.entry(name.channel).or_default();
-        if set.ahead.len() >= MAX_AHEAD && name.counter != set.upto + 1 {
+        let entry = self.origins.entry(id.origin).or_default();
+        let set = entry.sets.entry(id.channel).or_default();
+        if set.ahead.len() >= MAX_AHEAD && id.counter != set.upto + 1 {
             return OfferOutcome::Rejected;
         }
         entry.updated_at = now;
-        set.insert(now, name.counter);
+        set.insert(now, id.counter);
         self.store.insert(statement, positioned, now);
-        self.push(now, Change::Statement(name.into()));
+        self.push(now, Change::Statement(id.into()));
         OfferOutcome::New
     }
 
     /// Whether the log has a statement that is kept here.
-    pub(super) fn is_positioned(&self, name: &StatementName) -> bool {
-        self.store.is_positioned(name) == Some(true)
+    pub(super) fn is_positioned(&self, id: &StatementId) -> bool {
+        self.store.is_positioned(id) == Some(true)
     }
 
     /// Records that revocations from another copy of the table were merged into a bucket.
     pub(super) fn note_merged(&mut self, now: Moment, channel: ChannelId, bucket: usize) {
         let (channel, bucket) = (channel.number(), bucket as u8);
-        self.push(now, Change::Marks { channel, bucket });
+        self.push(now, Change::Revocations { channel, bucket });
     }
 
     /// Records that a channel was invalidated. `false`: this invalidation was already known.
-    pub(super) fn note_invalidation(&mut self, now: Moment, channel: ChannelId, id: VoidId) -> bool {
+    pub(super) fn note_invalidation(&mut self, now: Moment, channel: ChannelId, id: InvalidationId) -> bool {
         if !self.invalidation_ids.insert(id) {
             return false;
         }
@@ -186,7 +187,7 @@ impl RecentStatements {
             self.invalidation_ids.remove(&oldest);
         }
         let channel = channel.number();
-        self.push(now, Change::Void { channel, id });
+        self.push(now, Change::ChannelInvalidation { channel, id });
         true
     }
 
@@ -201,15 +202,15 @@ impl RecentStatements {
         Some(changes.filter_map(|(index, (_, change))| {
             let version = self.first + index as u64;
             let is_newest = match change {
-                Change::Marks { channel, bucket } => self.buckets.get(&(*channel, *bucket)) == Some(&version),
+                Change::Revocations { channel, bucket } => self.buckets.get(&(*channel, *bucket)) == Some(&version),
                 _ => true,
             };
             is_newest.then_some((version, *change))
         }))
     }
 
-    pub(super) fn statement(&self, name: &StatementName) -> Option<&[u8]> {
-        self.store.get(name)
+    pub(super) fn statement(&self, id: &StatementId) -> Option<&[u8]> {
+        self.store.get(id)
     }
 
     pub(super) fn applied_count(&self, origin: &Origin) -> u64 {
@@ -287,17 +288,17 @@ impl RecentStatements {
     }
 
     /// The first missing statement of each gap that was noticed at or before `cutoff`, and when it was noticed.
-    pub(super) fn gaps(&self, cutoff: Moment) -> Vec<(StatementName, Moment)> {
+    pub(super) fn gaps(&self, cutoff: Moment) -> Vec<(StatementId, Moment)> {
         let mut gaps = Vec::new();
         for (origin, entry) in &self.origins {
             for (channel, set) in &entry.sets {
                 if let Some(since) = set.gap_since.filter(|since| *since <= cutoff) {
-                    let name = StatementName {
+                    let id = StatementId {
                         origin: *origin,
                         channel: *channel,
                         counter: set.upto + 1,
                     };
-                    gaps.push((name, since));
+                    gaps.push((id, since));
                 }
             }
         }
@@ -305,11 +306,11 @@ impl RecentStatements {
     }
 
     /// Stops waiting for a missing statement: counts the whole gap as applied.
-    pub(super) fn give_up(&mut self, now: Moment, name: &StatementName) {
+    pub(super) fn give_up(&mut self, now: Moment, id: &StatementId) {
         let set = self
             .origins
-            .get_mut(&name.origin)
-            .and_then(|entry| entry.sets.get_mut(&name.channel));
+            .get_mut(&id.origin)
+            .and_then(|entry| entry.sets.get_mut(&id.channel));
         if let Some(set) = set
             && let Some(next) = set.ahead.first().copied()
         {
@@ -326,19 +327,19 @@ impl RecentStatements {
         {
             let version = self.first;
             match change {
-                Change::Statement(name) => {
-                    if let Some(name) = name.parse()
-                        && (!self.has_log || self.is_positioned(&name))
+                Change::Statement(id) => {
+                    if let Some(id) = id.parse()
+                        && (!self.has_log || self.is_positioned(&id))
                     {
-                        self.store.remove(&name);
+                        self.store.remove(&id);
                     }
                 }
-                Change::Marks { channel, bucket } => {
+                Change::Revocations { channel, bucket } => {
                     if self.buckets.get(&(*channel, *bucket)) == Some(&version) {
                         self.buckets.remove(&(*channel, *bucket));
                     }
                 }
-                Change::Void { .. } => {}
+                Change::ChannelInvalidation { .. } => {}
             }
             self.changes.pop_front();
             self.first += 1;
@@ -374,7 +375,7 @@ impl RecentStatements {
 mod tests {
     use super::*;
     use crate::ident::EntryName;
-    use crate::statement::Body;
+    use crate::statement::StatementBody;
 
     const LIFE: Duration = Duration::from_secs(600);
 
@@ -385,12 +386,12 @@ mod tests {
     fn invalidation(counter: u64) -> Statement {
         let entry = EntryName([0; 32]);
         Statement {
-            name: StatementName {
+            id: StatementId {
                 origin: Origin([1; 16]),
                 channel: entry.slot().channel,
                 counter,
             },
-            body: Body::Drop(entry),
+            body: StatementBody::KeyInvalidation(entry),
         }
     }
 
@@ -403,9 +404,9 @@ mod tests {
         assert!(recent.trim(at(600), |_| true).is_empty() && recent.len() == 2);
         recent.trim(at(602), |_| true);
         assert_eq!(recent.len(), 1, "one is not in the log yet");
-        recent.store.mark_positioned(&invalidation(2).name);
+        recent.store.mark_positioned(&invalidation(2).id);
         recent.trim(at(603), |_| true);
         assert_eq!(recent.len(), 0);
-        assert!(recent.contains(&invalidation(1).name) && recent.contains(&invalidation(2).name));
+        assert!(recent.contains(&invalidation(1).id) && recent.contains(&invalidation(2).id));
     }
 }

@@ -1,7 +1,7 @@
-//! Decides how long revocations (*marks*) live and when they have expired. Expired ones are removed, and never applied
-//! again. A *guarantee* is a node's published promise that every revocation lives for at least a given time. It is
-//! stored in the revocation table, under a fixed lookup key (`scope`). A *member* is a node, and its *registration* is
-//! its record in Redis. A *statement* carries one revocation or invalidation, and the *follower* reads them from Redis.
+//! Decides how long revocations live and when they have expired. Expired ones are removed, and never applied again. A
+//! *guarantee* is a node's published promise that every revocation lives for at least a given time. It is stored in the
+//! revocation table, under a fixed lookup key (`scope`). A *member* is a node, and its *registration* is its record in
+//! Redis. A *statement* carries one revocation or invalidation, and the log reader reads them from Redis.
 //!
 //! `now.boot` is the monotonic clock, *civil* time is wall-clock time, and `other_clock` is the clock of Redis. `GRACE`
 //! is a margin of one hour for clock skew. A `Rule` is a safety rule that only the simulator turns off.
@@ -13,9 +13,9 @@ use super::{NodeMachine, Rule, Rules};
 use crate::announced::{self, LONGEST_HOURS};
 use crate::gossip::Gossip;
 use crate::ident::{CHANNELS, ChannelId, ScopeId};
-use crate::lifetimes::{self, CLOCK_SKEW_SECS, Civil, Guarantee, Remembered};
-use crate::marks::GRACE;
-use crate::statement::{Body, KIND_KEY_SET, Statement};
+use crate::lifetimes::{self, CLOCK_SKEW_SECS, Guarantee, Remembered, WallTimeRange};
+use crate::revocations::GRACE;
+use crate::statement::{KIND_KEY_SET, Statement, StatementBody};
 use crate::time::{Moment, Now, Unix};
 
 const GUARANTEE_CHECK_PERIOD: Duration = Duration::from_secs(5);
@@ -127,15 +127,15 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Call before applying revocations. Without a second clock, the node cannot tell which of them have expired, so
     /// this schedules a later check of every channel.
-    pub(super) const fn note_unchecked_marks(&mut self) {
+    pub(super) const fn note_unchecked_revocations(&mut self) {
         if self.confirmed_time.readings.is_none() {
             self.confirmed_time.unchecked_channels = CHANNELS;
         }
     }
 
     pub(super) fn is_expired(&mut self, now: Now, statement: &Statement) -> bool {
-        self.note_unchecked_marks();
-        matches!(&statement.body, Body::Mark(mark) if mark.expires < self.past_before(now))
+        self.note_unchecked_revocations();
+        matches!(&statement.body, StatementBody::Revocation(revocation) if revocation.expires < self.past_before(now))
     }
 
     /// Removes expired revocations from the channels whose turn it is.
@@ -203,7 +203,7 @@ impl<S: Rules> NodeMachine<S> {
 
     /// The latest possible wall-clock time, for expiries that must not come too early. This node's clock may lag Redis.
     #[must_use]
-    pub fn latest_civil(&self, now: Now, shared: &impl SharedState) -> Unix {
+    pub fn latest_wall_time(&self, now: Now, shared: &impl SharedState) -> Unix {
         let latest = now.wall.saturating_add(MAX_REDIS_CLOCK_AHEAD);
         let other_time = self.other_wall_time(now, shared);
         other_time.map_or(now.wall, |other_time| other_time.min(latest).max(now.wall))
@@ -263,9 +263,9 @@ impl<S: Rules> NodeMachine<S> {
         });
         let is_upgrade = self.has_older_member(now) || has_old_data;
         let other_time = self.other_wall_time(now, shared);
-        let clocks = Civil {
+        let clocks = WallTimeRange {
             earliest: other_time.map_or(now.wall, |other_time| other_time.min(now.wall)),
-            latest: self.latest_civil(now, shared).saturating_sub(wait_time.as_secs()),
+            latest: self.latest_wall_time(now, shared).saturating_sub(wait_time.as_secs()),
         };
         let upgrade_guarantee = is_upgrade.then_some((LONGEST_HOURS, Remembered::ForADay));
         for (hours, validity) in upgrade_guarantee.into_iter().chain([(own_hours, Remembered::ForAWeek)]) {
@@ -282,7 +282,7 @@ impl<S: Rules> NodeMachine<S> {
             if let Some(guarantee) = guarantee.filter(has_safe_start) {
                 // Applies the guarantee on this node, and commits it to Redis. It is dated by the same clock as its
                 // expiry, because tables keep it for the difference between the two.
-                self.restate(now, guarantee.mark(scope, clocks.earliest), shared);
+                self.restate(now, guarantee.revocation(scope, clocks.earliest), shared);
             }
         }
     }
@@ -292,7 +292,7 @@ impl<S: Rules> NodeMachine<S> {
     fn was_channel_just_written(&self, now: Now, scope: ScopeId, shared: &impl SharedState) -> bool {
         let clock = shared.other_clock(now).unwrap_or(now.wall);
         // The *watermark* is the last log entry that this node has applied. Its ID has the time of the write.
-        let last_entry = self.follower.watermark(scope.slot().channel);
+        let last_entry = self.log_reader.watermark(scope.slot().channel);
         last_entry.is_some_and(|head| head.position.id.millis / 1000 + WRITE_BACK_TIMEOUT.as_secs() > clock)
     }
 
@@ -314,15 +314,15 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Whether this node has the cluster's revocations, which include the guarantees.
     fn has_loaded(&self) -> bool {
-        let by_log = self.log_covers_all() && self.follower.loaded();
+        let by_log = self.log_covers_all() && self.log_reader.loaded();
         !self.wait.is_pending() && (by_log || self.gossip.as_ref().is_some_and(Gossip::loaded))
     }
 
     /// Whether the cluster has token revocations or an idle log. If it has no guarantee, an older release wrote them.
     fn has_old_version_data(&self, now: Now, shared: &impl SharedState) -> bool {
         let cutoff = now.wall.saturating_sub(FIRST_GUARANTEE_WITHIN_SECS);
-        let follower = &self.follower;
-        let mut last_entries = follower.ids().filter_map(|channel| follower.watermark(channel));
+        let log_reader = &self.log_reader;
+        let mut last_entries = log_reader.ids().filter_map(|channel| log_reader.watermark(channel));
         // The time of the newest token revocation of any lifetime, or 0 if there was none.
         let last_revocation_at = shared.read(|revocations| revocations.revoked_for_less(u16::MAX));
         last_revocation_at > 0
@@ -339,14 +339,14 @@ mod tests {
 
     use super::*;
     use crate::crypto::{KeyRing, Namer, ScopeKind};
-    use crate::follower;
-    use crate::ident::{Digest, Epoch, Nonce, Origin, Position, StatementName, StreamId};
+    use crate::ident::{Digest, Epoch, Nonce, Origin, Position, StatementId, StreamId};
     use crate::log::Head;
-    use crate::marks::{Revocations, element_digest};
+    use crate::log_reader;
     use crate::node::io::{Call, Table};
     use crate::node::tables::ReadPurpose;
-    use crate::node::{Action, AllOn, Invalidation, NodeConfig, Standing, StatementSource};
-    use crate::statement::{Mark, MarkKey, Note};
+    use crate::node::{Action, AllOn, Invalidation, NodeConfig, ServingState, StatementSource};
+    use crate::revocations::{RevocationTable, element_digest};
+    use crate::statement::{Note, Revocation, RevocationKey};
 
     type Delivery<'a> = &'a dyn Fn(&mut NodeMachine<AllOn>, &TestState);
 
@@ -354,21 +354,21 @@ mod tests {
     const NOON: Unix = 500_000 * HOUR;
 
     struct TestState {
-        held: RefCell<Revocations>,
+        held: RefCell<RevocationTable>,
         other_clock: Cell<Option<Unix>>,
         namer: Namer,
     }
 
     impl SharedState for TestState {
-        fn read<T>(&self, read: impl FnOnce(&Revocations) -> T) -> T {
+        fn read<T>(&self, read: impl FnOnce(&RevocationTable) -> T) -> T {
             read(&self.held.borrow())
         }
-        fn change<T>(&self, change: impl FnOnce(&mut Revocations) -> T) -> T {
+        fn change<T>(&self, change: impl FnOnce(&mut RevocationTable) -> T) -> T {
             change(&mut self.held.borrow_mut())
         }
         fn invalidate(&self, _what: Invalidation) {}
         fn revoked(&self, _scopes: &[ScopeId]) {}
-        fn publish(&self, _standing: Standing) {}
+        fn publish(&self, _standing: ServingState) {}
         fn applies(&self, _statement: &Statement, _from: StatementSource) {}
         fn other_clock(&self, _now: Now) -> Option<Unix> {
             self.other_clock.get()
@@ -392,7 +392,7 @@ mod tests {
     fn node() -> (NodeMachine<AllOn>, TestState) {
         let ring = KeyRing::new([1; 32], [[2; 32]]).unwrap();
         let shared = TestState {
-            held: RefCell::new(Revocations::new(10)),
+            held: RefCell::new(RevocationTable::new(10)),
             other_clock: Cell::new(Some(NOON)),
             namer: Namer::new(&ring, "test"),
         };
@@ -404,8 +404,8 @@ mod tests {
     /// A revocation that lives for 25 hours, restated by another node.
     fn revocation(expires: Unix) -> Statement {
         let scope = ScopeId([3; 16]);
-        let mark = Mark {
-            key: MarkKey::from(scope),
+        let revocation = Revocation {
+            key: RevocationKey::from(scope),
             kind: ScopeKind::Subject,
             not_before: expires - 25 * HOUR,
             expires,
@@ -416,8 +416,8 @@ mod tests {
             extension: None,
         };
         Statement {
-            name: StatementName::restatement(Origin([2; 16]), scope.slot().channel),
-            body: Body::Mark(mark),
+            id: StatementId::restatement(Origin([2; 16]), scope.slot().channel),
+            body: StatementBody::Revocation(revocation),
         }
     }
 
@@ -432,10 +432,10 @@ mod tests {
         )
     }
 
-    fn table(marks: Vec<(Mark, Digest)>) -> Table {
+    fn table(revocations: Vec<(Revocation, Digest)>) -> Table {
         Table {
-            marks,
-            whole: true,
+            revocations,
+            is_complete: true,
             proves: true,
             ..Table::default()
         }
@@ -449,7 +449,9 @@ mod tests {
             (NOON - 2 * HOUR, NOON - 9 * HOUR, 1),
         ] {
             let statement = revocation(expires);
-            let Body::Mark(mark) = &statement.body else { panic!() };
+            let StatementBody::Revocation(revocation) = &statement.body else {
+                panic!()
+            };
             let ways: [(&str, Delivery<'_>); 3] = [
                 ("the log", &|node, shared| {
                     node.apply_from_log(at(0), &statement, true, log_position(), shared)
@@ -458,8 +460,8 @@ mod tests {
                     node.apply_from_gossip(at(0), statement.clone(), shared)
                 }),
                 ("a table", &|node, shared| {
-                    let table = table(vec![(mark.clone(), element_digest(shared.namer(), mark))]);
-                    let reading = (statement.name.channel, ReadPurpose::Load, true);
+                    let table = table(vec![(revocation.clone(), element_digest(shared.namer(), revocation))]);
+                    let reading = (statement.id.channel, ReadPurpose::Load, true);
                     node.on_table(at(0), at(0).boot, reading, Some(table), shared);
                 }),
             ];
@@ -483,7 +485,7 @@ mod tests {
         let restated = |node: &mut NodeMachine<AllOn>, hours| {
             shared.other_clock.set(Some(at(hours).wall));
             node.read_clocks(at(hours), &shared);
-            let reading = (statement.name.channel, ReadPurpose::Audit, false);
+            let reading = (statement.id.channel, ReadPurpose::Audit, false);
             node.on_table(at(hours), at(hours).boot, reading, Some(table(Vec::new())), &shared);
             node.make_calls(at(hours));
             let actions = core::iter::from_fn(|| node.poll());
@@ -539,10 +541,10 @@ mod tests {
             previous: None,
             root: Digest::EMPTY,
         };
-        node.follower.tick(at(0).boot);
+        node.log_reader.tick(at(0).boot);
         for channel in ChannelId::all() {
-            let loaded = follower::Input::Loaded(channel, at(0).boot, Some(Some(head)));
-            node.follower.handle(at(0).boot, loaded);
+            let loaded = log_reader::Input::Loaded(channel, at(0).boot, Some(Some(head)));
+            node.log_reader.handle(at(0).boot, loaded);
         }
         let shorter = Guarantee {
             hours: 24,
@@ -550,7 +552,7 @@ mod tests {
             until: NOON + 100 * HOUR,
         };
         let scope = lifetimes::scope(shared.namer());
-        shared.change(|revocations| revocations.apply(at(0), shorter.mark(scope, NOON), None, shared.namer()));
+        shared.change(|revocations| revocations.apply(at(0), shorter.revocation(scope, NOON), None, shared.namer()));
         node
     }
 
@@ -596,7 +598,7 @@ mod tests {
     fn a_node_whose_clock_is_ahead_keeps_its_guarantee() {
         let (_, shared) = node();
         let mut node = with_a_longer_limit(60, &shared);
-        *shared.held.borrow_mut() = Revocations::new(10);
+        *shared.held.borrow_mut() = RevocationTable::new(10);
         let ahead = |hours| Now {
             wall: at(hours).wall + 300 * HOUR,
             ..at(hours)
@@ -621,8 +623,8 @@ mod tests {
         shared.other_clock.set(None);
         for (scope, expires) in [(3, NOON - 2 * HOUR), (4, NOON + HOUR)] {
             let mut statement = revocation(expires);
-            if let Body::Mark(mark) = &mut statement.body {
-                mark.key.scope.0[1] = scope;
+            if let StatementBody::Revocation(revocation) = &mut statement.body {
+                revocation.key.scope.0[1] = scope;
             }
             node.apply_from_log(at(0), &statement, true, log_position(), &shared);
         }

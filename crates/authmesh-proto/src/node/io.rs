@@ -1,22 +1,22 @@
 //! The inputs and actions of a node's state machine, which the *driver* (the event loop) executes.
 //!
-//! A *statement* carries one revocation (*mark*) or cache invalidation, and its *name* is its ID. In Redis, each
-//! channel has a *log* of statements, whose last entry is its *head*, and a *table* of revocations. A new *epoch* of a
-//! log invalidates all cached entries of the channel. *Opened* means decrypted. A *member* is a node of the cluster,
-//! and an *origin* identifies one run of a node. Each node periodically rewrites its *registration* in Redis.
+//! A *statement* carries one revocation or cache invalidation. In Redis, each channel has a *log* of statements, whose
+//! last entry is its *head*, and a *table* of revocations. A new *epoch* of a log invalidates all cached entries of the
+//! channel. *Opened* means decrypted. A *member* is a node of the cluster, and an *origin* identifies one run of a
+//! node. Each node periodically rewrites its *registration* in Redis.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::follower::{self, OpenedEntry, Slice};
-use crate::gossip::{self, Peer};
-use crate::ident::{ChannelId, Digest, Epoch, Origin, Position, StatementName};
+use crate::gossip::{self, MemberInfo};
+use crate::ident::{ChannelId, Digest, Epoch, Origin, Position, StatementId};
 use crate::log::Head;
-use crate::marks::{Buckets, Digests, StoredMark};
+use crate::log_reader::{self, OpenedEntry, Slice};
 use crate::member::MemberRecord;
 use crate::notice::Notice;
-use crate::statement::{Mark, Statement};
+use crate::revocations::{Buckets, Digests, StoredMark};
+use crate::statement::{Revocation, Statement};
 
 /// The timeout of a call. After that, the driver responds with `None`.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,13 +33,13 @@ pub enum Input {
     /// The subscriber connection was lost or renewed, so notifications may be missing.
     Disconnected,
     /// A call has ended. `None`: it failed or took too long. It may still have been carried out.
-    Answer(CallId, Option<Answer>),
+    CallEnded(CallId, Option<CallResult>),
     /// An event of gossip.
     Gossip(gossip::Input),
     /// A *notice*: a direct message from a member through Redis, such as the confirmation of a revocation.
     Notice(Origin, Notice),
     /// The caller that submitted this statement has stopped waiting for it.
-    Unawaited(StatementName),
+    Unawaited(StatementId),
 }
 
 /// A task for the driver.
@@ -52,9 +52,9 @@ pub enum Action {
     /// Send a notice to a member through Redis, best effort.
     Notify(Origin, Notice),
     /// The progress of a statement of this node.
-    Progress(StatementName, Progress),
+    Progress(StatementId, CommitProgress),
     /// A statement needs no more commits: it is committed, or all cached entries of its channel were invalidated.
-    Ended(StatementName),
+    Ended(StatementId),
     /// A report for operators.
     Report(Report),
 }
@@ -62,42 +62,42 @@ pub enum Action {
 /// A call to Redis.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Call {
-    /// Read, from primaries, all heads and whether this node is registered. Response: [`Answer::Heads`].
+    /// Read, from primaries, all heads and whether this node is registered. Response: [`CallResult::Heads`].
     Heads,
-    /// Read a log from a position on. Response: [`Answer::Log`].
+    /// Read a log from a position on. Response: [`CallResult::Log`].
     Log(ChannelId, Position),
     /// Read the head and the revocation table at the same time. Skip the *buckets* (parts of the table) whose digests
-    /// equal the given ones, because this node already has them. Response: [`Answer::Table`].
+    /// equal the given ones, because this node already has them. Response: [`CallResult::Table`].
     Table(ChannelId, Option<Box<Digests>>),
-    /// Commit a statement. Response: [`Answer::Committed`] or [`Answer::LogOnly`].
+    /// Commit a statement. Response: [`CallResult::Committed`] or [`CallResult::LogOnly`].
     Commit {
         /// What to commit.
         statement: Statement,
         /// Whether an earlier attempt appended the statement to the log, but could not update the table because of a
         /// Redis Cluster slot migration. If so, the statement is not appended again during the migration.
-        announced: bool,
+        has_log_only_entry: bool,
     },
-    /// Remove forged table entries, which no node with the key ring has written. Response: [`Answer::Done`].
+    /// Remove forged table entries, which no node with the key ring has written. Response: [`CallResult::Done`].
     Purge(ChannelId, Vec<StoredMark>),
     /// Start a new epoch if the log is still in this one (`None`: if there is no log). Response:
-    /// [`Answer::EpochStarted`].
+    /// [`CallResult::EpochStarted`].
     StartEpoch(ChannelId, Option<Epoch>),
-    /// Write this node's registration. Response: [`Answer::Registered`].
+    /// Write this node's registration. Response: [`CallResult::Registered`].
     Register {
         /// Grows with each write, which shows the members that this node is alive.
         sequence: u64,
         /// The members that this node knows by gossip.
         view: Vec<Origin>,
     },
-    /// Read all registrations, from a primary. Response: [`Answer::Members`].
+    /// Read all registrations, from a primary. Response: [`CallResult::Members`].
     Members,
-    /// Remove the registration of a member that has stopped or was removed. Response: [`Answer::Done`].
+    /// Remove the registration of a member that has stopped or was removed. Response: [`CallResult::Done`].
     Forget(Origin),
 }
 
 /// The response to a call.
 #[derive(Debug, Clone)]
-pub enum Answer {
+pub enum CallResult {
     /// The heads of all channels. `None`: Redis responded, but rejected the call.
     Heads(Option<Heads>),
     /// A part of a log.
@@ -159,15 +159,15 @@ pub struct Table {
     /// The head of the log at the same time.
     pub head: Option<Head>,
     /// The revocations, with their digests.
-    pub marks: Vec<(Mark, Digest)>,
+    pub revocations: Vec<(Revocation, Digest)>,
     /// The buckets that were left out because their digests equal this node's.
     pub same: Buckets,
     /// Revocations that were appended to the log during a slot migration, so the table may lack them.
-    pub log_only: Vec<(Mark, Epoch, Position)>,
+    pub log_only: Vec<(Revocation, Epoch, Position)>,
     /// Forged entries, which no node with the key ring has written.
-    pub garbage: Vec<StoredMark>,
+    pub forged: Vec<StoredMark>,
     /// Whether the table is complete: it matches the checksum (digest) in the head. If not, revocations are missing.
-    pub whole: bool,
+    pub is_complete: bool,
     /// Whether the read proves that the table is current, because the server is a writable primary. If not, the
     /// revocations are valid, but the newest may be missing.
     pub proves: bool,
@@ -176,9 +176,9 @@ pub struct Table {
 impl Table {
     /// Whether the log has this revocation, or a later one for the same target, according to [`Table::log_only`].
     #[must_use]
-    pub fn announces(&self, mark: &Mark) -> bool {
+    pub fn has_log_only(&self, revocation: &Revocation) -> bool {
         let mut log_only = self.log_only.iter();
-        log_only.any(|(logged, ..)| logged.key == mark.key && logged.not_before >= mark.not_before)
+        log_only.any(|(logged, ..)| logged.key == revocation.key && logged.not_before >= revocation.not_before)
     }
 }
 
@@ -187,41 +187,41 @@ impl Table {
 pub enum Message {
     /// To all members, best effort.
     Broadcast(Vec<u8>),
-    /// To one member. Its response is [`gossip::Input::Answered`].
-    Ask {
+    /// To one member. Its response is [`gossip::Input::Response`].
+    Request {
         /// The ID that pairs the request with its response.
         exchange: u64,
         /// The recipient.
-        to: Peer,
+        to: MemberInfo,
         /// The request.
         request: Vec<u8>,
         /// Whether to use a stream instead of a datagram, because the response may be large.
         by_stream: bool,
     },
     /// The response to a member's request.
-    Answer {
-        /// The request ID from [`gossip::Input::Asked`].
-        token: u64,
+    Response {
+        /// The request ID from [`gossip::Input::Request`].
+        request_id: u64,
         /// The response.
-        answer: Vec<u8>,
+        response: Vec<u8>,
     },
 }
 
 /// The progress of a statement of this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Progress {
+pub struct CommitProgress {
     /// Set once this node has read the statement back from the log in Redis: how many replicas confirmed the write.
     pub logged: Option<u32>,
     /// Another member has applied it.
     pub confirmed: bool,
     /// The whole cluster, that is, every coherent node, has applied it.
-    pub whole: bool,
+    pub everywhere: bool,
     /// Every coherent node is guaranteed to have it within one lease. This is more than a write to Redis: either the
-    /// statement is `logged` and all members know this node (so it wrote to their log), or `whole` is set.
+    /// statement is `logged` and all members know this node (so it wrote to their log), or `everywhere` is set.
     pub committed: bool,
 }
 
-impl Progress {
+impl CommitProgress {
     /// Whether the statement is known to be on another member or on a Redis replica.
     #[must_use]
     pub fn has_copy(&self) -> bool {
@@ -233,7 +233,7 @@ impl Progress {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Report {
     /// From the state machine that reads the logs.
-    Log(follower::Event),
+    Log(log_reader::Event),
     /// From gossip.
     Gossip(gossip::Event),
 }

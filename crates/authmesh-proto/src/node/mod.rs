@@ -3,10 +3,10 @@
 //! A pure state machine without I/O, clock or randomness of its own. The SDK, the simulator and the model checker
 //! drive the same one, so they test what ships.
 //!
-//! - A *statement* carries one revocation (*mark*) or cache invalidation, and is appended to the log of its channel.
-//!   It has a *position* once this node has read it from that log. Its `name` is its ID.
+//! - A *statement* carries one revocation or cache invalidation, and is appended to the log of its channel. It has a
+//!   *position* once this node has read it from that log.
 //! - A *run* lasts from a node's start until it stops. Its ID is its *origin*, and it keeps a *registration* in Redis.
-//! - The *follower* applies the logs, and its *watermark* is the last entry that it has applied. A *proof* is a read
+//! - The log reader applies the logs, and its *watermark* is the last entry that it has applied. A *proof* is a read
 //!   that shows that it has missed nothing.
 //! - A log gets a new *epoch* (`incarnation`) when it has lost writes. That invalidates (*voids*, *bumps*) the cached
 //!   entries whose keys or *tags* (labels for group invalidation) hash to the channel.
@@ -26,7 +26,7 @@
 //! | `statements` | the progress of this node's statements, and which members have applied them |
 //! | `expiry` | how long revocations live, and when they have expired |
 //! | `registration` | when this node registers, and who is registered |
-//! | `level2` | which L2 values are valid |
+//! | `l2` | which L2 values are valid |
 //! | `startup` | whether this node has the revocations, or may serve without them |
 //! | `shared` | the state that request threads read concurrently |
 //!
@@ -37,7 +37,7 @@ mod calls;
 mod canon;
 mod expiry;
 mod io;
-mod level2;
+mod l2;
 mod registration;
 mod rules;
 mod shared;
@@ -50,26 +50,26 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::commit::{self, CommitConfig, Commits, Unpositioned, Voids};
-use crate::follower::{self, Follower, FollowerConfig, OpenedEntry};
-use crate::gossip::{self, Gossip, GossipConfig, Peer, Registered, VoidId};
-use crate::ident::{ChannelId, Epoch, Origin, Position, StatementName};
-use crate::marks::bucket_of;
+use crate::commit::{self, CommitConfig, Commits, InvalidationTarget, Unpositioned};
+use crate::gossip::{self, Gossip, GossipConfig, InvalidationId, MemberInfo, Registered};
+use crate::ident::{ChannelId, Epoch, Origin, Position, StatementId};
+use crate::log_reader::{self, FollowerConfig, LogReader, OpenedEntry};
 use crate::outage::Outage;
 use crate::queue::take_first;
-use crate::statement::{Body, Mark, Statement};
+use crate::revocations::bucket_of;
+use crate::statement::{Revocation, Statement, StatementBody};
 use crate::time::{Moment, Now};
 
 use calls::{CallPurpose, Calls};
 use expiry::{COLLECT_PERIOD, ConfirmedTime};
-pub use io::{Action, Answer, CALL_TIMEOUT, Call, CallId, Heads, Input, Members, Message, Progress, Report, Table};
-pub use level2::{Judgement, L2Read, judge};
+pub use io::{
+    Action, CALL_TIMEOUT, Call, CallId, CallResult, CommitProgress, Heads, Input, Members, Message, Report, Table,
+};
+pub use l2::{L2Read, L2Validity, validate_l2};
 use registration::Registration;
 pub use registration::STALE_AFTER;
 pub use rules::{AllOn, Rule, Rules};
-#[doc(hidden)]
-pub use shared::StatementSource as Source;
-pub use shared::{Invalidation, SharedState, Standing, StatementSource};
+pub use shared::{Invalidation, ServingState, SharedState, StatementSource};
 pub use startup::RevocationSummary;
 use startup::Wait;
 pub use statements::Rejected;
@@ -88,8 +88,8 @@ pub struct NodeConfig {
     /// Whether the logs are in a Redis that other nodes use too. Otherwise they are in this node's memory, and prove
     /// nothing about other nodes.
     pub shares_log: bool,
-    /// The follower's periods.
-    pub follower: FollowerConfig,
+    /// The log reader's periods.
+    pub log_reader: FollowerConfig,
     /// The waits and limits of commits.
     pub commit: CommitConfig,
     /// How many statements may wait for their commit. Default: 8,192.
@@ -107,7 +107,7 @@ impl Default for NodeConfig {
     fn default() -> Self {
         Self {
             shares_log: true,
-            follower: FollowerConfig::default(),
+            log_reader: FollowerConfig::default(),
             commit: CommitConfig::default(),
             outbox: 8192,
             register_period: Duration::from_secs(10),
@@ -120,8 +120,8 @@ impl Default for NodeConfig {
 /// An input that one part of the machine has queued for another.
 #[derive(Debug, Clone)]
 enum Work {
-    /// `None` runs the follower's timers.
-    Follow(Option<follower::Input>),
+    /// `None` runs the log reader's timers.
+    Follow(Option<log_reader::Input>),
     Commit(commit::Input),
     Gossip(gossip::Input),
 }
@@ -133,7 +133,7 @@ pub struct NodeMachine<S = AllOn> {
     config: NodeConfig,
     origin: Origin,
     started: Moment,
-    follower: Follower,
+    log_reader: LogReader,
     /// Retries each statement's commit until the log has it.
     commits: Commits,
     gossip: Option<Gossip>,
@@ -151,7 +151,7 @@ pub struct NodeMachine<S = AllOn> {
     calls: Calls,
     outage: Outage,
     /// The readiness and lease that were last published to request threads.
-    standing: Standing,
+    standing: ServingState,
     has_snapshot: bool,
     wait: Wait,
     /// The channels that wait for a new epoch (are *dirty*), as last reported to the gossip machine.
@@ -180,7 +180,7 @@ impl<S: Rules> NodeMachine<S> {
             rules,
             origin,
             started: now,
-            follower: Follower::new(config.follower, now),
+            log_reader: LogReader::new(config.log_reader, now),
             commits: Commits::new(config.commit),
             gossip: None,
             unpositioned: Unpositioned::default(),
@@ -194,7 +194,7 @@ impl<S: Rules> NodeMachine<S> {
             deferred: None,
             calls: Calls::default(),
             outage: Outage::new(now),
-            standing: Standing::default(),
+            standing: ServingState::default(),
             has_snapshot: false,
             wait: Wait::default(),
             forwarded_dirty_channels: Vec::new(),
@@ -204,7 +204,7 @@ impl<S: Rules> NodeMachine<S> {
             unguaranteed_since: None,
             next_expiry_sweep: now.plus(COLLECT_PERIOD),
             expiry_sweep_channel: 0,
-            next_audit: now.plus(config.follower.audit_period),
+            next_audit: now.plus(config.log_reader.audit_period),
             work: VecDeque::new(),
             actions: VecDeque::new(),
             config,
@@ -212,14 +212,14 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     /// Adds gossip. Call it before the first [`NodeMachine::tick`].
-    pub fn join(&mut self, mut config: GossipConfig, me: Peer) {
+    pub fn join(&mut self, mut config: GossipConfig, me: MemberInfo) {
         // Members learn this node's maximum token lifetime from its list of supported message types (`speaks.kinds`).
         if !config.speaks.kinds.is_empty() {
             config.speaks.kinds.extend(self.announced_lifetime());
         }
         let config = GossipConfig {
             has_log: self.config.shares_log,
-            lease: self.config.follower.lease,
+            lease: self.config.log_reader.lease,
             ..config
         };
         self.gossip = Some(Gossip::new(config, me, self.started));
@@ -243,8 +243,8 @@ impl<S: Rules> NodeMachine<S> {
 
     /// The state machine that reads the revocation logs.
     #[must_use]
-    pub const fn follower(&self) -> &Follower {
-        &self.follower
+    pub const fn log_reader(&self) -> &LogReader {
+        &self.log_reader
     }
 
     /// The gossip machine, if gossip is enabled.
@@ -261,14 +261,14 @@ impl<S: Rules> NodeMachine<S> {
 
     /// The node's readiness and lease, which decide whether it may serve requests.
     #[must_use]
-    pub const fn standing(&self) -> Standing {
+    pub const fn serving_state(&self) -> ServingState {
         self.standing
     }
 
     /// The last position that this node has applied in the log of a channel.
     #[must_use]
     pub fn applied(&self, channel: ChannelId) -> Option<(Epoch, Position)> {
-        let head = self.follower.watermark(channel)?;
+        let head = self.log_reader.watermark(channel)?;
         Some((head.incarnation, head.position))
     }
 
@@ -305,7 +305,7 @@ impl<S: Rules> NodeMachine<S> {
             return Moment::ORIGIN;
         }
         let gossip = self.gossip.as_ref().map_or(Moment::NEVER, Gossip::poll_timeout);
-        self.follower
+        self.log_reader
             .poll_timeout()
             .min(gossip)
             .min(self.next_expiry_sweep)
@@ -332,18 +332,18 @@ impl<S: Rules> NodeMachine<S> {
         self.read_clocks(now, shared);
         self.remove_expired(now, shared);
         match input {
-            Input::Notification(entry) => self.tell_follower(follower::Input::Notification(entry)),
-            Input::Disconnected => self.tell_follower(follower::Input::Disconnected),
+            Input::Notification(entry) => self.notify_log_reader(log_reader::Input::Notification(entry)),
+            Input::Disconnected => self.notify_log_reader(log_reader::Input::Disconnected),
             Input::Gossip(input) => self.work.push_back(Work::Gossip(input)),
             Input::Notice(from, notice) => self.on_notice(now, from, &notice),
             Input::Unawaited(name) => self.on_unawaited(name),
-            Input::Answer(id, answer) => {
+            Input::CallEnded(id, answer) => {
                 self.on_answer(now, id, answer, shared);
                 self.drain_work(now, shared);
-                // If the follower is up to date (`settled`) and still has not read a committed statement, it never
+                // If the log reader is up to date (`settled`) and still has not read a committed statement, it never
                 // will: it skipped the entry by loading the table, or the log lost it. `Settled` repeats the commit.
                 let channels_with_unread = self.commits.unpassed();
-                let channels = channels_with_unread.filter(|channel| self.follower.settled(*channel).is_some());
+                let channels = channels_with_unread.filter(|channel| self.log_reader.settled(*channel).is_some());
                 let channels = channels.map(|channel| Work::Commit(commit::Input::Settled(channel)));
                 self.work.extend(channels);
             }
@@ -356,11 +356,11 @@ impl<S: Rules> NodeMachine<S> {
         self.read_clocks(now, shared);
         self.remove_expired(now, shared);
         if now.boot >= self.next_audit {
-            self.next_audit = now.boot.plus(self.config.follower.audit_period);
+            self.next_audit = now.boot.plus(self.config.log_reader.audit_period);
             self.audit(shared);
         }
         self.merge_more(now, shared);
-        self.follower_step(now, None, shared);
+        self.log_reader_step(now, None, shared);
         self.commit_step(now, None, shared);
         self.gossip_step(now, None, shared);
         self.remove_old_runs(now);
@@ -388,11 +388,11 @@ impl<S: Rules> NodeMachine<S> {
 
     fn invalidate_channel(&mut self, channel: ChannelId, shared: &impl SharedState) {
         shared.invalidate(Invalidation::Channel(channel));
-        self.follower.invalidate_channel(channel);
-        let invalidation_id = VoidId(shared.random());
+        self.log_reader.invalidate_channel(channel);
+        let invalidation_id = InvalidationId(shared.random());
         self.work.extend([
             Work::Follow(None),
-            Work::Gossip(gossip::Input::Voided(channel, invalidation_id)),
+            Work::Gossip(gossip::Input::ChannelInvalidated(channel, invalidation_id)),
         ]);
     }
 
@@ -401,11 +401,11 @@ impl<S: Rules> NodeMachine<S> {
         self.config.shares_log || self.gossip.is_none()
     }
 
-    fn tell_follower(&mut self, input: follower::Input) {
+    fn notify_log_reader(&mut self, input: log_reader::Input) {
         self.work.push_back(Work::Follow(Some(input)));
     }
 
-    /// Runs all queued work, then publishes the node's [`Standing`].
+    /// Runs all queued work, then publishes the node's [`ServingState`].
     fn run(&mut self, now: Now, shared: &impl SharedState) {
         self.drain_work(now, shared);
         // Logged statements count as committed once all members know this node (it is *vouched* for).
@@ -424,7 +424,7 @@ impl<S: Rules> NodeMachine<S> {
     fn drain_work(&mut self, now: Now, shared: &impl SharedState) {
         while let Some(work) = take_first(&mut self.work) {
             match work {
-                Work::Follow(input) => self.follower_step(now, input, shared),
+                Work::Follow(input) => self.log_reader_step(now, input, shared),
                 Work::Commit(input) => self.commit_step(now, Some(input), shared),
                 Work::Gossip(input) => self.gossip_step(now, Some(input), shared),
             }
@@ -432,49 +432,54 @@ impl<S: Rules> NodeMachine<S> {
         self.make_calls(now);
     }
 
-    /// Gives the follower an input, or with `None` runs its timers, and executes its actions.
-    fn follower_step(&mut self, now: Now, input: Option<follower::Input>, shared: &impl SharedState) {
+    /// Gives the log reader an input, or with `None` runs its timers, and executes its actions.
+    fn log_reader_step(&mut self, now: Now, input: Option<log_reader::Input>, shared: &impl SharedState) {
         match input {
-            Some(input) => self.follower.handle(now.boot, input),
-            None => self.follower.tick(now.boot),
+            Some(input) => self.log_reader.handle(now.boot, input),
+            None => self.log_reader.tick(now.boot),
         }
         // A statement whose commit reached the log, but not the table. The next action applies it.
         let mut log_only_name = None;
-        while let Some(action) = self.follower.poll() {
+        while let Some(action) = self.log_reader.poll() {
             match action {
-                follower::Action::Apply(statement, epoch, position) => {
-                    let is_stored = log_only_name.take() != Some(statement.name);
+                log_reader::Action::Apply(statement, epoch, position) => {
+                    let is_stored = log_only_name.take() != Some(statement.id);
                     self.apply_from_log(now, &statement, is_stored, (epoch, position), shared);
                 }
-                follower::Action::Unmerged(name) => log_only_name = Some(name),
-                follower::Action::BumpChannel(channel) => shared.invalidate(Invalidation::Channel(channel)),
-                follower::Action::Lost(channel) => {
+                log_reader::Action::NoteLogOnly(id) => log_only_name = Some(id),
+                log_reader::Action::InvalidateLocally(channel) => shared.invalidate(Invalidation::Channel(channel)),
+                log_reader::Action::InvalidateAfterLoss(channel) => {
                     self.invalidate_if_missed(now, Invalidation::LostChannel(channel), shared);
                 }
-                follower::Action::ReadHeads => self.queue_call(Call::Heads, CallPurpose::Heads),
-                follower::Action::ReadLog(channel, from) => self.read_log(channel, from),
-                follower::Action::Load(channel) => self.read_table(channel, tables::ReadPurpose::Load, shared),
-                follower::Action::Recommit(channel) => self.recommit(channel),
-                follower::Action::StartEpoch(channel, expected) => {
+                log_reader::Action::ReadHeads => self.queue_call(Call::Heads, CallPurpose::Heads),
+                log_reader::Action::ReadLog(channel, from) => self.read_log(channel, from),
+                log_reader::Action::Load(channel) => self.read_table(channel, tables::ReadPurpose::Load, shared),
+                log_reader::Action::Recommit(channel) => self.recommit(channel),
+                log_reader::Action::StartEpoch(channel, expected) => {
                     self.queue_call(Call::StartEpoch(channel, expected), CallPurpose::StartEpoch(channel));
                 }
-                follower::Action::Tell(event) => self.on_follower_event(event),
+                log_reader::Action::Report(event) => self.on_log_reader_event(event),
             }
         }
         self.forward_proof();
     }
 
-    /// Reports an event. If the follower switched epochs (`Adopted`) or skipped entries (`Reloaded`), it has
+    /// Reports an event. If the log reader switched epochs (`Adopted`) or skipped entries (`Reloaded`), it has
     /// invalidated the channel's cached entries. Members must do so too, and identify that invalidation by its ID.
-    fn on_follower_event(&mut self, event: follower::Event) {
-        let head = |channel| self.follower.watermark(channel);
+    fn on_log_reader_event(&mut self, event: log_reader::Event) {
+        let head = |channel| self.log_reader.watermark(channel);
         let invalidation = match event {
-            follower::Event::Adopted(channel) => head(channel).map(|head| (channel, *head.incarnation.as_bytes())),
-            follower::Event::Reloaded(channel) => head(channel).map(|head| (channel, *head.position.nonce.as_bytes())),
+            log_reader::Event::Adopted(channel) => head(channel).map(|head| (channel, *head.incarnation.as_bytes())),
+            log_reader::Event::Reloaded(channel) => {
+                head(channel).map(|head| (channel, *head.position.nonce.as_bytes()))
+            }
             _ => None,
         };
         if let Some((channel, invalidation_id)) = invalidation {
-            self.tell_gossip(gossip::Input::Voided(channel, VoidId(invalidation_id)));
+            self.tell_gossip(gossip::Input::ChannelInvalidated(
+                channel,
+                InvalidationId(invalidation_id),
+            ));
             self.work.push_back(Work::Commit(commit::Input::Adopted(channel)));
         }
         self.actions.push_back(Action::Report(Report::Log(event)));
@@ -490,36 +495,40 @@ impl<S: Rules> NodeMachine<S> {
         log_position: (Epoch, Position),
         shared: &impl SharedState,
     ) {
-        let name = statement.name;
+        let id = statement.id;
         // A *restated* revocation is already in force, and was committed again because Redis lacked it.
-        let is_restated = name.counter == StatementName::RESTATED;
+        let is_restated = id.counter == StatementId::RESTATED;
         let is_expired = self.is_expired(now, statement);
         // Outside of tests, this is always true: a statement that gossip has delivered is applied again.
         let should_apply = self.rules.on(Rule::ApplyAgainFromLog)
-            || name.origin == self.origin
-            || !self.gossip.as_ref().is_some_and(|gossip| gossip.has_applied(&name));
+            || id.origin == self.origin
+            || !self.gossip.as_ref().is_some_and(|gossip| gossip.has_applied(&id));
         // Gossip relays new statements. Of a restated one, it only learns which *bucket* (part of the table) changes.
         match &statement.body {
             _ if !is_restated => self.tell_gossip(gossip::Input::Logged(statement.clone())),
-            Body::Mark(mark) if self.gossip.is_some() && !is_expired && !shared.read(|table| table.covers(mark)) => {
-                self.tell_gossip(gossip::Input::Merged(name.channel, bucket_of(mark.expires)));
+            StatementBody::Revocation(revocation)
+                if self.gossip.is_some() && !is_expired && !shared.read(|table| table.covers(revocation)) =>
+            {
+                self.tell_gossip(gossip::Input::Merged(id.channel, bucket_of(revocation.expires)));
             }
             _ => {}
         }
         if should_apply && !is_expired {
-            self.note_received(mark_of(statement), shared);
+            self.note_received(revocation_of(statement), shared);
             // `applies` only notifies observers. `shared::apply` makes the change.
             shared.applies(statement, StatementSource::Log);
             if let Some(invalidation) = shared::apply(now, &statement.body, Some(log_position), is_restated, shared) {
                 self.invalidate_if_missed(now, invalidation, shared);
             }
         }
-        if matches!(&statement.body, Body::Mark(mark) if mark.kind.is_about_tokens()) {
-            self.queue_confirmation(&name);
+        if matches!(&statement.body, StatementBody::Revocation(revocation) if revocation.kind.is_about_tokens()) {
+            self.queue_confirmation(&id);
         }
-        if self.gossip.is_some() || name.origin == self.origin {
-            self.work
-                .push_back(Work::Commit(commit::Input::Passed { name, whole: is_stored }));
+        if self.gossip.is_some() || id.origin == self.origin {
+            self.work.push_back(Work::Commit(commit::Input::Passed {
+                name: id,
+                whole: is_stored,
+            }));
         }
     }
 
@@ -530,18 +539,18 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Forwards the follower's proof to gossip, after all inputs that the proof relies on.
+    /// Forwards the log reader's proof to gossip, after all inputs that the proof relies on.
     fn forward_proof(&mut self) {
         if !self.config.shares_log || self.gossip.is_none() {
             return;
         }
-        let channels = self.follower.ids();
-        let dirty: Vec<ChannelId> = channels.filter(|channel| self.follower.is_dirty(*channel)).collect();
+        let channels = self.log_reader.ids();
+        let dirty: Vec<ChannelId> = channels.filter(|channel| self.log_reader.is_dirty(*channel)).collect();
         if dirty != self.forwarded_dirty_channels {
             self.forwarded_dirty_channels.clone_from(&dirty);
             self.work.push_back(Work::Gossip(gossip::Input::Dirty(dirty)));
         }
-        let proven = self.follower.proven().filter(|_| self.follower.loaded());
+        let proven = self.log_reader.proven().filter(|_| self.log_reader.loaded());
         if proven > self.forwarded_proof_time {
             self.forwarded_proof_time = proven;
             self.work
@@ -559,32 +568,41 @@ impl<S: Rules> NodeMachine<S> {
         while let Some(action) = self.commits.poll() {
             match action {
                 // Redis has no log yet, and the commit would create one without the cluster's revocations. Retry later.
-                commit::Action::Commit { statement, .. } if self.follower.awaits_log(statement.name.channel) => {
-                    let failed = commit::Input::Answered(statement.name, commit::Attempt::Failed);
+                commit::Action::Commit { statement, .. } if self.log_reader.awaits_log(statement.id.channel) => {
+                    let failed = commit::Input::AttemptEnded(statement.id, commit::Attempt::Failed);
                     self.work.push_back(Work::Commit(failed));
                 }
-                // `announced`: the log already has the statement, but the table in Redis does not.
-                commit::Action::Commit { statement, announced } => {
-                    let purpose = CallPurpose::Commit(statement.name);
-                    self.queue_call(Call::Commit { statement, announced }, purpose);
+                // `has_log_only_entry`: the log already has the statement, but the table in Redis does not.
+                commit::Action::Commit {
+                    statement,
+                    has_log_only_entry,
+                } => {
+                    let purpose = CallPurpose::Commit(statement.id);
+                    self.queue_call(
+                        Call::Commit {
+                            statement,
+                            has_log_only_entry,
+                        },
+                        purpose,
+                    );
                 }
                 // Looks for pending statements in the part of the log that precedes the watermark.
                 commit::Action::Search(channel) => {
-                    if let Some(watermark) = self.follower.watermark(channel) {
+                    if let Some(watermark) = self.log_reader.watermark(channel) {
                         self.search(channel, self.commits.past(&watermark));
                     }
                 }
                 commit::Action::Positioned(target) => self.unpositioned.positioned(&target),
                 commit::Action::Unpositioned(target) => self.unpositioned.add(target),
                 commit::Action::InvalidateChannel(channel) => self.invalidate_channel(channel, shared),
-                commit::Action::Done(name, replicas) => self.on_logged(now, name, replicas),
+                commit::Action::Done(id, replicas) => self.on_logged(now, id, replicas),
             }
         }
     }
 
     /// Applies pending statements of other nodes that were logged before this node began to follow the log.
     fn on_searched(&mut self, now: Now, channel: ChannelId, entries: Vec<OpenedEntry>, shared: &impl SharedState) {
-        let Some(watermark) = self.follower.watermark(channel) else {
+        let Some(watermark) = self.log_reader.watermark(channel) else {
             return;
         };
         let (statements, next) = self.commits.found(entries, &watermark);
@@ -609,31 +627,34 @@ impl<S: Rules> NodeMachine<S> {
 
     fn drain_gossip(&mut self, now: Now, shared: &impl SharedState) {
         while let Some(action) = self.gossip.as_mut().and_then(Gossip::poll) {
-            let by_stream = matches!(action, gossip::Action::Pull { .. });
+            let by_stream = matches!(action, gossip::Action::RequestByTcp { .. });
             match action {
                 gossip::Action::Broadcast(item) => self.send(Message::Broadcast(item)),
-                gossip::Action::Ask { exchange, to, request } | gossip::Action::Pull { exchange, to, request } => {
-                    self.send(Message::Ask {
+                gossip::Action::RequestByUdp { exchange, to, request }
+                | gossip::Action::RequestByTcp { exchange, to, request } => {
+                    self.send(Message::Request {
                         exchange,
                         to,
                         request,
                         by_stream,
                     });
                 }
-                gossip::Action::Answer { token, answer } => self.send(Message::Answer { token, answer }),
+                gossip::Action::Respond { request_id, response } => {
+                    self.send(Message::Response { request_id, response })
+                }
                 gossip::Action::Apply(statement) => self.apply_from_gossip(now, statement, shared),
-                gossip::Action::Merge(mut marks) => {
+                gossip::Action::Merge(mut revocations) => {
                     self.read_members_clocks(now, shared);
                     // If no second clock confirms the time, this schedules a later check for expired revocations.
-                    self.note_unchecked_marks();
-                    self.note_received(&marks, shared);
+                    self.note_unchecked_revocations();
+                    self.note_received(&revocations, shared);
                     let expiry_cutoff = self.past_before(now);
-                    marks.retain(|mark| mark.expires >= expiry_cutoff);
+                    revocations.retain(|revocation| revocation.expires >= expiry_cutoff);
                     // A *bucket* is a part of a channel's table. Gossip must learn which buckets have changed.
                     let mut new_buckets = Vec::new();
-                    let mut marks = shared::filter_new(&marks, shared).into_iter();
-                    while !marks.as_slice().is_empty() {
-                        let invalidations = shared::merge(now, &mut marks, None, shared, |channel, bucket| {
+                    let mut revocations = shared::filter_new(&revocations, shared).into_iter();
+                    while !revocations.as_slice().is_empty() {
+                        let invalidations = shared::merge(now, &mut revocations, None, shared, |channel, bucket| {
                             if !new_buckets.contains(&(channel, bucket)) {
                                 new_buckets.push((channel, bucket));
                             }
@@ -647,16 +668,19 @@ impl<S: Rules> NodeMachine<S> {
                         new_buckets.map(|(channel, bucket)| Work::Gossip(gossip::Input::Merged(channel, bucket))),
                     );
                 }
-                // `BumpChannel` affects only this node, and `InvalidateChannel` all nodes.
-                gossip::Action::BumpChannel(channel) => shared.invalidate(Invalidation::Channel(channel)),
+                // `InvalidateLocally` affects only this node, and `InvalidateChannel` all nodes.
+                gossip::Action::InvalidateLocally(channel) => shared.invalidate(Invalidation::Channel(channel)),
                 gossip::Action::InvalidateChannel(channel) => self.invalidate_channel(channel, shared),
                 // Gossip has dropped this statement and invalidated the channel instead, so it needs no commit.
                 gossip::Action::Forget(name) => {
                     self.actions.push_back(Action::Ended(name));
                     self.work.push_back(Work::Commit(commit::Input::Forgotten(name)));
                 }
-                gossip::Action::Confirmed { name, whole: by_all } => self.on_confirmed(now, name, by_all),
-                gossip::Action::Tell(event) => {
+                gossip::Action::Confirmed {
+                    id: name,
+                    everywhere: by_all,
+                } => self.on_confirmed(now, name, by_all),
+                gossip::Action::Report(event) => {
                     if matches!(event, gossip::Event::Joined(_) | gossip::Event::Left(_)) {
                         self.registration.register_soon();
                     }
@@ -674,12 +698,12 @@ impl<S: Rules> NodeMachine<S> {
     fn apply_from_gossip(&mut self, now: Now, statement: Statement, shared: &impl SharedState) {
         let may_commit = self.rules.on(Rule::HoldUnpositioned);
         if let Some(entry_or_tag) =
-            Voids::of(&statement.body).filter(|_| may_commit && self.rules.on(Rule::ApplyAgainFromLog))
+            InvalidationTarget::of(&statement.body).filter(|_| may_commit && self.rules.on(Rule::ApplyAgainFromLog))
         {
             self.unpositioned.add(entry_or_tag);
         }
         if !self.is_expired(now, &statement) {
-            self.note_received(mark_of(&statement), shared);
+            self.note_received(revocation_of(&statement), shared);
             shared.applies(&statement, StatementSource::Gossip);
             let _ = shared::apply(now, &statement.body, None, false, shared);
         }
@@ -723,10 +747,10 @@ impl<S: Rules> NodeMachine<S> {
     }
 }
 
-const fn mark_of(statement: &Statement) -> Option<&Mark> {
+const fn revocation_of(statement: &Statement) -> Option<&Revocation> {
     match &statement.body {
-        Body::Mark(mark) => Some(mark),
-        Body::Drop(_) => None,
+        StatementBody::Revocation(revocation) => Some(revocation),
+        StatementBody::KeyInvalidation(_) => None,
     }
 }
 
@@ -799,12 +823,12 @@ impl<S: Rules> NodeMachine<S> {
     /// The members whose registrations must be removed: members that have stopped renewing theirs, members that others
     /// have removed, and earlier runs of this node. A member that was merely slow registers again.
     fn registrations_to_remove(&self, at: Moment, registered: &[Registered]) -> Vec<Origin> {
-        let max_age = STALE_AFTER.saturating_add(self.config.follower.lease);
+        let max_age = STALE_AFTER.saturating_add(self.config.log_reader.lease);
         let gossip = self.gossip.as_ref();
         let decrypted = registered.iter().map(|member| {
-            let is_old_run = gossip.is_none() && self.config.unique_name.as_ref() == Some(&member.peer.name);
+            let is_old_run = gossip.is_none() && self.config.unique_name.as_ref() == Some(&member.info.name);
             let limit = if is_old_run { self.old_run_timeout() } else { max_age };
-            (member.peer.origin, member.still_for > limit)
+            (member.info.origin, member.unchanged_for > limit)
         });
         // A live member rewrites its registration, whether or not this node can decrypt it.
         let undecryptable = self
@@ -840,7 +864,7 @@ impl<S: Rules> NodeMachine<S> {
             return shared.invalidate(invalidation);
         };
         gossip.speed_up(now.boot);
-        let last_proof_before_loss = self.follower.proven();
+        let last_proof_before_loss = self.log_reader.proven();
         let deferred = self.deferred.get_or_insert_with(|| DeferredInvalidations {
             invalidations: Vec::new(),
             last_deferred_at: now.boot,

@@ -6,9 +6,9 @@
 //! knows every node that may still lack the commit, unless registrations were lost. After any sign of such a loss, the
 //! node assumes for one lease that unlisted nodes may be coherent.
 //!
-//! The *follower* reads the revocation logs. `shares_log` means that the logs are in Redis, and not in this node's
-//! memory. Each [`Rule`] is a safety rule that is always on, unless the simulator tests what breaks without it.
-//! `now.boot` is the monotonic clock. `Moment::ORIGIN` is that clock's zero, and is unrelated to a node's origin.
+//! `shares_log` means that the logs are in Redis, and not in this node's memory. Each [`Rule`] is a safety rule that is
+//! always on, unless the simulator tests what breaks without it. `now.boot` is the monotonic clock. `Moment::ORIGIN` is
+//! that clock's zero, and is unrelated to a node's origin.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -18,9 +18,9 @@ use core::time::Duration;
 use super::calls::CallPurpose;
 use super::io::{Action, Call, Members};
 use super::{NodeMachine, Rule, Rules, Work};
-use crate::follower;
-use crate::gossip::{self, Gossip, Peer, Registered};
-use crate::ident::{Origin, StatementName};
+use crate::gossip::{self, Gossip, MemberInfo, Registered};
+use crate::ident::{Origin, StatementId};
+use crate::log_reader;
 use crate::member::{MAX_VIEW, MemberRecord};
 use crate::notice::Notice;
 use crate::time::{Moment, Now};
@@ -89,9 +89,9 @@ pub(super) struct Registration {
     /// Identifies the Redis server since it last became a primary. A change means that records may have been lost.
     server_id: Vec<u8>,
     /// Committed statements that wait for the read of the members in flight, which shows who must confirm them.
-    current_batch: Option<Vec<StatementName>>,
+    current_batch: Option<Vec<StatementId>>,
     /// The statements that wait for the next read of the members. `None`: no read is needed.
-    next_batch: Option<Vec<StatementName>>,
+    next_batch: Option<Vec<StatementId>>,
 }
 
 impl Registration {
@@ -180,9 +180,9 @@ impl Registration {
     }
 
     /// A member that is only known by its record, without an address.
-    pub(super) fn peer(&self, origin: Origin) -> Peer {
+    pub(super) fn member_info(&self, origin: Origin) -> MemberInfo {
         let name = self.states.get(&origin).map(|state| state.name.clone());
-        Peer {
+        MemberInfo {
             origin,
             address: String::new(),
             name: name.unwrap_or_default(),
@@ -274,9 +274,10 @@ impl<S: Rules> NodeMachine<S> {
                     self.on_unregistered();
                 }
                 if self.config.shares_log {
-                    // `Announced` tells gossip of this write, which must happen before the members are read. Then, if
-                    // two nodes register at the same time, one of them sees the other.
-                    self.work.push_back(Work::Gossip(gossip::Input::Announced(sent_at)));
+                    // `RegistrationWritten` tells gossip of this write, which must happen before the members are read.
+                    // Then, if two nodes register at the same time, one of them sees the other.
+                    self.work
+                        .push_back(Work::Gossip(gossip::Input::RegistrationWritten(sent_at)));
                 }
             }
         }
@@ -290,9 +291,9 @@ impl<S: Rules> NodeMachine<S> {
             written_at: sent_at,
         });
         self.suspect_lost_records(now);
-        if self.follower.loaded() {
-            // Reads from before the registration give no lease. This input makes the follower check the logs again.
-            self.tell_follower(follower::Input::Disconnected);
+        if self.log_reader.loaded() {
+            // Reads from before the registration give no lease. This input makes the log reader check the logs again.
+            self.notify_log_reader(log_reader::Input::Disconnected);
         }
     }
 
@@ -310,7 +311,7 @@ impl<S: Rules> NodeMachine<S> {
     fn suspect_lost_records(&mut self, now: Now) {
         // An adapter that reports no server ID never loses registrations.
         if !self.registration.server_id.is_empty() && self.rules.on(Rule::DoubtLostRegistry) {
-            self.registration.unlisted_until = now.boot.plus(self.config.follower.lease);
+            self.registration.unlisted_until = now.boot.plus(self.config.log_reader.lease);
         }
     }
 
@@ -327,15 +328,15 @@ impl<S: Rules> NodeMachine<S> {
     /// Other members rely on a commit as soon as every registered member has applied it. This node's reads of the logs
     /// therefore count only if it was registered before them, and only while no member can have removed its record.
     pub(super) fn redis_lease_end(&self) -> Moment {
-        let until = self.follower.coherent_until();
+        let until = self.log_reader.coherent_until();
         if !self.config.shares_log || !self.rules.on(Rule::ProofsOfMembers) {
             return until;
         }
-        // `proven()` is the time at which the follower last showed that it was up to date in all logs.
+        // `proven()` is the time at which the log reader last showed that it was up to date in all logs.
         match self.registration.own_record {
-            Some(record) if self.follower.proven() >= Some(record.since) => {
+            Some(record) if self.log_reader.proven() >= Some(record.since) => {
                 let record_lifetime = self.config.register_period.saturating_mul(VALID_PERIODS);
-                let found_until = record.found_at.plus(self.config.follower.lease);
+                let found_until = record.found_at.plus(self.config.log_reader.lease);
                 until.min(found_until).min(record.written_at.plus(record_lifetime))
             }
             _ => Moment::ORIGIN,
@@ -343,8 +344,8 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     /// Schedules a read of the members, optionally on behalf of a committed statement.
-    pub(super) fn request_members(&mut self, name: Option<StatementName>) {
-        self.registration.next_batch.get_or_insert_default().extend(name);
+    pub(super) fn request_members(&mut self, id: Option<StatementId>) {
+        self.registration.next_batch.get_or_insert_default().extend(id);
     }
 
     /// Reads the members if they are needed. One read at a time serves all statements that were committed before it.
@@ -388,11 +389,11 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     /// Requires the currently registered members to confirm these statements, unless some members may be unknown.
-    pub(super) fn require_confirmations(&mut self, now: Now, names: &[StatementName]) {
-        if !names.is_empty()
+    pub(super) fn require_confirmations(&mut self, now: Now, ids: &[StatementId]) {
+        if !ids.is_empty()
             && let Some(others) = self.registration.required_confirmers(now, self.origin)
         {
-            self.set_confirmers(now, names, others.into());
+            self.set_confirmers(now, ids, others.into());
         }
     }
 
@@ -400,7 +401,7 @@ impl<S: Rules> NodeMachine<S> {
     /// it was ever seen to change, and whether it lists this node as a known member.
     pub fn see_members(&mut self, now: Now, sent_at: Moment, members: Members) -> Vec<Registered> {
         let registration = &mut self.registration;
-        let lease_end = now.boot.plus(self.config.follower.lease);
+        let lease_end = now.boot.plus(self.config.log_reader.lease);
         let old_members: Vec<Origin> = registration.members().collect();
         let origins: BTreeSet<Origin> = members.origins().collect();
         for origin in old_members.into_iter().filter(|origin| !origins.contains(origin)) {
@@ -422,10 +423,10 @@ impl<S: Rules> NodeMachine<S> {
         let registered = members.records.into_iter().map(|(origin, record)| {
             let (unchanged_for, has_changed) = self.registration.observe(now, sent_at, origin, &record);
             Registered {
-                still_for: unchanged_for,
-                moves: has_changed,
-                knows_me: record.views(&self.origin),
-                peer: Peer {
+                unchanged_for,
+                was_renewed: has_changed,
+                knows_me: record.knows_member(&self.origin),
+                info: MemberInfo {
                     origin,
                     address: record.gossip,
                     name: record.name,
@@ -443,7 +444,7 @@ impl<S: Rules> NodeMachine<S> {
     /// Handles a member's notice that it is shutting down. It may stay coherent for one more lease.
     pub(super) fn on_left(&mut self, now: Now, origin: Origin) {
         if self.registration.members().any(|member| member == origin) {
-            let until = now.boot.plus(self.config.follower.lease);
+            let until = now.boot.plus(self.config.log_reader.lease);
             self.registration.left.insert(origin, until);
         }
     }

@@ -16,8 +16,8 @@ use super::{NodeMachine, Rules, SharedState};
 use crate::announced::LONGEST_HOURS;
 use crate::gossip::Gossip;
 use crate::lifetimes;
-use crate::marks::{Revocations, Sample};
-use crate::statement::Mark;
+use crate::revocations::{RevocationTable, Sample};
+use crate::statement::Revocation;
 use crate::time::{Now, Unix};
 
 /// What a node remembers of its cluster's revocations for its next start, if it keeps no snapshot.
@@ -76,10 +76,10 @@ impl<S: Rules> NodeMachine<S> {
         self.forward_wait();
     }
 
-    /// Tells the follower and gossip whether they may start a new cluster.
+    /// Tells the log reader and gossip whether they may start a new cluster.
     pub(super) const fn forward_wait(&mut self) {
         let should_wait = self.wait.is_set();
-        self.follower.await_logs(should_wait && self.config.shares_log);
+        self.log_reader.await_logs(should_wait && self.config.shares_log);
         if let Some(gossip) = &mut self.gossip {
             gossip.await_cluster(should_wait && !self.config.shares_log);
         }
@@ -120,17 +120,22 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Call before applying revocations from Redis or a member. Those that the node already has do not count: they may
     /// be its own, or come from the readable part of its snapshot.
-    pub(super) fn note_received<'a>(&mut self, marks: impl IntoIterator<Item = &'a Mark>, shared: &impl SharedState) {
+    pub(super) fn note_received<'a>(
+        &mut self,
+        revocations: impl IntoIterator<Item = &'a Revocation>,
+        shared: &impl SharedState,
+    ) {
         if !self.wait.is_pending() {
             return;
         }
         // Tag invalidations and JWKS announcements do not count either, since a waiting node makes those too.
-        let is_history =
-            |mark: &&Mark| mark.kind.is_about_tokens() || lifetimes::is_guarantee(mark.kind, &mark.key.condition);
-        for mark in marks.into_iter().filter(is_history) {
-            let is_oldest = self.wait.oldest_received.is_none_or(|at| mark.note.at < at);
-            if is_oldest && !shared.read(|table| table.covers(mark)) {
-                self.wait.oldest_received = Some(mark.note.at);
+        let is_history = |revocation: &&Revocation| {
+            revocation.kind.is_about_tokens() || lifetimes::is_guarantee(revocation.kind, &revocation.key.condition)
+        };
+        for revocation in revocations.into_iter().filter(is_history) {
+            let is_oldest = self.wait.oldest_received.is_none_or(|at| revocation.note.at < at);
+            if is_oldest && !shared.read(|table| table.covers(revocation)) {
+                self.wait.oldest_received = Some(revocation.note.at);
             }
         }
     }
@@ -157,7 +162,7 @@ impl<S: Rules> NodeMachine<S> {
             return self.forward_wait();
         }
         let samples = self.wait.summary.as_ref().map_or(&[][..], |summary| &summary.samples);
-        let has_samples = |table: &Revocations| {
+        let has_samples = |table: &RevocationTable| {
             let mut unexpired = samples.iter().filter(|sample| sample.expires > expired_by);
             unexpired.all(|sample| table.has_sample(sample))
         };
@@ -168,7 +173,7 @@ impl<S: Rules> NodeMachine<S> {
         self.wait.is_satisfied |= is_satisfied;
         if self.wait.is_satisfied && self.gossip.as_ref().is_some_and(Gossip::loaded) {
             // A member has supplied the revocations, so this node may write them into an empty Redis.
-            self.follower.await_logs(false);
+            self.log_reader.await_logs(false);
         }
     }
 
@@ -177,7 +182,7 @@ impl<S: Rules> NodeMachine<S> {
         let uptime = now.boot.since(self.started);
         let started_at = latest_time.saturating_sub(uptime.as_secs());
         // The logs still show the age of a cluster that was stopped until its guarantees had expired.
-        let heads = self.follower.ids().filter_map(|id| self.follower.watermark(id));
+        let heads = self.log_reader.ids().filter_map(|id| self.log_reader.watermark(id));
         let log_times = heads.map(|head| head.position.id.millis / 1000);
         let log_times = log_times.filter(|at| self.config.shares_log && *at >= MIN_PLAUSIBLE_TIME);
         let hours = self
@@ -201,7 +206,7 @@ impl<S: Rules> NodeMachine<S> {
     fn has_read_cluster(&self) -> bool {
         let is_log_authoritative = self.config.shares_log || self.gossip.is_none() && !self.wait.is_set();
         // `loaded` needs a log in every channel. With a snapshot, it is enough to have tried each (`has_read_all`).
-        let has_read_log = self.follower.loaded() || self.has_snapshot && self.follower.has_read_all();
+        let has_read_log = self.log_reader.loaded() || self.has_snapshot && self.log_reader.has_read_all();
         is_log_authoritative && has_read_log || self.gossip.as_ref().is_some_and(Gossip::loaded)
     }
 
@@ -215,9 +220,9 @@ impl<S: Rules> NodeMachine<S> {
             // withhold the confirmation to block the bootstrap, because it knows that revocations are missing.
             let member_responded = |gossip: &Gossip| gossip.hears_coherent_member() || gossip.has_unaware_member();
             let has_response = redis_responded || self.gossip.as_ref().is_some_and(member_responded);
-            // `asked` records the result, and returns whether there has been no response for long enough.
+            // `record_call` records the result, and returns whether there has been no response for long enough.
             // Silence counts only once the node no longer knows of revocations that it lacks.
-            self.standing.cut_off = self.outage.asked(now.boot, has_response || self.wait.is_set());
+            self.standing.cut_off = self.outage.record_call(now.boot, has_response || self.wait.is_set());
         }
     }
 }

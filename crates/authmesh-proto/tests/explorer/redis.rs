@@ -4,11 +4,11 @@ use std::hash::{Hash, Hasher};
 use std::rc::Rc;
 
 use authmesh_proto::fill::Place;
-use authmesh_proto::follower::{OpenedEntry, OpenedPayload, Slice};
 use authmesh_proto::ident::{Digest, Epoch, Nonce, Position, StreamId};
 use authmesh_proto::log::Head;
-use authmesh_proto::marks::Buckets;
+use authmesh_proto::log_reader::{OpenedEntry, OpenedPayload, Slice};
 use authmesh_proto::node::{Answer, Heads, Table};
+use authmesh_proto::revocations::Buckets;
 
 use crate::explorer::node::digested;
 use crate::explorer::scenarios::{Control, Kind};
@@ -46,7 +46,7 @@ pub(crate) struct Log {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Value {
     Nothing,
-    Lease(Nonce, Place),
+    Lock(Nonce, Place),
     Record {
         version: u8,
         place: Place,
@@ -215,7 +215,7 @@ impl World<'_> {
                 scopes.dedup();
                 Answer::Table(Table {
                     head: Some(self.logs[c].entry(done[0]).head),
-                    marks: scopes.into_iter().map(digested).collect(),
+                    revocations: scopes.into_iter().map(digested).collect(),
                     same: Buckets::NONE,
                     whole: true,
                     proves: true,
@@ -244,7 +244,7 @@ impl World<'_> {
         }
     }
 
-    /// A replica is promoted whose logs end earlier. What the lost drops had deleted is back, leases too.
+    /// A replica is promoted whose logs end earlier. What the lost drops had deleted is back, locks too.
     pub(crate) fn fail_over(&mut self, ends: [u8; 2]) {
         self.failed_over = true;
         let log = &self.logs[KEY];

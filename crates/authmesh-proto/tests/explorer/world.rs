@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use authmesh_proto::gossip;
 use authmesh_proto::gossip::message::Item;
-use authmesh_proto::ident::{ChannelId, EntryName, Position, ScopeId, StatementName};
+use authmesh_proto::ident::{ChannelId, EntryName, Position, ScopeId, StatementId};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::node::{self, Action, Answer, Heads, Input, Invalidation, Members, NodeMachine};
 use authmesh_proto::statement::{Body, KINDS, Statement};
 use authmesh_proto::time::{Moment, Now};
 
 use crate::explorer::fill::{Flight, NONCES};
-use crate::explorer::node::{Effect, Node, NodeState, TAG, Without, mark, origin, scope};
+use crate::explorer::node::{Effect, Node, NodeState, TAG, Without, origin, revocation, scope};
 use crate::explorer::redis::{Call, Log, Payload, Value};
 use crate::explorer::scenarios::{Calls, Control, Kind, Scenario};
 use crate::search::Lanes;
@@ -95,9 +95,9 @@ impl<'a> World<'a> {
         &self.logs[..self.scenario.channels()]
     }
 
-    fn name(&self, s: u8) -> StatementName {
+    fn name(&self, s: u8) -> StatementId {
         let of = |s: u8| (self.makers[usize::from(s)], self.scenario.kind(s).channel());
-        StatementName {
+        StatementId {
             origin: origin(of(s).0),
             channel: channel(of(s).1),
             counter: (0..=s).filter(|other| of(*other) == of(s)).count() as u64,
@@ -119,7 +119,7 @@ impl<'a> World<'a> {
 
     pub(crate) fn statement(&self, s: u8) -> Statement {
         let body = match (self.scope(s), self.scenario.kind(s)) {
-            (Some(scope), _) => Body::Mark(mark(scope)),
+            (Some(scope), _) => Body::Revocation(revocation(scope)),
             (None, Kind::Drop) => Body::Drop(NAME),
             (None, other) => {
                 let mut name = [0xff; 32];
@@ -135,9 +135,9 @@ impl<'a> World<'a> {
 
     /// A statement that is committed again. It does not matter by whom.
     pub(crate) fn restatement(&self, s: u8) -> Statement {
-        let Statement { name, body } = self.statement(s);
+        let Statement { name: id, body } = self.statement(s);
         Statement {
-            name: StatementName::restatement(origin(2), name.channel),
+            name: StatementId::restatement(origin(2), id.channel),
             body,
         }
     }
@@ -174,7 +174,7 @@ impl<'a> World<'a> {
                         Invalidation::Entry(name) => name == NAME,
                         Invalidation::Tag(scope) | Invalidation::LostTag(scope) => scope == tag,
                         Invalidation::Channel(channel) | Invalidation::LostChannel(channel) => {
-                            let rule = match self.nodes[n].machine.follower().settled(channel) {
+                            let rule = match self.nodes[n].machine.log_reader().settled(channel) {
                                 Some(_) => Control::BumpAfterLoad,
                                 None => Control::BumpBeforeLoad,
                             };
@@ -258,7 +258,7 @@ impl<'a> World<'a> {
             let is_own = statement.name.origin == origin(n);
             return (!again || !is_own || !self.lacks(Control::Overtaken)).then_some(payload);
         }
-        let rule = match self.nodes[n].machine.follower().settled(channel) {
+        let rule = match self.nodes[n].machine.log_reader().settled(channel) {
             Some(_) => Control::RecommitAfterAdoption,
             None => Control::RecommitBeforeNewEpoch,
         };
@@ -338,7 +338,7 @@ impl<'a> World<'a> {
         self.tell(n, Input::Disconnected);
         if self.scenario.log_calls != Calls::ThreeSteps {
             let (id, ..) = self.node(n).calls.pop().unwrap();
-            let known = |c| self.nodes[n].machine.follower().watermark(channel(c));
+            let known = |c| self.nodes[n].machine.log_reader().watermark(channel(c));
             let mut heads: Vec<_> = (0..self.scenario.channels()).map(known).collect();
             heads[c] = Some(self.logs[c].head());
             let registered = true;

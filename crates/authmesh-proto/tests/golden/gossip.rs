@@ -1,10 +1,11 @@
 //! Vectors of gossip messages.
 
 use authmesh_proto::gossip::message::{
-    Ask, Change, Counted, Item, Name, Peer, Request, Response, Speaks, State, Tell, VoidId,
+    Change, Counted, InvalidationId, Item, MemberInfo, Poll, PollResponse, Request, Response, Speaks, State,
+    WireStatementId,
 };
 use authmesh_proto::ident::{Digest, Origin, ScopeId};
-use authmesh_proto::statement::MarkKey;
+use authmesh_proto::statement::RevocationKey;
 
 use super::reader::Reader;
 use super::{assert_bytes, hex, seq, values};
@@ -13,8 +14,8 @@ fn state() -> State {
     State {
         origin: Origin(seq(0x01)),
         version: 300,
-        said: 7,
-        yours: 9,
+        created: 7,
+        applied_of_requester: 9,
         knows_you: true,
         coherent: false,
         joined: true,
@@ -56,7 +57,7 @@ const ASK: &str = "
 
 #[test]
 fn a_question() {
-    let ask = Request::Ask(Ask {
+    let ask = Request::Poll(Poll {
         since: 5,
         push: vec![values::drop_statement().encode()],
         confirm: vec![(3, 250)],
@@ -87,15 +88,15 @@ const TELL: &str = "
 
 #[test]
 fn the_answer_to_a_question() {
-    let name: Name = values::drop_statement().name.into();
-    let tell = Response::Tell(Tell {
+    let id: WireStatementId = values::drop_statement().id.into();
+    let tell = Response::Poll(PollResponse {
         state: state(),
         changes: Some(vec![
-            Change::Statement(name),
-            Change::Marks { channel: 5, bucket: 31 },
-            Change::Void {
+            Change::Statement(id),
+            Change::Revocations { channel: 5, bucket: 31 },
+            Change::ChannelInvalidation {
                 channel: 63,
-                id: VoidId(seq(0x50)),
+                id: InvalidationId(seq(0x50)),
             },
         ]),
         statements: vec![vec![9, 8]],
@@ -118,7 +119,7 @@ fn the_answer_to_a_question() {
     assert_eq!(
         (reader.varint(), reader.byte(), reader.byte()),
         (1, 5, 31),
-        "marks: channel, bucket"
+        "revocations: channel, bucket"
     );
     assert_eq!(
         (reader.varint(), reader.byte(), reader.array()),
@@ -137,13 +138,13 @@ const EVERYTHING: &str = "
 
 #[test]
 fn a_comparison_of_everything() {
-    let request = Request::Everything {
+    let request = Request::FullSync {
         counters: vec![Counted {
             origin: Origin(seq(0x20)),
             channels: vec![(4, 9, vec![11, 300])],
         }],
         digests: vec![Digest(seq(0x60))],
-        after: Some(values::drop_statement().name.into()),
+        after: Some(values::drop_statement().id.into()),
     };
     assert_bytes(&request.encode(), EVERYTHING);
     let bytes = hex(EVERYTHING);
@@ -172,7 +173,7 @@ const EVERYTHING_ANSWER: &str = "
 
 #[test]
 fn the_answer_to_a_comparison() {
-    let answer = Response::Everything {
+    let answer = Response::FullSync {
         state: state(),
         counters: Vec::new(),
         statements: vec![vec![7]],
@@ -204,10 +205,10 @@ const BUCKETS: &str = "
 ";
 
 #[test]
-fn buckets_and_their_marks() {
+fn buckets_and_their_revocations() {
     let request = Request::Buckets {
         buckets: vec![(5, 31, Digest(seq(0x60)))],
-        after: Some(MarkKey::from(ScopeId(seq(0x14)))),
+        after: Some(RevocationKey::from(ScopeId(seq(0x14)))),
     };
     assert_bytes(&request.encode(), BUCKETS);
     let bytes = hex(BUCKETS);
@@ -219,12 +220,12 @@ fn buckets_and_their_marks() {
     assert_eq!(
         (reader.byte(), reader.array(), reader.byte()),
         (1, seq::<16>(0x14), 0),
-        "after this mark: scope, exception"
+        "after this revocation: scope, exception"
     );
     reader.end();
 
     let answer = Response::Buckets {
-        marks: vec![values::mark()],
+        revocations: vec![values::revocation()],
         next: Some((1, None)),
     };
     let bytes = answer.encode();
@@ -232,12 +233,12 @@ fn buckets_and_their_marks() {
     assert_eq!(
         bytes[..3],
         [1, 3, 1],
-        "version; buckets; one mark, encoded as in a table"
+        "version; buckets; one revocation, encoded as in a table"
     );
     assert_eq!(
         bytes[bytes.len() - 3..],
         [1, 1, 0],
-        "next page: one bucket is complete, no mark after it"
+        "next page: one bucket is complete, no revocation after it"
     );
 }
 
@@ -255,7 +256,7 @@ fn a_view() {
     };
     assert_bytes(&changes.encode(), "0101fbfb0000");
     let answer = Response::View {
-        members: vec![Peer {
+        members: vec![MemberInfo {
             origin: Origin(seq(0x01)),
             address: "10.0.0.1:7946".into(),
             name: "a".into(),

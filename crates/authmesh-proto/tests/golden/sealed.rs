@@ -1,10 +1,10 @@
 //! Vectors of keyed names, digests and sealed envelopes, each computed a second time from the cryptographic primitives.
 
 use authmesh_proto::crypto::{Context, Kind, Namer, ScopeKind, Sealer};
-use authmesh_proto::ident::{ChannelId, Incarnation};
-use authmesh_proto::keys::{KeySet, Ticket};
-use authmesh_proto::marks::element_digest;
+use authmesh_proto::ident::{ChannelId, Epoch};
+use authmesh_proto::keys::{FetchRecord, JwksRecord};
 use authmesh_proto::record::{Content, Record, Stored};
+use authmesh_proto::revocations::element_digest;
 use authmesh_proto::statement::Condition;
 use chacha20poly1305::aead::{Aead, Payload};
 use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, XNonce};
@@ -74,23 +74,23 @@ fn a_scope_name() {
 fn a_names_first_bits_give_its_channel_and_stripe() {
     let slot = values::name().slot();
     assert_eq!((slot.channel.number(), slot.stripe), (0x0e >> 2, 0x0f >> 2));
-    let slot = values::mark().key.scope.slot();
+    let slot = values::revocation().key.scope.slot();
     assert_eq!((slot.channel.number(), slot.stripe), (0x14 >> 2, 0x15 >> 2));
 }
 
 #[test]
-fn the_digest_of_a_mark() {
-    let mut mark = values::mark();
+fn the_digest_of_a_revocation() {
+    let mut revocation = values::revocation();
     let key = name_key("digest");
-    let digest = element_digest(&namer(), &mark).0;
+    let digest = element_digest(&namer(), &revocation).0;
     assert_bytes(&digest, "e752b62743980c22c7be3fc34a66b5b0");
     let times = [1_700_000_000_u64.to_be_bytes(), 1_700_002_800_u64.to_be_bytes()];
     let parts: [&[u8]; 6] = [&seq::<16>(0x14), &[1], &seq::<16>(0x90), &[3], &times[0], &times[1]];
     assert_eq!(digest, keyed(&key, &parts)[..16]);
 
-    mark.key.condition = Condition::None;
+    revocation.key.condition = Condition::None;
     let parts: [&[u8]; 6] = [&seq::<16>(0x14), &[0], &[0; 16], &[3], &times[0], &times[1]];
-    assert_eq!(element_digest(&namer(), &mark).0, keyed(&key, &parts)[..16]);
+    assert_eq!(element_digest(&namer(), &revocation).0, keyed(&key, &parts)[..16]);
 }
 
 /// A field of the associated data: label, length, bytes.
@@ -155,7 +155,7 @@ const RECORD: &str = "
 #[test]
 fn a_sealed_record() {
     let sealer = Sealer::new(&values::ring(), values::CLUSTER);
-    let (place, expires) = ((Incarnation(seq(0x40)), 3), 1_700_000_600);
+    let (place, expires) = ((Epoch(seq(0x40)), 3), 1_700_000_600);
     let stored = values::record().seal(&sealer, &values::name(), place, expires, seq(0xd0));
     let Content::Record { sealed, .. } = &stored.content else {
         panic!("a record was sealed")
@@ -181,7 +181,7 @@ const KEY_SET: &str = "
     01056e86312a504fc647e0e1e2e3e4e5e6e7e8e9eaebecedeeeff0f1f2f3f4f5f6f793ce2044b02da57eb4714492ce02
     ed584284fd6967b58ef4b8c01cfbf548b8f2367dd75e6eeb9f73e4bc9859a235a2e8e6fd12a6d5168ddbd3f46e2b8a7b
 ";
-const TICKET: &str = "
+const FETCH_RECORD: &str = "
     01056e86312a504fc647f0f1f2f3f4f5f6f7f8f9fafbfcfdfeff0001020304050607acac72f250b2c92b82b928b6a6ed
     ffdd61c03b9baea6199ba12d63b57d5bfa26aaa1c3ff
 ";
@@ -198,9 +198,9 @@ fn envelope(stored: &Stored) -> &[u8] {
 }
 
 #[test]
-fn a_sealed_key_set_and_its_ticket() {
+fn a_sealed_key_set_and_its_fetch_record() {
     let sealer = Sealer::new(&values::ring(), values::CLUSTER);
-    let (name, place, expires) = (values::name(), (Incarnation(seq(0x40)), 3), 1_700_000_600);
+    let (name, place, expires) = (values::name(), (Epoch(seq(0x40)), 3), 1_700_000_600);
     let fields = [
         field(2, &seq::<32>(0x0e)),
         field(3, &seq::<16>(0x40)),
@@ -209,11 +209,11 @@ fn a_sealed_key_set_and_its_ticket() {
     ];
 
     let stored = values::key_set().seal(&sealer, &name, place, expires, seq(0xe0));
-    assert_eq!((stored.incarnation, stored.generation), place);
+    assert_eq!((stored.epoch, stored.generation), place);
     assert_bytes(envelope(&stored), KEY_SET);
     let bytes = hex(KEY_SET);
     assert_eq!(
-        KeySet::open(&sealer, &name, place, expires, &bytes),
+        JwksRecord::open(&sealer, &name, place, expires, &bytes),
         Ok(values::key_set())
     );
     assert_eq!(
@@ -221,16 +221,16 @@ fn a_sealed_key_set_and_its_ticket() {
         authmesh_proto::wire::encode(&values::key_set())
     );
 
-    let stored = values::ticket().seal(&sealer, &name, place, expires, seq(0xf0));
-    assert_bytes(envelope(&stored), TICKET);
-    let bytes = hex(TICKET);
+    let stored = values::fetch_record().seal(&sealer, &name, place, expires, seq(0xf0));
+    assert_bytes(envelope(&stored), FETCH_RECORD);
+    let bytes = hex(FETCH_RECORD);
     assert_eq!(
-        Ticket::open(&sealer, &name, place, expires, &bytes),
-        Ok(values::ticket())
+        FetchRecord::open(&sealer, &name, place, expires, &bytes),
+        Ok(values::fetch_record())
     );
     assert_eq!(
         open(5, &fields, &bytes),
-        authmesh_proto::wire::encode(&values::ticket())
+        authmesh_proto::wire::encode(&values::fetch_record())
     );
 }
 
@@ -240,7 +240,7 @@ fn all_kinds_and_fields_of_the_associated_data() {
     let context = Context::new()
         .channel(ChannelId::new(63).unwrap())
         .entry(&values::name())
-        .incarnation(Incarnation(seq(0x40)), 7)
+        .epoch(Epoch(seq(0x40)), 7)
         .expires(8)
         .policy(&seq(0x80))
         .name(b"a member");
@@ -255,7 +255,7 @@ fn all_kinds_and_fields_of_the_associated_data() {
     ];
     let kinds = [
         Kind::Statement,
-        Kind::Mark,
+        Kind::Revocation,
         Kind::Record,
         Kind::Member,
         Kind::KeySet,

@@ -4,13 +4,15 @@ use std::sync::Arc;
 
 use authmesh_proto::crypto::{KeyRing, ScopeKind};
 use authmesh_proto::ident::{
-    ChannelId, Digest, EntryName, Incarnation, Nonce, Origin, Position, ScopeId, StatementName, StreamId,
+    ChannelId, Digest, EntryName, Epoch, Nonce, Origin, Position, ScopeId, StatementId, StreamId,
 };
-use authmesh_proto::keys::{KeySet, Ticket};
+use authmesh_proto::keys::{FetchRecord, JwksRecord};
 use authmesh_proto::log::{Head, LogEntry, Payload};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::record::{Record, TagPosition};
-use authmesh_proto::statement::{Body, ClaimPlace, Condition, Extension, Mark, MarkKey, Note, Statement};
+use authmesh_proto::statement::{
+    ClaimLocation, Condition, Extension, Note, Revocation, RevocationKey, Statement, StatementBody,
+};
 
 use super::seq;
 
@@ -25,9 +27,9 @@ pub fn name() -> EntryName {
     EntryName(seq(0x0e))
 }
 
-pub fn mark() -> Mark {
-    Mark {
-        key: MarkKey {
+pub fn revocation() -> Revocation {
+    Revocation {
+        key: RevocationKey {
             // Channel 5.
             scope: ScopeId(seq(0x14)),
             condition: Condition::Except(ScopeId(seq(0x90))),
@@ -44,9 +46,9 @@ pub fn mark() -> Mark {
     }
 }
 
-fn named(channel: u8, counter: u64, body: Body) -> Statement {
+fn named(channel: u8, counter: u64, body: StatementBody) -> Statement {
     Statement {
-        name: StatementName {
+        id: StatementId {
             origin: Origin(seq(0x70)),
             channel: ChannelId::new(channel).unwrap(),
             counter,
@@ -56,40 +58,40 @@ fn named(channel: u8, counter: u64, body: Body) -> Statement {
 }
 
 pub fn drop_statement() -> Statement {
-    named(3, 250, Body::Drop(name()))
+    named(3, 250, StatementBody::KeyInvalidation(name()))
 }
 
-pub fn mark_statement() -> Statement {
-    named(5, 1 << 40, Body::Mark(mark()))
+pub fn revocation_statement() -> Statement {
+    named(5, 1 << 40, StatementBody::Revocation(revocation()))
 }
 
 /// A subject's tokens of one tenant: both places of a claim are in version 2 only.
-pub fn extended_mark() -> Mark {
-    Mark {
-        key: MarkKey {
+pub fn extended_revocation() -> Revocation {
+    Revocation {
+        key: RevocationKey {
             // Channel 7.
             scope: ScopeId(seq(0x1c)),
             condition: Condition::Only(ScopeId(seq(0x90))),
         },
         kind: ScopeKind::Subject,
         extension: Some(Arc::new(Extension {
-            claims: vec![ClaimPlace {
+            claims: vec![ClaimLocation {
                 issuer: ScopeId(seq(0xb0)),
                 pointer: "/org_id".into(),
             }],
             condition: Some(ScopeKind::Claim),
         })),
-        ..mark()
+        ..revocation()
     }
 }
 
 pub fn extended_statement() -> Statement {
-    named(7, 8, Body::Mark(extended_mark()))
+    named(7, 8, StatementBody::Revocation(extended_revocation()))
 }
 
-pub fn key_set_mark() -> Mark {
-    Mark {
-        key: MarkKey::from(ScopeId(seq(0x18))),
+pub fn key_set_revocation() -> Revocation {
+    Revocation {
+        key: RevocationKey::from(ScopeId(seq(0x18))),
         kind: ScopeKind::KeySet,
         // A generation, not a time.
         not_before: 300,
@@ -103,13 +105,13 @@ pub fn key_set_mark() -> Mark {
 }
 
 pub fn key_set_statement() -> Statement {
-    named(6, 7, Body::Mark(key_set_mark()))
+    named(6, 7, StatementBody::Revocation(key_set_revocation()))
 }
 
-pub fn key_set() -> KeySet {
-    KeySet {
+pub fn key_set() -> JwksRecord {
+    JwksRecord {
         generation: 300,
-        asked: 1_700_000_002,
+        requested_at: 1_700_000_002,
         max_age: Some(600),
         etag: Some("\"v7\"".into()),
         by: Origin(seq(0x70)),
@@ -117,9 +119,9 @@ pub fn key_set() -> KeySet {
     }
 }
 
-pub fn ticket() -> Ticket {
-    Ticket {
-        lease: Nonce(seq(0x20)),
+pub fn fetch_record() -> FetchRecord {
+    FetchRecord {
+        lock: Nonce(seq(0x20)),
         failed: Some(1_500),
     }
 }
@@ -138,7 +140,7 @@ pub fn entry(previous: Option<Position>, payload: Payload) -> LogEntry {
     LogEntry {
         channel: ChannelId::new(63).unwrap(),
         head: Head {
-            incarnation: Incarnation(seq(0x40)),
+            incarnation: Epoch(seq(0x40)),
             generation: 0x0102,
             position: position(2),
             previous,
@@ -154,7 +156,7 @@ pub fn record() -> Record {
         tags: vec![
             TagPosition {
                 tag: ScopeId(seq(0x30)),
-                applied: Some((Incarnation(seq(0x40)), position(1))),
+                applied: Some((Epoch(seq(0x40)), position(1))),
             },
             TagPosition {
                 tag: ScopeId(seq(0x50)),

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use authmesh_proto::gossip::{Action, Event as Told, Gossip, GossipConfig, Input, Peer, Speaks};
-use authmesh_proto::ident::{EntryName, Origin, StatementName};
-use authmesh_proto::marks::Revocations;
+use authmesh_proto::ident::{EntryName, Origin, StatementId};
+use authmesh_proto::revocations::Revocations;
 use authmesh_proto::statement::{Body, KINDS, Statement};
 use authmesh_proto::time::{Moment, Now};
 use authmesh_proto::wire::VERSION;
@@ -43,7 +43,7 @@ pub(crate) fn tick_of(at: Moment) -> Tick {
 }
 
 /// How a node of a start is called.
-pub(crate) fn peer(at: At, start: u8) -> Peer {
+pub(crate) fn member_info(at: At, start: u8) -> Peer {
     Peer {
         origin: Origin([1 + at as u8 + 16 * start; 16]),
         address: format!("10.0.0.{at}:7946"),
@@ -62,7 +62,7 @@ pub(crate) struct Seen {
 /// A registration in Redis.
 #[derive(Debug, Clone)]
 pub(crate) struct Record {
-    pub(crate) peer: Peer,
+    pub(crate) info: Peer,
     pub(crate) written: Tick,
     pub(crate) view: Vec<Origin>,
 }
@@ -71,10 +71,10 @@ pub(crate) struct Record {
 #[derive(Debug, Clone)]
 pub(crate) struct Node {
     pub(crate) machine: Gossip,
-    pub(crate) peer: Peer,
+    pub(crate) info: Peer,
     /// When it applied each statement, or voided its channel.
     pub(crate) applied: [Option<Tick>; STATEMENTS],
-    /// What its follower has passed.
+    /// What its log reader has passed.
     pub(crate) passed: [bool; STATEMENTS],
     /// Its newest proof by Redis.
     pub(crate) proven: Option<Tick>,
@@ -101,7 +101,7 @@ pub(crate) struct Call {
 /// What became of a statement.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Fate {
-    pub(crate) name: Option<StatementName>,
+    pub(crate) name: Option<StatementId>,
     pub(crate) logged: bool,
     /// When its receipt was given.
     pub(crate) confirmed: Option<Tick>,
@@ -131,8 +131,8 @@ pub(crate) struct World {
 }
 
 thread_local! {
-    /// Statements here are drops of entries: no table of marks ever differs.
-    static MARKS: Revocations = Revocations::new(16);
+    /// Statements here are drops of entries: no table of revocations ever differs.
+    static REVOCATIONS: Revocations = Revocations::new(16);
 }
 
 pub(crate) fn body(said: Said) -> Body {
@@ -201,18 +201,18 @@ impl World {
     }
 
     pub(crate) fn place_of(&self, origin: &Origin) -> Option<At> {
-        (0..NODES).find(|at| self.node(*at).is_some_and(|node| node.peer.origin == *origin))
+        (0..NODES).find(|at| self.node(*at).is_some_and(|node| node.member_info.origin == *origin))
     }
 
     pub(crate) fn start(&mut self, scenario: &Scenario, at: At) {
-        let peer = peer(at, self.starts[at]);
+        let member_info = member_info(at, self.starts[at]);
         let config = GossipConfig {
             seed: at as u64,
             ..scenario.config()
         };
         self.nodes[at] = Some(Rc::new(Node {
-            machine: Gossip::new(config, peer.clone(), moment(self.tick)),
-            peer,
+            machine: Gossip::new(config, member_info.clone(), moment(self.tick)),
+            member_info,
             applied: [None; STATEMENTS],
             passed: [false; STATEMENTS],
             proven: None,
@@ -242,7 +242,7 @@ impl World {
     pub(crate) fn input(&mut self, at: At, input: Input) -> Option<Vec<u8>> {
         let now = self.now();
         let node = self.node_mut(at)?;
-        MARKS.with(|marks| node.machine.handle(now, input, marks));
+        REVOCATIONS.with(|revocations| node.machine.handle(now, input, revocations));
         self.carry_out(at)
     }
 
@@ -273,7 +273,7 @@ impl World {
                 Action::Confirmed { name, whole } => self.on_confirmed(at, name, whole),
                 Action::Tell(Told::Forgotten) => node.forgotten = true,
                 Action::Tell(Told::Malformed(_) | Told::Lied(_)) => unreachable!("a member is broken"),
-                Action::Merge(marks) => assert!(marks.is_empty(), "there are no marks here"),
+                Action::Merge(revocations) => assert!(revocations.is_empty(), "there are no revocations here"),
                 // A broadcast is a question's load that may come at any time: the question brings it too.
                 Action::Broadcast(_) | Action::InvalidateChannel(_) | Action::Forget(_) | Action::Tell(_) => {}
             }
@@ -281,14 +281,14 @@ impl World {
         let now = moment(self.tick);
         let node = self.node_mut(at)?;
         let lease = node.machine.config().lease;
-        let follower = node.proven.map_or(Moment::ORIGIN, |tick| moment(tick).plus(lease));
-        node.until = node.machine.renewed(node.until, now, follower);
+        let log_reader = node.proven.map_or(Moment::ORIGIN, |tick| moment(tick).plus(lease));
+        node.until = node.machine.renewed(node.until, now, log_reader);
         self.settle_receipts(at);
         answered
     }
 
-    fn said(&self, name: &StatementName) -> Option<Said> {
-        (0..STATEMENTS).find(|said| self.fates[*said].name.as_ref() == Some(name))
+    fn said(&self, id: &StatementId) -> Option<Said> {
+        (0..STATEMENTS).find(|said| self.fates[*said].name.as_ref() == Some(id))
     }
 
     fn call(&mut self, from: At, to: &Peer, exchange: u64, request: Vec<u8>, large: bool) {
@@ -322,7 +322,7 @@ impl World {
         let now = self.now();
         if let Some(node) = self.node_mut(at) {
             let input = Input::Answered { exchange, answer: None };
-            MARKS.with(|marks| node.machine.handle(now, input, marks));
+            REVOCATIONS.with(|revocations| node.machine.handle(now, input, revocations));
         }
     }
 
@@ -349,7 +349,7 @@ impl World {
     /// A question reaches whom it is for. `false`: it is lost.
     pub(crate) fn reach(&mut self, index: usize) -> bool {
         let call = self.calls[index].clone();
-        let from = self.node(call.from).map(|node| node.peer.clone());
+        let from = self.node(call.from).map(|node| node.member_info.clone());
         let Some(from) = from else { return false };
         let input = Input::Asked {
             token: 0,
@@ -461,13 +461,13 @@ impl World {
         let (Some(one), Some(other)) = (self.node(a), self.node(b)) else {
             return false;
         };
-        let up = |(peer, is_up, _): (Peer, bool, _)| is_up && peer.origin == other.peer.origin;
+        let up = |(member_info, is_up, _): (Peer, bool, _)| is_up && member_info.origin == other.member_info.origin;
         a != b && !one.machine.members().any(up)
     }
 
     pub(crate) fn up(&mut self, a: At, b: At) {
         if self.finds(a, b)
-            && let Some(other) = self.node(b).map(|node| node.peer.clone())
+            && let Some(other) = self.node(b).map(|node| node.member_info.clone())
         {
             self.input(a, Input::Up(other));
         }
@@ -478,8 +478,8 @@ impl World {
         let former: Vec<Origin> = node
             .machine
             .members()
-            .filter(|(peer, is_up, _)| *is_up && peer.address == self::peer(b, 0).address)
-            .map(|(peer, ..)| peer.origin)
+            .filter(|(member_info, is_up, _)| *is_up && member_info.address == self::member_info(b, 0).address)
+            .map(|(member_info, ..)| member_info.origin)
             .collect();
         for origin in former {
             self.input(a, Input::Down(origin));
@@ -488,43 +488,49 @@ impl World {
 
     pub(crate) fn say(&mut self, said: Said, at: At) {
         let Some(node) = self.node(at) else { return };
-        let name = StatementName {
-            origin: node.peer.origin,
+        let id = StatementId {
+            origin: node.member_info.origin,
             channel: body(said).slot().channel,
             counter: 1,
         };
-        self.fates[said].name = Some(name);
+        self.fates[said].name = Some(id);
         let tick = self.tick;
         if let Some(node) = self.node_mut(at) {
             node.applied[said] = Some(tick);
         }
-        self.input(at, Input::Made(Statement { name, body: body(said) }));
-        self.input(at, Input::Await(name));
+        self.input(
+            at,
+            Input::Made(Statement {
+                name: id,
+                body: body(said),
+            }),
+        );
+        self.input(at, Input::Await(id));
     }
 
-    fn on_confirmed(&mut self, at: At, name: StatementName, whole: bool) {
+    fn on_confirmed(&mut self, at: At, id: StatementId, whole: bool) {
         let Some(node) = self.node(at) else { return };
         let by_majority = self.control == Some(Control::MajorityConfirms) && {
             let all = node.machine.members().count() + 1;
-            let by = node.machine.confirmations(&name).map_or(0, |by| by.confirmed.len());
+            let by = node.machine.confirmations(&id).map_or(0, |by| by.confirmed.len());
             2 * (by + 1) > all
         };
         if whole || by_majority {
-            self.confirmed(at, &name);
+            self.confirmed(at, &id);
         }
     }
 
-    fn confirmed(&mut self, at: At, name: &StatementName) {
-        let Some(said) = self.said(name) else { return };
+    fn confirmed(&mut self, at: At, id: &StatementId) {
+        let Some(said) = self.said(id) else { return };
         let tick = self.tick;
         self.fates[said].confirmed.get_or_insert(tick);
-        self.unawait(at, *name);
+        self.unawait(at, *id);
     }
 
-    fn unawait(&mut self, at: At, name: StatementName) {
+    fn unawait(&mut self, at: At, id: StatementId) {
         let now = self.now();
         if let Some(node) = self.node_mut(at) {
-            MARKS.with(|marks| node.machine.handle(now, Input::Unawait(name), marks));
+            REVOCATIONS.with(|revocations| node.machine.handle(now, Input::Unawait(id), revocations));
         }
     }
 
@@ -536,7 +542,7 @@ impl World {
             };
             let vouched = node.machine.vouched(moment(self.tick)) || self.control == Some(Control::CommittedUnvouched);
             if self.fates[said].confirmed.is_none()
-                && name.origin == node.peer.origin
+                && name.origin == node.member_info.origin
                 && node.passed[said]
                 && vouched
                 && !node.forgotten

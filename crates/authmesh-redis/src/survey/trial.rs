@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use authmesh::ports::{Bus, BusEvent, Commit, Effect, Log, Members, PortError, Store, StoredMark};
+use authmesh_core::ports::{Bus, BusEvent, Commit, Effect, Log, Members, PortError, Store, StoredMark};
 use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce, Position, StreamId};
 use tokio_stream::StreamExt as _;
 
@@ -154,7 +154,6 @@ impl ChannelTrial<'_> {
 
     async fn try_l2(&self) -> Result<(), PortError> {
         let (adapter, entry) = (self.adapter, self.entry());
-        // The lease is the entry's single-flight lock.
         adapter.lease(entry, NONCE, None, VALUE_TTL).await?;
         adapter.renew(entry, NONCE, VALUE_TTL).await?;
         adapter.store(entry, NONCE, PAYLOAD.to_vec(), VALUE_TTL).await?;

@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use authmesh::ports::{Bus, BusEvent, BusStream, Commit, Effect, Log, PortError, StoredMark};
-use authmesh_proto::ident::{ChannelId, Digest, EntryName, Incarnation, Nonce};
+use authmesh_core::ports::{Bus, BusEvent, BusStream, Commit, Effect, Log, PortError, StoredMark};
+use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce};
 use authmesh_proto::log::{Head, LogEntry};
 use authmesh_redis::RedisAdapter;
 pub(crate) use authmesh_tests::eventually;
@@ -55,7 +55,7 @@ fn commit(effect: Effect) -> Commit {
     Commit {
         channel: channel(),
         nonce: nonce(),
-        birth: Incarnation(unique()),
+        birth: Epoch(unique()),
         now: 0,
         effect,
         statement: b"a sealed statement".to_vec(),
@@ -68,7 +68,7 @@ pub(crate) fn dropping(n: u8) -> Commit {
 }
 
 /// A revocation with a unique digest.
-pub(crate) fn mark(field: u8) -> StoredMark {
+pub(crate) fn revocation(field: u8) -> StoredMark {
     StoredMark {
         hour: 40,
         field: [field; 33],
@@ -78,8 +78,8 @@ pub(crate) fn mark(field: u8) -> StoredMark {
     }
 }
 
-pub(crate) fn marking(mark: &StoredMark) -> Commit {
-    commit(Effect::Mark(mark.clone()))
+pub(crate) fn marking(revocation: &StoredMark) -> Commit {
+    commit(Effect::Mark(revocation.clone()))
 }
 
 /// Commits, and expects success.
@@ -88,8 +88,8 @@ pub(crate) async fn commits(adapter: &RedisAdapter, commit: Commit) -> LogEntry 
 }
 
 /// Starts a new epoch of the log after the expected one.
-pub(crate) async fn start_epoch(adapter: &RedisAdapter, expected: Option<Incarnation>) -> Result<bool, PortError> {
-    adapter.mint(channel(), expected, Incarnation(unique()), nonce()).await
+pub(crate) async fn start_epoch(adapter: &RedisAdapter, expected: Option<Epoch>) -> Result<bool, PortError> {
+    adapter.mint(channel(), expected, Epoch(unique()), nonce()).await
 }
 
 pub(crate) async fn head(adapter: &RedisAdapter) -> Option<Head> {
@@ -102,13 +102,13 @@ pub(crate) async fn table(adapter: &RedisAdapter) -> Vec<StoredMark> {
     let root = table
         .marks
         .iter()
-        .fold(Digest::EMPTY, |root, mark| root.toggled(mark.digest));
+        .fold(Digest::EMPTY, |root, revocation| root.toggled(revocation.digest));
     assert_eq!(
         table.head.map(|head| head.root),
         Some(root),
         "the head has the digest of this table"
     );
-    table.marks.sort_by_key(|mark| mark.field);
+    table.marks.sort_by_key(|revocation| revocation.field);
     table.marks
 }
 

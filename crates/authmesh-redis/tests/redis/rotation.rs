@@ -2,13 +2,13 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use authmesh::ports::Log as _;
-use authmesh::proto::follower::FollowerConfig;
-use authmesh::{AuthMesh, KeyRing, Subject};
+use authmesh_core::ports::Log as _;
+use authmesh_core::proto::log_reader::FollowerConfig;
+use authmesh_core::{AuthMesh, KeyRing, Subject};
 use authmesh_proto::crypto::{Context, Kind, NONCE_BYTES, SealKeyId, Sealer, key_of};
-use authmesh_proto::ident::{ChannelId, Digest, Incarnation, Origin, Position, StatementName, StreamId};
+use authmesh_proto::ident::{ChannelId, Digest, Epoch, Origin, Position, StatementId, StreamId};
 use authmesh_proto::log::{Head, LogEntry, Payload};
-use authmesh_proto::statement::{Body, Statement};
+use authmesh_proto::statement::{Statement, StatementBody};
 use authmesh_redis::RedisAdapter;
 use authmesh_testkit::TestIssuer;
 
@@ -28,7 +28,7 @@ fn id(key: [u8; 32]) -> Option<SealKeyId> {
 }
 
 async fn node(name: &str, server: &Server, issuer: &TestIssuer, keys: &[[u8; 32]]) -> AuthMesh {
-    let follower = FollowerConfig {
+    let log_reader = FollowerConfig {
         watermark_period: Duration::from_millis(100),
         mint_period: Duration::from_millis(500),
         audit_period: Duration::from_millis(50),
@@ -37,7 +37,7 @@ async fn node(name: &str, server: &Server, issuer: &TestIssuer, keys: &[[u8; 32]
     AuthMesh::builder()
         .name(name)
         .key_ring(ring(keys))
-        .follower(follower)
+        .follower(log_reader)
         .issuer(issuer.url(), issuer.source(), issuer.rules())
         .join(server.adapter(server.config()).await)
         .start()
@@ -50,12 +50,12 @@ async fn encrypted_with(adapter: &RedisAdapter, key: [u8; 32]) -> usize {
     let mut count = 0;
     for channel in ChannelId::all() {
         let table = adapter.load(channel, None).await.unwrap();
-        let digests = table.marks.iter().map(|mark| mark.digest);
+        let digests = table.marks.iter().map(|revocation| revocation.digest);
         let root = digests.fold(Digest::EMPTY, Digest::toggled);
         assert_eq!(table.head.map_or(Digest::EMPTY, |head| head.root), root);
-        let marks = table.marks.iter();
-        count += marks
-            .filter(|mark| key_of(Kind::Mark, &mark.sealed).ok() == id(key))
+        let revocations = table.marks.iter();
+        count += revocations
+            .filter(|revocation| key_of(Kind::Revocation, &revocation.sealed).ok() == id(key))
             .count();
     }
     count
@@ -99,12 +99,12 @@ async fn log_only_entries_do_not_keep_a_key_in_the_ring() {
     let (server, adapter) = Server::connected().await;
     let issuer = TestIssuer::new();
     let statement = Statement {
-        name: StatementName {
+        id: StatementId {
             origin: Origin(unique()),
             channel: channel(),
             counter: 1,
         },
-        body: Body::Drop(entry(1)),
+        body: StatementBody::KeyInvalidation(entry(1)),
     };
     let context = Context::new().channel(channel());
     let sealer = Sealer::new(&ring(&[OLD]), "authmesh");
@@ -118,7 +118,7 @@ async fn log_only_entries_do_not_keep_a_key_in_the_ring() {
     let log_only = LogEntry {
         channel: channel(),
         head: Head {
-            incarnation: Incarnation(unique()),
+            incarnation: Epoch(unique()),
             generation: 1,
             position: Position { id, nonce: nonce() },
             previous: None,

@@ -291,20 +291,20 @@ impl KeyWorld {
             return;
         }
         let wall = self.local_time(action_id.id.node).wall;
-        // `AwaitLeaseEnd` waits for another node's fetch lock (lease). It is repeated until it gets a reply.
-        let awaited_lease = match &op {
-            KeyOp::AwaitLeaseEnd(nonce) => Some(*nonce),
+        // `AwaitLockEnd` waits for another node's fetch lock. It is repeated until it gets a reply.
+        let awaited_lock = match &op {
+            KeyOp::AwaitLockEnd(nonce) => Some(*nonce),
             _ => None,
         };
         let reply = self.l2[action_id.id.issuer].run(self.now, wall, op, &POLICY, self.rules);
-        match (reply, awaited_lease) {
+        match (reply, awaited_lock) {
             (Some(reply), _) => {
                 let wait = self.draw_latency();
                 self.after(wait, KeyEvent::Finished(action_id, ActionResult::Redis(reply)));
             }
             (None, Some(nonce)) if self.is_running(action_id.id.node, action_id.run) => {
                 let wait = self.rng.between(20 * MS, 200 * MS);
-                self.after(wait, KeyEvent::Redis(action_id, KeyOp::AwaitLeaseEnd(nonce)));
+                self.after(wait, KeyEvent::Redis(action_id, KeyOp::AwaitLockEnd(nonce)));
             }
             (None, _) => {}
         }
@@ -344,14 +344,15 @@ impl KeyWorld {
         owners
     }
 
-    /// The newest JWKS that another node trusts, by generation and then by fetch time (`asked`).
+    /// The newest JWKS that another node trusts, by generation and then by fetch time.
     fn newest_member_jwks(&self, id: CacheId) -> Option<CachedJwks> {
-        let peers = (0..self.nodes.len()).filter(|node| *node != id.node && self.nodes[*node].is_up);
-        let jwks = peers.filter_map(|node| {
+        let members = (0..self.nodes.len()).filter(|node| *node != id.node && self.nodes[*node].is_up);
+        let jwks = members.filter_map(|node| {
             let now = self.local_time(node).boot;
             self.cache(CacheId { node, ..id }).trusted(now)
         });
-        jwks.max_by_key(|jwks| (jwks.set.generation, jwks.set.asked)).cloned()
+        jwks.max_by_key(|jwks| (jwks.set.generation, jwks.set.requested_at))
+            .cloned()
     }
 
     /// Announces a generation with its expiry. This node knows it at once, and the others after a delay.

@@ -2,10 +2,10 @@
 //!
 //! This module makes no decisions about coherence. Each Redis call that the machine requests becomes an
 //! [`Output::Send`] with a *job* number, which its response repeats. A *flight* is a single-flight fill of one cache
-//! key. A *statement* carries a revocation (*mark*) or an invalidation, and its *name* is its ID. A *run* lasts from a
-//! node's start to its stop, and its ID is an *origin*. A *defect* is a bug that the simulation injects on purpose. The
-//! *follower* is the part of the machine that reads the logs in Redis, and a log's *head* is its last entry. To *seal*
-//! is to encrypt, and to `open` is to decrypt. `now.boot` is the monotonic clock, whose zero is `Moment::ORIGIN`.
+//! key. A *statement* carries a revocation or an invalidation. A *run* lasts from a node's start to its stop, and its
+//! ID is an *origin*. A *defect* is a bug that the simulation injects on purpose. A log's *head* is its last entry. To
+//! *seal* is to encrypt, and to `open` is to decrypt. `now.boot` is the monotonic clock, whose zero is
+//! `Moment::ORIGIN`.
 
 mod cache;
 mod calls;
@@ -19,16 +19,16 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use authmesh_proto::follower::{Event, FollowerConfig};
-use authmesh_proto::gossip::{self, Gossip, GossipConfig, Peer};
-use authmesh_proto::ident::{ChannelId, EntryName, Nonce, Origin, ScopeId, StatementName};
+use authmesh_proto::gossip::{self, Gossip, GossipConfig, MemberInfo};
+use authmesh_proto::ident::{ChannelId, EntryName, Nonce, Origin, ScopeId, StatementId};
 use authmesh_proto::lifetimes;
-use authmesh_proto::marks::Revocations;
+use authmesh_proto::log_reader::{Event, FollowerConfig};
 use authmesh_proto::node::{
-    Action, CallId, Input, L2Read, Message, NodeConfig, NodeMachine, Progress, Rejected, Report,
+    Action, CallId, CommitProgress, Input, L2Read, Message, NodeConfig, NodeMachine, Rejected, Report,
 };
 use authmesh_proto::notice::Notice;
-use authmesh_proto::statement::{Body, MarkKey};
+use authmesh_proto::revocations::RevocationTable;
+use authmesh_proto::statement::{RevocationKey, StatementBody};
 use authmesh_proto::time::{Moment, Now, Unix};
 
 use crate::bearer::Bearer;
@@ -73,7 +73,7 @@ pub struct Bounds {
     /// The TTL of a cached value, in L1 and L2.
     pub value_ttl: Duration,
     /// The maximum number of revocations.
-    pub max_marks: usize,
+    pub max_revocations: usize,
     /// How many departed members the node remembers. `None` selects the default.
     pub max_gone_runs: Option<usize>,
 }
@@ -83,7 +83,7 @@ impl Default for Bounds {
         Self {
             value_ttl: Duration::from_secs(120),
             // More than any short simulation creates.
-            max_marks: 100_000,
+            max_revocations: 100_000,
             max_gone_runs: None,
         }
     }
@@ -118,15 +118,15 @@ pub enum Output {
         key: usize,
     },
     /// Notify the node when another node's single-flight lock on a cache entry has ended.
-    AwaitLeaseEnd {
+    AwaitLockEnd {
         flight: u64,
         name: EntryName,
         /// Identifies the holder of the lock.
         nonce: Nonce,
     },
-    Applied(StatementName),
+    Applied(StatementId),
     /// A revocation of the tokens issued up to this time was applied, from any transport.
-    RevocationApplied(MarkKey, Unix),
+    RevocationApplied(RevocationKey, Unix),
     /// A lookup has returned a value.
     LookupDone {
         key: usize,
@@ -147,11 +147,11 @@ pub enum Output {
     Notify(Origin, Notice),
     /// Redis has committed a statement of this node, or all members have confirmed it.
     Confirmed {
-        name: StatementName,
+        name: StatementId,
         /// Whether every coherent node has applied the statement. If not, it is only committed.
         whole: bool,
     },
-    FollowerEvent(Event),
+    LogReaderEvent(Event),
     GossipEvent(gossip::Event),
 }
 
@@ -182,7 +182,7 @@ enum Job {
         read: L2Read,
     },
     /// Takes the single-flight lock of a cache entry.
-    Lease {
+    Lock {
         flight: u64,
     },
     /// Loads this channel's table to re-encrypt it.
@@ -209,7 +209,7 @@ pub struct Node {
     jobs: BTreeMap<u64, Job>,
     last_job: u64,
     /// This node's revocations that not every node has confirmed yet, each with whether it is committed.
-    revoking: BTreeMap<StatementName, bool>,
+    revoking: BTreeMap<StatementId, bool>,
     /// The number of Redis shards.
     shards: usize,
     keys: Rc<Vec<CacheKey>>,
@@ -265,7 +265,7 @@ impl Node {
             .map(|gossip| (gossip.address.clone(), gossip.name.clone()));
         let (address, name) = identity.unwrap_or_default();
         if let Some(gossip) = gossip {
-            let me = Peer {
+            let me = MemberInfo {
                 origin,
                 address: gossip.address,
                 name: gossip.name,
@@ -284,7 +284,7 @@ impl Node {
         }
         Self {
             machine,
-            shared: NodeState::new(rng, rules.has_defect(Defect::NoBump), bounds.max_marks),
+            shared: NodeState::new(rng, rules.has_defect(Defect::NoBump), bounds.max_revocations),
             address,
             name,
             coherent_until: Moment::ORIGIN,
@@ -316,14 +316,14 @@ impl Node {
         std::mem::take(&mut self.outputs)
     }
 
-    pub fn revocations(&self) -> Ref<'_, Revocations> {
+    pub fn revocations(&self) -> Ref<'_, RevocationTable> {
         self.shared.revocations.borrow()
     }
 
     /// Whether it was removed from the cluster, by an operator or by a new node with the same name.
     #[must_use]
     pub const fn is_forgotten(&self) -> bool {
-        self.machine.standing().forgotten
+        self.machine.serving_state().forgotten
     }
 
     #[must_use]
@@ -334,7 +334,7 @@ impl Node {
     /// Whether it is coherent only by gossip.
     #[must_use]
     pub fn has_gossip_lease_only(&self, now: Now) -> bool {
-        let has_redis_lease = self.machine.config().shares_log && now.boot < self.machine.follower().coherent_until();
+        let has_redis_lease = self.machine.config().shares_log && now.boot < self.machine.log_reader().coherent_until();
         self.is_coherent(now) && !has_redis_lease
     }
 
@@ -396,8 +396,8 @@ impl Node {
 
     /// Submits a statement. The node applies it at once, and retries the commit until it succeeds.
     /// Fails if some member may not support the statement, or if the revocation table is full.
-    pub fn submit(&mut self, now: Now, body: Body) -> Result<(), Rejected> {
-        let is_revocation = matches!(&body, Body::Mark(mark) if mark.kind.is_about_tokens());
+    pub fn submit(&mut self, now: Now, body: StatementBody) -> Result<(), Rejected> {
+        let is_revocation = matches!(&body, StatementBody::Revocation(revocation) if revocation.kind.is_about_tokens());
         let names = self.machine.submit(now, vec![body], &self.shared)?;
         self.revoking
             .extend(names.into_iter().filter(|_| is_revocation).map(|name| (name, false)));
@@ -415,7 +415,7 @@ impl Node {
         match self.jobs.remove(&job) {
             Some(Job::Call(id, sent_at, heads)) => self.on_call_result(now, job, (id, sent_at, heads), answer),
             Some(Job::ReadL2 { flight, read }) => self.on_l2_read(now, flight, read, answer),
-            Some(Job::Lease { flight }) => self.on_lease(now, flight, answer),
+            Some(Job::Lock { flight }) => self.on_lock(now, flight, answer),
             Some(Job::Reseal(channel)) => self.reseal(now, channel, answer),
             Some(Job::IgnoreResponse) | None => {}
         }
@@ -430,9 +430,9 @@ impl Node {
                 Action::Send(message) => self.outputs.push(Output::Gossip(message)),
                 Action::Notify(to, notice) => self.outputs.push(Output::Notify(to, notice)),
                 Action::Progress(name, progress) => self.on_progress(now, name, progress),
-                Action::Report(Report::Log(event)) => self.outputs.push(Output::FollowerEvent(event)),
+                Action::Report(Report::Log(event)) => self.outputs.push(Output::LogReaderEvent(event)),
                 Action::Report(Report::Gossip(event)) => self.outputs.push(Output::GossipEvent(event)),
-                // A statement needs no more commits. The simulation tracks `Progress` instead.
+                // A statement needs no more commits. The simulation tracks `CommitProgress` instead.
                 Action::Ended(_) => {}
             }
         }
@@ -443,34 +443,34 @@ impl Node {
         if self.rules.has_defect(Defect::NewcomerTrusted) && self.machine.has_incomplete_cluster() {
             self.machine.await_cluster(false);
         }
-        self.is_recommitting = self.is_recommitting && self.machine.follower().is_repairing();
+        self.is_recommitting = self.is_recommitting && self.machine.log_reader().is_repairing();
         self.coherent_until = Some(self.lease())
             .filter(|until| self.was_coherent || *until >= self.min_lease_end)
             .unwrap_or_default();
         self.was_coherent |= self.is_coherent(now);
     }
 
-    /// Reports confirmations. A revocation is tracked until all members have it (`whole`). An invalidation is tracked
-    /// only until it is committed.
-    fn on_progress(&mut self, now: Now, name: StatementName, progress: Progress) {
+    /// Reports confirmations. A revocation is tracked until all members have it (`everywhere`). An invalidation is
+    /// tracked only until it is committed.
+    fn on_progress(&mut self, now: Now, id: StatementId, progress: CommitProgress) {
         let has_majority = self.rules.has_defect(Defect::MajorityConfirms)
             && self.machine.gossip().is_some_and(|gossip| {
                 let view_size = gossip.members().count() + 1;
-                let ack_count = gossip.confirmations(&name).map_or(0, |acks| acks.confirmed.len());
+                let ack_count = gossip.confirmations(&id).map_or(0, |acks| acks.confirmed.len());
                 2 * (ack_count + 1) > view_size
             });
-        let whole = progress.whole || has_majority;
-        let was_committed = match self.revoking.get_mut(&name) {
+        let whole = progress.everywhere || has_majority;
+        let was_committed = match self.revoking.get_mut(&id) {
             Some(committed) => std::mem::replace(committed, progress.committed),
             None => false,
         };
         if whole || progress.committed && !was_committed {
-            self.outputs.push(Output::Confirmed { name, whole });
+            self.outputs.push(Output::Confirmed { name: id, whole });
         }
-        if whole || progress.committed && !self.revoking.contains_key(&name) {
-            self.revoking.remove(&name);
+        if whole || progress.committed && !self.revoking.contains_key(&id) {
+            self.revoking.remove(&id);
             // Tells the machine that no caller waits for this statement any more.
-            self.machine.handle(now, Input::Unawaited(name), &self.shared);
+            self.machine.handle(now, Input::Unawaited(id), &self.shared);
         }
     }
 
@@ -479,13 +479,13 @@ impl Node {
         let Some(gossip) = self.machine.gossip().filter(|gossip| gossip.joined()) else {
             return;
         };
-        let is_confirmed = |name: &StatementName| {
-            let acks = gossip.confirmations(name);
+        let is_confirmed = |id: &StatementId| {
+            let acks = gossip.confirmations(id);
             acks.is_some_and(|acks| acks.missing.is_empty() && !acks.confirmed.is_empty())
         };
-        let names = self.revoking.keys().copied().filter(is_confirmed);
+        let ids = self.revoking.keys().copied().filter(is_confirmed);
         self.outputs
-            .extend(names.map(|name| Output::Confirmed { name, whole: true }));
+            .extend(ids.map(|id| Output::Confirmed { name: id, whole: true }));
     }
 
     /// The lease of the machine, unless a defect changes it.
@@ -493,7 +493,7 @@ impl Node {
         let until = self.shared.standing.get().coherent_until;
         let lease = FollowerConfig::default().lease;
         let Some(defect) = self.rules.defect else { return until };
-        let redis_lease = self.machine.follower().coherent_until();
+        let redis_lease = self.machine.log_reader().coherent_until();
         let has_joined = self.machine.gossip().is_some_and(Gossip::joined);
         match defect {
             Defect::LeaseFromAnswer => {
@@ -578,7 +578,7 @@ impl Node {
 
     /// The ID that this node's next statement in a channel will have.
     #[must_use]
-    pub fn next_name(&self, channel: ChannelId) -> StatementName {
-        self.machine.next_name(channel)
+    pub fn next_name(&self, channel: ChannelId) -> StatementId {
+        self.machine.next_statement_id(channel)
     }
 }

@@ -4,10 +4,9 @@
 //! a cluster: a replica that takes over without the newest writes, a deposed primary that responds for a while,
 //! migrating slots, and lost data.
 //!
-//! A *statement* carries a revocation or an invalidation. The *head* of a log is its last entry, an *epoch*
-//! (`Incarnation`) is an unbroken stretch of a log, and a *fill lease* is a single-flight lock on a cache entry. A
-//! lease's `nonce` identifies its holder. A *member* is a node, its `Origin` is its ID, and its *record* is its
-//! registration. An `Element` is a revocation in a table, and an `EntryName` is a hashed cache key.
+//! A *statement* carries a revocation or an invalidation. The *head* of a log is its last entry, an *epoch* is an
+//! unbroken stretch of a log. A lock's `nonce` identifies its holder. A *member* is a node, its `Origin` is its ID, and
+//! its *record* is its registration. An `Element` is a revocation in a table, and an `EntryName` is a hashed cache key.
 
 mod channel;
 
@@ -15,13 +14,13 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use authmesh_proto::fill::LeaseOutcome;
-use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Incarnation, Nonce, Origin, Position};
+use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Epoch, Nonce, Origin, Position};
 use authmesh_proto::log::Head;
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::statement::Statement;
 use authmesh_proto::time::Unix;
 
-pub use channel::{Effect, Element, Entry, MarkId, Payload, ScriptContext, SealingKey, State};
+pub use channel::{Effect, Element, ElementId, Entry, Payload, ScriptContext, SealingKey, State};
 
 use crate::clock::{MS, Nanos, START_TIME};
 
@@ -44,7 +43,7 @@ pub enum Op {
         /// A random value that identifies the new log entry.
         nonce: Nonce,
         /// The epoch of the log if this is its first entry.
-        first_epoch: Incarnation,
+        first_epoch: Epoch,
         /// Whether an earlier attempt appended a *log-only entry*, because a slot migration kept it from updating the
         /// table.
         announced: bool,
@@ -64,23 +63,23 @@ pub enum Op {
     StartEpoch {
         channel: ChannelId,
         /// The epoch that the log must still have.
-        expected: Option<Incarnation>,
-        epoch: Incarnation,
+        expected: Option<Epoch>,
+        epoch: Epoch,
         nonce: Nonce,
     },
     /// Read an L2 value, and the head of its channel.
     Look(EntryName),
-    /// Take a fill lease.
-    Lease {
+    /// Take a fill lock.
+    Lock {
         name: EntryName,
         nonce: Nonce,
-        /// An invalid L2 value that the lease may overwrite.
+        /// An invalid L2 value that the lock may overwrite.
         over: Option<Vec<u8>>,
         ttl: Nanos,
     },
-    /// Renew a fill lease.
+    /// Renew a fill lock.
     Renew { name: EntryName, nonce: Nonce, ttl: Nanos },
-    /// Replace a lease by a value.
+    /// Replace a lock by a value.
     Store {
         name: EntryName,
         nonce: Nonce,
@@ -95,7 +94,7 @@ pub enum Op {
     IsListed(Origin),
     /// Remove a member's record.
     Forget(Origin),
-    /// Release a fill lease.
+    /// Release a fill lock.
     Release { name: EntryName, nonce: Nonce },
 }
 
@@ -110,12 +109,12 @@ impl Op {
             | Self::Load(channel)
             | Self::Reseal { channel, .. }
             | Self::StartEpoch { channel, .. } => Some(*channel),
-            Self::Commit { statement, .. } => Some(statement.name.channel),
-            Self::Look(name)
-            | Self::Lease { name, .. }
-            | Self::Renew { name, .. }
-            | Self::Store { name, .. }
-            | Self::Release { name, .. } => Some(name.slot().channel),
+            Self::Commit { statement, .. } => Some(statement.id.channel),
+            Self::Look(id)
+            | Self::Lock { name: id, .. }
+            | Self::Renew { name: id, .. }
+            | Self::Store { name: id, .. }
+            | Self::Release { name: id, .. } => Some(id.slot().channel),
         }
     }
 }
@@ -136,7 +135,7 @@ pub struct Table {
     /// Whether the table's digest equals the one in the head. If not, revocations are missing.
     pub root_matches: bool,
     /// The revocations.
-    pub marks: Vec<Element>,
+    pub revocations: Vec<Element>,
     /// The recent log-only entries, oldest first. The table may lack their revocations.
     pub log_only: Vec<Rc<Entry>>,
 }
@@ -151,7 +150,7 @@ pub enum Answer {
     Committed(Rc<Entry>),
     /// The channel's head, and the L2 value.
     Looked(Option<Head>, Option<Vec<u8>>),
-    Leased(LeaseOutcome),
+    Locked(LeaseOutcome),
     /// All members' records, and the ID of the server's replication history.
     Members(Vec<(Origin, MemberRecord)>, u32),
     /// Whether the member has a record.

@@ -1,11 +1,11 @@
 //! The simulated world: hosts, Redis, the network between them, and one queue of events in virtual time.
 //!
 //! A *run* is the life of one node from its start to its end. Its `RunId` is (host, number), and its *origin* is its
-//! random ID. A *statement* is a revocation or an invalidation on the wire, and a *mark* is a revocation in a table. An
-//! *epoch* is an unbroken stretch of a log. An *excuse* is a documented limitation that explains a failed check.
-//! The *trace* records and hashes all events. The number passed to its `record` and `count` is an arbitrary code for
-//! the kind of event. A `flight` is the number of one of a node's single-flight fills. `keys` are cache keys, a *tag*
-//! labels a group of them, and a *shard* is a Redis primary. A `Defect` is a bug that is injected to test the checker.
+//! random ID. A *statement* is a revocation or an invalidation on the wire. An *epoch* is an unbroken stretch of a log.
+//! An *excuse* is a documented limitation that explains a failed check. The *trace* records and hashes all events. The
+//! number passed to its `record` and `count` is an arbitrary code for the kind of event. A `flight` is the number of
+//! one of a node's single-flight fills. `keys` are cache keys, a *tag* labels a group of them, and a *shard* is a Redis
+//! primary. A `Defect` is a bug that is injected to test the checker.
 
 mod callers;
 mod clocks;
@@ -22,10 +22,10 @@ mod net;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use authmesh_proto::follower::Event as FollowerEvent;
 use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Nonce, Origin, ScopeId};
+use authmesh_proto::log_reader::Event as LogReaderEvent;
 use authmesh_proto::node::RevocationSummary;
-use authmesh_proto::statement::Mark;
+use authmesh_proto::statement::Revocation;
 use authmesh_proto::time::{Now, Unix};
 
 use crate::bearer::{Bearer, LIFETIME_HOURS};
@@ -73,7 +73,7 @@ pub struct Tally {
     /// Key and tag invalidations.
     pub invalidations: u64,
     /// Revocations.
-    pub marks: u64,
+    pub revocations: u64,
     /// New epochs, including the first ones.
     pub epochs: u64,
     /// Lost writes that nodes detected.
@@ -111,7 +111,7 @@ impl Tally {
         self.blind += other.blind;
         self.served_blind += other.served_blind;
         self.invalidations += other.invalidations;
-        self.marks += other.marks;
+        self.revocations += other.revocations;
         self.epochs += other.epochs;
         self.losses_found += other.losses_found;
         self.entries_lost += other.entries_lost;
@@ -150,7 +150,7 @@ struct Host {
     clock: Clock,
     clock_error: clocks::ClockError,
     /// The revocations on its disk. Only scenarios that last a month simulate disks.
-    snapshot: Vec<Mark>,
+    snapshot: Vec<Revocation>,
     /// The state file that its next run reads.
     state_file: Option<RevocationSummary>,
     /// Whether the workload sends requests to its node.
@@ -486,8 +486,7 @@ impl World {
                 let load_time = self.rng.between(MS / 10, self.scenario.max_load_time);
                 self.after(load_time, Event::Deliver(run, Delivery::Loaded { flight, version }));
             }
-            // This `Lease` is a single-flight lock, not the lease that makes a node coherent.
-            Output::AwaitLeaseEnd { flight, name, nonce } => self.waiters.push(Waiter {
+            Output::AwaitLockEnd { flight, name, nonce } => self.waiters.push(Waiter {
                 from: run,
                 flight,
                 name,
@@ -517,7 +516,7 @@ impl World {
                     node.get(now, key, expected);
                 }
             }
-            Output::FollowerEvent(event) => self.on_follower_event(run.0, event),
+            Output::LogReaderEvent(event) => self.on_log_reader_event(run.0, event),
             Output::GossipEvent(event) => self.on_gossip_event(run, &event),
             Output::Gossip(message) => self.send_gossip(run, message),
             Output::Notify(to, notice) => self.notify_member(run.0, to, notice),
@@ -543,15 +542,15 @@ impl World {
         self.excuse(excuse);
     }
 
-    fn on_follower_event(&mut self, node: usize, event: FollowerEvent) {
+    fn on_log_reader_event(&mut self, node: usize, event: LogReaderEvent) {
         let channel = match event {
-            FollowerEvent::Suspect(channel)
-            | FollowerEvent::Adopted(channel)
-            | FollowerEvent::Reloaded(channel)
-            | FollowerEvent::LostWrites(channel) => channel,
-            FollowerEvent::Refused(channel, _) | FollowerEvent::Damaged(channel) => channel,
+            LogReaderEvent::Suspect(channel)
+            | LogReaderEvent::Adopted(channel)
+            | LogReaderEvent::Reloaded(channel)
+            | LogReaderEvent::LostWrites(channel) => channel,
+            LogReaderEvent::Refused(channel, _) | LogReaderEvent::Damaged(channel) => channel,
         };
-        if matches!(event, FollowerEvent::LostWrites(_)) {
+        if matches!(event, LogReaderEvent::LostWrites(_)) {
             self.tally.losses_found += 1;
         }
         let topics = [Topic::Node(node), Topic::Channel(channel)];

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use authmesh::ports::{
+use authmesh_core::ports::{
     BusStream, Committed, Fetched, GossipStream, HoldOutcome, LeaseOutcome, LogSlice, MarkTable, MemberEntry,
     PortError, StoreRead, TokenState, UpstreamError, UpstreamFault,
 };
-use authmesh::proto::log::Head;
+use authmesh_core::proto::log::Head;
 
 /// The result of a call, which a fault can change.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub enum Reply<'a> {
     Done(&'a mut Result<(), PortError>),
     /// A value from L2.
     Read(&'a mut Result<StoreRead, PortError>),
-    /// The result of requesting a fill lease, the single-flight lock in L2.
+    /// The result of requesting the single-flight lock in L2.
     Lease(&'a mut Result<LeaseOutcome, PortError>),
     /// The result of placing a hold, which keeps an entry uncached during a database write.
     Hold(&'a mut Result<HoldOutcome, PortError>),

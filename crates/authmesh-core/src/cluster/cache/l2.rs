@@ -11,7 +11,7 @@ use std::time::Duration;
 use authmesh_proto::crypto::OpenError;
 use authmesh_proto::freshness::Stamp;
 use authmesh_proto::ident::{EntryName, Epoch, Nonce, ScopeId, Slot};
-use authmesh_proto::node::{self, Judgement};
+use authmesh_proto::node::{self, L2Validity};
 use authmesh_proto::record::{Record, RecordError, TagPosition};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -95,46 +95,51 @@ impl CacheState {
                 if let RecordError::Sealed(OpenError::UnknownKey(key)) = error
                     && node.has_removed(key)
                 {
-                    return Judgement::Void;
+                    return L2Validity::Outdated;
                 }
                 node.counters.unopened.add();
                 tracing::warn!(target: "authmesh::audit", error = label_for_record_error(&error), "a value in L2 cannot be decrypted; treating it as a miss");
                 match error {
                     // This node may not have the key yet: other nodes can still read the value.
-                    RecordError::Sealed(OpenError::UnknownKey(_)) => Judgement::Nothing,
-                    _ => Judgement::Void,
+                    RecordError::Sealed(OpenError::UnknownKey(_)) => L2Validity::Miss,
+                    _ => L2Validity::Outdated,
                 }
             })
         };
         let now = node.now();
         let machine = || node.machine();
-        // `judge` applies the rules above with the node's state machine. `Counts` means that the record is valid.
-        match node::judge(machine, now, &read, (&head, &value), self.namespace_tag, open, node) {
-            Judgement::Counts(record, expires) => {
+        // `validate_l2` applies the rules above with the node's state machine. `Valid` means that the record is valid.
+        match node::validate_l2(machine, now, &read, (&head, &value), self.namespace_tag, open, node) {
+            L2Validity::Valid(record, expires) => {
                 let ttl = Duration::from_secs(expires.saturating_sub(now.wall));
                 L2Lookup::Valid((record, ttl.min(self.namespace.lifetime), value))
             }
-            Judgement::Void => L2Lookup::Void(value),
-            Judgement::OnHold => L2Lookup::OnHold,
-            Judgement::Malformed(error) => {
+            L2Validity::Outdated => L2Lookup::Void(value),
+            L2Validity::OnHold => L2Lookup::OnHold,
+            L2Validity::Malformed(error) => {
                 node.counters.unopened.add();
                 tracing::warn!(target: "authmesh::audit", %error, "a value in L2 has an unknown format; treating it as a miss");
                 L2Lookup::Nothing
             }
-            Judgement::Nothing => L2Lookup::Nothing,
+            L2Validity::Miss => L2Lookup::Nothing,
         }
     }
 
-    /// Tries to take the *lease*, the single-flight lock that L2 stores in place of the value. `nonce` identifies its
-    /// holder. The lease may overwrite a value that equals `stale`. Returns `None` if L2 is unavailable or disabled.
-    pub(super) async fn lease(&self, name: &EntryName, nonce: Nonce, stale: Option<Vec<u8>>) -> Option<LeaseOutcome> {
+    /// Tries to take the single-flight lock, which L2 stores in place of the value. `nonce` identifies its holder. The
+    /// lock may overwrite a value that equals `stale`. Returns `None` if L2 is unavailable or disabled.
+    pub(super) async fn acquire_lock(
+        &self,
+        name: &EntryName,
+        nonce: Nonce,
+        stale: Option<Vec<u8>>,
+    ) -> Option<LeaseOutcome> {
         if !self.namespace.l2 {
             return None;
         }
-        self.node.take_lease(*name, nonce, stale, FILL_CONFIG.lease).await
+        self.node.take_lease(*name, nonce, stale, FILL_CONFIG.lock_ttl).await
     }
 
-    /// Stores a loaded value, if the lease is still ours. `captured` has the log positions from before the load.
+    /// Stores a loaded value, if the lock is still ours. `captured` has the log positions from before the load.
     pub(super) async fn store(
         &self,
         name: &EntryName,
@@ -146,14 +151,14 @@ impl CacheState {
         // Lifetimes of records are whole seconds.
         if value.encoded.len() <= limits::ENTRY_VALUE && value.lifetime >= Duration::from_secs(1) {
             let sealed = self.seal(name, place, |tag| captured.applied[tag.slot().channel.index()], value);
-            self.replace_lease(name, nonce, sealed, value.lifetime).await;
+            self.replace_lock(name, nonce, sealed, value.lifetime).await;
         } else {
             self.node.release_lease(*name, nonce).await;
         }
     }
 
-    /// Replaces our lease with these bytes, if it is still ours.
-    pub(super) async fn replace_lease(&self, name: &EntryName, nonce: Nonce, bytes: Vec<u8>, ttl: Duration) {
+    /// Replaces our lock with these bytes, if it is still ours.
+    pub(super) async fn replace_lock(&self, name: &EntryName, nonce: Nonce, bytes: Vec<u8>, ttl: Duration) {
         let call = self.node.ports.store.store(*name, nonce, bytes, ttl);
         self.node.call_l2("store", call).await;
     }

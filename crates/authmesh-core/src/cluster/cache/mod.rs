@@ -7,7 +7,7 @@
 //! that they can be invalidated together, and a `ScopeId` is its keyed hash. The node's `namer` computes these hashes.
 //! Each name and tag maps to a *slot*, a hash bucket whose version rises with every invalidation. An entry's *stamps*
 //! are the versions of its slots from before its value was read from its *source*, such as the user's database.
-//! A *statement* is a message to all nodes. With `Body::Drop`, it invalidates one entry.
+//! A *statement* is a message to all nodes. With `StatementBody::KeyInvalidation`, it invalidates one entry.
 
 mod caches;
 mod entry;
@@ -29,9 +29,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use authmesh_proto::crypto::ScopeKind;
-use authmesh_proto::freshness::{Captured, InvalidationVersions, Stamp};
+use authmesh_proto::freshness::{CapturedVersions, InvalidationVersions, Stamp};
 use authmesh_proto::ident::{EntryName, Epoch, Nonce, Position, ScopeId, Slot};
-use authmesh_proto::statement::{Body, Mark, MarkKey, Note, to_full_hour};
+use authmesh_proto::statement::{Note, Revocation, RevocationKey, StatementBody, to_full_hour};
 use authmesh_proto::time::{Moment, Unix};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -338,15 +338,19 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     pub async fn insert(&self, key: impl AsRef<[u8]>, value: impl Into<Load<V>>) -> Result<(), CacheError<()>> {
         let name = self.shared.name(key.as_ref());
         let prepared = self.shared.prepare(value.into()).map_err(CacheError::Encode)?;
-        let invalidation = self.shared.node.submit_and_wait(Body::Drop(name)).await;
+        let invalidation = self
+            .shared
+            .node
+            .submit_and_wait(StatementBody::KeyInvalidation(name))
+            .await;
         invalidation.map_err(CacheError::Statement)?;
         let captured = self.shared.capture();
         let nonce = Nonce(self.shared.node.random());
         let applied_epoch = captured.applied[name.slot().channel.index()].map(|(epoch, _)| epoch);
-        match self.shared.lease(&name, nonce, None).await {
-            // This node got the L2 fill lock (*lease*). The value records log positions, which are only comparable
-            // within one *epoch* (a stretch of the log without lost writes). It is also bound to the log's
-            // `generation`, whose change outdates all L2 values of the channel.
+        match self.shared.acquire_lock(&name, nonce, None).await {
+            // This node got the L2 fill lock. The value records log positions, which are only comparable within one
+            // *epoch* (a stretch of the log without lost writes). It is also bound to the log's `generation`, whose
+            // change outdates all L2 values of the channel.
             Some(LeaseOutcome::Taken(epoch, generation)) if applied_epoch == Some(epoch) => {
                 let log_version = (epoch, generation);
                 self.shared.store(&name, nonce, log_version, &captured, &prepared).await;
@@ -371,7 +375,10 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     pub async fn remove(&self, key: impl AsRef<[u8]>) -> Result<bool, RevokeError> {
         let name = self.shared.name(key.as_ref());
         self.forget(&name);
-        self.shared.node.submit_and_wait(Body::Drop(name)).await
+        self.shared
+            .node
+            .submit_and_wait(StatementBody::KeyInvalidation(name))
+            .await
     }
 
     /// Invalidates all entries of the namespace that have a tag, on every node. O(1). Returns as [`Cache::remove`].
@@ -380,7 +387,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// When the invalidation was rejected: too many are waiting to be committed, or the node is shutting down.
     pub async fn invalidate_tag(&self, tag: &str) -> Result<bool, RevokeError> {
         let node = &self.shared.node;
-        node.submit_and_wait(tag_mark(node, self.shared.tag(tag))).await
+        node.submit_and_wait(tag_revocation(node, self.shared.tag(tag))).await
     }
 
     /// Invalidates all entries of the namespace on every node. O(1). Returns as [`Cache::remove`].
@@ -389,7 +396,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// When the invalidation was rejected: too many are waiting to be committed, or the node is shutting down.
     pub async fn clear(&self) -> Result<bool, RevokeError> {
         let node = &self.shared.node;
-        node.submit_and_wait(tag_mark(node, self.shared.namespace_tag)).await
+        node.submit_and_wait(tag_revocation(node, self.shared.namespace_tag))
+            .await
     }
 
     /// Whether there is a value under a key, in L1 or L2.
@@ -588,7 +596,7 @@ impl CacheState {
 /// The invalidation state from before a value was loaded.
 #[derive(Debug)]
 struct FillCapture {
-    versions: Captured,
+    versions: CapturedVersions,
     /// The last applied position in each channel of the revocation log.
     applied: Vec<Option<(Epoch, Position)>>,
 }
@@ -600,16 +608,22 @@ impl FillCapture {
 }
 
 /// Builds the message that makes all nodes invalidate the entries with a tag.
-pub(crate) fn tag_mark(node: &Node, tag: ScopeId) -> Body {
-    scope_mark(node, ScopeKind::Tag, tag, 0, limits::ENTRY_LIFETIME)
+pub(crate) fn tag_revocation(node: &Node, tag: ScopeId) -> StatementBody {
+    scope_revocation(node, ScopeKind::Tag, tag, 0, limits::ENTRY_LIFETIME)
 }
 
-/// A revocation (*mark*) of a whole scope, such as a tag or an issuer. It covers tokens issued up to the Unix time
-/// `not_before`, and expires after `lifetime`, when everything that it invalidates has expired.
-pub(crate) fn scope_mark(node: &Node, kind: ScopeKind, scope: ScopeId, not_before: u64, lifetime: Duration) -> Body {
+/// A revocation of a whole scope, such as a tag or an issuer. It covers tokens issued up to the Unix time `not_before`,
+/// and expires after `lifetime`, when everything that it invalidates has expired.
+pub(crate) fn scope_revocation(
+    node: &Node,
+    kind: ScopeKind,
+    scope: ScopeId,
+    not_before: u64,
+    lifetime: Duration,
+) -> StatementBody {
     let now = node.now().wall;
-    Body::Mark(Mark {
-        key: MarkKey::from(scope),
+    StatementBody::Revocation(Revocation {
+        key: RevocationKey::from(scope),
         kind,
         not_before,
         expires: to_full_hour(now.saturating_add(lifetime.as_secs() + node.max_skew.as_secs())),

@@ -4,8 +4,8 @@
 //! decrypted on the way back. The machine's reports become log lines and counters.
 //!
 //! Each channel has a log of *statements* (revocations and cache invalidations), whose last entry is its *head*, and a
-//! *table* of revocations (*marks*). A *log-only* entry is in a log but not in its table. An *epoch* identifies a
-//! stretch of a log without lost writes. The *follower* is the part of the machine that reads the logs.
+//! *table* of revocations. A *log-only* entry is in a log but not in its table. An *epoch* identifies a stretch of a
+//! log without lost writes.
 //!
 //! A *member* is a node of the cluster, and its *origin* is the random ID of its current run. To *seal* is to encrypt,
 //! and to *open* is to decrypt. A *bell* is a pub/sub message. `boot` is the monotonic clock, and `has_log` says
@@ -15,19 +15,19 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_proto::announced::PACKED_ANSWERS;
+use authmesh_proto::announced::PACKED_RESPONSES;
 use authmesh_proto::crypto::{Context, Kind, OpenError, key_of};
-use authmesh_proto::follower::{self, OpenedPayload, Refused, Slice};
-use authmesh_proto::gossip::{self, Peer};
-use authmesh_proto::ident::{ChannelId, Digest, Epoch, Nonce, Origin, Position, StatementName};
+use authmesh_proto::gossip::{self, MemberInfo};
+use authmesh_proto::ident::{ChannelId, Digest, Epoch, Nonce, Origin, Position, StatementId};
 use authmesh_proto::log::LogEntry;
-use authmesh_proto::marks::Digests;
+use authmesh_proto::log_reader::{self, OpenedPayload, Refused, Slice};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::node::{
-    Action, Answer, CALL_TIMEOUT, Call, CallId, Heads, Input, Members, Message, Report, SharedState as _, Table,
+    Action, CALL_TIMEOUT, Call, CallId, CallResult, Heads, Input, Members, Message, Report, SharedState as _, Table,
 };
 use authmesh_proto::notice::{self, Notice};
-use authmesh_proto::statement::{self, Body, Mark, Statement};
+use authmesh_proto::revocations::Digests;
+use authmesh_proto::statement::{self, Revocation, Statement, StatementBody};
 use authmesh_proto::{lifetimes, wire};
 use tokio::sync::oneshot;
 use tokio::task::{Id, JoinSet};
@@ -36,7 +36,7 @@ use tokio_stream::StreamExt as _;
 use tracing::{Instrument as _, Span};
 
 use super::Node;
-use super::codec::UnreadableMark;
+use super::codec::UnreadableRevocation;
 use super::gossip::{RejectionLogger, TARGET, exchange, from_gossip, open};
 use super::ports::split_result;
 use super::rotation::key_of_log_only;
@@ -189,7 +189,7 @@ impl Driver {
     fn call(&mut self, id: CallId, call: Call) {
         let node = Arc::clone(&self.node);
         let span = self.span_for(&call);
-        let to_result = move |answer| JobResult::Input(Box::new(Input::Answer(id, answer)));
+        let to_result = move |answer| JobResult::Input(Box::new(Input::CallEnded(id, answer)));
         let answer = async move { to_result(execute_call(&node, call).await) };
         self.spawn(to_result(None), answer.instrument(span));
     }
@@ -197,10 +197,10 @@ impl Driver {
     fn span_for(&self, call: &Call) -> Span {
         match call {
             // The span of the call that submitted the statement, if that was on this node.
-            Call::Commit { statement, .. } => self.node.statements.span_for(&statement.name),
+            Call::Commit { statement, .. } => self.node.statements.span_for(&statement.id),
             Call::Log(channel, _) => repair_span("read", *channel),
             // If the node is up to date with a channel (*settled*), reading its table is a routine check, not a repair.
-            Call::Table(channel, _) if self.node.machine().follower().settled(*channel).is_none() => {
+            Call::Table(channel, _) if self.node.machine().log_reader().settled(*channel).is_none() => {
                 repair_span("load", *channel)
             }
             // `purge` removes forged table entries, and `mint` starts a new epoch.
@@ -214,16 +214,13 @@ impl Driver {
         let Some(port) = self.node.gossip() else { return };
         match message {
             Message::Broadcast(item) => port.broadcast(item),
-            Message::Answer {
-                token: request_id,
-                answer,
-            } => {
+            Message::Response { request_id, response } => {
                 if let Some(responder) = self.responders.remove(&request_id) {
                     // The member may have given up.
-                    let _ = responder.send(answer);
+                    let _ = responder.send(response);
                 }
             }
-            Message::Ask {
+            Message::Request {
                 exchange,
                 to,
                 request,
@@ -233,11 +230,11 @@ impl Driver {
     }
 
     /// Sends a gossip request to a member: over TCP if `by_stream`, and otherwise as a datagram.
-    fn ask(&mut self, exchange_id: u64, to: Peer, request: Vec<u8>, by_stream: bool) {
+    fn ask(&mut self, exchange_id: u64, to: MemberInfo, request: Vec<u8>, by_stream: bool) {
         let node = Arc::clone(&self.node);
-        let to_result = move |answer| {
+        let to_result = move |response| {
             let exchange = exchange_id;
-            JobResult::Input(Box::new(Input::Gossip(gossip::Input::Answered { exchange, answer })))
+            JobResult::Input(Box::new(Input::Gossip(gossip::Input::Response { exchange, response })))
         };
         let ask = async move { to_result(exchange(&node, &to, request, by_stream).await) };
         self.spawn(to_result(None), ask);
@@ -411,22 +408,24 @@ async fn try_call_redis<T>(
     value.ok_or_else(|| error.unwrap_or_default())
 }
 
-async fn execute_call(node: &Node, call: Call) -> Option<Answer> {
+async fn execute_call(node: &Node, call: Call) -> Option<CallResult> {
     match call {
         Call::Heads => read_heads(node).await,
-        Call::Log(channel, from) => read_log(node, channel, from).await.map(Answer::Log),
+        Call::Log(channel, from) => read_log(node, channel, from).await.map(CallResult::Log),
         Call::Table(channel, digests) => {
             let digests = digests.map(|digests| *digests);
             // Boxed, since only this arm is large and thousands of commits can run at once.
-            Box::pin(load_table(node, channel, digests)).await.map(Answer::Table)
+            Box::pin(load_table(node, channel, digests))
+                .await
+                .map(CallResult::Table)
         }
         Call::Commit {
             statement,
-            announced: is_log_only,
+            has_log_only_entry: is_log_only,
         } => commit(node, &statement, is_log_only).await,
         Call::Purge(channel, elements) => {
             let purge = node.ports.log.purge(channel, elements);
-            call_redis(node, "purge", purge).await.map(|()| Answer::Done)
+            call_redis(node, "purge", purge).await.map(|()| CallResult::Done)
         }
         Call::StartEpoch(channel, expected) => {
             let (epoch, nonce) = (Epoch(node.random()), Nonce(node.random()));
@@ -436,18 +435,18 @@ async fn execute_call(node: &Node, call: Call) -> Option<Answer> {
             if started && expected.is_none() && channel.index() == 0 {
                 warn_of_new_cluster(node);
             }
-            Some(Answer::EpochStarted(started))
+            Some(CallResult::EpochStarted(started))
         }
         Call::Register { sequence, view } => Box::pin(register(node, sequence, &view)).await,
         Call::Members => {
             let registry = call_redis(node, "list", node.ports.members.list_current()).await?;
             let members = node.open_members(&registry.members);
             let server = registry.server;
-            Some(Answer::Members(Members { server, ..members }))
+            Some(CallResult::Members(Members { server, ..members }))
         }
         Call::Forget(member) => {
             let forget = node.ports.members.forget(member.0.to_vec());
-            call_redis(node, "forget", forget).await.map(|()| Answer::Done)
+            call_redis(node, "forget", forget).await.map(|()| CallResult::Done)
         }
     }
 }
@@ -467,7 +466,7 @@ fn warn_of_new_cluster(node: &Node) {
 }
 
 /// `None`: Redis did not respond. `Heads(None)`: it rejected the call.
-async fn read_heads(node: &Node) -> Option<Answer> {
+async fn read_heads(node: &Node) -> Option<CallResult> {
     let (mut has_response, sent_at) = (false, node.monotonic_now());
     let call = async {
         let registered = node.ports.members.is_registered(node.origin.0.to_vec());
@@ -484,7 +483,7 @@ async fn read_heads(node: &Node) -> Option<Answer> {
     if heads.is_some() {
         node.ports.record_log_response(sent_at);
     }
-    has_response.then_some(Answer::Heads(heads))
+    has_response.then_some(CallResult::Heads(heads))
 }
 
 async fn read_log(node: &Node, channel: ChannelId, from: Position) -> Option<Slice> {
@@ -498,20 +497,20 @@ async fn read_log(node: &Node, channel: ChannelId, from: Position) -> Option<Sli
 }
 
 /// `is_log_only`: an earlier attempt wrote the statement to the log but not to the table.
-async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option<Answer> {
+async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option<CallResult> {
     // The log may exist although the table lacks revocations: another node created it, or a backup restored it. Every
     // kind of entry counts, because an old lifetime guarantee is enough to release a node that waits for its cluster.
-    let is_write_back = statement.name.counter == StatementName::RESTATED && node.machine().follower().is_repairing();
+    let is_write_back = statement.id.counter == StatementId::RESTATED && node.machine().log_reader().is_repairing();
     if is_write_back && node.ports.has_log {
         // Boxed, since thousands of ordinary commits can run at once.
         Box::pin(node.announce_writing()).await;
     }
     let effect = match &statement.body {
-        Body::Drop(name) => Effect::Drop(*name),
-        Body::Mark(mark) => Effect::Mark(node.codec.seal_mark(mark)),
+        StatementBody::KeyInvalidation(name) => Effect::Drop(*name),
+        StatementBody::Revocation(revocation) => Effect::Mark(node.codec.seal_revocation(revocation)),
     };
     let call = node.ports.log.commit(ports::Commit {
-        channel: statement.name.channel,
+        channel: statement.id.channel,
         nonce: Nonce(node.random()),
         // The epoch to start if the log does not exist yet.
         birth: Epoch(node.random()),
@@ -522,24 +521,24 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
     });
     let call = async {
         match call.await {
-            Ok(committed) => Ok(Answer::Committed {
+            Ok(committed) => Ok(CallResult::Committed {
                 entry: node.codec.open_entry(committed.entry),
                 replicas: committed.replicas,
             }),
-            Err(PortError::Partly(_)) => Ok(Answer::LogOnly),
+            Err(PortError::Partly(_)) => Ok(CallResult::LogOnly),
             Err(error) => Err(error),
         }
     };
     match try_call_redis(node, "commit", Box::pin(call)).await {
         Ok(answer) => {
-            node.reports.record_commit_success(statement.name);
+            node.reports.record_commit_success(statement.id);
             Some(answer)
         }
         Err(error) => {
             // Not reported if the statement is in the log anyway, or if Redis is down, which has its own report.
             if !is_log_only && node.log_error().is_none() {
                 node.reports
-                    .record_commit_failure(node.monotonic_now(), statement.name, error);
+                    .record_commit_failure(node.monotonic_now(), statement.id, error);
             }
             None
         }
@@ -547,7 +546,7 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
 }
 
 /// Writes this node's record, which shows that it is alive, to Redis. `view` is the members that it knows by gossip.
-async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<Answer> {
+async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<CallResult> {
     let gossip_address = node.gossip().and_then(|gossip| gossip.address());
     let (kinds, lifetime) = (statement::KINDS.into_iter(), node.machine().announced_lifetime());
     // `statement_kinds` lists the kinds of statements that this node supports. Two more values encode its maximum
@@ -557,10 +556,10 @@ async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<Answer>
         address: node.address.clone(),
         version: env!("CARGO_PKG_VERSION").into(),
         wire_versions: wire::VERSIONS.to_vec(),
-        statement_kinds: kinds.chain(lifetime).chain([PACKED_ANSWERS]).collect(),
+        statement_kinds: kinds.chain(lifetime).chain([PACKED_RESPONSES]).collect(),
         sequence,
         gossip: gossip_address.map(|address| address.to_string()).unwrap_or_default(),
-        view: view.iter().map(MemberRecord::short).collect(),
+        view: view.iter().map(MemberRecord::short_id).collect(),
     };
     let context = Context::new().name(&node.origin.0);
     let sealed = node
@@ -573,7 +572,7 @@ async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<Answer>
         Ok(Ok((time, was_registered))) => {
             node.reports.record_call(node.monotonic_now(), "register", None);
             node.compare_clocks(time, sent_at);
-            Some(Answer::Registered(was_registered))
+            Some(CallResult::Registered(was_registered))
         }
         Ok(Err(error)) => {
             tracing::debug!(target: "authmesh::node::members", %error, "this node could not register");
@@ -606,7 +605,7 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
             root = root.toggled(digest);
         }
     }
-    let (mut marks, mut garbage) = (Vec::with_capacity(table.marks.len()), Vec::new());
+    let (mut revocations, mut forged) = (Vec::with_capacity(table.marks.len()), Vec::new());
     let expiry_cutoff = node.machine().past_before(node.now());
     let current_key = node.codec.sealer().key_ids().next();
     let guarantee_scope = lifetimes::scope(&node.codec.namer);
@@ -616,33 +615,33 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
         if index % DECRYPT_BATCH_SIZE == DECRYPT_BATCH_SIZE - 1 {
             tokio::task::yield_now().await;
         }
-        match node.read_mark(channel, &stored) {
-            Ok(mark) => {
-                let key = key_of(Kind::Mark, &stored.sealed).ok();
+        match node.read_revocation(channel, &stored) {
+            Ok(revocation) => {
+                let key = key_of(Kind::Revocation, &stored.sealed).ok();
                 other_keys.extend(key.filter(|key| Some(*key) != current_key));
                 root = root.toggled(stored.digest);
-                marks.push((mark, stored.digest));
+                revocations.push((revocation, stored.digest));
             }
             // `Foreign`: only a node with another key or a newer version can read it. No node needs an expired one.
-            Err(UnreadableMark::Foreign(_)) if stored.hour.saturating_mul(3600) < expiry_cutoff => {
+            Err(UnreadableRevocation::Foreign(_)) if stored.hour.saturating_mul(3600) < expiry_cutoff => {
                 root = root.toggled(stored.digest);
             }
             // A *lifetime guarantee* only records how long revocations live, and revokes no token, so the table is
             // usable without it. It is re-encrypted once this node has the key, or has made the same guarantee.
-            Err(UnreadableMark::Foreign(Some(key))) if stored.field.starts_with(guarantee_scope.as_bytes()) => {
+            Err(UnreadableRevocation::Foreign(Some(key))) if stored.field.starts_with(guarantee_scope.as_bytes()) => {
                 root = root.toggled(stored.digest);
                 other_keys.insert(key);
             }
-            Err(UnreadableMark::Foreign(key)) => {
+            Err(UnreadableRevocation::Foreign(key)) => {
                 node.on_table_unreadable(channel, key);
                 report_unreadable(ChannelEvent::Foreign);
                 return None;
             }
             // A forged entry, which no node with the key ring has written.
-            Err(UnreadableMark::Garbage) => garbage.push(stored),
+            Err(UnreadableRevocation::Garbage) => forged.push(stored),
         }
     }
-    if !garbage.is_empty() {
+    if !forged.is_empty() {
         report_unreadable(ChannelEvent::Garbage);
     }
     let mut is_complete = root == table.head.map_or(Digest::EMPTY, |head| head.root);
@@ -653,8 +652,8 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
         let (epoch, position) = (entry.head.incarnation, entry.head.position);
         match node.codec.open_entry(entry).payload {
             OpenedPayload::LogOnly(statement) => {
-                if let Body::Mark(mark) = statement.body {
-                    log_only.push((mark, epoch, position));
+                if let StatementBody::Revocation(revocation) = statement.body {
+                    log_only.push((revocation, epoch, position));
                 }
             }
             OpenedPayload::Refused(Refused::Sealed(OpenError::Truncated | OpenError::Kind(_) | OpenError::Forged)) => {
@@ -681,11 +680,11 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
     }
     Some(Table {
         head: table.head,
-        marks,
+        revocations,
         same: table.same,
         log_only,
-        garbage,
-        whole: is_complete,
+        forged,
+        is_complete,
         proves,
     })
 }
@@ -695,9 +694,9 @@ pub(crate) struct Differences {
     /// Whether the table matches the digest in the head of its log.
     pub(crate) whole: bool,
     /// Revocations that this node has, but that are in neither the table nor the log.
-    pub(crate) lacking_there: Vec<Mark>,
+    pub(crate) lacking_there: Vec<Revocation>,
     /// Revocations in the table that this node does not have.
-    pub(crate) lacking_here: Vec<Mark>,
+    pub(crate) lacking_here: Vec<Revocation>,
 }
 
 /// Compares a channel's table with the revocations of this node: first the digests of its buckets, then the
@@ -705,22 +704,22 @@ pub(crate) struct Differences {
 pub(crate) async fn compare_table(node: &Node, channel: ChannelId) -> Option<Differences> {
     let known_digests = node.revocations().digests(channel);
     let mut table = load_table(node, channel, Some(known_digests)).await?;
-    if !table.whole {
+    if !table.is_complete {
         table = load_table(node, channel, None).await?;
     }
     let now = node.now();
     let revocations = node.revocations();
-    let table_marks = || table.marks.iter().map(|(mark, _)| mark);
+    let table_revocations = || table.revocations.iter().map(|(revocation, _)| revocation);
     // A time that both this node's clock and that of Redis have reached.
     let expired_by = node.ports.shared_clock.confirmed_time(now).unwrap_or(0);
-    let mut lacking_there = revocations.lacking_in(channel, table_marks(), table.same, now, expired_by);
-    // `announces`: a log-only entry has the revocation.
-    lacking_there.retain(|mark| !table.announces(mark));
+    let mut lacking_there = revocations.missing_from(channel, table_revocations(), table.same, now, expired_by);
+    lacking_there.retain(|revocation| !table.has_log_only(revocation));
     // Each node forgets expired revocations by its own clocks.
     let min_expiry = now.wall.saturating_add(node.max_skew.as_secs());
-    let lacking_here = table_marks().filter(|mark| mark.expires >= min_expiry && !revocations.covers(mark));
+    let lacking_here =
+        table_revocations().filter(|revocation| revocation.expires >= min_expiry && !revocations.covers(revocation));
     Some(Differences {
-        whole: table.whole,
+        whole: table.is_complete,
         lacking_there,
         lacking_here: lacking_here.cloned().collect(),
     })
@@ -734,7 +733,7 @@ impl Driver {
         }
     }
 
-    fn report_log(&mut self, event: follower::Event) {
+    fn report_log(&mut self, event: log_reader::Event) {
         let counters = &self.node.counters;
         let record_event = |event, channel| {
             self.node
@@ -742,11 +741,11 @@ impl Driver {
                 .record_event(self.node.monotonic_now(), event, channel)
         };
         match event {
-            follower::Event::Suspect(channel) => {
+            log_reader::Event::Suspect(channel) => {
                 counters.suspects.add();
                 tracing::debug!(target: "authmesh::node::driver", %channel, "channel may have missed entries; reading its log");
             }
-            follower::Event::Adopted(channel) => {
+            log_reader::Event::Adopted(channel) => {
                 counters.adoptions.add();
                 self.channels_with_lost_writes.remove(&channel);
                 record_event(ChannelEvent::Adopted, channel);
@@ -754,15 +753,15 @@ impl Driver {
                     || tracing::debug!(target: "authmesh::node::driver", %channel, "channel switched to a new epoch");
                 repair_span("adopt", channel).in_scope(log_adoption);
             }
-            follower::Event::Reloaded(channel) => record_event(ChannelEvent::Trimmed, channel),
-            follower::Event::LostWrites(channel) => {
+            log_reader::Event::Reloaded(channel) => record_event(ChannelEvent::Trimmed, channel),
+            log_reader::Event::LostWrites(channel) => {
                 counters.lost_writes.add();
                 if self.channels_with_lost_writes.insert(channel) {
                     record_event(ChannelEvent::LostWrites, channel);
                 }
             }
-            follower::Event::Damaged(channel) => record_event(ChannelEvent::Damaged, channel),
-            follower::Event::Refused(channel, why) => {
+            log_reader::Event::Damaged(channel) => record_event(ChannelEvent::Damaged, channel),
+            log_reader::Event::Refused(channel, why) => {
                 counters.unopened.add();
                 record_event(ChannelEvent::Refused, channel);
                 let why = match why {
@@ -776,20 +775,20 @@ impl Driver {
 }
 
 /// Identifies a statement in log lines as `ORIGIN/CHANNEL/COUNTER`.
-fn statement_label(name: &StatementName) -> String {
+fn statement_label(name: &StatementId) -> String {
     format!("{}/{}/{}", hex::encode(name.origin.0), name.channel, name.counter)
 }
 
 fn report_gossip(node: &Node, event: &gossip::Event) {
     let counters = &node.counters;
     match event {
-        gossip::Event::Joined(peer) => {
-            tracing::info!(target: TARGET, name = %peer.name, address = %peer.address, "a member was added to this node's member list");
+        gossip::Event::Joined(member) => {
+            tracing::info!(target: TARGET, name = %member.name, address = %member.address, "a member was added to this node's member list");
         }
         gossip::Event::Left(origin) => {
             tracing::info!(target: TARGET, origin = hex::encode(origin.0), "a member was removed from this node's member list");
         }
-        gossip::Event::TakenIn => {
+        gossip::Event::SelfJoined => {
             tracing::info!(target: TARGET, "every member has added this node to its member list; this node can now become coherent")
         }
         gossip::Event::Forgotten => tracing::error!(
@@ -804,7 +803,7 @@ fn report_gossip(node: &Node, event: &gossip::Event) {
              or cloned while running. This node stays blind: restart it"
         ),
         // This node has *taken over* (copied) the member's revocations.
-        gossip::Event::TakenOver(from) => {
+        gossip::Event::FullSyncCompleted(from) => {
             tracing::info!(target: TARGET, from = hex::encode(from.0), "completed a full sync with a member")
         }
         gossip::Event::LostStatement(name) => {
@@ -822,7 +821,7 @@ fn report_gossip(node: &Node, event: &gossip::Event) {
                 "a member has applied a statement of a kind that this version does not support"
             );
         }
-        gossip::Event::Absurd(name) => {
+        gossip::Event::ImplausibleExpiry(name) => {
             counters.gossip_malformed.add();
             tracing::error!(target: "authmesh::audit", name = statement_label(name), "a statement was rejected because its timestamps are invalid");
         }
@@ -831,7 +830,7 @@ fn report_gossip(node: &Node, event: &gossip::Event) {
             "a member made a revocation while its clock was ahead of this node's clock, so the user cannot sign in \
              again until that time. Synchronize the clocks"
         ),
-        gossip::Event::Lied(from) => {
+        gossip::Event::PhantomStatements(from) => {
             counters.gossip_malformed.add();
             tracing::error!(target: "authmesh::audit", from = hex::encode(from.0), "members report statements that the originating node never made");
         }

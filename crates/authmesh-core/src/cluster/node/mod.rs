@@ -3,10 +3,10 @@
 //! [`NodeMachine`] makes all decisions about coherence, and the [`driver`] executes them in one task. Cache hits only
 //! read the atomics of [`Validity`].
 //!
-//! A *statement* is a revocation (a *mark*) or a cache invalidation. A *member* is a node of the cluster. A *scope* is
-//! the keyed hash of a revoked ID or of a cache tag. *Ports* are the traits for Redis, gossip, time and randomness.
-//! An *epoch* identifies a stretch of a channel's log without lost writes. The *follower* reads those logs.
-//! *Invalidation versions* are counters that invalidations increment. An L1 entry is valid while its own are unchanged.
+//! A *statement* is a revocation or a cache invalidation. A *member* is a node of the cluster. A *scope* is the keyed
+//! hash of a revoked ID or of a cache tag. *Ports* are the traits for Redis, gossip, time and randomness. An *epoch*
+//! identifies a stretch of a channel's log without lost writes. *Invalidation versions* are counters that invalidations
+//! increment. An L1 entry is valid while its own are unchanged.
 
 mod clock;
 mod codec;
@@ -34,14 +34,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use authmesh_proto::crypto::Namer;
-use authmesh_proto::follower::FollowerConfig;
 use authmesh_proto::freshness::{InvalidationVersions, RevocationCounter};
 use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce, Origin, Position, ScopeId};
 use authmesh_proto::lifetimes;
-use authmesh_proto::marks::{GRACE, Revocations, Voided};
-use authmesh_proto::member::Figures;
-use authmesh_proto::node::{AllOn, Invalidation, NodeConfig, NodeMachine, SharedState, Standing, StatementSource};
-use authmesh_proto::statement::{Mark, MarkKey, Statement};
+use authmesh_proto::log_reader::FollowerConfig;
+use authmesh_proto::member::MemberStatistics;
+use authmesh_proto::node::{AllOn, Invalidation, NodeConfig, NodeMachine, ServingState, SharedState, StatementSource};
+use authmesh_proto::revocations::{GRACE, RevocationMatch, RevocationTable};
+use authmesh_proto::statement::{Revocation, RevocationKey, Statement};
 use authmesh_proto::time::{Moment, Now, Unix};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio_util::sync::CancellationToken;
@@ -54,12 +54,12 @@ use crate::base::reports::{CommitFailure, Reports};
 use crate::base::telemetry::{Attribute, Counters, Empty, Timer, Timing, Timings, attr_value, span};
 use crate::ports::{Asked, BoxFuture, Gossip, LeaseOutcome, PortError};
 
-pub(crate) use authmesh_proto::node::Progress;
+pub(crate) use authmesh_proto::node::CommitProgress;
 pub(crate) use codec::Codec;
 pub(crate) use driver::{Driver, compare_table, keep_reporting};
 pub(crate) use figures::keep_publishing_stats;
 pub use gossip::{GossipHealth, GossipStats};
-pub(crate) use gossip::{gossip_node, port_peer};
+pub(crate) use gossip::{gossip_node, to_gossip_peer};
 pub(crate) use joining::start_join_tasks;
 pub use members::Member;
 use ports::split_result;
@@ -67,7 +67,7 @@ pub(crate) use ports::{Adapters, Ports};
 pub(crate) use revocable::{Revocable, other_spelling};
 pub(crate) use rotation::reencrypt_on_key_change;
 pub(crate) use startup::SnapshotState;
-pub(crate) use statements::{COMMIT_WAIT, Deduplication, Ticket, WriteGuard};
+pub(crate) use statements::{COMMIT_WAIT, Deduplication, SubmittedStatement, WriteGuard};
 use wakes::Wakes;
 pub(crate) use write_queue::belongs_in_snapshot;
 
@@ -98,7 +98,7 @@ pub(crate) struct Node {
     extensions: Vec<Arc<dyn Extension>>,
     pub(crate) counters: Counters,
     /// The statistics that the node publishes for operators, such as request rates.
-    figures: Mutex<Figures>,
+    figures: Mutex<MemberStatistics>,
     /// The members' details from the last read of their registrations, for an outage of Redis.
     member_details: Mutex<members::DetailsByOrigin>,
     /// Latency histograms. Set if metrics are enabled.
@@ -161,9 +161,9 @@ pub(crate) struct NodeParts {
     pub(crate) address: String,
     pub(crate) ports: Ports,
     pub(crate) codec: Codec,
-    pub(crate) follower: FollowerConfig,
+    pub(crate) log_reader: FollowerConfig,
     /// The maximum number of revocations.
-    pub(crate) mark_cap: usize,
+    pub(crate) revocation_cap: usize,
     pub(crate) max_skew: Duration,
     /// The maximum token lifetime that the node's policies accept.
     pub(crate) max_token_lifetime: Duration,
@@ -178,10 +178,10 @@ impl Node {
         parts.ports.entropy.fill(&mut origin);
         let now = parts.ports.clock.system().exactly();
         let origin = Origin(origin);
-        let lease = parts.follower.lease;
+        let lease = parts.log_reader.lease;
         let config = NodeConfig {
             shares_log: parts.ports.has_log,
-            follower: parts.follower,
+            log_reader: parts.log_reader,
             max_token_lifetime: Some(parts.max_token_lifetime),
             unique_name: parts.unique_names.then(|| parts.name.clone()),
             ..NodeConfig::default()
@@ -194,7 +194,7 @@ impl Node {
             lease,
             ports: parts.ports,
             codec: Arc::new(parts.codec),
-            validity: Validity::new(parts.is_alone, parts.mark_cap, now.boot),
+            validity: Validity::new(parts.is_alone, parts.revocation_cap, now.boot),
             feed: feed::RevocationFeed::new(now),
             // `AllOn` enables every rule of the protocol. Only tests turn rules off.
             machine: Mutex::new(NodeMachine::new(config, origin, AllOn, now.boot)),
@@ -271,8 +271,8 @@ impl Node {
     /// The expiry of a revocation that is made now and covers tokens issued up to `not_before`.
     pub(crate) fn revocation_expires(&self, now: Now, not_before: Unix) -> Unix {
         let machine = self.machine();
-        // Our wall (*civil*) clock may be behind that of Redis, or of the issuer.
-        let start = machine.latest_civil(now, self).max(not_before);
+        // Our wall clock may be behind that of Redis, or of the issuer.
+        let start = machine.latest_wall_time(now, self).max(not_before);
         machine.revocation_expires(now, start, self)
     }
 
@@ -454,7 +454,7 @@ pub(crate) struct Validity {
     all_verdicts: OnceLock<ScopeId>,
     clears: AtomicU64,
     pub(crate) revocation_counter: RevocationCounter,
-    revocations: RwLock<Revocations>,
+    revocations: RwLock<RevocationTable>,
     /// The end of the lease, in nanoseconds of the monotonic clock. 0: there never was one.
     coherent_until: AtomicU64,
     /// The cluster's revocations were loaded since the start.
@@ -477,7 +477,7 @@ impl Validity {
             all_verdicts: OnceLock::new(),
             clears: AtomicU64::new(0),
             revocation_counter: RevocationCounter::new(),
-            revocations: RwLock::new(Revocations::new(max_revocations)),
+            revocations: RwLock::new(RevocationTable::new(max_revocations)),
             coherent_until: AtomicU64::new(if is_alone { u64::MAX } else { 0 }),
             loaded: AtomicBool::new(false),
             cut_off: AtomicBool::new(false),
@@ -607,40 +607,40 @@ impl Node {
         self.validity.coherent_until.load(Ordering::Acquire) != 0
     }
 
-    pub(crate) fn revocations(&self) -> RwLockReadGuard<'_, Revocations> {
+    pub(crate) fn revocations(&self) -> RwLockReadGuard<'_, RevocationTable> {
         self.validity.revocations.read()
     }
 
-    pub(crate) fn revocations_mut(&self) -> RwLockWriteGuard<'_, Revocations> {
+    pub(crate) fn revocations_mut(&self) -> RwLockWriteGuard<'_, RevocationTable> {
         self.validity.revocations.write()
     }
 
     /// Describes the revocation that covers (*voids*) the token, if there is one.
-    pub(crate) fn find_revocation(&self, token: &Revocable<'_>) -> Option<Voided> {
+    pub(crate) fn find_revocation(&self, token: &Revocable<'_>) -> Option<RevocationMatch> {
         let read_claims = |pointers: &[&str]| token.claim_scopes(&self.codec.namer, pointers);
         self.revocations().check_claims(token.scopes, read_claims)
     }
 
-    pub(crate) fn apply_from_snapshot(&self, marks: Vec<Mark>) {
+    pub(crate) fn apply_from_snapshot(&self, revocations: Vec<Revocation>) {
         let now = self.now();
-        let keys: Vec<MarkKey> = marks.iter().map(|mark| mark.key).collect();
-        let mut revocations = self.revocations_mut();
-        for mark in marks {
+        let keys: Vec<RevocationKey> = revocations.iter().map(|revocation| revocation.key).collect();
+        let mut table = self.revocations_mut();
+        for revocation in revocations {
             // Also applies a revocation that has recently expired, in case the clock is wrong.
-            revocations.apply_kept(now, mark, &self.codec.namer);
+            table.apply_kept(now, revocation, &self.codec.namer);
         }
-        drop(revocations);
+        drop(table);
         self.validity.revocation_counter.bump();
         self.feed.add(&keys);
     }
 }
 
 impl SharedState for Node {
-    fn read<T>(&self, read: impl FnOnce(&Revocations) -> T) -> T {
+    fn read<T>(&self, read: impl FnOnce(&RevocationTable) -> T) -> T {
         read(&self.revocations())
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut Revocations) -> T) -> T {
+    fn change<T>(&self, change: impl FnOnce(&mut RevocationTable) -> T) -> T {
         change(&mut self.revocations_mut())
     }
 
@@ -685,15 +685,15 @@ impl SharedState for Node {
     }
 
     /// Called after these revocations were added or extended.
-    fn extended(&self, revocations: &[MarkKey]) {
+    fn extended(&self, revocations: &[RevocationKey]) {
         self.feed.add(revocations);
     }
 
-    fn publish(&self, standing: Standing) {
+    fn publish(&self, standing: ServingState) {
         let validity = &self.validity;
         // `standing` says whether the node may serve. It never may if its snapshot is from another key ring or cluster.
         let standing = match self.startup.has_foreign_snapshot() {
-            true => Standing::default(),
+            true => ServingState::default(),
             false => standing,
         };
         // The node is not coherent while other nodes are still writing their revocations into an emptied Redis.
@@ -724,7 +724,7 @@ impl SharedState for Node {
         counter.add();
         // Without a shared log, a statement of another member needs no commit.
         if from == StatementSource::Here || from == StatementSource::Gossip && self.ports.has_log {
-            self.statements.uncommitted.insert(statement.name, &statement.body);
+            self.statements.uncommitted.insert(statement.id, &statement.body);
         }
     }
 

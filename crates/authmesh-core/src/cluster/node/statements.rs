@@ -1,7 +1,6 @@
 //! Submits statements (revocations and cache key invalidations) to the state machine, and lets callers wait until they
-//! are committed to the cluster. In the protocol, a revocation is a `Mark`, and a key invalidation is a `Drop`. The
-//! *driver* is the node's event loop. A `StatementName` is a statement's ID, and an `EntryName` is the keyed hash
-//! of a cache key.
+//! are committed to the cluster. The *driver* is the node's event loop. An `EntryName` is the keyed hash of a cache
+//! key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,9 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use authmesh_proto::crypto::ScopeKind;
-use authmesh_proto::ident::{ChannelId, EntryName, Origin, StatementName};
-use authmesh_proto::node::{NodeMachine, Progress, Rejected};
-use authmesh_proto::statement::{Body, Mark, MarkKey};
+use authmesh_proto::ident::{ChannelId, EntryName, Origin, StatementId};
+use authmesh_proto::node::{CommitProgress, NodeMachine, Rejected};
+use authmesh_proto::statement::{Revocation, RevocationKey, StatementBody};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
@@ -26,27 +25,31 @@ use crate::base::telemetry::{Timer, Timing, attr_value, span};
 /// after this timeout.
 pub(crate) const COMMIT_WAIT: Duration = Duration::from_secs(2);
 
-/// Tracks a submitted statement. While a caller holds the ticket, other nodes are asked to acknowledge it.
+/// Tracks a submitted statement. While a caller holds this, other nodes are asked to acknowledge it.
 #[derive(Debug)]
-pub(crate) struct Ticket {
+pub(crate) struct SubmittedStatement {
     /// `None` if all cache entries of the key's channel were invalidated instead. No progress is reported then.
-    pub(crate) name: Option<StatementName>,
-    progress: watch::Receiver<Progress>,
+    pub(crate) name: Option<StatementId>,
+    progress: watch::Receiver<CommitProgress>,
     /// The write of the revocation to disk. Only set on a node with a snapshot and no Redis.
     snapshot_write: Option<PendingWrite>,
 }
 
-impl Ticket {
+impl SubmittedStatement {
     fn without_progress() -> Self {
         Self {
             name: None,
-            progress: watch::Sender::new(Progress::default()).subscribe(),
+            progress: watch::Sender::new(CommitProgress::default()).subscribe(),
             snapshot_write: None,
         }
     }
 
     /// Waits until `is_enough` accepts the progress, or until the deadline. Returns the last progress. Cancel safe.
-    pub(crate) async fn wait(&mut self, deadline: Instant, mut is_enough: impl FnMut(&Progress) -> bool) -> Progress {
+    pub(crate) async fn wait(
+        &mut self,
+        deadline: Instant,
+        mut is_enough: impl FnMut(&CommitProgress) -> bool,
+    ) -> CommitProgress {
         // An error means that the deadline has passed, or the driver has ended.
         let _ = timeout_at(deadline, self.progress.wait_for(|progress| is_enough(progress))).await;
         let is_written = match &mut self.snapshot_write {
@@ -73,9 +76,9 @@ impl From<Rejected> for RevokeError {
 /// What [`Node::submit_once`] did for a revocation.
 #[derive(Debug)]
 pub(crate) enum Deduplication {
-    Submitted(Ticket),
+    Submitted(SubmittedStatement),
     /// These earlier statements cover the revocation, and are not committed yet.
-    Pending(Vec<StatementName>),
+    Pending(Vec<StatementId>),
     /// A committed revocation already covers the revocation.
     Committed,
 }
@@ -93,14 +96,14 @@ struct AwaitedStatement {
     timer: Timer,
     /// Closed when the statement is committed.
     span: Span,
-    progress: watch::Sender<Progress>,
+    progress: watch::Sender<CommitProgress>,
 }
 
 /// The submitted statements that callers are waiting for.
 #[derive(Debug, Default)]
 pub(crate) struct Statements {
     /// Code that also locks the state machine must lock the state machine first.
-    awaited: Mutex<BTreeMap<StatementName, AwaitedStatement>>,
+    awaited: Mutex<BTreeMap<StatementId, AwaitedStatement>>,
     /// Wakes the driver, because the state machine has new actions.
     pub(super) wake: Notify,
     /// The number of running `Cache::write` calls. Each still has keys to invalidate.
@@ -111,20 +114,18 @@ pub(crate) struct Statements {
 }
 
 impl Statements {
-    pub(super) fn span_for(&self, name: &StatementName) -> Span {
+    pub(super) fn span_for(&self, id: &StatementId) -> Span {
         let awaited = self.awaited.lock();
-        awaited
-            .get(name)
-            .map_or_else(Span::none, |awaited| awaited.span.clone())
+        awaited.get(id).map_or_else(Span::none, |awaited| awaited.span.clone())
     }
 
-    /// Removes and returns the statements whose callers have dropped their tickets.
-    pub(super) fn take_unawaited(&self) -> Vec<StatementName> {
+    /// Removes and returns the statements whose callers have stopped waiting.
+    pub(super) fn take_unawaited(&self) -> Vec<StatementId> {
         let mut closed = Vec::new();
-        self.awaited.lock().retain(|name, awaited| {
+        self.awaited.lock().retain(|id, awaited| {
             let is_closed = awaited.progress.is_closed();
             if is_closed {
-                closed.push(*name);
+                closed.push(*id);
             }
             !is_closed
         });
@@ -147,23 +148,23 @@ impl Statements {
 
 impl Node {
     /// Submits a statement. When this returns, it is in effect on this node, and will be committed even if the caller
-    /// drops the ticket.
-    pub(crate) fn submit(&self, body: Body) -> Result<Ticket, RevokeError> {
+    /// drops the result.
+    pub(crate) fn submit(&self, body: StatementBody) -> Result<SubmittedStatement, RevokeError> {
         let invalidated_key = match &body {
-            Body::Drop(name) => Some(*name),
-            Body::Mark(_) => None,
+            StatementBody::KeyInvalidation(name) => Some(*name),
+            StatementBody::Revocation(_) => None,
         };
         match (self.submit_all(vec![body]), invalidated_key) {
             (Err(RevokeError::Busy), Some(name)) => Ok(self.invalidate_whole_channel(&name)),
-            (tickets, _) => tickets?.pop().ok_or(RevokeError::Busy),
+            (statements, _) => statements?.pop().ok_or(RevokeError::Busy),
         }
     }
 
     /// Submits a statement and waits for its commit. `false`: it was not committed in time.
-    pub(crate) async fn submit_and_wait(&self, body: Body) -> Result<bool, RevokeError> {
-        let mut ticket = self.submit(body)?;
+    pub(crate) async fn submit_and_wait(&self, body: StatementBody) -> Result<bool, RevokeError> {
+        let mut submitted = self.submit(body)?;
         let deadline = Instant::now() + COMMIT_WAIT;
-        Ok(ticket.wait(deadline, |progress| progress.committed).await.committed)
+        Ok(submitted.wait(deadline, |progress| progress.committed).await.committed)
     }
 
     /// Fails early if [`Node::submit_all`] has no room for `count` statements, before the caller does any work.
@@ -175,7 +176,7 @@ impl Node {
     }
 
     /// Submits several statements in this order, all or none. Otherwise as [`Node::submit`].
-    pub(crate) fn submit_all(&self, bodies: Vec<Body>) -> Result<Vec<Ticket>, RevokeError> {
+    pub(crate) fn submit_all(&self, bodies: Vec<StatementBody>) -> Result<Vec<SubmittedStatement>, RevokeError> {
         match self.is_shutting_down() {
             true => Err(RevokeError::ShutDown),
             false => self.submit_to(&mut self.machine(), bodies),
@@ -184,7 +185,11 @@ impl Node {
 
     /// Like [`Node::submit_all`], but fails if more than `max_pending` statements would be uncommitted. This leaves room
     /// for other callers.
-    pub(crate) fn submit_within(&self, bodies: Vec<Body>, max_pending: usize) -> Result<Vec<Ticket>, RevokeError> {
+    pub(crate) fn submit_within(
+        &self,
+        bodies: Vec<StatementBody>,
+        max_pending: usize,
+    ) -> Result<Vec<SubmittedStatement>, RevokeError> {
         if self.is_shutting_down() {
             return Err(RevokeError::ShutDown);
         }
@@ -207,20 +212,22 @@ impl Node {
     /// Submits a revocation unless an existing one covers it, so that identical revocations cause only one statement.
     ///
     /// A revocation that is in this node's table and not in `uncommitted` is known to be in the log in Redis.
-    pub(crate) fn submit_once(&self, mark: Mark) -> Result<Deduplication, RevokeError> {
+    pub(crate) fn submit_once(&self, revocation: Revocation) -> Result<Deduplication, RevokeError> {
         if self.is_shutting_down() {
             return Err(RevokeError::ShutDown);
         }
         let mut machine = self.machine();
-        if self.revocations().covers(&mark) {
-            let pending = self.statements.uncommitted.for_key(mark.key);
+        if self.revocations().covers(&revocation) {
+            let pending = self.statements.uncommitted.for_key(revocation.key);
             return Ok(match pending.is_empty() {
                 true => Deduplication::Committed,
                 false => Deduplication::Pending(pending),
             });
         }
-        let ticket = self.submit_to(&mut machine, vec![Body::Mark(mark)])?.pop();
-        ticket.map(Deduplication::Submitted).ok_or(RevokeError::Busy)
+        let submitted = self
+            .submit_to(&mut machine, vec![StatementBody::Revocation(revocation)])?
+            .pop();
+        submitted.map(Deduplication::Submitted).ok_or(RevokeError::Busy)
     }
 
     /// Registers a write to the database behind a cache. A shutdown briefly waits for the write's invalidations.
@@ -234,18 +241,22 @@ impl Node {
         }
     }
 
-    fn submit_to(&self, machine: &mut NodeMachine, bodies: Vec<Body>) -> Result<Vec<Ticket>, RevokeError> {
+    fn submit_to(
+        &self,
+        machine: &mut NodeMachine,
+        bodies: Vec<StatementBody>,
+    ) -> Result<Vec<SubmittedStatement>, RevokeError> {
         if self.statements.has_driver_ended.load(Ordering::Acquire) {
             return Err(RevokeError::ShutDown);
         }
         let kinds: Vec<&'static str> = bodies.iter().map(kind_label).collect();
         // `write_queue` selects the revocations that must be written to the snapshot, and writes them as one batch.
-        let marks = self.write_queue.select(&bodies);
+        let revocations = self.write_queue.select(&bodies);
         let names = machine.submit(self.now(), bodies, self)?;
-        let batch = self.write_queue.add(marks);
+        let batch = self.write_queue.add(revocations);
         let mut awaited = self.statements.awaited.lock();
-        let tickets = names.into_iter().zip(kinds).map(|(name, kind)| {
-            let (progress, receiver) = watch::channel(Progress::default());
+        let statements = names.into_iter().zip(kinds).map(|(name, kind)| {
+            let (progress, receiver) = watch::channel(CommitProgress::default());
             let (timer, span) = (self.start_timer(), span!("authmesh.commit", authmesh.kind = kind));
             let statement = AwaitedStatement {
                 kind,
@@ -254,27 +265,27 @@ impl Node {
                 progress,
             };
             awaited.insert(name, statement);
-            Ticket {
+            SubmittedStatement {
                 name: Some(name),
                 progress: receiver,
                 snapshot_write: batch.map(|batch| self.write_queue.pending_write(batch)),
             }
         });
-        let tickets = tickets.collect();
+        let statements = statements.collect();
         self.statements.wake.notify_one();
-        Ok(tickets)
+        Ok(statements)
     }
 
     /// Invalidates an entry's whole channel: all cache entries whose invalidations share its log. This takes effect on
     /// this node at once. Other nodes follow when they see that the log was restarted, so this needs no room in the
     /// commit queue. Revocations have no such fallback.
-    fn invalidate_whole_channel(&self, name: &EntryName) -> Ticket {
+    fn invalidate_whole_channel(&self, name: &EntryName) -> SubmittedStatement {
         let channel = name.slot().channel;
         // `soiled` counts these invalidations of a whole channel.
         self.counters.soiled.add();
         tracing::warn!(target: "authmesh::node::outbox", %channel, "too many statements are waiting to be committed; invalidating the whole channel instead of one entry");
         self.invalidate_channel(channel);
-        Ticket::without_progress()
+        SubmittedStatement::without_progress()
     }
 
     pub(super) fn invalidate_channel(&self, channel: ChannelId) {
@@ -282,15 +293,15 @@ impl Node {
         self.statements.wake.notify_one();
     }
 
-    pub(super) fn on_progress(&self, name: &StatementName, progress: Progress) {
+    pub(super) fn on_progress(&self, id: &StatementId, progress: CommitProgress) {
         let mut by_name = self.statements.awaited.lock();
-        let Some(awaited) = by_name.get_mut(name) else {
+        let Some(awaited) = by_name.get_mut(id) else {
             return;
         };
         let previous = awaited.progress.send_replace(progress);
         let record_timing = |timing| self.record_timing(timing, awaited.timer, &[("kind", attr_value(awaited.kind))]);
-        // `whole`: every coherent node has applied the statement. `confirmed`: at least one other node has.
-        if progress.whole && progress.confirmed && !previous.whole {
+        // `confirmed`: at least one other node has.
+        if progress.everywhere && progress.confirmed && !previous.everywhere {
             record_timing(Timing::Propagation);
         }
         if progress.committed && !previous.committed {
@@ -305,10 +316,10 @@ impl Node {
     }
 }
 
-const fn kind_label(body: &Body) -> &'static str {
+const fn kind_label(body: &StatementBody) -> &'static str {
     match body {
-        Body::Drop(_) => "drop",
-        Body::Mark(_) => "mark",
+        StatementBody::KeyInvalidation(_) => "drop",
+        StatementBody::Revocation(_) => "mark",
     }
 }
 
@@ -318,11 +329,11 @@ pub(crate) struct WriteGuard(Arc<Node>);
 impl WriteGuard {
     /// Invalidates a key that was written, also while the node shuts down, since the write may have happened. `None`:
     /// the driver has ended, so the other nodes do not learn of it.
-    pub(crate) fn invalidate_key(&self, name: EntryName) -> Option<Ticket> {
+    pub(crate) fn invalidate_key(&self, name: EntryName) -> Option<SubmittedStatement> {
         let node = &*self.0;
-        let submitted = node.submit_to(&mut node.machine(), vec![Body::Drop(name)]);
+        let submitted = node.submit_to(&mut node.machine(), vec![StatementBody::KeyInvalidation(name)]);
         match submitted {
-            Ok(mut tickets) => tickets.pop(),
+            Ok(mut statements) => statements.pop(),
             Err(RevokeError::ShutDown) => None,
             Err(_) => Some(node.invalidate_whole_channel(&name)),
         }
@@ -339,65 +350,70 @@ impl Drop for WriteGuard {
 /// gossip. Their number is bounded by the commit queue and by gossip's buffer of recent statements.
 #[derive(Debug, Default)]
 pub(crate) struct PendingCommits {
-    marks: Mutex<PendingMarks>,
+    revocations: Mutex<PendingRevocations>,
     removed: Notify,
 }
 
 #[derive(Debug, Default)]
-struct PendingMarks {
-    /// A `MarkKey` says which tokens a revocation applies to. It is not a cache key.
-    by_key: BTreeSet<(MarkKey, StatementName)>,
-    by_name: BTreeMap<StatementName, MarkKey>,
+struct PendingRevocations {
+    by_key: BTreeSet<(RevocationKey, StatementId)>,
+    by_name: BTreeMap<StatementId, RevocationKey>,
 }
 
 impl PendingCommits {
     /// Adds a statement. Call it before the statement is in effect, so that callers who find its revocation also find
     /// it here.
-    pub(super) fn insert(&self, name: StatementName, body: &Body) {
-        // A `Mark` can also invalidate a cache tag. `Node::submit_once` never looks for those, so they are skipped.
-        if let Body::Mark(mark) = body
-            && mark.kind != ScopeKind::Tag
+    pub(super) fn insert(&self, id: StatementId, body: &StatementBody) {
+        // A `Revocation` can also invalidate a cache tag. `Node::submit_once` never looks for those, so they are
+        // skipped.
+        if let StatementBody::Revocation(revocation) = body
+            && revocation.kind != ScopeKind::Tag
         {
-            let mut marks = self.marks.lock();
-            marks.by_key.insert((mark.key, name));
-            marks.by_name.insert(name, mark.key);
+            let mut revocations = self.revocations.lock();
+            revocations.by_key.insert((revocation.key, id));
+            revocations.by_name.insert(id, revocation.key);
         }
     }
 
     /// Removes a statement that is committed, or was replaced by a committed invalidation of its whole channel.
-    pub(super) fn remove(&self, name: &StatementName) {
-        let mut marks = self.marks.lock();
-        let Some(key) = marks.by_name.remove(name) else { return };
-        marks.by_key.remove(&(key, *name));
-        drop(marks);
+    pub(super) fn remove(&self, id: &StatementId) {
+        let mut revocations = self.revocations.lock();
+        let Some(key) = revocations.by_name.remove(id) else {
+            return;
+        };
+        revocations.by_key.remove(&(key, *id));
+        drop(revocations);
         self.removed.notify_waiters();
     }
 
-    pub(super) fn for_key(&self, key: MarkKey) -> Vec<StatementName> {
+    pub(super) fn for_key(&self, key: RevocationKey) -> Vec<StatementId> {
         let Some(channel) = ChannelId::new(0) else {
             return Vec::new();
         };
         // The smallest name, at which the range of `key` begins.
-        let first = StatementName {
+        let first = StatementId {
             origin: Origin([0; 16]),
             channel,
             counter: 0,
         };
-        let marks = self.marks.lock();
-        let pairs = marks.by_key.range((key, first)..).take_while(|(next, _)| *next == key);
-        pairs.map(|(_, name)| *name).collect()
+        let revocations = self.revocations.lock();
+        let pairs = revocations
+            .by_key
+            .range((key, first)..)
+            .take_while(|(next, _)| *next == key);
+        pairs.map(|(_, id)| *id).collect()
     }
 
     /// Waits until all of these statements are committed. Returns `false` at the deadline. Cancel safe.
-    pub(crate) async fn wait_committed(&self, names: &[StatementName], deadline: Instant) -> bool {
+    pub(crate) async fn wait_committed(&self, ids: &[StatementId], deadline: Instant) -> bool {
         loop {
             // Register before checking, so that no notification is missed.
             let removed = self.removed.notified();
             tokio::pin!(removed);
             removed.as_mut().enable();
             let is_pending = {
-                let marks = self.marks.lock();
-                names.iter().any(|name| marks.by_name.contains_key(name))
+                let revocations = self.revocations.lock();
+                ids.iter().any(|id| revocations.by_name.contains_key(id))
             };
             if !is_pending {
                 return true;

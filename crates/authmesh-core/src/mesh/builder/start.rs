@@ -1,8 +1,8 @@
 //! Checks the builder's settings, assembles the node, and starts its background tasks.
 //!
 //! An *upstream* is an issuer whose provider validates the tokens. A *template* is a URL pattern for many issuers. L1
-//! has two stores: *verdicts*, and *entries* for all other cached data. A `Pool` is the memory budget of one or both.
-//! A *port* is the trait of an external service, such as gossip. The *follower* reads the revocation log from Redis.
+//! has two stores: *verdicts*, and *entries* for all other cached data. A `Pool` is the memory budget of one or both. A
+//! *port* is the trait of an external service, such as gossip.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_proto::crypto::{KeyRing, ScopeKind, Sealer};
-use authmesh_proto::gossip::{GossipConfig, Peer, Speaks};
+use authmesh_proto::gossip::{GossipConfig, MemberInfo, Speaks};
 use authmesh_proto::hot::MAX_HOT;
 use authmesh_proto::keys::KeyPolicy;
 use authmesh_proto::time::Moment;
@@ -104,8 +104,8 @@ impl Builder {
             address: self.address,
             ports: Ports::new(adapters, self.clock, self.entropy, has_redis),
             codec,
-            follower: self.follower,
-            mark_cap: self.max_revocations, // A *mark* is a revocation.
+            log_reader: self.log_reader,
+            revocation_cap: self.max_revocations,
             max_skew: Duration::from_secs(authmesh_proto::clocks::MAX_SKEW_SECS),
             max_token_lifetime,
             is_alone,
@@ -418,7 +418,7 @@ async fn open_gossip(
             format!("could not be started: {error}. Check that its address is free and belongs to this machine");
         BuildError::new("gossip", problem)
     })?;
-    let me = Peer {
+    let me = MemberInfo {
         // The random ID that the node gets at each start.
         origin: node.origin,
         address: port.address().map(|address| address.to_string()).unwrap_or_default(),

@@ -1,13 +1,12 @@
-//! Compares this node's revocations with the table in Redis, for the consistency check. A *mark* is a revocation.
-//! A difference is only a *suspect* until [`confirm_suspects`] finds it again, because an update may still be
-//! on its way.
+//! Compares this node's revocations with the table in Redis, for the consistency check. A difference is only a
+//! *suspect* until [`confirm_suspects`] finds it again, because an update may still be on its way.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use authmesh_proto::ident::ChannelId;
-use authmesh_proto::observe::Lacks;
-use authmesh_proto::statement::{Mark, MarkKey};
+use authmesh_proto::observe::MissingAt;
+use authmesh_proto::statement::{Revocation, RevocationKey};
 use authmesh_proto::time::Unix;
 
 use super::report::{Checked, Explained, Inconsistency, LastingDifference};
@@ -18,10 +17,10 @@ use crate::cluster::node::{Node, compare_table};
 /// A revocation that one side lacks. If its times change between two comparisons, it counts as a different one.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct MissingRevocation {
-    /// Whether this node (`Here`) or Redis (`There`) lacks the revocation.
-    lacks: Lacks,
+    /// Whether this node (`ThisNode`) or Redis (`OtherNode`) lacks the revocation.
+    lacks: MissingAt,
     /// What is revoked, as a keyed hash.
-    key: MarkKey,
+    key: RevocationKey,
     /// The revocation covers tokens that were issued up to this time.
     not_before: Unix,
     expires: Unix,
@@ -47,7 +46,7 @@ pub(super) async fn compare(
     let mut suspects = Vec::new();
     for channel in reservoir(sample_size, u64::from_le_bytes(node.random()), ChannelId::all()) {
         // Skip a channel that this node is resynchronizing, which reloads its table anyway.
-        if node.machine().follower().settled(channel).is_none() {
+        if node.machine().log_reader().settled(channel).is_none() {
             continue;
         }
         let Some(diffs) = compare_channel(node, channel).await else {
@@ -67,21 +66,27 @@ async fn compare_channel(node: &Node, channel: ChannelId) -> Option<Vec<TableMis
     // `whole`: the table in Redis agrees with its log.
     let damaged = (!differences.whole).then_some(TableMismatch { channel, missing: None });
     let to_mismatch = |lacks| {
-        move |mark: Mark| {
+        move |revocation: Revocation| {
             let missing = MissingRevocation {
                 lacks,
-                key: mark.key,
-                not_before: mark.not_before,
-                expires: mark.expires,
+                key: revocation.key,
+                not_before: revocation.not_before,
+                expires: revocation.expires,
             };
             TableMismatch {
                 channel,
-                missing: Some((missing, mark.note.at)),
+                missing: Some((missing, revocation.note.at)),
             }
         }
     };
-    let only_here = differences.lacking_there.into_iter().map(to_mismatch(Lacks::There));
-    let only_in_redis = differences.lacking_here.into_iter().map(to_mismatch(Lacks::Here));
+    let only_here = differences
+        .lacking_there
+        .into_iter()
+        .map(to_mismatch(MissingAt::OtherNode));
+    let only_in_redis = differences
+        .lacking_here
+        .into_iter()
+        .map(to_mismatch(MissingAt::ThisNode));
     Some(damaged.into_iter().chain(only_here).chain(only_in_redis).collect())
 }
 
@@ -116,8 +121,8 @@ impl TableMismatch {
             ),
             Some((missing, _)) => (
                 match missing.lacks {
-                    Lacks::There => "the revocation table in Redis lacks a revocation that this node has",
-                    Lacks::Here => "this node lacks a revocation that is in the revocation table in Redis",
+                    MissingAt::OtherNode => "the revocation table in Redis lacks a revocation that this node has",
+                    MissingAt::ThisNode => "this node lacks a revocation that is in the revocation table in Redis",
                 },
                 hex::encode(missing.key.scope.as_bytes()),
             ),

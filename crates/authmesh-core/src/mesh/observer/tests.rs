@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use authmesh_proto::crypto::{KeyRing, Namer, ScopeKind};
-use authmesh_proto::observe::{Question, Reply};
-use authmesh_proto::statement::{Mark, MarkKey, Note};
+use authmesh_proto::observe::{CheckRequest, CheckResponse};
+use authmesh_proto::statement::{Note, Revocation, RevocationKey};
 use authmesh_testkit::{ISSUER, TestClock, TestIssuer, eventually};
 use tokio::sync::oneshot;
 
@@ -125,8 +125,8 @@ async fn a_served_verdict_that_is_revoked_is_found() {
 
     let node = site.node();
     let now = node.now();
-    let mark = Mark {
-        key: MarkKey::from(namer().scope(ScopeKind::Subject, ISSUER, b"alice")),
+    let revocation = Revocation {
+        key: RevocationKey::from(namer().scope(ScopeKind::Subject, ISSUER, b"alice")),
         kind: ScopeKind::Subject,
         not_before: now.wall,
         expires: FAR,
@@ -137,7 +137,7 @@ async fn a_served_verdict_that_is_revoked_is_found() {
         },
         extension: None,
     };
-    node.revocations_mut().apply(now, mark, None, &node.codec.namer);
+    node.revocations_mut().apply(now, revocation, None, &node.codec.namer);
     assert!(
         site.verifier().verify(&token).await.is_ok(),
         "it is served, but revoked"
@@ -152,7 +152,7 @@ async fn a_served_verdict_that_is_revoked_is_found() {
     for secret in ["alice", "somebody", "something", token.as_str()] {
         assert!(!said.contains(secret), "{said}");
     }
-    assert_eq!(site.stats().counts.inconsistent_marks, 1);
+    assert_eq!(site.stats().counts.inconsistent_revocations, 1);
     assert_eq!(site.0.observer.oldest_seconds(), report.oldest_seconds.unwrap());
 
     // The next revocation makes hits check them again.
@@ -161,7 +161,7 @@ async fn a_served_verdict_that_is_revoked_is_found() {
 }
 
 /// A question as a member sends it, and the answer.
-fn asked(from: &Node, question: &Question) -> (Asked, oneshot::Receiver<Vec<u8>>) {
+fn asked(from: &Node, question: &CheckRequest) -> (Asked, oneshot::Receiver<Vec<u8>>) {
     let (answer, answered) = oneshot::channel();
     let from = GossipPeer {
         origin: from.origin,
@@ -189,7 +189,7 @@ async fn one_round_and_one_answer_at_a_time() {
     let node = a.node();
     let answers = ObserverResponder::new(&a.0.shared.caches);
     let permit = answers.permits.clone().try_acquire_owned().unwrap();
-    let (asked, answered) = asked(node, &Question::default());
+    let (asked, answered) = asked(node, &CheckRequest::default());
     answers.answer(node, asked);
     assert!(answered.await.is_err(), "the question is dropped");
     drop(permit);
@@ -207,7 +207,7 @@ async fn the_settings_of_a_round_are_limited() {
         .settle(Duration::ZERO)
         .bounded(node);
     assert_eq!((greedy.sample, greedy.peers, greedy.channels), (1000, 16, 64));
-    assert!(greedy.settle >= node.machine().config().follower.lease);
+    assert!(greedy.settle >= node.machine().config().log_reader.lease);
     for key in 0..50 {
         load(&a, &format!("k{key}"), "value").await;
     }
@@ -243,7 +243,7 @@ fn a_sample_is_fair() {
 async fn a_blind_node_answers_that_it_is_blind() {
     let world = World::new();
     let [a, b] = world.pair().await;
-    let question = Question {
+    let question = CheckRequest {
         entries: vec![namer().entry("users", b"alice")],
         ..Default::default()
     };
@@ -255,7 +255,7 @@ async fn a_blind_node_answers_that_it_is_blind() {
         }
         let (asked, answered) = asked(a.node(), &question);
         ObserverResponder::new(&b.0.shared.caches).answer(b.node(), asked);
-        let reply = Reply::decode(&answered.await.unwrap(), &question).unwrap();
+        let reply = CheckResponse::decode(&answered.await.unwrap(), &question).unwrap();
         assert_eq!(reply.coherent, !is_blind);
     }
 }

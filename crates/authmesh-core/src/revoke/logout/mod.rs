@@ -13,12 +13,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use authmesh_proto::crypto::ScopeKind;
-use authmesh_proto::statement::{Mark, MarkKey, Note};
+use authmesh_proto::statement::{Note, Revocation, RevocationKey};
 
 use crate::base::error::VerifyError;
 use crate::base::reports::Topic;
 use crate::jose::{CompactJws, JwsError};
-use crate::revoke::revoker::{CommitState, PendingReceipt, Receipt, Revoker, Wait};
+use crate::revoke::revoker::{CommitState, DraftReceipt, Receipt, Revoker, Wait};
 use crate::verify::claims;
 use crate::verify::issuer::Issuer;
 use crate::verify::policy::Rules;
@@ -70,7 +70,7 @@ impl Revoker {
         let revocation = self.logout_revocation(&issuer, logout);
         // Only revocations of single tokens are ever collapsed into a revocation of their subject.
         let is_collapsed = false;
-        let receipt = PendingReceipt::new(issuer.url.to_string(), Some(audit_id), &revocation, is_collapsed);
+        let receipt = DraftReceipt::new(issuer.url.to_string(), Some(audit_id), &revocation, is_collapsed);
         // A replayed logout token submits nothing, and waits for the earlier revocation.
         let submitted = self.node().submit_once(revocation)?;
         if submitted.is_new() {
@@ -112,8 +112,8 @@ impl Revoker {
         }
     }
 
-    /// Builds the revocation (`Mark`) for a logout. Apart from its expiry, it depends only on the token.
-    fn logout_revocation(&self, issuer: &Issuer, logout: token::Logout) -> Mark {
+    /// Builds the revocation for a logout. Apart from its expiry, it depends only on the token.
+    fn logout_revocation(&self, issuer: &Issuer, logout: token::Logout) -> Revocation {
         let node = self.node();
         // The *scope* is the keyed hash that the revocation stores instead of the session's or subject's ID.
         let keyed_hasher = &node.codec.namer;
@@ -122,8 +122,8 @@ impl Revoker {
             ScopeKind::Session => "the issuer ended the session",
             _ => "the issuer ended every session of the subject",
         };
-        Mark {
-            key: MarkKey::from(scope),
+        Revocation {
+            key: RevocationKey::from(scope),
             kind: logout.kind,
             not_before: logout.issued_at,
             expires: node.logout_expires(logout.issued_at),

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use authmesh_proto::gossip::Peer;
+use authmesh_proto::gossip::MemberInfo;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::cluster::node::{COMMIT_WAIT, Node, Ticket};
+use crate::cluster::node::{COMMIT_WAIT, Node, SubmittedStatement};
 
 /// One lease (3 s), plus 1 s for the commit.
 const ALL_LIVE_WAIT: Duration = Duration::from_secs(4);
@@ -43,12 +43,12 @@ pub struct Confirmer {
     pub incarnation: String,
 }
 
-impl From<Peer> for Confirmer {
-    fn from(peer: Peer) -> Self {
+impl From<MemberInfo> for Confirmer {
+    fn from(member: MemberInfo) -> Self {
         Self {
-            node: peer.name,
-            address: peer.address,
-            incarnation: hex::encode(peer.origin.as_bytes()),
+            node: member.name,
+            address: member.address,
+            incarnation: hex::encode(member.origin.as_bytes()),
         }
     }
 }
@@ -84,12 +84,12 @@ pub(super) fn this_node(node: &Node) -> Confirmer {
     }
 }
 
-/// The members that have confirmed the revocation that `ticket` tracks, and those that have not, sorted by name.
-pub(super) fn split_confirmers(node: &Node, ticket: &Ticket) -> (Vec<Confirmer>, Vec<Confirmer>) {
-    let confirmations = ticket.name.and_then(|name| node.machine().confirmations(&name));
+/// The members that have confirmed a statement, and those that have not, sorted by name.
+pub(super) fn split_confirmers(node: &Node, statement: &SubmittedStatement) -> (Vec<Confirmer>, Vec<Confirmer>) {
+    let confirmations = statement.name.and_then(|name| node.machine().confirmations(&name));
     let confirmations = confirmations.unwrap_or_default();
-    let sorted = |peers: Vec<Peer>| {
-        let mut confirmers: Vec<Confirmer> = peers.into_iter().map(Confirmer::from).collect();
+    let sorted = |members: Vec<MemberInfo>| {
+        let mut confirmers: Vec<Confirmer> = members.into_iter().map(Confirmer::from).collect();
         confirmers.sort_by(|a, b| a.node.cmp(&b.node).then_with(|| a.incarnation.cmp(&b.incarnation)));
         confirmers
     };

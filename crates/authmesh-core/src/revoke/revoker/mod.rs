@@ -1,18 +1,19 @@
 //! Revocations, and their receipts.
 //!
-//! A [`Revocation`] resolves its target to a *scope*, the keyed hash of the revoked ID. It builds a `Mark`, the stored
-//! form of a revocation, and submits it to the node ([`Node::submit`]), where it takes effect at once. The state
-//! machine in [`authmesh_proto::node`] commits it and sends it to the other nodes (*members*). An *order* is the
-//! caller's description of a revocation, and *tickets* report its progress after it was submitted. A revocation's
+//! A [`Revocation`] resolves its target to a *scope*, the keyed hash of the revoked ID. It builds the stored form, a
+//! [`statement::Revocation`], and submits it to the node ([`Node::submit`]), where it takes effect at once. The state
+//! machine in [`authmesh_proto::node`] commits it and sends it to the other nodes (*members*). A revocation's
 //! `not_before` is its cutoff time: it covers the tokens that were issued up to then.
+//!
+//! The stages: [`RevocationOrder`], [`submission::PreparedOrder`], [`SubmittedOrder`], [`Receipt`].
 
 mod bulk;
 mod collapse;
 mod combined;
 mod confirm;
 mod follow_up;
-mod marks;
 mod order;
+mod revocations;
 mod submission;
 mod target;
 
@@ -22,18 +23,17 @@ use std::time::Duration;
 
 use authmesh_proto::clocks::OtherClocks;
 use authmesh_proto::crypto::ScopeKind;
-use authmesh_proto::statement::Mark;
+use authmesh_proto::statement;
 use authmesh_proto::time::{Now, Unix};
 use parking_lot::Mutex;
 use serde::{Deserialize, Deserializer, Serialize};
-use tokio::time::Instant;
 use tracing::Instrument as _;
 
 use crate::base::error::{BatchError, RevokeError};
 use crate::base::limits;
 use crate::base::reports::without_tokens;
 use crate::base::telemetry::{Empty, span};
-use crate::cluster::node::{Deduplication, Node, Progress};
+use crate::cluster::node::{CommitProgress, Deduplication, Node};
 use crate::ports::BoxFuture;
 use crate::verify::verifier::Verifier;
 
@@ -46,10 +46,10 @@ use combined::NewClaims;
 pub(crate) use confirm::Wait;
 pub use confirm::{Confirm, Confirmer};
 use follow_up::Reminders;
-use marks::NewestCache;
-pub use marks::{BadMarkId, MarkId, MarkInfo, MarkPage, MarkQuery};
 pub use order::RevocationOrder;
-use submission::Tickets;
+use revocations::NewestCache;
+pub use revocations::{BadMarkId, MarkId, MarkInfo, MarkPage, MarkQuery};
+use submission::SubmittedOrder;
 pub use target::{Client, JwtId, Session, SigningKey, Subject, Target, Token, WholeIssuer};
 
 /// How far a revocation's cutoff time (`not_before`) may be in the future: as far as an accepted token's `iat`.
@@ -125,8 +125,8 @@ impl Revoker {
     /// issuer's `Date` header and the Redis clock are capped at `max_time`. `None` if the issuer is unknown.
     fn issuer_time(&self, issuer: &str, now: Now, max_time: Unix) -> Option<Unix> {
         let shared = &self.verifier.shared;
-        // The wall-clock (`civil`) time of Redis, or ours if ours is not behind.
-        let redis_time = shared.node.ports.shared_clock.latest_civil(now, max_time);
+        // The wall-clock time of Redis, or ours if ours is not behind.
+        let redis_time = shared.node.ports.shared_clock.latest_wall_time(now, max_time);
         let estimate = match (shared.issuer(issuer), shared.upstreams.get(issuer)) {
             (Some(issuer), _) => Some(issuer.time(now, max_time)),
             (None, Some(upstream)) => Some(upstream.provider.time(now)),
@@ -163,7 +163,7 @@ pub struct Receipt {
     #[serde(default)]
     pub single_copy: bool,
     /// The kind of scope that was revoked.
-    #[cfg_attr(feature = "schemars", schemars(extend("enum" = marks::kinds(false))))]
+    #[cfg_attr(feature = "schemars", schemars(extend("enum" = revocations::kinds(false))))]
     #[serde(deserialize_with = "deserialize_scope")]
     pub scope: &'static std::primitive::str,
     /// Tokens issued up to **and including** this second, by the issuer's clock, are revoked. Issue a replacement token
@@ -306,8 +306,8 @@ impl<'a> Revocation<'a> {
         node.check_room(1)?;
         let order = self.order.prepare(self.revoker, &mut NewClaims::default()).await?;
         let mut submitted = submission::submit(node, vec![order], |bodies| node.submit_all(bodies))?;
-        let (receipt, tickets) = submitted.pop().ok_or(RevokeError::Busy)?;
-        Ok(receipt.wait(node, tickets, self.wait.deadline()).await)
+        let order = submitted.pop().ok_or(RevokeError::Busy)?;
+        Ok(order.into_receipt(node, self.wait.deadline()).await)
     }
 }
 
@@ -393,8 +393,8 @@ impl<'a> RevocationBatch<'a> {
         let submitted = submission::submit(node, orders, |bodies| node.submit_all(bodies)).map_err(batch_error)?;
         let deadline = self.wait.deadline();
         let mut receipts = Vec::with_capacity(submitted.len());
-        for (receipt, tickets) in submitted {
-            receipts.push(receipt.wait(node, tickets, deadline).await);
+        for order in submitted {
+            receipts.push(order.into_receipt(node, deadline).await);
         }
         Ok(receipts)
     }
@@ -409,12 +409,12 @@ impl<'a> IntoFuture for RevocationBatch<'a> {
     }
 }
 
-/// A receipt before its revocation is confirmed.
-pub(crate) struct PendingReceipt {
+/// The part of a receipt that is known before its revocation is submitted.
+pub(crate) struct DraftReceipt {
     issuer: String,
     /// The revoked ID, for the audit log. For a token, its subject.
     audit_id: Option<String>,
-    mark: MarkId,
+    revocation: MarkId,
     by: String,
     why: String,
     scope: &'static str,
@@ -424,25 +424,30 @@ pub(crate) struct PendingReceipt {
     expires: Unix,
 }
 
-impl std::fmt::Debug for PendingReceipt {
+impl std::fmt::Debug for DraftReceipt {
     // Omits the revoked ID, which must not be logged.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "receipt for {}", self.mark)
+        write!(f, "receipt for {}", self.revocation)
     }
 }
 
-impl PendingReceipt {
-    pub(crate) fn new(issuer: String, audit_id: Option<String>, mark: &Mark, collapsed: bool) -> Self {
+impl DraftReceipt {
+    pub(crate) fn new(
+        issuer: String,
+        audit_id: Option<String>,
+        revocation: &statement::Revocation,
+        collapsed: bool,
+    ) -> Self {
         Self {
             issuer,
             audit_id,
-            mark: MarkId::from_mark(mark),
-            by: mark.note.by.clone(),
-            why: mark.note.why.clone(),
-            scope: mark.kind.as_str(),
-            not_before: mark.kind.compares_time().then_some(mark.not_before),
+            revocation: MarkId::from_revocation(revocation),
+            by: revocation.note.by.clone(),
+            why: revocation.note.why.clone(),
+            scope: revocation.kind.as_str(),
+            not_before: revocation.kind.compares_time().then_some(revocation.not_before),
             collapsed,
-            expires: mark.expires,
+            expires: revocation.expires,
         }
     }
 
@@ -452,25 +457,23 @@ impl PendingReceipt {
         tracing::info!(
             target: "authmesh::audit",
             scope = self.scope, whom = self.audit_id.as_deref().and_then(text), issuer = self.issuer.as_str(),
-            by = text(&self.by), why = text(&self.why), mark = %self.mark, collapsed = self.collapsed,
+            by = text(&self.by), why = text(&self.why), mark = %self.revocation, collapsed = self.collapsed,
             "revoked"
         );
     }
 
-    async fn wait(self, node: &Node, mut tickets: Tickets, deadline: Instant) -> Receipt {
-        let confirm = span!("authmesh.confirm");
-        // `whole`: every coherent node has applied the revocation.
-        let progress = tickets.wait(deadline, |progress| progress.committed && progress.whole);
-        let progress = progress.instrument(confirm).await;
-        let (confirmed_by, missing) = tickets.confirmers(node);
-        self.into_receipt(progress, confirmed_by, missing)
-    }
-
-    /// Like `wait`, for a deduplicated revocation. `submitted` says whether this caller was the first to submit it.
+    /// Like [`SubmittedOrder::into_receipt`], for a deduplicated revocation. `submitted` says whether this caller was
+    /// the first to submit it.
     pub(crate) async fn wait_once(self, node: &Node, submitted: Deduplication, wait: &Wait) -> Receipt {
         let deadline = wait.deadline();
         let committed = match submitted {
-            Deduplication::Submitted(ticket) => return self.wait(node, ticket.into(), deadline).await,
+            Deduplication::Submitted(statement) => {
+                let order = SubmittedOrder {
+                    receipt: self,
+                    statements: vec![statement],
+                };
+                return order.into_receipt(node, deadline).await;
+            }
             Deduplication::Pending(ids) => node.statements.uncommitted.wait_committed(&ids, deadline).await,
             Deduplication::Committed => true,
         };
@@ -478,14 +481,14 @@ impl PendingReceipt {
         let committed = committed && node.write_queue.last_write().wait(deadline).await;
         // Only the first submitter learns which members have applied the revocation. An empty `missing` would claim
         // that all have, so this node lists itself.
-        let progress = Progress {
+        let progress = CommitProgress {
             committed,
-            ..Progress::default()
+            ..CommitProgress::default()
         };
         self.into_receipt(progress, Vec::new(), vec![confirm::this_node(node)])
     }
 
-    fn into_receipt(self, progress: Progress, confirmed_by: Vec<Confirmer>, missing: Vec<Confirmer>) -> Receipt {
+    fn into_receipt(self, progress: CommitProgress, confirmed_by: Vec<Confirmer>, missing: Vec<Confirmer>) -> Receipt {
         Receipt {
             state: match progress.committed {
                 true => CommitState::Committed,

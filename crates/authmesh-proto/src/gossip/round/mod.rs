@@ -10,10 +10,10 @@ mod push;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use super::message::{Ask, MAX_CONFIRM, MAX_DATAGRAM_BYTES, Request};
+use super::message::{MAX_CONFIRM, MAX_DATAGRAM_BYTES, Poll, Request};
 use super::view::Member;
 use super::{Action, Gossip};
-use crate::ident::{Origin, StatementName};
+use crate::ident::{Origin, StatementId};
 use crate::time::Moment;
 
 pub(super) use pace::{FETCHES_EVIDENCE, Pace};
@@ -23,7 +23,7 @@ pub(super) use push::{DeferredBroadcast, PushBudget};
 const FRAME_BYTES: usize = 32;
 /// The size of a statement's length prefix.
 pub(super) const LENGTH_BYTES: usize = 3;
-/// The maximum size of one statement ID in [`Ask::confirm`], the list of statements that a member should confirm.
+/// The maximum size of one statement ID in [`Poll::confirm`], the list of statements that a member should confirm.
 const MAX_CONFIRMATION_BYTES: usize = 10;
 /// The timeout of a poll, and the interval for polling a member that SWIM does not reach, in multiples of the time
 /// between two rounds (`config.period`).
@@ -162,50 +162,50 @@ impl Gossip {
     }
 
     /// The first statements of `names` that fit one poll, each with its encoded form.
-    fn pushable(&self, names: &[StatementName]) -> Vec<(StatementName, &[u8])> {
+    fn pushable(&self, ids: &[StatementId]) -> Vec<(StatementId, &[u8])> {
         let mut space = MAX_DATAGRAM_BYTES - FRAME_BYTES;
-        let names = names.iter().take(MAX_CONFIRM);
-        let statements = names.filter_map(|name| Some((*name, self.recent.statement(name)?)));
-        let fitting = statements.map_while(|(name, statement)| {
+        let ids = ids.iter().take(MAX_CONFIRM);
+        let statements = ids.filter_map(|id| Some((*id, self.recent.statement(id)?)));
+        let fitting = statements.map_while(|(id, statement)| {
             space = space.checked_sub(statement.len() + LENGTH_BYTES + MAX_CONFIRMATION_BYTES)?;
-            Some((name, statement))
+            Some((id, statement))
         });
         fitting.collect()
     }
 
     /// Polls one member. Pushes the new statements `unsent`, or if there are none, those that it has yet to confirm.
     /// Returns the ID that pairs the request with its response, or `None` if the member has no address.
-    fn poll_member(&mut self, now: Moment, origin: Origin, unsent: &[StatementName]) -> Option<u64> {
-        let to = self.view.peer(&origin).filter(|peer| !peer.address.is_empty())?;
+    fn poll_member(&mut self, now: Moment, origin: Origin, unsent: &[StatementId]) -> Option<u64> {
+        let to = self
+            .view
+            .member_info(&origin)
+            .filter(|member| !member.address.is_empty())?;
         // `unsent` is empty in a regular round. Only those rounds carry awaited statements, because there may be many.
-        let names: Vec<StatementName> = match unsent.is_empty() {
+        let ids: Vec<StatementId> = match unsent.is_empty() {
             true => {
                 let awaited = self
                     .awaited
                     .iter()
                     .filter(|(_, confirmed)| !confirmed.contains(&origin));
-                awaited.map(|(name, _)| *name).take(MAX_CONFIRM).collect()
+                awaited.map(|(id, _)| *id).take(MAX_CONFIRM).collect()
             }
             false => unsent.iter().copied().take(MAX_CONFIRM).collect(),
         };
-        let pushed = self.pushable(&names);
+        let pushed = self.pushable(&ids);
         // The member learns three things only by its own polls: statements that did not fit, channels whose cached
         // entries this node has invalidated (`dirty`), and removed members. Setting `evidence` makes it poll sooner.
         let member_should_poll =
             pushed.len() < unsent.len() || !self.dirty.is_empty() || self.view.removed.is_unaware(&origin);
-        let to_confirm: Vec<StatementName> = pushed.iter().map(|(name, _)| *name).collect();
-        let request = Request::Ask(Ask {
+        let to_confirm: Vec<StatementId> = pushed.iter().map(|(id, _)| *id).collect();
+        let request = Request::Poll(Poll {
             since: self.view.get(&origin)?.synced_version,
             push: pushed.iter().map(|(_, statement)| statement.to_vec()).collect(),
-            confirm: to_confirm
-                .iter()
-                .map(|name| (name.channel.number(), name.counter))
-                .collect(),
+            confirm: to_confirm.iter().map(|id| (id.channel.number(), id.counter)).collect(),
             evidence: member_should_poll || self.view.needs_evidence(now, &self.config),
         });
         let (exchange, request) = (self.allocate_exchange(), request.encode());
         self.polls.insert(exchange, (origin, now, to_confirm));
-        self.actions.push_back(Action::Ask { exchange, to, request });
+        self.actions.push_back(Action::RequestByUdp { exchange, to, request });
         Some(exchange)
     }
 }

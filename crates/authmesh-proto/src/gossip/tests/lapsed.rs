@@ -3,8 +3,8 @@
 use core::time::Duration;
 use std::vec::Vec;
 
-use super::net::{Net, peer};
-use crate::gossip::message::{Response, State, Tell};
+use super::net::{Net, member_info};
+use crate::gossip::message::{PollResponse, Response, State};
 use crate::gossip::{Action, Input, Registered, Speaks};
 use crate::time::Moment;
 
@@ -18,11 +18,11 @@ fn lapsed() -> Net {
     net
 }
 
-fn list(net: &mut Net, still_for: Duration) {
+fn list(net: &mut Net, unchanged_for: Duration) {
     let record = Registered {
-        peer: peer(2),
-        still_for,
-        moves: true,
+        info: member_info(2),
+        unchanged_for,
+        was_renewed: true,
         knows_me: true,
     };
     let at = net.now.boot;
@@ -31,7 +31,7 @@ fn list(net: &mut Net, still_for: Duration) {
 
 fn announce(net: &mut Net) -> Moment {
     let at = net.now.boot;
-    net.input(1, Input::Announced(at));
+    net.input(1, Input::RegistrationWritten(at));
     at
 }
 
@@ -68,7 +68,7 @@ fn an_old_answer_does_not_confirm_a_lapsed_node() {
     let ask = |net: &mut Net| {
         let now = net.now;
         let node = net.node_mut(1);
-        node.gossip.handle(now, Input::Up(peer(2)), &node.marks);
+        node.gossip.handle(now, Input::Up(member_info(2)), &node.revocations);
         let mut exchanges = Vec::new();
         for _ in 0..20 {
             let at = crate::time::Now {
@@ -77,22 +77,22 @@ fn an_old_answer_does_not_confirm_a_lapsed_node() {
             };
             node.gossip.tick(at);
             while let Some(action) = node.gossip.poll() {
-                if let Action::Ask { exchange, .. } = action {
+                if let Action::RequestByUdp { exchange, .. } = action {
                     exchanges.push(exchange);
                 }
             }
         }
         *exchanges.last().expect("a question was sent")
     };
-    let knows = |exchange| Input::Answered {
+    let knows = |exchange| Input::Response {
         exchange,
-        answer: Some(
-            Response::Tell(Tell {
+        response: Some(
+            Response::Poll(PollResponse {
                 state: State {
-                    origin: peer(2).origin,
+                    origin: member_info(2).origin,
                     version: 0,
-                    said: 0,
-                    yours: 0,
+                    created: 0,
+                    applied_of_requester: 0,
                     knows_you: true,
                     coherent: false,
                     joined: false,
@@ -130,12 +130,12 @@ fn an_old_list_does_not_drop_a_member_that_asks() {
     net.run(Duration::from_secs(2));
     net.input(2, Input::Proven(net.now.boot));
     let still = Registered {
-        peer: peer(1),
-        still_for: Duration::from_secs(60),
-        moves: true,
+        info: member_info(1),
+        unchanged_for: Duration::from_secs(60),
+        was_renewed: true,
         knows_me: false,
     };
-    net.input(2, Input::Down(peer(1).origin));
+    net.input(2, Input::Down(member_info(1).origin));
     net.input(2, Input::Registered(asked, Vec::from([still])));
     assert_eq!(net.node(2).gossip.members().count(), 1);
 }
@@ -148,7 +148,7 @@ fn after_outage(nodes: u8, crash: u8) -> (Net, Vec<u8>) {
     for number in crashed {
         net.nodes.remove(&number);
         for other in &left {
-            net.input(*other, Input::Down(peer(number).origin));
+            net.input(*other, Input::Down(member_info(number).origin));
         }
     }
     net.secs(30);

@@ -1,9 +1,9 @@
 use core::time::Duration;
 use std::vec::Vec;
 
-use net::{Net, config, expecting, other_run, peer};
+use net::{Net, config, expecting, member_info, other_run};
 
-use super::message::{Ask, Request, Response};
+use super::message::{Poll, Request, Response};
 use super::*;
 
 mod ended;
@@ -40,7 +40,7 @@ fn nodes_that_find_each_other_found_a_cluster() {
     net.secs(2);
     for number in 1..=3 {
         assert!(net.coherent(number), "node {number}");
-        assert!(net.node(number).events.contains(&Event::TakenIn));
+        assert!(net.node(number).events.contains(&Event::SelfJoined));
     }
 }
 
@@ -69,14 +69,14 @@ fn questions_deliver_statements_without_broadcasts() {
     let mut net = Net::connected(8, &GossipConfig { push_to: 0, ..config() });
     net.secs(3);
     net.broadcasts = false;
-    let mark = net.revoke(1, "alice");
+    let revocation = net.revoke(1, "alice");
     let drop = net.drop_entry(3, 9);
     net.node_mut(1).gossip.awaited.clear();
     net.node_mut(3).gossip.awaited.clear();
     net.secs(3);
     for number in 1..=8 {
         assert!(net.has(number, "alice"), "node {number}");
-        assert!(net.node(number).applied.contains(&mark) && net.node(number).applied.contains(&drop));
+        assert!(net.node(number).applied.contains(&revocation) && net.node(number).applied.contains(&drop));
     }
 }
 
@@ -110,7 +110,10 @@ fn a_cut_off_member_ends_all_leases() {
     let name = net.revoke(1, "alice");
     net.secs(2);
     assert!(!net.node(1).whole.contains(&name));
-    assert_eq!(net.node(1).gossip.confirmations(&name).unwrap().missing, [peer(4)]);
+    assert_eq!(
+        net.node(1).gossip.confirmations(&name).unwrap().missing,
+        [member_info(4)]
+    );
     net.heal();
     net.secs(2);
     assert!((1..=4).all(|number| net.coherent(number) && net.has(number, "alice")));
@@ -137,7 +140,7 @@ fn removing_the_missing_member_makes_others_coherent() {
     net.partition(&[3], &[1, 2]);
     net.secs(4);
     assert!(!net.coherent(1));
-    net.input(1, Input::Gone(peer(3).origin));
+    net.input(1, Input::Gone(member_info(3).origin));
     net.secs(2);
     assert!(
         net.coherent(1) && net.coherent(2),
@@ -174,7 +177,7 @@ fn leases_do_not_need_a_member_that_has_left() {
     let mut net = Net::after_secs(3, 3);
     net.leave(3);
     // Only one of the others hears that it leaves.
-    net.input(1, Input::Gone(peer(3).origin));
+    net.input(1, Input::Gone(member_info(3).origin));
     net.secs(4);
     assert!(net.coherent(1) && net.coherent(2));
 }
@@ -191,7 +194,7 @@ fn a_new_node_takes_over_what_changes_no_longer_show() {
     assert!(net.has(4, "alice"));
     assert!((1..=4).all(|number| net.coherent(number)));
     let events = &net.node(4).events;
-    assert!(events.iter().any(|event| matches!(event, Event::TakenOver(_))));
+    assert!(events.iter().any(|event| matches!(event, Event::FullSyncCompleted(_))));
     assert!(
         (1..=3).all(|number| net.node(number).bumped.is_empty()),
         "a new node makes no other node invalidate a channel"
@@ -215,8 +218,8 @@ fn a_node_cut_off_for_long_invalidates_what_it_missed() {
 #[test]
 fn revocations_without_statements_reach_all_members() {
     let mut net = Net::after_secs(4, 3);
-    let mark = net.mark("bob");
-    net.merge(2, mark);
+    let revocation = net.revocation("bob");
+    net.merge(2, revocation);
     net.secs(2);
     assert!((1..=4).all(|number| net.has(number, "bob")));
 }
@@ -225,7 +228,7 @@ fn revocations_without_statements_reach_all_members() {
 fn each_node_invalidates_a_channel_once_per_reason() {
     let mut net = Net::after_secs(4, 3);
     let channel = ChannelId::new(5).unwrap();
-    net.input(1, Input::Voided(channel, VoidId([9; 16])));
+    net.input(1, Input::ChannelInvalidated(channel, InvalidationId([9; 16])));
     net.secs(5);
     for number in 2..=4 {
         assert_eq!(net.node(number).bumped, [channel], "node {number}");
@@ -240,10 +243,10 @@ fn a_lost_statement_invalidates_its_channel() {
     net.broadcasts = false;
     net.partition(&[3], &[1, 2]);
     let lost = net.drop_entry(3, 50);
-    let origin = peer(3).origin;
+    let origin = member_info(3).origin;
     let second = Statement {
-        name: StatementName { counter: 2, ..lost },
-        body: crate::statement::Body::Drop(crate::ident::EntryName([50; 32])),
+        id: StatementId { counter: 2, ..lost },
+        body: crate::statement::StatementBody::KeyInvalidation(crate::ident::EntryName([50; 32])),
     };
     net.nodes.remove(&3);
     net.input(1, broadcast_of(&second));
@@ -285,7 +288,7 @@ fn a_new_node_is_coherent_only_once_all_members_know_it() {
     net.partition(&[3], &[2]);
     net.redis(&[1, 2, 3], 10);
     assert!(!net.coherent(3), "node 2 may renew its lease without it");
-    assert!(net.node(3).gossip.waits_for().any(|waited| waited == peer(2)));
+    assert!(net.node(3).gossip.waits_for().any(|waited| waited == member_info(2)));
     net.heal();
     net.redis(&[1, 2, 3], 2);
     assert!(net.coherent(3));
@@ -312,21 +315,21 @@ fn a_majority_gives_a_lease_only_with_a_redis_proof() {
 fn a_crashed_member_is_dropped_when_its_record_lapses() {
     let mut net = Net::after_redis(3, 5);
     net.nodes.remove(&3);
-    net.input(1, Input::Down(peer(3).origin));
-    net.input(2, Input::Down(peer(3).origin));
+    net.input(1, Input::Down(member_info(3).origin));
+    net.input(2, Input::Down(member_info(3).origin));
     let list = |net: &mut Net, still: u64| {
         let asked = net.now.boot;
         let registered = |number: u8, still| Registered {
-            peer: peer(number),
-            still_for: Duration::from_secs(still),
-            moves: true,
+            info: member_info(number),
+            unchanged_for: Duration::from_secs(still),
+            was_renewed: true,
             knows_me: true,
         };
         for number in [1, 2] {
             let mut list = std::vec![registered(1, 0), registered(2, 0)];
             // The others remove it when it has lapsed.
             list.extend((still <= 38).then(|| registered(3, still)));
-            net.input(number, Input::Announced(asked));
+            net.input(number, Input::RegistrationWritten(asked));
             net.input(number, Input::Registered(asked, list));
             net.input(number, Input::Proven(asked));
         }
@@ -361,20 +364,20 @@ fn a_lapsed_registration_ends_the_lease_by_redis() {
 #[test]
 fn an_implausible_expiry_is_refused() {
     let mut net = Net::after_secs(2, 2);
-    let mut mark = net.mark("alice");
-    mark.expires += 400 * 24 * net::HOUR;
-    let name = StatementName {
+    let mut revocation = net.revocation("alice");
+    revocation.expires += 400 * 24 * net::HOUR;
+    let id = StatementId {
         origin: Origin([8; 16]),
-        channel: mark.key.scope.slot().channel,
+        channel: revocation.key.scope.slot().channel,
         counter: 1,
     };
     let statement = Statement {
-        name,
-        body: crate::statement::Body::Mark(mark),
+        id,
+        body: crate::statement::StatementBody::Revocation(revocation),
     };
     net.input(1, broadcast_of(&statement));
     assert!(!net.has(1, "alice"));
-    assert!(net.node(1).events.contains(&Event::Absurd(name)));
+    assert!(net.node(1).events.contains(&Event::ImplausibleExpiry(id)));
 }
 
 /// An hour or two is local time in the hardware clock, until NTP corrects it.
@@ -382,18 +385,18 @@ fn an_implausible_expiry_is_refused() {
 fn a_clock_that_is_ahead_makes_no_member_blind() {
     for ahead in [2 * net::HOUR, 30 * 24 * net::HOUR] {
         let mut net = Net::after_secs(3, 2);
-        let mut mark = net.mark("alice");
-        mark.not_before += ahead;
-        mark.expires += ahead;
-        mark.note.at = mark.not_before;
-        net.state(1, crate::statement::Body::Mark(mark));
+        let mut revocation = net.revocation("alice");
+        revocation.not_before += ahead;
+        revocation.expires += ahead;
+        revocation.note.at = revocation.not_before;
+        net.state(1, crate::statement::StatementBody::Revocation(revocation));
         for _ in 0..10 {
             net.secs(1);
             for node in 1..=3 {
                 assert!(net.coherent(node) && net.has(node, "alice"), "node {node}");
             }
         }
-        let is_ahead = |event: &&Event| matches!(event, Event::ClockAhead { origin, seconds, .. } if *origin == peer(1).origin && ahead - seconds < 5);
+        let is_ahead = |event: &&Event| matches!(event, Event::ClockAhead { origin, seconds, .. } if *origin == member_info(1).origin && ahead - seconds < 5);
         assert_eq!(net.node(2).events.iter().filter(is_ahead).count(), 1);
     }
 }
@@ -403,10 +406,10 @@ fn a_clock_that_is_ahead_makes_no_member_blind() {
 fn a_cutoff_that_is_ahead_of_all_clocks_makes_no_member_blind() {
     for behind in [2 * net::HOUR, 30 * 24 * net::HOUR] {
         let mut net = Net::after_secs(3, 2);
-        let mut mark = net.mark("alice");
-        mark.not_before += behind;
-        mark.expires += behind;
-        net.state(1, crate::statement::Body::Mark(mark));
+        let mut revocation = net.revocation("alice");
+        revocation.not_before += behind;
+        revocation.expires += behind;
+        net.state(1, crate::statement::StatementBody::Revocation(revocation));
         net.secs(10);
         for node in 1..=3 {
             assert!(net.coherent(node) && net.has(node, "alice"), "node {node}");
@@ -425,23 +428,23 @@ fn invalid_messages_of_members_change_nothing() {
         &[9, 9, 9],
     ];
     for request in junk {
-        let asked = Input::Asked {
-            token: 1 << 48 | 1,
-            from: peer(2),
+        let asked = Input::Request {
+            request_id: 1 << 48 | 1,
+            from: member_info(2),
             request: request.to_vec(),
             limit: 1200,
         };
         net.input(1, asked);
         net.input(1, Input::Item(request.to_vec()));
     }
-    assert!(net.node(1).events.contains(&Event::Malformed(peer(2).origin)));
+    assert!(net.node(1).events.contains(&Event::Malformed(member_info(2).origin)));
     net.secs(1);
     assert!(net.coherent(1));
 }
 
 #[test]
 fn messages_of_another_wire_version_are_refused() {
-    let mut request = Request::Ask(Ask::default()).encode();
+    let mut request = Request::Poll(Poll::default()).encode();
     request[0] = 2;
     assert!(Request::decode(&request).is_err());
     assert!(Response::decode(&request).is_err());
@@ -454,7 +457,10 @@ fn a_long_answer_comes_in_several_pages() {
     let names: Vec<_> = (0..6000).map(|at| net.revoke(1, &std::format!("user {at}"))).collect();
     net.node_mut(1).gossip.awaited.clear();
     // A third node joins that knows nothing, so its first request leads to a comparison of everything.
-    net.input(1, Input::Voided(ChannelId::new(1).unwrap(), VoidId([1; 16])));
+    net.input(
+        1,
+        Input::ChannelInvalidated(ChannelId::new(1).unwrap(), InvalidationId([1; 16])),
+    );
     net.node_mut(1).gossip.recent.discard_changes();
     net.broadcasts = false;
     net.start(3, config());
@@ -474,18 +480,23 @@ fn a_new_node_drops_members_that_others_have_dropped() {
     let asked = net.now.boot;
     for still in 0..3 {
         let list = [1, 2, 3, 9].map(|number| Registered {
-            peer: peer(number),
-            still_for: Duration::from_secs(if number == 9 { still } else { 0 }),
-            moves: number != 9,
+            info: member_info(number),
+            unchanged_for: Duration::from_secs(if number == 9 { still } else { 0 }),
+            was_renewed: number != 9,
             knows_me: false,
         });
-        net.input(3, Input::Announced(asked));
+        net.input(3, Input::RegistrationWritten(asked));
         net.input(3, Input::Registered(net.now.boot, list.to_vec()));
         net.input(3, Input::Proven(net.now.boot));
         net.redis(&[1, 2], 1);
     }
     assert!(net.node(3).gossip.joined());
-    assert!(net.node(3).gossip.members().all(|(member, ..)| member != peer(9)));
+    assert!(
+        net.node(3)
+            .gossip
+            .members()
+            .all(|(member, ..)| member != member_info(9))
+    );
 }
 
 #[test]

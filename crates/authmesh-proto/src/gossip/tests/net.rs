@@ -9,10 +9,10 @@ use core::time::Duration;
 
 use crate::crypto::{KeyRing, Namer, ScopeKind};
 use crate::gossip::message::Response;
-use crate::gossip::{Action, Event, Gossip, GossipConfig, Input, Peer, Registered, Speaks};
-use crate::ident::{ChannelId, EntryName, Origin, ScopeId, StatementName};
-use crate::marks::{BUCKETS, Revocations};
-use crate::statement::{Body, KINDS, Mark, MarkKey, Note, Statement};
+use crate::gossip::{Action, Event, Gossip, GossipConfig, Input, MemberInfo, Registered, Speaks};
+use crate::ident::{ChannelId, EntryName, Origin, ScopeId, StatementId};
+use crate::revocations::{BUCKETS, RevocationTable};
+use crate::statement::{KINDS, Note, Revocation, RevocationKey, Statement, StatementBody};
 use crate::time::{Moment, Now};
 use crate::wire::VERSION;
 
@@ -21,8 +21,8 @@ pub(super) const HOUR: u64 = 3600;
 const WALL: u64 = 1_700_000_000 / HOUR * HOUR;
 const LATENCY: Duration = Duration::from_millis(1);
 
-pub(super) fn peer(number: u8) -> Peer {
-    Peer {
+pub(super) fn member_info(number: u8) -> MemberInfo {
+    MemberInfo {
         origin: Origin([number; 16]),
         address: format!("10.0.0.{number}:7946"),
         name: number.to_string(),
@@ -30,9 +30,12 @@ pub(super) fn peer(number: u8) -> Peer {
 }
 
 /// Another run of the node with this number: the same name and address, but another origin.
-pub(super) fn other_run(number: u8, origin: u8) -> Peer {
+pub(super) fn other_run(number: u8, origin: u8) -> MemberInfo {
     let origin = Origin([origin; 16]);
-    Peer { origin, ..peer(number) }
+    MemberInfo {
+        origin,
+        ..member_info(number)
+    }
 }
 
 /// It takes this many nodes to found a cluster.
@@ -54,13 +57,13 @@ pub(super) fn config() -> GossipConfig {
 
 pub(super) struct GossipNode {
     pub(super) gossip: Gossip,
-    pub(super) marks: Revocations,
-    pub(super) peer: Peer,
-    pub(super) applied: BTreeSet<StatementName>,
+    pub(super) revocations: RevocationTable,
+    pub(super) member: MemberInfo,
+    pub(super) applied: BTreeSet<StatementId>,
     pub(super) bumped: Vec<ChannelId>,
     pub(super) invalidated: Vec<ChannelId>,
     pub(super) events: Vec<Event>,
-    pub(super) whole: BTreeSet<StatementName>,
+    pub(super) whole: BTreeSet<StatementId>,
     /// How many confirmations the node has reported.
     pub(super) confirmations: usize,
     counters: BTreeMap<ChannelId, u64>,
@@ -71,7 +74,7 @@ pub(super) struct GossipNode {
 impl GossipNode {
     /// Rewrites a response as this node's version would send it.
     fn answer(&self, asker_is_old: bool, answer: Vec<u8>) -> Vec<u8> {
-        let Ok(Response::Tell(mut tell)) = Response::decode(&answer) else {
+        let Ok(Response::Poll(mut tell)) = Response::decode(&answer) else {
             return answer;
         };
         let all = self.gossip.view.digests().all;
@@ -82,14 +85,14 @@ impl GossipNode {
             !asker_is_old || tell.state.view == all,
             "an old node would not know this view"
         );
-        Response::Tell(tell).encode()
+        Response::Poll(tell).encode()
     }
 }
 
 enum Packet {
     Item(Vec<u8>),
     /// The requester, the exchange, the request, and the most bytes that the response may have.
-    Request(Peer, u64, Vec<u8>, usize),
+    Request(MemberInfo, u64, Vec<u8>, usize),
     Answer {
         exchange: u64,
         answer: Option<Vec<u8>>,
@@ -178,20 +181,20 @@ impl Net {
     }
 
     pub(super) fn start(&mut self, number: u8, config: GossipConfig) {
-        self.start_as(number, peer(number), config);
+        self.start_as(number, member_info(number), config);
     }
 
-    pub(super) fn start_as(&mut self, number: u8, peer: Peer, mut config: GossipConfig) {
+    pub(super) fn start_as(&mut self, number: u8, member_info: MemberInfo, mut config: GossipConfig) {
         config.seed = u64::from(number);
-        let mut gossip = Gossip::new(config, peer.clone(), self.now.boot);
+        let mut gossip = Gossip::new(config, member_info.clone(), self.now.boot);
         if self.starts_old {
             gossip.config.speaks.versions = std::vec![VERSION];
         }
         gossip.view.gone.cap = self.gone_cap.unwrap_or(gossip.view.gone.cap);
         let node = GossipNode {
             gossip,
-            marks: Revocations::new(100_000),
-            peer: peer.clone(),
+            revocations: RevocationTable::new(100_000),
+            member: member_info.clone(),
             applied: BTreeSet::new(),
             bumped: Vec::new(),
             invalidated: Vec::new(),
@@ -201,16 +204,16 @@ impl Net {
             counters: BTreeMap::new(),
             is_old: self.starts_old,
         };
-        let others: Vec<(u8, Peer)> = self
+        let others: Vec<(u8, MemberInfo)> = self
             .nodes
             .iter()
-            .map(|(number, node)| (*number, node.peer.clone()))
+            .map(|(number, node)| (*number, node.member.clone()))
             .collect();
         self.nodes.insert(number, node);
         for (other, known) in others {
             if other != number {
                 self.input(number, Input::Up(known));
-                self.input(other, Input::Up(peer.clone()));
+                self.input(other, Input::Up(member_info.clone()));
             }
         }
     }
@@ -237,7 +240,7 @@ impl Net {
         let Some(node) = self.nodes.get_mut(&number) else {
             return;
         };
-        node.gossip.handle(now, input, &node.marks);
+        node.gossip.handle(now, input, &node.revocations);
         self.settle(number);
     }
 
@@ -251,34 +254,43 @@ impl Net {
         while let Some(action) = node.gossip.poll() {
             match action {
                 Action::Apply(statement) => {
-                    assert!(node.applied.insert(statement.name), "applied twice: {statement:?}");
-                    if let Body::Mark(mark) = statement.body {
-                        node.marks.apply(now, mark, None, &self.namer);
+                    assert!(node.applied.insert(statement.id), "applied twice: {statement:?}");
+                    if let StatementBody::Revocation(revocation) = statement.body {
+                        node.revocations.apply(now, revocation, None, &self.namer);
                     }
                 }
-                Action::Merge(marks) => {
-                    for mark in marks {
-                        let (channel, bucket) = (mark.key.scope.slot().channel, crate::marks::bucket_of(mark.expires));
-                        if node.marks.apply(now, mark, None, &self.namer) {
+                Action::Merge(revocations) => {
+                    for revocation in revocations {
+                        let (channel, bucket) = (
+                            revocation.key.scope.slot().channel,
+                            crate::revocations::bucket_of(revocation.expires),
+                        );
+                        if node.revocations.apply(now, revocation, None, &self.namer) {
                             merged.push((channel, bucket));
                         }
                     }
                 }
-                Action::BumpChannel(channel) => node.bumped.push(channel),
+                Action::InvalidateLocally(channel) => node.bumped.push(channel),
                 Action::InvalidateChannel(channel) => node.invalidated.push(channel),
-                Action::Tell(event) => node.events.push(event),
-                Action::Confirmed { name, whole } => {
+                Action::Report(event) => node.events.push(event),
+                Action::Confirmed { id, everywhere } => {
                     node.confirmations += 1;
-                    if whole {
-                        node.whole.insert(name);
+                    if everywhere {
+                        node.whole.insert(id);
                     }
                 }
                 Action::Forget(_) => {}
-                Action::Answer { token, answer } => {
+                Action::Respond { request_id, response } => {
                     // A token has the number of the requester and the exchange.
-                    let (to, exchange) = ((token >> 48) as u8, token & 0xffff_ffff_ffff);
-                    let answer = Some(node.answer(self.nodes.get(&to).is_some_and(|asker| asker.is_old), answer));
-                    out.push((to, Packet::Answer { exchange, answer }));
+                    let (to, exchange) = ((request_id >> 48) as u8, request_id & 0xffff_ffff_ffff);
+                    let response = Some(node.answer(self.nodes.get(&to).is_some_and(|asker| asker.is_old), response));
+                    out.push((
+                        to,
+                        Packet::Answer {
+                            exchange,
+                            answer: response,
+                        },
+                    ));
                 }
                 Action::Broadcast(item) => {
                     self.items += 1;
@@ -286,16 +298,16 @@ impl Net {
                         out.extend(self.nodes.keys().map(|to| (*to, Packet::Item(item.clone()))));
                     }
                 }
-                Action::Ask { exchange, to, request } => {
+                Action::RequestByUdp { exchange, to, request } => {
                     self.polls += 1;
                     let to = self.number_of(&to);
-                    let from = node.peer.clone();
+                    let from = node.member.clone();
                     out.extend(to.map(|to| (to, Packet::Request(from, exchange, request, 1200))));
                 }
-                Action::Pull { exchange, to, request } => {
+                Action::RequestByTcp { exchange, to, request } => {
                     self.pulls += 1;
                     let to = self.number_of(&to).filter(|_| self.streams);
-                    let from = node.peer.clone();
+                    let from = node.member.clone();
                     let limit = 1 << 20;
                     match to {
                         Some(to) => out.push((to, Packet::Request(from, exchange, request, limit))),
@@ -313,10 +325,10 @@ impl Net {
         }
     }
 
-    fn number_of(&self, peer: &Peer) -> Option<u8> {
+    fn number_of(&self, member_info: &MemberInfo) -> Option<u8> {
         self.nodes
             .iter()
-            .find(|(_, node)| node.peer == *peer)
+            .find(|(_, node)| node.member == *member_info)
             .map(|(number, _)| *number)
     }
 
@@ -398,14 +410,17 @@ impl Net {
     fn deliver(&mut self, to: u8, message: Packet) {
         match message {
             Packet::Item(item) => self.input(to, Input::Item(item)),
-            Packet::Answer { exchange, answer } => self.input(to, Input::Answered { exchange, answer }),
+            Packet::Answer {
+                exchange,
+                answer: response,
+            } => self.input(to, Input::Response { exchange, response }),
             Packet::Request(from, exchange, request, limit) => {
                 let Some(number) = self.number_of(&from) else { return };
-                let token = u64::from(number) << 48 | exchange;
+                let request_id = u64::from(number) << 48 | exchange;
                 self.input(
                     to,
-                    Input::Asked {
-                        token,
+                    Input::Request {
+                        request_id,
                         from,
                         request,
                         limit,
@@ -416,9 +431,9 @@ impl Net {
     }
 
     /// A node revokes a subject.
-    pub(super) fn revoke(&mut self, number: u8, subject: &str) -> StatementName {
-        let mark = self.mark(subject);
-        self.state(number, Body::Mark(mark))
+    pub(super) fn revoke(&mut self, number: u8, subject: &str) -> StatementId {
+        let revocation = self.revocation(subject);
+        self.state(number, StatementBody::Revocation(revocation))
     }
 
     fn scope(&self, subject: &str) -> ScopeId {
@@ -426,9 +441,9 @@ impl Net {
             .scope(ScopeKind::Subject, "https://issuer", subject.as_bytes())
     }
 
-    pub(super) fn mark(&self, subject: &str) -> Mark {
-        Mark {
-            key: MarkKey::from(self.scope(subject)),
+    pub(super) fn revocation(&self, subject: &str) -> Revocation {
+        Revocation {
+            key: RevocationKey::from(self.scope(subject)),
             kind: ScopeKind::Subject,
             not_before: self.now.wall,
             expires: WALL + 30 * HOUR,
@@ -437,11 +452,11 @@ impl Net {
         }
     }
 
-    pub(super) fn drop_entry(&mut self, number: u8, first: u8) -> StatementName {
-        self.state(number, Body::Drop(EntryName([first; 32])))
+    pub(super) fn drop_entry(&mut self, number: u8, first: u8) -> StatementId {
+        self.state(number, StatementBody::KeyInvalidation(EntryName([first; 32])))
     }
 
-    pub(super) fn state(&mut self, number: u8, body: Body) -> StatementName {
+    pub(super) fn state(&mut self, number: u8, body: StatementBody) -> StatementId {
         let now = self.now;
         let channel = body.slot().channel;
         let Some(node) = self.nodes.get_mut(&number) else {
@@ -449,34 +464,41 @@ impl Net {
         };
         let counter = node.counters.entry(channel).or_insert(0);
         *counter += 1;
-        let name = StatementName {
-            origin: node.peer.origin,
+        let id = StatementId {
+            origin: node.member.origin,
             channel,
             counter: *counter,
         };
-        if let Body::Mark(mark) = &body {
-            node.marks.apply(now, mark.clone(), None, &self.namer);
+        if let StatementBody::Revocation(revocation) = &body {
+            node.revocations.apply(now, revocation.clone(), None, &self.namer);
         }
-        node.applied.insert(name);
-        let statement = Statement { name, body };
-        self.input(number, Input::Made(statement));
-        self.input(number, Input::Await(name));
-        name
+        node.applied.insert(id);
+        let statement = Statement { id, body };
+        self.input(number, Input::Created(statement));
+        self.input(number, Input::Await(id));
+        id
     }
 
     /// Adds a revocation to a node without a statement, as from a table in Redis.
-    pub(super) fn merge(&mut self, number: u8, mark: Mark) {
+    pub(super) fn merge(&mut self, number: u8, revocation: Revocation) {
         let now = self.now;
-        let (channel, bucket) = (mark.key.scope.slot().channel, crate::marks::bucket_of(mark.expires));
+        let (channel, bucket) = (
+            revocation.key.scope.slot().channel,
+            crate::revocations::bucket_of(revocation.expires),
+        );
         assert!(bucket < BUCKETS);
         if let Some(node) = self.nodes.get_mut(&number) {
-            node.marks.apply(now, mark, None, &self.namer);
+            node.revocations.apply(now, revocation, None, &self.namer);
         }
         self.input(number, Input::Merged(channel, bucket));
     }
 
     pub(super) fn has(&self, number: u8, subject: &str) -> bool {
-        self.nodes[&number].marks.of_scope(self.scope(subject)).next().is_some()
+        self.nodes[&number]
+            .revocations
+            .of_scope(self.scope(subject))
+            .next()
+            .is_some()
     }
 
     pub(super) fn coherent(&self, number: u8) -> bool {
@@ -494,7 +516,7 @@ impl Net {
         for a in one {
             for b in other {
                 self.cut.extend([(*a, *b), (*b, *a)]);
-                let (on_a, on_b) = (peer(*a), peer(*b));
+                let (on_a, on_b) = (member_info(*a), member_info(*b));
                 self.input(*a, Input::Down(on_b.origin));
                 self.input(*b, Input::Down(on_a.origin));
             }
@@ -504,7 +526,7 @@ impl Net {
     pub(super) fn heal(&mut self) {
         for (a, b) in core::mem::take(&mut self.cut) {
             if self.nodes.contains_key(&b) {
-                let known = self.nodes[&b].peer.clone();
+                let known = self.nodes[&b].member.clone();
                 self.input(a, Input::Up(known));
             }
         }
@@ -525,14 +547,14 @@ impl Net {
             .iter()
             .filter_map(|number| self.nodes.get(number))
             .map(|node| Registered {
-                peer: node.peer.clone(),
-                still_for: Duration::ZERO,
-                moves: true,
+                info: node.member.clone(),
+                unchanged_for: Duration::ZERO,
+                was_renewed: true,
                 knows_me: false,
             })
             .collect();
         for number in with {
-            self.input(*number, Input::Announced(asked));
+            self.input(*number, Input::RegistrationWritten(asked));
         }
         for number in with {
             self.input(*number, Input::Registered(asked, list.clone()));

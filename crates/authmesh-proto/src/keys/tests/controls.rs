@@ -12,9 +12,9 @@ fn without(seed: u64, change: fn(&mut KeyRules)) -> World {
 }
 
 #[test]
-fn control_without_the_lease_every_node_fetches() {
+fn control_without_the_lock_every_node_fetches() {
     for seed in seeds(25) {
-        let mut world = without(seed, |rules| rules.lease = false);
+        let mut world = without(seed, |rules| rules.lock = false);
         world.publish("k2");
         let before = world.now;
         world.call_everywhere(1, "k2");
@@ -24,9 +24,9 @@ fn control_without_the_lease_every_node_fetches() {
 }
 
 #[test]
-fn control_without_the_ticket_every_node_asks_a_down_issuer() {
+fn control_without_the_fetch_record_every_node_asks_a_down_issuer() {
     for seed in seeds(50) {
-        let mut world = without(seed, |rules| rules.ticket = false);
+        let mut world = without(seed, |rules| rules.fetch_record = false);
         world.idp.behavior = Behavior::Down;
         world.run(secs(3_600));
         let all = world.idp.requests();

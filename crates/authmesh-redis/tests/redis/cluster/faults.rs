@@ -2,16 +2,16 @@
 
 use std::time::{Duration, Instant};
 
-use authmesh::ports::{Bus, BusEvent, Commit, LeaseOutcome, Log, Members, PortError, Store};
-use authmesh_proto::ident::Incarnation;
+use authmesh_core::ports::{Bus, BusEvent, Commit, LeaseOutcome, Log, Members, PortError, Store};
+use authmesh_proto::ident::Epoch;
 use authmesh_proto::log::Payload;
 use authmesh_redis::{ConnectError, RedisAdapter, RedisConfig};
 use tokio_stream::StreamExt;
 
 use super::{adapter, config, shared};
 use crate::fixture::{
-    LONG, SLOT, broken, channel, commits, dropping, entry, eventually, head, mark, marking, nonce, notifies_again,
-    soon, start_epoch, subscribe, table, unique,
+    LONG, SLOT, broken, channel, commits, dropping, entry, eventually, head, marking, nonce, notifies_again,
+    revocation, soon, start_epoch, subscribe, table, unique,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -170,7 +170,7 @@ async fn a_moving_slot_takes_revocations_and_loses_none() {
     let name = crate::server::new_cluster();
     let adapter = adapter(config(&cluster).cluster(name.clone())).await;
     let key = |what: &str| format!("authmesh:1:{name}:{{14}}:{what}");
-    let kept = mark(1);
+    let kept = revocation(1);
     let born = commits(&adapter, marking(&kept)).await.head;
     let taken = adapter.lease(entry(1), nonce(), None, LONG).await.unwrap();
     assert!(matches!(taken, LeaseOutcome::Taken(..)));
@@ -212,7 +212,7 @@ async fn a_moving_slot_takes_revocations_and_loses_none() {
         notification_of(&mut notifications, &dropped.entry.encode(), step).await;
 
         // The revocation's bucket does not exist on either server.
-        let mut other = mark(u8::try_from(at + 2).unwrap());
+        let mut other = revocation(u8::try_from(at + 2).unwrap());
         other.hour = 41;
         let marked = marking(&other);
         let answer = adapter.commit(marked.clone()).await;
@@ -246,7 +246,7 @@ async fn a_moving_slot_takes_revocations_and_loses_none() {
             other => panic!("{step}: {other:?}"),
         }
         adapter.increment(entry(3), 1, LONG).await.unwrap();
-        let started = start_epoch(&adapter, Some(Incarnation(unique()))).await;
+        let started = start_epoch(&adapter, Some(Epoch(unique()))).await;
         assert_eq!(started, Ok(false), "{step}");
     }
     let started = start_epoch(&adapter, Some(born.incarnation)).await;
@@ -260,7 +260,7 @@ async fn a_moving_slot_takes_revocations_and_loses_none() {
     );
 
     cluster.end_move(SLOT, from, to).await;
-    let late = mark(2);
+    let late = revocation(2);
     eventually("commits are complete again", async || {
         adapter.commit(marking(&late)).await.is_ok()
     })
@@ -271,7 +271,7 @@ async fn a_moving_slot_takes_revocations_and_loses_none() {
 }
 
 /// Waits for this notification, and ignores all other events.
-async fn notification_of(notifications: &mut authmesh::ports::BusStream, notification: &[u8], step: &str) {
+async fn notification_of(notifications: &mut authmesh_core::ports::BusStream, notification: &[u8], step: &str) {
     let heard = async {
         while let Some(event) = notifications.next().await {
             if event == BusEvent::Bell(notification.to_vec()) {
@@ -290,7 +290,7 @@ async fn a_channel_without_a_log_waits_for_its_moving_slot() {
     let from = cluster.primary_of(SLOT).await;
     let to = cluster.primaries().await.into_iter().find(|n| *n != from).unwrap();
     cluster.begin_move(SLOT, from, to).await;
-    for commit in [dropping(1), marking(&mark(1))] {
+    for commit in [dropping(1), marking(&revocation(1))] {
         let answer = soon("an answer", adapter.commit(commit)).await;
         assert!(matches!(answer, Err(PortError::Unavailable(_))), "{answer:?}");
     }

@@ -1,10 +1,10 @@
 //! Random commands for one channel. They use few names, so that they often collide.
 
 use authmesh_proto::crypto::ScopeKind;
-use authmesh_proto::ident::{EntryName, Epoch, Nonce, Origin, Position, ScopeId, StatementName, StreamId};
+use authmesh_proto::ident::{EntryName, Epoch, Nonce, Origin, Position, ScopeId, StatementId, StreamId};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::record::{Content, Stored};
-use authmesh_proto::statement::{Body, Mark, Note, Statement};
+use authmesh_proto::statement::{Note, Revocation, Statement, StatementBody};
 use authmesh_sim::redis::{Element, Op, State};
 use authmesh_sim::rng::Rng;
 
@@ -56,10 +56,10 @@ impl Commands {
         let origin = Origin([self.rng.below(3) as u8; 16]);
         match self.rng.below(100) {
             0..24 => {
-                let mark = self.mark();
-                self.commit(Body::Mark(mark))
+                let revocation = self.revocation();
+                self.commit(StatementBody::Revocation(revocation))
             }
-            24..30 => self.commit(Body::Drop(name)),
+            24..30 => self.commit(StatementBody::KeyInvalidation(name)),
             30..34 => {
                 let current = model.head().map(|head| head.incarnation);
                 let expected = self.choose(&[current, current, None, Some(Epoch([9; 16]))]);
@@ -75,7 +75,7 @@ impl Commands {
             51..57 => Op::Look(name),
             57..74 => {
                 let over = self.choose(&[None, None, model.value(&name, now).cloned(), Some(vec![1])]);
-                Op::Lease { name, nonce, over, ttl }
+                Op::Lock { name, nonce, over, ttl }
             }
             74..79 => Op::Renew { name, nonce, ttl },
             79..89 => self.store(model, name, nonce, ttl),
@@ -95,7 +95,7 @@ impl Commands {
 
     /// Commands for a channel without a log. Random ones seldom find it so, because the first commit creates the log.
     pub(super) fn without_a_log(&mut self) -> [Op; 4] {
-        let lease = Op::Lease {
+        let lock = Op::Lock {
             name: entry(0),
             nonce: Nonce([0; 16]),
             over: None,
@@ -103,7 +103,7 @@ impl Commands {
         };
         let expected = self.choose(&[None, Some(Epoch([9; 16]))]);
         let read = Op::Read(channel(), self.position);
-        [lease, read, Op::Load(channel()), self.start_epoch(expected)]
+        [lock, read, Op::Load(channel()), self.start_epoch(expected)]
     }
 
     fn choose<T: Clone>(&mut self, choices: &[T]) -> T {
@@ -118,11 +118,11 @@ impl Commands {
         }
     }
 
-    fn mark(&mut self) -> Mark {
+    fn revocation(&mut self) -> Revocation {
         // The first byte selects the channel.
         let mut scope = [self.rng.below(3) as u8; 16];
         scope[0] = 0;
-        Mark {
+        Revocation {
             key: ScopeId(scope).into(),
             kind: ScopeKind::Subject,
             // Lua compares ranks byte by byte.
@@ -136,14 +136,14 @@ impl Commands {
         }
     }
 
-    fn commit(&mut self, body: Body) -> Op {
-        let name = StatementName {
+    fn commit(&mut self, body: StatementBody) -> Op {
+        let id = StatementId {
             origin: Origin([1; 16]),
             channel: channel(),
             counter: self.rng.between(1, 1000),
         };
         Op::Commit {
-            statement: Statement { name, body },
+            statement: Statement { id, body },
             nonce: Nonce(self.rng.bytes()),
             first_epoch: Epoch(self.rng.bytes()),
             announced: self.rng.per_mille(300),
@@ -163,9 +163,9 @@ impl Commands {
 
     /// Stores a valid record, an outdated one, or bytes that are no record.
     fn store(&mut self, model: &State, name: EntryName, nonce: Nonce, ttl: u64) -> Op {
-        let (incarnation, generation) = model.head().map_or((Epoch([9; 16]), 0), |head| head.place());
+        let (epoch, generation) = model.head().map_or((Epoch([9; 16]), 0), |head| head.place());
         let record = Stored {
-            incarnation,
+            epoch,
             generation: generation + u64::from(self.rng.per_mille(100)),
             content: Content::Record {
                 expires: self.rng.next(),

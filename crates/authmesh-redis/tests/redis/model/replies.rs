@@ -3,14 +3,14 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use authmesh::ports::{
+use authmesh_core::ports::{
     Commit, Effect, LeaseOutcome, Log, LogSlice, MarkTable, MemberEntry, Members, PortError, Store, StoreRead,
     StoredMark,
 };
 use authmesh_proto::log::{LogEntry, Payload};
-use authmesh_proto::marks::Buckets;
 use authmesh_proto::member::MemberRecord;
-use authmesh_proto::statement::Body;
+use authmesh_proto::revocations::Buckets;
+use authmesh_proto::statement::StatementBody;
 use authmesh_redis::RedisAdapter;
 use authmesh_sim::redis::{self as model, Answer, Element, Op, READ_LIMIT};
 
@@ -23,8 +23,8 @@ pub(super) enum Reply {
     Slice(LogSlice),
     Table(MarkTable),
     Value(StoreRead),
-    Lease(LeaseOutcome),
-    /// Whether a lease was renewed, or replaced by a value.
+    Lock(LeaseOutcome),
+    /// Whether a lock was renewed, or replaced by a value.
     Written(bool),
     EpochStarted(bool),
     Members(Vec<MemberEntry>),
@@ -41,8 +41,8 @@ impl Reply {
         "rejected",
         "committed",
         "no log",
-        "lease taken",
-        "lease held",
+        "lock taken",
+        "lock held",
         "value present",
         "written",
         "not written",
@@ -56,10 +56,10 @@ impl Reply {
             Self::LogOnly => "log-only",
             Self::Rejected => "rejected",
             Self::Committed(_) => "committed",
-            Self::Lease(LeaseOutcome::Unborn) => "no log",
-            Self::Lease(LeaseOutcome::Taken(..)) => "lease taken",
-            Self::Lease(LeaseOutcome::Held(_)) => "lease held",
-            Self::Lease(LeaseOutcome::Present) => "value present",
+            Self::Lock(LeaseOutcome::Unborn) => "no log",
+            Self::Lock(LeaseOutcome::Taken(..)) => "lock taken",
+            Self::Lock(LeaseOutcome::Held(_)) => "lock held",
+            Self::Lock(LeaseOutcome::Present) => "value present",
             Self::Written(true) => "written",
             Self::Written(false) => "not written",
             Self::EpochStarted(true) => "epoch started",
@@ -97,13 +97,15 @@ async fn send(adapter: &RedisAdapter, op: Op) -> Result<Reply, PortError> {
             key,
         } => {
             let commit = Commit {
-                channel: statement.name.channel,
+                channel: statement.id.channel,
                 nonce,
                 birth: first_epoch,
                 now: wall,
                 effect: match &statement.body {
-                    Body::Drop(name) => Effect::Drop(*name),
-                    Body::Mark(mark) => Effect::Mark(to_stored_mark(&Element::new(mark, key))),
+                    StatementBody::KeyInvalidation(name) => Effect::Drop(*name),
+                    StatementBody::Revocation(revocation) => {
+                        Effect::Mark(to_stored_revocation(&Element::new(revocation, key)))
+                    }
                 },
                 statement: statement.encode(),
                 bare_done: announced,
@@ -119,17 +121,24 @@ async fn send(adapter: &RedisAdapter, op: Op) -> Result<Reply, PortError> {
         Op::Read(channel, from) => Reply::Slice(Log::read(adapter, channel, from, READ_LIMIT).await?),
         Op::Load(channel) => {
             let mut table = adapter.load(channel, None).await?;
-            table.marks.sort_by_key(|mark| (mark.hour, mark.field));
+            table
+                .marks
+                .sort_by_key(|revocation| (revocation.hour, revocation.field));
             Reply::Table(table)
         }
         Op::Reseal { channel, elements, key } => {
-            let replace = |old: Element| (to_stored_mark(&old), to_stored_mark(&Element { key, ..old }).sealed);
+            let replace = |old: Element| {
+                (
+                    to_stored_revocation(&old),
+                    to_stored_revocation(&Element { key, ..old }).sealed,
+                )
+            };
             let elements = elements.into_iter().map(replace).collect();
             adapter.reseal(channel, elements).await?;
             Reply::Done
         }
         Op::Look(name) => Reply::Value(Store::read(adapter, name).await?),
-        Op::Lease { name, nonce, over, ttl } => Reply::Lease(adapter.lease(name, nonce, over, nanos(ttl)).await?),
+        Op::Lock { name, nonce, over, ttl } => Reply::Lock(adapter.lease(name, nonce, over, nanos(ttl)).await?),
         Op::Renew { name, nonce, ttl } => Reply::Written(adapter.renew(name, nonce, nanos(ttl)).await?),
         Op::Store {
             name,
@@ -160,7 +169,7 @@ pub(super) fn model_reply(op: &Op, answer: Answer, has_effect: bool) -> Reply {
             model::Payload::Statement {
                 statement,
                 whole: false,
-            } if matches!(statement.body, Body::Mark(_)) => Reply::LogOnly,
+            } if matches!(statement.body, StatementBody::Revocation(_)) => Reply::LogOnly,
             _ => Reply::Committed(to_log_entry(&entry)),
         },
         Answer::Slice(slice) => Reply::Slice(LogSlice {
@@ -170,12 +179,12 @@ pub(super) fn model_reply(op: &Op, answer: Answer, has_effect: bool) -> Reply {
         }),
         Answer::Table(table) => Reply::Table(MarkTable {
             head: table.head,
-            marks: table.marks.iter().map(to_stored_mark).collect(),
+            marks: table.revocations.iter().map(to_stored_revocation).collect(),
             same: Buckets::NONE,
             bare: to_log_entries(&table.log_only),
         }),
         Answer::Looked(head, value) => Reply::Value(StoreRead { head, value }),
-        Answer::Leased(outcome) => Reply::Lease(outcome),
+        Answer::Locked(outcome) => Reply::Lock(outcome),
         Answer::Members(members, _) => {
             let entries = members.iter().map(|(origin, record)| MemberEntry {
                 id: origin.0.into(),
@@ -204,13 +213,13 @@ fn to_log_entry(entry: &model::Entry) -> LogEntry {
 }
 
 /// Redis never decrypts, so the key's number and the plain revocation stand in for the ciphertext.
-fn to_stored_mark(element: &Element) -> StoredMark {
+fn to_stored_revocation(element: &Element) -> StoredMark {
     StoredMark {
-        hour: element.mark.expires / 3600,
-        field: element.mark.key.field(),
-        rank: element.mark.not_before,
+        hour: element.revocation.expires / 3600,
+        field: element.revocation.key.field(),
+        rank: element.revocation.not_before,
         digest: element.digest,
-        sealed: [vec![element.key], element.mark.pack()].concat(),
+        sealed: [vec![element.key], element.revocation.pack()].concat(),
     }
 }
 

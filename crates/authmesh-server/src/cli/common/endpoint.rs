@@ -124,5 +124,5 @@ pub(crate) fn root_cause(error: &reqwest::Error) -> String {
         true => "; for a private CA, pass --ca-file",
         false => "",
     };
-    sanitize(&authmesh::text::tls_in_words(&cause)) + advice
+    sanitize(&authmesh_core::text::tls_in_words(&cause)) + advice
 }

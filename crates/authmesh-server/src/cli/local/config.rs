@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use authmesh::keyring::RingFile;
+use authmesh_core::keyring::RingFile;
 use clap::{Args, Subcommand};
 
 use crate::cli::common::args::CONFIG_VARIABLE;
@@ -61,8 +61,9 @@ pub(crate) fn run(command: &ConfigCommand, io: &mut Io<'_>) -> Result<Exit, Fail
             if let Some(Err(problem)) = loaded.config.tls.as_ref().map(ServerCertificate::load) {
                 return print_problems(&locate(loaded, "tls.cert_file", &problem), 1, io);
             }
-            // Without a key ring file, a node generates a key ring beside its snapshot of revocations (`marks`).
-            let has_ring = loaded.config.cluster.key_ring_file.is_some() || loaded.config.marks.snapshot.is_some();
+            // Without a key ring file, a node generates a key ring beside its snapshot of revocations.
+            let has_ring =
+                loaded.config.cluster.key_ring_file.is_some() || loaded.config.revocations.snapshot.is_some();
             // The secrets of `server.clients` and `server.followers` are derived from the key ring.
             if !has_ring && loaded.config.server.has_secrets() {
                 io.note(

@@ -2,11 +2,11 @@
 
 use std::sync::LazyLock;
 
-use authmesh::{KeyPolicy, UpstreamRules};
+use authmesh_core::{KeyPolicy, UpstreamRules};
 
 use super::table::{
     Admin, Audit, Cache, CacheApi, Cluster, Danger, Gossip, Headers, Issuer, IssuerHttp, IssuerKeys, IssuerLogout,
-    IssuerSignOut, IssuerUpstream, Log, Logout, Marks, PRESET, Possession, Redis, Route, Server, Telemetry, Tls,
+    IssuerSignOut, IssuerUpstream, Log, Logout, PRESET, Possession, Redis, Revocations, Route, Server, Telemetry, Tls,
     Tokens,
 };
 use crate::config::engine::alias;
@@ -41,7 +41,7 @@ pub(crate) static SECTIONS: &[Section] = &[
     Logout::SECTION,
     Redis::SECTION,
     Gossip::SECTION,
-    Marks::SECTION, // `[revocations]`
+    Revocations::SECTION, // `[revocations]`
     Cache::SECTION,
     CacheApi::SECTION,
     Tokens::SECTION,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh::{AuthMesh, ProblemKind};
+use authmesh_core::{AuthMesh, ProblemKind};
 use tokio_util::sync::CancellationToken;
 
 use crate::output::LineQueue;
@@ -30,7 +30,7 @@ pub(crate) fn watch_queue(mesh: &AuthMesh, stop: CancellationToken, kind: &'stat
     keep_checking(stop, move || mesh.set_problem(kind, None, queue.check().as_deref()));
 }
 
-authmesh::problem_kinds! {
+authmesh_core::problem_kinds! {
     #[cfg(test)]
     pub(crate) const SERVER_PROBLEM_KINDS;
 

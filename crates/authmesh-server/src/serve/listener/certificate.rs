@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use authmesh::AuthMesh;
-use authmesh::text::tls_in_words;
+use authmesh_core::AuthMesh;
+use authmesh_core::text::tls_in_words;
 use time::OffsetDateTime;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use authmesh::proto::gossip::GossipConfig;
-use authmesh::{AuthMesh, Builder, KeyRing, LogoutRules, Policy, keyring};
+use authmesh_core::proto::gossip::GossipConfig;
+use authmesh_core::{AuthMesh, Builder, KeyRing, LogoutRules, Policy, keyring};
 use authmesh_redis::RedisAdapter;
 
 use super::issuer::{self, IssuerClients};
@@ -62,8 +62,7 @@ pub(crate) fn builder(
     if let Some(ring) = ring {
         builder = builder.key_ring(ring.clone());
     }
-    // `marks` are the stored revocations.
-    if let Some(path) = &config.marks.snapshot {
+    if let Some(path) = &config.revocations.snapshot {
         builder = builder.snapshot(path);
     }
     // A node that ran alone before it joined a cluster needs the key ring of that time to read its snapshot.

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh::AuthMesh;
+use authmesh_core::AuthMesh;
 
 use crate::config::{Config, Effective, LoadedConfig, Source, file_content};
 use crate::serve::api::forward::ForwardState;

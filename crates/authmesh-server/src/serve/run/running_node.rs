@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use authmesh::AuthMesh;
+use authmesh_core::AuthMesh;
 use axum::Extension;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;

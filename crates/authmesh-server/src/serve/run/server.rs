@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use authmesh::AuthMesh;
+use authmesh_core::AuthMesh;
 
 use super::config_reload::ConfigReloader;
 use super::running_node::RunningNode;

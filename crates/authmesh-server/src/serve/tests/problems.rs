@@ -3,14 +3,14 @@
 
 use std::path::PathBuf;
 
-use authmesh::memory::{self, Hub, HubGossip};
-use authmesh::ports::{
+use authmesh_core::memory::{self, Hub, HubGossip};
+use authmesh_core::ports::{
     ActiveToken, BoxFuture, ChannelId, Clock, Commit, Committed, Digests, Epoch, Fetched, Gossip as _, Head, KeyFetch,
     KeySource, KeyStore, Log, LogSlice, MarkTable, Nonce, PortError, Position, StoredMark, TokenSource, TokenState,
     UpstreamError, UpstreamFault,
 };
-use authmesh::proto::time::{Moment, Now, Unix};
-use authmesh::{PROBLEM_KINDS, ProblemKind, Rules, Severity, Status, Token, UpstreamRules};
+use authmesh_core::proto::time::{Moment, Now, Unix};
+use authmesh_core::{PROBLEM_KINDS, ProblemKind, Rules, Severity, Status, Token, UpstreamRules};
 use authmesh_tokens::{MemoryStore, New, Row, Store, StoreError, Sweep, Table, TokenId, Tokens, WithTokens as _};
 use parking_lot::Mutex;
 use rcgen::KeyPair;
@@ -499,7 +499,7 @@ impl Fixture {
             }
             // Lets the revocations expire.
             Traffic::TokenRevocations if step == 0 && mesh.stats().marks >= 9 => {
-                advance(Duration::from_secs(3 * 3600)).await
+                advance(Duration::from_secs(48 * 3600)).await
             }
             Traffic::Lines => {
                 // No further line is needed to notice the recovery.

@@ -1,10 +1,10 @@
-//! L2: an entry for the JWKS, which can be replaced only if it has not changed; an entry for the ticket or lease; and
-//! two counters.
+//! L2: an entry for the JWKS, which can be replaced only if it has not changed; an entry for the fetch record or lock;
+//! and two counters.
 
 use super::node::{Completion, Job};
 use super::{World, WorldEvent};
 use crate::ident::Nonce;
-use crate::keys::{KeySet, LeaseEnd, Ticket, TicketState};
+use crate::keys::{FetchRecord, FetchState, JwksRecord, LockOutcome};
 use crate::time::Moment;
 use core::time::Duration;
 
@@ -14,22 +14,22 @@ use super::super::ms;
 const TIMEOUT: Duration = ms(250);
 
 #[derive(Debug, Clone, Copy)]
-enum TicketEntry {
-    Lease(Nonce, Moment),
-    Ticket(Ticket, Moment),
+enum FetchRecordEntry {
+    Lock(Nonce, Moment),
+    FetchRecord(FetchRecord, Moment),
 }
 
 /// A call of L2.
 #[derive(Debug, Clone)]
 pub(super) enum Op {
     Look,
-    Lease(Nonce, Duration),
+    Lock(Nonce, Duration),
     Draw,
     Gone(Nonce),
     Renew(Nonce, Duration),
     Hold(Nonce, Duration),
-    Store(KeySet, Option<u64>),
-    Settle(Ticket, Duration),
+    Store(JwksRecord, Option<u64>),
+    Settle(FetchRecord, Duration),
     Release(Nonce),
 }
 
@@ -41,9 +41,9 @@ pub(in crate::keys) struct L2 {
     /// Whether it carries out calls, but loses its responses.
     pub loses_answers: bool,
     /// The JWKS, and the number of this value.
-    pub set: Option<(KeySet, u64)>,
+    pub set: Option<(JwksRecord, u64)>,
     pub values: u64,
-    slot: Option<TicketEntry>,
+    slot: Option<FetchRecordEntry>,
     budget: (Moment, u32),
     drip: (Moment, u32),
 }
@@ -64,7 +64,7 @@ impl L2 {
     }
 
     /// Someone with access to Redis writes this JWKS.
-    pub(in crate::keys) fn put(&mut self, set: Option<KeySet>) {
+    pub(in crate::keys) fn put(&mut self, set: Option<JwksRecord>) {
         self.values += 1;
         self.set = set.map(|set| (set, self.values));
     }
@@ -74,33 +74,33 @@ impl L2 {
         self.slot = None;
     }
 
-    fn slot(&self, now: Moment) -> Option<TicketEntry> {
+    fn slot(&self, now: Moment) -> Option<FetchRecordEntry> {
         self.slot.filter(|slot| match slot {
-            TicketEntry::Lease(_, until) | TicketEntry::Ticket(_, until) => now < *until,
+            FetchRecordEntry::Lock(_, until) | FetchRecordEntry::FetchRecord(_, until) => now < *until,
         })
     }
 
     pub(in crate::keys) fn holder(&self, now: Moment) -> Option<Nonce> {
         match self.slot(now) {
-            Some(TicketEntry::Lease(nonce, _)) => Some(nonce),
+            Some(FetchRecordEntry::Lock(nonce, _)) => Some(nonce),
             _ => None,
         }
     }
 
-    fn held(&self, now: Moment) -> TicketState {
+    fn held(&self, now: Moment) -> FetchState {
         match self.slot(now) {
-            None => TicketState::Nothing(None),
-            Some(TicketEntry::Lease(nonce, _)) => TicketState::By(nonce),
-            Some(TicketEntry::Ticket(ticket, until)) => {
+            None => FetchState::Absent(None),
+            Some(FetchRecordEntry::Lock(nonce, _)) => FetchState::Locked(nonce),
+            Some(FetchRecordEntry::FetchRecord(fetch_record, until)) => {
                 // As in the sealed record: full seconds of the writer's wall clock, rounded up.
                 let wall = |at: Moment| at.since(Moment::ORIGIN).as_secs();
-                TicketState::Ticket(ticket.lease, ticket.left(wall(until) + 1, wall(now)))
+                FetchState::Recorded(fetch_record.lock, fetch_record.backoff_left(wall(until) + 1, wall(now)))
             }
         }
     }
 
     fn owned(&mut self, now: Moment, nonce: Nonce) -> bool {
-        matches!(self.slot(now), Some(TicketEntry::Lease(holder, _)) if holder == nonce)
+        matches!(self.slot(now), Some(FetchRecordEntry::Lock(holder, _)) if holder == nonce)
     }
 }
 
@@ -122,13 +122,13 @@ impl World {
         let lost = given_up(&op);
         let done = match op {
             Op::Look => {
-                let held = match self.rules.lease {
+                let held = match self.rules.lock {
                     true => self.l2.held(now),
-                    false => TicketState::Nothing(None),
+                    false => FetchState::Absent(None),
                 };
                 Completion::Looked(self.l2.set.clone(), held)
             }
-            Op::Lease(nonce, ttl) => Completion::Leased(self.lease(now, nonce, ttl)),
+            Op::Lock(nonce, ttl) => Completion::Locked(self.acquire_lock(now, nonce, ttl)),
             Op::Draw => Completion::Drawn(self.draw(now)),
             Op::Gone(nonce) => {
                 if self.l2.holder(now) == Some(nonce) {
@@ -149,9 +149,12 @@ impl World {
                 }
                 Completion::Published(fits)
             }
-            Op::Settle(ticket, ttl) => {
-                if self.l2.owned(now, ticket.lease) {
-                    self.l2.slot = self.rules.ticket.then_some(TicketEntry::Ticket(ticket, now.plus(ttl)));
+            Op::Settle(fetch_record, ttl) => {
+                if self.l2.owned(now, fetch_record.lock) {
+                    self.l2.slot = self
+                        .rules
+                        .fetch_record
+                        .then_some(FetchRecordEntry::FetchRecord(fetch_record, now.plus(ttl)));
                 }
                 return;
             }
@@ -170,13 +173,13 @@ impl World {
         }
     }
 
-    fn lease(&mut self, now: Moment, nonce: Nonce, ttl: Duration) -> LeaseEnd {
+    fn acquire_lock(&mut self, now: Moment, nonce: Nonce, ttl: Duration) -> LockOutcome {
         match self.l2.slot(now) {
-            Some(TicketEntry::Lease(holder, _)) if holder != nonce && self.rules.lease => LeaseEnd::Held(holder),
-            Some(TicketEntry::Ticket(..)) if self.rules.lease => LeaseEnd::Present,
+            Some(FetchRecordEntry::Lock(holder, _)) if holder != nonce && self.rules.lock => LockOutcome::Held(holder),
+            Some(FetchRecordEntry::FetchRecord(..)) if self.rules.lock => LockOutcome::Present,
             _ => {
-                self.l2.slot = Some(TicketEntry::Lease(nonce, now.plus(ttl)));
-                LeaseEnd::Taken
+                self.l2.slot = Some(FetchRecordEntry::Lock(nonce, now.plus(ttl)));
+                LockOutcome::Taken
             }
         }
     }
@@ -184,9 +187,9 @@ impl World {
     fn renew(&mut self, now: Moment, nonce: Nonce, ttl: Duration) -> bool {
         let ours = self.l2.owned(now, nonce);
         if ours {
-            self.l2.slot = Some(TicketEntry::Lease(nonce, now.plus(ttl)));
+            self.l2.slot = Some(FetchRecordEntry::Lock(nonce, now.plus(ttl)));
         }
-        ours || !self.rules.lease
+        ours || !self.rules.lock
     }
 
     /// Allows a burst within a window that begins with the first call, and then one attempt per period.
@@ -211,8 +214,8 @@ fn count((until, counted): &mut (Moment, u32), now: Moment, lives: Duration) -> 
 /// The result of a call without a response; `None`: the node waits for none.
 fn given_up(op: &Op) -> Option<Completion> {
     match op {
-        Op::Look => Some(Completion::Looked(None, TicketState::Unknown)),
-        Op::Lease(..) => Some(Completion::Leased(LeaseEnd::Unknown)),
+        Op::Look => Some(Completion::Looked(None, FetchState::Unknown)),
+        Op::Lock(..) => Some(Completion::Locked(LockOutcome::Unknown)),
         Op::Draw => Some(Completion::Drawn(None)),
         Op::Gone(_) => Some(Completion::Gone),
         Op::Hold(..) => Some(Completion::Holds(false)),

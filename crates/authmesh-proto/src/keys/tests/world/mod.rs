@@ -15,7 +15,7 @@ pub(in crate::keys) use node::{Job, KeyNode};
 
 use super::idp::{Idp, IdpRequest, IdpResponse};
 use super::ms;
-use crate::keys::{KeyPolicy, KeyQuestion, KeySet};
+use crate::keys::{JwksRecord, JwksRequest, KeyPolicy};
 use crate::time::{Moment, Unix};
 use l2::Op;
 use node::Completion;
@@ -49,19 +49,19 @@ impl Rng {
 /// Which rules are in force. A control leaves one out, and must fail.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::keys) struct KeyRules {
-    pub lease: bool,
+    pub lock: bool,
     pub proof: bool,
     pub second_look: bool,
-    pub ticket: bool,
+    pub fetch_record: bool,
     pub generation: bool,
 }
 
 impl KeyRules {
     pub(in crate::keys) const ALL: Self = Self {
-        lease: true,
+        lock: true,
         proof: true,
         second_look: true,
-        ticket: true,
+        fetch_record: true,
         generation: true,
     };
 }
@@ -105,7 +105,7 @@ enum WorldEvent {
     Question {
         job: Job,
         to: usize,
-        question: KeyQuestion,
+        question: JwksRequest,
     },
 }
 
@@ -314,7 +314,7 @@ impl World {
             WorldEvent::Call(node, kid) if self.nodes[node].up => self.call(node, kid),
             WorldEvent::Heard(node, starts, generation) if self.nodes[node].starts == starts && self.nodes[node].up => {
                 let now = self.nodes[node].moment(self.now);
-                self.nodes[node].machine.heard(now, generation);
+                self.nodes[node].machine.record_announcement(now, generation);
                 self.pump(node);
             }
             WorldEvent::Operate(job, op) if self.lives(&job) => self.operate(job, op),
@@ -358,14 +358,14 @@ impl World {
     }
 
     /// The JWKS in L2.
-    pub(in crate::keys) fn shared(&self) -> Option<KeySet> {
+    pub(in crate::keys) fn shared(&self) -> Option<JwksRecord> {
         self.l2.set.as_ref().map(|(set, _)| set.clone())
     }
 
-    /// The node that holds the lease.
+    /// The node that holds the lock.
     pub(in crate::keys) fn holder(&self) -> Option<usize> {
         let nonce = self.l2.holder(self.now)?;
-        self.nodes.iter().position(|node| node.has_lease(nonce))
+        self.nodes.iter().position(|node| node.has_lock(nonce))
     }
 
     /// The first running node in the order of the owners.

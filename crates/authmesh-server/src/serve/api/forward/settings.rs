@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use authmesh::AuthMesh;
+use authmesh_core::AuthMesh;
 use authmesh_tower::bearer::TokenSource;
 use authmesh_tower::guard::Guard;
 use authmesh_tower::identity::{ClaimHeaders, IdentityHeaders};

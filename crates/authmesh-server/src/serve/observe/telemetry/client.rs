@@ -6,8 +6,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use authmesh::text::tls_in_words;
-use authmesh::{AuthMesh, without_tokens};
+use authmesh_core::text::tls_in_words;
+use authmesh_core::{AuthMesh, without_tokens};
 use http::HeaderMap;
 use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
 use parking_lot::RwLock;

@@ -1,8 +1,8 @@
 //! Tests members and confirmations by the admin API, with nodes that gossip.
 
-use authmesh::Builder;
-use authmesh::memory::{Hub, HubGossip};
-use authmesh::proto::gossip::GossipConfig;
+use authmesh_core::Builder;
+use authmesh_core::memory::{Hub, HubGossip};
+use authmesh_core::proto::gossip::GossipConfig;
 
 use crate::serve::tests::*;
 
@@ -55,7 +55,7 @@ impl Nodes {
     }
 
     fn cut(&self, node: usize) {
-        use authmesh::ports::Gossip as _;
+        use authmesh_core::ports::Gossip as _;
         let at = self.adapters[node].address().unwrap();
         for (other, adapter) in self.adapters.iter().enumerate() {
             if other != node {
@@ -80,7 +80,7 @@ fn node(name: &str, adapter: Arc<HubGossip>, expect: usize) -> Builder {
         .issuer(
             ISSUER,
             Arc::new(FixedKeys::new(r#"{"keys":[]}"#)),
-            authmesh::Rules::for_audiences(["dev-api"]),
+            authmesh_core::Rules::for_audiences(["dev-api"]),
         )
         .gossip(adapter)
         .gossip_config(GossipConfig {
@@ -131,10 +131,10 @@ async fn invalid_deadlines_are_refused() {
     }
     let order = json!({ "subject": "alice", "wait_for": "majority" });
     assert_eq!(nodes.send(0, "POST", "/v1/revocations", order).await.0, 400);
-    let marks = nodes.send(0, "GET", "/v1/marks", Value::Null).await.1;
+    let revocations = nodes.send(0, "GET", "/v1/marks", Value::Null).await.1;
     assert!(
-        marks["marks"].as_array().unwrap().is_empty(),
-        "nothing was revoked: {marks}"
+        revocations["marks"].as_array().unwrap().is_empty(),
+        "nothing was revoked: {revocations}"
     );
 }
 

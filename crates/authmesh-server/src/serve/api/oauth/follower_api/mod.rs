@@ -6,7 +6,7 @@ pub(super) mod verify;
 
 use std::sync::Arc;
 
-use authmesh::Verifier;
+use authmesh_core::Verifier;
 use axum::body::Bytes;
 use axum::extract::{FromRequest as _, Request};
 use axum::response::Response;

@@ -1,0 +1,81 @@
+//! Compares the verdicts in L1 with this node's revocations, for the consistency check. An entry's *stamps* are copies
+//! of the invalidation versions. A difference is only a *suspect* until a later check finds it again.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use authmesh_proto::crypto::ScopeKind;
+use authmesh_proto::revocations::RevocationMatch;
+
+use super::report::{Checked, Explained, Inconsistency, LastingDifference};
+use crate::cluster::l1::Row as _;
+use crate::cluster::node::Node;
+use crate::verify::verifier::{VerdictEntry, VerifierState};
+
+/// A verdict that L1 would serve although a revocation covers it.
+pub(super) struct MissedRevocation {
+    entry: Arc<VerdictEntry>,
+    /// The revocation that covers the verdict.
+    revocation: RevocationMatch,
+}
+
+/// Returns the verdicts of `sample` that L1 would serve despite a revocation. `checked` counts the comparisons.
+pub(super) fn compare(node: &Node, sample: &[Arc<VerdictEntry>], checked: &mut Checked) -> Vec<MissedRevocation> {
+    let mut suspects = Vec::new();
+    for entry in sample {
+        if !is_served_unchecked(node, entry) {
+            continue;
+        }
+        checked.verdicts += 1;
+        if let Some(revocation) = node.find_revocation(&entry.verdict.revocable()) {
+            suspects.push(MissedRevocation {
+                entry: Arc::clone(entry),
+                revocation,
+            });
+        }
+    }
+    suspects
+}
+
+/// Whether a hit would serve the verdict without reading the revocation table: the token is within its lifetime, the
+/// entry was not invalidated, its JWKS or provider response is current, and no revocation was applied since its check.
+fn is_served_unchecked(node: &Node, entry: &VerdictEntry) -> bool {
+    let now = node.now();
+    let jwks_change_count = entry.jwks_version.load(Ordering::Acquire);
+    (entry.from..entry.verdict.until).contains(&now.wall)
+        && node.validity.versions.all_current(&entry.stamps)
+        && entry.source.is_valid(jwks_change_count, now.boot)
+        && entry.revocation_counter.load(Ordering::Acquire) == node.validity.revocation_counter.load()
+}
+
+impl MissedRevocation {
+    pub(super) fn is_still_served(&self, shared: &VerifierState) -> bool {
+        let node = &shared.node;
+        let current = shared.verdicts.get(self.entry.state().key());
+        current.is_some_and(|current| Arc::ptr_eq(&current, &self.entry))
+            && is_served_unchecked(node, &self.entry)
+            && node.find_revocation(&self.entry.verdict.revocable()).is_some()
+    }
+
+    /// Describes a difference that has lasted for `seconds_tracked`. The report identifies it by the keyed hash
+    /// (*scope*) of the revoked value, such as the subject, or else by that of the token.
+    pub(super) fn explain(self, node: &Node, seconds_tracked: u64) -> LastingDifference {
+        let scopes = || self.entry.verdict.revocable_by.iter();
+        let revoked_scope = scopes().find(|(kind, _)| *kind == self.revocation.kind);
+        let token_scope = scopes().find(|(kind, _)| *kind == ScopeKind::Token);
+        let scope = revoked_scope.or(token_scope).map(|(_, scope)| scope);
+        LastingDifference {
+            kind: Inconsistency::Marks,
+            explained: Explained {
+                what: format!(
+                    "L1 would serve a verdict although a revocation on this node ({}) covers it",
+                    self.revocation.kind
+                ),
+                name: scope.map(|scope| hex::encode(scope.as_bytes())).unwrap_or_default(),
+                channel: scope.map_or(0, |scope| scope.slot().channel.number()),
+                peer: None,
+                age_seconds: seconds_tracked.max(node.now().wall.saturating_sub(self.revocation.note.at)),
+            },
+        }
+    }
+}

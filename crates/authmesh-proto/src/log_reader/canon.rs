@@ -1,0 +1,101 @@
+//! Hashes a [`LogReader`] for the model checker, the test that explores all states of a small cluster. States that will
+//! behave alike get the same (*canonical*) hash, so only one of them is explored. Each field is documented in its type.
+//!
+//! The log reader applies the log of each channel. A log's *head* is its last entry, and the *watermark* is the last
+//! applied entry. An *epoch* is an unbroken stretch of a log, and a head's *place* is its epoch and L2 generation (a
+//! counter of invalidations of the whole channel). A *dirty* channel needs a new epoch to invalidate its cached values.
+
+use alloc::vec::Vec;
+use core::hash::{Hash, Hasher};
+
+use super::channel::{ChannelState, Phase};
+use super::{FollowerConfig, LogReader};
+use crate::canon::{age, ms_until};
+use crate::ident::{ChannelId, Position};
+use crate::time::Moment;
+
+impl LogReader {
+    /// Hashes all state that affects behavior from `now` on. `reads` has the channel (`None`: all channels) and the
+    /// send time of each Redis read in flight.
+    pub(crate) fn canonical(
+        &self,
+        now: Moment,
+        reads: &[(Option<ChannelId>, Moment)],
+        may_be_redelivered: impl Fn(ChannelId, &Position) -> bool,
+        hasher: &mut impl Hasher,
+    ) {
+        // The pattern is exhaustive, so that a new field causes a compile error here.
+        let Self {
+            config,
+            channels,
+            actions,
+            next_heads,
+            heads_in_flight,
+            awaits_logs,
+        } = self;
+        (actions.len(), ms_until(now, *next_heads), heads_in_flight, awaits_logs).hash(hasher);
+        for (id, channel) in self.ids().zip(channels) {
+            let channel_reads = reads
+                .iter()
+                .filter(|(target, _)| target.is_none_or(|target| target == id));
+            let send_times: Vec<Moment> = channel_reads.map(|(_, sent_at)| *sent_at).collect();
+            // `recent` lists the last applied log positions, and ends with the watermark. This closure counts the reads
+            // that were sent before `recent[index]` was applied.
+            let reads_before = |index: usize| match channel.recent.get(index) {
+                Some((_, applied_at)) => send_times.iter().filter(|sent_at| applied_at >= sent_at).count(),
+                None => 0,
+            };
+            for (index, (position, _)) in channel.recent.iter().enumerate() {
+                // A read that was sent before the next position was applied may still return this one as the head.
+                let read_count = reads_before(index + 1);
+                if read_count > 0 || may_be_redelivered(id, position) {
+                    (position, read_count).hash(hasher);
+                }
+            }
+            reads_before(channel.recent.len().wrapping_sub(1)).hash(hasher);
+            channel.canonical(now, config, hasher);
+        }
+    }
+}
+
+impl ChannelState {
+    fn canonical(&self, now: Moment, config: &FollowerConfig, hasher: &mut impl Hasher) {
+        let Self {
+            watermark,
+            past_epochs,
+            recent: _,
+            phase,
+            proven_at,
+            // Only affects whether a node that was never coherent may serve requests.
+            has_read_table: _,
+            // Only matters while the node waits for others to create logs, which the model checker omits.
+            has_log: _,
+            next_repair,
+            last_epoch_start: _,
+            has_unreadable_entry,
+            dirty,
+            dirty_before_new_epoch,
+            recommits,
+            recommit_failed,
+            reload_at,
+        } = self;
+        watermark.map(|head| (head.place(), head.position)).hash(hasher);
+        past_epochs.hash(hasher);
+        match phase {
+            Phase::Suspect { due } => ms_until(now, *due).hash(hasher),
+            phase => phase.hash(hasher),
+        }
+        (proven_at.is_some(), age(now, *proven_at, config.lease)).hash(hasher);
+        ms_until(now, *next_repair).hash(hasher);
+        ms_until(now, self.next_epoch_start(config)).hash(hasher);
+        (
+            has_unreadable_entry,
+            dirty,
+            dirty_before_new_epoch,
+            recommits,
+            recommit_failed,
+        )
+            .hash(hasher);
+        reload_at.map(|at| ms_until(now, at)).hash(hasher);
+    }
+}

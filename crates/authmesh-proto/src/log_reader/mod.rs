@@ -1,0 +1,547 @@
+//! The log reader: applies the revocation logs in Redis, and proves that this node has missed no entry.
+//!
+//! Each of the 64 *channels* (shards) has a log of *statements* (revocations and cache invalidations), and a table of
+//! the unexpired revocations. The *head* is a log's last entry, and the *watermark* is the last entry that this node
+//! has applied. An *epoch* identifies a stretch of a log without lost writes; the field `incarnation` holds it. Each
+//! new epoch increments the channel's *generation*, a counter whose change invalidates the channel's L2 values. To
+//! *load* is to merge the table into this node's revocations. To *recommit* is to write those that the table lacks. A
+//! *repair* reads the log or the table to catch up. A *slice* is a read of a log from the watermark on, and a
+//! *notification* is a log entry that arrives by pub/sub. A channel's `has_unreadable_entry` means that its next entry
+//! cannot be applied. `Action::Report` reports an event to the operator. To *invalidate* a channel is to drop its
+//! cached values.
+//!
+//! This is a pure state machine. The event loop decrypts the entries, gives them to [`LogReader::handle`], executes the
+//! actions of [`LogReader::poll`], and calls [`LogReader::tick`] at [`LogReader::poll_timeout`].
+//!
+//! | what the log shows | what the log reader does |
+//! | --- | --- |
+//! | the entry after the watermark | applies it |
+//! | an entry that it applied recently | ignores the duplicate |
+//! | anything else | reads the log. Until then the channel is *suspect*: it renews no lease, and its L2 values are misses |
+//! | another epoch | **adopts** it: invalidates the channel, loads the revocations, and commits those that the table lacks. It starts no epoch. If the watermark is gone from the log, entries were lost. The invalidation then spares cached introspection responses |
+//! | the same epoch, trimmed past the watermark | **reloads**: invalidates the channel, loads, and goes on from the head. It starts no epoch |
+//! | the same epoch without the watermark | the log lost writes. The log reader loads, commits the missing revocations, **starts an epoch**, and adopts it |
+//! | an epoch that this node followed earlier, or a lower generation although the log was not recreated | the log lost the start of an epoch. The log reader handles this as lost writes |
+//! | another epoch, older than the watermark by more than a minute | an old log was restored. The log reader handles this as lost writes |
+//! | an entry that cannot be decrypted | renews no lease, since the entry's content is unknown. The log reader needs a complete revocation table, and a **new epoch** that invalidates whatever the entry may have invalidated |
+//! | a statement of an unknown kind | renews no lease: only a newer version knows what the statement invalidates |
+//!
+//! The log reader also provides the coherence lease. For each channel, it records the instant *before* the newest read
+//! that proved the channel current. The lease ends one lease period after the earliest of these instants.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+
+use crate::ident::{CHANNELS, ChannelId, Epoch, Position};
+use crate::log::Head;
+use crate::queue::take_first;
+use crate::statement::{Statement, StatementBody, StatementError};
+use crate::time::Moment;
+
+mod canon;
+mod channel;
+mod io;
+
+use channel::{ChannelState, LoadPurpose, Phase};
+pub use io::{Action, Event, FollowerConfig, Input, OpenedEntry, OpenedPayload, Refused, Slice};
+
+#[cfg(test)]
+mod tests;
+
+/// Follows the logs of all channels.
+#[derive(Debug, Clone)]
+pub struct LogReader {
+    config: FollowerConfig,
+    channels: Vec<ChannelState>,
+    actions: VecDeque<Action>,
+    /// When to read the heads of all logs next. That happens once per `watermark_period`.
+    next_heads: Moment,
+    heads_in_flight: bool,
+    awaits_logs: bool,
+}
+
+impl LogReader {
+    /// A log reader that has applied nothing. The node is not coherent until it has loaded every channel.
+    #[must_use]
+    pub fn new(config: FollowerConfig, now: Moment) -> Self {
+        Self::of_channels(CHANNELS, config, now)
+    }
+
+    /// A log reader of only the first `count` channels, which keeps the model checker's state small.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_channels(count: usize, config: FollowerConfig, now: Moment) -> Self {
+        Self {
+            config,
+            channels: (0..count).map(|_| ChannelState::new(now)).collect(),
+            actions: VecDeque::new(),
+            next_heads: now.plus(config.watermark_period),
+            heads_in_flight: false,
+            awaits_logs: false,
+        }
+    }
+
+    /// Sets whether this node leaves the creation of missing logs to another node. A node that lacks the cluster's
+    /// revocations must do so, because its logs would lack them too. Channels that were loaded once are exempt.
+    pub(crate) const fn await_logs(&mut self, should_wait: bool) {
+        self.awaits_logs = should_wait;
+    }
+
+    /// Whether the log reader waits for another node to create missing logs.
+    #[must_use]
+    pub const fn awaits_logs(&self) -> bool {
+        self.awaits_logs
+    }
+
+    /// Whether this node is waiting for a channel's log. If so, it must not commit there, which would create the log.
+    #[must_use]
+    pub fn awaits_log(&self, channel: ChannelId) -> bool {
+        let channel = &self.channels[channel.index()];
+        self.awaits_logs && channel.watermark.is_none() && channel.has_log != Some(true)
+    }
+
+    /// Whether this node waits for logs, and a read has confirmed that one of them does not exist.
+    #[must_use]
+    pub fn lacks_logs(&self) -> bool {
+        let lacks_log = |channel: &ChannelState| channel.watermark.is_none() && channel.has_log == Some(false);
+        self.awaits_logs && self.channels.iter().any(lacks_log)
+    }
+
+    /// The log reader's periods.
+    #[must_use]
+    pub const fn config(&self) -> &FollowerConfig {
+        &self.config
+    }
+
+    pub(crate) fn ids(&self) -> impl Iterator<Item = ChannelId> + use<> {
+        ChannelId::all().take(self.channels.len())
+    }
+
+    /// What the node has applied of a channel: epoch, L2 generation, position. `None` before the first load.
+    #[must_use]
+    pub fn watermark(&self, channel: ChannelId) -> Option<Head> {
+        self.channels[channel.index()].watermark
+    }
+
+    /// The head whose epoch and generation a channel's L2 values must have; `None` while no L2 value may be used.
+    #[must_use]
+    pub fn settled(&self, channel: ChannelId) -> Option<Head> {
+        let channel = &self.channels[channel.index()];
+        (channel.phase == Phase::Current && !channel.dirty)
+            .then_some(channel.watermark)
+            .flatten()
+    }
+
+    /// Whether a channel waits for a new epoch that invalidates all of it; see [`LogReader::invalidate_channel`].
+    #[must_use]
+    pub fn is_dirty(&self, channel: ChannelId) -> bool {
+        let channel = &self.channels[channel.index()];
+        channel.dirty || channel.dirty_before_new_epoch
+    }
+
+    /// Invalidates a whole channel, because it contains an outdated value for which no invalidation will be logged. The
+    /// channel becomes *dirty*: its L1 entries and L2 values are misses. This node then starts an epoch, which
+    /// invalidates the channel on every node. Call this after the value's source has changed, then [`LogReader::poll`].
+    pub fn invalidate_channel(&mut self, id: ChannelId) {
+        self.channels[id.index()].dirty = true;
+        self.actions.push_back(Action::InvalidateLocally(id));
+    }
+
+    /// Whether a head that was read proves that nothing is missing: it is the watermark, or was the watermark until a
+    /// notification overtook the read. `sent_at` is the instant before the read.
+    #[must_use]
+    pub fn proves(&self, channel: ChannelId, head: &Head, sent_at: Moment) -> bool {
+        self.channels[channel.index()].proves(head, sent_at)
+    }
+
+    /// Whether `position` is the channel's watermark, or was its watermark recently.
+    #[must_use]
+    pub fn knows(&self, channel: ChannelId, position: &Position) -> bool {
+        self.channels[channel.index()].knows(position)
+    }
+
+    /// Until when the node is coherent, measured from before the reads that prove it. [`Moment::ORIGIN`]: it never was.
+    #[must_use]
+    pub fn coherent_until(&self) -> Moment {
+        self.proven().map_or(Moment::ORIGIN, |at| at.plus(self.config.lease))
+    }
+
+    /// The latest instant at which all channels are proven to have been current: the minimum, over the channels, of the
+    /// send time of the last read that proved the channel current. `None` until every channel was proven once.
+    #[must_use]
+    pub fn proven(&self) -> Option<Moment> {
+        self.channels.iter().map(|channel| channel.proven_at).min().flatten()
+    }
+
+    /// Whether the revocations of every channel were loaded at least once.
+    #[must_use]
+    pub fn loaded(&self) -> bool {
+        self.channels.iter().all(|channel| channel.watermark.is_some())
+    }
+
+    /// When to call [`LogReader::tick`] next.
+    #[must_use]
+    pub fn poll_timeout(&self) -> Moment {
+        let heads_due = match self.heads_in_flight {
+            true => Moment::NEVER,
+            false => self.next_heads,
+        };
+        let repairs_due = self.channels.iter().filter_map(|channel| channel.due(&self.config));
+        repairs_due.fold(heads_due, Ord::min)
+    }
+
+    /// Whether every channel's revocation table was read at least once, even if the channel had no log. If a log was
+    /// missing, other nodes may know revocations that this node lacks.
+    #[must_use]
+    pub fn has_read_all(&self) -> bool {
+        self.channels.iter().all(|channel| channel.has_read_table)
+    }
+
+    /// Whether a channel is being repaired, or revocations that its table lacks may not be written yet.
+    #[must_use]
+    pub fn is_repairing(&self) -> bool {
+        let has_repair = |channel: &ChannelState| channel.recommits > 0 || channel.reload_at.is_some();
+        let mut channels = self.ids().zip(&self.channels);
+        channels.any(|(id, channel)| self.settled(id).is_none() || has_repair(channel))
+    }
+
+    /// The next action. Call it until it returns `None`.
+    pub fn poll(&mut self) -> Option<Action> {
+        take_first(&mut self.actions)
+    }
+
+    /// Starts all work that is due at `now`.
+    pub fn tick(&mut self, now: Moment) {
+        if !self.heads_in_flight && now >= self.next_heads {
+            self.read_heads(now);
+        }
+        for id in self.ids() {
+            let channel = &mut self.channels[id.index()];
+            if channel.due(&self.config).is_some_and(|due| now >= due) {
+                let action = channel.start_repair(id, now, &self.config);
+                self.actions.push_back(action);
+            }
+        }
+    }
+
+    /// Handles an input.
+    pub fn handle(&mut self, now: Moment, input: Input) {
+        match input {
+            Input::Notification(entry) => self.on_notification(now, entry),
+            Input::Disconnected => {
+                if !self.heads_in_flight {
+                    self.read_heads(now);
+                }
+            }
+            Input::Heads(sent_at, heads) => self.on_heads(now, sent_at, heads),
+            Input::Slice(id, sent_at, slice) => self.on_slice(now, id, sent_at, slice),
+            Input::Loaded(id, sent_at, head) => self.on_loaded(now, id, sent_at, head),
+            Input::Damaged(id, head) => self.on_damaged(now, id, head),
+            Input::Recommitted(id, has_succeeded) => self.on_recommitted(now, id, has_succeeded),
+            Input::EpochStarted(id, is_started) => {
+                let channel = &mut self.channels[id.index()];
+                // If another node was first, its epoch may predate the outdated value, so the channel is dirty again.
+                channel.dirty |= channel.dirty_before_new_epoch && !is_started;
+                if channel.phase == Phase::StartingEpoch {
+                    channel.phase = Phase::Suspect { due: now };
+                }
+            }
+        }
+        self.tick(now);
+    }
+
+    fn read_heads(&mut self, now: Moment) {
+        self.heads_in_flight = true;
+        self.next_heads = now.plus(self.config.watermark_period);
+        self.actions.push_back(Action::ReadHeads);
+    }
+
+    fn on_notification(&mut self, now: Moment, entry: OpenedEntry) {
+        let id = entry.channel;
+        let channel = &self.channels[id.index()];
+        if channel.is_loading() || channel.knows(&entry.head.position) {
+            return;
+        }
+        if channel.is_next(&entry.head) {
+            self.apply(now, entry);
+        } else {
+            self.suspect(now, id);
+        }
+    }
+
+    fn on_heads(&mut self, now: Moment, sent_at: Moment, heads: Option<Vec<Option<Head>>>) {
+        self.heads_in_flight = false;
+        let Some(heads) = heads.filter(|heads| heads.len() == self.channels.len()) else {
+            return;
+        };
+        for (id, head) in self.ids().zip(heads) {
+            let channel = &mut self.channels[id.index()];
+            channel.has_log = Some(head.is_some());
+            let is_proof = head.is_some_and(|head| channel.proves(&head, sent_at));
+            if is_proof && !channel.has_unreadable_entry {
+                channel.record_proof(sent_at);
+                if matches!(channel.phase, Phase::Suspect { .. }) {
+                    channel.phase = Phase::Current;
+                }
+            } else {
+                self.suspect(now, id);
+            }
+        }
+    }
+
+    fn on_slice(&mut self, now: Moment, id: ChannelId, sent_at: Moment, slice: Option<Slice>) {
+        let channel = &mut self.channels[id.index()];
+        if channel.phase != Phase::ReadingLog {
+            return;
+        }
+        let (Some(slice), Some(watermark)) = (slice, channel.watermark) else {
+            channel.retry_after(now, self.config.retry_period);
+            return;
+        };
+        let Some(head) = slice.head else {
+            self.on_lost_writes(now, id, None);
+            return;
+        };
+        let is_watermark = |entry: &OpenedEntry| entry.head.position == watermark.position;
+        let watermark_index = slice.entries.iter().position(is_watermark);
+        if head.incarnation != watermark.incarnation {
+            // If the log is back in an earlier epoch, the start of the later epoch is among the lost writes. Each new
+            // epoch increments the generation, so a lower generation also shows a loss, unless the log was recreated
+            // and counts from 0 again.
+            let begins_by_watermark = slice.first.is_some_and(|first| first.id <= watermark.position.id);
+            let is_rolled_back = head.generation < watermark.generation && begins_by_watermark;
+            if is_rolled_back || channel.has_followed(head.incarnation) {
+                self.on_lost_writes(now, id, Some(head.incarnation));
+            } else {
+                // A missing watermark shows a loss, unless the log was merely trimmed past it. A trimmed log begins
+                // after the watermark, with an entry that has a predecessor.
+                let is_new_log = slice.entries.first().is_none_or(|entry| entry.head.previous.is_none());
+                let has_loss = watermark_index.is_none() && (is_new_log || begins_by_watermark);
+                if has_loss && slice.is_from_restored_log(&watermark.position) {
+                    // An older log is back, for example from a backup. L2 has values that the later log invalidated.
+                    self.on_lost_writes(now, id, Some(head.incarnation));
+                } else {
+                    self.load(id, LoadPurpose::Adopt { has_loss });
+                }
+            }
+            return;
+        }
+        match watermark_index {
+            Some(index) => {
+                for entry in slice.entries.into_iter().skip(index + 1) {
+                    // A gap inside the log is indistinguishable from lost writes.
+                    if !self.channels[id.index()].is_next(&entry.head) {
+                        self.on_lost_writes(now, id, Some(head.incarnation));
+                        return;
+                    }
+                    if !self.apply(now, entry) {
+                        return;
+                    }
+                }
+                self.on_caught_up(now, id, sent_at, &head);
+            }
+            // Notifications have overtaken the read.
+            None if self.channels[id.index()].proves(&head, sent_at) => self.on_caught_up(now, id, sent_at, &head),
+            // Too many notifications have overtaken the read, so it proves nothing.
+            None if self.channels[id.index()].moved_since(sent_at) => self.channels[id.index()].suspect(now),
+            None if slice.first.is_some_and(|first| first.id > watermark.position.id) => {
+                self.load(id, LoadPurpose::Reload)
+            }
+            None => self.on_lost_writes(now, id, Some(head.incarnation)),
+        }
+    }
+
+    fn on_caught_up(&mut self, now: Moment, id: ChannelId, sent_at: Moment, head: &Head) {
+        let channel = &mut self.channels[id.index()];
+        if channel.proves(head, sent_at) {
+            channel.phase = Phase::Current;
+            channel.record_proof(sent_at);
+            if channel.wants_new_epoch(now, &self.config) {
+                let (epoch, has_loss) = (Some(head.incarnation), false);
+                self.load(id, LoadPurpose::BeforeNewEpoch { epoch, has_loss });
+            } else if channel.wants_reload(now) {
+                self.load(id, LoadPurpose::Reload);
+            }
+        } else {
+            // The slice ended before the head, because one read is limited in size. Read the rest at once.
+            channel.phase = Phase::Suspect { due: now };
+        }
+    }
+
+    /// `head` is `None` if the load failed, and `Some(None)` if the channel has no log.
+    fn on_loaded(&mut self, now: Moment, id: ChannelId, sent_at: Moment, head: Option<Option<Head>>) {
+        let channel = &mut self.channels[id.index()];
+        let Phase::LoadingTable(purpose) = channel.phase else {
+            return;
+        };
+        let Some(head) = head else {
+            // Waits longer after an unreadable entry: the condition may last, and a table can be large.
+            let wait = match channel.has_unreadable_entry {
+                true => self.config.watermark_period,
+                false => self.config.retry_period,
+            };
+            return channel.retry_after(now, wait);
+        };
+        channel.has_log = Some(head.is_some());
+        if self.awaits_logs && head.is_none() && channel.watermark.is_none() {
+            return channel.retry_after(now, self.config.watermark_period);
+        }
+        let purpose = match (purpose, head) {
+            // The log is still in the epoch that lost writes.
+            (LoadPurpose::BeforeNewEpoch { epoch, .. }, Some(head)) if epoch == Some(head.incarnation) => purpose,
+            // Another node has started an epoch since the log was read, which repairs this loss too.
+            (LoadPurpose::BeforeNewEpoch { has_loss, .. } | LoadPurpose::Adopt { has_loss }, Some(head))
+                if !channel.has_followed(head.incarnation) =>
+            {
+                LoadPurpose::Adopt { has_loss }
+            }
+            // The epoch changed again: two primaries respond, or one replaced the other. The next read decides.
+            (LoadPurpose::BeforeNewEpoch { .. } | LoadPurpose::Adopt { .. }, Some(_)) => {
+                return channel.retry_after(now, self.config.retry_period);
+            }
+            (LoadPurpose::Reload, Some(head)) if !channel.follows(head.incarnation) => {
+                return channel.retry_after(now, self.config.retry_period);
+            }
+            (purpose, _) => purpose,
+        };
+        channel.has_read_table = true;
+        match (purpose, head) {
+            (LoadPurpose::BeforeNewEpoch { .. }, _) | (_, None) => {
+                channel.phase = Phase::Recommitting {
+                    expected: head.map(|head| head.incarnation),
+                };
+                self.actions.push_back(channel.recommit(id));
+            }
+            (purpose, Some(head)) => {
+                channel.adopt(now, head);
+                channel.record_proof(sent_at);
+                // Invalidates the channel again, because values may have been cached while the table was loading.
+                self.actions.push_back(purpose.invalidation(id));
+                match purpose {
+                    LoadPurpose::Join => {}
+                    LoadPurpose::Reload => self.actions.push_back(Action::Report(Event::Reloaded(id))),
+                    LoadPurpose::Adopt { .. } | LoadPurpose::BeforeNewEpoch { .. } => {
+                        self.actions.push_back(Action::Report(Event::Adopted(id)))
+                    }
+                }
+                // The table may lack revocations even if this node is new, because it has loaded its disk snapshot.
+                let recommit = self.channels[id.index()].recommit(id);
+                self.actions.push_back(recommit);
+            }
+        }
+    }
+
+    /// Handles a damaged table. Only a node that has followed the log knows which revocations the table lacks, so it
+    /// repairs the table. A new node waits for that repair.
+    fn on_damaged(&mut self, now: Moment, id: ChannelId, head: Option<Head>) {
+        let channel = &mut self.channels[id.index()];
+        let Phase::LoadingTable(_) = channel.phase else { return };
+        if channel.watermark.is_none() {
+            channel.retry_after(now, self.config.watermark_period);
+        } else if self.may_start_epoch(now, id) {
+            self.actions.push_back(Action::Report(Event::Damaged(id)));
+            let channel = &mut self.channels[id.index()];
+            channel.phase = Phase::Recommitting {
+                expected: head.map(|head| head.incarnation),
+            };
+            self.actions.push_back(channel.recommit(id));
+        }
+    }
+
+    fn on_recommitted(&mut self, now: Moment, id: ChannelId, has_succeeded: bool) {
+        let channel = &mut self.channels[id.index()];
+        // An earlier recommit may still run, and its response says nothing about the later one.
+        let Some(has_succeeded) = channel.end_recommit(has_succeeded) else {
+            return;
+        };
+        match channel.phase {
+            Phase::Recommitting { expected } if has_succeeded => {
+                channel.phase = Phase::StartingEpoch;
+                channel.last_epoch_start = Some(now);
+                // The new epoch covers only the values that were invalid before it was requested.
+                channel.dirty_before_new_epoch = core::mem::take(&mut channel.dirty);
+                self.actions.push_back(Action::StartEpoch(id, expected));
+            }
+            Phase::Recommitting { .. } => channel.retry_after(now, self.config.retry_period),
+            // A recommit after an adoption has failed. The next load finds what the table still lacks. It waits for
+            // `mint_period`, the minimum time between epochs, because each load invalidates the channel, and Redis may
+            // reject writes for a long time.
+            _ if !has_succeeded => channel.schedule_reload(now.plus(self.config.mint_period)),
+            _ => {}
+        }
+    }
+
+    /// Commits the missing revocations and then starts an epoch. `epoch` is the log's current epoch.
+    fn on_lost_writes(&mut self, now: Moment, id: ChannelId, epoch: Option<Epoch>) {
+        if self.may_start_epoch(now, id) {
+            self.actions.push_back(Action::Report(Event::LostWrites(id)));
+            self.load(id, LoadPurpose::BeforeNewEpoch { epoch, has_loss: true });
+        }
+    }
+
+    /// Whether this node may start an epoch now. If not, this schedules another read: another node may start one first.
+    fn may_start_epoch(&mut self, now: Moment, id: ChannelId) -> bool {
+        let channel = &mut self.channels[id.index()];
+        let next = channel.next_epoch_start(&self.config);
+        if now < next {
+            channel.phase = Phase::Suspect {
+                due: next.min(now.plus(self.config.watermark_period)),
+            };
+        }
+        now >= next
+    }
+
+    fn load(&mut self, id: ChannelId, purpose: LoadPurpose) {
+        let load = self.channels[id.index()].load(id, purpose);
+        self.actions.push_back(purpose.invalidation(id));
+        self.actions.push_back(load);
+    }
+
+    /// Applies the entry after the watermark. Returns `false` if the entry is unreadable, so the watermark stays.
+    fn apply(&mut self, now: Moment, entry: OpenedEntry) -> bool {
+        let id = entry.channel;
+        match entry.payload {
+            OpenedPayload::Refused(reason) => {
+                let channel = &mut self.channels[id.index()];
+                if !channel.has_unreadable_entry {
+                    self.actions.push_back(Action::Report(Event::Refused(id, reason)));
+                }
+                channel.has_unreadable_entry = true;
+                channel.retry_after(now, self.config.watermark_period);
+                // A new epoch lets the log reader skip an unreadable entry. An unknown kind needs an upgrade instead.
+                let is_unknown_kind = matches!(reason, Refused::Statement(StatementError::UnknownKind(_)));
+                if !is_unknown_kind && self.may_start_epoch(now, id) {
+                    let (epoch, has_loss) = (Some(entry.head.incarnation), false);
+                    self.load(id, LoadPurpose::BeforeNewEpoch { epoch, has_loss });
+                }
+                return false;
+            }
+            OpenedPayload::LogOnly(statement) => {
+                if matches!(statement.body, StatementBody::Revocation(_)) {
+                    // The revocation is in the log, but not in the table (*unmerged*), as its hash slot was migrating.
+                    // Its sender may die before it retries, so a later reload finds and commits what the table lacks.
+                    self.channels[id.index()].schedule_reload(now.plus(self.config.mint_period));
+                    self.actions.push_back(Action::NoteLogOnly(statement.id));
+                }
+                self.push_apply(statement, &entry.head);
+            }
+            OpenedPayload::Statement(statement) => self.push_apply(statement, &entry.head),
+            OpenedPayload::Nothing => {}
+        }
+        self.channels[id.index()].advance(now, entry.head);
+        true
+    }
+
+    fn push_apply(&mut self, statement: Statement, head: &Head) {
+        let (epoch, position) = (head.incarnation, head.position);
+        self.actions.push_back(Action::Apply(statement, epoch, position));
+    }
+
+    fn suspect(&mut self, now: Moment, id: ChannelId) {
+        let channel = &mut self.channels[id.index()];
+        if channel.phase == Phase::Current {
+            channel.suspect(now);
+            self.actions.push_back(Action::Report(Event::Suspect(id)));
+        }
+    }
+}

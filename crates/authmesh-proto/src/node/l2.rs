@@ -1,0 +1,146 @@
+//! Decides which L2 values are valid.
+//!
+//! A *statement* carries an invalidation of one cache entry, or of a *tag*, which labels a group of entries. It has a
+//! *position* once the log reader has read it there. A channel is *settled* while the log reader has nothing to catch
+//! up on. A value is read together with the *head* (last entry) of its channel's log. A head's *place* is the log's
+//! epoch, which changes when Redis loses writes, and a counter (`generation`). A change of either invalidates
+//! the channel's values. Only the simulator turns a safety `Rule` off.
+
+use alloc::vec::Vec;
+use core::ops::Deref;
+
+use super::shared::SharedState;
+use super::{NodeMachine, Rule, Rules};
+use crate::commit::InvalidationTarget;
+use crate::ident::{EntryName, Epoch, ScopeId};
+use crate::log::Head;
+use crate::record::{Content, Record, Stored, TagPosition};
+use crate::time::{Moment, Now, Unix};
+use crate::wire::WireError;
+
+/// An L2 read that is about to be sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct L2Read {
+    /// The keyed hash of the cache key.
+    pub name: EntryName,
+    /// The instant before the read was sent.
+    pub sent_at: Moment,
+}
+
+/// How a node judges an L2 value.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum L2Validity {
+    /// The value (*record*) is valid, and expires at this Unix time.
+    Valid(Record, Unix),
+    /// The value has expired or was invalidated, so a fill may replace it.
+    Outdated,
+    /// A writer is changing the key's data in the database, so nothing may be cached.
+    OnHold,
+    /// The bytes are not an L2 value of this wire version.
+    Malformed(WireError),
+    /// A miss: there is no value, or this node cannot tell whether the value is valid.
+    Miss,
+}
+
+impl<S: Rules> NodeMachine<S> {
+    /// Begins an L2 read. `None`: treat it as a miss, because an invalidation of the entry has no log position yet.
+    /// [`validate_l2`] checks that too, but would miss an invalidation that gets its position while the read is in
+    /// flight.
+    #[must_use]
+    pub fn begin_read(&self, now: Now, name: EntryName) -> Option<L2Read> {
+        let is_blocked =
+            self.awaits_position(InvalidationTarget::Entry(name)) && self.rules.on(Rule::PositionBeforeRequest);
+        let sent_at = now.boot;
+        (!is_blocked).then_some(L2Read { name, sent_at })
+    }
+
+    /// Whether this node has applied everything up to the head that was read with a value. The log must not have lost
+    /// writes, and no invalidation of the entry may await its position. The channel must also be settled, because the
+    /// head does not show a pending invalidation of the whole channel.
+    fn is_caught_up_for(&self, read: &L2Read, head: &Head) -> bool {
+        let channel = read.name.slot().channel;
+        let is_proven =
+            self.log_reader.settled(channel).is_some() && self.log_reader.proves(channel, head, read.sent_at);
+        (is_proven || !self.rules.on(Rule::HeadBesideValue))
+            && !self.awaits_position(InvalidationTarget::Entry(read.name))
+    }
+
+    /// Whether no tag of a record was invalidated since its writer loaded the value. `None`: this node cannot tell.
+    ///
+    /// For each tag, the record has the log position that its writer had `applied`. If the tag was ever invalidated,
+    /// this node must have applied that very entry too. After a failover, the position may belong to a log that was
+    /// lost, and comparing it with the surviving log would be meaningless. The tag's channel must also be settled:
+    /// otherwise this node may have the new primary's invalidations, but still the old primary's positions.
+    fn are_tags_valid(&self, tags: &[TagPosition], shared: &impl SharedState) -> Option<bool> {
+        if tags
+            .iter()
+            .any(|tag| self.awaits_position(InvalidationTarget::Tag(tag.tag)))
+        {
+            return None;
+        }
+        let tag_states: Vec<(bool, bool)> = shared.read(|table| {
+            let state = |tag: &TagPosition| {
+                (
+                    table.has_tag_invalidation(tag.tag),
+                    table.tag_allows(tag.tag, tag.applied),
+                )
+            };
+            tags.iter().map(state).collect()
+        });
+        let mut all_valid = true;
+        for (TagPosition { tag, applied }, (was_invalidated, is_value_newer)) in tags.iter().zip(tag_states) {
+            let channel = tag.slot().channel;
+            if was_invalidated && self.rules.on(Rule::SettledTags) {
+                self.log_reader.settled(channel)?;
+            }
+            if was_invalidated && self.rules.on(Rule::KnownTags) {
+                all_valid &= applied.is_some_and(|(_, position)| self.log_reader.knows(channel, &position));
+            }
+            all_valid &= is_value_newer;
+        }
+        Some(all_valid)
+    }
+
+    /// Whether this node has applied an invalidation of an entry or tag (`target`), but not yet read it from the log.
+    fn awaits_position(&self, target: InvalidationTarget) -> bool {
+        self.unpositioned.holds(&target) && self.rules.on(Rule::PositionBeforeRead)
+    }
+}
+
+/// Judges the value that a read has found.
+///
+/// `machine` locks the state machine, and is not called while `open` runs. `open` decrypts the value, given its place
+/// and expiry; its error becomes the result. `namespace_tag` is the tag that all entries of this cache must have.
+pub fn validate_l2<S: Rules, M: Deref<Target = NodeMachine<S>>>(
+    machine: impl Fn() -> M,
+    now: Now,
+    read: &L2Read,
+    (head, value): (&Head, &[u8]),
+    namespace_tag: ScopeId,
+    open: impl FnOnce((Epoch, u64), Unix, &[u8]) -> Result<Record, L2Validity>,
+    shared: &impl SharedState,
+) -> L2Validity {
+    let (expires, sealed) = match Stored::decode(value) {
+        // A value from another epoch or generation is outdated. Not `Outdated`: Redis lets a fill replace it anyway.
+        Ok(stored) if (stored.epoch, stored.generation) != head.place() => return L2Validity::Miss,
+        // A hold (a writer is changing the source) needs no check against the log, since it only delays caching.
+        Ok(stored) if matches!(stored.content, Content::Hold(_)) => return L2Validity::OnHold,
+        _ if !machine().is_caught_up_for(read, head) => return L2Validity::Miss,
+        Ok(Stored {
+            content: Content::Record { expires, sealed },
+            ..
+        }) => (expires, sealed),
+        Ok(_) => return L2Validity::Miss,
+        Err(error) => return L2Validity::Malformed(error),
+    };
+    let record = match open(head.place(), expires, &sealed) {
+        Ok(record) => record,
+        Err(judgement) => return judgement,
+    };
+    let is_usable = expires > now.wall && record.tags.iter().any(|tag| tag.tag == namespace_tag);
+    match machine().are_tags_valid(&record.tags, shared) {
+        None => L2Validity::Miss,
+        Some(tags_valid) if tags_valid && is_usable => L2Validity::Valid(record, expires),
+        Some(_) => L2Validity::Outdated,
+    }
+}

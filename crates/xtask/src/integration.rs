@@ -1,0 +1,45 @@
+//! `cargo xtask integration`: runs the tests that need external programs such as nginx, and counts the CPU instructions
+//! of a cache hit.
+
+use crate::artifacts::BuildArtifacts;
+use crate::suite::{self, RunOptions, TestSelection};
+use crate::tools::{Need, Tools};
+use crate::workspace::Workspace;
+use crate::{Exit, Result, instructions};
+
+/// Cargo's arguments. `--workspace` makes it use the same features as `cargo xtask test`, so both share their builds.
+/// `harness-parent` is a helper of the tests. The probes cause the cache hits whose instructions are counted:
+/// `hit-probe` directly in L1, and `door-probe` through the server's endpoints.
+pub(crate) const TARGETS: [&str; 11] = [
+    "--workspace",
+    "--exclude",
+    "authmesh-chaos",
+    "--bin=authmesh",
+    "--bin=authmesh-dist",
+    "--bin=harness-parent",
+    "--test=integration",
+    "--test=allocations",
+    "--test=weights",
+    "--bin=hit-probe",
+    "--bin=door-probe",
+];
+
+pub(crate) fn run(workspace: &Workspace, selection: &TestSelection) -> Result<Exit> {
+    let tools = Tools::prepare(workspace, Need::Integration)?;
+    let build = BuildArtifacts::build(workspace, &tools, &TARGETS, |_| {})?;
+    let run_options = RunOptions {
+        filter: selection.filter.as_deref(),
+        parallel_programs: 1,
+        // These tests mostly wait for other programs.
+        threads: 3 * suite::processors(),
+        server: Some(build.program("authmesh")?),
+        previous: None,
+        hang_timeout: suite::HANG_TIMEOUT,
+        seed: None,
+    };
+    let mut counts = suite::run(&tools, build.tests(), run_options)?;
+    if selection.filter.is_none() {
+        counts.add_check("instructions of a hit", instructions::run(workspace, &tools, &build));
+    }
+    Ok(suite::conclude("integration", &counts, !selection.no_skip))
+}

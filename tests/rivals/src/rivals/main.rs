@@ -1,0 +1,105 @@
+//! Compares authmesh with similar crates, using the same tokens and keys in one process.
+//!
+//! ```text
+//! authmesh-rivals [--json FILE] [--quick] [--part hits|generic|redis|web|nginx|envoy]
+//! ```
+//!
+//! `cargo xtask bench --filter rivals` builds and runs this program. `docs/benchmarks.md` lists the checks that other
+//! crates omit.
+
+#![forbid(unsafe_code)]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod bare;
+mod generic;
+mod hello;
+mod hits;
+mod load;
+mod shared;
+mod verifiers;
+mod web;
+mod workers;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use authmesh_tests::{bench, tools};
+
+/// The amount of work.
+pub(crate) struct Effort {
+    /// Number of tokens in the large working set.
+    tokens: usize,
+    /// Number of turns for each candidate.
+    cycles: usize,
+    /// Duration of a turn.
+    slice: Duration,
+    /// Number of keys in the shared cache.
+    reads: usize,
+    /// Number of load tests for each server.
+    loads: usize,
+    /// Duration of a load test.
+    load: Duration,
+}
+
+const FULL: Effort = Effort {
+    tokens: 200_000,
+    cycles: 25,
+    slice: Duration::from_millis(60),
+    reads: 10_000,
+    loads: 10,
+    load: Duration::from_secs(1),
+};
+const QUICK: Effort = Effort {
+    tokens: 20_000,
+    cycles: 3,
+    slice: Duration::from_millis(20),
+    reads: 500,
+    loads: 1,
+    load: Duration::from_millis(300),
+};
+
+fn main() -> ExitCode {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    if let [serve, which, keys, processor @ ..] = &arguments[..]
+        && serve == "serve"
+    {
+        if let [processor] = processor {
+            load::stay_on(processor.parse().expect("the number of a processor"));
+        }
+        match which.as_str() {
+            bare::CHECK | bare::NAMES => bare::serve(which),
+            which => hello::serve(which, keys),
+        }
+        return ExitCode::SUCCESS;
+    }
+    bench::run("rivals", |options| {
+        let effort = if options.quick { &QUICK } else { &FULL };
+        // A missing program ends the run, so look for these two before minutes of measuring.
+        if options.wants("nginx") {
+            tools::require("nginx");
+        }
+        if options.wants("envoy") {
+            tools::envoy();
+        }
+        let mut figures = Vec::new();
+        if options.wants("hits") {
+            figures.extend(hits::measure(effort));
+        }
+        if options.wants("generic") {
+            figures.extend(generic::measure(effort));
+        }
+        if options.wants("redis") {
+            figures.extend(shared::measure(effort));
+        }
+        if options.wants("web") {
+            figures.extend(web::services(effort));
+        }
+        if options.wants("nginx") {
+            figures.extend(web::nginx(effort));
+        }
+        if options.wants("envoy") {
+            figures.extend(web::envoy(effort));
+        }
+        figures
+    })
+}
