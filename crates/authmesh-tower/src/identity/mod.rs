@@ -61,11 +61,13 @@ impl Default for IdentityHeaders {
 }
 
 impl IdentityHeaders {
+    const MAX_HEADERS: usize = 7;
+
     /// Writes all headers, empty if the token does not have the claim. Replaces existing ones.
     ///
     /// Does not remove look-alike headers: on a request, call [`IdentityHeaders::strip`] first.
     pub fn write(&self, verdict: &Verdict, headers: &mut HeaderMap) {
-        headers.reserve(self.names().count());
+        headers.reserve(Self::MAX_HEADERS);
         set(headers, &self.subject, || encoded_header_value(verdict.subject()));
         set(headers, &self.issuer, || encoded_header_value(Some(verdict.issuer())));
         set(headers, &self.client, || encoded_header_value(verdict.client()));
@@ -91,7 +93,7 @@ impl IdentityHeaders {
     }
 
     fn names(&self) -> impl Iterator<Item = &HeaderName> {
-        [
+        let names: [_; Self::MAX_HEADERS] = [
             &self.subject,
             &self.issuer,
             &self.client,
@@ -99,9 +101,8 @@ impl IdentityHeaders {
             &self.session,
             &self.email,
             &self.expires,
-        ]
-        .into_iter()
-        .flatten()
+        ];
+        names.into_iter().flatten()
     }
 }
 
@@ -148,14 +149,14 @@ fn set(headers: &mut HeaderMap, name: &Option<HeaderName>, value: impl FnOnce() 
 fn encoded_header_value(text: Option<&str>) -> HeaderValue {
     let text = text.unwrap_or_default();
     match is_plain(text) && !text.starts_with(' ') && !text.ends_with(' ') {
-        true => HeaderValue::from_str(text).unwrap_or(HeaderValue::from_static("")),
+        true => HeaderValue::from_str(text).unwrap_or_else(|_| HeaderValue::from_static("")),
         false => header_value(encode(text)),
     }
 }
 
 /// The conversion cannot fail, because an encoded string is a valid header value.
 fn header_value(encoded: String) -> HeaderValue {
-    HeaderValue::try_from(encoded).unwrap_or(HeaderValue::from_static(""))
+    HeaderValue::try_from(encoded).unwrap_or_else(|_| HeaderValue::from_static(""))
 }
 
 /// Whether the text has only spaces and visible ASCII characters other than `%`.

@@ -8,8 +8,12 @@ use http::header::{CACHE_CONTROL, PRAGMA, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderName, HeaderValue, StatusCode};
 use serde_json::json;
 
-pub(crate) fn no_store(response: Response) -> Response {
-    with_header(response, CACHE_CONTROL, "no-store")
+pub(crate) fn no_store(mut response: Response) -> Response {
+    // Every request to `/verify` comes here, so the value is validated at compile time.
+    response
+        .headers_mut()
+        .insert(CACHE_CONTROL, const { HeaderValue::from_static("no-store") });
+    response
 }
 
 /// Like [`no_store`], but also covers HTTP/1.0 caches, as OAuth requires (RFC 6749 section 5.1). It is `async`
