@@ -26,6 +26,7 @@ routes: []
 # Additional authmesh.toml settings, by section. The keys are the same as in that file.
 config:
   server: {}
+  tls: {}
   possession: {}
   admin: {}
   audit: {}
@@ -89,10 +90,20 @@ service:
   # Cluster or Local. With Local, a proxy calls only the node on its own machine.
   internalTrafficPolicy: Cluster
 
+# TLS for all listeners, or for those in config.tls.listeners.
+tls:
+  # Secret with tls.crt and tls.key, such as cert-manager's. Nodes reload it without a restart.
+  # If empty, the listeners use plain HTTP.
+  existingSecret: ""
+  # Key of the CA's certificate in that Secret, for Prometheus and `helm test`. Set it to "" for a public CA.
+  caSecretKey: ca.crt
+  # The host name for which they verify the certificate. Defaults to NAME.NAMESPACE.svc, or to localhost with sidecars.
+  serverName: ""
+
 admin:
   enabled: true
   # If false, the admin API is reachable only from inside the pod (kubectl exec or kubectl port-forward).
-  # If true, a Service exposes it over plain HTTP.
+  # If true, a Service exposes it. Without TLS, the credential then crosses the network unencrypted.
   expose: false
   port: 8500
   # Secret with the credential. If empty, the chart generates a credential on the first install.

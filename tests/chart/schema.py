@@ -14,7 +14,7 @@ import yaml
 # Settings that the chart derives from other values.
 OWNED = {
     "cluster.name", "cluster.node", "cluster.unique_names", "cluster.key_ring_file", "server.listen", "admin.listen", "admin.token_file", "logout.listen",
-    "cache_api.listen", "cache_api.token_file",
+    "cache_api.listen", "cache_api.token_file", "tls.cert_file", "tls.key_file",
     "redis.url", "redis.username", "redis.password_file", "redis.ca_file", "redis.client_cert_file", "redis.client_key_file",
     "gossip.bind", "gossip.advertise", "gossip.seeds", "gossip.expect", "marks.snapshot",
 }
@@ -76,6 +76,8 @@ EXPLICIT = {
     "service.port": PORT,
     "service.annotations": WORDS,
     "service.internalTrafficPolicy": one_of("Cluster", "Local"),
+    "tls.caSecretKey": {"type": "string", "pattern": r"^[-._a-zA-Z0-9]*$"},
+    "tls.serverName": NAME,
     "admin.port": PORT,
     "logout.port": PORT,
     "logout.annotations": WORDS,
@@ -165,7 +167,7 @@ def schema_of(about):
     if kind == "share":
         return {"anyOf": [{"type": "number", "minimum": 0, "maximum": 1}, {"type": "string", "pattern": about["pattern"]}]}
     if kind == "duration":
-        return {"type": "string", "pattern": "^[0-9]+(ms|s|m|h)$"}
+        return {"type": "string", "pattern": "^[0-9]+(ms|s|m|h|d)$"}
     if kind == "size":
         return {"type": "string", "pattern": "^[0-9]+(B|KiB|MiB|GiB)$"}
     # The templates check texts, because their errors are easier to understand and contain no secrets.

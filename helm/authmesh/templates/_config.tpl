@@ -5,6 +5,8 @@ of them.
 
 {{- define "authmesh.config" -}}
 {{- $sections := mergeOverwrite (dict "log" (dict "format" "json")) (deepCopy .Values.config) (include "authmesh.ownSettings" . | fromJson) -}}
+{{- /* The listeners with TLS are in a variable of the pod. */ -}}
+{{- $_ := set $sections "tls" (omit (default dict $sections.tls) "listeners") -}}
 {{- $text := include "authmesh.sections" $sections -}}
 {{- if and (not (hasKey $sections.cluster "existing")) (include "authmesh.moves" (dict "root" . "config" $text)) -}}
 {{- $_ := set $sections.cluster "existing" true -}}
@@ -83,7 +85,7 @@ of them.
 {{/* The port of the API for token records, where other pods reach it. */}}
 {{- define "authmesh.tokensPort" -}}
 {{- $listen := dig "tokens" "listen" "" .Values.config | default "" -}}
-{{- if not (regexMatch "^(127\\.|\\[::1\\]|off$)" $listen) -}}{{- regexFind "[0-9]+$" $listen -}}{{- end -}}
+{{- if not (regexMatch "^(127\\.|\\[::1\\]|(?i:localhost):|off$)" $listen) -}}{{- regexFind "[0-9]+$" $listen -}}{{- end -}}
 {{- end -}}
 
 {{/* "true" for the issuer of this cluster's service accounts. Its keys need a token, which no other issuer may see. */}}

@@ -89,6 +89,9 @@ The value of a setting as text, or else its default. Takes (dict "rules" RULES "
 {{/* A node does not start if it cannot write the file. */}}
 {{- define "authmesh.checkAudit" -}}
 {{- $file := dig "audit" "file" "" .config | default "" -}}
+{{- if and $file (not (hasPrefix "/" $file)) -}}
+{{- fail "config.audit.file is relative to /etc/authmesh, which is read-only: use an absolute path in a writable volume, such as /var/lib/authmesh/audit.jsonl" -}}
+{{- end -}}
 {{- $there := and .snapshot.enabled (hasPrefix "/var/lib/authmesh/" $file) -}}
 {{- range .workload.extraVolumeMounts -}}
 {{- if and (hasPrefix (printf "%s/" (trimSuffix "/" .mountPath)) $file) (not .readOnly) -}}{{- $there = true -}}{{- end -}}

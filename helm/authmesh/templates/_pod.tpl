@@ -1,6 +1,7 @@
 {{/* The container of a node, as it stands in pods of the chart's own and in the sidecar's patch. */}}
 
 {{- define "authmesh.container" -}}
+{{- $tls := include "authmesh.serverUsesTls" . -}}
 name: authmesh
 image: {{ include "authmesh.image" (dict "image" .Values.image "default" .Chart.AppVersion) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
@@ -26,11 +27,22 @@ env:
   - name: AUTHMESH_GOSSIP_ADVERTISE
     value: {{ printf (ternary "[$(POD_IP)]:%d" "$(POD_IP):%d" (eq .Values.bindAddress "[::]")) (int64 .Values.gossip.port) | quote }}
   {{- end }}
+  {{- if (.Values.tls).existingSecret }}
+  # Variables, because during a rollout the ConfigMap also reaches pods that have other probes and no certificate.
+  - name: AUTHMESH_TLS_CERT_FILE
+    value: /run/secrets/authmesh/tls.crt
+  - name: AUTHMESH_TLS_KEY_FILE
+    value: /run/secrets/authmesh/tls.key
+  {{- if (.Values.config.tls).listeners }}
+  - name: AUTHMESH_TLS_LISTENERS
+    value: {{ include "authmesh.tlsListeners" . | fromJsonArray | join "," | quote }}
+  {{- end }}
+  {{- end }}
   {{- with .Values.workload.extraEnv }}
   {{- toYaml . | nindent 2 }}
   {{- end }}
 ports:
-  - name: {{ if eq .Values.workload.kind "Sidecar" }}authmesh{{ else }}http{{ end }}
+  - name: {{ if eq .Values.workload.kind "Sidecar" }}authmesh{{ else }}{{ include "authmesh.scheme" . }}{{ end }}
     containerPort: 8400
   {{- if and .Values.admin.enabled .Values.admin.expose }}
   - name: admin
@@ -61,12 +73,18 @@ startupProbe:
   httpGet:
     path: /livez
     port: 8400
+    {{- if $tls }}
+    scheme: HTTPS
+    {{- end }}
   periodSeconds: 1
   failureThreshold: 60
 livenessProbe:
   httpGet:
     path: /livez
     port: 8400
+    {{- if $tls }}
+    scheme: HTTPS
+    {{- end }}
   periodSeconds: 10
   timeoutSeconds: 5
   failureThreshold: 6
@@ -74,6 +92,9 @@ readinessProbe:
   httpGet:
     path: /readyz
     port: 8400
+    {{- if $tls }}
+    scheme: HTTPS
+    {{- end }}
   periodSeconds: 2
   timeoutSeconds: 2
   failureThreshold: 2
@@ -147,6 +168,15 @@ volumeMounts:
           items:
             - key: {{ include "authmesh.cacheKey" . }}
               path: cache-token
+      {{- end }}
+      {{- with (.Values.tls).existingSecret }}
+      - secret:
+          name: {{ . }}
+          items:
+            - key: tls.crt
+              path: tls.crt
+            - key: tls.key
+              path: tls.key
       {{- end }}
       {{- if .Values.valkey.enabled }}
       - secret:

@@ -83,7 +83,7 @@ is made from `authmesh config settings`.
 {{- include "authmesh.checkAmount" (dict "at" $at "rule" $rule "value" $limit) -}}
 {{- end -}}
 {{- else if eq $type "address" -}}
-{{- if not (regexMatch "^(off)?$|^([0-9]{1,3}(\\.[0-9]{1,3}){3}|\\[[0-9a-fA-F:.]+\\]):[0-9]{1,5}$" $value) -}}
+{{- if not (regexMatch "^(off)?$|^([0-9]{1,3}(\\.[0-9]{1,3}){3}|\\[[0-9a-fA-F:.]+\\]|(?i:localhost))?:[0-9]{1,5}$" $value) -}}
 {{- fail (printf "%s must be an address with a port, such as 0.0.0.0:8450" $at) -}}
 {{- end -}}
 {{- else if eq $type "file" -}}
@@ -105,8 +105,8 @@ is made from `authmesh config settings`.
 
 {{/* A duration in milliseconds, a size in bytes, a number as it is; nothing where the text is none of them. */}}
 {{- define "authmesh.amount" -}}
-{{- if regexMatch "^[0-9]{1,20}(ms|s|m|h|B|KiB|MiB|GiB)?$" . -}}
-{{- $units := dict "" 1 "ms" 1 "s" 1000 "m" 60000 "h" 3600000 "B" 1 "KiB" 1024 "MiB" 1048576 "GiB" 1073741824 -}}
+{{- if regexMatch "^[0-9]{1,20}(ms|s|m|h|d|B|KiB|MiB|GiB)?$" . -}}
+{{- $units := dict "" 1 "ms" 1 "s" 1000 "m" 60000 "h" 3600000 "d" 86400000 "B" 1 "KiB" 1024 "MiB" 1048576 "GiB" 1073741824 -}}
 {{- mulf (regexFind "^[0-9]+" .) (get $units (regexReplaceAll "^[0-9]+" . "")) | printf "%.0f" -}}
 {{- end -}}
 {{- end -}}

@@ -99,6 +99,7 @@
 {{- end -}}
 {{- include "authmesh.checkKind" . -}}
 {{- include "authmesh.checkSettings" . -}}
+{{- include "authmesh.checkTls" . -}}
 {{- end -}}
 
 {{- define "authmesh.logoutClients" -}}

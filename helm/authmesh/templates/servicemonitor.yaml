@@ -19,9 +19,21 @@ spec:
       {{- else }}
       {{- include "authmesh.selector" . | nindent 6 }}
   endpoints:
-    - port: http
+    - port: {{ include "authmesh.scheme" . }}
       {{- end }}
       path: /metrics
+      {{- if include "authmesh.serverUsesTls" . }}
+      scheme: https
+      tlsConfig:
+        # Prometheus connects to the address of each pod, which is not in the certificate.
+        serverName: {{ include "authmesh.tlsServerName" . | quote }}
+        {{- with include "authmesh.tlsCaKey" . }}
+        ca:
+          secret:
+            name: {{ $.Values.tls.existingSecret }}
+            key: {{ . }}
+        {{- end }}
+      {{- end }}
       interval: {{ .Values.metrics.serviceMonitor.interval }}
       scrapeTimeout: {{ .Values.metrics.serviceMonitor.scrapeTimeout }}
       # The alerts and the dashboard need a fixed job label, regardless of the Service name.

@@ -1,4 +1,6 @@
 {{- $name := include "authmesh.fullname" . }}
+{{- $tls := include "authmesh.tlsListeners" . | fromJsonArray }}
+{{- $scheme := include "authmesh.scheme" . }}
 {{- if ne .Values.workload.kind "Sidecar" }}
 apiVersion: v1
 kind: Service
@@ -18,9 +20,12 @@ spec:
   selector:
     {{- include "authmesh.selector" . | nindent 4 }}
   ports:
-    - name: http
+    - name: {{ $scheme }}
       port: {{ .Values.service.port }}
-      targetPort: http
+      targetPort: {{ $scheme }}
+      {{- if has "server" $tls }}
+      appProtocol: https
+      {{- end }}
 {{- end }}
 {{- if or .Values.gossip.enabled (eq .Values.workload.kind "StatefulSet") }}
 ---
@@ -47,9 +52,12 @@ spec:
       port: {{ .Values.gossip.port }}
       targetPort: {{ .Values.gossip.port }}
     {{- else }}
-    - name: http
+    - name: {{ $scheme }}
       port: 8400
       targetPort: 8400
+      {{- if has "server" $tls }}
+      appProtocol: https
+      {{- end }}
     {{- end }}
 {{- end }}
 {{- if and .Values.admin.enabled .Values.admin.expose (ne .Values.workload.kind "Sidecar") }}
@@ -68,6 +76,9 @@ spec:
     - name: admin
       port: {{ .Values.admin.port }}
       targetPort: admin
+      {{- if has "admin" $tls }}
+      appProtocol: https
+      {{- end }}
 {{- end }}
 {{- if and .Values.logout.enabled (ne .Values.workload.kind "Sidecar") }}
 ---
@@ -89,6 +100,9 @@ spec:
     - name: logout
       port: {{ .Values.logout.port }}
       targetPort: logout
+      {{- if has "logout" $tls }}
+      appProtocol: https
+      {{- end }}
 {{- end }}
 {{- if and .Values.cacheApi.enabled (ne .Values.workload.kind "Sidecar") }}
 ---
@@ -110,6 +124,9 @@ spec:
     - name: cache
       port: {{ .Values.cacheApi.port }}
       targetPort: cache
+      {{- if has "cache_api" $tls }}
+      appProtocol: https
+      {{- end }}
 {{- end }}
 {{- if and (include "authmesh.tokensPort" .) (ne .Values.workload.kind "Sidecar") }}
 ---
@@ -127,4 +144,7 @@ spec:
     - name: tokens
       port: {{ include "authmesh.tokensPort" . }}
       targetPort: tokens
+      {{- if has "tokens" $tls }}
+      appProtocol: https
+      {{- end }}
 {{- end }}

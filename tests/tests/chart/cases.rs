@@ -157,6 +157,31 @@ pub(crate) fn refused() -> Vec<(Value, &'static [&'static str])> {
             json!({"config": {"audit": {"file": "/var/log/authmesh/audit.jsonl"}}}),
             &["config.audit.file", "workload.extraVolumes"],
         ),
+        (
+            json!({"config": {"audit": {"file": "audit.jsonl"}}}),
+            &["config.audit.file is relative", "absolute path"],
+        ),
+        (json!({"config": {"tls": {"cert_file": "/a"}}}), &["tls", "cert_file"]),
+        (
+            json!({"config": {"tls": {"listeners": ["admin"]}}}),
+            &["config.tls is set", "tls.existingSecret is empty"],
+        ),
+        (
+            json!({"tls": {"serverName": "authmesh.example.com"}}),
+            &["tls.serverName is set", "tls.existingSecret is empty"],
+        ),
+        (
+            json!({"tls": {"existingSecret": "a"}, "config": {"tls": {"listeners": ["cacheApi"]}}}),
+            &["config.tls.listeners[0] is not one of", "cache_api"],
+        ),
+        (
+            json!({"tls": {"existingSecret": "a"}, "config": {"tls": {"listeners": ["logout", "tokens"]}}}),
+            &["only disabled listeners"],
+        ),
+        (
+            json!({"workload": {"extraEnv": [{"name": "AUTHMESH_TLS_CERT_FILE", "value": "/a"}]}}),
+            &["AUTHMESH_TLS_CERT_FILE", "set tls.existingSecret instead"],
+        ),
         // The chart sets the snapshot itself, under either name of the section.
         (json!({"config": {"marks": {"snapshot": "/a"}}}), &["config", "marks"]),
         (

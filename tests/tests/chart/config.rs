@@ -125,8 +125,8 @@ pub(crate) fn usual(authority: &Authority) -> impl Fn(&str) -> Option<String> {
         "ring" => Some(of_tokens.clone()),
         "operators" => Some("jane:revoke:a-secret-that-is-long-enough".to_owned()),
         "ca.crt" | "redis-ca.crt" => Some(ca.clone()),
-        "redis-client.crt" => Some(certificate.clone()),
-        "redis-client.key" | "key.pem" => Some(key.clone()),
+        "redis-client.crt" | "tls.crt" => Some(certificate.clone()),
+        "redis-client.key" | "key.pem" | "tls.key" => Some(key.clone()),
         _ => None,
     }
 }

@@ -12,4 +12,5 @@ mod refusals;
 mod secrets;
 mod sections;
 mod settings;
+mod tls;
 mod upgrades;

@@ -10,6 +10,9 @@ use serde_json::{Value, json};
 
 use super::cases::{rendered, with};
 
+/// The setting that is not in `authmesh.toml`. `only_variables_enable_tls` tests it.
+const IN_A_VARIABLE: &str = "tls.listeners";
+
 /// Values with one more setting, or all of a preset.
 pub(crate) struct Case {
     pub(crate) values: Value,
@@ -22,7 +25,7 @@ pub(crate) static CASES: LazyLock<Vec<Case>> = LazyLock::new(|| {
     let examples = examples();
     let alone = accepted()
         .into_iter()
-        .filter(|path| !path.starts_with("issuers.preset."));
+        .filter(|path| !path.starts_with("issuers.preset.") && path != IN_A_VARIABLE);
     let alone = alone.map(|path| {
         let value = match path.as_str() {
             "issuers.url" => json!("https://login.example.com"),
@@ -63,6 +66,9 @@ impl Case {
             "routes": [{"path": "/"}],
             "secretFiles": [{"name": "idp", "secretName": "idp"}],
         }));
+        if expected.keys().any(|path| path.starts_with("tls.")) {
+            values["tls"] = json!({"existingSecret": "authmesh-tls"});
+        }
         for (path, value) in &expected {
             let mut keys = path.split('.');
             let section = keys.next().unwrap();
@@ -156,7 +162,11 @@ fn every_accepted_setting_reaches_the_nodes() {
             missing.remove(path);
         }
     }
-    assert_eq!(missing, BTreeSet::new(), "settings without a test");
+    assert_eq!(
+        missing,
+        BTreeSet::from([IN_A_VARIABLE.to_owned()]),
+        "settings without a test"
+    );
 }
 
 /// The README explains what is there.

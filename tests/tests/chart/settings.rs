@@ -86,6 +86,14 @@ pub(crate) fn cases() -> Vec<(Value, bool)> {
         (json!({"keys": {"max_trust_age": "30m"}}), true),
         (json!({"keys": {"soft_lifetime": "2h"}}), true),
         (
+            json!({"keys": {"max_trust_age": "1d", "lifetime_ceiling": "23h"}}),
+            true,
+        ),
+        (
+            json!({"keys": {"max_trust_age": "23h", "lifetime_ceiling": "1d"}}),
+            false,
+        ),
+        (
             json!({"keys": {"max_trust_age": "30m", "lifetime_ceiling": "30m"}}),
             false,
         ),
@@ -173,6 +181,8 @@ pub(crate) fn cases() -> Vec<(Value, bool)> {
         (json!([{"path": "/", "when_blind": "serve 5m"}]), true),
         (json!([{"path": "/", "when_blind": "serve 5"}]), false),
         (json!([{"path": "/", "when_blind": "serve 2h"}]), true),
+        (json!([{"path": "/", "when_blind": "serve 7d"}]), true),
+        (json!([{"path": "/", "when_blind": "serve 8d"}]), false),
         (json!([{"path": "/", "when_blind": "serve"}]), true),
         (json!([{"path": "/", "when_blind": "allow"}]), false),
         (
@@ -243,7 +253,9 @@ pub(crate) fn cases() -> Vec<(Value, bool)> {
         (json!({"listen": "off"}), true),
         (json!({"listen": "0.0.0.0:8400"}), false),
         (json!({"listen": "tokens:8450"}), false),
-        (json!({"listen": ":8450"}), false),
+        (json!({"listen": ":8450"}), true),
+        (json!({"listen": "LocalHost:8450"}), true),
+        (json!({"listen": ":8400"}), false),
         (json!({"issuer": "http://auth.example.com"}), false),
         (json!({"issuer": "https://login.example.com"}), false),
         (json!({"database": "postgres://auth:s3cret@db.example.com/auth"}), false),
@@ -257,6 +269,14 @@ pub(crate) fn cases() -> Vec<(Value, bool)> {
         let secret = json!([{"name": "idp", "secretName": "idp"}]);
         add(good, json!({"config": {"tokens": tokens}, "secretFiles": secret}));
     }
+    for (expiry_warning, good) in [("365d", true), ("366d", false)] {
+        let config = json!({"tls": {"expiry_warning": expiry_warning}});
+        add(good, json!({"tls": {"existingSecret": "a"}, "config": config}));
+    }
+    // With --reuse-values, an upgrade from an earlier chart lacks these values.
+    add(true, json!({"tls": null, "config": {"tls": null}}));
+    let ca_file = json!({"name": "AUTHMESH_CA_FILE", "value": "/run/secrets/idp/ca.crt"});
+    add(true, json!({"workload": {"extraEnv": [ca_file]}}));
     // Either name of the snapshot's variable works. An empty variable counts as not set.
     let names = ["AUTHMESH_REVOCATIONS_SNAPSHOT", "AUTHMESH_MARKS_SNAPSHOT"];
     for [name, other] in [names, [names[1], names[0]]] {

@@ -1,5 +1,9 @@
 {{- if and .Values.test.enabled (ne .Values.workload.kind "Sidecar") }}
 {{- $test := .Values.test }}
+{{- $tls := include "authmesh.serverUsesTls" . }}
+{{- $caKey := "" }}
+{{- if $tls }}{{ $caKey = include "authmesh.tlsCaKey" . }}{{ end }}
+{{- $service := printf "%s.%s.svc" (include "authmesh.fullname" .) .Release.Namespace }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -14,6 +18,10 @@ metadata:
 data:
   verify.sh: |
     {{- .Files.Get "files/verify.sh" | nindent 4 }}
+  {{- if $tls }}
+  verify-tls.sh: |
+    {{- .Files.Get "files/verify-tls.sh" | nindent 4 }}
+  {{- end }}
 ---
 apiVersion: v1
 kind: Pod
@@ -41,10 +49,16 @@ spec:
     - name: test
       image: {{ include "authmesh.image" (dict "image" $test.image "default" "latest") | quote }}
       imagePullPolicy: {{ $test.image.pullPolicy }}
-      command: [sh, /scripts/verify.sh]
+      command: [sh, /scripts/verify{{ if $tls }}-tls{{ end }}.sh]
       env:
         - name: AUTHMESH_URL
-          value: http://{{ include "authmesh.fullname" . }}.{{ .Release.Namespace }}.svc:{{ .Values.service.port }}
+        {{- if $tls }}
+          value: https://{{ include "authmesh.tlsServerName" . }}:{{ .Values.service.port }}
+        - name: SERVICE_HOST
+          value: {{ $service }}
+        {{- else }}
+          value: http://{{ $service }}:{{ .Values.service.port }}
+        {{- end }}
         - name: TEST_PATH
           value: {{ $test.path | quote }}
         {{- with $test.clientCredentials }}
@@ -75,6 +89,11 @@ spec:
           readOnly: true
         - name: tmp
           mountPath: /tmp
+        {{- if $caKey }}
+        - name: tls
+          mountPath: /tls
+          readOnly: true
+        {{- end }}
         {{- if $test.clientCredentials.tokenUrl }}
         - name: credentials
           mountPath: /credentials
@@ -93,6 +112,16 @@ spec:
       emptyDir:
         medium: Memory
         sizeLimit: 4Mi
+    {{- with $caKey }}
+    - name: tls
+      secret:
+        secretName: {{ $.Values.tls.existingSecret }}
+        # A Secret from a public CA may lack the key.
+        optional: true
+        items:
+          - key: {{ . }}
+            path: ca.crt
+    {{- end }}
     {{- if $test.clientCredentials.tokenUrl }}
     - name: credentials
       secret:
