@@ -92,7 +92,7 @@ class Release:
 
     def revoke(self, user: str, node_count: int = 3) -> None:
         """Revokes a new user's token. From now on, `check` expects every node to reject it."""
-        valid_token, revoked_token = self._create_token(f"not-{user}"), self._create_token(user)
+        valid_token, revoked_token = self.create_token(f"not-{user}"), self.create_token(user)
         subject = f"system:serviceaccount:{self.namespace.name}:{user}"
         self.authmesh(self.wait_for_nodes(node_count)[0], "revoke", "--subject", subject, "--why", "test")
         self._probes.append(Probe(self.namespace, f"probe-{user}", valid_token, revoked_token))
@@ -104,7 +104,7 @@ class Release:
         for probe in self._probes:
             probe.check(outage)
 
-    def _create_token(self, user: str) -> str:
+    def create_token(self, user: str) -> str:
         self.namespace.kubectl("create", "serviceaccount", user)
         return self.namespace.kubectl("create", "token", user, f"--audience={AUDIENCE}", "--duration=1h").strip()
 

@@ -5,6 +5,7 @@ import http.client
 import os
 import signal
 import socket
+import ssl
 import subprocess
 import time
 from pathlib import Path
@@ -124,7 +125,13 @@ class Container:
             if "tcpSocket" in probe:
                 socket.create_connection((self._sandbox.address, port), timeout).close()
                 return True
-            with contextlib.closing(http.client.HTTPConnection(self._sandbox.address, port, timeout)) as connection:
+            connection = http.client.HTTPConnection(self._sandbox.address, port, timeout)
+            if probe["httpGet"]["scheme"] == "HTTPS":
+                # The kubelet does not verify the certificate either.
+                context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+                context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+                connection = http.client.HTTPSConnection(self._sandbox.address, port, timeout=timeout, context=context)
+            with contextlib.closing(connection):
                 connection.request("GET", probe["httpGet"]["path"])
                 return connection.getresponse().status < 400
         except (OSError, http.client.HTTPException, subprocess.TimeoutExpired):

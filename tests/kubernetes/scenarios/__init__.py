@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from harness.release import Release
-from scenarios import gitops, install, outages, rollback, upgrade, valkey
+from scenarios import gitops, install, outages, rollback, tls, upgrade, valkey
 
 Scenario = Callable[[Release], None]
 
@@ -21,6 +21,7 @@ SCENARIOS: list[Scenario] = [
     install.uninstall_and_reinstall,
     install.pending_pods,
     install.helm_test_waits,
+    tls.tls_and_renewal,
     gitops.two_gitops_syncs,
     upgrade.resize_snapshot_volumes,
     upgrade.change_of_kind,
