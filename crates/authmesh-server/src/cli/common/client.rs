@@ -56,6 +56,7 @@ pub(crate) struct ClientArgs {
 /// A client for the admin API of one node. It contains the credential, so it has no `Debug`.
 pub(crate) struct AdminClient {
     base_url: Url,
+    is_listen_address: bool,
     bearer_header: HeaderValue,
     /// Kept to redact it from error messages.
     credential: String,
@@ -68,7 +69,7 @@ impl AdminClient {
     pub(crate) fn new(args: &ClientArgs, io: &mut Io<'_>) -> Result<Self, Failure> {
         let config = args.config.as_deref();
         let (endpoint, config_credential) = match (LocalNode::find(args.state_dir.as_deref())?, config) {
-            (Some(node), _) => node.admin_api(config, io)?,
+            (Some(node), _) => state_dir_endpoint(&node)?,
             (None, Some(path)) => config_file_endpoint(path, io)?,
             (None, None) => match args.admin_url.as_deref().or_else(|| io.var(URL_VARIABLE)) {
                 Some(url) => (Endpoint::parse(url)?, None),
@@ -88,8 +89,13 @@ impl AdminClient {
                         }
                         _ => String::new(),
                     };
+                    let state_dir = if args.state_dir.is_none() {
+                        " or --state-dir"
+                    } else {
+                        ""
+                    };
                     Failure::new(format!(
-                        "the admin API needs a credential: set {TOKEN_VARIABLE} or use --token-file or --state-dir{hint}"
+                        "the admin API needs a credential: set {TOKEN_VARIABLE} or use --token-file{state_dir}{hint}"
                     ))
                 })?,
             },
@@ -107,8 +113,14 @@ impl AdminClient {
         let api = match node {
             Some(node) if node.file.admin_url.is_none() => None,
             Some(node) => {
-                let (endpoint, credential) = node.admin_api(loaded.file.as_deref(), io)?;
-                Some(endpoint).zip(credential)
+                let (endpoint, credential) = state_dir_endpoint(node)?;
+                let configured = loaded
+                    .config
+                    .admin
+                    .token
+                    .as_ref()
+                    .map(|token| token.expose().to_owned());
+                Some(endpoint).zip(credential.or(configured))
             }
             None => config_endpoint(&loaded.config)?,
         };
@@ -127,6 +139,7 @@ impl AdminClient {
         }
         Ok(Self {
             client: endpoint.client(tls, io)?,
+            is_listen_address: endpoint.is_listen_address,
             base_url: endpoint.url,
             bearer_header,
             credential,
@@ -215,10 +228,11 @@ impl AdminClient {
             return format!("the request to {url} timed out. Check that the node is running and not overloaded");
         }
         if error.is_connect() {
-            return format!(
-                "could not connect to {url} ({cause}). Check that the node is running and that --admin-url or \
-                 {URL_VARIABLE} is correct"
-            );
+            let advice = match self.is_listen_address {
+                true => String::new(),
+                false => format!(" and that --admin-url or {URL_VARIABLE} is correct"),
+            };
+            return format!("could not connect to {url} ({cause}). Check that the node is running{advice}");
         }
         format!("could not read the response from {url} ({cause}). Check that the URL points to a node's admin API")
     }
@@ -307,6 +321,13 @@ impl AdminResponse {
     }
 }
 
+/// Returns the admin API of a node with a state directory, and its credential if this user can read it from a file.
+fn state_dir_endpoint(node: &LocalNode) -> Result<(Endpoint, Option<String>), Failure> {
+    let (endpoint, generated) = node.admin_api()?;
+    let configured = || read_credential(node.file.token_file.as_deref()?, "admin.token_file").ok();
+    Ok((endpoint, generated.or_else(configured)))
+}
+
 /// Returns the admin API that a configuration file describes, and its credential.
 fn config_file_endpoint(path: &Path, io: &Io<'_>) -> Result<(Endpoint, Option<String>), Failure> {
     let loaded = io.load_config(Some(path))?;
@@ -332,8 +353,10 @@ fn local_endpoint(io: &Io<'_>) -> Result<(Endpoint, Option<String>), Failure> {
             (listen, false, None)
         }
     };
-    let url = listen.map(|listen| local_url(listen, uses_tls));
-    let endpoint = Endpoint::of_listener(url.as_deref().unwrap_or(DEFAULT_URL))?;
+    let endpoint = match listen {
+        Some(listen) => Endpoint::of_listener(&local_url(listen, uses_tls))?,
+        None => Endpoint::parse(DEFAULT_URL)?,
+    };
     Ok((endpoint, token.map(|token| token.expose().to_owned())))
 }
 

@@ -43,7 +43,7 @@ pub(crate) struct Endpoint {
     /// Ends with a slash, so that paths can be joined to it.
     pub(crate) url: Url,
     /// Whether the URL is the address on which the node listens, and not one that the user gave.
-    is_listen_address: bool,
+    pub(super) is_listen_address: bool,
 }
 
 impl Endpoint {
@@ -87,12 +87,13 @@ impl Endpoint {
     pub(crate) fn client(&self, tls: &TlsArgs, io: &Io<'_>) -> Result<Client, Failure> {
         let builder = client_builder(tls.private_roots(io)?);
         // A node's certificate is for its public name, and may have expired. The commands on its machine must work
-        // anyway, and their connection crosses no network.
-        let is_local = self.is_listen_address && self.is_loopback() && tls.ca_file.is_none();
-        builder
-            .tls_danger_accept_invalid_certs(is_local)
-            .build()
-            .map_err(client_failure)
+        // anyway, and their connection crosses no network. `--ca-file` asks for every check except that of the name.
+        let builder = match (self.is_listen_address && self.is_loopback(), &tls.ca_file) {
+            (false, _) => builder,
+            (true, None) => builder.tls_danger_accept_invalid_certs(true),
+            (true, Some(_)) => builder.tls_certs_only([]).tls_danger_accept_invalid_hostnames(true),
+        };
+        builder.build().map_err(client_failure)
     }
 }
 

@@ -41,28 +41,18 @@ impl LocalNode {
         Ok(loaded)
     }
 
-    /// Returns the admin API, and its credential unless this user cannot read the configuration that has it.
-    pub(crate) fn admin_api(&self, config: Option<&Path>, io: &Io<'_>) -> Result<(Endpoint, Option<String>), Failure> {
+    /// Returns the admin API, and its credential if the node has generated one.
+    pub(crate) fn admin_api(&self) -> Result<(Endpoint, Option<String>), Failure> {
         let Some(url) = &self.file.admin_url else {
             return Err(Failure::new(format!(
                 "the node with --state-dir {} has no admin API. Check admin.listen, and the node's log of its start",
                 path_name(&self.state_dir)
             )));
         };
-        let credential = if self.file.has_generated_credential {
-            let text = std::fs::read_to_string(self.state_dir.join(GENERATED_CREDENTIAL_FILE));
-            Some(
-                text.map_err(|error| unreadable(&self.state_dir, &error))?
-                    .trim()
-                    .to_owned(),
-            )
-        } else {
-            let token = self
-                .load_config(config, io)
-                .ok()
-                .and_then(|loaded| loaded.config.admin.token);
-            token.map(|token| token.expose().to_owned())
-        };
+        let read = || std::fs::read_to_string(self.state_dir.join(GENERATED_CREDENTIAL_FILE));
+        let text = self.file.has_generated_credential.then(read).transpose();
+        let text = text.map_err(|error| unreadable(&self.state_dir, &error))?;
+        let credential = text.map(|text| text.trim().to_owned());
         Ok((Endpoint::of_listener(url)?, credential))
     }
 }

@@ -59,7 +59,11 @@ pub(crate) fn run(args: &HealthArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
             Ok(Exit::Yes)
         }
         Ok(response) => {
-            io.note(&format!("not ready: {url} returned {}", response.status()))?;
+            let advice = match (response.status().as_u16(), endpoint.url.scheme()) {
+                (400, "http") => ". If the node uses TLS, pass --url with https://",
+                _ => "",
+            };
+            io.note(&format!("not ready: {url} returned {}{advice}", response.status()))?;
             Ok(Exit::No)
         }
         Err(error) => {

@@ -174,6 +174,11 @@ fn describe_error(error: Error) -> String {
             "names an X.509 version 1 certificate, which TLS libraries reject: create it again with a subjectAltName"
                 .to_owned()
         }
+        Error::General(message) if message.contains("private key") => {
+            "cannot be used, because tls.key_file names a key that is damaged or not supported: use RSA with at least \
+             2048 bits, ECDSA with P-256, P-384 or P-521, or Ed25519"
+                .to_owned()
+        }
         error => format!("cannot be used with tls.key_file: {}", tls_in_words(&error.to_string())),
     }
 }

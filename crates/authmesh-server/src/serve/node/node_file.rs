@@ -1,8 +1,9 @@
 //! The file in the state directory through which the CLI finds a node (`--state-dir`). The node writes it at each start.
 
-use std::fs;
-use std::io;
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write as _};
 use std::net::SocketAddr;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -19,6 +20,8 @@ pub(crate) struct NodeFile {
     pub(crate) admin_url: Option<String>,
     /// Whether the admin credential is the one in the state directory, and not a configured one.
     pub(crate) has_generated_credential: bool,
+    /// `admin.token_file`, so that commands also work while the configuration file is invalid.
+    pub(crate) token_file: Option<PathBuf>,
     pub(crate) cluster: String,
     pub(crate) key_ring_file: Option<PathBuf>,
     pub(crate) config_file: Option<PathBuf>,
@@ -37,6 +40,7 @@ impl NodeFile {
             url: local_url(address, config.uses_tls("server")),
             admin_url: admin.map(|admin| local_url(admin, config.uses_tls("admin"))),
             has_generated_credential,
+            token_file: absolute(config.admin.token_file.as_deref()),
             cluster: config.cluster.name.clone(),
             key_ring_file: absolute(config.cluster.key_ring_file.as_deref()),
             config_file: absolute(config_file),
@@ -45,7 +49,14 @@ impl NodeFile {
 
     pub(crate) fn write(&self, state_dir: &Path) -> io::Result<()> {
         let temp_path = state_dir.join(format!("{FILE_NAME}.new"));
-        fs::write(&temp_path, serde_json::to_vec_pretty(self)?)?;
+        let mut options = OpenOptions::new();
+        let mut file = options
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&temp_path)?;
+        file.write_all(&serde_json::to_vec_pretty(self)?)?;
         fs::rename(temp_path, state_dir.join(FILE_NAME))
     }
 

@@ -3,7 +3,7 @@
 //! file is called `marks`.
 
 use std::ffi::OsStr;
-use std::fs::{self, DirBuilder, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
@@ -29,7 +29,9 @@ const GENERATED_RING_FILE: &str = "key-ring.toml";
 
 #[derive(Debug, Default)]
 pub(crate) struct StateDirStatus {
+    /// `None` if there is no state directory, or if it belongs to another running node.
     pub(crate) folder: Option<PathBuf>,
+    _lock: Option<File>,
     pub(crate) has_generated_credential: bool,
     /// Why the snapshot cannot be read, and how to fix that.
     pub(crate) snapshot_error: Option<String>,
@@ -38,7 +40,8 @@ pub(crate) struct StateDirStatus {
 /// Fills in unset settings from the state directory. A single node without that directory still serves requests, but
 /// warns that it will lose its revocations.
 ///
-/// `chosen` is the value of `--state-dir`. That directory is created if necessary, and must be usable.
+/// `chosen` is the value of `--state-dir`. That directory is created if necessary, and must be usable and
+/// not in use by another node.
 pub(crate) fn apply_defaults(config: &mut Config, chosen: Option<&Path>) -> Result<StateDirStatus, ServeError> {
     let folder = match chosen {
         Some(folder) => Some(create(folder, config).map_err(|error| {
@@ -52,12 +55,23 @@ pub(crate) fn apply_defaults(config: &mut Config, chosen: Option<&Path>) -> Resu
             find_state_dir(std::env::var_os("STATE_DIRECTORY").as_deref(), &mounts)
         }
     };
+    let lock = folder.as_ref().and_then(|folder| File::open(folder).ok());
+    // Other errors are ignored, because some network file systems cannot lock a directory.
+    let is_in_use = matches!(lock.as_ref().map(File::try_lock), Some(Err(TryLockError::WouldBlock)));
+    // Commands would revoke at only one of the two nodes. A volume may be shared while a container is replaced.
+    if let Some(chosen) = chosen.filter(|_| is_in_use) {
+        return Err(ServeError::new(format!(
+            "another node is running with --state-dir {}. Stop it, or give this node its own directory",
+            chosen.display()
+        )));
+    }
     Ok(StateDirStatus {
         snapshot_error: apply_defaults_in(config, folder.as_deref()).err(),
         has_generated_credential: folder
             .as_ref()
             .is_some_and(|folder| use_generated_credential(config, folder)),
-        folder,
+        folder: folder.filter(|_| !is_in_use),
+        _lock: lock,
     })
 }
 

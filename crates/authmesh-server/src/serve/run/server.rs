@@ -84,7 +84,6 @@ pub(crate) async fn run(source: ConfigSource, max_files: usize, signals: &Signal
             watch_queue(&mesh, watched.stop_token(), kind, queue);
         }
     }
-    // The node now holds the lock of its snapshot, so this does not overwrite the file of another running node.
     if let Some(folder) = &state.folder {
         let file = NodeFile::new(
             config,

@@ -20,7 +20,8 @@ pub(super) fn check(
     let config = &loaded.config;
     let Some(admin) = AdminClient::for_node(node, loaded, io)? else {
         report.info(
-            "no running node was checked, because the admin API has no credential. All checks ran from this machine",
+            "no running node was checked, because the admin API is disabled or has no credential. All checks ran from \
+             this machine",
         );
         return Ok(());
     };
