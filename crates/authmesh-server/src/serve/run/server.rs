@@ -68,6 +68,21 @@ pub(crate) async fn run(source: ConfigSource, max_files: usize, signals: &Signal
     // The addresses of the listeners for forward auth, the admin API and back-channel logout.
     let address = sockets.forward_address()?;
     let (admin, logout) = (sockets.admin_address(), sockets.logout_address());
+    // Before the node starts, which can take long, so that no command uses the addresses of an earlier process.
+    if let Some(folder) = &state.folder {
+        let file = NodeFile::new(
+            config,
+            loaded.file.as_deref(),
+            (address, admin),
+            state.has_generated_credential,
+        );
+        if let Err(error) = file.write(folder) {
+            tracing::warn!(
+                target: "authmesh::serve::state",
+                folder = %folder.display(), %error, "commands will not find this node with --state-dir"
+            );
+        }
+    }
     let limits = Limits::new(config, max_files, sockets.optional_listener_count());
 
     let builder = NodeBuilder::new(config, address, state.snapshot_error, &metrics, &watched).await?;
@@ -82,20 +97,6 @@ pub(crate) async fn run(source: ConfigSource, max_files: usize, signals: &Signal
     for (kind, queue) in queues {
         if let Some(queue) = queue {
             watch_queue(&mesh, watched.stop_token(), kind, queue);
-        }
-    }
-    if let Some(folder) = &state.folder {
-        let file = NodeFile::new(
-            config,
-            loaded.file.as_deref(),
-            (address, admin),
-            state.has_generated_credential,
-        );
-        if let Err(error) = file.write(folder) {
-            tracing::warn!(
-                target: "authmesh::serve::state",
-                folder = %folder.display(), %error, "commands will not find this node with --state-dir"
-            );
         }
     }
     let running_node = RunningNode::start(node, sockets, settings, limits);
