@@ -110,6 +110,17 @@ static_resources:
     - name: authmesh
       type: STRICT_DNS
       connect_timeout: 1s
+      # Optional: TLS to the nodes. The name must be in their certificate. A certificate with a P-384 key needs TLS 1.3.
+      #tls transport_socket:
+      #tls   name: envoy.transport_sockets.tls
+      #tls   typed_config:
+      #tls     "@type": type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext
+      #tls     sni: authmesh.example.com
+      #tls     common_tls_context:
+      #tls       tls_params: { tls_maximum_protocol_version: TLSv1_3 }
+      #tls       validation_context:
+      #tls         trusted_ca: { filename: /etc/authmesh/ca.crt }
+      #tls         match_typed_subject_alt_names: [{ san_type: DNS, matcher: { exact: authmesh.example.com } }]
       load_assignment:
         cluster_name: authmesh
         endpoints:
