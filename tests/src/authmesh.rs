@@ -9,7 +9,9 @@ use reqwest::{Client, Method, RequestBuilder};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::client::{Answer, http, send, try_send};
+use crate::certificates::{Authority, CertifiedKey};
+use crate::client::{Answer, http, send, trusting, try_send};
+use crate::manual::block;
 use crate::ports::Port;
 use crate::process::{NotReady, Process, command, started};
 use crate::tools;
@@ -115,6 +117,8 @@ impl NodeSite {
 pub struct Authmesh {
     process: Process,
     http: Client,
+    /// The certificate of the node's CA, if the node uses TLS.
+    ca_file: Option<PathBuf>,
     node_site: NodeSite,
 }
 
@@ -229,6 +233,7 @@ impl Authmesh {
         Self {
             process: spawn(&node_site, name, run),
             http: http(),
+            ca_file: None,
             node_site,
         }
     }
@@ -249,6 +254,36 @@ impl Authmesh {
         ready.unwrap_or_else(|_| panic!("the node does not start again: {}", self.process.log()));
     }
 
+    /// Starts the node again with TLS on all listeners, as the manual says. The certificate must cover 127.0.0.1.
+    pub async fn enable_tls(&mut self, authority: &Authority, certificate: &CertifiedKey) {
+        self.install_certificate(certificate);
+        self.ca_file = Some(authority.certificate().to_owned());
+        self.http = trusting(self.ca_file.as_deref());
+        self.reconfigure(&block("docs/run/tls.md", "[tls]").text).await;
+    }
+
+    /// Overwrites the node's certificate and key.
+    pub fn install_certificate(&self, new: &CertifiedKey) {
+        for (source, name) in [(&new.certificate, "tls.crt"), (&new.key, "tls.key")] {
+            std::fs::copy(source, self.node_site.folder().join(name)).expect(name);
+        }
+    }
+
+    /// Replaces a string in the configuration file, and makes the node [reload](Self::reload) it.
+    pub fn edit_config(&self, old: &str, new: &str) {
+        let config = std::fs::read_to_string(self.config_file()).expect("authmesh.toml");
+        assert!(config.contains(old), "{old:?} is missing in:\n{config}");
+        let temp_path = self.config_file().with_extension("new");
+        std::fs::write(&temp_path, config.replace(old, new)).expect("authmesh.new");
+        std::fs::rename(temp_path, self.config_file()).expect("authmesh.toml");
+        self.reload();
+    }
+
+    /// Sends `SIGHUP`, without waiting for its effect.
+    pub fn reload(&self) {
+        self.process.signal("HUP");
+    }
+
     /// Sends `SIGTERM`, and waits until the node has ended.
     pub async fn stop(&mut self) {
         self.process.signal("TERM");
@@ -257,16 +292,20 @@ impl Authmesh {
 
     /// Waits until a GET of a path on the forward-auth listener returns a 2xx status.
     pub(crate) async fn answering(&mut self, path: &str, deadline: Duration) -> Result<(), NotReady> {
-        let url = self.url(path);
-        self.process.answering(&url, deadline).await
+        let (client, url) = (trusting(self.ca_file.as_deref()), self.url(path));
+        self.process.answering_client(&client, &url, deadline).await
+    }
+
+    fn scheme(&self) -> &'static str {
+        if self.ca_file.is_some() { "https" } else { "http" }
     }
 
     fn url(&self, path: &str) -> String {
-        format!("http://{}{path}", self.node_site.listen)
+        format!("{}://{}{path}", self.scheme(), self.node_site.listen)
     }
 
     fn admin_url(&self, path: &str) -> String {
-        format!("http://{}{path}", self.node_site.admin)
+        format!("{}://{}{path}", self.scheme(), self.node_site.admin)
     }
 
     /// Address of the forward-auth listener.
@@ -312,7 +351,8 @@ impl Authmesh {
         run.args(arguments)
             .env("AUTHMESH_CONFIG", self.config_file())
             .env("AUTHMESH_ADMIN_URL", self.admin_url(""))
-            .env("AUTHMESH_ADMIN_TOKEN", ADMIN_TOKEN);
+            .env("AUTHMESH_ADMIN_TOKEN", ADMIN_TOKEN)
+            .envs(self.ca_file.iter().map(|path| ("AUTHMESH_CA_FILE", path)));
         let output = run.output().expect("the binary runs");
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         (

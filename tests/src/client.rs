@@ -1,7 +1,9 @@
 //! An HTTP client for tests.
 
+use std::path::Path;
 use std::time::Duration;
 
+use reqwest::Certificate;
 pub use reqwest::{Client, Method, RequestBuilder};
 use serde_json::Value;
 
@@ -14,10 +16,16 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Creates a client without proxies and redirects, and with a timeout.
 pub fn http() -> Client {
+    trusting(None)
+}
+
+/// Like [`http`], but trusts the certificate authority in this PEM file.
+pub(crate) fn trusting(ca_file: Option<&Path>) -> Client {
+    let pem = ca_file.map(|path| std::fs::read(path).expect("the authority's certificate"));
     Client::builder()
         .pool_idle_timeout(IDLE_TIMEOUT)
         // Tests never need the system's root certificates, and loading them takes longer than starting a node.
-        .tls_certs_only([])
+        .tls_certs_only(pem.map(|pem| Certificate::from_pem(&pem).expect("a certificate")))
         .no_proxy()
         .redirect(reqwest::redirect::Policy::none())
         .timeout(REQUEST_TIMEOUT)

@@ -156,7 +156,15 @@ impl Process {
 
     /// Waits until a GET of `url` returns a 2xx status.
     pub async fn answering(&mut self, url: &str, deadline: Duration) -> Result<(), NotReady> {
-        let client = crate::client::http();
+        self.answering_client(&crate::client::http(), url, deadline).await
+    }
+
+    pub(crate) async fn answering_client(
+        &mut self,
+        client: &reqwest::Client,
+        url: &str,
+        deadline: Duration,
+    ) -> Result<(), NotReady> {
         self.wait_until(&format!("respond successfully to {url}"), deadline, async |_| {
             client
                 .get(url)

@@ -1,11 +1,13 @@
 // The service for the behavior tests that all packages share. It works with Express 4 and 5.
 
+import { readFileSync } from 'node:fs';
 import { follow } from 'authmesh';
 import { requireToken } from 'authmesh/express';
 import express from 'express';
 
-const { AUTHMESH_URL, AUTHMESH_CLIENT, AUTHMESH_SECRET, PORT } = process.env;
-const mesh = follow(AUTHMESH_URL.split(','), { client: AUTHMESH_CLIENT, secret: AUTHMESH_SECRET });
+const { AUTHMESH_URL, AUTHMESH_CLIENT, AUTHMESH_SECRET, AUTHMESH_CA_FILE, PORT } = process.env;
+const tls = AUTHMESH_CA_FILE ? { ca: readFileSync(AUTHMESH_CA_FILE) } : undefined;
+const mesh = follow(AUTHMESH_URL.split(','), { client: AUTHMESH_CLIENT, secret: AUTHMESH_SECRET, tls });
 const app = express();
 const sendClaims = (request, response) => response.json(request.claims);
 

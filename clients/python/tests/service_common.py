@@ -1,10 +1,17 @@
 """What the three services for the behavior tests share. Their settings are in the environment."""
 
 import os
+import ssl
 
 from authmesh import follow
 
-mesh = follow(os.environ["AUTHMESH_URL"].split(","), os.environ["AUTHMESH_CLIENT"], os.environ["AUTHMESH_SECRET"])
+CA_FILE = os.environ.get("AUTHMESH_CA_FILE")
+mesh = follow(
+    os.environ["AUTHMESH_URL"].split(","),
+    os.environ["AUTHMESH_CLIENT"],
+    os.environ["AUTHMESH_SECRET"],
+    ssl_context=ssl.create_default_context(cafile=CA_FILE) if CA_FILE else None,
+)
 
 #: The options of each protected route.
 ROUTES = {

@@ -180,7 +180,8 @@ async fn services_share_the_configuration_of_nginx() {
 #[test]
 fn the_files_to_include_say_the_same_as_the_complete_one() {
     let directives = |name: &str| {
-        let text = authmesh_tests::chart::read(&format!("docs/snippets/{name}")).replace("#cors ", "");
+        let text = authmesh_tests::chart::read(&format!("docs/snippets/{name}"));
+        let text = text.replace("#cors ", "").replace("#tls ", "");
         let lines = text.lines().map(str::trim);
         let lines: Vec<&str> = lines
             .filter(|line| !line.is_empty() && !line.starts_with('#'))

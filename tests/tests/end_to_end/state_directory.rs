@@ -1,17 +1,22 @@
 //! Tests a node that keeps its revocations and its key ring in a state directory.
 
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use authmesh_tests::authmesh::{Authmesh, NodeSettings};
-use authmesh_tests::client::http;
+use authmesh_tests::authmesh::{ADMIN_TOKEN, Authmesh, NodeSettings};
+use authmesh_tests::client::{http, send};
 use authmesh_tests::eventually;
-use authmesh_tests::process::command;
+use authmesh_tests::idp_double::{AUDIENCE, IdpDouble};
+use authmesh_tests::process::{Process, command};
 use authmesh_tests::tools;
 use serde_json::json;
 use tempfile::TempDir;
 
 use super::redis::{REFUND, World, coherent, is_not_ready, recovered, revoke};
+use super::steps::{assert_has, run_cli};
+
+const DEADLINE: Duration = Duration::from_secs(60);
 
 struct Machine {
     world: World,
@@ -180,4 +185,81 @@ async fn services_follow_a_node_with_a_generated_key_ring() {
     let follow = http().get(format!("http://{}/follow?v=1", node.address()));
     let response = follow.basic_auth("orders", Some(secret.trim())).send().await;
     assert_eq!(response.unwrap().status(), 200);
+}
+
+/// Writes a configuration with free ports and these settings of the section `admin`.
+fn write_config(folder: &Path, idp: &IdpDouble, admin: &str) {
+    let config = format!(
+        "[server]\nlisten = \"127.0.0.1:0\"\nclients = [{AUDIENCE:?}]\n[admin]\nlisten = \"localhost:0\"\n{admin}\n\
+         [[issuers]]\nurl = {:?}\naudience = {AUDIENCE:?}\n[danger]\nallow_http = true\n",
+        idp.issuer()
+    );
+    std::fs::write(folder.join("authmesh.toml"), config).unwrap();
+}
+
+fn spawn_with_flag(folder: &Path) -> Process {
+    let mut serve = command(tools::authmesh_binary());
+    serve
+        .args(["serve", "--config", "authmesh.toml", "--state-dir", "state"])
+        .current_dir(folder);
+    Process::spawn("authmesh", serve)
+}
+
+/// Starts a node with `--state-dir`, and returns it with the URL that it logs.
+async fn start_with_flag(folder: &Path) -> (Process, String) {
+    let (mut node, mut url) = (spawn_with_flag(folder), None);
+    eventually("the node serves", async || {
+        let log = node.log();
+        assert!(node.is_alive(), "{log}");
+        let address = log.split_once("is serving address=");
+        url = address.map(|(_, rest)| format!("http://{}", rest.split(' ').next().unwrap()));
+        url.is_some()
+    })
+    .await;
+    let url = url.unwrap();
+    node.answering(&format!("{url}/readyz"), DEADLINE).await.unwrap();
+    (node, url)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_find_a_node_on_free_ports_by_its_state_directory() {
+    let (idp, folder) = (IdpDouble::start().await, tempfile::tempdir().unwrap());
+    let run = |code, command: &str| run_cli(folder.path(), code, &format!("{command} --state-dir state"));
+    let (alice, bob) = (idp.token("alice"), idp.token("bob"));
+    write_config(folder.path(), &idp, "");
+    assert_has(&run(2, "status"), &["no node has been started"]);
+
+    let (mut node, url) = start_with_flag(folder.path()).await;
+    let secret = run(0, &format!("client-secret {AUDIENCE}"));
+    let is_active = async |url: &str, token: &str| {
+        let request = http().post(format!("{url}/introspect")).form(&[("token", token)]);
+        let answer = send(request.basic_auth(AUDIENCE, Some(secret.trim()))).await;
+        answer.expect(200, "introspection").json()["active"] == true
+    };
+    assert!(is_active(&url, &alice).await);
+    let mut second = spawn_with_flag(folder.path());
+    assert_eq!(second.ended(DEADLINE).await.code(), Some(2));
+    assert_has(&second.log(), &["another node is running with --state-dir state"]);
+    assert_has(&run(0, "revoke --subject alice"), &["committed"]);
+    assert!(!is_active(&url, &alice).await);
+    node.kill();
+
+    let (_node, url) = start_with_flag(folder.path()).await;
+    assert!(!is_active(&url, &alice).await && is_active(&url, &bob).await);
+    assert_has(&run(0, "health"), &["ready"]);
+    assert_has(&run(0, "status"), &["coherent, ready", "1 revocation"]);
+    assert_has(&run(0, "doctor"), &["the node reports no problems"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_invalid_configuration_file_does_not_block_a_sign_out() {
+    let (idp, folder) = (IdpDouble::start().await, tempfile::tempdir().unwrap());
+    std::fs::write(folder.path().join("credential"), ADMIN_TOKEN).unwrap();
+    write_config(folder.path(), &idp, "token_file = \"credential\"");
+    let (_node, url) = start_with_flag(folder.path()).await;
+    let verify = http().get(format!("{url}/verify")).bearer_auth(idp.token("alice"));
+    send(verify.try_clone().unwrap()).await.expect(200, "a valid token");
+    std::fs::write(folder.path().join("authmesh.toml"), "[[routes]").unwrap();
+    run_cli(folder.path(), 0, "revoke --subject alice --state-dir state");
+    send(verify).await.expect(401, "a revoked token");
 }

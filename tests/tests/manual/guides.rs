@@ -41,6 +41,7 @@ async fn fastapi_signs_a_user_out_without_a_proxy() {
             "cat > authmesh.toml <<'CONFIGURATION'\n{configuration}CONFIGURATION"
         ))
         .run(&format!("server authmesh 8400 <<'COMMANDS'\n{serve}COMMANDS"))
+        .run("curl -s http://127.0.0.1:8400/livez > /dev/null")
         .run(&block(node, "client-secret").text)
         .run(&format!("cat > main.py <<'CODE'\n{service}CODE"))
         .run("pip install ../authmesh/clients/python")

@@ -2,6 +2,8 @@
 package main
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"fmt"
 	"log"
@@ -18,6 +20,7 @@ func main() {
 		Nodes:  strings.Split(os.Getenv("AUTHMESH_URL"), ","),
 		Client: os.Getenv("AUTHMESH_CLIENT"),
 		Secret: os.Getenv("AUTHMESH_SECRET"),
+		TLS:    tlsConfig(os.Getenv("AUTHMESH_CA_FILE")),
 	})
 	if err != nil {
 		log.Fatal(err)
@@ -78,4 +81,17 @@ func sendJSON(w http.ResponseWriter, status int, body any) {
 	if err := json.NewEncoder(w).Encode(body); err != nil {
 		log.Print(err)
 	}
+}
+
+func tlsConfig(caFile string) *tls.Config {
+	if caFile == "" {
+		return nil
+	}
+	pem, err := os.ReadFile(caFile)
+	if err != nil {
+		log.Fatal(err)
+	}
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(pem)
+	return &tls.Config{RootCAs: roots}
 }

@@ -4,13 +4,14 @@ mod deployment;
 mod outages;
 mod revocations;
 mod servers;
+mod tls;
 
 use self::servers::Language;
 
 macro_rules! behavior_tests {
     ($($module:ident: $language:expr,)*) => {$(
         mod $module {
-            use super::{Language, outages, revocations};
+            use super::{Language, outages, revocations, tls};
 
             #[tokio::test(flavor = "multi_thread")]
             async fn agrees_with_the_node_about_every_revocation() {
@@ -25,6 +26,11 @@ macro_rules! behavior_tests {
             #[tokio::test(flavor = "multi_thread")]
             async fn eight_workers_cause_one_jwks_fetch() {
                 outages::without_the_provider($language).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
+            async fn follows_a_node_over_tls_until_it_is_removed() {
+                tls::run($language).await;
             }
 
             #[tokio::test(flavor = "multi_thread")]

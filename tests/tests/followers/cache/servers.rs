@@ -1,5 +1,6 @@
 //! Starts the test service of a package under each server and framework that the package supports.
 
+use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
@@ -49,15 +50,22 @@ impl Servers {
 
     /// Starts one service under each server. Each has one worker, so that its counters can be read.
     pub(super) async fn start_each(&self, url: &str, secret: &str) -> Vec<Service> {
-        self.start(self.names(), url, secret).await
+        self.start(self.names(), url, secret, None).await
     }
 
     /// Starts `count` equal workers.
     pub(super) async fn start_workers(&self, count: usize, url: &str, secret: &str) -> Vec<Service> {
-        self.start(&vec![self.names()[0]; count], url, secret).await
+        self.start(&vec![self.names()[0]; count], url, secret, None).await
     }
 
-    async fn start(&self, names: &[&'static str], url: &str, secret: &str) -> Vec<Service> {
+    /// Starts one worker, which passes the certificate of a private CA to the package.
+    pub(super) async fn start_with_ca(&self, url: &str, secret: &str, ca_file: &Path) -> Service {
+        self.start(&self.names()[..1], url, secret, Some(ca_file))
+            .await
+            .remove(0)
+    }
+
+    async fn start(&self, names: &[&'static str], url: &str, secret: &str, ca_file: Option<&Path>) -> Vec<Service> {
         let spawn = |name: &&'static str| {
             Service::spawn(name, |port| {
                 let mut command = self.command(name, port);
@@ -66,6 +74,7 @@ impl Servers {
                     ("AUTHMESH_CLIENT", NAME),
                     ("AUTHMESH_SECRET", secret),
                 ]);
+                command.envs(ca_file.map(|path| ("AUTHMESH_CA_FILE", path)));
                 command
             })
         };
