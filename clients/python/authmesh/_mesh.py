@@ -72,7 +72,7 @@ def follow(
     ssl_context: ssl.SSLContext | None = None,
     cache_size: int = _DEFAULT_CACHE_SIZE,
 ) -> Mesh:
-    """Follows the revocations of a cluster in a background thread.
+    """Follows the revocations of a cluster in a background thread. The package logs to the logger `authmesh`.
 
     Args:
         url: The address of a node or a load balancer, or a list of addresses.
@@ -168,6 +168,8 @@ class Mesh:
         fallback: Verify | None = None,
     ) -> Claims:
         """Returns the read-only claims of a valid token, from the cache or from a node.
+
+        Requests share the cached claims. `copy.deepcopy` returns a copy that you can modify.
 
         Args:
             token: The token, or the whole `Authorization` header.
