@@ -4,8 +4,16 @@
 //! authmesh-rivals [--json FILE] [--quick] [--part hits|generic|redis|web|nginx|envoy]
 //! ```
 //!
-//! `cargo xtask bench --filter rivals` builds and runs this program. `docs/benchmarks.md` lists the checks that other
-//! crates omit.
+//! `cargo xtask bench --filter rivals` builds and runs this program.
+//!
+//! The other crates check less than authmesh, and none of them checks revocations:
+//!
+//! - The two caches (`quick_cache` and moka) do not notice removed signing keys, changed rules or invalidations on
+//!   other nodes.
+//! - The three JWT libraries do not check the headers `crit`, `b64` and `typ`, or the key's `use` and `key_ops`. They
+//!   also accept an `iat` in the future.
+//! - jsonwebtoken and jwt-authorizer do not check the key's `alg`.
+//! - jwt-authorizer keeps using keys that the provider has removed.
 
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
