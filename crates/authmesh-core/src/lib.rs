@@ -57,7 +57,8 @@
 //! - that the issuer still publishes the signing key
 //! - the lease, which shows that the node is *coherent*: it can prove that it has every revocation
 //!
-//! If nothing has changed, each check is one comparison.
+//! If nothing has changed, each check is one comparison. A node whose lease has expired is *blind*, and [`WhenBlind`]
+//! decides what it does.
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]
 // Some counters are read only by the OpenTelemetry metrics.

@@ -235,7 +235,7 @@ pub fn client_secret(ring: &KeyRing, cluster: &str, client: &str) -> String {
     secret_text(&Namer::new(ring, cluster).client_secret(client))
 }
 
-/// Like [`client_secret`], for a *follower*: a service that streams the revocations from a node.
+/// Like [`client_secret`], for a follower.
 #[doc(hidden)]
 #[must_use]
 pub fn follower_secret(ring: &KeyRing, cluster: &str, follower: &str) -> String {

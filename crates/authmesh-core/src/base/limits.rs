@@ -20,7 +20,7 @@ pub(crate) const REVOKED_CLAIMS: usize = 32;
 
 /// The longest introspection or userinfo response, in bytes.
 pub(crate) const PROVIDER_ANSWER: usize = 64 * 1024;
-/// How many issuers a node adds (*learns*) from tokens whose `iss` matches one URL pattern: `[default, maximum]`.
+/// How many issuers a node learns for one template: `[default, maximum]`.
 pub(crate) const LEARNED_ISSUERS: [usize; 2] = [256, 4096];
 /// The longest DPoP proof, in bytes: twice the size of one with an RSA key of 8,192 bits.
 pub(crate) const DPOP_PROOF: usize = 8 * 1024;

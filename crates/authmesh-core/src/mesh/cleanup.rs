@@ -34,12 +34,11 @@ pub(crate) async fn clean(shared: &Arc<VerifierState>, is_cleared: bool) -> Clea
         let (now, versions) = (shared.node.now(), &shared.node.validity.versions);
         Cleaned {
             verdicts: shared.verdicts.remove_if(|entry| match &entry.source {
-                // `stamps` are the values of the invalidation counters (`versions`) when the verdict was cached.
                 _ if is_cleared && !versions.all_current(&entry.stamps) => true,
                 VerdictSource::Provider(state) if !state.may_serve_stale(now.boot) => true,
                 _ => entry.until <= now.wall,
             }),
-            // `until` is the expiry: by the wall clock for verdicts, and by the monotonic clock (`boot`) here.
+            // Verdicts expire by the wall clock, but these entries by the monotonic clock.
             entries: shared.caches.entries.remove_if(|entry| entry.until <= now.boot),
         }
     });

@@ -1,5 +1,6 @@
-//! Without Redis a cluster is founded once, by nodes that have met most of the seeds. A node that starts cut off from the others
-//! is blind, and its answers say so. With Redis, a node that knows that its cluster exists does not found another one.
+//! Without Redis a cluster is bootstrapped once, by nodes that have met most of the seeds. A node that starts cut off
+//! from the others is blind, and its results say so. With Redis, a node that knows that its cluster exists does not
+//! bootstrap another one.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Invariant 9: "could not ask" is an error of its own, never "invalid token", and is never cached.
+//! Invariant 9: an unavailable provider is an error of its own, never "invalid token", and is never cached.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! An ID is revoked as it was given, and in the forms that the caller may have meant.
+//! An ID is revoked as it was given, and in the spellings that the caller may have meant.
 
 use authmesh_core::{Client, RevokeError, Session, Subject};
 use serde_json::json;

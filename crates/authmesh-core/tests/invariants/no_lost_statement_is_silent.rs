@@ -1,5 +1,5 @@
-//! Invariant 4: a missed notification, a failover that lost acknowledged writes, a trimmed log and an emptied Redis are all
-//! detected and repaired, for drops as well as revocations.
+//! Invariant 4: a missed notification, a failover that lost acknowledged writes, a trimmed log and an emptied Redis are
+//! all detected and repaired, for key invalidations as well as revocations.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! One node fetches the issuer's keys for the whole cluster, and no outdated key set comes back.
+//! One node fetches the issuer's JWKS for the whole cluster, and no outdated JWKS comes back.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Answers of a member to an observer that are altered on their way.
+//! Tampers with a member's responses to an observer.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 

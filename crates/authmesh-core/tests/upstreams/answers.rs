@@ -1,4 +1,4 @@
-//! What an answer of the provider contains, and how long it counts.
+//! What a provider's response contains, and how long it is valid.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Opaque tokens that are bound (RFC 9449 section 6.2, RFC 8705 section 3.2): nodes share the binding with the answer.
+//! Opaque tokens that are bound (RFC 9449 section 6.2, RFC 8705 section 3.2): nodes share the binding with the
+//! response.
 
 use authmesh_core::possession::{Presentation, RequestUri, Scheme};
 use authmesh_core::{AuthMesh, Level, VerifyError};

@@ -1,4 +1,4 @@
-//! Invariants 1, 2, 3, 7, 8 and 9 for the answers of a provider.
+//! Invariants 1, 2, 3, 7, 8 and 9 for the responses of a provider.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The provider is slow, down, or asks to be left alone.
+//! The provider is slow, down, or rate-limits the node.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! One caller refreshes an answer before it ends.
+//! One caller refreshes a response before it expires.
 
 use authmesh_core::ports::UpstreamFault;
 

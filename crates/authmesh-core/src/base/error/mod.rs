@@ -1,4 +1,4 @@
-//! Errors, one type per operation. A *policy* is the set of rules by which a verifier accepts tokens.
+//! Errors, one type per operation.
 
 use std::time::Duration;
 
@@ -295,7 +295,7 @@ pub enum RevokeError {
         "a member of the cluster does not support statements of kind {kind} yet: upgrade that member first, or forget it"
     )]
     UnknownKind {
-        /// The number of that kind in the wire format, where a revocation is called a *statement*.
+        /// The number of that kind in the wire format.
         kind: u16,
     },
 }
@@ -350,7 +350,7 @@ pub enum CacheError<E> {
     /// Redis failed. Only counters and insert-if-absent return this error.
     #[error("the shared store failed: {0}")]
     Store(#[from] PortError),
-    /// The invalidation message (*statement*) was rejected: too many are uncommitted, or the node is shutting down.
+    /// The invalidation was rejected: too many statements are uncommitted, or the node is shutting down.
     #[error("the cached values were not invalidated: {0}")]
     Statement(RevokeError),
 }

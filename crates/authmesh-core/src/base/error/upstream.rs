@@ -1,6 +1,6 @@
 //! Distinguishes an issuer's outage from an invalid response, which has to be fixed at the issuer or in the settings.
 //!
-//! The distinction is encoded in the *headline*, the fixed beginning of the message, because the fields of
+//! The distinction is encoded in a fixed prefix of the message, because the fields of
 //! [`VerifyError::CouldNotAsk`](super::VerifyError::CouldNotAsk) are public and cannot be extended.
 
 use crate::ports::{UpstreamError, UpstreamFault};
@@ -38,7 +38,7 @@ pub(crate) fn describe_token_error(error: UpstreamError) -> UpstreamError {
     prepend_headline(error, INVALID_TOKEN_RESPONSE)
 }
 
-/// Only an invalid response ([`UpstreamFault::Answer`]) gets a headline, and only once. `what` is the message.
+/// Only an invalid response ([`UpstreamFault::Answer`]) gets a headline, and only once.
 fn prepend_headline(mut error: UpstreamError, headline: &str) -> UpstreamError {
     if error.fault == UpstreamFault::Answer && !is_invalid_response(&error.what) {
         error.what = format!("{headline}: {}", error.what);

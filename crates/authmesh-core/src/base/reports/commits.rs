@@ -1,5 +1,5 @@
-//! Tracks *statements* (revocations and cache invalidations) that cannot be committed to Redis although Redis responds.
-//! The node stays coherent in that case, so nothing else would show the problem.
+//! Tracks statements that cannot be committed to Redis although Redis responds. The node stays coherent in that case,
+//! so nothing else would show the problem.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Decides what a node logs for its operators. A *refusal* is a rejected request.
+//! Decides what a node logs for its operators.
 //!
 //! Other modules add events here, and one task per node writes the lines. Frequent events are summed up, and omitted
 //! lines are counted. Conditions that last are in `problems`.
@@ -29,7 +29,7 @@ pub(crate) use repairs::ChannelEvent;
 pub use sampled::Topic;
 pub use text::without_tokens;
 
-/// A short label for the log that says why a value in L2 (a *record*) could not be decrypted or decoded.
+/// A short label for the log that says why an L2 record could not be decrypted or decoded.
 pub(crate) const fn label_for_record_error(error: &RecordError) -> &'static str {
     match error {
         RecordError::Sealed(error) => error.as_str(),
@@ -53,7 +53,7 @@ impl Reports {
         self.calls.lock().record(now, operation, error);
     }
 
-    /// Records that a revocation or a cache invalidation (a *statement*) could not be written to Redis.
+    /// Records that a statement could not be written to Redis.
     pub(crate) fn record_commit_failure(&self, now: Moment, statement: StatementId, error: String) {
         self.commits.lock().record_failure(now, statement, error);
     }

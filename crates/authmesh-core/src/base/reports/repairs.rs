@@ -1,5 +1,5 @@
-//! Logs problems and repairs of the revocation log in Redis. The log has 64 channels (shards), and a restart of Redis
-//! affects all of them within a second, so their events are summarized in one line.
+//! Logs problems and repairs of the revocation log in Redis. A restart of Redis affects all 64 channels within a
+//! second, so their events are summarized in one line.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,8 +16,7 @@ const MIN_SUMMARY_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ChannelEvent {
-    /// The node has switched to a new *epoch* of the channel's log, which begins when the log was replaced or lost
-    /// writes.
+    /// The node has switched to a new epoch, because the channel's log was replaced or lost writes.
     Adopted,
     /// The log has lost entries that this node had applied.
     LostWrites,

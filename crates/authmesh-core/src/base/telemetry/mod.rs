@@ -115,9 +115,6 @@ macro_rules! counters {
     };
 }
 
-// A *channel* is one of the 64 shards of the revocation log, and its *epoch* changes when the log has lost writes. A
-// *budget* is a rate limit. The *observer* is the background consistency check, and a *member* is another node.
-// *Generic* cache reads are those of the application's own data. A *template* matches issuers that are not configured.
 counters! {
     /// Tokens accepted from L1 (the in-process cache).
     hits (hot): "authmesh.verify.answers", "outcome" = "hit", "level" = "l1";

@@ -4,8 +4,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// An operation that is timed. `Log` is a call to the revocation log, `Upstream` a call to a provider about a token,
-/// and `Propagation` the wait until all nodes have acknowledged a revocation.
+/// An operation that is timed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Timing {
     Verify,

@@ -1,6 +1,6 @@
-//! Cleans up the IDs of users, sessions and clients that people paste, or copy from percent-encoded HTTP headers. A
-//! *form* is one spelling of such an ID, for example without its quotes or percent-decoded. This module cannot tell
-//! which form tokens use. Revoking an ID that no token has is harmless, so all forms are revoked.
+//! Cleans up the IDs of users, sessions and clients that people paste, or copy from percent-encoded HTTP headers. This
+//! module cannot tell which spelling of an ID the tokens use. Revoking an ID that no token has is harmless, so all
+//! spellings are revoked.
 
 use percent_encoding::percent_decode_str;
 

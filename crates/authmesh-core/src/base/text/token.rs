@@ -1,4 +1,4 @@
-//! Finds tokens in pasted text: headers, JSON, wrapped lines, lists. `bare` strips surrounding quotes and white space.
+//! Finds tokens in pasted text: headers, JSON, wrapped lines, lists.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -82,7 +82,7 @@ pub fn tokens(text: &str) -> Result<Vec<String>, (usize, String)> {
     Ok(tokens)
 }
 
-/// A word that may be a token. A JWT that was wrapped is joined from several words, its *pieces*.
+/// A word that may be a token. A JWT that was wrapped is joined from several pieces.
 struct Candidate {
     /// The line where the candidate begins, from 1.
     line: usize,

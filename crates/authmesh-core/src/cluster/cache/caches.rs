@@ -1,4 +1,4 @@
-//! The state that all *namespaces* of a node share. A namespace is one named cache, with its own type of values.
+//! The state that all cache namespaces of a node share.
 
 use std::any::TypeId;
 use std::collections::HashMap;
@@ -34,8 +34,7 @@ pub(crate) struct Caches {
 }
 
 impl Caches {
-    /// `warm_from_peers`: how many entries to preload at start-up, chosen from another node's most used ones. `namer`
-    /// makes keyed hashes that are the same on all nodes.
+    /// At start-up, the node preloads up to `entries_to_warm` of another member's most used entries.
     pub(crate) fn new(pool: &Arc<Pool>, warm_from_peers: usize, namer: &Namer, entropy: &dyn Entropy) -> Self {
         Self {
             entries: Store::new(pool),
@@ -48,7 +47,7 @@ impl Caches {
     }
 }
 
-/// Serves other nodes' requests (`HotEntriesRequest`) for the *names* (hashed keys) of this node's most used entries.
+/// Serves other members' requests for the names of this node's most used entries.
 impl Extension for Caches {
     /// Whether this extension handles the request.
     fn answers(&self, request: &[u8]) -> bool {

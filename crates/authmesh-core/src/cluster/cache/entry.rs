@@ -1,4 +1,4 @@
-//! An L1 entry of the generic cache, which holds the user's own data. To L1's store, every entry is a [`Row`].
+//! The L1 [`Row`] for a value that the application caches.
 
 use std::any::Any;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -1,9 +1,7 @@
-//! Single-flight fills: many callers wait for one load, a *flight*, which runs in its own task.
+//! Single-flight fills: many callers wait for one load, which runs in its own task.
 //!
-//! A caller only joins a flight with the same *invalidation versions* (counters that each invalidation increments). So
-//! a caller that arrives after an invalidation never gets a value that was loaded before the invalidation.
-//! A *stamp* is a copy of such a counter, and a *slot* says which counter belongs to an entry or a *tag*, a label that
-//! invalidates a group of entries. An entry's *name* is its hashed key.
+//! A caller only joins a flight with the same invalidation versions. So a caller that arrives after an invalidation
+//! never gets a value that was loaded before the invalidation.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -155,8 +153,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let mut displaced = None;
         let mut loaded = None;
         let mut result = None;
-        // Set if the value goes to L2. A *place* is the pair that is stored with the value: the log's *epoch*, which
-        // changes when Redis loses writes, and its *generation*, which rises when the whole channel is invalidated.
+        // Set if the value goes to L2.
         let mut store_place = None;
         while let Some(action) = fill.poll() {
             let input = match action {
@@ -164,7 +161,6 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                     captured = shared.capture();
                     displaced = None;
                     let is_acceptable = |value: &V| passes_filter(&filter, Some(value));
-                    // `Outdated`: an outdated value. `OnHold`: a write to the data source is in progress.
                     let lookup = match self.read_l2(&name, |slot| captured.stamp(slot), is_acceptable).await {
                         L2Lookup::Valid(entry) => return Ok(entry),
                         L2Lookup::Void(bytes) => fill::L2Lookup::Outdated(bytes),

@@ -1,9 +1,7 @@
-//! Reads and writes cache entries in L2. Every failure counts as a miss. A *record* is an entry as L2 stores it.
-//! To *seal* is to encrypt, and to *open* is to decrypt. An entry's *name* is the keyed hash of its key.
+//! Reads and writes cache entries in L2. Every failure counts as a miss.
 //!
-//! A *tag* labels entries that can be invalidated together. Each name and tag belongs to one channel of the revocation
-//! log. A *place* is the version of a channel: (epoch, generation). It changes when Redis loses writes or the whole
-//! channel is invalidated, which outdates all records of the channel.
+//! All L2 records of a channel are outdated when its place changes, because Redis lost writes or the whole channel was
+//! invalidated.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -81,7 +79,6 @@ impl CacheState {
         let node = &*self.node;
         let read = node.machine().begin_read(node.now(), *name);
         let Some(read) = read else { return L2Lookup::Nothing };
-        // `head` is the current state of the channel's log, including its place.
         let Some(StoreRead {
             head: Some(head),
             value: Some(value),
@@ -108,7 +105,7 @@ impl CacheState {
         };
         let now = node.now();
         let machine = || node.machine();
-        // `validate_l2` applies the rules above with the node's state machine. `Valid` means that the record is valid.
+        // The node's state machine applies the rules above.
         match node::validate_l2(machine, now, &read, (&head, &value), self.namespace_tag, open, node) {
             L2Validity::Valid(record, expires) => {
                 let ttl = Duration::from_secs(expires.saturating_sub(now.wall));

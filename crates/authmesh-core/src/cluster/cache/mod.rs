@@ -2,12 +2,6 @@
 //!
 //! A read tries L1, L2, then the loader. If an entry is invalidated during its load, neither level caches it, and only
 //! callers that arrived before the invalidation get it. If L2 fails, the loader runs.
-//!
-//! An entry's *name* is a keyed hash of its namespace and key, and is the same on all nodes. A *tag* labels entries, so
-//! that they can be invalidated together, and a `ScopeId` is its keyed hash. The node's `namer` computes these hashes.
-//! Each name and tag maps to a *slot*, a hash bucket whose version rises with every invalidation. An entry's *stamps*
-//! are the versions of its slots from before its value was read from its *source*, such as the user's database.
-//! A *statement* is a message to all nodes. With `StatementBody::KeyInvalidation`, it invalidates one entry.
 
 mod caches;
 mod entry;
@@ -348,9 +342,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let nonce = Nonce(self.shared.node.random());
         let applied_epoch = captured.applied[name.slot().channel.index()].map(|(epoch, _)| epoch);
         match self.shared.acquire_lock(&name, nonce, None).await {
-            // This node got the L2 fill lock. The value records log positions, which are only comparable within one
-            // *epoch* (a stretch of the log without lost writes). It is also bound to the log's `generation`, whose
-            // change outdates all L2 values of the channel.
+            // This node got the lock. The value records log positions, which are only comparable within one epoch. It
+            // is also bound to the generation, whose change outdates all L2 values of the channel.
             Some(LeaseOutcome::Taken(epoch, generation)) if applied_epoch == Some(epoch) => {
                 let log_version = (epoch, generation);
                 self.shared.store(&name, nonce, log_version, &captured, &prepared).await;
@@ -496,8 +489,8 @@ impl CacheState {
         }
     }
 
-    /// The fast path, which computes no entry name. Finds only entries that [`Self::read_l1_by_name`] gave an *alias*:
-    /// a second L1 key, which is the fast hash of `key`.
+    /// The fast path, which computes no entry name. Finds only entries that [`Self::read_l1_by_name`] gave the fast
+    /// hash of `key` as an alias.
     fn read_l1_by_key(&self, key: &[u8]) -> Option<AnyValue> {
         let now = self.node.monotonic_now();
         let digest = self.digester.digest(key);

@@ -1,5 +1,5 @@
-//! Summaries of cached values: a digest, and the time at which the value was loaded. Nodes exchange them as
-//! `ValueSummary`. The observer, a background check, compares them to find nodes with different values.
+//! Summarizes a cached value by its digest and load time. The observer compares these summaries to find nodes with
+//! different values.
 
 use std::sync::Arc;
 

@@ -1,7 +1,5 @@
-//! Cache warming: reads many entries from L2 into L1. Either the caller lists the keys, or another node (a *member*)
-//! lists its most used (*hottest*) entries. A member sends only entry *names*, which are hashes of keys. The values are
-//! read from L2 like any other, so wrong names only cost some reads. A *namespace* is one named cache of the user's
-//! data, such as `profiles`.
+//! Cache warming: reads many entries from L2 into L1. Either the caller lists the keys, or another member lists the
+//! names of its most used entries. The values are read from L2 like any other, so wrong names only cost some reads.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashSet};
@@ -163,7 +161,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 
 /// Requests the names of a member's hottest entries. `None` if the member fails or responds with invalid data.
 async fn request_hot_names(node: &Node, member: &GossipPeer, query: &HotEntriesRequest) -> Option<HotEntriesResponse> {
-    // `pull` is a request over TCP, for responses that are too large for a datagram.
+    // Uses TCP, because the response can be too large for a datagram.
     let pull = node.gossip()?.pull(member, query.encode());
     let answer = tokio::time::timeout(MEMBER_TIMEOUT, pull).await.ok()?.ok()?;
     let answer = HotEntriesResponse::decode(&answer, query);

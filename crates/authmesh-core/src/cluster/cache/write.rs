@@ -1,5 +1,5 @@
-//! Writes to a cache's *source*, such as a database, in four steps: hold the keys, invalidate them, write, and
-//! invalidate them again. A *hold* is a marker in L2 that keeps all nodes from caching a key.
+//! Writes to a cache's source, such as a database, in four steps: hold the keys, invalidate them, write, and invalidate
+//! them again.
 //!
 //! `docs/design/decisions/0010-a-write-holds-its-keys.md` explains this order. An old value can stay cached until it
 //! expires only if the writer dies and one of the following also happens:

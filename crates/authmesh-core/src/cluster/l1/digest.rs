@@ -1,5 +1,5 @@
-//! Hashes tokens and the application's cache keys into *row keys*, the fixed-size IDs of L1's entries (*rows*). The
-//! hash functions are keyed with random secrets.
+//! Hashes tokens and the application's cache keys into fixed-size row keys. The hash functions are keyed with random
+//! secrets.
 
 use authmesh_proto::ident::EntryName;
 use highway::{HighwayHash as _, HighwayHasher, Key};
@@ -23,7 +23,7 @@ impl RowKey {
     }
 }
 
-/// An `EntryName` is the cluster-wide keyed hash of a cache key, so it needs no further hashing.
+/// An entry name is already a keyed hash, so it needs no further hashing.
 impl From<&EntryName> for RowKey {
     fn from(name: &EntryName) -> Self {
         let mut words = [0; 4];
@@ -40,7 +40,7 @@ impl std::fmt::Debug for RowKey {
     }
 }
 
-/// Separates the derived secrets of a verification policy and a *namespace* (a named cache) that have the same name.
+/// Separates the derived secrets of a verification policy and a cache namespace that have the same name.
 #[derive(Debug, Clone, Copy)]
 enum Domain {
     Tokens = 1,

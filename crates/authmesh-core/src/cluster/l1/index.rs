@@ -1,4 +1,4 @@
-//! The index of L1: maps keys to rows (cache entries), in shards. Each shard has two locks.
+//! The index of L1: maps keys to rows, in shards. Each shard has two locks.
 //!
 //! `rows` is held only to access the map: not while a value is dropped, which can run user code, and not during calls
 //! to mini-moka, which calls [`RowIndex::release`] when it evicts a row. `write_order` is held around those calls.
@@ -18,8 +18,8 @@ const SHARDS: usize = 64;
 /// A shard with room for at most this many rows is never shrunk.
 const MIN_CAPACITY: usize = 64;
 
-/// Rows by the first 64 bits (*word*) of their key, which is already a hash. The second word selects the shard. A row
-/// with an *alias* (a second key) appears twice. Keys can share a word, so a lookup also compares the whole key.
+/// Rows by the first 64-bit word of their key, which is already a hash. The second word selects the shard. A row with
+/// an alias appears twice. Keys can share a word, so a lookup also compares the whole key.
 type Map<R> = HashMap<u64, Arc<R>, FirstWordHasher>;
 
 /// Aligned to avoid false sharing between the locks of neighbouring shards.

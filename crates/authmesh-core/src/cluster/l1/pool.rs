@@ -1,7 +1,7 @@
-//! A memory limit that one or more L1 caches (*stores*) share. mini-moka enforces the limit by evicting the least
-//! frequently used rows (cache entries), whichever store they are in.
+//! A memory limit that one or more L1 stores share. mini-moka enforces the limit by evicting the least frequently used
+//! rows, whichever store they are in.
 //!
-//! mini-moka holds a [`Handle`] to each row. Lookups use the store's own map, its *index*. Dropping a row's last handle
+//! mini-moka holds a [`Handle`] to each row, but lookups use the store's own index. Dropping a row's last handle
 //! removes the row from that index, so the handle's `Drop` serves as an eviction listener.
 //!
 //! Each row has a unique key in mini-moka ([`PoolKey`]), because reused keys trigger two bugs. If two writes of a key
@@ -79,7 +79,7 @@ impl Drop for Handle {
 pub(crate) struct Pool {
     /// Replaced when the limit changes, because a mini-moka cache cannot be resized.
     moka: RwLock<Moka>,
-    /// The total size (*weight*) of all rows. `limit` is the maximum of this value.
+    /// The total size of all rows, which `limit` bounds.
     bytes: AtomicU64,
     limit: AtomicU64,
     indexes: Mutex<Vec<Weak<dyn RowIndex>>>,

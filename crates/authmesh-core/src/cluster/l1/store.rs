@@ -1,5 +1,5 @@
-//! A store of L1 rows (cache entries): an index for reads, with per-thread caches in front. mini-moka limits its size,
-//! and decides which rows to evict.
+//! A store of L1 rows: an index for reads, with per-thread caches in front. mini-moka limits its size, and decides
+//! which rows to evict.
 //!
 //! ```text
 //! read  -> cache of the thread -> index                 (mini-moka gets a sample of the hits)
@@ -56,7 +56,7 @@ pub(crate) struct RowState {
     serial: u64,
     /// The bytes that the row counts towards the limit. 0 until it is inserted.
     weight: AtomicU32,
-    /// The number of mini-moka's references (*handles*) to the row. The top bit is the [`GONE`] flag.
+    /// The number of mini-moka's handles to the row. The top bit is the [`GONE`] flag.
     handles: AtomicU32,
 }
 

@@ -1,9 +1,8 @@
 //! Thread caches: a small table for each thread, so that threads that serve the same rows do not share a lock or a
 //! counter.
 //!
-//! A *row* is an L1 entry, and the *index* is the sharded map of all rows, which these caches sit in front of. They
-//! need no notifications: a flag in the row (`is_gone`) shows that it has left the index, and each hit checks its
-//! validity.
+//! These caches sit in front of the index. They need no notifications: a flag in the row (`is_gone`) shows that it has
+//! left the index, and each hit checks its validity.
 
 use std::sync::{Arc, OnceLock};
 
@@ -73,8 +72,7 @@ impl<R: Row> Slots<R> {
     }
 
     fn set_number(key: &RowKey) -> usize {
-        // `word` and `second_word` are the first two 64-bit parts of the key, which is a hash. The bits used here
-        // differ from those that select the shard of the index.
+        // The bits used here differ from those that select the shard of the index.
         (key.second_word() >> 32) as usize % SETS
     }
 
@@ -94,7 +92,7 @@ impl<R: Row> Slots<R> {
         slot.row.as_ref().filter(|row| row.has_key_or_alias(key))
     }
 
-    /// Admits a row if its key was recently missed here. `random_way` is a random number that picks the slot to evict.
+    /// Admits a row if its key was recently missed here. `random_way` picks the slot to evict.
     pub(super) fn admit(&mut self, key: &RowKey, row: Arc<R>, random_way: usize) {
         if row.state().weight() > MAX_ROW_BYTES || row.state().is_gone() {
             return;

@@ -1,7 +1,4 @@
-//! Encrypts (*seals*) and decrypts (*opens*) what nodes exchange: *statements* (revocations and cache invalidations in
-//! the log), the revocations in a table of Redis, and *notices* (messages to one member). A `Context` is the associated
-//! data of the encryption, and an `Origin` is the ID of a member (a running node). A revocation's `scope` is the keyed
-//! hash of what it revokes, and selects its channel. It covers the tokens issued up to `not_before`.
+//! Seals and opens what nodes exchange: statements, notices, and the revocations in Redis's tables.
 
 use std::sync::Arc;
 
@@ -18,11 +15,11 @@ use authmesh_proto::statement::{Revocation, Statement};
 
 use crate::ports::{Entropy, StoredMark};
 
-/// Derives *names* (keyed hashes of subjects and cache keys), and encrypts and decrypts with the current key ring.
+/// Derives scopes and entry names, and seals and opens with the current key ring.
 #[derive(Debug)]
 pub(crate) struct Codec {
     pub(crate) namer: Namer,
-    /// Identifies the *naming key*: the key of the ring from which `namer` derives names. That key never changes.
+    /// The naming key never changes, even when the ring does.
     naming_key_id: NamingKeyId,
     /// Replaced when the key ring changes. Operations that have begun finish under the old one.
     sealer: ArcSwap<Sealer>,
@@ -79,7 +76,7 @@ impl Codec {
             .seal(Kind::Statement, &context, self.nonce(), &statement.encode())
     }
 
-    /// Decrypts an entry of the revocation log. Its `head` is the state of the log after this entry.
+    /// Decrypts an entry of the revocation log.
     pub(crate) fn open_entry(&self, entry: LogEntry) -> OpenedEntry {
         let decrypt = |sealed: &[u8]| self.open_statement(entry.channel, sealed);
         let payload = match &entry.payload {

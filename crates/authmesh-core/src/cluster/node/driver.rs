@@ -1,15 +1,7 @@
-//! The driver: the event loop between the node's state machine and the *ports*, the traits for Redis and gossip.
+//! The event loop between the node's state machine and the ports.
 //!
 //! Each call that the machine requests runs in its own task, with a timeout. Data is encrypted on the way out and
 //! decrypted on the way back. The machine's reports become log lines and counters.
-//!
-//! Each channel has a log of *statements* (revocations and cache invalidations), whose last entry is its *head*, and a
-//! *table* of revocations. A *log-only* entry is in a log but not in its table. An *epoch* identifies a stretch of a
-//! log without lost writes.
-//!
-//! A *member* is a node of the cluster, and its *origin* is the random ID of its current run. To *seal* is to encrypt,
-//! and to *open* is to decrypt. A *bell* is a pub/sub message. `boot` is the monotonic clock, and `has_log` says
-//! whether the node uses Redis.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -199,7 +191,7 @@ impl Driver {
             // The span of the call that submitted the statement, if that was on this node.
             Call::Commit { statement, .. } => self.node.statements.span_for(&statement.id),
             Call::Log(channel, _) => repair_span("read", *channel),
-            // If the node is up to date with a channel (*settled*), reading its table is a routine check, not a repair.
+            // If the channel is settled, reading its table is a routine check, not a repair.
             Call::Table(channel, _) if self.node.machine().log_reader().settled(*channel).is_none() => {
                 repair_span("load", *channel)
             }
@@ -255,7 +247,7 @@ impl Driver {
             JobResult::Subscribed(None) => self.subscribe(RECONNECT_DELAY),
             JobResult::Subscribed(notifications) => {
                 self.notifications = notifications;
-                // `Disconnected` means that notifications may be missing, as are those from before this subscription.
+                // Notifications from before this subscription may be missing, as after a disconnect.
                 self.handle(Input::Disconnected);
             }
             JobResult::GossipOpened(None) => self.reopen_gossip(),
@@ -263,8 +255,8 @@ impl Driver {
         }
     }
 
-    /// Sends a direct message (*notice*), such as an acknowledgement, to a member. If an acknowledgement is lost, the
-    /// revoking node waits for one lease instead, after which every coherent node has the revocation.
+    /// If an acknowledgement is lost, the revoking node waits for one lease instead, after which every coherent node
+    /// has the revocation.
     fn notify(&self, member: Origin, notice: &Notice) {
         let node = Arc::clone(&self.node);
         let sealed = node.codec.seal_notice(node.origin, member, notice);
@@ -496,7 +488,6 @@ async fn read_log(node: &Node, channel: ChannelId, from: Position) -> Option<Sli
     })
 }
 
-/// `is_log_only`: an earlier attempt wrote the statement to the log but not to the table.
 async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option<CallResult> {
     // The log may exist although the table lacks revocations: another node created it, or a backup restored it. Every
     // kind of entry counts, because an old lifetime guarantee is enough to release a node that waits for its cluster.
@@ -545,7 +536,7 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
     }
 }
 
-/// Writes this node's record, which shows that it is alive, to Redis. `view` is the members that it knows by gossip.
+/// Writes this node's registration to Redis.
 async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<CallResult> {
     let gossip_address = node.gossip().and_then(|gossip| gossip.address());
     let (kinds, lifetime) = (statement::KINDS.into_iter(), node.machine().announced_lifetime());
@@ -586,7 +577,7 @@ async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<CallRes
 
 /// Reads and decrypts a table. `None`: it could not be read, or has revocations that only other nodes can decrypt.
 async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Digests>) -> Option<Table> {
-    // `proves`: the table came from a writable primary, so it is known to be current.
+    // Only a table from a writable primary is known to be current.
     let (table, proves) = call_redis(node, "load", node.ports.log.load_unproven(channel, known_digests)).await?;
     let will_restore_table = table.head.is_none() && node.ports.has_log && node.revocations().count_of(channel) > 0;
     // Redis has lost this table. Joining nodes must wait until this node has written its revocations back.
@@ -597,8 +588,8 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
         node.counters.unopened.add();
         node.reports.record_event(node.monotonic_now(), event, channel);
     };
-    // `root` is the XOR (`toggled`) of the digests of all revocations, and must match the root in the head. A table is
-    // split into *buckets*, and Redis omits a bucket if its digest is the `same` as this node's.
+    // The XOR of the digests of all revocations must match the root digest in the head. Redis omits a bucket if its
+    // digest equals this node's.
     let mut root = Digest::EMPTY;
     for (bucket, digest) in known_digests.into_iter().flatten().enumerate() {
         if table.same.contains(bucket) {
@@ -622,12 +613,12 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
                 root = root.toggled(stored.digest);
                 revocations.push((revocation, stored.digest));
             }
-            // `Foreign`: only a node with another key or a newer version can read it. No node needs an expired one.
+            // No node needs an expired revocation, whichever key or version wrote it.
             Err(UnreadableRevocation::Foreign(_)) if stored.hour.saturating_mul(3600) < expiry_cutoff => {
                 root = root.toggled(stored.digest);
             }
-            // A *lifetime guarantee* only records how long revocations live, and revokes no token, so the table is
-            // usable without it. It is re-encrypted once this node has the key, or has made the same guarantee.
+            // A lifetime guarantee revokes no token, so the table is usable without it. It is re-encrypted once this
+            // node has the key, or has made the same guarantee.
             Err(UnreadableRevocation::Foreign(Some(key))) if stored.field.starts_with(guarantee_scope.as_bytes()) => {
                 root = root.toggled(stored.digest);
                 other_keys.insert(key);
@@ -802,7 +793,6 @@ fn report_gossip(node: &Node, event: &gossip::Event) {
             "a member has revocations made by this node that this node lacks, so this node's machine was rolled back \
              or cloned while running. This node stays blind: restart it"
         ),
-        // This node has *taken over* (copied) the member's revocations.
         gossip::Event::FullSyncCompleted(from) => {
             tracing::info!(target: TARGET, from = hex::encode(from.0), "completed a full sync with a member")
         }

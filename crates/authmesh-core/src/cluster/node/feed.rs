@@ -1,4 +1,4 @@
-//! A feed of the newest revocations, for *followers*: client services that stream them from this node.
+//! Keeps the newest revocations for followers.
 
 use std::collections::VecDeque;
 

@@ -1,5 +1,5 @@
 //! Statistics for operators ([`MemberStatistics`]). Each node publishes its own every 10 s, and can read those of the
-//! others. An *origin* is the ID of a node's process, and to *seal* is to encrypt.
+//! others.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;

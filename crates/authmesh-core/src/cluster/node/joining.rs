@@ -1,8 +1,8 @@
 //! Joining a Redis into which other nodes are still writing their revocations, after it was emptied or replaced.
 //!
 //! Such a Redis has only some of the revocations, and nothing in it shows that. So a writer announces its writing in
-//! the statistics (*figures*) that each node publishes in Redis. A node that joins without gossip takes no lease until
-//! all writers have finished, or have stopped publishing.
+//! the statistics that each node publishes in Redis. A node that joins without gossip takes no lease until all writers
+//! have finished, or have stopped publishing.
 
 use std::collections::HashMap;
 use std::sync::Arc;

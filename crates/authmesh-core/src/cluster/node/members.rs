@@ -1,6 +1,4 @@
-//! Lists and removes the members of the cluster, as Redis and gossip know them. An *origin* is the random ID of one run
-//! of a node. A node's *view* is the set of members that it knows through gossip. Each node's *registration* is an
-//! encrypted (*sealed*) record in Redis, and its *figures* are its published statistics.
+//! Lists and removes the members of the cluster, as Redis and gossip know them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -73,7 +71,7 @@ pub(super) type DetailsByOrigin = BTreeMap<Origin, MemberDetails>;
 impl Node {
     /// Records the time that Redis reported for a request sent at `sent_at`.
     pub(super) fn compare_clocks(&self, server_time: Duration, sent_at: Moment) {
-        // Without Redis (`has_log`), both clocks are this host's. A response this late means the host was suspended.
+        // Without Redis, both clocks are this host's. A response this late means the host was suspended.
         if !self.ports.has_log || self.monotonic_now().since(sent_at) > 2 * CALL_TIMEOUT {
             return;
         }
@@ -82,8 +80,8 @@ impl Node {
         self.ports.shared_clock.record(server_time, sent_at, now);
     }
 
-    /// Decrypts (*opens*) the records of members, and gives their addresses to gossip. For a record that cannot be
-    /// decrypted, the result's `sealed` has only its last bytes.
+    /// Decrypts the registrations of members, and gives their addresses to gossip. For one that cannot be decrypted,
+    /// the result's `sealed` has only its last bytes.
     pub(super) fn open_members(&self, entries: &[MemberEntry]) -> Members {
         let mut members = Members::default();
         for entry in entries {
@@ -194,8 +192,7 @@ impl Node {
             address: port.address().map(|at| at.to_string()).unwrap_or_default(),
             name: self.name.clone(),
         };
-        // *Evidence* is when this node last caught up with a member. This node is always caught up with itself, unless
-        // it was removed from the cluster (*forgotten*).
+        // This node is always caught up with itself, unless the cluster has forgotten it.
         let own_evidence = (!gossip.forgotten()).then_some(now);
         for (info, is_up, evidence) in gossip.members().chain([(this_member, true, own_evidence)]) {
             let is_self = info.origin == self.origin;

@@ -1,12 +1,7 @@
-//! The node: the state that all parts of an `AuthMesh` share, and the driver (event loop) that keeps it coherent.
+//! The state that all parts of an `AuthMesh` share, and the driver that keeps the node coherent.
 //!
 //! [`NodeMachine`] makes all decisions about coherence, and the [`driver`] executes them in one task. Cache hits only
 //! read the atomics of [`Validity`].
-//!
-//! A *statement* is a revocation or a cache invalidation. A *member* is a node of the cluster. A *scope* is the keyed
-//! hash of a revoked ID or of a cache tag. *Ports* are the traits for Redis, gossip, time and randomness. An *epoch*
-//! identifies a stretch of a channel's log without lost writes. *Invalidation versions* are counters that invalidations
-//! increment. An L1 entry is valid while its own are unchanged.
 
 mod clock;
 mod codec;
@@ -281,8 +276,8 @@ impl Node {
         self.machine().revocation_expires(self.now(), issued_at, self)
     }
 
-    /// The maximum token lifetime that revocations cover. It is lower for tokens issued before the limit was raised.
-    /// It follows from the *guarantees*: the members' promises of how long they keep revocations.
+    /// The maximum token lifetime that revocations cover, according to the members' lifetime guarantees. It is lower
+    /// for tokens issued before the limit was raised.
     pub(crate) fn lifetime_limit(&self, issued_at: Option<Unix>, now: Unix) -> Duration {
         let scope = lifetimes::scope(&self.codec.namer);
         let guarantees = lifetimes::known(&self.revocations(), scope);
@@ -305,7 +300,7 @@ impl Node {
     /// it. It is rounded down to the hour, and is at least an hour ago by all known clocks.
     pub(crate) fn expiry_cutoff(&self) -> Unix {
         let now = self.now();
-        // `past_before` is the machine's own cutoff. `GRACE` is the hour for which expired revocations are kept.
+        // Expired revocations are kept for a grace period of one hour.
         let cutoff = match self.machine().past_before(now) {
             // No second clock has confirmed the time. Ours may have jumped ahead, so cap it at start time plus uptime.
             0 => {
@@ -397,8 +392,8 @@ impl Node {
         value
     }
 
-    /// Tries to take the single-flight lock on an L2 entry. It is also called a lease, but is unrelated to coherence.
-    /// `stale` is an outdated value that the lock may replace. Returns `None` if L2 failed.
+    /// Tries to take the single-flight lock on an L2 entry. The lock may replace the outdated value `stale`. Returns
+    /// `None` if L2 failed.
     pub(crate) async fn take_lease(
         &self,
         name: EntryName,
@@ -615,7 +610,7 @@ impl Node {
         self.validity.revocations.write()
     }
 
-    /// Describes the revocation that covers (*voids*) the token, if there is one.
+    /// Describes the revocation that covers the token, if there is one.
     pub(crate) fn find_revocation(&self, token: &Revocable<'_>) -> Option<RevocationMatch> {
         let read_claims = |pointers: &[&str]| token.claim_scopes(&self.codec.namer, pointers);
         self.revocations().check_claims(token.scopes, read_claims)

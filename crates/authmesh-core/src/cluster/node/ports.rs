@@ -1,4 +1,4 @@
-//! The node's ports: its interfaces to Redis, gossip, the clock and the random source.
+//! The node's ports to Redis, gossip, the clock and the random source.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};

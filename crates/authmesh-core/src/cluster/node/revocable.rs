@@ -7,8 +7,7 @@ use serde_json::Value;
 
 use crate::base::text::claim_values;
 
-/// What a revocation can match in a token. A *scope* is the keyed hash of a subject, session, client or claim value,
-/// and is unrelated to OAuth scopes. A `Namer` computes these hashes.
+/// What a revocation can match in a token.
 #[derive(Clone, Copy)]
 pub(crate) struct Revocable<'a> {
     pub(crate) scopes: &'a TokenScopes,

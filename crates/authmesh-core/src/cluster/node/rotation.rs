@@ -1,8 +1,7 @@
 //! Re-encrypts the revocation tables with the first key of the key ring when the ring changes, so that the other keys
-//! can be removed. To *seal* is to encrypt. The ring also has a *naming key* for keyed hashes, which never changes.
+//! can be removed.
 //!
-//! Each of the 64 *channels* (shards) has a table in Redis, whose *elements* are encrypted revocations. A running node
-//! has every revocation, so it can re-encrypt even elements whose key was removed. See
+//! A running node has every revocation, so it can re-encrypt even elements whose key was removed. See
 //! `docs/design/decisions/0061-key-rotation-re-encrypts-revocations.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,14 +27,13 @@ use crate::ports::StoredMark;
 const MAX_RETIRED_KEYS: usize = 32;
 const RESEAL_BATCH_SIZE: usize = 128;
 /// The size of one channel's table at the default limit of 1,000,000 revocations in total. After re-encrypting such a
-/// table, the node pauses for a whole *audit period*: the interval of its routine table checks.
+/// table, the node pauses for a whole audit period.
 const FULL_TABLE_LEN: u32 = 16_000;
 /// The pause after a small table is the audit period divided by this.
 const MIN_PAUSE_DIVISOR: u32 = 100;
 
-/// A node that loads a table also reads the *log-only* entries (revocations in the log but not the table) from up to
-/// ten minutes before the log's current *epoch* began. One minute is added for clock skew. A new epoch begins when
-/// Redis loses writes, or when the channel's cached values are invalidated.
+/// A node that loads a table also reads the log-only entries from up to ten minutes before the log's current epoch
+/// began. One minute is added for clock skew.
 const LOG_ONLY_READ_WINDOW: Duration = Duration::from_secs(11 * 60);
 
 #[derive(Debug, Default)]
@@ -129,7 +127,7 @@ impl Node {
         })
     }
 
-    /// Decrypts an element of a channel's table. `Foreign` means an unknown key or version, and `Garbage` a forgery.
+    /// Decrypts an element of a channel's table.
     pub(super) fn read_revocation(
         &self,
         channel: ChannelId,
@@ -145,8 +143,7 @@ impl Node {
     /// Reconstructs an undecryptable element from a local revocation that covers it. The element's digest, which only
     /// needs the naming key, confirms everything but the note of who revoked and why.
     fn reconstruct_revocation(&self, channel: ChannelId, stored: &StoredMark) -> Option<Revocation> {
-        // These are not encrypted: `field` says what is revoked (the `scope` is a hashed ID, such as a subject), `rank`
-        // is the issue time up to which tokens are revoked, and `hour` is the expiry in hours.
+        // The revocation's key, cutoff (`rank`) and hour of expiry are not encrypted.
         let id = RevocationKey::from_field(&stored.field).filter(|id| id.scope.slot().channel == channel)?;
         let expires = stored.hour.checked_mul(3600)?;
         let local_revocation = self
@@ -210,8 +207,7 @@ async fn reencrypt_table(node: &Node, channel: ChannelId) -> Option<usize> {
     let current_key = node.codec.sealer().key_ids().next();
     let mut outdated = table.marks;
     outdated.retain(|stored| key_of(Kind::Revocation, &stored.sealed).ok() != current_key);
-    // *Lifetime guarantees* are special elements that record how long revocations live. If one of them cannot be read,
-    // the table is retried later. Other unreadable elements are skipped.
+    // If a lifetime guarantee cannot be read, the table is retried later. Other unreadable elements are skipped.
     let guarantee_scope = lifetimes::scope(&node.codec.namer);
     let is_guarantee = |stored: &StoredMark| stored.field.starts_with(guarantee_scope.as_bytes());
     let needs_retry = outdated

@@ -1,5 +1,5 @@
-//! The *shared clock*: the wall clock of Redis, which a node reads whenever it renews its registration there. Every
-//! node compares its own clock with it.
+//! Tracks the wall clock of Redis, which a node reads whenever it renews its registration there. Every node compares
+//! its own clock with it.
 
 use std::time::Duration;
 

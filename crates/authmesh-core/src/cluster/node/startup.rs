@@ -28,7 +28,7 @@ impl SnapshotState {
     }
 }
 
-/// The reason, if any, why a starting node is *held*: it does not serve until it has the revocations.
+/// The reason, if any, why a starting node does not serve until it has the revocations.
 #[derive(Debug, Default)]
 pub(super) struct Startup {
     hold: OnceLock<StartupHold>,
@@ -61,8 +61,8 @@ impl Node {
             (_, None) => return,
             // No other node can have revoked anything.
             (SnapshotState::Complete { .. }, Some(_)) if is_alone => return,
-            // The node may *bootstrap* an empty Redis: create the logs there, with the revocations of its snapshot. It
-            // waits for an unreachable Redis, which may have newer revocations.
+            // The node may bootstrap an empty Redis with the revocations of its snapshot. It waits for an unreachable
+            // Redis, which may have newer revocations.
             (SnapshotState::Complete { is_empty }, Some(cause)) => (cause, !is_empty),
             (SnapshotState::Absent, Some(cause)) => (cause, false),
         };
@@ -102,7 +102,7 @@ impl Node {
         self.startup.has_foreign_snapshot() || self.machine().awaits_cluster()
     }
 
-    /// Why this node cannot load or follow the revocations, and what to do. `log_error` is the current Redis error.
+    /// Why this node cannot load or follow the revocations, and what to do.
     pub(crate) fn trouble(&self, log_error: Option<String>) -> Option<String> {
         let missing_data = || {
             let machine = self.machine();

@@ -1,6 +1,4 @@
-//! Submits statements (revocations and cache key invalidations) to the state machine, and lets callers wait until they
-//! are committed to the cluster. The *driver* is the node's event loop. An `EntryName` is the keyed hash of a cache
-//! key.
+//! Submits statements to the state machine, and lets callers wait until they are committed to the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -300,7 +298,7 @@ impl Node {
         };
         let previous = awaited.progress.send_replace(progress);
         let record_timing = |timing| self.record_timing(timing, awaited.timer, &[("kind", attr_value(awaited.kind))]);
-        // `confirmed`: at least one other node has.
+        // Counts only if at least one other node has confirmed.
         if progress.everywhere && progress.confirmed && !previous.everywhere {
             record_timing(Timing::Propagation);
         }

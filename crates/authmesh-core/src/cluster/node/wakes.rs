@@ -12,7 +12,7 @@ use authmesh_proto::ident::ScopeId;
 use authmesh_proto::revocations::TokenScopes;
 use tokio::sync::{Notify, futures::Notified, watch};
 
-/// Waiters are sharded by *scope*: the hashed subject, session or other value that a revocation names.
+/// Waiters are sharded by scope.
 const SHARDS: usize = 512;
 
 #[derive(Debug)]

@@ -1,7 +1,8 @@
 //! Reads and writes the file with a node's revocations, in the format of [`authmesh_proto::snapshot`]. The file is
-//! replaced atomically. Between replacements, new revocations are appended as further snapshots. A snapshot consists of
-//! a header and encrypted *parts*, each with up to [`MAX_PART_REVOCATIONS`] revocations. A `Sealer` encrypts (*seals*)
-//! and decrypts (*opens*) the parts, which are bound to the snapshot's random ID and to their number.
+//! replaced atomically. Between replacements, new revocations are appended as further snapshots.
+//!
+//! A snapshot consists of a header and encrypted parts, each with up to [`MAX_PART_REVOCATIONS`] revocations. A part is
+//! bound to its number and to the snapshot's random ID.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read, Write};

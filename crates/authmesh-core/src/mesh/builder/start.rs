@@ -1,8 +1,4 @@
 //! Checks the builder's settings, assembles the node, and starts its background tasks.
-//!
-//! An *upstream* is an issuer whose provider validates the tokens. A *template* is a URL pattern for many issuers. L1
-//! has two stores: *verdicts*, and *entries* for all other cached data. A `Pool` is the memory budget of one or both. A
-//! *port* is the trait of an external service, such as gossip.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -206,7 +202,6 @@ impl Builder {
             let (state, writer) = snapshot.load(&node, identities).await?;
             (snapshot_state, snapshot_writer) = (state, Some(writer));
         }
-        // `revocation_evidence` is a reason to believe that the cluster has revocations, which the node must wait for.
         node.decide_start(snapshot_state, self.revocation_evidence, is_alone);
         if let Some((summary, cause)) = self.awaited_revocations {
             node.await_revocations(summary, cause);
@@ -240,7 +235,7 @@ impl Builder {
                 .spawn(upstream.keep_testing(Arc::clone(&node), source, delay));
         }
         for rechecker in verifier_state.rechecks.values() {
-            // A *marker* records that the provider has reported a token as inactive. This retries their Redis writes.
+            // Retries the Redis writes of the inactive records.
             node.tasks.spawn(Arc::clone(&rechecker.markers).keep_sharing());
         }
         // Frees the memory of expired entries.

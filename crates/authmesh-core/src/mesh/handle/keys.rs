@@ -59,8 +59,7 @@ impl AuthMesh {
         secret_text(&self.node().codec.namer.client_secret(client))
     }
 
-    /// Derives the secret of a *follower*, a service that streams the revocations from a node. See
-    /// [`follower_secret`](crate::keyring::follower_secret).
+    /// Derives the secret of a follower. See [`follower_secret`](crate::keyring::follower_secret).
     #[doc(hidden)]
     #[must_use]
     pub fn follower_secret(&self, follower: &str) -> String {

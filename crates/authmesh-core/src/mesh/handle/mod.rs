@@ -1,4 +1,4 @@
-//! The handle of a running node. Some public names call a stored revocation a mark.
+//! The handle of a running node.
 
 mod keys;
 mod status;
@@ -160,7 +160,7 @@ impl AuthMesh {
         self.0.revoker.issuers_accepting(subject)
     }
 
-    /// The configured issuers, and those that this node has *learned*: a token's `iss` matched the URL pattern of an
+    /// The configured issuers, and those that this node has learned through an
     /// [`IssuerTemplate`](crate::IssuerTemplate).
     #[must_use]
     pub fn known_issuers(&self) -> Vec<String> {
@@ -507,8 +507,8 @@ impl AuthMesh {
     /// Checks a sample of this node's L1 against its revocations, Redis and other members. See [`Report`] for what this
     /// proves.
     ///
-    /// One call is a *round*. If the round finds differences, it waits up to about `Observation::settle` for them to
-    /// disappear. It scans all of L1 on its own thread, about 0.1 s for a million entries.
+    /// Each call runs one round of checks. If the round finds differences, it waits up to about `Observation::settle`
+    /// for them to disappear. It scans all of L1 on its own thread, about 0.1 s for a million entries.
     ///
     /// Cancel safety: the round continues, and its findings are counted and logged.
     ///

@@ -1,10 +1,4 @@
-//! Gossip metrics. `base::telemetry::catalog` describes each one. The less obvious names:
-//!
-//! - `taken`: accepted. `unopened`: could not be decrypted. `found`: the members that respond.
-//! - `limited`: rejected by a rate limit. `challenged`: the sender was asked to prove its address.
-//! - `waits_for`: the members (other nodes) that do not know this node yet.
-//! - `evidence` and `redis_proof`: the proofs, by gossip and by Redis, that this node has every revocation.
-//! - `ring`: the recent revocations and invalidations that are kept for other nodes. `unpositioned`: not yet in Redis.
+//! Gossip metrics. `base::telemetry::catalog` describes each one.
 
 use std::sync::Arc;
 

@@ -1,7 +1,4 @@
 //! Metrics for OpenTelemetry (feature `opentelemetry`). No other module of the SDK depends on OpenTelemetry.
-//!
-//! The SDK's `Observer` runs the consistency check between nodes. The `observer` of a callback is OpenTelemetry's, and
-//! receives the values. An *upstream* is a provider that validates tokens.
 
 mod gossip;
 
@@ -144,7 +141,7 @@ fn with_description<I, M>(builder: AsyncInstrumentBuilder<'_, I, M>) -> AsyncIns
     }
 }
 
-/// Registers one instrument for each metric name. A row of `Counts` is a metric name, its labels and its value.
+/// Registers one instrument for each metric name.
 fn register_counters(meter: &Meter, node: &Arc<Node>) {
     let mut names: Vec<_> = Counts::default().rows().into_iter().map(|(name, ..)| name).collect();
     names.sort_unstable();

@@ -1,7 +1,6 @@
-//! Serves the consistency checks (the *observer*) of other nodes (members). They compare revocations by digests: first
-//! one per channel (its *root*), then one per *bucket* (part) of a channel, and finally one per revocation (an
-//! *element*). A request (`CheckRequest`) may also list hashed cache keys (`entries`), whose cached values are then
-//! compared.
+//! Serves the consistency checks of other members. They compare revocations by digests: first each channel's root
+//! digest, then its buckets, then the elements of a bucket. A request may also list entry names, whose cached values
+//! are then compared.
 
 use std::sync::Arc;
 
@@ -50,7 +49,6 @@ impl Extension for ObserverResponder {
         let node = Arc::clone(node);
         node.tasks.clone().spawn(async move {
             let reply = reply(&node, &self.caches, &question).await.encode();
-            // `limit` is the largest response that can be sent, in bytes.
             if reply.len() <= asked.limit {
                 // Fails only if the member has stopped waiting.
                 let _ = asked.answer.send(reply);

@@ -1,5 +1,5 @@
-//! Compares a sample of the L1 entries of the user's own cached data with L2, for the background consistency check. A
-//! mismatch may be temporary, so it is only a *suspect* until a later comparison confirms it.
+//! Compares a sample of the application's L1 entries with L2, for the consistency check. A mismatch may be temporary,
+//! so it only counts once a later comparison confirms it.
 
 use std::sync::Arc;
 
@@ -120,7 +120,7 @@ async fn compare_entry(shared: &VerifierState, name: &EntryName, entry: &Arc<Ent
 }
 
 impl L2Mismatch {
-    /// Builds the report. `seconds_tracked` is how long the check has been watching this mismatch.
+    /// Describes the mismatch for the report.
     pub(super) fn explain(self, node: &Node, seconds_tracked: u64) -> LastingDifference {
         let wall = node.now().wall;
         let ago = |filled_at| wall.saturating_sub(filled_at);

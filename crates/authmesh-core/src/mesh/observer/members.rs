@@ -1,8 +1,5 @@
-//! Compares this node with other nodes (members), for the consistency check. Revocations are compared by digests: first
-//! one per channel (its *root*), then one per *bucket* of a channel, then one per revocation (an *element*). Cached
-//! values are compared by digests too, for a `sample` of the L1 entries by their hashed keys (*names*). A difference
-//! may be a message in flight, so it is only a *suspect* until [`confirm_suspects`] finds it again. `Checked` counts
-//! what the check has compared.
+//! Compares this node's revocations and a sample of its cached values with those of other members, by digests. A
+//! mismatch may be a message in flight, so it only counts once [`confirm_suspects`] finds it again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -71,7 +68,7 @@ pub(super) async fn compare(
     suspects
 }
 
-/// `None`: the member did not answer, or is blind.
+/// `None`: the member did not respond, or is blind.
 async fn compare_member(
     shared: &VerifierState,
     member: &GossipPeer,

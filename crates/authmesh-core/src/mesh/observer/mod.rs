@@ -1,8 +1,8 @@
 //! An observer that checks consistency, like Meta's Polaris: does any node still serve outdated data?
 //!
-//! A round compares a random sample of L1 with the node's revocations, L2 and other nodes (members). It also compares
-//! the revocations with Redis and other members. Differences are normal while an update propagates, so they only count
-//! if they last for `Observation::settle`. The observer repairs nothing. Its reports identify entries only by keyed
+//! A round compares a random sample of L1 with the node's revocations, L2 and other members. It also compares the
+//! revocations with Redis and other members. Differences are normal while an update propagates, so they only count if
+//! they last for `Observation::settle`. The observer repairs nothing. Its reports identify entries only by keyed
 //! hashes.
 
 mod answer;

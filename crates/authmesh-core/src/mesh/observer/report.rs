@@ -1,5 +1,5 @@
-//! The report of one round of consistency checks. In its names, *marks* are revocations, and a *peer* or *member* is
-//! another node. A *scope* is what a revocation names, such as a user. *Generic* entries are your own cached data.
+//! The report of one round of consistency checks. In its public names, *marks* are revocations, a *peer* is another
+//! member, and *generic* entries are the application's own cached data.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Compares the verdicts in L1 with this node's revocations, for the consistency check. An entry's *stamps* are copies
-//! of the invalidation versions. A difference is only a *suspect* until a later check finds it again.
+//! Compares the verdicts in L1 with this node's revocations, for the consistency check. A mismatch only counts once a
+//! later check finds it again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -57,8 +57,8 @@ impl MissedRevocation {
             && node.find_revocation(&self.entry.verdict.revocable()).is_some()
     }
 
-    /// Describes a difference that has lasted for `seconds_tracked`. The report identifies it by the keyed hash
-    /// (*scope*) of the revoked value, such as the subject, or else by that of the token.
+    /// Describes a mismatch that has lasted for `seconds_tracked`. The report identifies it by the revoked scope, or
+    /// else by that of the token.
     pub(super) fn explain(self, node: &Node, seconds_tracked: u64) -> LastingDifference {
         let scopes = || self.entry.verdict.revocable_by.iter();
         let revoked_scope = scopes().find(|(kind, _)| *kind == self.revocation.kind);

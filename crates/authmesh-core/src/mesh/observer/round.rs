@@ -1,5 +1,5 @@
 //! One round of consistency checks: compares this node's L1 and revocations with each other, with Redis and with other
-//! nodes. A difference may be an update in flight, so it counts only if it lasts for the *settle* time.
+//! nodes. A difference may be an update in flight, so it counts only if it lasts for `Observation::settle`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -84,7 +84,6 @@ impl Observer {
         let (started_at, stopwatch) = (node.now(), Instant::now());
         let coherent = node.coherence_at(started_at.boot).is_coherent();
         let sample = sample::take(shared, observation.sample).await;
-        // `failure_count`: the requests to Redis and to other nodes that failed.
         let (mut checked, mut failure_count) = (Checked::default(), 0);
         let mut suspects = Suspects {
             in_l1: revocations::compare(node, &sample.verdicts, &mut checked),

@@ -1,5 +1,5 @@
-//! Compares this node's revocations with the table in Redis, for the consistency check. A difference is only a
-//! *suspect* until [`confirm_suspects`] finds it again, because an update may still be on its way.
+//! Compares this node's revocations with the table in Redis, for the consistency check. A mismatch only counts once
+//! [`confirm_suspects`] finds it again, because an update may still be on its way.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -63,7 +63,6 @@ pub(super) async fn compare(
 /// Returns `None` if the table cannot be read.
 async fn compare_channel(node: &Node, channel: ChannelId) -> Option<Vec<TableMismatch>> {
     let differences = compare_table(node, channel).await?;
-    // `whole`: the table in Redis agrees with its log.
     let damaged = (!differences.whole).then_some(TableMismatch { channel, missing: None });
     let to_mismatch = |lacks| {
         move |revocation: Revocation| {
@@ -110,7 +109,7 @@ pub(super) async fn confirm_suspects(node: &Arc<Node>, suspects: &mut Vec<TableM
 }
 
 impl TableMismatch {
-    /// Describes the difference for the report. `seconds_tracked` is the time for which it has been observed.
+    /// Describes the mismatch for the report.
     pub(super) fn explain(self, node: &Node, seconds_tracked: u64) -> LastingDifference {
         let created_at = self.missing.as_ref().map(|(_, at)| *at);
         let age = created_at.map_or(0, |at| node.now().wall.saturating_sub(at));

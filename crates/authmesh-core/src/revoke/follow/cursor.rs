@@ -1,4 +1,4 @@
-//! The cursor with which a follower (a service that verifies tokens itself) resumes its revocation stream at any node.
+//! The cursor with which a follower resumes its revocation stream at any node.
 //!
 //! A cursor describes the content of the revocation table, not a position in one node's stream. It has a fingerprint of
 //! each channel, and a node skips the channels for which it computes the same fingerprint. A position would not do:
@@ -13,8 +13,7 @@ const FINGERPRINT_BYTES: usize = 8;
 /// Change this if the stream starts to carry revocations that it used to omit, so that older cursors match nothing.
 const FINGERPRINT_LABEL: &[u8] = b"follow cursor 1";
 
-/// The state of the revocation table at one position of the *feed*: the list of revocations in the order in which this
-/// node applied them, from which followers are served.
+/// The state of the revocation table at one position of the feed.
 pub(super) struct Checkpoint {
     /// A follower that has read the feed up to this position has every revocation that `roots` covers.
     pub(super) feed_end: u64,

@@ -1,5 +1,5 @@
-//! Tells a follower (a service that verifies tokens itself) about revoked signing keys. A follower sees only a token's
-//! `kid`, and not the node's JWKS. A revocation's *scope* is the keyed hash of the revoked key's `kid` or thumbprint.
+//! Reports revoked signing keys to a follower, which sees only a token's `kid`, and not the node's JWKS. A key is
+//! revoked by its `kid` or by its thumbprint.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use crate::verify::verifier::Verifier;
 #[derive(Default)]
 pub(super) struct KeyRevocations {
     revocations: BTreeMap<RevocationKey, Revocation>,
-    /// The sum of all issuers' JWKS change counters (editions) at the last update. `None`: an update is due.
+    /// The sum of all issuers' JWKS versions at the last update. `None`: an update is due.
     jwks_changes: Option<u64>,
 }
 
@@ -60,8 +60,8 @@ impl KeyRevocations {
                 rows.extend(revocations.map(|revocation| row(revocation, by_kid)));
             }
         }
-        // A revoked key is *withdrawn* once no JWKS has it: followers then reject its tokens whatever their `iat`.
-        // While a JWKS is missing, no key counts as withdrawn.
+        // Once no JWKS has a revoked key, followers reject its tokens whatever their `iat`. While a JWKS is missing, no
+        // key counts as withdrawn.
         let is_withdrawn = |scope: &ScopeId| has_every_jwks && !published.contains(scope);
         let scopes = self.revocations.keys().map(|key| key.scope);
         let withdrawn: BTreeSet<String> = scopes.filter(is_withdrawn).map(encode_scope).collect();

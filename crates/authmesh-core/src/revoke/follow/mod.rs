@@ -1,10 +1,11 @@
-//! The revocation stream for followers, which check tokens in their own process. It carries revocations and leases.
+//! The revocation stream for *followers*: services that check tokens in their own process. It carries revocations and
+//! leases, in the messages of `docs/reference/stream.md`.
 //!
-//! `docs/reference/stream.md` describes the messages. A *lease* tells the follower until when it may trust its
-//! revocations to be complete. It never outlasts the node's own lease, which is read before the revocations and sent
-//! after them. So a follower with a lease rejects every token that this node rejects. The stream sends the whole table
-//! first, and then the *feed*, the node's list of newly applied revocations. A *cursor* lets a follower resume later.
-//! It encodes a *checkpoint*: the digest (*root*) of each channel of the table at one moment.
+//! The stream sends the whole table first, and then the *feed*, the node's list of newly applied revocations. A
+//! *cursor* lets a follower resume later. It encodes the root digest of each channel at one moment.
+//!
+//! A follower's lease never outlasts the node's own, which is read before the revocations and sent after them. So a
+//! follower with a lease rejects every token that this node rejects.
 
 mod cursor;
 mod keys;
@@ -151,8 +152,8 @@ impl Follower {
     fn poll_message(&mut self) -> Option<Value> {
         let node = Arc::clone(&self.verifier.shared.node);
         if !std::mem::replace(&mut self.has_sent_header, true) {
-            // Revocations name their *scope* (a user, a session...) by a keyed hash, which the follower must compute.
-            // The follower may delete revocations that expired before `expiry_cutoff`.
+            // The follower needs the key to compute scopes. It may delete revocations that expired before
+            // `expiry_cutoff`.
             let (hash_key, expiry_cutoff) = (encode_key(&node), node.expiry_cutoff());
             return Some(json!({ "key": hash_key, "issuers": self.issuers(), "past": expiry_cutoff }));
         }
@@ -224,7 +225,6 @@ impl Follower {
         // The slash is ignored for `upstreams`, the issuers whose provider validates their tokens.
         let configured = configured
             .map(|(issuer, rules)| issuer_row(escape_regex(issuer), rules, shared.upstreams.contains_key(&**issuer)));
-        // A *template* is a URL pattern for many issuers.
         let patterns = issuers
             .iter()
             .filter_map(|(name, rules)| Some(issuer_row(shared.template_named(name)?.to_regex(), rules, false)));

@@ -115,7 +115,6 @@ impl Revoker {
     /// Builds the revocation for a logout. Apart from its expiry, it depends only on the token.
     fn logout_revocation(&self, issuer: &Issuer, logout: token::Logout) -> Revocation {
         let node = self.node();
-        // The *scope* is the keyed hash that the revocation stores instead of the session's or subject's ID.
         let keyed_hasher = &node.codec.namer;
         let scope = keyed_hasher.scope(logout.kind, &issuer.url, logout.value.as_bytes());
         let why = match logout.kind {
@@ -168,7 +167,7 @@ impl Revoker {
                 error => error,
             })
         };
-        // An issuer that matches a URL pattern is added (*learned*) on first use, but only if the claims are valid.
+        // An issuer that matches a template is learned on first use, but only if the claims are valid.
         let issuer = shared.get_or_learn_issuer(&known_issuer, url, || check().map(drop))?;
         let keys = shared.keys_for(&issuer, &jws).await?;
         let mut key = check_signature(&keys, &jws, algorithms).inspect_err(|_| issuer.signature_failed(shared.now()));

@@ -27,7 +27,7 @@ pub(super) struct Logout {
     pub(super) wants_subject: bool,
 }
 
-/// Checks the claims of a logout token whose signature is valid. `access_rules` are the rules for access tokens.
+/// Checks the claims of a logout token whose signature is valid.
 pub(super) fn check(
     logout_rules: &LogoutRules,
     access_rules: &Rules,

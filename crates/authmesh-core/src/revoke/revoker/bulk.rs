@@ -1,5 +1,4 @@
-//! Bulk revocation. It works in portions (small atomic batches), throttled so that single revocations are not starved.
-//! An *order* is one target with its options, and a *statement* is one message for the revocation log.
+//! Bulk revocation. It works in small atomic portions, throttled so that single revocations are not starved.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::IntoFuture;

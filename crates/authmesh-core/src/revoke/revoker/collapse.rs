@@ -1,5 +1,4 @@
-//! Limits the revocations that one user can cause by logging in and out all the time, by *collapsing* them into one. A
-//! `ScopeId` is the keyed hash of a subject, session or token, and is unrelated to OAuth scopes.
+//! Limits the revocations that one user can cause by logging in and out all the time, by collapsing them into one.
 //!
 //! The node counts its active revocations of single tokens per subject. After [`MAX_REVOKED_TOKENS_PER_SUBJECT`] of
 //! them, the next one revokes the subject instead, up to the newest `iat` of those tokens, so that later tokens stay

@@ -1,6 +1,4 @@
-//! Revocations by the value of any claim, and by two targets that must both match, such as a user and a client. A
-//! *target* is what the caller wants to revoke. A *scope* is a resolved target: the keyed hash that a revocation stores
-//! instead of the revoked value. A `ClaimLocation` tells other nodes which claim of which issuer they must hash.
+//! Revocations by the value of any claim, and by two targets that must both match, such as a user and a client.
 
 use authmesh_proto::crypto::{Namer, ScopeKind, claim_value};
 use authmesh_proto::ident::ScopeId;
@@ -180,7 +178,6 @@ impl Scope {
         if first.kind == second.kind && first.kind != ScopeKind::Claim {
             return Err(NOT_COMBINED);
         }
-        // An `audit_id` is the revoked value in plain text, for the audit log.
         let ids: Vec<_> = [first.audit_id, second.audit_id].into_iter().flatten().collect();
         Ok(Self {
             audit_id: Some(ids.join(", ")),

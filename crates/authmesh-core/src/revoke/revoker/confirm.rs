@@ -1,5 +1,4 @@
-//! What a call to revoke waits for, and how long. A *member* is a node of the cluster, and *confirms* a revocation by
-//! acknowledging it. A node's *view* is the set of members that it knows. A member is *gone* once it has been removed.
+//! What a call to revoke waits for, and how long.
 
 use std::time::Duration;
 

@@ -1,9 +1,8 @@
 //! Follow-up revocations, which repeat a revocation later, to also cover the tokens that were issued in between.
 //!
-//! A follow-up must happen even if the node that planned it has stopped. The plan is therefore stored as a *reminder*:
-//! an entry of the revocation table that matches no token, because its scope (hashed ID) is made up. Nodes commit,
-//! distribute and save a reminder like any revocation, and every node executes the reminders that are due. See
-//! `docs/design/decisions/0067-follow-up-revocations-are-stored.md`.
+//! A follow-up must happen even if the node that planned it has stopped. The plan is therefore stored as a reminder,
+//! whose made-up scope matches no token. Nodes commit, distribute and save a reminder like any revocation, and every
+//! node executes the reminders that are due. See `docs/design/decisions/0067-follow-up-revocations-are-stored.md`.
 
 use std::sync::Arc;
 use std::time::Duration;

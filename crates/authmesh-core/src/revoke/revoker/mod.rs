@@ -1,9 +1,10 @@
-//! Revocations, and their receipts.
+//! Revokes tokens. An *order* is a request to revoke one *target*, such as a user, a session or a token. Its *receipt*
+//! says whether every node has applied it.
 //!
-//! A [`Revocation`] resolves its target to a *scope*, the keyed hash of the revoked ID. It builds the stored form, a
-//! [`statement::Revocation`], and submits it to the node ([`Node::submit`]), where it takes effect at once. The state
-//! machine in [`authmesh_proto::node`] commits it and sends it to the other nodes (*members*). A revocation's
-//! `not_before` is its cutoff time: it covers the tokens that were issued up to then.
+//! A [`Revocation`] resolves its target to a scope. It builds a [`statement::Revocation`] and submits it to the node
+//! ([`Node::submit`]), where it takes effect at once. The state machine in [`authmesh_proto::node`] commits it and
+//! sends it to the other members. An order may also store a *reminder*: an entry of the revocation table that makes the
+//! nodes repeat the revocation later.
 //!
 //! The stages: [`RevocationOrder`], [`submission::PreparedOrder`], [`SubmittedOrder`], [`Receipt`].
 
@@ -64,9 +65,8 @@ pub(crate) struct Revoker {
     pub(crate) max_token_lifetime: Duration,
     /// Whether revocations by claim are enabled ([`Builder::claim_revocations`](crate::Builder::claim_revocations)).
     allows_claim_revocations: bool,
-    /// Builds and finds *reminders*: entries in the revocation table that make a node repeat a revocation later.
     pub(crate) reminders: Reminders,
-    /// Counts each subject's revoked tokens. Too many are *collapsed* into one revocation of the whole subject.
+    /// Counts each subject's revoked tokens. Too many are collapsed into one revocation of the whole subject.
     subjects: SubjectCounts,
     /// Throttles all bulk revocations together.
     pace: tokio::sync::Mutex<Pace>,

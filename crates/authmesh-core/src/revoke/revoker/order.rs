@@ -1,5 +1,4 @@
-//! An *order* is a request to revoke a *target*, such as a user, session or token. Preparing an order resolves the
-//! target to *scopes* (keyed hashes of the revoked IDs, made by the `namer`), and builds the revocations.
+//! Prepares an order: resolves its target to scopes, and builds the revocations.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -137,7 +136,6 @@ impl RevocationOrder {
         let why = self.why.clone().unwrap_or_default();
         let (session, token) = (self.except_session.as_deref(), self.except_token.as_ref());
         let except = exception_scope(revoker, &scope, session, token).await?;
-        // `only` is a second ID that narrows the target, such as the client of a subject.
         let condition = match (scope.only, except) {
             (None, None) => Condition::None,
             (None, Some(except)) => Condition::Except(except),
@@ -159,7 +157,7 @@ impl RevocationOrder {
             return Err(RevokeError::ClaimRevocationsOff);
         }
         let node = revoker.node();
-        // `not_before` is the cutoff: tokens issued in or before that second are revoked.
+        // Tokens issued in or before this second are revoked.
         let now = revoker.now(&scope.issuer);
         let max_cutoff = now.wall.saturating_add(MAX_TIME_AHEAD.as_secs());
         let is_replaceable = self.not_before.is_none() && condition == Condition::None;

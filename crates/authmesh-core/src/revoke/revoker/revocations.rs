@@ -1,7 +1,7 @@
 //! Lists the revocations of a node, and finds those of one subject, session or client.
 //!
-//! A revocation stores a keyed hash (its *scope*) instead of the revoked ID, so neither Redis nor this list reveals a
-//! subject. To find the revocations of a subject, search by its ID ([`Revoker::revocations_against`]).
+//! A revocation stores a scope instead of the revoked ID, so neither Redis nor this list reveals a subject. To find the
+//! revocations of a subject, search by its ID ([`Revoker::revocations_against`]).
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -159,7 +159,7 @@ impl From<Revocation> for MarkInfo {
             except,
             only,
             only_kind: only_kind.map(ScopeKind::as_str),
-            // For the announcement of a JWKS (`KeySet`), `not_before` holds its version number, the *generation*.
+            // The announcement of a JWKS (`KeySet`) stores the JWKS generation in `not_before`.
             not_before: (revocation.kind.compares_time() || revocation.kind == ScopeKind::KeySet)
                 .then_some(revocation.not_before),
             expires: revocation.expires,
@@ -190,8 +190,7 @@ impl Revoker {
         };
         let after = query.after.map(|id| id.0);
         let page = self.node().revocations().page(after, limit, MAX_SCANNED, is_wanted);
-        // Two kinds of internal entries are stored as revocations but revoke nothing. A *guarantee* records how long
-        // the cluster keeps revocations. A *reminder* tells nodes to repeat a revocation later.
+        // Lifetime guarantees and reminders are stored as revocations, but revoke nothing.
         let is_shown = |revocation: &Revocation| {
             !is_guarantee(revocation.kind, &revocation.key.condition) && !self.reminders.has_scope(revocation.key.scope)
         };
@@ -248,11 +247,10 @@ impl Revoker {
         matches.map(MarkInfo::from).collect()
     }
 
-    /// The revocations of the target (such as a subject), in any spelling (*form*) of its ID, and of its whole issuer.
+    /// The revocations of the target (such as a subject), in any spelling of its ID, and of its whole issuer.
     pub(crate) async fn revocations_against(&self, target: Target) -> Result<Vec<MarkInfo>, RevokeError> {
         let resolved = target.resolve_forms(self).await?;
         let node = self.node();
-        // `only` is the second scope of a combined target, such as a subject at one client.
         let target_scopes = resolved
             .iter()
             .flat_map(|scope| [Some(scope.id), scope.only.map(|(_, only)| only)]);

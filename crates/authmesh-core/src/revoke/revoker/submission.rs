@@ -1,5 +1,5 @@
-//! Submits revocation orders (targets with their options). An order makes one revocation for each form (spelling) of
-//! its IDs: as given, unquoted and percent-decoded. The order gets one receipt for all of them.
+//! Submits orders. An order makes one revocation for each spelling of its IDs: as given, unquoted and percent-decoded.
+//! The order gets one receipt for all of them.
 
 use authmesh_proto::statement::{Revocation, StatementBody};
 use tokio::time::Instant;
@@ -17,8 +17,7 @@ const MAX_WARNINGS_PER_MINUTE: u32 = 10;
 pub(super) struct PreparedOrder {
     /// One for each form of the order's IDs. There is at least one.
     pub(super) receipts: Vec<DraftReceipt>,
-    /// The entries for the revocation table: the revocations, and any *reminders*. A reminder makes the nodes repeat a
-    /// revocation later, to also cover the tokens that were issued in between.
+    /// The entries for the revocation table, including any reminders.
     pub(super) revocations: Vec<Revocation>,
 }
 
@@ -82,7 +81,6 @@ impl SubmittedOrder {
             let mut progress = statement.wait(deadline, &is_done).await;
             if let Some(slowest) = slowest {
                 progress.committed &= slowest.committed;
-                // `logged`: how many Redis replicas have confirmed it.
                 progress.everywhere &= slowest.everywhere;
                 progress.confirmed &= slowest.confirmed;
                 progress.logged = progress.logged.min(slowest.logged);

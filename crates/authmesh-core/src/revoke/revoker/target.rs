@@ -1,6 +1,4 @@
-//! The targets of revocations. Each resolves to a [`Scope`], the keyed hash that a revocation stores instead of the
-//! revoked ID. It is unrelated to OAuth scopes. *Token records* are the sessions and API keys that `authmesh-tokens`
-//! keeps in a database.
+//! The targets of revocations. Each resolves to a [`Scope`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -175,7 +173,7 @@ impl SigningKey {
             KeyName::Kid(kid) => {
                 let shared = &revoker.verifier.shared;
                 let issuer = shared.issuer(&self.issuer);
-                // An issuer that only matches a URL template is *learned* (added) when its first token arrives.
+                // An issuer that only matches a template is not learned until its first token arrives.
                 if issuer.is_none() && shared.find_issuer(&self.issuer).is_some() {
                     return Err(RevokeError::UnknownKey(
                         "this node has not learned the issuer yet, so it has no JWKS for it; identify the key by its thumbprint",
@@ -279,8 +277,8 @@ impl Token {
                 )
             }
         };
-        // Many revocations of single tokens can *collapse* into one revocation of their subject. That is ruled out if
-        // the issuer's tokens can lack `iat`, because a subject's revocation would cover even future tokens without it.
+        // Many revocations of single tokens can collapse into one revocation of their subject. That is ruled out if the
+        // issuer's tokens can lack `iat`, because a subject's revocation would cover even future tokens without it.
         let collapsible = subject.as_ref().zip(issued_at);
         let collapsible = collapsible.filter(|_| !verifier.accepts_without_issued_at(&issuer));
         // It is also ruled out for an API key, which outlives any revocation. The key's record in the database must be
@@ -358,7 +356,6 @@ impl Target {
     /// One target for each form (spelling) of its IDs. The first one has the IDs as they were given.
     pub(super) fn forms(&self) -> Result<Vec<Self>, RevokeError> {
         let forms: Vec<_> = match &self.0 {
-            // `bare` strips surrounding quotation marks and white space.
             TargetKind::AnyForm(_, _, value) if bare(value).is_empty() => Vec::new(),
             TargetKind::AnyForm(_, _, value) if id::is_token(value) => {
                 return Err(RevokeError::BadValue("the ID is a whole token: revoke it as a token"));

@@ -260,7 +260,7 @@ pub(crate) struct IdFormats {
     pub(crate) subjects: Option<SeenSubjects>,
 }
 
-/// The claim that holds this kind of ID. A `ScopeKind` is what a revocation matches on, and not an OAuth scope.
+/// The claim that holds this kind of ID.
 const fn standard_claim(kind: ScopeKind) -> Option<&'static str> {
     match kind {
         ScopeKind::Subject => Some("sub"),

@@ -1,4 +1,4 @@
-//! A provider's introspection response (an "answer") about an active token, in the form that nodes share through L2.
+//! A provider's response about an active token, in the form that nodes share through L2.
 
 use std::ops::Deref;
 use std::sync::OnceLock;
@@ -152,7 +152,7 @@ pub(crate) struct AnswerTimes {
 }
 
 impl ProviderAnswer {
-    /// `sent_at` is the time just before the request. `may_pack` says whether all nodes can read the packed format.
+    /// Take `sent_at` just before the request. Set `may_pack` only if all nodes can read the packed format.
     pub(crate) fn new(token: ActiveToken, claims: String, sent_at: Now, may_pack: bool) -> Self {
         let content = AnswerContent {
             asked_at: sent_at.wall,

@@ -1,6 +1,4 @@
-//! Calls a provider's introspection endpoint about a token, either to fill the cache or bypassing the cache. An
-//! `Upstream` is the provider with its caches and limits, and an *answer* is its response about an active token. The
-//! `gate` is the concurrency limit and circuit breaker. `now.boot` is the monotonic clock.
+//! Calls a provider's introspection endpoint about a token, either to fill the cache or bypassing the cache.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -182,7 +180,7 @@ impl Upstream {
         });
         let answer = answer.and_then(|state| match state {
             TokenState::Active(token) => validate_claims(&token).map(|claims| {
-                // The compact (*packed*) L2 encoding may be used only if all nodes announce that they can read it.
+                // The packed L2 encoding may be used only if all nodes announce that they can read it.
                 let may_pack = node.machine().all_announce(sent_at, PACKED_RESPONSES);
                 Some(ProviderAnswer::new(*token, claims, sent_at, may_pack))
             }),

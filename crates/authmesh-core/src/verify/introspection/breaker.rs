@@ -75,7 +75,7 @@ impl Breaker {
     }
 
     /// Records a failed call. A `retry_after` from the provider opens the breaker immediately, and is capped at the
-    /// ceiling. While the breaker is open, only the results of probes count. `jitter` is a random number.
+    /// ceiling. While the breaker is open, only the results of probes count.
     pub(crate) fn failed(&mut self, now: Moment, retry_after: Option<Duration>, jitter: u32, is_probe: bool) {
         if self.is_open() && !is_probe {
             return;

@@ -150,7 +150,7 @@ impl CallPermit {
         self.other_lane.breaker.lock().succeeded();
     }
 
-    /// Records a failed request. `jitter` is a random number for the breaker's backoff.
+    /// Records a failed request.
     pub(crate) fn failed(mut self, error: &UpstreamError, now: Moment, jitter: u32) {
         let is_probe = std::mem::take(&mut self.is_probe);
         let record = |lane: &Lane, is_probe| lane.breaker.lock().failed(now, error.retry_after, jitter, is_probe);

@@ -46,7 +46,6 @@ impl InactiveTokens {
         self.tokens.get(name).map(|(asked_at, _)| asked_at)
     }
 
-    /// `stamp` is the token's invalidation version.
     pub(crate) fn add(&self, name: EntryName, asked_at: Moment, stamp: Stamp) {
         if !self.lifetime.is_zero() {
             self.tokens.insert(name, (asked_at, stamp));

@@ -1,4 +1,5 @@
-//! Token introspection: a provider validates the tokens, and its responses are cached.
+//! Token introspection: a provider validates the tokens, and its responses are cached. An *upstream* is such a
+//! provider, together with its caches and limits.
 //!
 //! ```text
 //! verifier -> verdict in L1 -> response in L1 -> L2 -> gate (limit, breaker) -> single-flight lock -> provider
@@ -41,7 +42,7 @@ use inactive::InactiveTokens;
 use monitor::Monitor;
 pub use rules::UpstreamRules;
 
-/// The name of the cache for the provider's responses (*answers*). Applications cannot declare a cache with this name.
+/// The cache namespace of the provider's responses. Applications cannot declare a cache with this name.
 const ANSWER_NAMESPACE: &str = "authmesh/upstream";
 
 /// An identity provider that the node calls about tokens, with the caches and limits for those calls.
@@ -104,8 +105,7 @@ impl Upstream {
         self.source.time()
     }
 
-    /// Invalidating a *tag* invalidates all cache entries that have it. `namespace_tag` is the tag of all cached
-    /// verdicts. The responses get it too, so one invalidation covers both.
+    /// The responses get `namespace_tag`, the tag of all cached verdicts, so that one invalidation covers both.
     pub(crate) fn new(
         issuer: &str,
         source: Arc<dyn TokenSource>,

@@ -1,4 +1,4 @@
-//! Rules for tokens that a provider (the *upstream*) validates by introspection or userinfo, and for the calls to it.
+//! Rules for tokens that a provider validates by introspection or userinfo, and for the calls to it.
 
 use std::time::Duration;
 

@@ -1,11 +1,8 @@
 //! An issuer: its current JWKS, and the refreshes that replace the JWKS.
 //!
 //! [`authmesh_proto::keys`] decides when and how to refresh, and this module executes those decisions. A refresh runs
-//! in its own task, and continues if the waiting callers give up. Each distinct JWKS has a *generation*, a cluster-wide
-//! version number. Nodes announce a new generation by storing it in an entry of the revocation table, in the field
-//! `not_before`. Without Redis, an issuer's *owners* are the nodes that fetch its JWKS for the cluster. `now.boot` is
-//! the node's monotonic clock. The *machine* is the `KeyMachine`, and a `keys::JwksRecord` is an unparsed JWKS with its
-//! generation, whereas a plain `JwksRecord` is a parsed one.
+//! in its own task, and continues if the waiting callers give up. Nodes announce a new JWKS generation by storing it in
+//! an entry of the revocation table, in the field `not_before`.
 
 mod clock;
 mod pattern;
@@ -55,7 +52,7 @@ const KEY_STORE_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// For the argument `may_ask_owners`: the refresh may request the JWKS from the issuer's owners.
 const MAY_ASK_OWNERS: bool = true;
 
-/// An issuer that is configured, or *learned*: added when a token's `iss` matched an [`IssuerTemplate`].
+/// An issuer that is configured, or learned through an [`IssuerTemplate`].
 #[derive(Debug)]
 pub(crate) struct Issuer {
     pub(crate) url: Arc<str>,
@@ -277,7 +274,6 @@ impl Issuer {
 
     /// Starts or joins a refresh, as `want` decides, and waits for it to complete. `last_seen` is the number of a
     /// refresh that the caller has already waited for, or 0. Any later refresh has begun after the caller arrived.
-    /// Without `may_ask_owners`, a new refresh does not wait for the nodes that fetch this JWKS for the cluster.
     async fn await_refresh(
         self: &Arc<Self>,
         node: &Arc<Node>,
@@ -300,7 +296,7 @@ impl Issuer {
                 self.spawn_refresh(node, refresh, may_ask_owners);
                 (refresh.number, true)
             }
-            // `proves`: that refresh has not begun yet, so it will prove that a missing key does not exist.
+            // Only a refresh that has not begun yet proves that a missing key does not exist.
             CallerAction::Wait { refresh, proves } => {
                 // The machine may have rescheduled a planned refresh to an earlier time.
                 self.schedule_changed.notify_one();
@@ -320,8 +316,8 @@ impl Issuer {
         })
     }
 
-    /// Asks the machine for a JWKS with this `kid`. A learned issuer is *on trial* until it has had a valid token, and
-    /// its fetches are charged to a separate rate limit. `settle` refunds the charge if no new fetch results.
+    /// Requests a JWKS with this `kid`. The fetches of an issuer on trial are charged to a separate budget, and
+    /// refunded if no new fetch results.
     fn want_kid(&self, machine: &mut KeyMachine, now: Moment, kid: &str) -> CallerAction {
         let charge = match self.charge_trial_budget(now) {
             Ok(charge) => charge,

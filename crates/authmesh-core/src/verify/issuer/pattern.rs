@@ -9,7 +9,7 @@ use super::IssuerTemplate;
 use crate::base::error::BuildError;
 use crate::base::limits;
 
-/// The lowest allowed `max_issuers`, which limits how many matching issuers a node adds (*learns*) from tokens.
+/// The lowest allowed `max_issuers`.
 const MIN_LEARNED_ISSUERS: usize = 8;
 /// Limits for the value of a parameter. RFC 1035 section 2.3.4 sets the limit for labels.
 const MAX_SEGMENT_BYTES: usize = 128;

@@ -1,4 +1,4 @@
-//! Routes JWKS requests from other nodes (members) to this node's issuers. A request names its issuer by a keyed hash.
+//! Routes JWKS requests from other members to this node's issuers. A request names its issuer by a keyed hash.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -81,7 +81,6 @@ impl Extension for Registry {
                 None => JwksResponse::Nothing,
             };
             let bytes = answer.encode();
-            // `limit` is the largest response that the transport of the request can carry.
             if bytes.len() <= incoming.limit {
                 // The member may have given up.
                 let _ = incoming.answer.send(bytes);
@@ -90,8 +89,8 @@ impl Extension for Registry {
         });
     }
 
-    /// The node is about to become coherent, so it knows each issuer's newest JWKS version. If a JWKS that it
-    /// got earlier from L2 or a member (a *provisional* one) is older, the node stops trusting it.
+    /// The node is about to become coherent, so it knows each issuer's newest JWKS generation. If a provisional JWKS
+    /// from L2 or a member is older, the node stops trusting it.
     fn before_first_coherence(&self, node: &Node) {
         let issuers: Vec<_> = self.issuers.read().values().filter_map(Weak::upgrade).collect();
         for issuer in issuers {

@@ -1,8 +1,9 @@
-//! Issuers that a node learns from tokens, such as the tenants of a provider.
+//! A *template* is a URL pattern for many issuers, such as the tenants of a provider. A *learned issuer* is one that
+//! the node added because a token's `iss` matched a template.
 //!
 //! Anyone can write a token that names a matching issuer, so an issuer is *on trial* until one of its tokens has been
-//! verified. Issuers on trial share one *budget* (rate limit) for JWKS fetches, and are removed if no valid token
-//! arrives soon. They never evict a verified issuer. An issuer's keys are *trusted* until its JWKS is too old to use.
+//! verified. Issuers on trial share one budget for JWKS fetches, and are removed if no valid token arrives soon. They
+//! never evict a verified issuer.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;

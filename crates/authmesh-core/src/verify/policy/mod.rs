@@ -173,8 +173,8 @@ impl Rules {
     /// The names `subject`, `client` and `session` replace the standard claims if a token has the named claim. For
     /// example, `Verdict::session` and revocations of a session then use the claim named `session`.
     ///
-    /// The names belong to the issuer: set them in the rules that you pass to the node's builder.
-    /// Default: none, or those of the *preset*, the built-in settings for a known provider.
+    /// The names belong to the issuer: set them in the rules that you pass to the node's builder. Default: none, or
+    /// those of the provider's preset.
     #[must_use]
     pub fn named_claim(mut self, name: impl Into<String>, pointer: impl Into<String>) -> Self {
         let is_from_preset = false;

@@ -1,5 +1,4 @@
-//! Checks that the sender of a bound token has the key or certificate. A `Presentation` is the token together with
-//! the parts of the request that prove possession: the DPoP header, the method, the URI and the client certificate.
+//! Checks that the sender of a bound token has the key or certificate.
 
 use super::nonce;
 use super::presentation::{Header, Presentation, Scheme};
@@ -25,8 +24,8 @@ impl Presentation<'_> {
         dpop: &DpopRules,
         replays: &ReplayCache,
     ) -> Result<(), VerifyError> {
-        // `jkt` is the thumbprint of the token's DPoP key, and `x5t_s256` that of its client certificate. A token
-        // with a key is rejected (`Bound`) if the rules turn DPoP off, or if it is sent as a bearer token.
+        // A token that is bound to a DPoP key is rejected if the rules turn DPoP off, or if it is sent as a bearer
+        // token.
         match binding.jkt() {
             Some(_) if !dpop.accepted || self.scheme == Scheme::Bearer => return Err(VerifyError::Bound),
             None if self.scheme == Scheme::Dpop => return Err(VerifyError::NotBound),

@@ -1,5 +1,5 @@
-//! A token as a request presents it. A *bound* token is valid only with a DPoP *proof* that is signed by a certain key
-//! (RFC 9449), or with a certain client certificate (RFC 8705).
+//! A token as a request presents it, with the DPoP proof (RFC 9449) or the client certificate (RFC 8705) that a bound
+//! token needs.
 
 use std::fmt;
 use std::sync::OnceLock;
@@ -58,7 +58,7 @@ impl<'a> Header<'a> {
     }
 }
 
-/// The URI that the *client* requested, before any proxy rewrote it. Query and fragment do not matter.
+/// The URI that the client requested, before any proxy rewrote it. Query and fragment do not matter.
 #[derive(Clone, Copy)]
 pub struct RequestUri<'a>(pub(super) UriParts<'a>);
 

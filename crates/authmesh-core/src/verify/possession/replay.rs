@@ -72,7 +72,7 @@ impl ReplayCache {
         self.retention.fetch_max(nanos, Ordering::AcqRel);
     }
 
-    /// Records the proof with the ID `proof`, or fails if it was already used. `jkt` is the client key's thumbprint.
+    /// Records the proof with the ID `proof`, or fails if it was already used.
     pub(super) fn add(&self, jkt: &[u8; 32], proof: [u8; 16], issued_at: Unix, now: Now) -> Result<(), ReplayError> {
         let retention = Duration::from_nanos(self.retention.load(Ordering::Acquire));
         let mut client_key = [0; 16];

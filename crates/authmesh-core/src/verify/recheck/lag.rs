@@ -1,4 +1,4 @@
-//! Measures how late rechecks (confirmations of signed tokens with the provider) are, for health reports and a metric.
+//! Measures how late rechecks are, for health reports and a metric.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Markers for tokens that the provider has reported as inactive. While the provider does not respond, a token with a
-//! marker stays rejected. A marker ends when its token expires, or when the provider reports the token as active.
+//! Records the tokens that the provider has reported as inactive. While the provider does not respond, such a token
+//! stays rejected. Its record is removed when the token expires, or when the provider reports the token as active.
 //!
 //! A node keeps its markers in memory, and shares them as counters in Redis. An L2 cache entry would not do: it is
 //! lost when the cache is cleared, the revocation log is reset, or the next recheck's single-flight lock replaces it.

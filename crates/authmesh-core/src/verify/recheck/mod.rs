@@ -1,6 +1,5 @@
 //! Rechecks: the node verifies a token's signature itself, and confirms with the provider that the token is still
-//! active. This detects changes that cause no revocation, such as a disabled user. An `Upstream` is the provider's
-//! introspection or userinfo endpoint, together with the cache of its responses.
+//! active. This detects changes that cause no revocation, such as a disabled user.
 //!
 //! ```text
 //! verdict -> schedule -> upstream cache (L1, L2, single flight, breaker) -> source -> provider

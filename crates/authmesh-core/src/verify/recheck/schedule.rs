@@ -1,4 +1,4 @@
-//! Decides when to recheck a token, that is, to confirm with the provider that it is active. Callers pass in the time.
+//! Decides when to recheck a token. Callers pass in the time.
 
 use std::time::Duration;
 
@@ -126,8 +126,8 @@ impl Schedule {
         };
     }
 
-    /// Records that the recheck that began at `started_at` got no response. `lifetime` is how long a response counts as
-    /// a confirmation, and `jitter` is a random number.
+    /// Records that the recheck that began at `started_at` got no response. A response counts as a confirmation for
+    /// `lifetime`.
     pub(crate) fn fail(&mut self, started_at: Moment, now: Moment, lifetime: Duration, jitter: u32) {
         self.discount_idle_time(started_at);
         let backoff = FIRST_RETRY_DELAY.saturating_mul(2u32.saturating_pow(self.failures));

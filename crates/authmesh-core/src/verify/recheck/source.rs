@@ -1,8 +1,6 @@
-//! Calls the provider for a recheck, which confirms that a token with a valid signature is still active.
+//! Calls the provider for a recheck.
 //!
 //! The claims come from the signed token, so the response cache stores a placeholder instead of the provider's claims.
-//! A *marker* records that a token was reported as inactive, so that it stays rejected during an outage. Nodes share
-//! their markers through Redis.
 
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
-//! Waits for a verdict to become invalid. For streams, sockets and long requests. An [`Answer`] is a verifier's result:
-//! a verdict, and how it was reached. A verdict's *basis* is the JWT's signing key, or the provider's response.
+//! Waits for a verdict to become invalid. For streams, sockets and long requests.
 
 use std::fmt;
 use std::sync::Arc;
@@ -172,7 +171,7 @@ impl Verdict {
             return Err(Ended::Revoked(revocation.kind));
         }
         let now = node.now();
-        // `until` is the token's expiry, leeway included. `now.boot`, below, is the monotonic clock.
+        // The limit includes the leeway.
         if now.wall >= self.until {
             return Err(Ended::Expired);
         }

@@ -1,4 +1,4 @@
-//! The verdict (the result of verifying a token), and the [`Answer`] that says how a caller obtained it.
+//! The [`Verdict`], and the [`Answer`] that says how a caller obtained it.
 
 mod ended;
 mod text;
@@ -34,8 +34,7 @@ pub struct Verdict {
     pub(crate) expires_at: Unix,
     /// When the verdict expires: `exp` plus the policy's leeway, or just `exp` if a provider has validated the token.
     pub(crate) until: Unix,
-    /// What revocations match: the token's `iat`, and keyed hashes of its subject, session, client and so on. These
-    /// hashes are called *scopes*, but are unrelated to OAuth scopes.
+    /// What revocations match: the token's `iat`, and the scopes of its subject, session, client and so on.
     pub(crate) revocable_by: TokenScopes,
     /// Boxed, because few tokens are bound to a DPoP key or a certificate.
     pub(crate) binding: Option<Box<Binding>>,

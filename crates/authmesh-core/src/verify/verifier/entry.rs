@@ -1,4 +1,4 @@
-//! The L1 entry for a verdict, which is the cached result of verifying a token.
+//! The L1 entry for a verdict.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,7 +15,7 @@ use crate::verify::verdict::Verdict;
 /// A verdict in L1, with everything that a hit checks.
 #[derive(Debug)]
 pub(crate) struct VerdictEntry {
-    /// The entry's cache key and bookkeeping in L1, which calls its entries *rows*.
+    /// The entry's cache key and bookkeeping in L1.
     pub(crate) state: RowState,
     pub(crate) verdict: Arc<Verdict>,
     pub(crate) source: VerdictSource,
@@ -24,7 +24,7 @@ pub(crate) struct VerdictEntry {
     pub(crate) stamps: [Stamp; 2],
     /// The node's count of applied revocations when this verdict was last checked against them.
     pub(crate) revocation_counter: AtomicU64,
-    /// This node's count of the issuer's JWKS changes (the *edition*) when the signing key was last found in the JWKS.
+    /// The issuer's JWKS version when the signing key was last found in the JWKS.
     pub(crate) jwks_version: AtomicU64,
     /// When the signature was verified, or the provider was asked.
     pub(crate) verified_at: Moment,

@@ -1,7 +1,4 @@
-//! Explains whether the node would accept a token and why, for operators who debug a rejection. A *scope* is a
-//! revocable ID, not an OAuth scope. An `upstream` is a provider that the node calls to validate tokens. An issuer
-//! *template* is a URL pattern that matches many issuers. A JWKS's *generation* is its version in the cluster.
-//! `now.boot` is the monotonic clock.
+//! Explains whether the node would accept a token and why, for operators who debug a rejection.
 
 use std::sync::Arc;
 
@@ -183,7 +180,6 @@ impl Verifier {
     /// verdict must not grant access, because no proof of possession was checked.
     #[doc(hidden)]
     pub async fn explain_with_verdict(&self, token: &[u8]) -> (Explanation, Option<Arc<Verdict>>) {
-        // An *answer* is a verdict, with details such as its age and the cache level that had it.
         let answer = self.answer_without_proof(token).await;
         let (decision, code, reason) = match &answer {
             Ok(answer) => {

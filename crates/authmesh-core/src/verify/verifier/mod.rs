@@ -6,13 +6,7 @@
 //!          miss -> issuer -> JWKS -> signature -> claims -> revocations -> recheck -> fill L1 --> proof of possession
 //! ```
 //!
-//! To follow a cache hit, start at [`Verifier::try_hit_presented`], which finds a [`VerdictEntry`] in L1. The entry's
-//! *stamps* are copies of invalidation counters: if a counter has changed, the entry is out of date. A *recheck*
-//! confirms a signed token with its provider, and an *upstream* is a provider that the node calls. A *presentation* is
-//! a token with the sender's proof of possession. A *template* is a URL pattern for issuers that are added on demand.
-//! An `Answer` is a verdict together with how it was reached. An `EntryName` is the hash of a token by which all nodes
-//! invalidate it, and its *slot* selects an invalidation counter. `boot` is the time by the monotonic clock. The *miss
-//! report* shows an operator where cache misses come from.
+//! To follow a cache hit, start at [`Verifier::try_hit_presented`], which finds a [`VerdictEntry`] in L1.
 
 mod age_limit;
 mod entry;
@@ -442,8 +436,8 @@ impl Verifier {
         }))
     }
 
-    /// Whether the issuer's JWKS still has the signing key. The `edition` counts the JWKS changes on this node, and
-    /// `jwks_version` is the last edition in which the key was found.
+    /// Whether the issuer's JWKS still has the signing key. Searches the JWKS only if it has changed since the key was
+    /// last found.
     fn has_key(&self, issuer: &Issuer, entry: &VerdictEntry) -> bool {
         let edition = issuer.edition();
         if entry.jwks_version.load(Ordering::Acquire) == edition {
@@ -789,8 +783,8 @@ pub(crate) fn check_signature(
     Err(last_error.into())
 }
 
-/// The *scopes* of a verified token: the keyed hashes by which a revocation can match it. `token` is the SHA-256 of its
-/// signing input, or of the whole opaque token.
+/// The scopes by which a revocation can match a verified token. `token` is the SHA-256 of its signing input, or of the
+/// whole opaque token.
 fn token_scopes(
     node: &Node,
     issuer: &str,

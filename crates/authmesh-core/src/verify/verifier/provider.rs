@@ -1,9 +1,5 @@
 //! Verifies tokens through a provider: calls it, applies the policy to its response, and serves a stale verdict while
-//! the provider is slow or unavailable. A `ProviderAnswer` is the provider's response, and an `Answer` is the result
-//! for the caller. In `Now`, `boot` is the monotonic clock and `wall` is the Unix time. A token's `TokenScopes` are the
-//! hashed IDs by which it can be revoked, not its OAuth scopes. `RevocationMatch` describes the revocation that covers
-//! a token. `Level::Source` means that the provider was called. A verdict's `from` and `until` bound when its token is
-//! valid.
+//! the provider is slow or unavailable.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -202,7 +198,7 @@ impl Verifier {
         }
     }
 
-    /// The provider's response, and the cache level that it came from. `was_active`: the token has been valid before.
+    /// The provider's response, and the cache level that it came from.
     async fn provider_answer(
         &self,
         query: &ProviderQuery<'_>,
@@ -459,7 +455,6 @@ fn check_answer(
     let typ = query.jws.as_ref().and_then(|jws| jws.typ.as_deref());
     let checked = claims::check(rules, typ, now.wall, &merged)?;
     node.check_lifetime(checked.issued_at, checked.expires_at, now.wall)?;
-    // `bound_as_bearer`: the policy accepts bound tokens without a proof of possession.
     let binding = if rules.bound_as_bearer {
         checked.binding
     } else {

@@ -1,6 +1,5 @@
 //! Keeps a token's result for reuse within one request. Each use checks the result again, so that a revocation between
-//! two uses takes effect. An *answer* is a verdict, with how it was obtained: its `level` is L1, L2 or `Source` (just
-//! verified). `Ended` says why an answer is no longer valid. `when_blind` says whether a blind node may serve it.
+//! two uses takes effect.
 
 use std::fmt;
 use std::sync::Arc;

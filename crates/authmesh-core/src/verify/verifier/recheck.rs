@@ -1,7 +1,4 @@
-//! Applies [rechecks](crate::verify::recheck), which confirm with the provider that a signed token is still active.
-//! They run after all other checks. A *marker* records that the provider has reported a token as inactive. `upstream`
-//! is the provider's client, and its `answers` are the cached responses. An `Answer` is the result of a verification.
-//! A token's `Schedule` says until when it is confirmed, and when its next recheck is due. `boot` is monotonic time.
+//! Applies [rechecks](crate::verify::recheck), which run after all other checks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -364,7 +361,6 @@ impl Verifier {
             (Ok(_), _) => ExplainedRecheck::Active,
         });
         let called_at = response.map(|response| response.called_at(now));
-        // `inactive` is the negative cache.
         let called_at = called_at.or_else(|| upstream.inactive.asked_at(&name));
         explanation.provider = Some(super::ExplainedProvider {
             asked_seconds_ago: called_at.map(|at| now.boot.since(at).as_secs()),

@@ -1,5 +1,5 @@
-//! Passes events between the gossip adapter (the *port*), the node's state machine, and its *extensions*: modules such
-//! as the cache, which serve their own kinds of request. An *origin* is the ID of a node's process.
+//! Passes events between the gossip adapter, the node's state machine, and extensions such as the cache, which serve
+//! their own kinds of request.
 
 mod rejections;
 mod report;

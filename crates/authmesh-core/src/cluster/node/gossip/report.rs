@@ -1,7 +1,4 @@
-//! The state of gossip, for operators. A node's *view* is the set of members that it knows. A *lease* is the time for
-//! which a *proof*, from Redis or from gossip, shows that the node has every revocation. A member *admits* a node by
-//! adding it to its view. A *registration* is a node's entry in the member list in Redis. A *run* is one process
-//! of a node, from its start to its exit.
+//! Reports the state of gossip to operators.
 
 use authmesh_proto::gossip::Gossip;
 use serde::Serialize;

@@ -1,7 +1,5 @@
-//! Stores in L2 each issuer's JWKS with its *generation* (a cluster-wide version number), and its rate limit for
-//! fetches. A third entry holds the single-flight lock during a fetch, and then the record of its outcome. In names, a
-//! *set* is a JWKS, and `requested_at` is the time at which it was fetched from the issuer. `seal` encrypts, `open`
-//! decrypts, and `has_log` says that the cluster has Redis.
+//! Stores in L2 each issuer's JWKS with its JWKS generation, and its budget for fetches. A third entry holds the
+//! single-flight lock during a fetch, and then the fetch record.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -184,7 +182,7 @@ impl Issuer {
             return FetchState::Absent(None);
         };
         let Ok(stored) = Stored::decode(&bytes) else {
-            // `Absent` means that there is no valid entry. Its bytes let a compare-and-swap replace the invalid one.
+            // The bytes let a compare-and-swap replace the invalid entry.
             return FetchState::Absent(Some(bytes));
         };
         let place = (stored.epoch, stored.generation);
@@ -196,7 +194,6 @@ impl Issuer {
             Content::Lock(nonce) => FetchState::Locked(nonce),
             Content::Record { expires, sealed } => {
                 match FetchRecord::open(&node.codec.sealer(), &self.names.fetch_record, place, expires, &sealed) {
-                    // `backoff_left` is the remaining backoff, if the fetch failed.
                     Ok(fetch_record) => {
                         FetchState::Recorded(fetch_record.lock, fetch_record.backoff_left(expires, node.now().wall))
                     }
@@ -318,9 +315,8 @@ impl Issuer {
         let max_trust_age = self.machine.lock().policy().max_trust_age;
         let lifetime = max_trust_age + (max_trust_age / 4).min(MAX_ANNOUNCEMENT_MARGIN);
         let body = scope_revocation(node, ScopeKind::KeySet, self.names.scope, generation, lifetime);
-        // Generation 1 has no older JWKS to exclude. An issuer is *on trial* if it only matched a URL pattern and has
-        // had no valid token yet, so an attacker may have invented it. `may_send` is false while some node is too old
-        // to understand the message.
+        // The first JWKS generation has no older JWKS to exclude. An attacker may have invented an issuer on trial.
+        // Some node may be too old to understand the statement.
         if is_standalone || self.on_trial() || generation <= 1 || !node.may_send(body.kind()) {
             return;
         }

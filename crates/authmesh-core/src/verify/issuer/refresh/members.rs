@@ -1,7 +1,4 @@
-//! Requests a JWKS from other nodes (*members*) by gossip, and serves their requests. Without L2, a few nodes chosen by
-//! hashing (the issuer's *owners*) fetch its JWKS for the cluster. A *generation* is a JWKS's version, and
-//! `requested_at` is the time at which it was fetched. A `SharedJwks` summarizes a received JWKS for the state machine
-//! of the refresh. `set.names(kid)` says whether a JWKS has that key.
+//! Requests a JWKS from other members by gossip, and serves their requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,8 +54,7 @@ impl Issuer {
             .collect()
     }
 
-    /// Requests the JWKS from an owner. `why` is the reason for the refresh. `Err(None)`: no usable response.
-    /// `Err(Some(wait))`: retry after `wait`.
+    /// Requests the JWKS from an owner. `Err(None)`: no usable response. `Err(Some(wait))`: retry after `wait`.
     pub(super) async fn ask_owner(
         &self,
         node: &Node,
@@ -105,7 +101,7 @@ impl Issuer {
         self: &Arc<Self>,
         node: &Arc<Node>,
     ) -> Result<(SharedJwks, ParsedJwks), Option<Duration>> {
-        // An issuer *on trial* only matched a URL pattern, and has had no valid token. An attacker may have made it up.
+        // An attacker may have made up an issuer on trial.
         let max_members = match self.on_trial() {
             true => SEARCH_BATCH_SIZE,
             false => MAX_SEARCHED_MEMBERS,

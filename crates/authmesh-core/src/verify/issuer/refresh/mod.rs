@@ -3,15 +3,12 @@
 //! A refresh always reports its end to the issuer's state machine and wakes the waiting callers, even after a panic or
 //! at shutdown. If L2 fails, the refresh continues without L2.
 //!
-//! With L2, the node that holds the single-flight lock fetches the JWKS. It then replaces the lock with a record of the
-//! outcome. Without L2, rendezvous hashing (Thaler and Ravishankar, 1998) ranks the nodes (*members*) for each issuer,
-//! and the first ones (its *owners*) fetch for the others. A node only asks members that rank before it, so no two
-//! nodes wait for each other. If nodes disagree about who is alive, there are more fetches.
+//! With L2, the node that holds the single-flight lock fetches the JWKS. It then replaces the lock with a fetch record.
+//! Without L2, rendezvous hashing (Thaler and Ravishankar, 1998) ranks the members for each issuer, and the first ones
+//! become its owners. A node only queries members that rank before it, so no two nodes wait for each other. If nodes
+//! disagree about who is alive, there are more fetches.
 //!
 //! A node without a JWKS, with or without L2, asks random members for their cached JWKS.
-//!
-//! A *generation* is the cluster-wide version number of a JWKS. A node *announces* a new one to all members.
-//! `requested_at` is when the request to the issuer was sent.
 
 mod fetch;
 mod level2;
@@ -198,7 +195,7 @@ impl Refresh {
                 let (outcome, place) = issuer.take_fetch_lock(&node, nonce, invalid_entry, lock_ttl).await;
                 ActionResult::Lock(outcome, place)
             }),
-            // Charges the fetch to the cluster's rate limit (*budget*) for unknown `kid`s.
+            // The cluster shares one budget for unknown `kid`s.
             Action::ChargeBudget => {
                 Box::pin(async move { ActionResult::BudgetDelay(issuer.charge_budget(&node).await) })
             }
@@ -401,7 +398,8 @@ impl Refresh {
         }
     }
 
-    /// Reports the result to [`Issuer`]. `proves_absence`: the JWKS is so fresh that a `kid` it lacks does not exist.
+    /// Reports the result to [`Issuer`]. Set `proves_absence` if the JWKS is so fresh that a `kid` it lacks does not
+    /// exist.
     fn end(&mut self, end: RefreshOutcome, proves_absence: bool) {
         self.has_ended = true;
         let outcome = match &end {
