@@ -55,9 +55,9 @@
 //! }
 //! ```
 //!
-//! All nodes need the same *key ring*: a file with the secret keys that encrypt and authenticate what the nodes exchange
-//! and store. Create it once, with [`RingFile`](keyring::RingFile) or `authmesh keyring generate`. A node without Redis
-//! and without gossip has only its own revocations, and needs no key ring.
+//! All nodes need the same *key ring*: a file with the secret keys that encrypt and authenticate what the nodes
+//! exchange and store. Create it once, with [`RingFile`](keyring::RingFile) or `authmesh keyring generate`. A node
+//! without Redis and without gossip has only its own revocations, and needs no key ring.
 //!
 //! # Where to start
 //!

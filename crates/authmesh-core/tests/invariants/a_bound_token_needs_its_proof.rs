@@ -1,5 +1,5 @@
-//! A token that is bound to a key or a certificate is verified and cached like any other, but its sender proves possession on
-//! every call. A cached verdict never replaces the proof.
+//! A token that is bound to a key or a certificate is verified and cached like any other, but its sender proves
+//! possession on every call. A cached verdict never replaces the proof.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! A logout token makes one revocation, which depends on the token alone, so a replay changes nothing. Logout tokens and access
-//! tokens never pass for each other.
+//! A logout token makes one revocation, which depends on the token alone, so a replay changes nothing. Logout tokens
+//! and access tokens never pass for each other.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -205,7 +205,8 @@ async fn a_logout_token_is_never_an_access_token() {
     let (issuer, _, a) = one_node().await;
     let claims = issuer.claims(json!({ "jti": "j1", "sid": "s1" }));
     let events = issuer.claims(json!({ "jti": "j1", "sid": "s1", "events": { EVENT: {} } }));
-    // The audience and the times are those of an access token. Each has the type of a logout token, its events, or both.
+    // The audience and the times are those of an access token. Each has the type of a logout token, its events, or
+    // both.
     let forged = [
         issuer.sign(json!({ "typ": "logout+jwt" }), claims.clone()),
         issuer.sign(json!({ "typ": "JWT" }), events.clone()),

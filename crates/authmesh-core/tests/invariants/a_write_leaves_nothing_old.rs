@@ -1,5 +1,5 @@
-//! Invariant 3 for services that change the source: after a write no cache holds the old value, wherever the writer died, as
-//! long as the source is done before the writer's hold expires.
+//! Invariant 3 for services that change the source: after a write no cache holds the old value, wherever the writer
+//! died, as long as the source is done before the writer's hold expires.
 
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -56,8 +56,8 @@ enum Dies {
     BeforeTheLastDrop,
 }
 
-/// The end of the writer's process as the cluster sees it: so many of its holds, drops and releases are carried out, the answer
-/// to the last one is lost, and nothing after it is carried out.
+/// The end of the writer's process as the cluster sees it: so many of its holds, drops and releases are carried out,
+/// the answer to the last one is lost, and nothing after it is carried out.
 struct Death {
     dead: Arc<AtomicBool>,
     last: OnceLock<Fault>,

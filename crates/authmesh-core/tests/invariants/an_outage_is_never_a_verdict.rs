@@ -83,7 +83,8 @@ async fn an_unknown_kid_during_an_outage_is_no_verdict() {
     accepted(&mesh, &known).await;
 }
 
-/// When the budget for unknown `kid`s is spent, the answer is "could not ask": a real rotation may wait behind the flood.
+/// When the budget for unknown `kid`s is spent, the answer is "could not ask": a real rotation may wait behind the
+/// flood.
 #[tokio::test]
 async fn an_empty_fetch_budget_is_no_verdict() {
     let (clock, cluster, issuer) = clocked();

@@ -104,7 +104,8 @@ async fn a_blind_node_recovers_by_itself() {
     .await;
 }
 
-/// The bound itself: an answer that is given as coherent takes every revocation from before the end of the cut into account.
+/// The bound itself: an answer that is given as coherent takes every revocation from before the end of the cut into
+/// account.
 #[tokio::test]
 async fn a_node_catches_up_before_it_is_coherent_again() {
     let (clock, cluster, issuer) = clocked();

@@ -181,8 +181,8 @@ async fn a_temporary_limit_for_the_age_of_verdicts_ends() {
     assert_eq!(level().await, Level::L1, "the limit has ended");
 }
 
-/// Repeats one statement, so that the outbox fills up before the table of revocations does. Lists leave half of it to single
-/// revocations.
+/// Repeats one statement, so that the outbox fills up before the table of revocations does. Lists leave half of it to
+/// single revocations.
 #[tokio::test]
 async fn a_full_outbox_refuses_new_statements() {
     let (_, issuer, wire, mesh) = wired_node().await;

@@ -136,8 +136,8 @@ async fn a_past_revocation_is_removed_for_good() {
     }
 }
 
-/// The issuer's clock is 40 s ahead, and a token is revoked 30 s after its issue: a `not_before` by the node's clock would
-/// spare it. The node learns the issuer's time from the `iat` of tokens and the `Date` of responses.
+/// The issuer's clock is 40 s ahead, and a token is revoked 30 s after its issue: a `not_before` by the node's clock
+/// would spare it. The node learns the issuer's time from the `iat` of tokens and the `Date` of responses.
 #[tokio::test]
 async fn not_before_is_in_the_time_of_the_issuer() {
     let (clock, cluster, issuer) = clocked();
@@ -168,8 +168,9 @@ async fn not_before_is_in_the_time_of_the_issuer() {
     eventually("the other node has the revocation", || is_revoked(&accepted, &bob)).await;
 }
 
-/// The node's clock, the tokens that it has seen and the issuer's `Date` would all spare newer tokens. Redis' clock, which all
-/// nodes share, does not. Alone, it does not correct a node that is more than 5 min behind: that refuses new tokens itself.
+/// The node's clock, the tokens that it has seen and the issuer's `Date` would all spare newer tokens. Redis' clock,
+/// which all nodes share, does not. Alone, it does not correct a node that is more than 5 min behind: that refuses new
+/// tokens itself.
 #[tokio::test]
 async fn a_slow_clock_spares_no_token_from_a_revocation() {
     for (by, seen) in [(1, START), (300, START), (301, START - 301)] {
@@ -188,7 +189,8 @@ async fn a_slow_clock_spares_no_token_from_a_revocation() {
     }
 }
 
-/// Redis and the issuer agree that the node's clock is behind, by whatever time. Then it revokes in their time, also for the others.
+/// Redis and the issuer agree that the node's clock is behind, by whatever time. Then it revokes in their time, also
+/// for the others.
 #[tokio::test]
 async fn two_clocks_correct_a_third_for_a_revocation() {
     for by in [301, 2 * HOUR, 3 * 24 * HOUR] {

@@ -187,7 +187,8 @@ async fn a_forgotten_member_is_blind_until_it_restarts() {
     until("after a restart it is a member", || again.is_coherent()).await;
 }
 
-/// The former start lives on, cut off, so the others cannot tell whether it is dead. The new start has its name, and can.
+/// The former start lives on, cut off, so the others cannot tell whether it is dead. The new start has its name, and
+/// can.
 #[tokio::test(start_paused = true)]
 async fn a_start_at_another_address_replaces_the_former_one() {
     for has_redis in [true, false] {

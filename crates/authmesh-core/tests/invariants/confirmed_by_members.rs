@@ -68,7 +68,8 @@ async fn without_redis_every_member_has_to_confirm() {
     assert_eq!(names(&receipt.confirmed_by), ["b", "c"]);
 }
 
-/// When its registration has lapsed, the others may have dropped the node, and need not learn what it writes to its Redis.
+/// When its registration has lapsed, the others may have dropped the node, and need not learn what it writes to its
+/// Redis.
 #[tokio::test(start_paused = true)]
 async fn an_unregistered_node_cannot_confirm_by_redis_alone() {
     let place = Place::new();
@@ -121,8 +122,8 @@ async fn no_statement_is_made_that_a_member_does_not_know() {
     );
 }
 
-/// Receipts without gossip wait for registered members. That of a former start goes early, and if the start still runs, it
-/// registers again.
+/// Receipts without gossip wait for registered members. That of a former start goes early, and if the start still runs,
+/// it registers again.
 #[tokio::test(start_paused = true)]
 async fn receipts_soon_stop_waiting_for_a_former_start() {
     let place = Place::new();

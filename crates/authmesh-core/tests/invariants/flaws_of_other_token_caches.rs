@@ -1,5 +1,5 @@
-//! Flaws that other token caches had. A cached verdict belongs to one token, one policy and one time, and nothing less decides
-//! whether it answers.
+//! Flaws that other token caches had. A cached verdict belongs to one token, one policy and one time, and nothing less
+//! decides whether it answers.
 
 use std::time::Duration;
 

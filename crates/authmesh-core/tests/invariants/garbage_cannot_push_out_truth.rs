@@ -1,5 +1,5 @@
-//! Invariant 7: unverified input evicts no verified entry, makes no revocation, and causes only a budgeted number of upstream
-//! calls.
+//! Invariant 7: unverified input evicts no verified entry, makes no revocation, and causes only a budgeted number of
+//! upstream calls.
 
 use authmesh_core::{KeyPolicy, RevokeError, Token, VerifyError};
 use authmesh_testkit::forge::with_broken_signature;
@@ -29,8 +29,8 @@ impl Random {
     }
 }
 
-/// Fetches for unknown `kid`s have a budget, a token that fails its check changes no cached verdict, and `revoke` checks the
-/// token first.
+/// Fetches for unknown `kid`s have a budget, a token that fails its check changes no cached verdict, and `revoke`
+/// checks the token first.
 #[tokio::test]
 async fn a_flood_of_bad_tokens_changes_nothing() {
     let (_, cluster, issuer) = clocked();

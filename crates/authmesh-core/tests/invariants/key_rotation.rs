@@ -1,5 +1,5 @@
-//! Rotation of the key ring on running nodes: no order of the steps loses anything, and a node that cannot open what another
-//! node writes is not coherent.
+//! Rotation of the key ring on running nodes: no order of the steps loses anything, and a node that cannot open what
+//! another node writes is not coherent.
 
 use std::time::Duration;
 

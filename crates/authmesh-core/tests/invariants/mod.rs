@@ -1,7 +1,8 @@
-//! The invariants of `docs/guarantees.md`, on nodes that share an in-memory cluster. Each invariant has a module named after
-//! it; the other modules apply them to one feature.
+//! The invariants of `docs/guarantees.md`, on nodes that share an in-memory cluster. Each invariant has a module named
+//! after it; the other modules apply them to one feature.
 //!
-//! Tests wait for an event by polling with a deadline of 30 s, or hold a call at a port. Where time matters, it is virtual.
+//! Tests wait for an event by polling with a deadline of 30 s, or hold a call at a port. Where time matters, it is
+//! virtual.
 
 mod a_bound_token_needs_its_proof;
 mod a_cluster_is_founded_once;

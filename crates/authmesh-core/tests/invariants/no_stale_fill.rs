@@ -1,5 +1,5 @@
-//! Invariant 3: a fill that overlapped an invalidation of its key or tags enters neither L1 nor L2, and answers only callers
-//! that came before the invalidation.
+//! Invariant 3: a fill that overlapped an invalidation of its key or tags enters neither L1 nor L2, and answers only
+//! callers that came before the invalidation.
 
 use std::future::Future as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -115,8 +115,8 @@ async fn a_fill_that_ends_late_leaves_nothing_behind() {
     }
 }
 
-/// Callers share a load only at equal invalidation versions. Here the early load still hangs when the late caller has its
-/// answer.
+/// Callers share a load only at equal invalidation versions. Here the early load still hangs when the late caller has
+/// its answer.
 #[tokio::test]
 async fn a_caller_after_a_drop_does_not_join_an_earlier_load() {
     let (_, _, a) = one_node().await;
@@ -143,7 +143,8 @@ async fn l2_is_a_miss_while_a_drop_is_not_committed() {
         let committed = tokio::spawn(async move { statement.make(&invalidating).await });
         commits.holds(1).await;
         if statement != Statement::Remove {
-            // Meanwhile another node makes an older statement of the same kind, and L2 gets a value that is newer than it.
+            // Meanwhile another node makes an older statement of the same kind, and L2 gets a value that is newer than
+            // it.
             let applied = a.stats().counts.statements_applied;
             statement.make(&cache(&b)).await;
             until_applied_more(&a, applied).await;
@@ -196,8 +197,8 @@ async fn a_drop_deletes_the_lock_of_a_fill() {
     .await;
 }
 
-/// A read that is sent while the drop is not committed yet, and answered afterwards, returns the value and the head from before
-/// the drop.
+/// A read that is sent while the drop is not committed yet, and answered afterwards, returns the value and the head
+/// from before the drop.
 #[tokio::test]
 async fn an_l2_read_that_a_drop_overtakes_is_a_miss() {
     let (cluster, issuer, wire, a) = wired_node().await;
@@ -229,7 +230,8 @@ async fn an_l2_read_that_a_drop_overtakes_is_a_miss() {
     assert_eq!(soon("the caller", reading).await.unwrap(), None);
 }
 
-/// Threads read one key from their thread caches while its value is invalidated, by key, tag or namespace, and loaded again.
+/// Threads read one key from their thread caches while its value is invalidated, by key, tag or namespace, and loaded
+/// again.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_thread_cache_serves_an_invalidated_value() {
     const ROUNDS: usize = 60;
@@ -250,7 +252,8 @@ async fn no_thread_cache_serves_an_invalidated_value() {
     let write = async {
         for version in 0..ROUNDS {
             let load = move || async move { Ok::<_, ()>(Load::new(version).tag(TAG)) };
-            // Until the thread caches have it. The log's copy of the last statement may invalidate it once more meanwhile.
+            // Until the thread caches have it. The log's copy of the last statement may invalidate it once more
+            // meanwhile.
             let enough = reads.load(Ordering::Acquire) + 20;
             while reads.load(Ordering::Acquire) < enough {
                 assert_eq!(*cache.get_or_load(KEY, load).await.unwrap(), version);

@@ -115,8 +115,8 @@ async fn without_l2_the_owners_fetch_for_the_others() {
     assert!((1..=3).contains(&fetches), "{fetches} fetches");
 }
 
-/// A node does not trust a set that seems to come from the future. So both nodes ask the issuer, but neither takes the other's answer
-/// for news.
+/// A node does not trust a set that seems to come from the future. So both nodes ask the issuer, but neither takes the
+/// other's answer for news.
 #[tokio::test(start_paused = true)]
 async fn nodes_with_different_clocks_agree_on_the_generation() {
     // Chance decides which of the two asks the other.
@@ -264,8 +264,8 @@ async fn a_failed_fetch_is_shared_by_all_nodes() {
     let before = place.issuer.requests();
     pass(Duration::from_secs(300)).await;
     let attempts = place.issuer.requests() - before;
-    // One node alone makes at most three fetches per refresh until its circuit breaker opens, then at most one refresh every
-    // 3.75 s.
+    // One node alone makes at most three fetches per refresh until its circuit breaker opens, then at most one refresh
+    // every 3.75 s.
     assert!((1..=90).contains(&attempts), "{attempts} attempts of {NODES} nodes");
     let still = place.issuer.token("still");
     all_callers_ask(&refs(&meshes), &still).await;

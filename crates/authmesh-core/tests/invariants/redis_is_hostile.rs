@@ -95,8 +95,8 @@ async fn a_replayed_value_of_an_earlier_epoch_is_a_miss() {
     assert_miss(&cluster, &issuer, "key", old, false).await;
 }
 
-/// An attacker puts an invalidated value back. The record holds the log position at which it was filled, which is older than
-/// the invalidation of the tag.
+/// An attacker puts an invalidated value back. The record holds the log position at which it was filled, which is older
+/// than the invalidation of the tag.
 #[tokio::test]
 async fn a_replayed_value_with_an_invalidated_tag_is_a_miss() {
     let (cluster, issuer, a) = one_node().await;
@@ -138,9 +138,9 @@ async fn a_node_with_another_key_ring_reads_nothing() {
     }
 }
 
-/// A statement that does not open may have been a real one, so it cannot be skipped; and one forgery must not blind a cluster
-/// for good. So its channel is invalidated everywhere, and works again once a complete table shows that no revocation is
-/// missing.
+/// A statement that does not open may have been a real one, so it cannot be skipped; and one forgery must not blind a
+/// cluster for good. So its channel is invalidated everywhere, and works again once a complete table shows that no
+/// revocation is missing.
 #[tokio::test]
 async fn a_forged_statement_costs_only_its_channel() {
     let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
@@ -198,8 +198,8 @@ async fn a_forged_statement_costs_only_its_channel() {
     }
 }
 
-/// A statement under a key that this node lacks may be a revocation. The table does not open either, so the node stays blind.
-/// After a drop under such a key a new epoch is enough.
+/// A statement under a key that this node lacks may be a revocation. The table does not open either, so the node stays
+/// blind. After a drop under such a key a new epoch is enough.
 #[tokio::test]
 async fn a_revocation_under_an_unknown_key_ends_the_lease() {
     let (clock, cluster, issuer) = clocked();
@@ -238,8 +238,8 @@ async fn a_revocation_under_an_unknown_key_ends_the_lease() {
     assert!(a.is_ready());
 }
 
-/// An attacker removes revocations from the table, alters one and adds garbage. No new node takes such a table for complete,
-/// and a node that knows better repairs it.
+/// An attacker removes revocations from the table, alters one and adds garbage. No new node takes such a table for
+/// complete, and a node that knows better repairs it.
 #[tokio::test]
 async fn a_damaged_table_is_repaired_before_a_node_can_join() {
     let (cluster, issuer, a) = one_node().await;
@@ -343,8 +343,8 @@ async fn no_secret_leaves_the_process_in_the_clear() {
     }
 }
 
-/// An attacker who controls one node can let it accept an issuer of their own. The others must not follow, although they share
-/// everything else.
+/// An attacker who controls one node can let it accept an issuer of their own. The others must not follow, although
+/// they share everything else.
 #[tokio::test]
 async fn an_issuer_of_one_node_is_trusted_by_no_other() {
     let (cluster, issuer) = (Cluster::new(), TestIssuer::new());

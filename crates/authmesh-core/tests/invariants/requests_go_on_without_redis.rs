@@ -1,4 +1,5 @@
-//! Invariant 2 during an outage of Redis: ordinary routes go on, sensitive ones do not, and a Redis that refuses is no outage.
+//! Invariant 2 during an outage of Redis: ordinary routes go on, sensitive ones do not, and a Redis that refuses is no
+//! outage.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +39,8 @@ async fn ready_after(mesh: &AuthMesh, most: u64) -> Option<u64> {
     None
 }
 
-/// This includes nodes that start during the outage. Afterwards every revocation that was made in it applies everywhere.
+/// This includes nodes that start during the outage. Afterwards every revocation that was made in it applies
+/// everywhere.
 #[tokio::test(start_paused = true)]
 async fn hours_without_redis_stop_no_ordinary_request() {
     let place = Place::new();
@@ -101,7 +103,8 @@ async fn a_redis_that_refuses_is_no_outage() {
     let blind = VerifyError::Blind { blind_for: None };
     assert_eq!(refused(&mesh, &token).await, blind);
 
-    // Redis is down when a node starts, and comes back with another password: the node serves meanwhile, but not for ever.
+    // Redis is down when a node starts, and comes back with another password: the node serves meanwhile, but not for
+    // ever.
     wire.faults().clear();
     place.cluster.set_up(false);
     let mesh = start(&place, "b", &wire, WhenBlind::default()).await;

@@ -1,5 +1,5 @@
-//! Who revoked what, why, and how far it reaches. A batch is applied completely or not at all, and an exception spares only what
-//! it names.
+//! Who revoked what, why, and how far it reaches. A batch is applied completely or not at all, and an exception spares
+//! only what it names.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Invariant 10 for a user who logs in and out in a loop: the number of revocations stays bounded, and no later login is
-//! revoked.
+//! Invariant 10 for a user who logs in and out in a loop: the number of revocations stays bounded, and no later login
+//! is revoked.
 
 use std::time::Duration;
 

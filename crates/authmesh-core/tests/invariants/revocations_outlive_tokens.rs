@@ -1,5 +1,5 @@
-//! A revocation lives as long as the longest token that any node accepts. After a limit was raised, tokens from before keep the
-//! former one.
+//! A revocation lives as long as the longest token that any node accepts. After a limit was raised, tokens from before
+//! keep the former one.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Invariant 5 when no node is left: revocations come back from the nodes' disks. A file restores revocations and proves nothing
-//! else.
+//! Invariant 5 when no node is left: revocations come back from the nodes' disks. A file restores revocations and
+//! proves nothing else.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Invariant 1 for revocations by a claim, and of what two targets have in common: exactly the tokens that match are refused, on
-//! every node, from the next request on.
+//! Invariant 1 for revocations by a claim, and of what two targets have in common: exactly the tokens that match are
+//! refused, on every node, from the next request on.
 
 use std::time::Duration;
 

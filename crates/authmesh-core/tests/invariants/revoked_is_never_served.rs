@@ -150,8 +150,8 @@ async fn a_blind_node_refuses_what_it_knows_is_revoked() {
     assert_eq!(fresh.verify(&during).await.unwrap_err(), revoked);
 }
 
-/// Every ES256 signature has a second valid form, (r, n - s): other bytes, same claims. So a token's scope is the hash of what
-/// was signed, not of the whole token.
+/// Every ES256 signature has a second valid form, (r, n - s): other bytes, same claims. So a token's scope is the hash
+/// of what was signed, not of the whole token.
 #[tokio::test]
 async fn both_forms_of_an_es256_signature_are_revoked() {
     let (cluster, issuer) = (Cluster::new(), es256());

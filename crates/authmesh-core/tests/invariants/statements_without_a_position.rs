@@ -73,8 +73,8 @@ async fn a_statement_outlives_its_origin_and_an_outage_of_redis() {
     assert_eq!(cache(&other).get(KEY).await, None, "the old value came back with Redis");
 }
 
-/// A joiner receives every recent statement. If it committed them once more, each would invalidate on every node what was
-/// stored since.
+/// A joiner receives every recent statement. If it committed them once more, each would invalidate on every node what
+/// was stored since.
 #[tokio::test(start_paused = true)]
 async fn a_joiner_commits_nothing_that_the_log_has() {
     let (place, [a, b]) = Place::with_sites().await;

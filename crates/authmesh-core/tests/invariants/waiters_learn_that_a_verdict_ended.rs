@@ -1,8 +1,8 @@
-//! Invariant 1 for what outlives a request, such as a stream: a task that waits for the end of a verdict is woken and learns
-//! the reason.
+//! Invariant 1 for what outlives a request, such as a stream: a task that waits for the end of a verdict is woken and
+//! learns the reason.
 //!
-//! A waiter also checks the clocks every 30 s by itself. Paused time tells such a check from a wake: it jumps ahead only when
-//! nothing else can happen, so a wake comes without a jump.
+//! A waiter also checks the clocks every 30 s by itself. Paused time tells such a check from a wake: it jumps ahead
+//! only when nothing else can happen, so a wake comes without a jump.
 
 use std::future::{Future, IntoFuture as _};
 use std::pin::Pin;
@@ -142,8 +142,8 @@ async fn no_wake_is_lost_among_concurrent_waiters() {
     assert!(began.elapsed() < WOKEN, "some were not woken: {:?}", began.elapsed());
 }
 
-/// The revocation comes after the waiter has looked for revocations and before it sleeps. So waiters register first and look
-/// afterwards.
+/// The revocation comes after the waiter has looked for revocations and before it sleeps. So waiters register first and
+/// look afterwards.
 #[tokio::test(start_paused = true)]
 async fn no_wake_is_lost_between_look_and_sleep() {
     let clock = HookedClock::new();

@@ -1,5 +1,5 @@
-//! Invariant 7 for issuers that anyone can name: what was not verified evicts nothing that was, and causes only a budgeted
-//! number of calls.
+//! Invariant 7 for issuers that anyone can name: what was not verified evicts nothing that was, and causes only a
+//! budgeted number of calls.
 
 use std::time::Duration;
 
@@ -103,7 +103,8 @@ async fn the_least_recently_used_tenant_makes_room() {
     let names: Vec<_> = (1..8).map(|n| url(&format!("t{n}"))).collect();
     assert_eq!(learned(&mesh, false), names);
     assert_eq!(mesh.stats().counts.issuers_evicted, 1);
-    // The node no longer sees when the evicted tenant removes its key. So its verdicts are gone too, and it is learned again.
+    // The node no longer sees when the evicted tenant removes its key. So its verdicts are gone too, and it is learned
+    // again.
     let made = provider.made();
     let again = mesh.verifier().answer(&tokens[0]).await.unwrap();
     assert_eq!(again.outcome, Outcome::Verified);

@@ -1,4 +1,5 @@
-//! A clock that runs a hook when it is read, so that a test can act in the middle of a call that nothing else interrupts.
+//! A clock that runs a hook when it is read, so that a test can act in the middle of a call that nothing else
+//! interrupts.
 
 use std::fmt;
 use std::sync::{Arc, Mutex};
@@ -18,8 +19,8 @@ impl HookedClock {
         Arc::default()
     }
 
-    /// Runs `hook` once, when the clock is read for the `nth` time from now, counted from 1. Arm it right before the call that
-    /// reads the clock, in a single-threaded test: the node's own tasks read the clock too.
+    /// Runs `hook` once, when the clock is read for the `nth` time from now, counted from 1. Arm it right before the
+    /// call that reads the clock, in a single-threaded test: the node's own tasks read the clock too.
     pub(crate) fn arm(&self, nth: usize, hook: impl FnOnce() + Send + 'static) {
         *self.0.lock().unwrap() = Some((nth, Box::new(hook)));
     }

@@ -1,5 +1,5 @@
-//! Nodes with Redis and gossip in virtual time. Each has its own connection to the in-memory cluster and its own address on
-//! the gossip hub.
+//! Nodes with Redis and gossip in virtual time. Each has its own connection to the in-memory cluster and its own
+//! address on the gossip hub.
 
 use std::borrow::Borrow;
 use std::sync::Arc;
@@ -147,7 +147,8 @@ impl Place {
         .await;
     }
 
-    /// Registers a member `old` that knows only these kinds of statements, and waits until `seen_by` has read its record.
+    /// Registers a member `old` that knows only these kinds of statements, and waits until `seen_by` has read its
+    /// record.
     pub(crate) async fn announce_old_member(&self, seen_by: &Site, version: &str, statement_kinds: Vec<u16>) {
         let id = [9; 16];
         let record = MemberRecord {

@@ -115,8 +115,8 @@ async fn an_answer_that_a_drop_overtakes_is_not_cached() {
     }
 }
 
-/// Invariant 3: callers share a call only at equal invalidation versions. Here the early call still hangs when the late caller
-/// has its answer.
+/// Invariant 3: callers share a call only at equal invalidation versions. Here the early call still hangs when the late
+/// caller has its answer.
 #[tokio::test(start_paused = true)]
 async fn a_caller_after_a_drop_does_not_join_an_earlier_call() {
     let (world, mesh) = World::with_node().await;
@@ -211,7 +211,8 @@ async fn an_outage_of_the_provider_is_never_a_verdict() {
         world.provider.says_of_all(Says::Active(active()));
         assert_eq!(outcome(&a, "good").await, "verified");
         assert_eq!(outcome(&b, "good").await, "l2");
-        // It fails again after it has refused a token. The refusal counts for its ten seconds, and then there is no answer.
+        // It fails again after it has refused a token. The refusal counts for its ten seconds, and then there is no
+        // answer.
         world.provider.says_of_all(Says::Inactive);
         assert_eq!(outcome(&a, "ended").await, "inactive");
         world.provider.says_of_all(Says::fails(fault));

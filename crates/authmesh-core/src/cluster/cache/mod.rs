@@ -413,8 +413,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         Ok(self.shared.store_if_absent(&name, &prepared).await?)
     }
 
-    /// Adds to a counter in Redis, and returns its new value. Counters have their own keys, apart from values. `lifetime`
-    /// begins with the first increment.
+    /// Adds to a counter in Redis, and returns its new value. Counters have their own keys, apart from values.
+    /// `lifetime` begins with the first increment.
     ///
     /// # Errors
     /// When Redis is unavailable.

@@ -61,8 +61,8 @@ impl WriteRules {
         self
     }
 
-    /// The longest time that a write keeps its keys out of the caches. A longer write continues, but nodes may cache the
-    /// keys again. Default: 60 s.
+    /// The longest time that a write keeps its keys out of the caches. A longer write continues, but nodes may cache
+    /// the keys again. Default: 60 s.
     #[must_use]
     pub fn longest(mut self, longest: Duration) -> Self {
         self.longest = longest;

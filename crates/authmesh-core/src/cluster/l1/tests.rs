@@ -286,8 +286,8 @@ fn a_value_may_use_the_store_while_it_is_evicted() {
         .expect("there is no deadlock");
 }
 
-/// mini-moka queues writes and rejects by key. If two rows of one name had the same key, rejecting the first would lose the
-/// second, and its weight would stay forever.
+/// mini-moka queues writes and rejects by key. If two rows of one name had the same key, rejecting the first would lose
+/// the second, and its weight would stay forever.
 #[test]
 fn rejecting_a_row_does_not_affect_the_next_with_its_name() {
     let store = Store::new(&Pool::new(100_000));

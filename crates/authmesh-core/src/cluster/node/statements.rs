@@ -181,8 +181,8 @@ impl Node {
         }
     }
 
-    /// Like [`Node::submit_all`], but fails if more than `max_pending` statements would be uncommitted. This leaves room
-    /// for other callers.
+    /// Like [`Node::submit_all`], but fails if more than `max_pending` statements would be uncommitted. This leaves
+    /// room for other callers.
     pub(crate) fn submit_within(
         &self,
         bodies: Vec<StatementBody>,

@@ -11,7 +11,8 @@ use super::*;
 use crate::base::error::VerifyError;
 use crate::jose::{Algorithm, AlgorithmSet, base64url};
 
-/// RFC 9449, figures 12 and 13: the proof of a request for a protected resource, its token, and the thumbprint of its key.
+/// RFC 9449, figures 12 and 13: the proof of a request for a protected resource, its token, and the thumbprint of its
+/// key.
 const PROOF: &str = "eyJ0eXAiOiJkcG9wK2p3dCIsImFsZyI6IkVTMjU2IiwiandrIjp7Imt0eSI6IkVDIiwieCI6Imw4dEZyaHgtMzR0VjNoUklDUkRZ\
                      OXpDa0RscEJoRjQyVVFVZldWQVdCRnMiLCJ5IjoiOVZFNGpmX09rX282NHpiVFRsY3VOSmFqSG10NnY5VERWclUwQ2R2R1JEQSIs\
                      ImNydiI6IlAtMjU2In19.eyJqdGkiOiJlMWozVl9iS2ljOC1MQUVCIiwiaHRtIjoiR0VUIiwiaHR1IjoiaHR0cHM6Ly9yZXNvdXJj\
@@ -128,7 +129,8 @@ fn a_proof_is_valid_for_its_window_and_the_skew() {
     assert!(matches!(at(u64::MAX), Err(ProofError::TooOld { .. })));
 }
 
-/// An ES256 signature has a second valid form, which differs in many bits. One flipped bit never gives another valid proof.
+/// An ES256 signature has a second valid form, which differs in many bits. One flipped bit never gives another valid
+/// proof.
 #[test]
 fn every_bit_flip_of_a_proof_is_refused() {
     let case = rfc();

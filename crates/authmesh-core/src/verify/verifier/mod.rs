@@ -512,17 +512,13 @@ impl Verifier {
         };
         if presentation.scheme() != Scheme::Dpop
             && self
-                .rules_for_verdict(verdict)
+                .rules_by_issuer(verdict.issuer())
                 .is_some_and(|rules| rules.bound_as_bearer)
         {
             return Ok(());
         }
         let shared = &self.shared;
         presentation.prove(binding, &shared.node, &self.policy().dpop, &shared.replays)
-    }
-
-    fn rules_for_verdict(&self, verdict: &Verdict) -> Option<&Rules> {
-        self.rules_by_issuer(verdict.issuer())
     }
 
     fn count_proof(&self, proof_result: &Result<(), VerifyError>) {
