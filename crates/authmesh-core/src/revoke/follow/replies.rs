@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::{encode_key, encode_scope, row};
 use crate::cluster::node::Node;
-use crate::verify::verdict::{Answer, Outcome};
+use crate::verify::verdict::Answer;
 use crate::verify::verifier::Verifier;
 
 /// Bounds how long a follower misses what the stream does not carry, such as invalidations and JWKS changes.
@@ -49,7 +49,7 @@ impl Verifier {
             key: encode_key(node),
             ttl_ms: millis(ttl),
             expires_in_ms: millis(expires_in),
-            stale: matches!(answer.outcome, Outcome::Stale | Outcome::Blind),
+            stale: answer.outcome.is_stale_or_blind(),
         }
     }
 }

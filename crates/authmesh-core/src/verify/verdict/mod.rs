@@ -333,6 +333,10 @@ impl Outcome {
             Self::Blind => "blind",
         }
     }
+
+    pub(crate) const fn is_stale_or_blind(self) -> bool {
+        matches!(self, Self::Stale | Self::Blind)
+    }
 }
 
 impl fmt::Display for Outcome {

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{VerdictSource, Verifier};
-use crate::verify::verdict::{Answer, Basis, Outcome};
+use crate::verify::verdict::{Answer, Basis};
 
 impl Verifier {
     /// The time until this verifier would start to refresh the verdict of `answer`. A service that caches the result
     /// for this long sends its next request in time to start that refresh in the background.
     pub(crate) fn time_until_refresh(&self, token: &[u8], answer: &Answer) -> Duration {
-        if matches!(answer.outcome, Outcome::Stale | Outcome::Blind) {
+        if answer.outcome.is_stale_or_blind() {
             return Duration::ZERO;
         }
         let now = self.shared.node.monotonic_now();
