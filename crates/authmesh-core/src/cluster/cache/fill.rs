@@ -198,7 +198,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                     };
                     let outcome = load_and_renew(&mut fill, now, loader.load(permit), || {
                         // If the lock is lost, the value will not be stored.
-                        shared.node.renew_lease(name, nonce, FILL_CONFIG.lock_ttl)
+                        shared.node.renew_lock(name, nonce, FILL_CONFIG.lock_ttl)
                     })
                     .await;
                     let prepared = outcome.map_err(CacheError::Load);
@@ -242,7 +242,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                         match old_value.filter(|(_, ttl)| *ttl >= Duration::from_secs(1)) {
                             // The displaced value is still valid, as long as the lock is ours.
                             Some((bytes, ttl)) => writer.replace_lock(&name, nonce, bytes, ttl).await,
-                            None => writer.node.release_lease(name, nonce).await,
+                            None => writer.node.release_lock(name, nonce).await,
                         }
                     });
                     continue;

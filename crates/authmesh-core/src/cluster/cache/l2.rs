@@ -133,7 +133,7 @@ impl CacheState {
         if !self.namespace.l2 {
             return None;
         }
-        self.node.take_lease(*name, nonce, stale, FILL_CONFIG.lock_ttl).await
+        self.node.acquire_lock(*name, nonce, stale, FILL_CONFIG.lock_ttl).await
     }
 
     /// Stores a loaded value, if the lock is still ours. `captured` has the log positions from before the load.
@@ -150,7 +150,7 @@ impl CacheState {
             let sealed = self.seal(name, place, |tag| captured.applied[tag.slot().channel.index()], value);
             self.replace_lock(name, nonce, sealed, value.lifetime).await;
         } else {
-            self.node.release_lease(*name, nonce).await;
+            self.node.release_lock(*name, nonce).await;
         }
     }
 

@@ -352,7 +352,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             // (`Present`) or has the lock (`Held`).
             Some(LeaseOutcome::OnHold | LeaseOutcome::Present | LeaseOutcome::Held(_)) => return Ok(()),
             // L2 is in another epoch than this node, so only L1 gets the value. Fills must not wait for the lock.
-            Some(LeaseOutcome::Taken(..)) => self.shared.node.release_lease(name, nonce).await,
+            Some(LeaseOutcome::Taken(..)) => self.shared.node.release_lock(name, nonce).await,
             // L2 failed: only L1 gets the value.
             _ => {}
         }

@@ -394,7 +394,7 @@ impl Node {
 
     /// Tries to take the single-flight lock on an L2 entry. The lock may replace the outdated value `stale`. Returns
     /// `None` if L2 failed.
-    pub(crate) async fn take_lease(
+    pub(crate) async fn acquire_lock(
         &self,
         name: EntryName,
         nonce: Nonce,
@@ -406,12 +406,12 @@ impl Node {
     }
 
     /// Extends a single-flight lock. Returns `false` if this node has lost the lock, or L2 failed.
-    pub(crate) async fn renew_lease(&self, name: EntryName, nonce: Nonce, ttl: Duration) -> bool {
+    pub(crate) async fn renew_lock(&self, name: EntryName, nonce: Nonce, ttl: Duration) -> bool {
         let call = self.ports.store.renew(name, nonce, ttl);
         self.call_l2("renew", call).await == Some(true)
     }
 
-    pub(crate) async fn release_lease(&self, name: EntryName, nonce: Nonce) {
+    pub(crate) async fn release_lock(&self, name: EntryName, nonce: Nonce) {
         self.call_l2("release", self.ports.store.release(name, nonce)).await;
     }
 

@@ -223,7 +223,7 @@ impl Issuer {
         replaces: Option<Vec<u8>>,
         ttl: Duration,
     ) -> (LockOutcome, Option<Place>) {
-        match node.take_lease(self.names.fetch_record, nonce, replaces, ttl).await {
+        match node.acquire_lock(self.names.fetch_record, nonce, replaces, ttl).await {
             Some(LeaseOutcome::Taken(log_id, l2_version)) => (LockOutcome::Taken, Some((log_id, l2_version))),
             Some(LeaseOutcome::Held(holder)) => (LockOutcome::Held(holder), None),
             Some(LeaseOutcome::Present) => (LockOutcome::Present, None),

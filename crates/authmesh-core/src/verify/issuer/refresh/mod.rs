@@ -232,14 +232,14 @@ impl Refresh {
             }
             Action::RenewLock => {
                 let renew = async move {
-                    node.renew_lease(issuer.names.fetch_record, nonce, lock_ttl).await;
+                    node.renew_lock(issuer.names.fetch_record, nonce, lock_ttl).await;
                 };
                 self.node.tasks.spawn(renew.in_current_span());
                 return None;
             }
             // Checks that this node still has the lock. Unlike `RenewLock`, it waits for the result.
             Action::CheckLock => Box::pin(async move {
-                let is_renewed = node.renew_lease(issuer.names.fetch_record, nonce, lock_ttl).await;
+                let is_renewed = node.renew_lock(issuer.names.fetch_record, nonce, lock_ttl).await;
                 ActionResult::LockRenewed(is_renewed)
             }),
             Action::UseJwks(source) => {
@@ -272,7 +272,7 @@ impl Refresh {
                 })
             }
             Action::ReleaseLock => Box::pin(async move {
-                node.release_lease(issuer.names.fetch_record, nonce).await;
+                node.release_lock(issuer.names.fetch_record, nonce).await;
                 ActionResult::NoInput
             }),
         })
