@@ -10,7 +10,7 @@ use authmesh_proto::revocations::element_digest;
 use authmesh_proto::time::Unix;
 use tokio::sync::Semaphore;
 
-use super::level2::is_served;
+use super::l2::is_served;
 use crate::cluster::cache::Caches;
 use crate::cluster::node::{Extension, Node};
 use crate::ports::Asked;

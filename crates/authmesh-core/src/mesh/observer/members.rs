@@ -14,7 +14,7 @@ use authmesh_proto::observe::{
 use authmesh_proto::time::Unix;
 
 use super::answer::{BucketEntry, elements};
-use super::level2::{is_served, is_still_served, seconds_different};
+use super::l2::{is_served, is_still_served, seconds_different};
 use super::report::{Checked, Explained, Inconsistency, LastingDifference};
 use super::round::MAX_TRACKED;
 use crate::base::random::reservoir;

@@ -6,7 +6,7 @@
 //! hashes.
 
 mod answer;
-mod level2;
+mod l2;
 mod members;
 mod report;
 mod revocations;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::report::{Checked, Inconsistency, LastingDifference, Report, by_kind, millis};
-use super::{Observation, Observer, level2, members, revocations, sample, table};
+use super::{Observation, Observer, l2, members, revocations, sample, table};
 use crate::cluster::node::Node;
 use crate::verify::verifier::VerifierState;
 
@@ -28,7 +28,7 @@ struct Suspects {
     /// Verdicts that L1 still serves although they are revoked.
     in_l1: Vec<revocations::MissedRevocation>,
     /// Between the values in L1 and those in L2.
-    in_l2: Vec<level2::L2Mismatch>,
+    in_l2: Vec<l2::L2Mismatch>,
     /// Between this node's revocation table and that in Redis.
     in_table: Vec<table::TableMismatch>,
     at_members: Vec<members::MemberMismatch>,
@@ -71,7 +71,7 @@ impl Suspects {
             };
             return;
         }
-        level2::confirm_suspects(shared, &mut self.in_l2).await;
+        l2::confirm_suspects(shared, &mut self.in_l2).await;
         table::confirm_suspects(node, &mut self.in_table).await;
         members::confirm_suspects(shared, &mut self.at_members).await;
     }
@@ -90,7 +90,7 @@ impl Observer {
             ..Suspects::default()
         };
         if coherent {
-            suspects.in_l2 = level2::compare(shared, &sample.entries, &mut checked).await;
+            suspects.in_l2 = l2::compare(shared, &sample.entries, &mut checked).await;
             suspects.in_table = table::compare(node, observation.channels, &mut checked, &mut failure_count).await;
             let (entries, members) = (&sample.entries, observation.peers);
             suspects.at_members = members::compare(shared, entries, members, &mut checked, &mut failure_count).await;

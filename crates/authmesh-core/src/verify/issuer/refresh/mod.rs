@@ -11,7 +11,7 @@
 //! A node without a JWKS, with or without L2, asks random members for their cached JWKS.
 
 mod fetch;
-mod level2;
+mod l2;
 mod members;
 
 use std::sync::Arc;
@@ -28,8 +28,8 @@ use tokio::time::Instant;
 use tracing::{Instrument as _, Span};
 
 use fetch::JwksResponse;
-pub(super) use level2::IssuerNames;
-use level2::{L2State, StoredSet};
+pub(super) use l2::IssuerNames;
+use l2::{L2State, StoredSet};
 pub(super) use members::MAX_REQUESTS_PER_ISSUER;
 
 use super::{Issuer, ParsedJwks};

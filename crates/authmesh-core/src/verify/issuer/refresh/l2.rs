@@ -157,14 +157,14 @@ impl Issuer {
 
     fn decrypt_jwks(&self, node: &Node, bytes: &[u8]) -> Option<keys::JwksRecord> {
         let Ok(Stored {
-            epoch: log_id,
-            generation: l2_version,
+            epoch,
+            generation,
             content: Content::Record { expires, sealed },
         }) = Stored::decode(bytes)
         else {
             return None;
         };
-        let place = (log_id, l2_version);
+        let place = (epoch, generation);
         match keys::JwksRecord::open(&node.codec.sealer(), &self.names.set, place, expires, &sealed) {
             Ok(set) => Some(set),
             Err(error) => {
@@ -224,7 +224,7 @@ impl Issuer {
         ttl: Duration,
     ) -> (LockOutcome, Option<Place>) {
         match node.acquire_lock(self.names.fetch_record, nonce, replaces, ttl).await {
-            Some(LeaseOutcome::Taken(log_id, l2_version)) => (LockOutcome::Taken, Some((log_id, l2_version))),
+            Some(LeaseOutcome::Taken(epoch, generation)) => (LockOutcome::Taken, Some((epoch, generation))),
             Some(LeaseOutcome::Held(holder)) => (LockOutcome::Held(holder), None),
             Some(LeaseOutcome::Present) => (LockOutcome::Present, None),
             // L2 cannot store a value: the revocation log does not exist yet, or a writer has blocked the key.
