@@ -136,7 +136,7 @@ async fn has_other_writers(node: &Node, writer_stats: &mut HashMap<Vec<u8>, (Vec
     let now = node.monotonic_now();
     let writers = node.published_stats().await?.into_iter();
     let own_id = node.origin.0;
-    let writers = writers.filter(|(entry, figures)| figures.writes && entry.id != own_id);
+    let writers = writers.filter(|(entry, statistics)| statistics.writes && entry.id != own_id);
     let mut has_live_writer = false;
     for (entry, _) in writers {
         let (sealed, changed_at) = writer_stats

@@ -13,7 +13,7 @@ use authmesh_proto::wire;
 use hex::FromHex as _;
 
 use super::gossip::to_gossip_peer;
-use super::{Node, figures};
+use super::{Node, statistics};
 use crate::ports::{MemberEntry, PortError};
 
 /// The name of members whose records this node cannot decrypt.
@@ -54,8 +54,8 @@ pub struct Member {
     pub waited_for: bool,
     /// The member's statistics. `None` if the member's version publishes none. Without Redis, only this node has
     /// statistics.
-    #[serde(serialize_with = "figures::serialize")]
-    #[cfg_attr(feature = "schemars", schemars(with = "Option<figures::FiguresJson>"))]
+    #[serde(serialize_with = "statistics::serialize")]
+    #[cfg_attr(feature = "schemars", schemars(with = "Option<statistics::FiguresJson>"))]
     pub figures: Option<MemberStatistics>,
 }
 
@@ -151,9 +151,9 @@ impl Node {
         if self.gossip().is_some() {
             self.add_view(&mut members);
         }
-        let figures = self.all_figures().await;
+        let statistics = self.all_statistics().await;
         for (origin, member) in &mut members {
-            member.figures = figures.get(origin).copied();
+            member.figures = statistics.get(origin).copied();
         }
         let mut members: Vec<Member> = members.into_values().collect();
         members.sort_by(|a, b| a.node.cmp(&b.node).then_with(|| a.incarnation.cmp(&b.incarnation)));

@@ -7,7 +7,6 @@ mod clock;
 mod codec;
 mod driver;
 mod feed;
-mod figures;
 mod gossip;
 mod joining;
 mod members;
@@ -18,6 +17,7 @@ mod rotation;
 mod shared_clock;
 mod startup;
 mod statements;
+mod statistics;
 mod wakes;
 mod write_queue;
 
@@ -52,7 +52,6 @@ use crate::ports::{Asked, BoxFuture, Gossip, LeaseOutcome, PortError};
 pub(crate) use authmesh_proto::node::CommitProgress;
 pub(crate) use codec::Codec;
 pub(crate) use driver::{Driver, compare_table, keep_reporting};
-pub(crate) use figures::keep_publishing_stats;
 pub use gossip::{GossipHealth, GossipStats};
 pub(crate) use gossip::{gossip_node, to_gossip_peer};
 pub(crate) use joining::start_join_tasks;
@@ -63,6 +62,7 @@ pub(crate) use revocable::{Revocable, other_spelling};
 pub(crate) use rotation::reencrypt_on_key_change;
 pub(crate) use startup::SnapshotState;
 pub(crate) use statements::{COMMIT_WAIT, Deduplication, SubmittedStatement, WriteGuard};
+pub(crate) use statistics::keep_publishing_stats;
 use wakes::Wakes;
 pub(crate) use write_queue::belongs_in_snapshot;
 
@@ -93,7 +93,7 @@ pub(crate) struct Node {
     extensions: Vec<Arc<dyn Extension>>,
     pub(crate) counters: Counters,
     /// The statistics that the node publishes for operators, such as request rates.
-    figures: Mutex<MemberStatistics>,
+    statistics: Mutex<MemberStatistics>,
     /// The members' details from the last read of their registrations, for an outage of Redis.
     member_details: Mutex<members::DetailsByOrigin>,
     /// Latency histograms. Set if metrics are enabled.
@@ -196,7 +196,7 @@ impl Node {
             statements: statements::Statements::default(),
             extensions: parts.extensions,
             counters: Counters::default(),
-            figures: Mutex::default(),
+            statistics: Mutex::default(),
             member_details: Mutex::default(),
             timings: OnceLock::new(),
             reports: Reports::default(),

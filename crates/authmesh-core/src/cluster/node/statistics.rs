@@ -31,7 +31,7 @@ pub(crate) async fn keep_publishing_stats(node: Arc<Node>) {
             let minutes = now.since(*old_time).as_secs_f64().max(1.0) / 60.0;
             let rate =
                 |count: fn(&Counts) -> u64| ((count(&counts) - count(old_counts)) as f64 / minutes).round() as u64;
-            *node.figures.lock() = MemberStatistics {
+            *node.statistics.lock() = MemberStatistics {
                 answers_per_minute: rate(Counts::answers),
                 accepted_per_minute: rate(Counts::accepted),
                 hits_per_minute: rate(Counts::l1_hits),
@@ -50,7 +50,7 @@ pub(crate) async fn keep_publishing_stats(node: Arc<Node>) {
 }
 
 impl Node {
-    fn own_figures(&self) -> MemberStatistics {
+    fn own_statistics(&self) -> MemberStatistics {
         let now = self.monotonic_now();
         let lease_end = self.validity.coherent_until();
         MemberStatistics {
@@ -62,15 +62,15 @@ impl Node {
             },
             // Whether this node is writing its revocations back to a Redis that has lost them.
             writes: self.joining.is_writing(),
-            ..*self.figures.lock()
+            ..*self.statistics.lock()
         }
     }
 
     pub(super) async fn publish_stats(&self) {
         let (id, context) = (self.origin.0.to_vec(), Context::new().name(&self.origin.0));
-        let figures = self.own_figures().encode();
+        let statistics = self.own_statistics().encode();
         let sealer = self.codec.sealer();
-        let sealed = sealer.seal(Kind::Statistics, &context, self.codec.nonce(), &figures);
+        let sealed = sealer.seal(Kind::Statistics, &context, self.codec.nonce(), &statistics);
         let published = self.ports.members.publish_figures(id, sealed);
         // Debug level is enough: operators see the missing statistics, and Redis errors are logged elsewhere.
         if let Ok(Err(error)) = tokio::time::timeout(CALL_TIMEOUT, published).await {
@@ -79,11 +79,11 @@ impl Node {
     }
 
     /// The statistics of this node, and of all members that publish theirs.
-    pub(super) async fn all_figures(&self) -> HashMap<Origin, MemberStatistics> {
-        let mut by_origin = HashMap::from([(self.origin, self.own_figures())]);
-        for (entry, figures) in self.published_stats().await.unwrap_or_default() {
+    pub(super) async fn all_statistics(&self) -> HashMap<Origin, MemberStatistics> {
+        let mut by_origin = HashMap::from([(self.origin, self.own_statistics())]);
+        for (entry, statistics) in self.published_stats().await.unwrap_or_default() {
             if let Ok(origin) = entry.id.as_slice().try_into().map(Origin) {
-                by_origin.entry(origin).or_insert(figures);
+                by_origin.entry(origin).or_insert(statistics);
             }
         }
         by_origin
@@ -96,8 +96,8 @@ impl Node {
         let opened = published.filter_map(|entry| {
             let context = Context::new().name(&entry.id);
             let opened = self.codec.sealer().open(Kind::Statistics, &context, &entry.sealed);
-            let figures = MemberStatistics::decode(&opened.ok()?)?;
-            Some((entry, figures))
+            let statistics = MemberStatistics::decode(&opened.ok()?)?;
+            Some((entry, statistics))
         });
         Some(opened.collect())
     }
@@ -119,13 +119,16 @@ pub(super) struct FiguresJson {
     proof_age_ms: u64,
 }
 
-pub(super) fn serialize<S: Serializer>(figures: &Option<MemberStatistics>, serializer: S) -> Result<S::Ok, S::Error> {
-    let json = figures.map(|figures| FiguresJson {
-        answers_per_minute: figures.answers_per_minute,
-        accepted_per_minute: figures.accepted_per_minute,
-        hits_per_minute: figures.hits_per_minute,
-        coherent: figures.coherent,
-        proof_age_ms: figures.proof_age_ms,
+pub(super) fn serialize<S: Serializer>(
+    statistics: &Option<MemberStatistics>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    let json = statistics.map(|statistics| FiguresJson {
+        answers_per_minute: statistics.answers_per_minute,
+        accepted_per_minute: statistics.accepted_per_minute,
+        hits_per_minute: statistics.hits_per_minute,
+        coherent: statistics.coherent,
+        proof_age_ms: statistics.proof_age_ms,
     });
     json.serialize(serializer)
 }
