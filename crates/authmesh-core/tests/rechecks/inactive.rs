@@ -189,7 +189,7 @@ async fn a_marker_that_redis_has_lost_is_no_reactivation() {
     }
 }
 
-/// Nodes of the previous version know only the marker's counter: they increment it, read it and delete it.
+/// Nodes of the previous version know only the inactive record's counter: they increment it, read it and delete it.
 #[tokio::test(start_paused = true)]
 async fn the_marker_is_shared_with_the_previous_version() {
     let world = World::new();

@@ -101,7 +101,7 @@ async fn a_recheck_counts_by_the_result_of_its_call() {
         assert_eq!(outcome(&mesh, token).await, later);
     }
 
-    // A marker rejects the token, but the provider has not said so again.
+    // An inactive record rejects the token, but the provider has not said so again.
     world.provider.set(Condition::Hangs);
     pass(LIFETIME).await;
     let [_, inactive_count, _] = counts();

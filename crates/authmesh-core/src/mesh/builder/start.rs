@@ -236,7 +236,7 @@ impl Builder {
         }
         for rechecker in verifier_state.rechecks.values() {
             // Retries the Redis writes of the inactive records.
-            node.tasks.spawn(Arc::clone(&rechecker.markers).keep_sharing());
+            node.tasks.spawn(Arc::clone(&rechecker.inactive_records).keep_sharing());
         }
         // Frees the memory of expired entries.
         node.tasks.spawn(keep_clean(Arc::clone(&verifier_state)));

@@ -4,18 +4,18 @@
 //! ```text
 //! verdict -> schedule -> upstream cache (L1, L2, single flight, breaker) -> source -> provider
 //!                              |                                              |
-//!                              no response: is there a marker? <--- inactive: set a marker
+//!                              no response: is there a record? <--- inactive: set a record
 //! ```
 //!
 //! | module | what it does |
 //! | --- | --- |
 //! | [`schedule`] | decides for one token whether to serve it, to call in the background, or to wait |
 //! | [`source`] | calls the provider, and reduces its response to the token's state |
-//! | [`markers`] | remembers inactive tokens until they expire, so that an outage does not revive them |
+//! | [`inactive_records`] | remembers inactive tokens until they expire, so that an outage does not revive them |
 //! | [`lag`] | measures how far behind the rechecks are |
 
+mod inactive_records;
 mod lag;
-mod markers;
 mod schedule;
 mod source;
 
@@ -33,8 +33,8 @@ use crate::cluster::node::Node;
 use crate::ports::TokenSource;
 use crate::verify::introspection::{Upstream, UpstreamRules};
 
+pub(crate) use inactive_records::{InactiveRecords, SignedToken};
 use lag::LagGauge;
-pub(crate) use markers::{InactiveMarkers, SignedToken};
 pub(crate) use schedule::{Confirmation, Schedule};
 use source::RecheckSource;
 pub(crate) use source::is_unsupported;
@@ -45,7 +45,7 @@ const TARGET: &str = "authmesh::recheck";
 #[derive(Debug)]
 pub(crate) struct Rechecker {
     pub(crate) upstream: Arc<Upstream>,
-    pub(crate) markers: Arc<InactiveMarkers>,
+    pub(crate) inactive_records: Arc<InactiveRecords>,
     pub(crate) lag: LagGauge,
     /// Whether the provider can be asked about a token that is bound to a key or a certificate.
     pub(crate) accepts_bound_tokens: bool,
@@ -93,12 +93,12 @@ impl Rechecker {
         // Cache "inactive" no longer than "active", so that a reactivation takes effect as fast as a deactivation.
         rules.inactive_lifetime = rules.inactive_lifetime.min(rules.lifetime);
         let accepts_bound_tokens = provider.accepts_bound_tokens();
-        let markers = Arc::new(InactiveMarkers::new(node, &rules));
-        let source = Arc::new(RecheckSource::new(provider, Arc::clone(&markers)));
+        let inactive_records = Arc::new(InactiveRecords::new(node, &rules));
+        let source = Arc::new(RecheckSource::new(provider, Arc::clone(&inactive_records)));
         let upstream = Arc::new(Upstream::new(issuer, source, rules, node, caches, all_verdicts).for_rechecks());
-        markers.attach(&upstream);
+        inactive_records.attach(&upstream);
         Self {
-            markers,
+            inactive_records,
             upstream,
             lag: LagGauge::default(),
             accepts_bound_tokens,

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use super::markers::{InactiveMarkers, SignedToken};
+use super::inactive_records::{InactiveRecords, SignedToken};
 use crate::ports::{ActiveToken, BoxFuture, TokenSource, TokenState, UpstreamError};
 use crate::verify::introspection::ProviderAnswer;
 
@@ -18,32 +18,35 @@ pub(crate) fn is_unsupported(answer: &ProviderAnswer) -> bool {
     answer.claims == UNSUPPORTED
 }
 
-/// Calls the provider. It also updates the markers, because a call can outlive the requests that wait for it.
+/// Calls the provider. It also updates the inactive records, because a call can outlive the requests that wait for it.
 #[derive(Debug)]
 pub(super) struct RecheckSource {
     provider: Arc<dyn TokenSource>,
-    markers: Arc<InactiveMarkers>,
+    inactive_records: Arc<InactiveRecords>,
 }
 
 impl RecheckSource {
-    pub(super) const fn new(provider: Arc<dyn TokenSource>, markers: Arc<InactiveMarkers>) -> Self {
-        Self { provider, markers }
+    pub(super) const fn new(provider: Arc<dyn TokenSource>, inactive_records: Arc<InactiveRecords>) -> Self {
+        Self {
+            provider,
+            inactive_records,
+        }
     }
 
     async fn call(&self, text: &str) -> Result<TokenState, UpstreamError> {
         let token = SignedToken::new(text.as_bytes());
-        let start = self.markers.start_call(&token).await;
+        let start = self.inactive_records.start_call(&token).await;
         let claims = match self.provider.recheck(text).await? {
             Some(TokenState::Active(_)) => {
-                self.markers.clear(&token, start).await;
+                self.inactive_records.clear(&token, start).await;
                 ACTIVE
             }
             Some(TokenState::Inactive) => {
-                self.markers.set(&token).await;
+                self.inactive_records.set(&token).await;
                 return Ok(TokenState::Inactive);
             }
             // `None`: the provider cannot check this token.
-            None if self.markers.contains(&token).await => return Ok(TokenState::Inactive),
+            None if self.inactive_records.contains(&token).await => return Ok(TokenState::Inactive),
             None => UNSUPPORTED,
         };
         Ok(TokenState::Active(Box::new(ActiveToken {

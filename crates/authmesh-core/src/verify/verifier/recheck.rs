@@ -142,12 +142,12 @@ impl Verifier {
             Ok(Err(ProviderError::Inactive)) => return Err(ProviderError::Inactive),
             Ok(Err(ProviderError::CouldNotAsk { .. })) => {}
             Err(_) => {
-                let has_marker = rechecker.markers.contains(&SignedToken::new(token)).await;
-                if !has_marker {
+                let has_inactive_record = rechecker.inactive_records.contains(&SignedToken::new(token)).await;
+                if !has_inactive_record {
                     state.update(|schedule| schedule.stop_waiting(started_at, node.monotonic_now(), rules));
                 }
                 node.tasks.spawn(self.until_shutdown(confirm));
-                if has_marker {
+                if has_inactive_record {
                     return Err(ProviderError::Inactive);
                 }
             }
@@ -180,9 +180,9 @@ impl Verifier {
             return Arc::clone(state);
         }
         let now = node.now();
-        // Issuing a token counts as its first confirmation, unless the token has a marker.
+        // Issuing a token counts as its first confirmation, unless the token has an inactive record.
         let schedule = match verdict.issued_at() {
-            Some(issued_at) if !rechecker.markers.contains_locally(&SignedToken::new(token)) => {
+            Some(issued_at) if !rechecker.inactive_records.contains_locally(&SignedToken::new(token)) => {
                 let age = Duration::from_secs(now.wall.saturating_sub(issued_at));
                 Schedule::issued(age, now.boot, rechecker.lifetime())
             }
@@ -244,11 +244,12 @@ impl Verifier {
         let (node, runtime) = (&self.shared.node, &rechecker.upstream.runtime);
         node.counters.upstream_refreshes.add();
         let confirm = self.detached_confirm(token, rechecker, state, Freshness::NotDueForRefresh);
-        let (markers, token) = (Arc::clone(&rechecker.markers), token.to_vec());
+        let (inactive_records, token) = (Arc::clone(&rechecker.inactive_records), token.to_vec());
         let task = Box::pin(async move {
-            // Called for its side effect: if another node has stored a marker in Redis, the lookup invalidates the
-            // verdict at once. Without it, the token would be accepted while the call to the provider hangs.
-            markers.contains(&SignedToken::new(&token)).await;
+            // Called for its side effect: if another node has stored an inactive record in Redis, the lookup
+            // invalidates the verdict at once. Without it, the token would be accepted while the call to the provider
+            // hangs.
+            inactive_records.contains(&SignedToken::new(&token)).await;
             confirm.await
         });
         node.tasks.spawn_on(self.until_shutdown(task), runtime);
@@ -276,7 +277,7 @@ impl Verifier {
     }
 
     /// Gets the provider's response from L1, L2 or the provider, counts the result, and records it in the token's
-    /// schedule. Without a response, a token with a marker is inactive.
+    /// schedule. Without a response, a token with an inactive record is inactive.
     async fn confirm(
         &self,
         token: &[u8],
@@ -306,7 +307,7 @@ impl Verifier {
                     rechecker.count_unsupported(node);
                 } else {
                     rechecker.count_active(node);
-                    rechecker.markers.clear_locally(&signed, times.called_at);
+                    rechecker.inactive_records.clear_locally(&signed, times.called_at);
                 }
                 match now.boot < times.fresh_until {
                     true => state.update(|schedule| schedule.confirm(&times)),
@@ -320,7 +321,7 @@ impl Verifier {
             }
             Err(ProviderError::CouldNotAsk { .. }) => {
                 node.counters.rechecks_failed.add();
-                if rechecker.markers.contains(&signed).await {
+                if rechecker.inactive_records.contains(&signed).await {
                     state.update(|schedule| *schedule = Schedule::UNCONFIRMED);
                     return Err(ProviderError::Inactive);
                 }

@@ -1,7 +1,7 @@
 //! Records the tokens that the provider has reported as inactive. While the provider does not respond, such a token
 //! stays rejected. Its record is removed when the token expires, or when the provider reports the token as active.
 //!
-//! A node keeps its markers in memory, and shares them as counters in Redis. An L2 cache entry would not do: it is
+//! A node keeps its records in memory, and shares them as counters in Redis. An L2 cache entry would not do: it is
 //! lost when the cache is cleared, the revocation log is reset, or the next recheck's single-flight lock replaces it.
 //! A revocation would not do either. It cannot be undone, so a user who is enabled again would stay locked out.
 //!
@@ -23,11 +23,11 @@ use crate::verify::introspection::{Upstream, UpstreamRules};
 
 /// A token's counter in this namespace exists while the token is inactive, and changes with each such response.
 /// Applications cannot declare the two namespaces.
-const MARKERS: &str = "authmesh/inactive";
-/// A token's counter in this namespace changes when a node removes its marker. This tells the other nodes that the
-/// marker was not lost, for example in a failover.
-const REACTIVATIONS: &str = "authmesh/reactivated";
-/// How often the node tries again to share the markers that Redis has not accepted.
+const INACTIVE_NAMESPACE: &str = "authmesh/inactive";
+/// A token's counter in this namespace changes when a node removes its record. This tells the other nodes that the
+/// record was not lost, for example in a failover.
+const REACTIVATION_NAMESPACE: &str = "authmesh/reactivated";
+/// How often the node tries again to share the records that Redis has not accepted.
 const SHARE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A token whose signature and claims have been verified.
@@ -49,53 +49,54 @@ impl<'a> SignedToken<'a> {
 }
 
 #[derive(Debug)]
-pub(crate) struct InactiveMarkers {
+pub(crate) struct InactiveRecords {
     node: Arc<Node>,
-    /// The cache of responses that a new marker invalidates. Weak, because the cache indirectly owns these markers.
+    /// The cache of responses that a new record invalidates. Weak, because the cache indirectly owns these records.
     upstream: OnceLock<Weak<Upstream>>,
     /// For how long after `exp` some node may still accept a token.
     max_time_after_exp: Duration,
-    local: Mutex<LocalMarkers>,
+    local: Mutex<LocalRecords>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Marker {
+struct InactiveRecord {
     /// The cache key of the provider's response about the token.
     response: EntryName,
     set_at: Moment,
     expires_at: Unix,
-    /// The last value of the marker's counter in Redis that this node knows.
+    /// The last value of the record's counter in Redis that this node knows.
     version: Option<i64>,
-    state: MarkerState,
+    state: RecordState,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum MarkerState {
-    /// The token is inactive, and Redis has not confirmed the marker.
+enum RecordState {
+    /// The token is inactive, and Redis has not confirmed the record.
     Unshared,
-    /// The token is inactive. Redis had the marker while the token's counter in [`REACTIVATIONS`] had this value.
+    /// The token is inactive. Redis had the record while the token's counter in [`REACTIVATION_NAMESPACE`] had this
+    /// value.
     Shared { reactivations: Option<i64> },
-    /// The token is active again, and Redis has not confirmed the marker's removal.
+    /// The token is active again, and Redis has not confirmed the record's removal.
     Cleared,
 }
 
 /// What a node knew just before it called the provider.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CallStart {
-    /// The value of the marker's counter in Redis. `None`: no marker or no response.
+    /// The value of the record's counter in Redis. `None`: no record or no response.
     version: Option<i64>,
     called_at: Moment,
 }
 
-impl InactiveMarkers {
+impl InactiveRecords {
     pub(super) fn new(node: &Arc<Node>, rules: &UpstreamRules) -> Self {
         Self {
             node: Arc::clone(node),
             upstream: OnceLock::new(),
             max_time_after_exp: rules.tokens.leeway + node.max_skew,
-            local: Mutex::new(LocalMarkers {
+            local: Mutex::new(LocalRecords {
                 capacity: usize::try_from(rules.inactive_cap).unwrap_or(usize::MAX).max(1),
-                ..LocalMarkers::default()
+                ..LocalRecords::default()
             }),
         }
     }
@@ -105,22 +106,22 @@ impl InactiveMarkers {
         let _ = self.upstream.set(Arc::downgrade(upstream));
     }
 
-    /// Whether this node has a marker for the token. Does not read Redis.
+    /// Whether this node has a record for the token. Does not read Redis.
     pub(crate) fn contains_locally(&self, token: &SignedToken<'_>) -> bool {
         is_inactive(self.get(&token.digest))
     }
 
-    /// Whether the token has a marker. First updates this node's copy from Redis, in case Redis fails later.
+    /// Whether the token has a record. First updates this node's copy from Redis, in case Redis fails later.
     pub(crate) async fn contains(&self, token: &SignedToken<'_>) -> bool {
         let own = self.get(&token.digest);
         let own_state = own.map(|own| own.state);
-        if own_state != Some(MarkerState::Unshared)
+        if own_state != Some(RecordState::Unshared)
             && let Some((reactivations, version)) = self.read_counters(&token.digest).await
         {
-            let state = MarkerState::Shared { reactivations };
+            let state = RecordState::Shared { reactivations };
             if version.is_some() {
                 if version != own.and_then(|own| own.version)
-                    && let Some(copy) = self.new_marker(token, version, state)
+                    && let Some(copy) = self.new_record(token, version, state)
                 {
                     self.replace(token.digest, own, Some(copy));
                 }
@@ -131,51 +132,51 @@ impl InactiveMarkers {
         self.contains_locally(token)
     }
 
-    /// Sets the marker. The first node to do so invalidates the token's verdict on all nodes.
+    /// Sets the record. The first node to do so invalidates the token's verdict on all nodes.
     pub(super) async fn set(&self, token: &SignedToken<'_>) {
         let version = self.get(&token.digest).and_then(|own| own.version);
-        let Some(marker) = self.new_marker(token, version, MarkerState::Unshared) else {
+        let Some(record) = self.new_record(token, version, RecordState::Unshared) else {
             return;
         };
-        let is_new = self.insert(&mut self.local.lock(), token.digest, marker);
-        if self.share_marker(token.digest, marker).await.is_none() && is_new {
+        let is_new = self.insert(&mut self.local.lock(), token.digest, record);
+        if self.share_record(token.digest, record).await.is_none() && is_new {
             // Gossip may still reach the other nodes, which then call the provider themselves.
-            self.invalidate_everywhere(marker);
+            self.invalidate_everywhere(record);
         }
     }
 
-    /// Must be called before the provider is, because an "active" response may only remove an older marker.
+    /// Must be called before the provider is, because an "active" response may only remove an older record.
     pub(super) async fn start_call(&self, token: &SignedToken<'_>) -> CallStart {
         CallStart {
-            version: self.read(MARKERS, &token.digest).await.flatten(),
+            version: self.read(INACTIVE_NAMESPACE, &token.digest).await.flatten(),
             called_at: self.node.monotonic_now(),
         }
     }
 
-    /// Removes the marker on all nodes after a call found the token active. Keeps a marker set during the call.
+    /// Removes the record on all nodes after a call found the token active. Keeps a record set during the call.
     pub(super) async fn clear(&self, token: &SignedToken<'_>, CallStart { version, called_at }: CallStart) {
         let own = self.get(&token.digest);
         // A copy from Redis can be younger than the call, and still stand for a response from before the call.
-        let is_newer = |own: Marker| {
+        let is_newer = |own: InactiveRecord| {
             own.set_at > called_at
                 && match own.state {
-                    MarkerState::Unshared => true,
-                    MarkerState::Shared { .. } => own.version != version,
-                    MarkerState::Cleared => false,
+                    RecordState::Unshared => true,
+                    RecordState::Shared { .. } => own.version != version,
+                    RecordState::Cleared => false,
                 }
         };
         if own.map_or(version.is_none(), is_newer) {
             return;
         }
         let version = version.or(own.and_then(|own| own.version));
-        if let Some(cleared) = self.new_marker(token, version, MarkerState::Cleared)
+        if let Some(cleared) = self.new_record(token, version, RecordState::Cleared)
             && self.replace(token.digest, own, Some(cleared))
         {
             self.share_removal(token.digest, cleared).await;
         }
     }
 
-    /// Removes this node's marker after any node's call at `called_at` found the token active. Keeps a newer marker.
+    /// Removes this node's record after any node's call at `called_at` found the token active. Keeps a newer record.
     pub(crate) fn clear_locally(&self, token: &SignedToken<'_>, called_at: Moment) {
         let own = self.get(&token.digest);
         if is_inactive(own.filter(|own| own.set_at <= called_at)) {
@@ -183,15 +184,15 @@ impl InactiveMarkers {
         }
     }
 
-    /// Shares the markers and removals that Redis has not accepted, until the node stops.
+    /// Shares the records and removals that Redis has not accepted, until the node stops.
     pub(crate) async fn keep_sharing(self: Arc<Self>) {
         let retry = async {
             loop {
                 tokio::time::sleep(SHARE_INTERVAL).await;
-                while let Some((digest, marker)) = self.next_unshared() {
-                    let result = match marker.state {
-                        MarkerState::Cleared => self.share_removal(digest, marker).await,
-                        _ => self.share_marker(digest, marker).await,
+                while let Some((digest, record)) = self.next_unshared() {
+                    let result = match record.state {
+                        RecordState::Cleared => self.share_removal(digest, record).await,
+                        _ => self.share_record(digest, record).await,
                     };
                     if result.is_none() {
                         break;
@@ -202,39 +203,39 @@ impl InactiveMarkers {
         self.node.tasks.shutdown.run_until_cancelled(retry).await;
     }
 
-    fn next_unshared(&self) -> Option<([u8; 32], Marker)> {
+    fn next_unshared(&self) -> Option<([u8; 32], InactiveRecord)> {
         let mut local = self.local.lock();
         local.remove_expired(self.node.now().wall);
         let mut digests = local.unshared.iter();
         digests.find_map(|digest| Some((*digest, *local.by_token.get(digest)?)))
     }
 
-    /// Sets the marker in Redis. Returns `None` if Redis did not confirm that.
-    async fn share_marker(&self, digest: [u8; 32], marker: Marker) -> Option<()> {
-        let reactivations = self.read(REACTIVATIONS, &digest).await?;
-        let (version, is_created) = self.increment(MARKERS, &digest, marker.expires_at).await?;
-        let shared = Marker {
+    /// Sets the record in Redis. Returns `None` if Redis did not confirm that.
+    async fn share_record(&self, digest: [u8; 32], record: InactiveRecord) -> Option<()> {
+        let reactivations = self.read(REACTIVATION_NAMESPACE, &digest).await?;
+        let (version, is_created) = self.increment(INACTIVE_NAMESPACE, &digest, record.expires_at).await?;
+        let shared = InactiveRecord {
             version: Some(version),
-            state: MarkerState::Shared { reactivations },
-            ..marker
+            state: RecordState::Shared { reactivations },
+            ..record
         };
-        self.replace(digest, Some(marker), Some(shared));
+        self.replace(digest, Some(record), Some(shared));
         // Only if this call created the counter: otherwise nodes would keep invalidating each other's responses.
         if is_created {
-            self.invalidate_everywhere(marker);
+            self.invalidate_everywhere(record);
         }
         Some(())
     }
 
-    /// Removes the marker from Redis, unless a node has set it again. Returns `None` if Redis did not respond.
-    async fn share_removal(&self, digest: [u8; 32], cleared: Marker) -> Option<()> {
+    /// Removes the record from Redis, unless a node has set it again. Returns `None` if Redis did not respond.
+    async fn share_removal(&self, digest: [u8; 32], cleared: InactiveRecord) -> Option<()> {
         let is_set_again = |version: Option<i64>| version.is_some() && version != cleared.version;
         let (reactivations, version) = self.read_counters(&digest).await?;
         if is_set_again(version) {
-            let copy = Marker {
+            let copy = InactiveRecord {
                 set_at: self.node.monotonic_now(),
                 version,
-                state: MarkerState::Shared { reactivations },
+                state: RecordState::Shared { reactivations },
                 ..cleared
             };
             self.replace(digest, Some(cleared), Some(copy));
@@ -243,27 +244,28 @@ impl InactiveMarkers {
             return Some(());
         }
         let (store, delete) = (&self.node.ports.store, true);
-        let take = store.counter(self.node.codec.namer.entry(MARKERS, &digest), delete);
+        let take = store.counter(self.node.codec.namer.entry(INACTIVE_NAMESPACE, &digest), delete);
         if is_set_again(self.node.call_l2("store", take).await?) {
-            let restored = Marker {
+            let restored = InactiveRecord {
                 set_at: self.node.monotonic_now(),
-                state: MarkerState::Unshared,
+                state: RecordState::Unshared,
                 ..cleared
             };
             self.insert(&mut self.local.lock(), digest, restored);
-            return self.share_marker(digest, restored).await;
+            return self.share_record(digest, restored).await;
         }
-        self.increment(REACTIVATIONS, &digest, cleared.expires_at).await?;
+        self.increment(REACTIVATION_NAMESPACE, &digest, cleared.expires_at)
+            .await?;
         self.replace(digest, Some(cleared), None);
         Some(())
     }
 
-    /// A token's counters in [`REACTIVATIONS`] and in [`MARKERS`]. They are read in this order, so that the removal of
-    /// the marker that was found changes the first counter after it was read.
+    /// A token's counters in [`REACTIVATION_NAMESPACE`] and in [`INACTIVE_NAMESPACE`]. They are read in this order, so
+    /// that the removal of the record that was found changes the first counter after it was read.
     async fn read_counters(&self, digest: &[u8; 32]) -> Option<(Option<i64>, Option<i64>)> {
         Some((
-            self.read(REACTIVATIONS, digest).await?,
-            self.read(MARKERS, digest).await?,
+            self.read(REACTIVATION_NAMESPACE, digest).await?,
+            self.read(INACTIVE_NAMESPACE, digest).await?,
         ))
     }
 
@@ -289,8 +291,8 @@ impl InactiveMarkers {
     }
 
     /// `None` if the node is being dropped.
-    fn new_marker(&self, token: &SignedToken<'_>, version: Option<i64>, state: MarkerState) -> Option<Marker> {
-        Some(Marker {
+    fn new_record(&self, token: &SignedToken<'_>, version: Option<i64>, state: RecordState) -> Option<InactiveRecord> {
+        Some(InactiveRecord {
             response: self.upstream.get()?.upgrade()?.entry_name(token.text),
             set_at: self.node.monotonic_now(),
             expires_at: claims::unverified_expiry(token.text)?.saturating_add(self.max_time_after_exp.as_secs()),
@@ -299,18 +301,18 @@ impl InactiveMarkers {
         })
     }
 
-    fn get(&self, digest: &[u8; 32]) -> Option<Marker> {
+    fn get(&self, digest: &[u8; 32]) -> Option<InactiveRecord> {
         self.local.lock().by_token.get(digest).copied()
     }
 
-    /// Replaces this node's marker if it still equals `expected`, and returns whether it did.
-    fn replace(&self, digest: [u8; 32], expected: Option<Marker>, new: Option<Marker>) -> bool {
+    /// Replaces this node's record if it still equals `expected`, and returns whether it did.
+    fn replace(&self, digest: [u8; 32], expected: Option<InactiveRecord>, new: Option<InactiveRecord>) -> bool {
         let mut local = self.local.lock();
         if local.by_token.get(&digest) != expected.as_ref() {
             return false;
         }
-        if let Some(marker) = new {
-            self.insert(&mut local, digest, marker);
+        if let Some(record) = new {
+            self.insert(&mut local, digest, record);
         } else {
             local.remove(&digest);
         }
@@ -318,41 +320,41 @@ impl InactiveMarkers {
     }
 
     /// Returns whether the token has thereby become inactive on this node.
-    fn insert(&self, local: &mut LocalMarkers, digest: [u8; 32], marker: Marker) -> bool {
-        let previous = local.insert(digest, marker, self.node.now().wall);
-        let is_new = is_inactive(Some(marker)) && !is_inactive(previous);
+    fn insert(&self, local: &mut LocalRecords, digest: [u8; 32], record: InactiveRecord) -> bool {
+        let previous = local.insert(digest, record, self.node.now().wall);
+        let is_new = is_inactive(Some(record)) && !is_inactive(previous);
         if is_new {
             // Increments the invalidation version of the provider's response. That invalidates the token's verdicts on
             // this node, under every policy.
-            self.node.validity.versions.bump(marker.response.slot());
+            self.node.validity.versions.bump(record.response.slot());
         }
         is_new
     }
 
-    fn invalidate_everywhere(&self, marker: Marker) {
+    fn invalidate_everywhere(&self, record: InactiveRecord) {
         if let Some(upstream) = self.upstream.get().and_then(Weak::upgrade) {
-            upstream.invalidate_everywhere(&self.node, marker.response);
+            upstream.invalidate_everywhere(&self.node, record.response);
         }
     }
 }
 
-fn is_inactive(marker: Option<Marker>) -> bool {
-    marker.is_some_and(|marker| marker.state != MarkerState::Cleared)
+fn is_inactive(record: Option<InactiveRecord>) -> bool {
+    record.is_some_and(|record| record.state != RecordState::Cleared)
 }
 
-/// A node's own markers, by [`SignedToken::digest`]. At `capacity`, the marker that would expire first is evicted.
+/// A node's own records, by [`SignedToken::digest`]. At `capacity`, the record that would expire first is evicted.
 #[derive(Debug, Default)]
-struct LocalMarkers {
+struct LocalRecords {
     capacity: usize,
-    by_token: HashMap<[u8; 32], Marker>,
+    by_token: HashMap<[u8; 32], InactiveRecord>,
     by_expiry: BTreeSet<(Unix, [u8; 32])>,
-    /// The markers whose state Redis has not confirmed.
+    /// The records whose state Redis has not confirmed.
     unshared: BTreeSet<[u8; 32]>,
 }
 
-impl LocalMarkers {
-    /// Returns the token's previous marker.
-    fn insert(&mut self, digest: [u8; 32], marker: Marker, now: Unix) -> Option<Marker> {
+impl LocalRecords {
+    /// Returns the token's previous record.
+    fn insert(&mut self, digest: [u8; 32], record: InactiveRecord, now: Unix) -> Option<InactiveRecord> {
         self.remove_expired(now);
         if !self.by_token.contains_key(&digest)
             && self.by_token.len() >= self.capacity
@@ -360,17 +362,17 @@ impl LocalMarkers {
         {
             self.remove(&first);
         }
-        self.by_expiry.insert((marker.expires_at, digest));
-        match marker.state {
-            MarkerState::Shared { .. } => self.unshared.remove(&digest),
-            MarkerState::Unshared | MarkerState::Cleared => self.unshared.insert(digest),
+        self.by_expiry.insert((record.expires_at, digest));
+        match record.state {
+            RecordState::Shared { .. } => self.unshared.remove(&digest),
+            RecordState::Unshared | RecordState::Cleared => self.unshared.insert(digest),
         };
-        self.by_token.insert(digest, marker)
+        self.by_token.insert(digest, record)
     }
 
     fn remove(&mut self, digest: &[u8; 32]) {
-        if let Some(marker) = self.by_token.remove(digest) {
-            self.by_expiry.remove(&(marker.expires_at, *digest));
+        if let Some(record) = self.by_token.remove(digest) {
+            self.by_expiry.remove(&(record.expires_at, *digest));
             self.unshared.remove(digest);
         }
     }
