@@ -128,8 +128,8 @@ mod tests {
 
     fn keys() -> KeySet {
         let x = URL_SAFE_NO_PAD.encode(key().public_key().as_ref());
-        let set = json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "kid": "k1", "x": x }] });
-        KeySet::parse(set.to_string().as_bytes(), &KeySetLimits::default()).unwrap()
+        let jwks = json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "kid": "k1", "x": x }] });
+        KeySet::parse(jwks.to_string().as_bytes(), &KeySetLimits::default()).unwrap()
     }
 
     fn token(kid: &str, claims: &Value) -> String {

@@ -6,12 +6,12 @@
 use crate::ports::{UpstreamError, UpstreamFault};
 
 const ISSUER_UNAVAILABLE: &str = "the issuer could not be queried";
-pub(crate) const KEY_SET_REFUSED: &str = "the issuer responded with an invalid JWKS";
+pub(crate) const INVALID_JWKS: &str = "the issuer responded with an invalid JWKS";
 const NOT_A_JWKS: &str = "the issuer's response is not a JWKS";
 const INVALID_TOKEN_RESPONSE: &str = "the issuer's response about the token is invalid";
 
 pub(super) fn headline(message: &str) -> &'static str {
-    let headlines = [KEY_SET_REFUSED, NOT_A_JWKS, INVALID_TOKEN_RESPONSE];
+    let headlines = [INVALID_JWKS, NOT_A_JWKS, INVALID_TOKEN_RESPONSE];
     headlines
         .into_iter()
         .find(|headline| message.starts_with(headline))
@@ -65,7 +65,7 @@ mod tests {
         for (fault, headline, is_known) in [
             (UpstreamFault::Unreachable, ISSUER_UNAVAILABLE, false),
             (UpstreamFault::Answer, NOT_A_JWKS, false),
-            (UpstreamFault::Answer, KEY_SET_REFUSED, true),
+            (UpstreamFault::Answer, INVALID_JWKS, true),
         ] {
             let whole = format!("{headline}: no keys");
             let error = error(fault, if is_known { &whole } else { "no keys" });

@@ -43,13 +43,13 @@ impl AuthMesh {
         let issuer = shared.issuer(issuer).ok_or(VerifyError::WrongIssuer)?;
         let mut keys = issuer.use_keys(&shared.node).await?;
         // `names` tests whether the JWKS has the `kid`, and `named` returns the keys with it.
-        if !keys.set.names(kid) {
+        if !keys.jwks.names(kid) {
             let may_ask_other_nodes = true;
             keys = issuer
-                .await_key(&shared.node, kid, may_ask_other_nodes, |set| set.names(kid))
+                .await_key(&shared.node, kid, may_ask_other_nodes, |jwks| jwks.names(kid))
                 .await?;
         }
-        keys.set.named(kid).first().cloned().ok_or(VerifyError::UnknownKey)
+        keys.jwks.named(kid).first().cloned().ok_or(VerifyError::UnknownKey)
     }
 
     /// Derives an OAuth client's secret from the node's key ring. See [`client_secret`](crate::keyring::client_secret).

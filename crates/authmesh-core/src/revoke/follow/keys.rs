@@ -33,8 +33,8 @@ impl KeyRevocations {
             return is_first.then(|| json!({ "withdrawn": [] }));
         }
         let shared = &verifier.shared;
-        let editions = shared.all_issuers().map(|issuer| issuer.edition());
-        let changes = editions.fold(0, u64::wrapping_add);
+        let jwks_versions = shared.all_issuers().map(|issuer| issuer.jwks_version());
+        let changes = jwks_versions.fold(0, u64::wrapping_add);
         if self.jwks_changes.replace(changes) == Some(changes) {
             return None;
         }
@@ -45,7 +45,7 @@ impl KeyRevocations {
                 continue;
             };
             let scope = |value: &[u8]| shared.node.codec.namer.scope(ScopeKind::SigningKey, &issuer.url, value);
-            for key in keys.set.iter() {
+            for key in keys.jwks.iter() {
                 let by_thumbprint = scope(key.thumbprint().as_slice());
                 published.insert(by_thumbprint);
                 let Some(by_kid) = key.kid().map(|kid| scope(kid.as_bytes())) else {

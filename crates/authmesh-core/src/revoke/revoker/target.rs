@@ -150,7 +150,7 @@ impl SigningKey {
         let thumbprint = self.resolve_thumbprint(revoker)?;
         let issuer = revoker.verifier.shared.issuer(&self.issuer);
         let keys = issuer.and_then(|issuer| issuer.current_keys());
-        let jwks = keys.iter().flat_map(|keys| keys.set.iter());
+        let jwks = keys.iter().flat_map(|keys| keys.jwks.iter());
         let same_key = jwks.filter(|key| key.thumbprint()[..] == thumbprint[..]);
         let mut kids: BTreeSet<&str> = same_key.filter_map(|key| key.kid()).map(|kid| &**kid).collect();
         if kids.is_empty() {
@@ -181,7 +181,7 @@ impl SigningKey {
                 }
                 let issuer = issuer.ok_or(RevokeError::UnknownIssuer)?;
                 let keys = issuer.current_keys();
-                let candidates = keys.iter().flat_map(|keys| keys.set.iter());
+                let candidates = keys.iter().flat_map(|keys| keys.jwks.iter());
                 let candidates = candidates.filter(|key| key.kid().is_some_and(|key_kid| **key_kid == **kid));
                 // Some issuers list a key once for each algorithm.
                 let mut thumbprints = candidates

@@ -63,7 +63,7 @@ pub(crate) struct Issuer {
     machine: Mutex<KeyMachine>,
     current: ArcSwapOption<Keys>,
     /// This node's own count of changes to the JWKS, unlike the cluster-wide generation. 0 if there is no JWKS.
-    edition: AtomicU64,
+    jwks_version: AtomicU64,
     /// Until when the current JWKS is trusted, in nanoseconds of the monotonic clock.
     trusted_until: AtomicU64,
     completed: watch::Sender<CompletedRefresh>,
@@ -111,7 +111,7 @@ impl Issuer {
             limits: KeySetLimits::default(),
             machine: Mutex::new(KeyMachine::new(policy, now)),
             current: ArcSwapOption::empty(),
-            edition: AtomicU64::new(0),
+            jwks_version: AtomicU64::new(0),
             trusted_until: AtomicU64::new(0),
             completed: watch::Sender::default(),
             last_error: Mutex::new(None),
@@ -177,8 +177,8 @@ impl Issuer {
         self.node.upgrade()
     }
 
-    pub(crate) fn edition(&self) -> u64 {
-        self.edition.load(Ordering::Acquire)
+    pub(crate) fn jwks_version(&self) -> u64 {
+        self.jwks_version.load(Ordering::Acquire)
     }
 
     /// The keyed hash under which the generations of this issuer's JWKS are stored in the revocation table.
@@ -224,7 +224,7 @@ impl Issuer {
     ) -> Result<Arc<Keys>, VerifyError> {
         let matching_keys = || {
             self.trusted_keys(node.monotonic_now())
-                .filter(|keys| has_key(&keys.set))
+                .filter(|keys| has_key(&keys.jwks))
         };
         let mut last_seen = 0;
         // Two attempts suffice: if the first joins a refresh that began before this call, the second gets a later one.
@@ -360,7 +360,7 @@ impl Issuer {
     /// Waits briefly for the refresh that a failed signature has just started, if any. Returns whether it has changed
     /// the keys. Only for sign-outs, which no one repeats after a rejection.
     pub(crate) async fn await_replaced_key(&self, now: Moment) -> bool {
-        let (edition, mut completed) = (self.edition(), self.refreshes());
+        let (jwks_version, mut completed) = (self.jwks_version(), self.refreshes());
         let is_refreshing = {
             let machine = self.machine.lock();
             machine.current_refresh().is_some() || machine.poll_timeout() <= now
@@ -368,7 +368,7 @@ impl Issuer {
         if is_refreshing {
             let _ = tokio::time::timeout(REPLACED_KEY_TIMEOUT, completed.changed()).await;
         }
-        self.edition() != edition
+        self.jwks_version() != jwks_version
     }
 
     /// The `kid` that triggered the last refresh. The refresh looks for this key in the JWKS of other nodes.
@@ -475,9 +475,9 @@ impl Issuer {
 /// An installed JWKS.
 #[derive(Debug)]
 pub(crate) struct Keys {
-    pub(crate) set: Arc<KeySet>,
+    pub(crate) jwks: Arc<KeySet>,
     /// This node's count of changes to the JWKS. Cached verdicts store it to detect such changes.
-    pub(crate) edition: u64,
+    pub(crate) jwks_version: u64,
     /// The JWKS as nodes share it: the document, its generation, and when it was fetched.
     pub(crate) shared: Arc<keys::JwksRecord>,
     source: Source,
@@ -493,7 +493,7 @@ impl Keys {
 /// A parsed JWKS that is not installed yet.
 #[derive(Debug, Clone)]
 struct ParsedJwks {
-    set: Arc<KeySet>,
+    jwks: Arc<KeySet>,
     shared: Arc<keys::JwksRecord>,
     /// The `kid`s that the issuer has reused for another key. The previous key was kept.
     reused_kids: Arc<[Arc<str>]>,
@@ -501,17 +501,17 @@ struct ParsedJwks {
 
 impl Issuer {
     fn parse(&self, shared: keys::JwksRecord) -> Result<ParsedJwks, KeySetError> {
-        let set = KeySet::parse(&shared.document, &self.limits)?;
+        let jwks = KeySet::parse(&shared.document, &self.limits)?;
         let current = self
             .current_keys()
             .filter(|_| self.machine.lock().policy().refuse_changed_keys);
-        let (set, reused_kids) = match current {
+        let (jwks, reused_kids) = match current {
             // For each `kid` that now names another key, keeps the current key.
-            Some(keys) => set.keeping(&keys.set),
-            None => (set, Vec::new()),
+            Some(keys) => jwks.keeping(&keys.jwks),
+            None => (jwks, Vec::new()),
         };
         Ok(ParsedJwks {
-            set: Arc::new(set),
+            jwks: Arc::new(jwks),
             shared: Arc::new(shared),
             reused_kids: reused_kids.into(),
         })
@@ -520,7 +520,7 @@ impl Issuer {
     /// Makes a JWKS the current one. Returns whether the keys have changed.
     fn install(&self, node: &Node, parsed: &ParsedJwks, source: Source) -> bool {
         let current = self.current.load_full();
-        let is_unchanged = current.as_ref().is_some_and(|keys| *keys.set == *parsed.set);
+        let is_unchanged = current.as_ref().is_some_and(|keys| *keys.jwks == *parsed.jwks);
         let is_same_document = current
             .as_ref()
             .is_some_and(|keys| keys.shared.document == parsed.shared.document);
@@ -532,19 +532,19 @@ impl Issuer {
         if !is_unchanged {
             self.log_changes(node, current.as_deref(), parsed);
         }
-        let edition = current.as_ref().map_or(0, |keys| keys.edition) + u64::from(!is_unchanged);
+        let jwks_version = current.as_ref().map_or(0, |keys| keys.jwks_version) + u64::from(!is_unchanged);
         self.current.store(Some(Arc::new(Keys {
-            set: match current {
-                Some(keys) if is_unchanged => Arc::clone(&keys.set),
-                _ => Arc::clone(&parsed.set),
+            jwks: match current {
+                Some(keys) if is_unchanged => Arc::clone(&keys.jwks),
+                _ => Arc::clone(&parsed.jwks),
             },
-            edition,
+            jwks_version,
             shared: Arc::clone(&parsed.shared),
             source,
             signers: Signers::default(),
         })));
-        // Stored after the JWKS, so that a reader of the new edition finds the new JWKS.
-        self.edition.store(edition, Ordering::Release);
+        // Stored after the JWKS, so that a reader of the new JWKS version finds the new JWKS.
+        self.jwks_version.store(jwks_version, Ordering::Release);
         let is_from_issuer = source == Source::Issuer;
         self.is_provisional
             .store(!is_from_issuer && !node.was_coherent(), Ordering::Release);
@@ -552,7 +552,7 @@ impl Issuer {
     }
 
     fn log_changes(&self, node: &Node, current: Option<&Keys>, parsed: &ParsedJwks) {
-        for skipped in parsed.set.skipped() {
+        for skipped in parsed.jwks.skipped() {
             node.counters.keys_skipped.add();
             if skipped.reason.exposes_secret() {
                 tracing::error!(target: "authmesh::audit", issuer = &*self.url, index = skipped.index, reason = skipped.reason.to_string(),
@@ -573,19 +573,19 @@ impl Issuer {
             target: "authmesh::issuer",
             issuer = &*self.url,
             generation,
-            keys = parsed.set.len(),
+            keys = parsed.jwks.len(),
             "the issuer has a new JWKS"
         );
         let Some(current) = current else { return };
         let name = |key: &VerificationKey| key.kid().map_or_else(|| "(none)".to_owned(), ToString::to_string);
-        for key in parsed.set.added_to(&current.set) {
+        for key in parsed.jwks.added_to(&current.jwks) {
             node.counters.keys_added.add();
             tracing::info!(target: "authmesh::audit", issuer = &*self.url, generation, kid = name(key), "a signing key was added");
         }
-        // With the sets swapped, `added_to` returns the removed keys.
-        for key in current.set.added_to(&parsed.set) {
+        // With the arguments swapped, `added_to` returns the removed keys.
+        for key in current.jwks.added_to(&parsed.jwks) {
             node.counters.keys_removed.add();
-            if key.kid().is_some() && parsed.set.iter().any(|other| other.kid() == key.kid()) {
+            if key.kid().is_some() && parsed.jwks.iter().any(|other| other.kid() == key.kid()) {
                 tracing::warn!(target: "authmesh::audit", issuer = &*self.url, generation, kid = name(key),
                     "a signing key was replaced by another key with the same kid; tokens signed by the old key are invalid");
             } else {
@@ -693,10 +693,10 @@ impl Issuer {
         let keys = self.current.load_full();
         IssuerStatus {
             issuer: self.url.to_string(),
-            keys: keys.as_ref().map_or(0, |keys| keys.set.len()),
+            keys: keys.as_ref().map_or(0, |keys| keys.jwks.len()),
             skipped: keys.as_ref().map_or_else(Vec::new, |keys| {
                 let describe = |key: &SkippedKey| format!("key {}: {}", key.index, key.reason);
-                keys.set.skipped().iter().map(describe).collect()
+                keys.jwks.skipped().iter().map(describe).collect()
             }),
             generation: keys.as_ref().map_or(0, |keys| keys.generation()),
             age_seconds: machine.fetched_at().map(|at| now.since(at).as_secs()),
@@ -723,13 +723,13 @@ pub struct SigningKeys(pub(crate) Arc<Keys>);
 impl SigningKeys {
     /// The keys, ordered by `kid`.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &VerificationKey> {
-        self.0.set.iter().map(|key| &**key)
+        self.0.jwks.iter().map(|key| &**key)
     }
 
     /// The key with this `kid`.
     #[must_use]
     pub fn get(&self, kid: &str) -> Option<&VerificationKey> {
-        self.0.set.named(kid).first().map(|key| &**key)
+        self.0.jwks.named(kid).first().map(|key| &**key)
     }
 
     /// The cluster-wide generation of the JWKS. It increases when the JWKS changes.
@@ -790,7 +790,7 @@ impl Issuer {
         // The node that fetched the JWKS writes all keys. Other nodes only write missing and replaced keys.
         let has_fetched = keys.source == Source::Issuer;
         let mut current_keys = BTreeMap::new();
-        for key in keys.set.iter() {
+        for key in keys.jwks.iter() {
             let Some(kid) = key.kid().filter(|kid| !current_keys.contains_key(*kid)) else {
                 continue;
             };

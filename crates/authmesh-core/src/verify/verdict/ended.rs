@@ -178,7 +178,7 @@ impl Verdict {
         let mut sleep = Duration::from_secs(self.until - now.wall);
         if let Basis::Key { issuer, signer } = &self.basis {
             let keys = issuer.trusted_keys(now.boot).ok_or(Ended::KeysUntrusted)?;
-            if !keys.set.contains(&signer.key) {
+            if !keys.jwks.contains(&signer.key) {
                 return Err(Ended::KeyGone);
             }
             sleep = sleep.min(issuer.trusted_until().since(now.boot));

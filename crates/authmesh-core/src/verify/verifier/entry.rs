@@ -47,7 +47,7 @@ pub(crate) enum VerdictSource {
 impl VerdictSource {
     /// Whether the JWKS is trusted and still has `jwks_version`, or the provider's response is still fresh.
     pub(crate) fn is_valid(&self, jwks_version: u64, now: Moment) -> bool {
-        let has_same_keys = |issuer: &Issuer| issuer.is_trusted(now) && issuer.edition() == jwks_version;
+        let has_same_keys = |issuer: &Issuer| issuer.is_trusted(now) && issuer.jwks_version() == jwks_version;
         match self {
             Self::Keys(issuer) => has_same_keys(issuer),
             Self::Rechecked(state) => has_same_keys(&state.issuer),

@@ -329,7 +329,7 @@ impl Verifier {
                 generation: status.map(|status| status.generation),
             });
             if let Some(keys) = issuer.and_then(|issuer| issuer.trusted_keys(now.boot)) {
-                key.in_current_set = keys.set.candidates(jws.header()).is_ok();
+                key.in_current_set = keys.jwks.candidates(jws.header()).is_ok();
                 if is_revoked
                     && let Ok(signing_key) = check_signature(&keys, &jws, rules.algorithms)
                     && let Ok(valid_claims) = claims::check(rules, jws.header().typ(), now.wall, &payload)
@@ -353,7 +353,7 @@ impl Verifier {
             });
             explanation.accepted_issuers = self.policy().issuers.keys().cloned().collect();
             let mut key_sets = self.shared.all_issuers().filter_map(|issuer| issuer.current_keys());
-            key.in_current_set = key_sets.any(|keys| keys.set.candidates(jws.header()).is_ok());
+            key.in_current_set = key_sets.any(|keys| keys.jwks.candidates(jws.header()).is_ok());
         }
         explanation.key = Some(key);
     }

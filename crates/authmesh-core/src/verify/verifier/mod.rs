@@ -439,8 +439,8 @@ impl Verifier {
     /// Whether the issuer's JWKS still has the signing key. Searches the JWKS only if it has changed since the key was
     /// last found.
     fn has_key(&self, issuer: &Issuer, entry: &VerdictEntry) -> bool {
-        let edition = issuer.edition();
-        if entry.jwks_version.load(Ordering::Acquire) == edition {
+        let jwks_version = issuer.jwks_version();
+        if entry.jwks_version.load(Ordering::Acquire) == jwks_version {
             return true;
         }
         let (Some(keys), Some(key)) = (
@@ -449,9 +449,9 @@ impl Verifier {
         ) else {
             return false;
         };
-        let has_key = keys.set.contains(key);
+        let has_key = keys.jwks.contains(key);
         if has_key {
-            entry.jwks_version.store(keys.edition, Ordering::Release);
+            entry.jwks_version.store(keys.jwks_version, Ordering::Release);
         }
         has_key
     }
@@ -651,7 +651,7 @@ impl Verifier {
             source,
             stamps,
             revocation_counter: AtomicU64::new(revocation_counter),
-            jwks_version: AtomicU64::new(keys.edition),
+            jwks_version: AtomicU64::new(keys.jwks_version),
             verified_at: started_at.boot,
             from: claims.from,
             until: claims.until,
@@ -770,7 +770,7 @@ pub(crate) fn check_signature(
     algorithms: AlgorithmSet,
 ) -> Result<Arc<VerificationKey>, VerifyError> {
     let mut last_error = JwsError::UnknownKey;
-    for key in keys.set.candidates(jws.header())? {
+    for key in keys.jwks.candidates(jws.header())? {
         match key.verify(jws, algorithms) {
             Ok(_) => return Ok(Arc::clone(key)),
             Err(error) => last_error = error,

@@ -156,8 +156,8 @@ impl VerifierState {
     pub(crate) async fn keys_for(&self, issuer: &Arc<Issuer>, jws: &CompactJws<'_>) -> Result<Arc<Keys>, VerifyError> {
         let node = &self.node;
         let keys = issuer.use_keys(node).await?;
-        let has_key = |set: &KeySet| !matches!(set.candidates(jws.header()), Err(JwsError::UnknownKey));
-        if has_key(&keys.set) {
+        let has_key = |jwks: &KeySet| !matches!(jwks.candidates(jws.header()), Err(JwsError::UnknownKey));
+        if has_key(&keys.jwks) {
             return Ok(keys);
         }
         let kid = jws.header().kid().map_or("", |kid| kid);

@@ -14,7 +14,6 @@ use crate::cluster::node::Node;
 use crate::ports::{FetchedBody, KeyFetch, UpstreamError, UpstreamFault};
 
 pub(super) struct JwksResponse {
-    /// The keys (`set`), and the JWKS in the form that nodes exchange (`shared`).
     pub(super) parsed: ParsedJwks,
     pub(super) sent_at: Moment,
     /// How long the issuer allows the JWKS to be cached, if it says so.
@@ -84,10 +83,10 @@ impl Issuer {
         };
         let parsed = match (response.body, current) {
             (FetchedBody::Document(bytes), _) => self.parse(to_shared(bytes, response.etag)).map_err(|error| {
-                UpstreamError::new(UpstreamFault::Answer, format!("{}: {error}", upstream::KEY_SET_REFUSED))
+                UpstreamError::new(UpstreamFault::Answer, format!("{}: {error}", upstream::INVALID_JWKS))
             })?,
             (FetchedBody::NotModified, Some(keys)) if has_etag => ParsedJwks {
-                set: Arc::clone(&keys.set),
+                jwks: Arc::clone(&keys.jwks),
                 shared: Arc::new(to_shared(
                     keys.shared.document.clone(),
                     response.etag.or_else(|| keys.shared.etag.clone()),

@@ -30,7 +30,7 @@ const MAX_ANNOUNCEMENT_MARGIN: Duration = Duration::from_secs(12 * 3_600);
 #[derive(Debug)]
 pub(in super::super) struct IssuerNames {
     pub(in super::super) scope: ScopeId,
-    set: EntryName,
+    jwks: EntryName,
     pub(super) fetch_record: EntryName,
     /// Counts the fetches for unknown `kid`s in a fixed window.
     budget: EntryName,
@@ -43,7 +43,7 @@ impl IssuerNames {
         let entry = |namespace| namer.entry(namespace, issuer.as_bytes());
         Self {
             scope: namer.scope(ScopeKind::KeySet, issuer, b""),
-            set: entry(JWKS_NAMESPACE),
+            jwks: entry(JWKS_NAMESPACE),
             fetch_record: entry(FETCH_RECORD_NAMESPACE),
             budget: entry(BUDGET_NAMESPACE),
             over_budget: entry(OVER_BUDGET_NAMESPACE),
@@ -54,14 +54,14 @@ impl IssuerNames {
 #[derive(Debug)]
 pub(super) struct L2State {
     /// The JWKS in L2, if it can be trusted: a summary for the state machine of the refresh, and the parsed keys.
-    pub(super) set: Option<(SharedJwks, ParsedJwks)>,
+    pub(super) jwks: Option<(SharedJwks, ParsedJwks)>,
     pub(super) fetch_record: FetchState,
-    pub(super) stored: StoredSet,
+    pub(super) stored: StoredJwks,
 }
 
 /// The JWKS entry as it was read from L2. A compare-and-swap needs it as the expected value.
 #[derive(Debug, Default)]
-pub(super) struct StoredSet {
+pub(super) struct StoredJwks {
     bytes: Option<Vec<u8>>,
     /// The ID of the channel's log and its L2 version. They change when Redis loses writes or L2 is cleared, and an L2
     /// value is valid only with the pair that it was stored with. `None` if L2 did not report them.
@@ -77,27 +77,27 @@ impl Issuer {
         let fetch_record = node
             .call_l2("read", node.ports.store.read(self.names.fetch_record))
             .await;
-        let set = match fetch_record {
-            Some(_) => node.call_l2("read", node.ports.store.read(self.names.set)).await,
+        let jwks = match fetch_record {
+            Some(_) => node.call_l2("read", node.ports.store.read(self.names.jwks)).await,
             None => None,
         };
         let fetch_record = fetch_record.map_or(FetchState::Unknown, |read| self.decode_fetch_record(node, read));
-        let Some(read) = set else {
+        let Some(read) = jwks else {
             return L2State {
-                set: None,
+                jwks: None,
                 fetch_record,
-                stored: StoredSet::default(),
+                stored: StoredJwks::default(),
             };
         };
         let decrypted = read.value.as_deref().and_then(|bytes| self.decrypt_jwks(node, bytes));
-        let stored = StoredSet {
+        let stored = StoredJwks {
             place: read.head.as_ref().map(Head::place),
-            generation: decrypted.as_ref().map_or(0, |set| set.generation),
+            generation: decrypted.as_ref().map_or(0, |jwks| jwks.generation),
             bytes: read.value,
         };
-        let set = decrypted.and_then(|set| self.accept_shared(node, set, /* is_new_fetch */ false, has_key));
+        let jwks = decrypted.and_then(|jwks| self.accept_shared(node, jwks, /* is_new_fetch */ false, has_key));
         L2State {
-            set,
+            jwks,
             fetch_record,
             stored,
         }
@@ -108,24 +108,24 @@ impl Issuer {
     pub(super) fn accept_shared(
         &self,
         node: &Node,
-        set: keys::JwksRecord,
+        jwks: keys::JwksRecord,
         is_new_fetch: bool,
         has_key: &(dyn Fn(&KeySet) -> bool + Send + Sync),
     ) -> Option<(SharedJwks, ParsedJwks)> {
         let current = self.current_keys();
         let own_generation = current.as_ref().map_or(0, |keys| keys.generation());
-        if set.generation < self.announced_generation(node).max(own_generation) {
+        if jwks.generation < self.announced_generation(node).max(own_generation) {
             return None;
         }
-        let age = set.age(node.now().wall, node.max_skew);
+        let age = jwks.age(node.now().wall, node.max_skew);
         let max_trust_age = self.machine.lock().policy().max_trust_age;
         let Some(age) = age.filter(|age| *age < max_trust_age) else {
             // The JWKS seems too old, or fetched in the future. Remember it for `skewed_generation`.
-            let jwks = self.parse(set).ok();
-            *self.skewed_jwks.lock() = jwks.map(|jwks| (jwks.shared.generation, jwks.set));
+            let parsed = self.parse(jwks).ok();
+            *self.skewed_jwks.lock() = parsed.map(|parsed| (parsed.shared.generation, parsed.jwks));
             return None;
         };
-        let parsed = match self.parse(set) {
+        let parsed = match self.parse(jwks) {
             Ok(parsed) => parsed,
             Err(error) => {
                 tracing::warn!(target: "authmesh::issuer::level2", issuer = &*self.url, %error, "a JWKS from another node is invalid");
@@ -133,17 +133,17 @@ impl Issuer {
             }
         };
         let shared = &parsed.shared;
-        let set = SharedJwks {
+        let jwks = SharedJwks {
             generation: shared.generation,
             age,
             max_age: shared.max_age(),
             newer: current.is_none_or(|keys| {
                 shared.requested_at > keys.shared.requested_at || shared.generation > keys.generation()
             }),
-            has_kid: has_key(&parsed.set),
+            has_kid: has_key(&parsed.jwks),
             proof: is_new_fetch,
         };
-        Some((set, parsed))
+        Some((jwks, parsed))
     }
 
     /// The generation that another node gave to the same keys, if that node's JWKS was rejected because the clocks
@@ -151,7 +151,7 @@ impl Issuer {
     pub(super) fn skewed_generation(&self, fetched: &KeySet) -> Option<u64> {
         let rejected = self.skewed_jwks.lock().take();
         rejected
-            .filter(|(_, set)| **set == *fetched)
+            .filter(|(_, jwks)| **jwks == *fetched)
             .map(|(generation, _)| generation)
     }
 
@@ -165,8 +165,8 @@ impl Issuer {
             return None;
         };
         let place = (epoch, generation);
-        match keys::JwksRecord::open(&node.codec.sealer(), &self.names.set, place, expires, &sealed) {
-            Ok(set) => Some(set),
+        match keys::JwksRecord::open(&node.codec.sealer(), &self.names.jwks, place, expires, &sealed) {
+            Ok(jwks) => Some(jwks),
             Err(error) => {
                 self.report_undecryptable(node, &error);
                 None
@@ -272,12 +272,12 @@ impl Issuer {
 
     /// Announces the generation of the current JWKS if it is new. Stores the JWKS unless L2 has changed since it was
     /// read. Returns whether the JWKS was stored.
-    pub(super) async fn publish(&self, node: &Arc<Node>, is_new: bool, stored_set: StoredSet) -> bool {
+    pub(super) async fn publish(&self, node: &Arc<Node>, is_new: bool, stored_jwks: StoredJwks) -> bool {
         let Some(keys) = self.current_keys() else { return false };
         if is_new || self.announcement_expires_soon(node, keys.generation()) {
             self.announce(node, keys.generation()).await;
         }
-        let Some(place) = stored_set.place.filter(|_| node.ports.has_log) else {
+        let Some(place) = stored_jwks.place.filter(|_| node.ports.has_log) else {
             return false;
         };
         let now = node.now().wall;
@@ -287,10 +287,10 @@ impl Issuer {
         let codec = &node.codec;
         let sealed = keys
             .shared
-            .seal(&codec.sealer(), &self.names.set, place, expires, codec.nonce());
+            .seal(&codec.sealer(), &self.names.jwks, place, expires, codec.nonce());
         let store = &node.ports.store;
         // Also replaces the entry if it still has the bytes that were read.
-        let call = store.insert_if_absent(self.names.set, sealed.encode(), stored_set.bytes, ttl);
+        let call = store.insert_if_absent(self.names.jwks, sealed.encode(), stored_jwks.bytes, ttl);
         let was_stored = node.call_l2("insert", call).await;
         if was_stored == Some(false) {
             tracing::debug!(target: "authmesh::issuer::level2", issuer = &*self.url, "another node has stored a JWKS in the meantime");

@@ -26,7 +26,7 @@ const SEARCH_BATCH_SIZE: usize = 4;
 const SEARCH_BATCH_TIMEOUT: Duration = Duration::from_secs(1);
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a search waits for a newer JWKS after the first response.
-const NEWER_SET_WAIT: Duration = Duration::from_millis(50);
+const NEWER_JWKS_WAIT: Duration = Duration::from_millis(50);
 /// Limits concurrent requests per issuer, so that an issuer that hangs does not block the others.
 pub(in super::super) const MAX_REQUESTS_PER_ISSUER: usize = 64;
 
@@ -130,7 +130,7 @@ impl Issuer {
         let mut newest: Option<(SharedJwks, ParsedJwks)> = None;
         while let Ok(Some(answer)) = tokio::time::timeout_at(deadline, requests.join_next()).await {
             let Ok(Some(jwks)) = answer else { continue };
-            deadline = deadline.min(Instant::now() + NEWER_SET_WAIT);
+            deadline = deadline.min(Instant::now() + NEWER_JWKS_WAIT);
             let recency =
                 |(_, parsed): &(SharedJwks, ParsedJwks)| (parsed.shared.generation, parsed.shared.requested_at);
             if newest.as_ref().is_none_or(|newest| recency(newest) < recency(&jwks)) {
@@ -177,7 +177,7 @@ impl Issuer {
             let (_, requester_fetched_at) = question.have;
             let is_new = keys.shared.requested_at > requester_fetched_at;
             let kid = kid.filter(|kid| *kid != REPLACED_KID);
-            let has_kid = kid.is_none_or(|kid| keys.set.names(kid));
+            let has_kid = kid.is_none_or(|kid| keys.jwks.names(kid));
             // A request for a certain `kid` or generation needs only that. Any other request needs a later fetch.
             keys.generation() >= question.generation && has_kid && (is_new || kid.is_some() || question.generation > 0)
         };

@@ -29,7 +29,7 @@ use tracing::{Instrument as _, Span};
 
 use fetch::JwksResponse;
 pub(super) use l2::IssuerNames;
-use l2::{L2State, StoredSet};
+use l2::{L2State, StoredJwks};
 pub(super) use members::MAX_REQUESTS_PER_ISSUER;
 
 use super::{Issuer, ParsedJwks};
@@ -55,7 +55,7 @@ pub(super) struct Refresh {
     began: Instant,
     has_ended: bool,
     /// What the last read found in L2, for the compare-and-swap that replaces it.
-    stored_set: StoredSet,
+    stored_jwks: StoredJwks,
     /// A version stamp (`Place`) of the lock's channel in L2, from when this refresh took the lock. The stamp changes
     /// when Redis loses writes or all of the channel's entries are invalidated. The fetch record carries this stamp, so
     /// such a change also invalidates the fetch record.
@@ -100,7 +100,7 @@ impl Refresh {
             owners,
             began: Instant::now(),
             has_ended: false,
-            stored_set: StoredSet::default(),
+            stored_jwks: StoredJwks::default(),
             lock_place: None,
             from_l2: None,
             from_member: None,
@@ -187,7 +187,7 @@ impl Refresh {
                 let kid = issuer.wanted_kid();
                 Box::pin(async move {
                     // `names` says whether the JWKS has a key with this `kid`.
-                    let has_key = move |set: &KeySet| kid.as_ref().is_some_and(|kid| set.names(kid));
+                    let has_key = move |jwks: &KeySet| kid.as_ref().is_some_and(|kid| jwks.names(kid));
                     ActionResult::L2Read(Box::new(issuer.read_l2(&node, &has_key).await))
                 })
             }
@@ -246,16 +246,16 @@ impl Refresh {
                 self.install_from(source);
                 return None;
             }
-            Action::Finish { outcome: end, proof } => {
-                self.end(end, proof);
+            Action::Finish { outcome, proof } => {
+                self.finish(outcome, proof);
                 return None;
             }
             Action::PublishJwks { changed } => {
-                let stored_set = std::mem::take(&mut self.stored_set);
+                let stored_jwks = std::mem::take(&mut self.stored_jwks);
                 Box::pin(async move {
                     // Before the JWKS, so that a node that finds the JWKS also finds the issuer's clock.
                     issuer.share_clock(&node).await;
-                    ActionResult::Published(issuer.publish(&node, changed, stored_set).await)
+                    ActionResult::Published(issuer.publish(&node, changed, stored_jwks).await)
                 })
             }
             // Replaces the lock with a fetch record, which keeps other nodes from fetching again until it expires.
@@ -281,8 +281,8 @@ impl Refresh {
     fn on_result(&mut self, result: ActionResult) -> Option<Input> {
         Some(match result {
             ActionResult::L2Read(l2) => {
-                self.stored_set = l2.stored;
-                let (jwks, parsed) = l2.set.unzip();
+                self.stored_jwks = l2.stored;
+                let (jwks, parsed) = l2.jwks.unzip();
                 self.from_l2 = parsed;
                 let jwks = jwks.map(|jwks| self.with_replaced_key(jwks));
                 Input::L2Read {
@@ -290,9 +290,9 @@ impl Refresh {
                     fetch_record: l2.fetch_record,
                 }
             }
-            ActionResult::Lock(end, place) => {
+            ActionResult::Lock(outcome, place) => {
                 self.lock_place = place.or(self.lock_place);
-                Input::LockAttempted(end)
+                Input::LockAttempted(outcome)
             }
             ActionResult::BudgetDelay(delay) => Input::BudgetCharged(delay),
             ActionResult::LockGone => Input::LockEnded,
@@ -308,9 +308,9 @@ impl Refresh {
     }
 
     /// After a failed signature, any later JWKS may have the wanted key.
-    fn with_replaced_key(&self, mut set: SharedJwks) -> SharedJwks {
-        set.has_kid |= set.newer && self.issuer.machine.lock().wanted_kid() == Some(keys::REPLACED_KID);
-        set
+    fn with_replaced_key(&self, mut jwks: SharedJwks) -> SharedJwks {
+        jwks.has_kid |= jwks.newer && self.issuer.machine.lock().wanted_kid() == Some(keys::REPLACED_KID);
+        jwks
     }
 
     /// Compares the result of a fetch with the current JWKS.
@@ -335,11 +335,11 @@ impl Refresh {
         };
         node.counters.key_fetches_ok.add();
         let current = self.issuer.current_keys();
-        let set = &response.parsed.set;
-        let changed = current.as_ref().is_none_or(|keys| *keys.set != **set);
+        let jwks = &response.parsed.jwks;
+        let changed = current.as_ref().is_none_or(|keys| *keys.jwks != **jwks);
         tracing::debug!(target: "authmesh::issuer", issuer = &*self.issuer.url, changed, "refresh: fetched the JWKS");
         // `a.added_to(b)` returns the keys of `a` that `b` lacks.
-        let keys_removed = current.is_some_and(|keys| keys.set.added_to(set).next().is_some());
+        let keys_removed = current.is_some_and(|keys| keys.jwks.added_to(jwks).next().is_some());
         // A newer generation was announced after the request, so this response may be outdated.
         let is_outdated = self.issuer.announced_generation(node) > response.announced;
         FetchOutcome::Succeeded {
@@ -361,14 +361,14 @@ impl Refresh {
         let from_l2 = self
             .from_l2
             .as_ref()
-            .filter(|jwks| *jwks.set == *response.parsed.set)
+            .filter(|parsed| *parsed.jwks == *response.parsed.jwks)
             .map(|jwks| jwks.shared.generation);
-        let skewed = self.issuer.skewed_generation(&response.parsed.set);
+        let skewed = self.issuer.skewed_generation(&response.parsed.jwks);
         let reusable = from_l2.max(skewed).filter(|number| *number >= announced.max(local));
         let (generation, is_new) = match reusable {
             Some(reusable) => (reusable, false),
             None if changed || local < announced || local == 0 => {
-                (local.max(announced).max(self.stored_set.generation) + 1, true)
+                (local.max(announced).max(self.stored_jwks.generation) + 1, true)
             }
             None => (local, false),
         };
@@ -400,9 +400,9 @@ impl Refresh {
 
     /// Reports the result to [`Issuer`]. Set `proves_absence` if the JWKS is so fresh that a `kid` it lacks does not
     /// exist.
-    fn end(&mut self, end: RefreshOutcome, proves_absence: bool) {
+    fn finish(&mut self, outcome: RefreshOutcome, proves_absence: bool) {
         self.has_ended = true;
-        let outcome = match &end {
+        let label = match &outcome {
             RefreshOutcome::Fetched { .. } => "fetched",
             // Another node fetched the JWKS.
             RefreshOutcome::Shared { .. } => "taken",
@@ -410,21 +410,21 @@ impl Refresh {
             // The issuer was not called, because of the rate limit or another node's recent failure.
             RefreshOutcome::Skipped { .. } => "refused",
         };
-        Span::current().record("authmesh.end", outcome);
-        let (end, error) = match end {
+        Span::current().record("authmesh.end", label);
+        let (outcome, error) = match outcome {
             RefreshOutcome::Fetched {
                 requested_at, max_age, ..
             } => {
                 let generation = self.issuer.current_keys().map_or(0, |keys| keys.generation());
-                let end = RefreshOutcome::Fetched {
+                let outcome = RefreshOutcome::Fetched {
                     requested_at,
                     max_age,
                     generation,
                 };
-                (end, None)
+                (outcome, None)
             }
-            RefreshOutcome::Shared { .. } => (end, None),
-            RefreshOutcome::Failed { .. } => (end, self.error.take()),
+            RefreshOutcome::Shared { .. } => (outcome, None),
+            RefreshOutcome::Failed { .. } => (outcome, self.error.take()),
             RefreshOutcome::Skipped { retry_after, by_budget } => {
                 self.node.counters.key_trips_refused.add();
                 let what = match by_budget {
@@ -433,11 +433,11 @@ impl Refresh {
                 };
                 let mut error = UpstreamError::new(UpstreamFault::Unreachable, what);
                 error.retry_after = Some(retry_after);
-                (end, Some(error))
+                (outcome, Some(error))
             }
         };
         let (issuer, node) = (&self.issuer, &self.node);
-        self.retry_at = issuer.complete_refresh(node, self.request, end, proves_absence, error);
+        self.retry_at = issuer.complete_refresh(node, self.request, outcome, proves_absence, error);
     }
 }
 
@@ -460,7 +460,7 @@ impl Drop for Refresh {
         if !self.has_ended {
             let error = UpstreamError::new(UpstreamFault::Unreachable, "the fetch was aborted");
             self.error = Some(error);
-            self.end(RefreshOutcome::Failed { retry_after: None }, false);
+            self.finish(RefreshOutcome::Failed { retry_after: None }, false);
         }
     }
 }
