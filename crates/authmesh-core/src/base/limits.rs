@@ -19,7 +19,7 @@ pub(crate) const MAX_REVOKED_TOKENS_PER_SUBJECT: usize = 64;
 pub(crate) const REVOKED_CLAIMS: usize = 32;
 
 /// The longest introspection or userinfo response, in bytes.
-pub(crate) const PROVIDER_ANSWER: usize = 64 * 1024;
+pub(crate) const PROVIDER_RESPONSE: usize = 64 * 1024;
 /// How many issuers a node learns for one template: `[default, maximum]`.
 pub(crate) const LEARNED_ISSUERS: [usize; 2] = [256, 4096];
 /// The longest DPoP proof, in bytes: twice the size of one with an RSA key of 8,192 bits.
@@ -90,7 +90,7 @@ mod tests {
             ),
             ("size of a JWKS", kib(keys.max_document_bytes)),
             ("keys in a JWKS", thousands(keys.max_keys)),
-            ("size of an introspection or userinfo response", kib(PROVIDER_ANSWER)),
+            ("size of an introspection or userinfo response", kib(PROVIDER_RESPONSE)),
             ("lifetime of an entry", format!("{} h", ENTRY_LIFETIME.as_secs() / 3600)),
             ("size of an entry", kib(ENTRY_VALUE)),
             ("tags on an entry", thousands(ENTRY_TAGS)),

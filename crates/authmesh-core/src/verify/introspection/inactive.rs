@@ -38,17 +38,17 @@ impl InactiveTokens {
     ) -> bool {
         let max_age = self.lifetime.min(max_age);
         let entry = self.tokens.get(name);
-        entry.is_some_and(|(asked_at, stamp)| now.since(asked_at) < max_age && versions.is_current(&stamp))
+        entry.is_some_and(|(called_at, stamp)| now.since(called_at) < max_age && versions.is_current(&stamp))
     }
 
     /// When the provider last reported the token as inactive, if this cache still has that response.
-    pub(crate) fn asked_at(&self, name: &EntryName) -> Option<Moment> {
-        self.tokens.get(name).map(|(asked_at, _)| asked_at)
+    pub(crate) fn called_at(&self, name: &EntryName) -> Option<Moment> {
+        self.tokens.get(name).map(|(called_at, _)| called_at)
     }
 
-    pub(crate) fn add(&self, name: EntryName, asked_at: Moment, stamp: Stamp) {
+    pub(crate) fn add(&self, name: EntryName, called_at: Moment, stamp: Stamp) {
         if !self.lifetime.is_zero() {
-            self.tokens.insert(name, (asked_at, stamp));
+            self.tokens.insert(name, (called_at, stamp));
         }
     }
 

@@ -9,14 +9,14 @@
 //! Nodes share only responses about active tokens. Each node applies its own policy and revocations to them. Cache keys
 //! are keyed hashes, and values are encrypted. Invalidating a token's entry also invalidates its verdicts.
 
-mod answer;
-mod ask;
 mod breaker;
+mod call;
 mod diagnosis;
 mod gate;
 mod inactive;
 mod monitor;
 mod packed;
+mod response;
 mod rules;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,16 +34,16 @@ use crate::ports::TokenSource;
 use crate::verify::issuer::SpellingCheck;
 use crate::verify::policy::ClaimNames;
 
-pub(crate) use answer::{AnswerTimes, ProviderAnswer};
-pub(crate) use ask::{Freshness, ProviderError};
+pub(crate) use call::{Freshness, ProviderError};
 use diagnosis::InactiveStreak;
 use gate::Gate;
 use inactive::InactiveTokens;
 use monitor::Monitor;
+pub(crate) use response::{ProviderResponse, ResponseTimes};
 pub use rules::UpstreamRules;
 
 /// The cache namespace of the provider's responses. Applications cannot declare a cache with this name.
-const ANSWER_NAMESPACE: &str = "authmesh/upstream";
+const RESPONSE_NAMESPACE: &str = "authmesh/upstream";
 
 /// An identity provider that the node calls about tokens, with the caches and limits for those calls.
 #[derive(Debug)]
@@ -55,7 +55,7 @@ pub(crate) struct Upstream {
     /// The prefix of all cache keys, from [`TokenSource::identity`], so that different endpoints never share responses.
     prefix: Vec<u8>,
     /// The responses about active tokens, in L1 and L2.
-    pub(crate) answers: Cache<ProviderAnswer>,
+    pub(crate) responses: Cache<ProviderResponse>,
     /// The negative cache: tokens that the provider has reported as inactive.
     pub(crate) inactive: InactiveTokens,
     /// Detects that the provider reports every token as inactive.
@@ -114,7 +114,7 @@ impl Upstream {
         caches: &Arc<Caches>,
         namespace_tag: ScopeId,
     ) -> Self {
-        let namespace = Namespace::new(ANSWER_NAMESPACE)
+        let namespace = Namespace::new(RESPONSE_NAMESPACE)
             .lifetime(rules.lifetime)
             .l2(rules.l2)
             // Whether a blind node may serve is decided by the verifier's `when_blind` rule, not by this cache.
@@ -135,7 +135,7 @@ impl Upstream {
             }),
             source,
             prefix,
-            answers: Cache::internal(node, caches, namespace, namespace_tag),
+            responses: Cache::internal(node, caches, namespace, namespace_tag),
             inactive: InactiveTokens::new(&rules),
             streak: Mutex::default(),
             gate: Gate::new(&rules),
@@ -158,7 +158,7 @@ impl Upstream {
 
     /// The cluster-wide cache key of the response about a token.
     pub(crate) fn entry_name(&self, token: &[u8]) -> EntryName {
-        self.answers.name(&[&*self.prefix, token].concat())
+        self.responses.name(&[&*self.prefix, token].concat())
     }
 
     pub(crate) fn status(&self) -> UpstreamStatus {
@@ -176,7 +176,7 @@ impl Upstream {
 
     /// Invalidates an inactive token on all nodes.
     pub(crate) fn invalidate_everywhere(&self, node: &Node, name: EntryName) {
-        self.answers.forget(&name);
+        self.responses.forget(&name);
         if node.submit(StatementBody::KeyInvalidation(name)).is_err() {
             // The invalidation cannot be sent to the other nodes. Incrementing the entry's invalidation counter makes
             // it take effect on this one.

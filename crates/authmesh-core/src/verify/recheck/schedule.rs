@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use authmesh_proto::time::Moment;
 
-use crate::verify::introspection::{AnswerTimes, UpstreamRules};
+use crate::verify::introspection::{ResponseTimes, UpstreamRules};
 
 /// The delay after a token's first failed recheck. It doubles with each failure, up to 90 % of a response's lifetime.
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -117,7 +117,7 @@ impl Schedule {
     }
 
     /// Records a response that confirms the token.
-    pub(crate) fn confirm(&mut self, times: &AnswerTimes) {
+    pub(crate) fn confirm(&mut self, times: &ResponseTimes) {
         *self = Self {
             age_at: (times.called_at, Duration::ZERO),
             confirmed_until: times.fresh_until,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::inactive_records::{InactiveRecords, SignedToken};
 use crate::ports::{ActiveToken, BoxFuture, TokenSource, TokenState, UpstreamError};
-use crate::verify::introspection::ProviderAnswer;
+use crate::verify::introspection::ProviderResponse;
 
 /// The cached claims if the provider reports the token as active.
 const ACTIVE: &str = "{}";
@@ -14,8 +14,8 @@ const ACTIVE: &str = "{}";
 const UNSUPPORTED: &str = r#"{"unsupported":true}"#;
 
 /// Whether a cached response says nothing about its token.
-pub(crate) fn is_unsupported(answer: &ProviderAnswer) -> bool {
-    answer.claims == UNSUPPORTED
+pub(crate) fn is_unsupported(response: &ProviderResponse) -> bool {
+    response.claims == UNSUPPORTED
 }
 
 /// Calls the provider. It also updates the inactive records, because a call can outlive the requests that wait for it.

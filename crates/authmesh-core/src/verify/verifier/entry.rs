@@ -8,7 +8,7 @@ use authmesh_proto::time::{Moment, Unix};
 
 use super::recheck::RecheckState;
 use crate::cluster::l1::{ARC_BYTES, Row, RowState, allocated};
-use crate::verify::introspection::AnswerTimes;
+use crate::verify::introspection::ResponseTimes;
 use crate::verify::issuer::Issuer;
 use crate::verify::verdict::Verdict;
 
@@ -74,7 +74,7 @@ impl Row for VerdictEntry {
 /// The deadlines and refresh state of the provider's response.
 #[derive(Debug)]
 pub(crate) struct ProviderState {
-    pub(super) times: AnswerTimes,
+    pub(super) times: ResponseTimes,
     /// Whether a background refresh has been started.
     pub(super) refreshing: AtomicBool,
 }

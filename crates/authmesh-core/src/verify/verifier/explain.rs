@@ -247,7 +247,7 @@ impl Verifier {
         let now = self.shared.node.now();
         let status = query.upstream.status();
         let cache_key = query.upstream.entry_name(query.token.as_bytes());
-        let response = query.upstream.answers.cached(&cache_key);
+        let response = query.upstream.responses.cached(&cache_key);
         explanation.issuer = Some(ExplainedIssuer {
             url: status.issuer,
             known: true,
@@ -269,8 +269,8 @@ impl Verifier {
                 Some(response) => Some(now.boot.since(response.called_at(now)).as_secs()),
                 None if is_inactive => {
                     // Inactive tokens have their own cache. Without an entry there, the provider was called just now.
-                    let asked_at = query.upstream.inactive.asked_at(&cache_key).unwrap_or(now.boot);
-                    Some(now.boot.since(asked_at).as_secs())
+                    let called_at = query.upstream.inactive.called_at(&cache_key).unwrap_or(now.boot);
+                    Some(now.boot.since(called_at).as_secs())
                 }
                 None => explanation.age_seconds,
             },

@@ -19,7 +19,7 @@ use crate::cluster::node::{Node, Revocable, WhenBlind, other_spelling};
 use crate::jose::base64url;
 use crate::jose::json::parse_object;
 use crate::verify::claims::{self, Binding, Claims};
-use crate::verify::introspection::{Freshness, ProviderAnswer, ProviderError, Upstream};
+use crate::verify::introspection::{Freshness, ProviderError, ProviderResponse, Upstream};
 use crate::verify::policy::Rules;
 use crate::verify::verdict::{Answer, Basis, Level, Outcome, Verdict};
 
@@ -116,10 +116,10 @@ impl Verifier {
             true => max_age.min(since_redis_loss()),
             false => max_age,
         });
-        let answer = self.provider_answer(&query, &pre_read, freshness, cached.is_some());
-        let answer = tokio::time::timeout(timeout, answer).await;
-        let error = match answer {
-            Ok(Ok((answer, level))) => return self.make_verdict(&query, &pre_read, &answer, level),
+        let response = self.provider_response(&query, &pre_read, freshness, cached.is_some());
+        let response = tokio::time::timeout(timeout, response).await;
+        let error = match response {
+            Ok(Ok((response, level))) => return self.make_verdict(&query, &pre_read, &response, level),
             Ok(Err(ProviderError::Inactive)) => {
                 self.shared.verdicts.invalidate(&digest);
                 return Err(VerifyError::Inactive);
@@ -154,12 +154,12 @@ impl Verifier {
             let pre_read = verifier.capture_state(&query);
             let timeout = query.upstream.rules.hard_timeout;
             let was_active = true;
-            let answer = tokio::select! {
-                answer = tokio::time::timeout(timeout, verifier.provider_answer(&query, &pre_read, Freshness::NotDueForRefresh, was_active)) => answer,
+            let response = tokio::select! {
+                response = tokio::time::timeout(timeout, verifier.provider_response(&query, &pre_read, Freshness::NotDueForRefresh, was_active)) => response,
                 () = node.tasks.shutdown.cancelled() => return,
             };
-            match answer {
-                Ok(Ok((answer, level))) => drop(verifier.make_verdict(&query, &pre_read, &answer, level)),
+            match response {
+                Ok(Ok((response, level))) => drop(verifier.make_verdict(&query, &pre_read, &response, level)),
                 // The provider was unavailable. The next caller can try again.
                 Ok(Err(ProviderError::CouldNotAsk { .. })) | Err(_) => {
                     if let VerdictSource::Provider(state) = &entry.source {
@@ -176,11 +176,11 @@ impl Verifier {
     pub(crate) fn revocation_for(
         &self,
         query: &ProviderQuery<'_>,
-        answer: &ProviderAnswer,
+        response: &ProviderResponse,
         now: Now,
     ) -> Option<RevocationMatch> {
         let (node, issuer) = (&self.shared.node, query.upstream.issuer());
-        let AcceptedClaims { claims, json } = check_answer(node, query, answer, now).ok()?;
+        let AcceptedClaims { claims, json } = check_response(node, query, response, now).ok()?;
         node.find_revocation(&Revocable {
             scopes: &provider_scopes(node, issuer, &query.token_hash(), &claims),
             issuer,
@@ -199,49 +199,49 @@ impl Verifier {
     }
 
     /// The provider's response, and the cache level that it came from.
-    async fn provider_answer(
+    async fn provider_response(
         &self,
         query: &ProviderQuery<'_>,
         pre_read: &PreReadState,
         freshness: Freshness,
         was_active: bool,
-    ) -> Result<(Arc<ProviderAnswer>, Level), ProviderError> {
+    ) -> Result<(Arc<ProviderResponse>, Level), ProviderError> {
         // A cached response also shows that the token was active, even if only another policy has a verdict for it.
-        let was_active = was_active || query.upstream.answers.holds(&pre_read.name);
-        self.upstream_answer(query.upstream, query.token, pre_read.name, freshness, was_active)
+        let was_active = was_active || query.upstream.responses.holds(&pre_read.name);
+        self.upstream_response(query.upstream, query.token, pre_read.name, freshness, was_active)
             .await
     }
 
     /// Gets a response from L1, L2 or the provider. With `was_active`, the call may use the part of the
     /// provider's concurrency limit that is reserved for tokens that have been valid before.
-    pub(super) async fn upstream_answer(
+    pub(super) async fn upstream_response(
         &self,
         upstream: &Arc<Upstream>,
         token: &str,
         name: EntryName,
         freshness: Freshness,
         was_active: bool,
-    ) -> Result<(Arc<ProviderAnswer>, Level), ProviderError> {
+    ) -> Result<(Arc<ProviderResponse>, Level), ProviderError> {
         let node = &self.shared.node;
         let request = || upstream.request(node, token, name, was_active);
         let max_age = self.max_age_now();
         if max_age.is_zero() && matches!(freshness, Freshness::YoungerThan(_)) {
-            return Ok((upstream.ask_uncached(request()).await?, Level::Source));
+            return Ok((upstream.query_uncached(request()).await?, Level::Source));
         }
         let now = node.now();
         let (negative_cache, versions) = (&upstream.inactive, &node.validity.versions);
         if negative_cache.contains(&name, now.boot, max_age, versions) {
             return Err(ProviderError::Inactive);
         }
-        let answer = upstream.answers.cached(&name);
-        if let Some(answer) = answer.filter(|answer| freshness.is_met_by(answer, &upstream.rules, now)) {
-            return Ok((answer, Level::L1));
+        let response = upstream.responses.cached(&name);
+        if let Some(response) = response.filter(|response| freshness.is_met_by(response, &upstream.rules, now)) {
+            return Ok((response, Level::L1));
         }
         // Reads L2, or else calls the provider once for the whole cluster (single-flight).
-        let answer = upstream.ask_shared(request(), freshness).await?;
-        match answer.is_from_provider {
-            true => Ok((answer, Level::Source)),
-            false => Ok((answer, Level::L2)),
+        let response = upstream.query_shared(request(), freshness).await?;
+        match response.is_from_provider {
+            true => Ok((response, Level::Source)),
+            false => Ok((response, Level::L2)),
         }
     }
 
@@ -250,12 +250,12 @@ impl Verifier {
         &self,
         query: &ProviderQuery<'_>,
         pre_read: &PreReadState,
-        answer: &ProviderAnswer,
+        response: &ProviderResponse,
         level: Level,
     ) -> Result<Answer, VerifyError> {
         let (node, upstream) = (&self.shared.node, query.upstream);
         let now = node.now();
-        let AcceptedClaims { claims, json } = check_answer(node, query, answer, now)?;
+        let AcceptedClaims { claims, json } = check_response(node, query, response, now)?;
         let scopes = provider_scopes(node, upstream.issuer(), &query.token_hash(), &claims);
         self.check_revocations(&Revocable {
             scopes: &scopes,
@@ -278,7 +278,7 @@ impl Verifier {
             .record(upstream.issuer(), &claims, claim_aliases, &all_claims);
         let basis = Basis::Provider(Arc::clone(&upstream.provider));
         let verdict = Arc::new(Verdict::new(basis, &claims, scopes, &json)?);
-        let times = answer.times(&upstream.rules, now);
+        let times = response.times(&upstream.rules, now);
         // Skip L1 if the response may be served neither fresh nor stale: it has expired, or forbids caching.
         if now.boot < times.stale_until.max(times.fresh_until) && self.shared.keeps_verdicts() {
             let entry = VerdictEntry {
@@ -378,25 +378,25 @@ struct AcceptedClaims {
 
 /// Checks a response like the claims of a signed token. If the token is a JWS, it supplies the claims that the response
 /// lacks. If both have a timestamp, the stricter one applies. There is no leeway for `exp`.
-fn check_answer(
+fn check_response(
     node: &Node,
     query: &ProviderQuery<'_>,
-    answer: &ProviderAnswer,
+    response: &ProviderResponse,
     now: Now,
 ) -> Result<AcceptedClaims, VerifyError> {
     let (issuer, rules) = (query.upstream.issuer(), query.rules);
-    if answer.issuer.as_deref().is_some_and(|iss| iss != issuer) {
-        let is_misspelled = || answer.issuer.as_deref() == Some(&*other_spelling(issuer));
+    if response.issuer.as_deref().is_some_and(|iss| iss != issuer) {
+        let is_misspelled = || response.issuer.as_deref() == Some(&*other_spelling(issuer));
         query.upstream.provider.spelling.contradict_if(is_misspelled);
         return Err(VerifyError::WrongIssuer);
     }
-    let mut response = parse_object(answer.claims.as_bytes())
+    let mut members = parse_object(response.claims.as_bytes())
         .map_err(|_| VerifyError::Malformed("the provider's response is not a JSON object"))?;
     // Drop empty values, so that the token's own claims apply. Some providers send an empty audience for none.
     let is_empty = |value: &Value| value.as_array().is_some_and(Vec::is_empty) || value == "";
     let is_audience = |name: &str| name == "aud" || name == rules.audience_claim;
-    response.retain(|name, value| !(value.is_null() || is_audience(name) && is_empty(value)));
-    let kinds = ["token_use", "token_type", "typ"].map(|name| response.get(name).and_then(Value::as_str));
+    members.retain(|name, value| !(value.is_null() || is_audience(name) && is_empty(value)));
+    let kinds = ["token_use", "token_type", "typ"].map(|name| members.get(name).and_then(Value::as_str));
     let is_access = |kind: &str| !NON_ACCESS_TYPES.contains(&kind.to_ascii_lowercase().as_str());
     if !kinds.into_iter().flatten().all(is_access) {
         return Err(VerifyError::WrongType);
@@ -405,11 +405,11 @@ fn check_answer(
     let empty = Map::new();
     let jws_claims = query.jws.as_ref().map_or(&empty, |jws| &jws.claims);
     let earliest = |a: Option<Unix>, b: Option<Unix>| a.into_iter().chain(b).min();
-    let issued_at = earliest(answer.issued_at, claims::time(jws_claims, "iat")?);
-    let not_before = answer.not_before.max(claims::time(jws_claims, "nbf")?);
+    let issued_at = earliest(response.issued_at, claims::time(jws_claims, "iat")?);
+    let not_before = response.not_before.max(claims::time(jws_claims, "nbf")?);
     // Without `exp`, assume the maximum token lifetime, so that the token cannot outlive a revocation.
-    let expires_at = earliest(answer.expires_at, claims::time(jws_claims, "exp")?).unwrap_or_else(|| {
-        let since = issued_at.unwrap_or(answer.asked_at);
+    let expires_at = earliest(response.expires_at, claims::time(jws_claims, "exp")?).unwrap_or_else(|| {
+        let since = issued_at.unwrap_or(response.asked_at);
         let limit = node.lifetime_limit(issued_at, now.wall).min(rules.max_token_lifetime);
         since.saturating_add(limit.as_secs())
     });
@@ -417,27 +417,27 @@ fn check_answer(
         return Err(VerifyError::expired(now.wall, expires_at));
     }
 
-    let (token_binding, response_binding) = (Binding::from_claims(jws_claims), Binding::from_claims(&response));
+    let (token_binding, response_binding) = (Binding::from_claims(jws_claims), Binding::from_claims(&members));
     let is_dpop = ["token_type", "typ"].iter().any(|name| {
-        let kind = response.get(*name).and_then(Value::as_str);
+        let kind = members.get(*name).and_then(Value::as_str);
         kind.is_some_and(|kind| kind.eq_ignore_ascii_case("dpop"))
     });
     let mut merged = jws_claims.clone();
-    merged.extend(response);
+    merged.extend(members);
     let json = match query.jws {
         Some(_) => serde_json::to_vec(&merged).map_err(|_| VerifyError::Malformed("it cannot be written as JSON"))?,
-        None => answer.claims.clone().into_bytes(),
+        None => response.claims.clone().into_bytes(),
     };
-    let audiences = answer.audiences.clone();
+    let audiences = response.audiences.clone();
     let audiences = audiences.filter(|list| list.iter().any(|audience| !audience.is_empty()));
     // The provider may use other names for these claims, so their parsed values are added under the standard names.
-    let scope = (!answer.scopes.is_empty()).then(|| json!(answer.scopes.join(" ")));
+    let scope = (!response.scopes.is_empty()).then(|| json!(response.scopes.join(" ")));
     let standard_claims = [
-        ("sub", answer.subject.clone().map(Value::from)),
+        ("sub", response.subject.clone().map(Value::from)),
         ("aud", audiences.map(Value::from)),
-        ("client_id", answer.client.clone().map(Value::from)),
-        ("sid", answer.session.clone().map(Value::from)),
-        ("jti", answer.jwt_id.clone().map(Value::from)),
+        ("client_id", response.client.clone().map(Value::from)),
+        ("sid", response.session.clone().map(Value::from)),
+        ("jti", response.jwt_id.clone().map(Value::from)),
         ("scope", scope),
         ("exp", Some(Value::from(expires_at))),
     ];

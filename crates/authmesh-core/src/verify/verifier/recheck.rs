@@ -290,7 +290,7 @@ impl Verifier {
         // A JWS is ASCII.
         let text = String::from_utf8_lossy(token);
         // Sensitive routes have a reserved part of the concurrency limit, so a backlog of rechecks cannot fail them.
-        let call = self.upstream_answer(upstream, &text, upstream.entry_name(token), freshness, self.sensitive);
+        let call = self.upstream_response(upstream, &text, upstream.entry_name(token), freshness, self.sensitive);
         let timeout = upstream.rules.hard_timeout;
         let result = tokio::time::timeout(timeout, call).await;
         let result =
@@ -300,10 +300,10 @@ impl Verifier {
             state.update(|schedule| schedule.fail(started_at, node.monotonic_now(), rechecker.lifetime(), jitter));
         };
         match &result {
-            Ok((answer, _)) => {
+            Ok((response, _)) => {
                 let now = node.now();
-                let times = answer.times(&upstream.rules, now);
-                if is_unsupported(answer) {
+                let times = response.times(&upstream.rules, now);
+                if is_unsupported(response) {
                     rechecker.count_unsupported(node);
                 } else {
                     rechecker.count_active(node);
@@ -343,7 +343,7 @@ impl Verifier {
         };
         let (upstream, now) = (&rechecker.upstream, self.shared.node.now());
         let (name, status) = (upstream.entry_name(token), upstream.status());
-        let response = upstream.answers.cached(&name);
+        let response = upstream.responses.cached(&name);
         explanation.recheck = Some(match (answer, &response) {
             (Err(VerifyError::Inactive), _) => {
                 explanation.hint = upstream
@@ -362,7 +362,7 @@ impl Verifier {
             (Ok(_), _) => ExplainedRecheck::Active,
         });
         let called_at = response.map(|response| response.called_at(now));
-        let called_at = called_at.or_else(|| upstream.inactive.asked_at(&name));
+        let called_at = called_at.or_else(|| upstream.inactive.called_at(&name));
         explanation.provider = Some(super::ExplainedProvider {
             asked_seconds_ago: called_at.map(|at| now.boot.since(at).as_secs()),
             failures: status.failures,

@@ -15,20 +15,20 @@ use crate::ports::ActiveToken;
 
 /// The response about an active token. Each node applies its own policy to the response.
 #[derive(Debug, Deserialize)]
-#[serde(from = "StoredAnswer")]
-pub(crate) struct ProviderAnswer {
-    content: AnswerContent,
+#[serde(from = "StoredResponse")]
+pub(crate) struct ProviderResponse {
+    content: ResponseContent,
     /// `asked_at` by this node's monotonic clock (`Now::boot`). Computed on first use for a response from L2.
     called_at: OnceLock<Moment>,
     /// Whether this node called the provider itself, rather than reading the response from L2.
     pub(crate) is_from_provider: bool,
-    /// Whether all nodes of the cluster can read [`StoredAnswer::Packed`].
+    /// Whether all nodes of the cluster can read [`StoredResponse::Packed`].
     may_pack: bool,
 }
 
 /// The part of a response that is stored in L2.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct AnswerContent {
+pub(crate) struct ResponseContent {
     /// When the provider was called, by the wall clock of the calling node.
     pub(crate) asked_at: Unix,
     pub(crate) issuer: Option<String>,
@@ -50,28 +50,29 @@ pub(crate) struct AnswerContent {
 /// The formats of a response in Redis. An older node that cannot read `Packed` overwrites such a value.
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum StoredAnswer {
+enum StoredResponse {
     /// Only `asked_at` and the claims, as a compact string. Used if all other fields can be derived from the claims.
-    Packed(PackedAnswer),
-    Whole(AnswerContent),
+    Packed(PackedResponse),
+    Unpacked(ResponseContent),
 }
 
 #[derive(Deserialize)]
 #[serde(try_from = "String")]
-struct PackedAnswer(AnswerContent);
+struct PackedResponse(ResponseContent);
 
-impl TryFrom<String> for PackedAnswer {
+impl TryFrom<String> for PackedResponse {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        let content = packed::unpack(&text).and_then(|(asked_at, claims)| AnswerContent::from_claims(asked_at, claims));
+        let content =
+            packed::unpack(&text).and_then(|(asked_at, claims)| ResponseContent::from_claims(asked_at, claims));
         content.map(Self).ok_or("not a packed answer")
     }
 }
 
-impl From<StoredAnswer> for ProviderAnswer {
-    fn from(stored: StoredAnswer) -> Self {
-        let (StoredAnswer::Packed(PackedAnswer(content)) | StoredAnswer::Whole(content)) = stored;
+impl From<StoredResponse> for ProviderResponse {
+    fn from(stored: StoredResponse) -> Self {
+        let (StoredResponse::Packed(PackedResponse(content)) | StoredResponse::Unpacked(content)) = stored;
         Self {
             content,
             called_at: OnceLock::new(),
@@ -81,7 +82,7 @@ impl From<StoredAnswer> for ProviderAnswer {
     }
 }
 
-impl Serialize for ProviderAnswer {
+impl Serialize for ProviderResponse {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let packed = self.may_pack.then(|| self.content.pack()).flatten();
         match packed {
@@ -91,15 +92,15 @@ impl Serialize for ProviderAnswer {
     }
 }
 
-impl Deref for ProviderAnswer {
-    type Target = AnswerContent;
+impl Deref for ProviderResponse {
+    type Target = ResponseContent;
 
-    fn deref(&self) -> &AnswerContent {
+    fn deref(&self) -> &ResponseContent {
         &self.content
     }
 }
 
-impl AnswerContent {
+impl ResponseContent {
     /// Derives all fields from the claims, using the claim names of RFC 7662.
     fn from_claims(asked_at: Unix, claims: String) -> Option<Self> {
         let members = parse_object(claims.as_bytes()).ok()?;
@@ -140,7 +141,7 @@ impl AnswerContent {
 
 /// The deadlines of a cached response, by this node's monotonic clock.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct AnswerTimes {
+pub(crate) struct ResponseTimes {
     /// When the provider was called.
     pub(crate) called_at: Moment,
     /// When the response becomes stale.
@@ -151,10 +152,10 @@ pub(crate) struct AnswerTimes {
     pub(crate) stale_until: Moment,
 }
 
-impl ProviderAnswer {
+impl ProviderResponse {
     /// Take `sent_at` just before the request. Set `may_pack` only if all nodes can read the packed format.
     pub(crate) fn new(token: ActiveToken, claims: String, sent_at: Now, may_pack: bool) -> Self {
-        let content = AnswerContent {
+        let content = ResponseContent {
             asked_at: sent_at.wall,
             issuer: token.issuer,
             subject: token.subject,
@@ -192,14 +193,14 @@ impl ProviderAnswer {
         limit.min(self.expires_after())
     }
 
-    pub(crate) fn times(&self, rules: &UpstreamRules, now: Now) -> AnswerTimes {
+    pub(crate) fn times(&self, rules: &UpstreamRules, now: Now) -> ResponseTimes {
         let (called_at, lifetime) = (self.called_at(now), self.lifetime(rules));
         // A lifetime of zero means that the provider forbids caching, which also rules out stale-serve.
         let stale_limit = match lifetime.is_zero() {
             true => Duration::ZERO,
             false => lifetime.saturating_add(rules.stale_for).min(self.expires_after()),
         };
-        AnswerTimes {
+        ResponseTimes {
             called_at,
             fresh_until: called_at.plus(lifetime),
             refresh_at: called_at.plus(lifetime - lifetime / 10),
@@ -237,18 +238,19 @@ mod tests {
 
     use super::*;
 
-    const ASKED_AT: Unix = 1_766_398_800;
+    const CALLED_AT: Unix = 1_766_398_800;
 
-    fn answer(claims: &Value, may_pack: bool) -> ProviderAnswer {
-        ProviderAnswer {
+    fn response(claims: &Value, may_pack: bool) -> ProviderResponse {
+        ProviderResponse {
             may_pack,
-            ..StoredAnswer::Whole(AnswerContent::from_claims(ASKED_AT, claims.to_string()).unwrap()).into()
+            ..StoredResponse::Unpacked(ResponseContent::from_claims(CALLED_AT, claims.to_string()).unwrap()).into()
         }
     }
 
     fn ordinary() -> Value {
         json!({
-            "active": true, "aud": "orders-api", "client_id": "web-frontend", "exp": ASKED_AT + 3600, "iat": ASKED_AT - 60,
+            "active": true, "aud": "orders-api", "client_id": "web-frontend", "exp": CALLED_AT + 3600,
+            "iat": CALLED_AT - 60,
             "iss": "https://login.example.com", "scope": "orders:read orders:write", "sub": "user-00000123",
         })
     }
@@ -257,18 +259,18 @@ mod tests {
     #[test]
     fn an_ordinary_answer_takes_half_of_its_length() {
         let claims = ordinary();
-        let text = serde_json::to_string(&answer(&claims, true)).unwrap();
+        let text = serde_json::to_string(&response(&claims, true)).unwrap();
         assert_eq!((claims.to_string().len(), text.len()), (186, 96));
-        let read: ProviderAnswer = serde_json::from_str(&text).unwrap();
-        assert_eq!(*read, *answer(&claims, true));
+        let read: ProviderResponse = serde_json::from_str(&text).unwrap();
+        assert_eq!(*read, *response(&claims, true));
 
         let (epoch, nonce) = (Epoch([0; 16]), Nonce([0; 16]));
         let id = StreamId {
-            millis: ASKED_AT * 1000,
+            millis: CALLED_AT * 1000,
             sequence: 0,
         };
         let record = Record {
-            filled_at: ASKED_AT,
+            filled_at: CALLED_AT,
             tags: vec![TagPosition {
                 tag: ScopeId([0; 16]),
                 applied: Some((epoch, Position { id, nonce })),
@@ -276,14 +278,14 @@ mod tests {
             value: text.into_bytes(),
         };
         let sealer = Sealer::new(&KeyRing::new([1; 32], [[2; 32]]).unwrap(), "authmesh");
-        let stored = record.seal(&sealer, &EntryName([0; 32]), (epoch, 0), ASKED_AT, [0; NONCE_BYTES]);
+        let stored = record.seal(&sealer, &EntryName([0; 32]), (epoch, 0), CALLED_AT, [0; NONCE_BYTES]);
         assert_eq!(stored.encode().len(), 246);
     }
 
     #[test]
     fn older_nodes_write_and_read_the_whole_answer() {
         let text = r#"{"asked_at":1766398800,"issuer":null,"subject":"alice","audiences":["api"],"client":null,"session":null,"jwt_id":null,"scopes":["read"],"issued_at":null,"not_before":null,"expires_at":1766398860,"max_age":null,"claims":"{\"active\":true,\"aud\":\"api\",\"exp\":1766398860,\"scope\":\"read\",\"sub\":\"alice\"}"}"#;
-        let read: ProviderAnswer = serde_json::from_str(text).unwrap();
+        let read: ProviderResponse = serde_json::from_str(text).unwrap();
         assert_eq!(
             (read.subject.as_deref(), read.expires_at),
             (Some("alice"), Some(1_766_398_860))
@@ -293,9 +295,9 @@ mod tests {
 
     #[test]
     fn what_the_claims_do_not_say_is_kept() {
-        let mut answer = answer(&ordinary(), true);
-        answer.content.subject = Some("by another name".to_owned());
-        let read: ProviderAnswer = serde_json::from_str(&serde_json::to_string(&answer).unwrap()).unwrap();
-        assert_eq!(*read, *answer);
+        let mut response = response(&ordinary(), true);
+        response.content.subject = Some("by another name".to_owned());
+        let read: ProviderResponse = serde_json::from_str(&serde_json::to_string(&response).unwrap()).unwrap();
+        assert_eq!(*read, *response);
     }
 }

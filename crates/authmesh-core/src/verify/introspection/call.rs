@@ -10,8 +10,8 @@ use authmesh_proto::time::Now;
 use tokio::sync::oneshot;
 use tracing::Instrument as _;
 
-use super::answer::ProviderAnswer;
 use super::gate::{CallPermit, GateError};
+use super::response::ProviderResponse;
 use super::{Upstream, UpstreamRules};
 use crate::base::error::{CacheError, VerifyError, upstream};
 use crate::base::limits;
@@ -33,10 +33,10 @@ pub(crate) enum Freshness {
 }
 
 impl Freshness {
-    pub(crate) fn is_met_by(self, answer: &ProviderAnswer, rules: &UpstreamRules, now: Now) -> bool {
+    pub(crate) fn is_met_by(self, response: &ProviderResponse, rules: &UpstreamRules, now: Now) -> bool {
         match self {
-            Self::YoungerThan(max_age) => answer.is_valid_within(rules, now, max_age),
-            Self::NotDueForRefresh => now.boot < answer.times(rules, now).refresh_at,
+            Self::YoungerThan(max_age) => response.is_valid_within(rules, now, max_age),
+            Self::NotDueForRefresh => now.boot < response.times(rules, now).refresh_at,
         }
     }
 }
@@ -92,7 +92,7 @@ pub(crate) struct ProviderRequest {
     /// of unknown tokens cannot delay them.
     is_known: bool,
     /// Decides whether a response in L2 is fresh enough for the caller. `None` if the request bypasses the caches.
-    l2_filter: Option<ValueFilter<ProviderAnswer>>,
+    l2_filter: Option<ValueFilter<ProviderResponse>>,
     /// Whether L2 had a response that was not fresh enough for the caller.
     l2_was_too_old: Arc<AtomicBool>,
 }
@@ -119,44 +119,47 @@ impl Upstream {
     /// Gets the response from L2, or with one provider call for all waiting callers in the cluster (single-flight).
     ///
     /// Cancel safety: the call continues for the other callers.
-    pub(crate) async fn ask_shared(
+    pub(crate) async fn query_shared(
         self: &Arc<Self>,
         mut request: ProviderRequest,
         freshness: Freshness,
-    ) -> Result<Arc<ProviderAnswer>, ProviderError> {
+    ) -> Result<Arc<ProviderResponse>, ProviderError> {
         let (upstream, node) = (Arc::clone(self), Arc::clone(&request.node));
         let l2_was_too_old = Arc::clone(&request.l2_was_too_old);
-        request.l2_filter = Some(Arc::new(move |answer: &ProviderAnswer| {
-            let is_fresh = freshness.is_met_by(answer, &upstream.rules, node.now());
+        request.l2_filter = Some(Arc::new(move |response: &ProviderResponse| {
+            let is_fresh = freshness.is_met_by(response, &upstream.rules, node.now());
             match is_fresh {
-                // The node warns if a provider reports every token as inactive. An answer from L2 disproves that too.
+                // The node warns if a provider reports every token as inactive. A response from L2 disproves that too.
                 true => upstream.record_active(&node),
                 false => l2_was_too_old.store(true, Ordering::Release),
             }
             is_fresh
         }));
-        Ok(self.answers.load_with(request.name, request).await?)
+        Ok(self.responses.load_with(request.name, request).await?)
     }
 
     /// Calls the provider, bypassing all caches.
     ///
     /// Cancel safety: the request continues, and invalidates the token if it is inactive.
-    pub(crate) async fn ask_uncached(&self, request: ProviderRequest) -> Result<Arc<ProviderAnswer>, ProviderError> {
+    pub(crate) async fn query_uncached(
+        &self,
+        request: ProviderRequest,
+    ) -> Result<Arc<ProviderResponse>, ProviderError> {
         let (sender, receiver) = oneshot::channel();
         let node = Arc::clone(&request.node);
         let shutdown = node.tasks.shutdown.clone();
         let call = async move {
             tokio::select! {
-                answer = request.send_uncached() => {
+                response = request.send_uncached() => {
                     // The caller may have gone.
-                    let _ = sender.send(answer);
+                    let _ = sender.send(response);
                 }
                 () = shutdown.cancelled() => {}
             }
         };
         node.tasks.spawn(call.in_current_span());
-        let answer = receiver.await;
-        answer.unwrap_or_else(|_| Err(ProviderError::could_not_ask("the call was aborted without a result")))
+        let response = receiver.await;
+        response.unwrap_or_else(|_| Err(ProviderError::could_not_ask("the call was aborted without a result")))
     }
 
     /// Sends one request to the provider, and reports the result to the circuit breaker through `permit`.
@@ -165,7 +168,7 @@ impl Upstream {
         node: &Node,
         token: &str,
         permit: CallPermit,
-    ) -> Result<ProviderAnswer, ProviderError> {
+    ) -> Result<ProviderResponse, ProviderError> {
         let sent_at = node.now();
         let timeout = self.rules.hard_timeout;
         let span = span!(
@@ -173,26 +176,26 @@ impl Upstream {
         );
         let timer = node.start_timer();
         let call = tokio::time::timeout(timeout, self.source.ask(token));
-        let answer = call.instrument(span.clone()).await;
-        let answer = answer.unwrap_or_else(|_| {
+        let response = call.instrument(span.clone()).await;
+        let response = response.unwrap_or_else(|_| {
             let what = format!("no response within {timeout:?}");
             Err(UpstreamError::new(UpstreamFault::Timeout, what))
         });
-        let answer = answer.and_then(|state| match state {
+        let response = response.and_then(|state| match state {
             TokenState::Active(token) => validate_claims(&token).map(|claims| {
                 // The packed L2 encoding may be used only if all nodes announce that they can read it.
                 let may_pack = node.machine().all_announce(sent_at, PACKED_RESPONSES);
-                Some(ProviderAnswer::new(*token, claims, sent_at, may_pack))
+                Some(ProviderResponse::new(*token, claims, sent_at, may_pack))
             }),
             TokenState::Inactive => Ok(None),
         });
-        let answer = answer.map_err(upstream::describe_token_error);
-        let result = match &answer {
+        let response = response.map_err(upstream::describe_token_error);
+        let result = match &response {
             Ok(Some(_)) => "active",
             Ok(None) => "inactive",
             Err(_) => "failed",
         };
-        let fault = answer.as_ref().err().map(|error| error.fault.code());
+        let fault = response.as_ref().err().map(|error| error.fault.code());
         span.record("authmesh.result", result);
         fault.map(|fault| span.record("error.type", fault));
         let issuer = Some(self.issuer().to_owned().into());
@@ -203,18 +206,18 @@ impl Upstream {
             ("error.type", fault),
         ];
         node.record_timing(Timing::Upstream, timer, &attributes);
-        match answer {
-            Ok(answer) => {
+        match response {
+            Ok(response) => {
                 permit.succeeded();
                 self.monitor.record_call(None);
-                if answer.is_some() {
+                if response.is_some() {
                     node.counters.upstream_active.add();
                     self.record_active(node);
                 } else {
                     node.counters.upstream_inactive.add();
                     self.record_inactive(node, token.as_bytes());
                 }
-                answer.ok_or(ProviderError::Inactive)
+                response.ok_or(ProviderError::Inactive)
             }
             Err(error) => {
                 let jitter = u32::from_ne_bytes(node.random());
@@ -234,7 +237,7 @@ impl Upstream {
 /// Returns the response's claims, which must be a JSON object of limited size.
 fn validate_claims(token: &ActiveToken) -> Result<String, UpstreamError> {
     let invalid = |what: &str| UpstreamError::new(UpstreamFault::Answer, format!("the response is invalid: {what}"));
-    if token.claims.len() > limits::PROVIDER_ANSWER {
+    if token.claims.len() > limits::PROVIDER_RESPONSE {
         return Err(invalid("it is larger than 64 KiB"));
     }
     parse_object(&token.claims).map_err(|error| invalid(&error.to_string()))?;
@@ -242,23 +245,23 @@ fn validate_claims(token: &ActiveToken) -> Result<String, UpstreamError> {
 }
 
 impl ProviderRequest {
-    async fn send_uncached(mut self) -> Result<Arc<ProviderAnswer>, ProviderError> {
+    async fn send_uncached(mut self) -> Result<Arc<ProviderResponse>, ProviderError> {
         let permit = self.admit().await?;
-        let answer = self.upstream.call_provider(&self.node, &self.token, permit).await;
-        if let Err(ProviderError::Inactive) = answer {
+        let response = self.upstream.call_provider(&self.node, &self.token, permit).await;
+        if let Err(ProviderError::Inactive) = response {
             // This request has bypassed L2, where another node may have stored the token as active.
-            let was_active = self.was_active() || self.upstream.answers.find(&self.name).await.is_some();
+            let was_active = self.was_active() || self.upstream.responses.find(&self.name).await.is_some();
             self.cache_as_inactive(was_active);
         }
-        answer.map(|answer| {
+        response.map(|response| {
             self.upstream.inactive.remove(&self.name);
-            Arc::new(answer)
+            Arc::new(response)
         })
     }
 
-    /// Whether this node has seen the token as active, or found even a stale answer for it in L2 or in L1 (`holds`).
+    /// Whether this node has seen the token as active, or found even a stale response for it in L2 or in L1 (`holds`).
     fn was_active(&self) -> bool {
-        self.is_known || self.l2_was_too_old.load(Ordering::Acquire) || self.upstream.answers.holds(&self.name)
+        self.is_known || self.l2_was_too_old.load(Ordering::Acquire) || self.upstream.responses.holds(&self.name)
     }
 
     /// Records that the token is inactive. The cluster gets an invalidation only if the token was once active, because
@@ -276,10 +279,10 @@ impl ProviderRequest {
 }
 
 // The cache checks L2 values with `value_filter`. On a miss, `admit` waits for a permit, and `load` calls the provider.
-impl Loader<ProviderAnswer, ProviderError> for ProviderRequest {
+impl Loader<ProviderResponse, ProviderError> for ProviderRequest {
     type Permit = CallPermit;
 
-    fn value_filter(&self) -> Option<ValueFilter<ProviderAnswer>> {
+    fn value_filter(&self) -> Option<ValueFilter<ProviderResponse>> {
         self.l2_filter.clone()
     }
 
@@ -310,14 +313,14 @@ impl Loader<ProviderAnswer, ProviderError> for ProviderRequest {
         })
     }
 
-    async fn load(self, permit: CallPermit) -> Result<Load<ProviderAnswer>, ProviderError> {
-        let answer = self.upstream.call_provider(&self.node, &self.token, permit).await;
-        if let Err(ProviderError::Inactive) = answer {
+    async fn load(self, permit: CallPermit) -> Result<Load<ProviderResponse>, ProviderError> {
+        let response = self.upstream.call_provider(&self.node, &self.token, permit).await;
+        if let Err(ProviderError::Inactive) = response {
             self.cache_as_inactive(self.was_active());
         }
-        let answer = answer?;
+        let response = response?;
         self.upstream.inactive.remove(&self.name);
-        let lifetime = answer.lifetime(&self.upstream.rules);
-        Ok(Load::new(answer).lifetime(lifetime))
+        let lifetime = response.lifetime(&self.upstream.rules);
+        Ok(Load::new(response).lifetime(lifetime))
     }
 }
