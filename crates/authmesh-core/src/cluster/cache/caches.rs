@@ -50,16 +50,16 @@ impl Caches {
 /// Serves other members' requests for the names of this node's most used entries.
 impl Extension for Caches {
     /// Whether this extension handles the request.
-    fn answers(&self, request: &[u8]) -> bool {
+    fn handles(&self, request: &[u8]) -> bool {
         HotEntriesRequest::matches(request)
     }
 
-    fn answer(self: Arc<Self>, node: &Arc<Node>, request: Asked) {
-        warm::answer(self, node, request);
+    fn respond(self: Arc<Self>, node: &Arc<Node>, request: Asked) {
+        warm::respond(self, node, request);
     }
 
     /// Frees the memory of an invalidated entry.
-    fn dropped(&self, name: &EntryName) {
+    fn on_key_invalidated(&self, name: &EntryName) {
         self.entries.invalidate(&name.into());
     }
 }

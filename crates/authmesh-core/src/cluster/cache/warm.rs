@@ -21,7 +21,7 @@ use crate::ports::{Asked, GossipPeer};
 const MAX_CONCURRENT_READS: usize = 32;
 const MAX_KEYS: usize = 100_000;
 /// More than one, because a member may be busy or have a cold cache too.
-const MEMBERS_TO_ASK: usize = 3;
+const MAX_QUERIED_MEMBERS: usize = 3;
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a joining node waits until it is coherent and knows a member.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -114,13 +114,13 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let shutdown = node.tasks.shutdown.clone();
         node.tasks.spawn(async move {
             tokio::select! {
-                () = cache.ask_members() => {}
+                () = cache.query_members() => {}
                 () = shutdown.cancelled() => {}
             }
         });
     }
 
-    async fn ask_members(&self) {
+    async fn query_members(&self) {
         let node = &self.shared.node;
         let query = HotEntriesRequest {
             namespace: self.shared.namespace_tag,
@@ -128,7 +128,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         };
         let members = async {
             loop {
-                let members = node.random_members(MEMBERS_TO_ASK);
+                let members = node.random_members(MAX_QUERIED_MEMBERS);
                 if node.coherence().is_coherent() && !members.is_empty() {
                     return members;
                 }
@@ -137,14 +137,14 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         };
         // The first node of a cluster finds no members.
         for member in tokio::time::timeout(JOIN_TIMEOUT, members).await.unwrap_or_default() {
-            let Some(answer) = request_hot_names(node, &member, &query)
+            let Some(response) = request_hot_names(node, &member, &query)
                 .await
-                .filter(|answer| !answer.names.is_empty())
+                .filter(|response| !response.names.is_empty())
             else {
                 continue;
             };
-            let name_count = answer.names.len();
-            let (mut warm_count, mut missing_names) = self.warm_names(answer.names).await;
+            let name_count = response.names.len();
+            let (mut warm_count, mut missing_names) = self.warm_names(response.names).await;
             for round in 1..MAX_ROUNDS {
                 if missing_names.is_empty() {
                     break;
@@ -163,17 +163,17 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 async fn request_hot_names(node: &Node, member: &GossipPeer, query: &HotEntriesRequest) -> Option<HotEntriesResponse> {
     // Uses TCP, because the response can be too large for a datagram.
     let pull = node.gossip()?.pull(member, query.encode());
-    let answer = tokio::time::timeout(MEMBER_TIMEOUT, pull).await.ok()?.ok()?;
-    let answer = HotEntriesResponse::decode(&answer, query);
-    if answer.is_err() {
+    let response = tokio::time::timeout(MEMBER_TIMEOUT, pull).await.ok()?.ok()?;
+    let response = HotEntriesResponse::decode(&response, query);
+    if response.is_err() {
         node.counters.gossip_malformed.add();
     }
-    answer.ok()
+    response.ok()
 }
 
 /// Serves a member's request on a blocking thread, because scanning a million entries takes about 0.1 s. Requests that
 /// arrive meanwhile are dropped, so that members cannot overload this node.
-pub(super) fn answer(caches: Arc<Caches>, node: &Arc<Node>, incoming: Asked) {
+pub(super) fn respond(caches: Arc<Caches>, node: &Arc<Node>, incoming: Asked) {
     let Ok(permit) = Arc::clone(&caches.warmup.request_permits).try_acquire_owned() else {
         return;
     };

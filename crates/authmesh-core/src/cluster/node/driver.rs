@@ -181,9 +181,9 @@ impl Driver {
     fn call(&mut self, id: CallId, call: Call) {
         let node = Arc::clone(&self.node);
         let span = self.span_for(&call);
-        let to_result = move |answer| JobResult::Input(Box::new(Input::CallEnded(id, answer)));
-        let answer = async move { to_result(execute_call(&node, call).await) };
-        self.spawn(to_result(None), answer.instrument(span));
+        let to_result = move |result| JobResult::Input(Box::new(Input::CallEnded(id, result)));
+        let job = async move { to_result(execute_call(&node, call).await) };
+        self.spawn(to_result(None), job.instrument(span));
     }
 
     fn span_for(&self, call: &Call) -> Span {
@@ -217,19 +217,19 @@ impl Driver {
                 to,
                 request,
                 by_stream,
-            } => self.ask(exchange, to, request, by_stream),
+            } => self.send_request(exchange, to, request, by_stream),
         }
     }
 
     /// Sends a gossip request to a member: over TCP if `by_stream`, and otherwise as a datagram.
-    fn ask(&mut self, exchange_id: u64, to: MemberInfo, request: Vec<u8>, by_stream: bool) {
+    fn send_request(&mut self, exchange_id: u64, to: MemberInfo, request: Vec<u8>, by_stream: bool) {
         let node = Arc::clone(&self.node);
         let to_result = move |response| {
             let exchange = exchange_id;
             JobResult::Input(Box::new(Input::Gossip(gossip::Input::Response { exchange, response })))
         };
-        let ask = async move { to_result(exchange(&node, &to, request, by_stream).await) };
-        self.spawn(to_result(None), ask);
+        let job = async move { to_result(exchange(&node, &to, request, by_stream).await) };
+        self.spawn(to_result(None), job);
     }
 
     fn subscribe(&mut self, delay: Duration) {
@@ -311,9 +311,9 @@ impl Driver {
             return self.reopen_gossip();
         };
         self.last_request_id += 1;
-        let (input, answer) = from_gossip(&self.node, event, self.last_request_id);
+        let (input, responder) = from_gossip(&self.node, event, self.last_request_id);
         self.responders
-            .extend(answer.map(|answer| (self.last_request_id, answer)));
+            .extend(responder.map(|responder| (self.last_request_id, responder)));
         if let Some(input) = input {
             self.handle(Input::Gossip(input));
         }
@@ -521,9 +521,9 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
         }
     };
     match try_call_redis(node, "commit", Box::pin(call)).await {
-        Ok(answer) => {
+        Ok(response) => {
             node.reports.record_commit_success(statement.id);
-            Some(answer)
+            Some(response)
         }
         Err(error) => {
             // Not reported if the statement is in the log anyway, or if Redis is down, which has its own report.

@@ -118,13 +118,13 @@ pub(crate) struct Node {
 /// The node owns its extensions, so an extension must not own the node.
 pub(crate) trait Extension: fmt::Debug + Send + Sync {
     /// Whether this extension serves this gossip request. The state machine serves all other requests.
-    fn answers(&self, request: &[u8]) -> bool;
+    fn handles(&self, request: &[u8]) -> bool;
 
-    /// Answers a member's request (`asked`) in its own task, so that the driver does not wait.
-    fn answer(self: Arc<Self>, node: &Arc<Node>, asked: Asked);
+    /// Answers a member's request (`incoming`) in its own task, so that the driver does not wait.
+    fn respond(self: Arc<Self>, node: &Arc<Node>, incoming: Asked);
 
     /// Called after a cache entry was invalidated.
-    fn dropped(&self, _name: &EntryName) {}
+    fn on_key_invalidated(&self, _name: &EntryName) {}
 
     /// Called before the node is coherent for the first time. The node is not coherent until this returns.
     fn before_first_coherence(&self, _node: &Node) {}
@@ -512,7 +512,7 @@ impl Validity {
     }
 
     /// Whether a blind node may answer at all. Each route limits for how long.
-    fn may_answer_blind(&self) -> bool {
+    fn may_serve_blind(&self) -> bool {
         !self.forgotten.load(Ordering::Acquire)
             && (self.loaded.load(Ordering::Acquire) || self.cut_off.load(Ordering::Acquire))
     }
@@ -567,7 +567,7 @@ impl Node {
         let lease_end = validity.coherent_until.load(Ordering::Acquire);
         if now.as_nanos() < lease_end {
             Coherence::Coherent
-        } else if !validity.may_answer_blind() {
+        } else if !validity.may_serve_blind() {
             Coherence::NeverYet
         } else {
             let blind_since = Moment::from_nanos(lease_end).max(validity.started_at);
@@ -646,7 +646,9 @@ impl SharedState for Node {
             Invalidation::Entry(name) => {
                 validity.versions.bump(name.slot());
                 validity.data_versions.bump(name.slot());
-                self.extensions.iter().for_each(|extension| extension.dropped(&name));
+                self.extensions
+                    .iter()
+                    .for_each(|extension| extension.on_key_invalidated(&name));
             }
             Invalidation::Tag(tag) => {
                 validity.versions.bump(tag.slot());

@@ -44,9 +44,9 @@ impl AuthMesh {
         let mut keys = issuer.use_keys(&shared.node).await?;
         // `names` tests whether the JWKS has the `kid`, and `named` returns the keys with it.
         if !keys.jwks.names(kid) {
-            let may_ask_other_nodes = true;
+            let may_query_owners = true;
             keys = issuer
-                .await_key(&shared.node, kid, may_ask_other_nodes, |jwks| jwks.names(kid))
+                .await_key(&shared.node, kid, may_query_owners, |jwks| jwks.names(kid))
                 .await?;
         }
         keys.jwks.named(kid).first().cloned().ok_or(VerifyError::UnknownKey)

@@ -13,9 +13,9 @@ use authmesh_proto::observe::{
 };
 use authmesh_proto::time::Unix;
 
-use super::answer::{BucketEntry, elements};
 use super::l2::{is_served, is_still_served, seconds_different};
 use super::report::{Checked, Explained, Inconsistency, LastingDifference};
+use super::responder::{BucketEntry, elements};
 use super::round::MAX_TRACKED;
 use crate::base::random::reservoir;
 use crate::cluster::cache::Entry;
@@ -79,7 +79,7 @@ async fn compare_member(
     // Only entries that this node would return to a caller.
     let served = sample.iter().filter(|(_, entry)| is_served(node, entry));
     let served: Vec<_> = served.take(MAX_ENTRIES).collect();
-    let question = CheckRequest {
+    let request = CheckRequest {
         roots: {
             let revocations = node.revocations();
             ChannelId::all().map(|channel| revocations.root(channel)).collect()
@@ -87,7 +87,7 @@ async fn compare_member(
         buckets: Vec::new(),
         entries: served.iter().map(|(name, _)| *name).collect(),
     };
-    let reply = ask(node, member, &question).await?;
+    let reply = send_request(node, member, &request).await?;
     let mut diffs = Vec::new();
     for ((name, entry), member_value) in served.into_iter().zip(&reply.entries) {
         let Some(member_value) = member_value else { continue };
@@ -114,20 +114,20 @@ fn differs(shared: &VerifierState, name: &EntryName, entry: &Arc<Entry>, member_
 
 /// Finds the revocations that only one side has. `buckets` holds pairs of a channel number and a bucket number.
 async fn find_missing(node: &Node, member: &GossipPeer, buckets: Vec<(u8, u8)>) -> Option<Vec<MissingElement>> {
-    let question = CheckRequest {
+    let request = CheckRequest {
         buckets,
         ..CheckRequest::default()
     };
-    let reply = ask(node, member, &question).await?;
-    Some(diff_buckets(node, &question, &reply))
+    let reply = send_request(node, member, &request).await?;
+    Some(diff_buckets(node, &request, &reply))
 }
 
-fn diff_buckets(node: &Node, question: &CheckRequest, reply: &CheckResponse) -> Vec<MissingElement> {
+fn diff_buckets(node: &Node, request: &CheckRequest, reply: &CheckResponse) -> Vec<MissingElement> {
     // Ignore revocations that expire soon, because a node whose clock is ahead may already have removed them.
     let min_expiry = node.now().wall.saturating_add(node.max_skew.as_secs());
     let lifetime_limit_scope = lifetimes::scope(&node.codec.namer);
     let mut differences = Vec::new();
-    for ((channel, bucket), member_elements) in question.asked_buckets().zip(&reply.buckets) {
+    for ((channel, bucket), member_elements) in request.asked_buckets().zip(&reply.buckets) {
         let entries = elements(node, channel, bucket, MAX_ELEMENTS);
         let (Some(entries), Some(member_elements)) = (entries, member_elements) else {
             continue;
@@ -154,11 +154,11 @@ fn diff_buckets(node: &Node, question: &CheckRequest, reply: &CheckResponse) -> 
     differences
 }
 
-async fn ask(node: &Node, member: &GossipPeer, question: &CheckRequest) -> Option<CheckResponse> {
+async fn send_request(node: &Node, member: &GossipPeer, request: &CheckRequest) -> Option<CheckResponse> {
     let gossip = node.gossip()?;
-    let call = tokio::time::timeout(MEMBER_TIMEOUT, gossip.pull(member, question.encode()));
-    let answer = call.await.ok()?.ok()?;
-    match CheckResponse::decode(&answer, question) {
+    let call = tokio::time::timeout(MEMBER_TIMEOUT, gossip.pull(member, request.encode()));
+    let response = call.await.ok()?.ok()?;
+    match CheckResponse::decode(&response, request) {
         // A blind member may lack revocations.
         Ok(reply) => reply.coherent.then_some(reply),
         Err(error) => {
@@ -192,15 +192,15 @@ async fn recheck_member(shared: &VerifierState, member: &GossipPeer, differences
             Difference::Value(name, entry, _) => entries.push((name, entry)),
         }
     }
-    let question = CheckRequest {
+    let request = CheckRequest {
         roots: Vec::new(),
         buckets: buckets.into_iter().collect(),
         entries: entries.iter().map(|(name, _)| *name).collect(),
     };
-    let Some(reply) = ask(node, member, &question).await else {
+    let Some(reply) = send_request(node, member, &request).await else {
         return Vec::new();
     };
-    let revocations = diff_buckets(node, &question, &reply).into_iter();
+    let revocations = diff_buckets(node, &request, &reply).into_iter();
     let revocations = revocations.filter(|missing| suspected.contains(&(missing.element, missing.lacks)));
     let mut remaining: Vec<Difference> = revocations.map(Difference::Revocation).collect();
     for ((name, entry), member_value) in entries.into_iter().zip(&reply.entries) {

@@ -5,10 +5,10 @@
 //! they last for `Observation::settle`. The observer repairs nothing. Its reports identify entries only by keyed
 //! hashes.
 
-mod answer;
 mod l2;
 mod members;
 mod report;
+mod responder;
 mod revocations;
 mod round;
 mod sample;
@@ -25,8 +25,8 @@ use tokio::sync::Semaphore;
 use crate::cluster::node::Node;
 use crate::verify::verifier::VerifierState;
 
-pub(crate) use answer::ObserverResponder;
 pub use report::{Checked, Explained, Findings, Inconsistency, ObserveError, Report};
+pub(crate) use responder::ObserverResponder;
 
 /// Settings for one round of consistency checks.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -100,7 +100,7 @@ async fn observe(mesh: &AuthMesh) -> Report {
     mesh.observe(full_observation()).await.unwrap()
 }
 
-fn is_sound(report: &Report) -> bool {
+fn is_consistent(report: &Report) -> bool {
     report.inconsistent == 0 && report.found.is_empty() && report.oldest_seconds.is_none()
 }
 
@@ -121,7 +121,7 @@ async fn a_served_verdict_that_is_revoked_is_found() {
     let site = world.node("a").await;
     let token = world.issuer.token("alice");
     site.verifier().verify(&token).await.unwrap();
-    assert!(is_sound(&observe(&site).await));
+    assert!(is_consistent(&observe(&site).await));
 
     let node = site.node();
     let now = node.now();
@@ -148,33 +148,35 @@ async fn a_served_verdict_that_is_revoked_is_found() {
     assert_eq!(report.checked.verdicts, 1);
     assert!(first.age_seconds >= 30 && first.what.contains("subject"));
     assert_eq!(first.name.len(), 32);
-    let said = serde_json::to_string(&report).unwrap();
+    let json = serde_json::to_string(&report).unwrap();
     for secret in ["alice", "somebody", "something", token.as_str()] {
-        assert!(!said.contains(secret), "{said}");
+        assert!(!json.contains(secret), "{json}");
     }
     assert_eq!(site.stats().counts.inconsistent_revocations, 1);
     assert_eq!(site.0.observer.oldest_seconds(), report.oldest_seconds.unwrap());
 
     // The next revocation makes hits check them again.
     node.validity.revocation_counter.bump();
-    assert!(is_sound(&site.observe(full_observation().channels(0)).await.unwrap()));
+    assert!(is_consistent(
+        &site.observe(full_observation().channels(0)).await.unwrap()
+    ));
 }
 
 /// A question as a member sends it, and the answer.
-fn asked(from: &Node, question: &CheckRequest) -> (Asked, oneshot::Receiver<Vec<u8>>) {
-    let (answer, answered) = oneshot::channel();
+fn incoming_request(from: &Node, request: &CheckRequest) -> (Asked, oneshot::Receiver<Vec<u8>>) {
+    let (sender, receiver) = oneshot::channel();
     let from = GossipPeer {
         origin: from.origin,
         address: ([10, 0, 0, 9], 7946).into(),
         name: "a".into(),
     };
-    let asked = Asked {
+    let incoming = Asked {
         from,
-        request: question.encode(),
+        request: request.encode(),
         limit: MAX_LARGE,
-        answer,
+        answer: sender,
     };
-    (asked, answered)
+    (incoming, receiver)
 }
 
 #[tokio::test(start_paused = true)]
@@ -184,14 +186,14 @@ async fn one_round_and_one_answer_at_a_time() {
     let permit = a.0.observer.rounds.clone().try_acquire_owned().unwrap();
     assert_eq!(a.observe(full_observation()).await, Err(ObserveError::Busy));
     drop(permit);
-    assert!(is_sound(&observe(&a).await));
+    assert!(is_consistent(&observe(&a).await));
 
     let node = a.node();
-    let answers = ObserverResponder::new(&a.0.shared.caches);
-    let permit = answers.permits.clone().try_acquire_owned().unwrap();
-    let (asked, answered) = asked(node, &CheckRequest::default());
-    answers.answer(node, asked);
-    assert!(answered.await.is_err(), "the question is dropped");
+    let responder = ObserverResponder::new(&a.0.shared.caches);
+    let permit = responder.permits.clone().try_acquire_owned().unwrap();
+    let (incoming, receiver) = incoming_request(node, &CheckRequest::default());
+    responder.respond(node, incoming);
+    assert!(receiver.await.is_err(), "the question is dropped");
     drop(permit);
 }
 
@@ -243,7 +245,7 @@ fn a_sample_is_fair() {
 async fn a_blind_node_answers_that_it_is_blind() {
     let world = World::new();
     let [a, b] = world.pair().await;
-    let question = CheckRequest {
+    let request = CheckRequest {
         entries: vec![namer().entry("users", b"alice")],
         ..Default::default()
     };
@@ -253,9 +255,9 @@ async fn a_blind_node_answers_that_it_is_blind() {
             world.hub.cut(world.addresses()[0], world.addresses()[1], true);
             eventually("b is blind", || async { !b.health().coherent }).await;
         }
-        let (asked, answered) = asked(a.node(), &question);
-        ObserverResponder::new(&b.0.shared.caches).answer(b.node(), asked);
-        let reply = CheckResponse::decode(&answered.await.unwrap(), &question).unwrap();
+        let (incoming, receiver) = incoming_request(a.node(), &request);
+        ObserverResponder::new(&b.0.shared.caches).respond(b.node(), incoming);
+        let reply = CheckResponse::decode(&receiver.await.unwrap(), &request).unwrap();
         assert_eq!(reply.coherent, !is_blind);
     }
 }

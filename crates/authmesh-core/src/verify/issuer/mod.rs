@@ -49,8 +49,8 @@ const REPLACED_KEY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The background task wakes at least this often, because the node's clock can run differently from tokio's timers.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 const KEY_STORE_RETRY_DELAY: Duration = Duration::from_secs(30);
-/// For the argument `may_ask_owners`: the refresh may request the JWKS from the issuer's owners.
-const MAY_ASK_OWNERS: bool = true;
+/// For the argument `may_query_owners`: the refresh may request the JWKS from the issuer's owners.
+const MAY_QUERY_OWNERS: bool = true;
 
 /// An issuer that is configured, or learned through an [`IssuerTemplate`].
 #[derive(Debug)]
@@ -194,14 +194,14 @@ impl Issuer {
         };
         let due_refresh = self.machine.lock().record_use(now);
         if let Some(refresh) = due_refresh {
-            self.spawn_refresh(node, refresh, MAY_ASK_OWNERS);
+            self.spawn_refresh(node, refresh, MAY_QUERY_OWNERS);
         }
         Ok(keys)
     }
 
     pub(crate) async fn await_keys(self: &Arc<Self>, node: &Arc<Node>) -> Result<Arc<Keys>, VerifyError> {
         let completed = self
-            .await_refresh(node, 0, MAY_ASK_OWNERS, |machine, now| machine.want_jwks(now))
+            .await_refresh(node, 0, MAY_QUERY_OWNERS, |machine, now| machine.want_jwks(now))
             .await;
         match self.trusted_keys(node.monotonic_now()) {
             Some(keys) => Ok(keys),
@@ -219,7 +219,7 @@ impl Issuer {
         self: &Arc<Self>,
         node: &Arc<Node>,
         kid: &str,
-        may_ask_owners: bool,
+        may_query_owners: bool,
         has_key: impl Fn(&KeySet) -> bool,
     ) -> Result<Arc<Keys>, VerifyError> {
         let matching_keys = || {
@@ -233,7 +233,7 @@ impl Issuer {
                 return Ok(keys);
             }
             let want = |machine: &mut KeyMachine, now| self.want_kid(machine, now, kid);
-            let completed = self.await_refresh(node, last_seen, may_ask_owners, want).await;
+            let completed = self.await_refresh(node, last_seen, may_query_owners, want).await;
             match (matching_keys(), completed) {
                 (Some(keys), _) => return Ok(keys),
                 (None, Err(error)) => return Err(error),
@@ -250,7 +250,7 @@ impl Issuer {
     /// Refreshes the JWKS at an operator's request.
     pub(crate) async fn refresh(self: &Arc<Self>, node: &Arc<Node>) -> Result<(), VerifyError> {
         let by_operator = true;
-        let completed = self.await_new_refresh(node, MAY_ASK_OWNERS, by_operator).await;
+        let completed = self.await_new_refresh(node, MAY_QUERY_OWNERS, by_operator).await;
         completed.map(drop)
     }
 
@@ -258,18 +258,18 @@ impl Issuer {
     async fn await_new_refresh(
         self: &Arc<Self>,
         node: &Arc<Node>,
-        may_ask_owners: bool,
+        may_query_owners: bool,
         by_operator: bool,
     ) -> Result<CompletedRefresh, VerifyError> {
         let want = |machine: &mut KeyMachine, now| match by_operator {
             true => machine.want_refresh_now(now),
             false => machine.want_refresh(now),
         };
-        let completed = self.await_refresh(node, 0, may_ask_owners, want).await?;
+        let completed = self.await_refresh(node, 0, may_query_owners, want).await?;
         if completed.proves_absence {
             return Ok(completed);
         }
-        self.await_refresh(node, completed.number, may_ask_owners, want).await
+        self.await_refresh(node, completed.number, may_query_owners, want).await
     }
 
     /// Starts or joins a refresh, as `want` decides, and waits for it to complete. `last_seen` is the number of a
@@ -278,7 +278,7 @@ impl Issuer {
         self: &Arc<Self>,
         node: &Arc<Node>,
         last_seen: u64,
-        may_ask_owners: bool,
+        may_query_owners: bool,
         want: impl FnOnce(&mut KeyMachine, Moment) -> CallerAction,
     ) -> Result<CompletedRefresh, VerifyError> {
         let mut completed = self.completed.subscribe();
@@ -293,7 +293,7 @@ impl Issuer {
             CallerAction::Absent => return Err(VerifyError::UnknownKey),
             CallerAction::RetryLater { retry_after } => return Err(self.unavailable_error(node, retry_after)),
             CallerAction::Fetch(refresh) => {
-                self.spawn_refresh(node, refresh, may_ask_owners);
+                self.spawn_refresh(node, refresh, may_query_owners);
                 (refresh.number, true)
             }
             // Only a refresh that has not begun yet proves that a missing key does not exist.
@@ -398,8 +398,8 @@ impl Issuer {
     }
 
     /// Runs a refresh in its own task. The machine already considers it started.
-    fn spawn_refresh(self: &Arc<Self>, node: &Arc<Node>, refresh: RefreshRequest, may_ask_owners: bool) {
-        let refresh = Refresh::new(self, node, refresh, may_ask_owners);
+    fn spawn_refresh(self: &Arc<Self>, node: &Arc<Node>, refresh: RefreshRequest, may_query_owners: bool) {
+        let refresh = Refresh::new(self, node, refresh, may_query_owners);
         node.tasks.spawn(refresh.run());
     }
 
@@ -459,7 +459,7 @@ impl Issuer {
                 (machine.tick(now), machine.poll_timeout())
             };
             if let Some(refresh) = refresh {
-                this.spawn_refresh(&node, refresh, MAY_ASK_OWNERS);
+                this.spawn_refresh(&node, refresh, MAY_QUERY_OWNERS);
             }
             let sleep = next_tick.since(now).min(MAX_SLEEP);
             tokio::select! {

@@ -49,26 +49,25 @@ impl Registry {
     }
 }
 
-/// The node passes each gossip request to the extension that `answers` (handles) its kind.
 impl Extension for Registry {
-    fn answers(&self, request: &[u8]) -> bool {
+    fn handles(&self, request: &[u8]) -> bool {
         JwksRequest::matches(request)
     }
 
     /// Drops requests beyond the limits, so that members cannot overload this node.
-    fn answer(self: Arc<Self>, node: &Arc<Node>, incoming: Asked) {
+    fn respond(self: Arc<Self>, node: &Arc<Node>, incoming: Asked) {
         let Ok(permit) = Arc::clone(&self.request_slots).try_acquire_owned() else {
             return;
         };
-        let Ok(question) = JwksRequest::decode(&incoming.request) else {
+        let Ok(request) = JwksRequest::decode(&incoming.request) else {
             node.counters.gossip_malformed.add();
             tracing::warn!(target: "authmesh::issuer::members", from = hex::encode(incoming.from.origin.0), "a member sent an invalid request for signing keys");
             return;
         };
-        let issuer = self.issuers.read().get(&question.issuer).and_then(Weak::upgrade);
+        let issuer = self.issuers.read().get(&request.issuer).and_then(Weak::upgrade);
         // `have` names the requester's JWKS version. The special value `HELD` asks only for this node's cached JWKS.
         // Such a request never waits for a fetch, so it has no per-issuer limit.
-        let limited_issuer = issuer.as_ref().filter(|_| question.have != JwksRequest::HELD);
+        let limited_issuer = issuer.as_ref().filter(|_| request.have != JwksRequest::HELD);
         let slots = limited_issuer.map(|issuer| Arc::clone(&issuer.request_slots));
         let issuer_permit = slots.map(Semaphore::try_acquire_owned);
         if let Some(Err(_)) = issuer_permit {
@@ -76,11 +75,11 @@ impl Extension for Registry {
         }
         let node = Arc::clone(node);
         node.tasks.clone().spawn(async move {
-            let answer = match issuer {
-                Some(issuer) => issuer.answer(&node, &question).await,
+            let response = match issuer {
+                Some(issuer) => issuer.respond(&node, &request).await,
                 None => JwksResponse::Nothing,
             };
-            let bytes = answer.encode();
+            let bytes = response.encode();
             if bytes.len() <= incoming.limit {
                 // The member may have given up.
                 let _ = incoming.answer.send(bytes);

@@ -161,8 +161,8 @@ impl VerifierState {
             return Ok(keys);
         }
         let kid = jws.header().kid().map_or("", |kid| kid);
-        let may_ask_other_nodes = true;
-        issuer.await_key(node, kid, may_ask_other_nodes, has_key).await
+        let may_query_owners = true;
+        issuer.await_key(node, kid, may_query_owners, has_key).await
     }
 
     pub(crate) fn now(&self) -> Moment {

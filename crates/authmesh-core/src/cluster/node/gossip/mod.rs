@@ -103,19 +103,19 @@ pub(super) fn from_gossip(
         GossipEvent::Down(origin) => gossip::Input::Down(origin),
         GossipEvent::Left(origin) => gossip::Input::Gone(origin),
         GossipEvent::Item(item) => gossip::Input::Item(item),
-        GossipEvent::Asked(asked) => {
+        GossipEvent::Asked(incoming) => {
             let mut extensions = node.extensions.iter();
-            if let Some(extension) = extensions.find(|extension| extension.answers(&asked.request)) {
-                Arc::clone(extension).answer(node, asked);
+            if let Some(extension) = extensions.find(|extension| extension.handles(&incoming.request)) {
+                Arc::clone(extension).respond(node, incoming);
                 return (None, None);
             }
             let input = gossip::Input::Request {
                 request_id,
-                from: to_member_info(asked.from),
-                request: asked.request,
-                limit: asked.limit,
+                from: to_member_info(incoming.from),
+                request: incoming.request,
+                limit: incoming.limit,
             };
-            return (Some(input), Some(asked.answer));
+            return (Some(input), Some(incoming.answer));
         }
         GossipEvent::Slow(timer_lag) => {
             let late_ms = timer_lag.as_millis();
@@ -137,7 +137,7 @@ pub(super) async fn exchange(node: &Node, to: &MemberInfo, request: Vec<u8>, by_
     };
     let timer = node.start_timer();
     let call = tokio::time::timeout(EXCHANGE_TIMEOUT, call).instrument(span.clone());
-    let (answer, error) = split_result(call.await);
+    let (response, error) = split_result(call.await);
     if let Some(error) = error {
         span.record("error.type", error);
     }
@@ -146,7 +146,7 @@ pub(super) async fn exchange(node: &Node, to: &MemberInfo, request: Vec<u8>, by_
         ("error.type", error.and_then(attr_value)),
     ];
     node.record_timing(Timing::GossipExchange, timer, &attributes);
-    answer
+    response
 }
 
 impl Node {

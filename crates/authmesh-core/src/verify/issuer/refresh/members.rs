@@ -55,7 +55,7 @@ impl Issuer {
     }
 
     /// Requests the JWKS from an owner. `Err(None)`: no usable response. `Err(Some(wait))`: retry after `wait`.
-    pub(super) async fn ask_owner(
+    pub(super) async fn request_from_owner(
         &self,
         node: &Node,
         owner: &GossipPeer,
@@ -64,7 +64,7 @@ impl Issuer {
         let gossip = node.gossip().ok_or(None)?;
         let current = self.current_keys();
         let needed_kid = self.wanted_kid().filter(|_| why == RefreshReason::UnknownKid);
-        let question = JwksRequest {
+        let request = JwksRequest {
             issuer: self.scope(),
             // The generation and fetch time of this node's JWKS. Zeros mean that it has no trusted one (`Cold`).
             have: current.map_or((0, 0), |keys| match why {
@@ -79,10 +79,10 @@ impl Issuer {
             // Another node or an operator wants a refresh, so the owner must call the issuer again.
             afresh: matches!(why, RefreshReason::MemberRequest | RefreshReason::Operator),
         };
-        let request = send_request(node, &**gossip, owner, question.encode());
-        let answer = tokio::time::timeout(OWNER_TIMEOUT, request).await;
-        let answer = answer.ok().flatten().ok_or(None)?;
-        match JwksResponse::decode(&answer) {
+        let call = send_request(node, &**gossip, owner, request.encode());
+        let response = tokio::time::timeout(OWNER_TIMEOUT, call).await;
+        let response = response.ok().flatten().ok_or(None)?;
+        match JwksResponse::decode(&response) {
             Ok(JwksResponse::Jwks { jwks, proof }) => {
                 let has_key = |jwks: &KeySet| needed_kid.as_ref().is_some_and(|kid| jwks.names(kid));
                 self.accept_shared(node, jwks, proof, &has_key).ok_or(None)
@@ -109,7 +109,7 @@ impl Issuer {
         let members = node.random_members(max_members);
         let search = async {
             for members in members.chunks(SEARCH_BATCH_SIZE) {
-                let jwks = self.ask_batch(node, members).await;
+                let jwks = self.request_from_batch(node, members).await;
                 if jwks.is_some() {
                     return jwks;
                 }
@@ -120,16 +120,20 @@ impl Issuer {
         jwks.ok().flatten().ok_or(None)
     }
 
-    async fn ask_batch(self: &Arc<Self>, node: &Arc<Node>, members: &[GossipPeer]) -> Option<(SharedJwks, ParsedJwks)> {
+    async fn request_from_batch(
+        self: &Arc<Self>,
+        node: &Arc<Node>,
+        members: &[GossipPeer],
+    ) -> Option<(SharedJwks, ParsedJwks)> {
         let mut requests = JoinSet::new();
         for member in members {
             let (issuer, node, member) = (Arc::clone(self), Arc::clone(node), member.clone());
-            requests.spawn(async move { issuer.ask_for_cached(&node, &member).await });
+            requests.spawn(async move { issuer.request_cached(&node, &member).await });
         }
         let mut deadline = Instant::now() + SEARCH_BATCH_TIMEOUT;
         let mut newest: Option<(SharedJwks, ParsedJwks)> = None;
-        while let Ok(Some(answer)) = tokio::time::timeout_at(deadline, requests.join_next()).await {
-            let Ok(Some(jwks)) = answer else { continue };
+        while let Ok(Some(response)) = tokio::time::timeout_at(deadline, requests.join_next()).await {
+            let Ok(Some(jwks)) = response else { continue };
             deadline = deadline.min(Instant::now() + NEWER_JWKS_WAIT);
             let recency =
                 |(_, parsed): &(SharedJwks, ParsedJwks)| (parsed.shared.generation, parsed.shared.requested_at);
@@ -140,8 +144,8 @@ impl Issuer {
         newest
     }
 
-    async fn ask_for_cached(&self, node: &Node, member: &GossipPeer) -> Option<(SharedJwks, ParsedJwks)> {
-        let question = JwksRequest {
+    async fn request_cached(&self, node: &Node, member: &GossipPeer) -> Option<(SharedJwks, ParsedJwks)> {
+        let request = JwksRequest {
             issuer: self.scope(),
             // A special value that requests only the cached JWKS, and never causes a fetch.
             have: JwksRequest::HELD,
@@ -149,8 +153,8 @@ impl Issuer {
             kid: None,
             afresh: false,
         };
-        let answer = send_request(node, &**node.gossip()?, member, question.encode()).await?;
-        match JwksResponse::decode(&answer) {
+        let response = send_request(node, &**node.gossip()?, member, request.encode()).await?;
+        match JwksResponse::decode(&response) {
             Ok(JwksResponse::Jwks { jwks, .. }) => {
                 self.accept_shared(node, jwks, /* is_new_fetch */ false, &|_| false)
             }
@@ -164,22 +168,22 @@ impl Issuer {
 
     /// Serves a member's request, from memory or after a refresh that waits for no other owner. `HELD` requests only
     /// the cached JWKS. In the response, `proof` says that the JWKS was fetched after the request arrived.
-    pub(in super::super) async fn answer(self: &Arc<Self>, node: &Arc<Node>, question: &JwksRequest) -> JwksResponse {
-        if question.have == JwksRequest::HELD {
+    pub(in super::super) async fn respond(self: &Arc<Self>, node: &Arc<Node>, request: &JwksRequest) -> JwksResponse {
+        if request.have == JwksRequest::HELD {
             let keys = self.trusted_keys(node.monotonic_now());
             return keys.map_or(JwksResponse::Nothing, |keys| JwksResponse::Jwks {
                 jwks: (*keys.shared).clone(),
                 proof: false,
             });
         }
-        let kid = question.kid.as_deref();
+        let kid = request.kid.as_deref();
         let is_sufficient = |keys: &Keys| {
-            let (_, requester_fetched_at) = question.have;
+            let (_, requester_fetched_at) = request.have;
             let is_new = keys.shared.requested_at > requester_fetched_at;
             let kid = kid.filter(|kid| *kid != REPLACED_KID);
             let has_kid = kid.is_none_or(|kid| keys.jwks.names(kid));
             // A request for a certain `kid` or generation needs only that. Any other request needs a later fetch.
-            keys.generation() >= question.generation && has_kid && (is_new || kid.is_some() || question.generation > 0)
+            keys.generation() >= request.generation && has_kid && (is_new || kid.is_some() || request.generation > 0)
         };
         // The trusted JWKS as a response, and whether it satisfies the request.
         let cached = |proof| {
@@ -187,50 +191,53 @@ impl Issuer {
             let jwks = (*keys.shared).clone();
             Some((is_sufficient(&keys), JwksResponse::Jwks { jwks, proof }))
         };
-        if !question.afresh
-            && let Some((true, answer)) = cached(false)
+        if !request.afresh
+            && let Some((true, response)) = cached(false)
         {
-            return answer;
+            return response;
         }
-        let may_ask_owners = false;
+        let may_query_owners = false;
         // `Ok(true)` if the JWKS was fetched after the request arrived, so a key that it lacks does not exist.
         let proves_absence = match kid {
             _ if !self.is_trusted(node.monotonic_now()) => self
-                .await_refresh(node, 0, may_ask_owners, |machine, now| machine.want_jwks(now))
+                .await_refresh(node, 0, may_query_owners, |machine, now| machine.want_jwks(now))
                 .await
                 .map(|completed| completed.proves_absence),
-            Some(kid) => match self.await_key(node, kid, may_ask_owners, |jwks| jwks.names(kid)).await {
+            Some(kid) => match self
+                .await_key(node, kid, may_query_owners, |jwks| jwks.names(kid))
+                .await
+            {
                 Ok(_) => Ok(false),
                 Err(VerifyError::UnknownKey) => Ok(true),
                 Err(error) => Err(error),
             },
             None => self
-                .await_new_refresh(node, may_ask_owners, question.afresh)
+                .await_new_refresh(node, may_query_owners, request.afresh)
                 .await
                 .map(|completed| completed.proves_absence),
         };
-        let answer = match proves_absence {
-            Ok(proof) => cached(proof).map(|(_, answer)| answer),
+        let response = match proves_absence {
+            Ok(proof) => cached(proof).map(|(_, response)| response),
             Err(VerifyError::CouldNotAsk { retry_after, .. }) => {
                 let millis = u32::try_from(retry_after.as_millis()).unwrap_or(u32::MAX);
                 Some(match cached(false) {
-                    Some((true, answer)) => answer,
+                    Some((true, response)) => response,
                     _ => JwksResponse::RetryLater(millis),
                 })
             }
             Err(_) => None,
         };
-        answer.unwrap_or(JwksResponse::Nothing)
+        response.unwrap_or(JwksResponse::Nothing)
     }
 }
 
 /// Sends a request over a TCP stream (`pull`), and retries if the member hangs up. That happens after a key rotation,
 /// when all nodes send their requests at once and exceed the member's limit on streams per address.
-async fn send_request(node: &Node, gossip: &dyn Gossip, member: &GossipPeer, question: Vec<u8>) -> Option<Vec<u8>> {
+async fn send_request(node: &Node, gossip: &dyn Gossip, member: &GossipPeer, request: Vec<u8>) -> Option<Vec<u8>> {
     for _ in 1..MAX_ATTEMPTS {
         let sent_at = Instant::now();
-        match gossip.pull(member, question.clone()).await {
-            Ok(answer) => return Some(answer),
+        match gossip.pull(member, request.clone()).await {
+            Ok(response) => return Some(response),
             Err(PortError::Unknown(_)) if sent_at.elapsed() < HANGUP_WINDOW => {}
             Err(_) => return None,
         }
@@ -238,5 +245,5 @@ async fn send_request(node: &Node, gossip: &dyn Gossip, member: &GossipPeer, que
         tokio::time::sleep(MIN_RETRY_DELAY + MIN_RETRY_DELAY * u32::from(jitter) / 64).await;
     }
     // The last attempt.
-    gossip.pull(member, question).await.ok()
+    gossip.pull(member, request).await.ok()
 }

@@ -50,7 +50,7 @@ pub(super) struct Refresh {
     request: RefreshRequest,
     config: RefreshConfig,
     machine: KeyRefresh,
-    may_ask_owners: bool,
+    may_query_owners: bool,
     owners: Vec<GossipPeer>,
     began: Instant,
     has_ended: bool,
@@ -87,16 +87,16 @@ enum ActionResult {
 }
 
 impl Refresh {
-    pub(super) fn new(issuer: &Arc<Issuer>, node: &Arc<Node>, request: RefreshRequest, may_ask_owners: bool) -> Self {
+    pub(super) fn new(issuer: &Arc<Issuer>, node: &Arc<Node>, request: RefreshRequest, may_query_owners: bool) -> Self {
         let config = RefreshConfig::for_policy(issuer.machine.lock().policy());
-        let (owners, machine) = plan(issuer, node, request, may_ask_owners);
+        let (owners, machine) = plan(issuer, node, request, may_query_owners);
         Self {
             issuer: Arc::clone(issuer),
             node: Arc::clone(node),
             request,
             config,
             machine,
-            may_ask_owners,
+            may_query_owners,
             owners,
             began: Instant::now(),
             has_ended: false,
@@ -140,7 +140,7 @@ impl Refresh {
         let mut coherent = self.node.validity.wakes.coherence();
         // After the wait, the refresh continues as in an outage.
         let _ = tokio::time::timeout(COHERENCE_TIMEOUT, coherent.wait_for(|coherent| *coherent)).await;
-        (self.owners, self.machine) = plan(&self.issuer, &self.node, self.request, self.may_ask_owners);
+        (self.owners, self.machine) = plan(&self.issuer, &self.node, self.request, self.may_query_owners);
         self.began = Instant::now();
     }
 
@@ -209,14 +209,14 @@ impl Refresh {
                 let member = self.owners.get(owner).cloned();
                 let why = self.request.reason;
                 let span = span!("authmesh.keys.ask", authmesh.issuer = issuer.label());
-                let ask = async move {
-                    let answer = match member {
-                        Some(member) => issuer.ask_owner(&node, &member, why).await,
+                let call = async move {
+                    let response = match member {
+                        Some(member) => issuer.request_from_owner(&node, &member, why).await,
                         None => Err(None),
                     };
-                    ActionResult::MemberJwks(Box::new(answer))
+                    ActionResult::MemberJwks(Box::new(response))
                 };
-                Box::pin(ask.instrument(span))
+                Box::pin(call.instrument(span))
             }
             // Asks random members for their cached JWKS.
             Action::SearchMembers => {
@@ -296,7 +296,7 @@ impl Refresh {
             }
             ActionResult::BudgetDelay(delay) => Input::BudgetCharged(delay),
             ActionResult::LockGone => Input::LockEnded,
-            ActionResult::MemberJwks(answer) => Input::MemberResponded((*answer).map(|(jwks, parsed)| {
+            ActionResult::MemberJwks(response) => Input::MemberResponded((*response).map(|(jwks, parsed)| {
                 self.from_member = Some(parsed);
                 self.with_replaced_key(jwks)
             })),
@@ -442,16 +442,21 @@ impl Refresh {
 }
 
 /// Returns the owners that a refresh may ask, and its state machine.
-fn plan(issuer: &Issuer, node: &Node, request: RefreshRequest, may_ask_owners: bool) -> (Vec<GossipPeer>, KeyRefresh) {
+fn plan(
+    issuer: &Issuer,
+    node: &Node,
+    request: RefreshRequest,
+    may_query_owners: bool,
+) -> (Vec<GossipPeer>, KeyRefresh) {
     let config = RefreshConfig::for_policy(issuer.machine.lock().policy());
-    let owners = match may_ask_owners {
+    let owners = match may_query_owners {
         true => issuer.owners(node),
         false => Vec::new(),
     };
     let (nonce, has_l2) = (Nonce(node.random()), node.ports.has_log);
-    let may_ask_any_member = node.gossip().is_some() && !issuer.is_trusted(node.monotonic_now());
+    let may_query_any_member = node.gossip().is_some() && !issuer.is_trusted(node.monotonic_now());
     let (owner_count, start) = (owners.len(), Moment::ORIGIN);
-    let machine = KeyRefresh::with_search(config, request, nonce, owner_count, may_ask_any_member, has_l2, start);
+    let machine = KeyRefresh::with_search(config, request, nonce, owner_count, may_query_any_member, has_l2, start);
     (owners, machine)
 }
 

@@ -31,48 +31,47 @@ impl ObserverResponder {
     }
 }
 
-// The node passes each request that arrives by gossip (`Asked`) to the `Extension` that `answers` its kind.
 impl Extension for ObserverResponder {
-    fn answers(&self, request: &[u8]) -> bool {
+    fn handles(&self, request: &[u8]) -> bool {
         CheckRequest::matches(request)
     }
 
-    fn answer(self: Arc<Self>, node: &Arc<Node>, asked: Asked) {
+    fn respond(self: Arc<Self>, node: &Arc<Node>, incoming: Asked) {
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
             return;
         };
-        let Ok(question) = CheckRequest::decode(&asked.request) else {
+        let Ok(request) = CheckRequest::decode(&incoming.request) else {
             node.counters.gossip_malformed.add();
-            tracing::warn!(target: "authmesh::observer::answer", from = hex::encode(asked.from.origin.0), "a member sent an invalid request for the consistency check");
+            tracing::warn!(target: "authmesh::observer::answer", from = hex::encode(incoming.from.origin.0), "a member sent an invalid request for the consistency check");
             return;
         };
         let node = Arc::clone(node);
         node.tasks.clone().spawn(async move {
-            let reply = reply(&node, &self.caches, &question).await.encode();
-            if reply.len() <= asked.limit {
+            let reply = reply(&node, &self.caches, &request).await.encode();
+            if reply.len() <= incoming.limit {
                 // Fails only if the member has stopped waiting.
-                let _ = asked.answer.send(reply);
+                let _ = incoming.answer.send(reply);
             }
             drop(permit);
         });
     }
 }
 
-async fn reply(node: &Node, caches: &Caches, question: &CheckRequest) -> CheckResponse {
+async fn reply(node: &Node, caches: &Caches, request: &CheckRequest) -> CheckResponse {
     let mut reply = CheckResponse {
         coherent: node.coherence().is_coherent(),
         ..CheckResponse::default()
     };
     {
         let table = node.revocations();
-        for (channel, root) in ChannelId::all().zip(&question.roots) {
+        for (channel, root) in ChannelId::all().zip(&request.roots) {
             if table.root(channel) != *root {
                 reply.channels.push((channel.number(), table.digests(channel).to_vec()));
             }
         }
     }
     let mut remaining = MAX_ELEMENTS;
-    for (channel, bucket) in question.asked_buckets() {
+    for (channel, bucket) in request.asked_buckets() {
         let elements = elements(node, channel, bucket, remaining);
         remaining -= elements.as_ref().map_or(0, Vec::len);
         let elements = elements.map(|entries| entries.into_iter().map(|entry| entry.element).collect());
@@ -80,7 +79,7 @@ async fn reply(node: &Node, caches: &Caches, question: &CheckRequest) -> CheckRe
         // Let other tasks run, because each bucket locks the revocation table and scans a whole channel.
         tokio::task::yield_now().await;
     }
-    reply.entries = question
+    reply.entries = request
         .entries
         .iter()
         .map(|name| served_value(node, caches, name))
