@@ -683,11 +683,11 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
 /// The differences between a channel's table and the revocations of this node.
 pub(crate) struct Differences {
     /// Whether the table matches the digest in the head of its log.
-    pub(crate) whole: bool,
+    pub(crate) is_complete: bool,
     /// Revocations that this node has, but that are in neither the table nor the log.
-    pub(crate) lacking_there: Vec<Revocation>,
+    pub(crate) missing_in_redis: Vec<Revocation>,
     /// Revocations in the table that this node does not have.
-    pub(crate) lacking_here: Vec<Revocation>,
+    pub(crate) missing_locally: Vec<Revocation>,
 }
 
 /// Compares a channel's table with the revocations of this node: first the digests of its buckets, then the
@@ -703,16 +703,16 @@ pub(crate) async fn compare_table(node: &Node, channel: ChannelId) -> Option<Dif
     let table_revocations = || table.revocations.iter().map(|(revocation, _)| revocation);
     // A time that both this node's clock and that of Redis have reached.
     let expired_by = node.ports.shared_clock.confirmed_time(now).unwrap_or(0);
-    let mut lacking_there = revocations.missing_from(channel, table_revocations(), table.same, now, expired_by);
-    lacking_there.retain(|revocation| !table.has_log_only(revocation));
+    let mut missing_in_redis = revocations.missing_from(channel, table_revocations(), table.same, now, expired_by);
+    missing_in_redis.retain(|revocation| !table.has_log_only(revocation));
     // Each node forgets expired revocations by its own clocks.
     let min_expiry = now.wall.saturating_add(node.max_skew.as_secs());
-    let lacking_here =
+    let missing_locally =
         table_revocations().filter(|revocation| revocation.expires >= min_expiry && !revocations.covers(revocation));
     Some(Differences {
-        whole: table.is_complete,
-        lacking_there,
-        lacking_here: lacking_here.cloned().collect(),
+        is_complete: table.is_complete,
+        missing_in_redis,
+        missing_locally: missing_locally.cloned().collect(),
     })
 }
 

@@ -57,7 +57,7 @@ pub(super) async fn compare(
 ) -> Vec<L2Mismatch> {
     let served = sample.iter().filter(|(_, entry)| is_served(&shared.node, entry));
     let comparisons = compare_entries(shared, served.map(|(name, entry)| (*name, Arc::clone(entry))).collect()).await;
-    let mut suspects = Vec::new();
+    let mut mismatches = Vec::new();
     for (name, entry, comparison) in comparisons {
         checked.entries += 1;
         match comparison {
@@ -65,22 +65,22 @@ pub(super) async fn compare(
             Comparison::Same => checked.in_l2 += 1,
             Comparison::Different(l2_value) => {
                 checked.in_l2 += 1;
-                if suspects.len() < MAX_TRACKED {
-                    suspects.push(L2Mismatch { name, entry, l2_value });
+                if mismatches.len() < MAX_TRACKED {
+                    mismatches.push(L2Mismatch { name, entry, l2_value });
                 }
             }
         }
     }
-    suspects
+    mismatches
 }
 
 /// Compares the mismatches again, and keeps only those that still differ.
-pub(super) async fn confirm_suspects(shared: &Arc<VerifierState>, suspects: &mut Vec<L2Mismatch>) {
-    let suspected = std::mem::take(suspects);
-    let entries = suspected.into_iter().map(|suspect| (suspect.name, suspect.entry));
+pub(super) async fn confirm_mismatches(shared: &Arc<VerifierState>, mismatches: &mut Vec<L2Mismatch>) {
+    let previous = std::mem::take(mismatches);
+    let entries = previous.into_iter().map(|mismatch| (mismatch.name, mismatch.entry));
     for (name, entry, comparison) in compare_entries(shared, entries.collect()).await {
         if let Comparison::Different(l2_value) = comparison {
-            suspects.push(L2Mismatch { name, entry, l2_value });
+            mismatches.push(L2Mismatch { name, entry, l2_value });
         }
     }
 }

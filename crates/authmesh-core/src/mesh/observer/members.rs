@@ -1,5 +1,5 @@
 //! Compares this node's revocations and a sample of its cached values with those of other members, by digests. A
-//! mismatch may be a message in flight, so it only counts once [`confirm_suspects`] finds it again.
+//! mismatch may be a message in flight, so it only counts once [`confirm_mismatches`] finds it again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,7 +41,7 @@ struct MissingElement {
     bucket: usize,
     element: Element,
     /// Whether this node or the member lacks the revocation.
-    lacks: MissingAt,
+    missing_at: MissingAt,
     /// The keyed hash of the revoked ID, and the revocation's creation time. `None` if this node does not have it.
     scope_and_time: Option<(ScopeId, Unix)>,
 }
@@ -54,18 +54,18 @@ pub(super) async fn compare(
     checked: &mut Checked,
     failure_count: &mut u64,
 ) -> Vec<MemberMismatch> {
-    let mut suspects = Vec::new();
+    let mut mismatches = Vec::new();
     for member in shared.node.random_members(member_count) {
         let Some(differences) = compare_member(shared, &member, sample, checked).await else {
             *failure_count += 1;
             continue;
         };
         checked.peers += 1;
-        let free_capacity = MAX_TRACKED - suspects.len().min(MAX_TRACKED);
+        let free_capacity = MAX_TRACKED - mismatches.len().min(MAX_TRACKED);
         let differences = differences.into_iter().take(free_capacity);
-        suspects.extend(differences.map(|difference| MemberMismatch::new(&member, difference)));
+        mismatches.extend(differences.map(|difference| MemberMismatch::new(&member, difference)));
     }
-    suspects
+    mismatches
 }
 
 /// `None`: the member did not respond, or is blind.
@@ -135,7 +135,7 @@ fn diff_buckets(node: &Node, request: &CheckRequest, reply: &CheckResponse) -> V
         let by_digest: BTreeMap<Digest, &BucketEntry> =
             entries.iter().map(|entry| (entry.element.digest, entry)).collect();
         let elements: Vec<Element> = entries.iter().map(|entry| entry.element).collect();
-        for (element, lacks) in missing_elements(&elements, member_elements, min_expiry) {
+        for (element, missing_at) in missing_elements(&elements, member_elements, min_expiry) {
             let entry = by_digest.get(&element.digest);
             // Ignore the entries by which nodes announce their maximum token lifetime. They are stored as revocations,
             // but revoke nothing, and members renew them.
@@ -146,7 +146,7 @@ fn diff_buckets(node: &Node, request: &CheckRequest, reply: &CheckResponse) -> V
                 channel,
                 bucket,
                 element,
-                lacks,
+                missing_at,
                 scope_and_time: entry.map(|entry| (entry.scope, entry.at)),
             });
         }
@@ -168,26 +168,26 @@ async fn send_request(node: &Node, member: &GossipPeer, request: &CheckRequest) 
     }
 }
 
-pub(super) async fn confirm_suspects(shared: &VerifierState, suspects: &mut Vec<MemberMismatch>) {
+pub(super) async fn confirm_mismatches(shared: &VerifierState, mismatches: &mut Vec<MemberMismatch>) {
     let mut by_member: BTreeMap<GossipPeer, Vec<Difference>> = BTreeMap::new();
-    for MemberMismatch { member, difference } in suspects.drain(..) {
+    for MemberMismatch { member, difference } in mismatches.drain(..) {
         by_member.entry(member).or_default().push(difference);
     }
     for (member, differences) in by_member {
         let remaining = recheck_member(shared, &member, differences).await.into_iter();
-        suspects.extend(remaining.map(|difference| MemberMismatch::new(&member, difference)));
+        mismatches.extend(remaining.map(|difference| MemberMismatch::new(&member, difference)));
     }
 }
 
 /// Returns the differences that remain. The list is empty if the member does not respond.
 async fn recheck_member(shared: &VerifierState, member: &GossipPeer, differences: Vec<Difference>) -> Vec<Difference> {
     let node = &shared.node;
-    let (mut buckets, mut suspected, mut entries) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    let (mut buckets, mut previous, mut entries) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for difference in differences {
         match difference {
             Difference::Revocation(missing) => {
                 buckets.insert((missing.channel.number(), missing.bucket as u8));
-                suspected.insert((missing.element, missing.lacks));
+                previous.insert((missing.element, missing.missing_at));
             }
             Difference::Value(name, entry, _) => entries.push((name, entry)),
         }
@@ -201,7 +201,7 @@ async fn recheck_member(shared: &VerifierState, member: &GossipPeer, differences
         return Vec::new();
     };
     let revocations = diff_buckets(node, &request, &reply).into_iter();
-    let revocations = revocations.filter(|missing| suspected.contains(&(missing.element, missing.lacks)));
+    let revocations = revocations.filter(|missing| previous.contains(&(missing.element, missing.missing_at)));
     let mut remaining: Vec<Difference> = revocations.map(Difference::Revocation).collect();
     for ((name, entry), member_value) in entries.into_iter().zip(&reply.entries) {
         if let Some(member_value) = member_value
@@ -225,7 +225,7 @@ impl MemberMismatch {
         let (kind, what, name, channel, age) = match &self.difference {
             Difference::Revocation(missing) => (
                 Inconsistency::PeerMarks,
-                match missing.lacks {
+                match missing.missing_at {
                     MissingAt::OtherNode => "a member lacks a revocation that this node has, but claims to be coherent",
                     MissingAt::ThisNode => "this node lacks a revocation that a member has, but claims to be coherent",
                 }

@@ -21,20 +21,20 @@ pub(super) struct MissedRevocation {
 
 /// Returns the verdicts of `sample` that L1 would serve despite a revocation. `checked` counts the comparisons.
 pub(super) fn compare(node: &Node, sample: &[Arc<VerdictEntry>], checked: &mut Checked) -> Vec<MissedRevocation> {
-    let mut suspects = Vec::new();
+    let mut mismatches = Vec::new();
     for entry in sample {
         if !is_served_unchecked(node, entry) {
             continue;
         }
         checked.verdicts += 1;
         if let Some(revocation) = node.find_revocation(&entry.verdict.revocable()) {
-            suspects.push(MissedRevocation {
+            mismatches.push(MissedRevocation {
                 entry: Arc::clone(entry),
                 revocation,
             });
         }
     }
-    suspects
+    mismatches
 }
 
 /// Whether a hit would serve the verdict without reading the revocation table: the token is within its lifetime, the

@@ -24,7 +24,7 @@ pub(super) const MAX_TRACKED: usize = 200;
 
 /// The differences that have not disappeared yet.
 #[derive(Default)]
-struct Suspects {
+struct Mismatches {
     /// Verdicts that L1 still serves although they are revoked.
     in_l1: Vec<revocations::MissedRevocation>,
     /// Between the values in L1 and those in L2.
@@ -34,7 +34,7 @@ struct Suspects {
     at_members: Vec<members::MemberMismatch>,
 }
 
-impl Suspects {
+impl Mismatches {
     fn len(&self) -> usize {
         self.in_l1.len() + self.in_l2.len() + self.in_table.len() + self.at_members.len()
     }
@@ -49,20 +49,24 @@ impl Suspects {
     ) {
         let seconds = elapsed.as_secs();
         if elapsed >= MAX_COUNTER_DELAY {
-            findings.extend(self.in_l1.drain(..).map(|suspect| suspect.explain(node, seconds)));
+            findings.extend(self.in_l1.drain(..).map(|mismatch| mismatch.explain(node, seconds)));
         }
         if elapsed >= settle {
-            findings.extend(self.in_l2.drain(..).map(|suspect| suspect.explain(node, seconds)));
-            findings.extend(self.at_members.drain(..).map(|suspect| suspect.explain(node, seconds)));
+            findings.extend(self.in_l2.drain(..).map(|mismatch| mismatch.explain(node, seconds)));
+            findings.extend(
+                self.at_members
+                    .drain(..)
+                    .map(|mismatch| mismatch.explain(node, seconds)),
+            );
         }
         if elapsed >= settle.max(MAX_COMMIT_DELAY) {
-            findings.extend(self.in_table.drain(..).map(|suspect| suspect.explain(node, seconds)));
+            findings.extend(self.in_table.drain(..).map(|mismatch| mismatch.explain(node, seconds)));
         }
     }
 
-    async fn confirm_suspects(&mut self, shared: &Arc<VerifierState>) {
+    async fn confirm_mismatches(&mut self, shared: &Arc<VerifierState>) {
         let node = &shared.node;
-        self.in_l1.retain(|suspect| suspect.is_still_served(shared));
+        self.in_l1.retain(|mismatch| mismatch.is_still_served(shared));
         if !node.coherence().is_coherent() {
             // A blind node may differ from Redis and from other nodes, so only the differences within this node count.
             *self = Self {
@@ -71,9 +75,9 @@ impl Suspects {
             };
             return;
         }
-        l2::confirm_suspects(shared, &mut self.in_l2).await;
-        table::confirm_suspects(node, &mut self.in_table).await;
-        members::confirm_suspects(shared, &mut self.at_members).await;
+        l2::confirm_mismatches(shared, &mut self.in_l2).await;
+        table::confirm_mismatches(node, &mut self.in_table).await;
+        members::confirm_mismatches(shared, &mut self.at_members).await;
     }
 }
 
@@ -85,22 +89,22 @@ impl Observer {
         let coherent = node.coherence_at(started_at.boot).is_coherent();
         let sample = sample::take(shared, observation.sample).await;
         let (mut checked, mut failure_count) = (Checked::default(), 0);
-        let mut suspects = Suspects {
+        let mut mismatches = Mismatches {
             in_l1: revocations::compare(node, &sample.verdicts, &mut checked),
-            ..Suspects::default()
+            ..Mismatches::default()
         };
         if coherent {
-            suspects.in_l2 = l2::compare(shared, &sample.entries, &mut checked).await;
-            suspects.in_table = table::compare(node, observation.channels, &mut checked, &mut failure_count).await;
+            mismatches.in_l2 = l2::compare(shared, &sample.entries, &mut checked).await;
+            mismatches.in_table = table::compare(node, observation.channels, &mut checked, &mut failure_count).await;
             let (entries, members) = (&sample.entries, observation.peers);
-            suspects.at_members = members::compare(shared, entries, members, &mut checked, &mut failure_count).await;
+            mismatches.at_members = members::compare(shared, entries, members, &mut checked, &mut failure_count).await;
         }
-        let initial_count = suspects.len();
+        let initial_count = mismatches.len();
         let (compared_at, mut findings) = (Instant::now(), Vec::new());
-        while suspects.len() > 0 {
+        while mismatches.len() > 0 {
             tokio::time::sleep((observation.settle / CHECKS_PER_SETTLE_TIME).max(MAX_COUNTER_DELAY)).await;
-            suspects.confirm_suspects(shared).await;
-            suspects.collect_lasting(node, compared_at.elapsed(), observation.settle, &mut findings);
+            mismatches.confirm_mismatches(shared).await;
+            mismatches.collect_lasting(node, compared_at.elapsed(), observation.settle, &mut findings);
         }
         self.log(&findings);
         let groups = by_kind(&findings);

@@ -1,5 +1,5 @@
 //! Compares this node's revocations with the table in Redis, for the consistency check. A mismatch only counts once
-//! [`confirm_suspects`] finds it again, because an update may still be on its way.
+//! [`confirm_mismatches`] finds it again, because an update may still be on its way.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::cluster::node::{Node, compare_table};
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct MissingRevocation {
     /// Whether this node (`ThisNode`) or Redis (`OtherNode`) lacks the revocation.
-    lacks: MissingAt,
+    missing_at: MissingAt,
     /// What is revoked, as a keyed hash.
     key: RevocationKey,
     /// The revocation covers tokens that were issued up to this time.
@@ -32,7 +32,7 @@ pub(super) struct TableMismatch {
     missing: Option<(MissingRevocation, Unix)>,
 }
 
-/// Compares up to `sample_size` random channels, and returns the suspects. Counts the compared channels in `checked`.
+/// Compares up to `sample_size` random channels, and returns the mismatches. Counts the compared channels in `checked`.
 pub(super) async fn compare(
     node: &Arc<Node>,
     sample_size: usize,
@@ -43,7 +43,7 @@ pub(super) async fn compare(
     if node.gossip().is_some() && !node.ports.has_log {
         return Vec::new();
     }
-    let mut suspects = Vec::new();
+    let mut mismatches = Vec::new();
     for channel in reservoir(sample_size, u64::from_le_bytes(node.random()), ChannelId::all()) {
         // Skip a channel that this node is resynchronizing, which reloads its table anyway.
         if node.machine().log_reader().settled(channel).is_none() {
@@ -55,19 +55,19 @@ pub(super) async fn compare(
             break;
         };
         checked.channels += 1;
-        suspects.extend(diffs.into_iter().take(MAX_TRACKED - suspects.len().min(MAX_TRACKED)));
+        mismatches.extend(diffs.into_iter().take(MAX_TRACKED - mismatches.len().min(MAX_TRACKED)));
     }
-    suspects
+    mismatches
 }
 
 /// Returns `None` if the table cannot be read.
 async fn compare_channel(node: &Node, channel: ChannelId) -> Option<Vec<TableMismatch>> {
     let differences = compare_table(node, channel).await?;
-    let damaged = (!differences.whole).then_some(TableMismatch { channel, missing: None });
-    let to_mismatch = |lacks| {
+    let damaged = (!differences.is_complete).then_some(TableMismatch { channel, missing: None });
+    let to_mismatch = |missing_at| {
         move |revocation: Revocation| {
             let missing = MissingRevocation {
-                lacks,
+                missing_at,
                 key: revocation.key,
                 not_before: revocation.not_before,
                 expires: revocation.expires,
@@ -79,31 +79,31 @@ async fn compare_channel(node: &Node, channel: ChannelId) -> Option<Vec<TableMis
         }
     };
     let only_here = differences
-        .lacking_there
+        .missing_in_redis
         .into_iter()
         .map(to_mismatch(MissingAt::OtherNode));
     let only_in_redis = differences
-        .lacking_here
+        .missing_locally
         .into_iter()
         .map(to_mismatch(MissingAt::ThisNode));
     Some(damaged.into_iter().chain(only_here).chain(only_in_redis).collect())
 }
 
-/// Compares again, and keeps only the suspects that still differ.
-pub(super) async fn confirm_suspects(node: &Arc<Node>, suspects: &mut Vec<TableMismatch>) {
+/// Compares again, and keeps only the mismatches that still differ.
+pub(super) async fn confirm_mismatches(node: &Arc<Node>, mismatches: &mut Vec<TableMismatch>) {
     let mut by_channel: BTreeMap<ChannelId, BTreeSet<Option<MissingRevocation>>> = BTreeMap::new();
-    for suspect in suspects.drain(..) {
-        let missing = suspect.missing.map(|(missing, _)| missing);
-        by_channel.entry(suspect.channel).or_default().insert(missing);
+    for mismatch in mismatches.drain(..) {
+        let missing = mismatch.missing.map(|(missing, _)| missing);
+        by_channel.entry(mismatch.channel).or_default().insert(missing);
     }
-    for (channel, suspected) in by_channel {
+    for (channel, previous) in by_channel {
         // A difference that cannot be confirmed, because the table cannot be read, is dropped.
         let Some(differences) = compare_channel(node, channel).await else {
             continue;
         };
-        suspects.extend(differences.into_iter().filter(|suspect| {
-            let missing = suspect.missing.as_ref().map(|(missing, _)| missing.clone());
-            suspected.contains(&missing)
+        mismatches.extend(differences.into_iter().filter(|mismatch| {
+            let missing = mismatch.missing.as_ref().map(|(missing, _)| missing.clone());
+            previous.contains(&missing)
         }));
     }
 }
@@ -119,7 +119,7 @@ impl TableMismatch {
                 String::new(),
             ),
             Some((missing, _)) => (
-                match missing.lacks {
+                match missing.missing_at {
                     MissingAt::OtherNode => "the revocation table in Redis lacks a revocation that this node has",
                     MissingAt::ThisNode => "this node lacks a revocation that is in the revocation table in Redis",
                 },
