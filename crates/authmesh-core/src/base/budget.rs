@@ -23,7 +23,7 @@ impl Budget {
     }
 
     /// Takes a token. If the bucket is empty, returns how long to wait.
-    pub(crate) fn draw(&mut self, now: Moment) -> Result<(), Duration> {
+    pub(crate) fn charge(&mut self, now: Moment) -> Result<(), Duration> {
         let full_at = self.full_at.max(now).plus(self.period);
         let wait = full_at
             .since(now)
@@ -52,20 +52,20 @@ mod tests {
         let start = Moment::ORIGIN.plus(Duration::from_secs(1000));
         let mut budget = Budget::new(3, period, start);
         for _ in 0..3 {
-            budget.draw(start).unwrap();
+            budget.charge(start).unwrap();
         }
-        assert_eq!(budget.draw(start), Err(period));
-        assert_eq!(budget.draw(start.plus(period / 2)), Err(period / 2));
-        budget.draw(start.plus(period)).unwrap();
-        assert_eq!(budget.draw(start.plus(period)), Err(period));
+        assert_eq!(budget.charge(start), Err(period));
+        assert_eq!(budget.charge(start.plus(period / 2)), Err(period / 2));
+        budget.charge(start.plus(period)).unwrap();
+        assert_eq!(budget.charge(start.plus(period)), Err(period));
         budget.refund();
-        budget.draw(start.plus(period)).unwrap();
+        budget.charge(start.plus(period)).unwrap();
         // It never holds more than its burst.
         let later = start.plus(period * 100);
         budget.refund();
         for _ in 0..3 {
-            budget.draw(later).unwrap();
+            budget.charge(later).unwrap();
         }
-        budget.draw(later).unwrap_err();
+        budget.charge(later).unwrap_err();
     }
 }

@@ -151,16 +151,23 @@ mod tests {
 
     #[test]
     fn an_accepted_token_is_returned_with_all_claims() {
-        let said = check_at(&token("k1", &claims()), Some(&["https://x", ISSUER]), NOW).unwrap();
-        assert_eq!(Value::Object(said.claims.clone()), claims());
-        assert_eq!(said.issuer.as_deref(), Some(ISSUER));
-        assert_eq!(said.subject.as_deref(), Some("alice"));
-        assert_eq!(said.audiences, ["a", "b"]);
-        let names = [said.client.as_deref(), said.session.as_deref(), said.jwt_id.as_deref()];
+        let parsed = check_at(&token("k1", &claims()), Some(&["https://x", ISSUER]), NOW).unwrap();
+        assert_eq!(Value::Object(parsed.claims.clone()), claims());
+        assert_eq!(parsed.issuer.as_deref(), Some(ISSUER));
+        assert_eq!(parsed.subject.as_deref(), Some("alice"));
+        assert_eq!(parsed.audiences, ["a", "b"]);
+        let names = [
+            parsed.client.as_deref(),
+            parsed.session.as_deref(),
+            parsed.jwt_id.as_deref(),
+        ];
         assert_eq!(names, [Some("c1"), Some("s1"), Some("j1")]);
-        assert_eq!((said.issued_at, said.expires_at), (Some(NOW - 10), NOW + 10));
-        assert_eq!((said.algorithm, said.kid.as_deref()), (Algorithm::EdDSA, Some("k1")));
-        let shown = format!("{said:?}");
+        assert_eq!((parsed.issued_at, parsed.expires_at), (Some(NOW - 10), NOW + 10));
+        assert_eq!(
+            (parsed.algorithm, parsed.kid.as_deref()),
+            (Algorithm::EdDSA, Some("k1"))
+        );
+        let shown = format!("{parsed:?}");
         assert!(!shown.contains("alice") && shown.contains("k1"), "{shown}");
     }
 

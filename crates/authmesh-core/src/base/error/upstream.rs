@@ -67,9 +67,9 @@ mod tests {
             (UpstreamFault::Answer, NOT_A_JWKS, false),
             (UpstreamFault::Answer, INVALID_JWKS, true),
         ] {
-            let whole = format!("{headline}: no keys");
-            let error = error(fault, if is_known { &whole } else { "no keys" });
-            assert_eq!((error.headline(), error.to_string()), (Some(headline), whole));
+            let message = format!("{headline}: no keys");
+            let error = error(fault, if is_known { &message } else { "no keys" });
+            assert_eq!((error.headline(), error.to_string()), (Some(headline), message));
         }
     }
 }

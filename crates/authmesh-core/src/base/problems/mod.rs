@@ -255,7 +255,7 @@ impl KindState {
         for entry in self.entries.iter_mut().filter(|entry| !entry.is_expected) {
             let age = now.since(entry.since.boot);
             let is_due = match &entry.logged {
-                None => age >= self.kind.delay && self.log_budget.draw(now).is_ok(),
+                None => age >= self.kind.delay && self.log_budget.charge(now).is_ok(),
                 Some((logged_at, logged_cause)) => {
                     let has_new_cause = entry.cause != *logged_cause && now.since(entry.cause_since) >= MIN_CAUSE_AGE;
                     let interval = match has_new_cause {

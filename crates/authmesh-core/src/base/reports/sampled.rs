@@ -124,10 +124,10 @@ mod tests {
     fn each_reason_has_a_limit_and_counts_the_other_lines() {
         let at = |seconds| Moment::ORIGIN.plus(Duration::from_secs(seconds));
         let mut sampled = LogLimiter::default();
-        let mut ask = |now, reason| sampled.admits(at(now), Topic::Refusal, reason, 2);
-        let expired: Vec<bool> = (0..5).map(|now| ask(now, "expired")).collect();
+        let mut admit = |now, reason| sampled.admits(at(now), Topic::Refusal, reason, 2);
+        let expired: Vec<bool> = (0..5).map(|now| admit(now, "expired")).collect();
         assert_eq!(expired, [true, true, false, false, false]);
-        assert!(ask(5, "malformed"), "another reason");
+        assert!(admit(5, "malformed"), "another reason");
         assert!(!sampled.admits(at(5), Topic::Refusal, "bad-signature", 0));
         assert_eq!(sampled.take_due(at(59), false), []);
         let left_out = OmittedLines {

@@ -9,10 +9,11 @@ use std::time::{Duration, Instant};
 pub(crate) enum Timing {
     Verify,
     L2,
-    Log,
+    LogCall,
     KeyFetch,
-    Upstream,
+    UpstreamCall,
     Commit,
+    /// Until all nodes have acknowledged a revocation.
     Propagation,
     GossipExchange,
 }
@@ -22,9 +23,9 @@ impl Timing {
     pub(crate) const ALL: [(Self, &'static str); 8] = [
         (Self::Verify, "authmesh.verify.duration"),
         (Self::L2, "authmesh.l2.duration"),
-        (Self::Log, "authmesh.log.duration"),
+        (Self::LogCall, "authmesh.log.duration"),
         (Self::KeyFetch, "authmesh.keys.fetch.duration"),
-        (Self::Upstream, "authmesh.upstream.duration"),
+        (Self::UpstreamCall, "authmesh.upstream.duration"),
         (Self::Commit, "authmesh.commit.duration"),
         (Self::Propagation, "authmesh.propagation.duration"),
         (Self::GossipExchange, "authmesh.gossip.exchange.duration"),

@@ -29,8 +29,8 @@ pub fn token(text: &str) -> Result<String, String> {
         return Err(PLACEHOLDER_ERROR.to_owned());
     }
     let mut candidates = find_candidates(text)?;
-    if let Some(whole) = join_pieces(&mut candidates) {
-        return Ok(whole);
+    if let Some(joined) = join_pieces(&mut candidates) {
+        return Ok(joined);
     }
     match (candidates.len(), candidates.pop()) {
         (_, None) => Err("contains no token: it is empty. Check the variable or file that it came from".to_owned()),
@@ -56,11 +56,11 @@ fn join_pieces(candidates: &mut [Candidate]) -> Option<String> {
     let has_pieces = !rest.is_empty();
     let jwt = first.jwt.as_mut().filter(|jwt| jwt.dots.len() == 2 && has_pieces)?;
     let pieces = rest.iter().map(|piece| piece.text.as_str());
-    let whole: String = std::iter::once(first.text.as_str()).chain(pieces).collect();
-    let signature_length = whole.len() - jwt.dots.last()? - 1;
+    let joined: String = std::iter::once(first.text.as_str()).chain(pieces).collect();
+    let signature_length = joined.len() - jwt.dots.last()? - 1;
     let is_complete =
-        rest.iter().all(|piece| piece.jwt.is_none()) && jwt.signature_lengths(&whole).contains(&signature_length);
-    is_complete.then_some(whole)
+        rest.iter().all(|piece| piece.jwt.is_none()) && jwt.signature_lengths(&joined).contains(&signature_length);
+    is_complete.then_some(joined)
 }
 
 /// All tokens of a list: one per line, which may be wrapped, or a JSON list.
@@ -129,7 +129,7 @@ impl Candidate {
             [.., last] if last + 1 == text.len() => !jwt.is_unsigned(text),
             [_, last] => {
                 let length = text.len() - last - 1;
-                !begins_as_jwt(next) && !jwt.has_whole_signature(text, length)
+                !begins_as_jwt(next) && !jwt.has_complete_signature(text, length)
             }
             // More than two dots, as in an encrypted token (JWE), whose length is unknown.
             _ => !begins_as_jwt(next),
@@ -193,7 +193,7 @@ impl JwtShape {
 
     /// Whether a signature of this length is complete. If a longer signature is possible, a wrapped token only counts
     /// as complete if its last line is shorter than its first.
-    fn has_whole_signature(&mut self, text: &str, length: usize) -> bool {
+    fn has_complete_signature(&mut self, text: &str, length: usize) -> bool {
         let lengths = self.signature_lengths(text);
         let may_be_longer = lengths.last().is_some_and(|longest| length < *longest);
         lengths.contains(&length)
@@ -201,7 +201,7 @@ impl JwtShape {
     }
 
     fn is_unsigned(&mut self, text: &str) -> bool {
-        self.dots.len() == 2 && self.has_whole_signature(text, 0)
+        self.dots.len() == 2 && self.has_complete_signature(text, 0)
     }
 }
 

@@ -35,14 +35,14 @@ pub(crate) struct Caches {
 
 impl Caches {
     /// At start-up, the node preloads up to `entries_to_warm` of another member's most used entries.
-    pub(crate) fn new(pool: &Arc<Pool>, warm_from_peers: usize, namer: &Namer, entropy: &dyn Entropy) -> Self {
+    pub(crate) fn new(pool: &Arc<Pool>, entries_to_warm: usize, namer: &Namer, entropy: &dyn Entropy) -> Self {
         Self {
             entries: Store::new(pool),
             digester: Digester::new(entropy),
             values: ValueDigester::new(namer),
             flights: Flights::default(),
             declared: Mutex::default(),
-            warmup: WarmupState::new(warm_from_peers),
+            warmup: WarmupState::new(entries_to_warm),
         }
     }
 }

@@ -58,7 +58,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let is_acceptable = |entry: &Entry| passes_filter(&filter, entry.value.downcast_ref());
         let mut loader = Some(loader);
         let result = match self.join_or_start(name, &mut loader).await {
-            // This caller joined another flight (`true`). It retries if its filter rejects the value, or if a tag of
+            // This caller joined another flight. It retries if its filter rejects the value, or if a tag of
             // the value was invalidated, perhaps before this caller arrived.
             (Some(Ok(entry)), true) if !entry.is_current(&self.shared.node.validity) || !is_acceptable(&entry) => {
                 self.join_or_start(name, &mut loader).await.0

@@ -102,7 +102,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// Asks a member for the names of hot entries and reads them, in its own task. Runs at most once per namespace.
     pub(crate) fn warm_from_a_member(&self) {
         let (node, warmup) = (&self.shared.node, &self.shared.caches.warmup);
-        // Warming needs L2, and therefore Redis (`has_log`), for the values, and gossip for the names.
+        // Warming needs L2, and therefore Redis, for the values, and gossip for the names.
         if !self.shared.namespace.l2
             || !node.ports.has_log
             || node.gossip().is_none()

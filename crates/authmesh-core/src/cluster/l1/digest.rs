@@ -72,7 +72,7 @@ impl Digester {
         KeyDigester(SipHasher13::new_with_keys(first, second))
     }
 
-    /// Derives a secret from a policy or namespace (`context`), so that the context need not be hashed for each digest.
+    /// Derives a secret from a policy or namespace, so that the context need not be hashed for each digest.
     fn derive_secret(&self, domain: Domain, context: &[u8]) -> [u64; 4] {
         let mut hasher = self.0.clone();
         hasher.append(&[domain as u8]);

@@ -75,7 +75,7 @@ impl RowState {
         &self.key
     }
 
-    /// The row's key in mini-moka: the first 64 bits (`word`) of its key, made unique by `serial`.
+    /// The row's key in mini-moka: the first 64 bits of its key, made unique by `serial`.
     pub(super) const fn pool_key(&self) -> PoolKey {
         PoolKey::new(self.key.word(), self.serial)
     }

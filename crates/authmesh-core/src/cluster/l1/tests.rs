@@ -373,7 +373,7 @@ impl Zipf {
         Self(sums.collect())
     }
 
-    fn draw(&self, random: &mut Random) -> u64 {
+    fn sample(&self, random: &mut Random) -> u64 {
         let all = self.0[self.0.len() - 1];
         let at = random.next() as f64 / u64::MAX as f64 * all;
         self.0.partition_point(|sum| *sum < at) as u64
@@ -386,7 +386,7 @@ fn hit_rate(skew: f64, shift: u64, mut read: impl FnMut(u64) -> bool) -> f64 {
     let (zipf, mut random, mut hits) = (Zipf::new(20_000, skew), Random(7), 0);
     for round in 0..2 * READS {
         let moved = if round < READS { 0 } else { shift };
-        let hit = read(zipf.draw(&mut random) + moved);
+        let hit = read(zipf.sample(&mut random) + moved);
         hits += u32::from(hit && round >= READS / 2);
     }
     f64::from(hits) / f64::from(2 * READS - READS / 2)
@@ -457,7 +457,7 @@ fn shared_hits(first: &Store<Item>, second: &Store<Item>) -> u32 {
     for round in 0..2 * READS {
         let often = random.below(10) > 0;
         let store = if often == (round < READS) { first } else { second };
-        let n = zipf.draw(&mut random);
+        let n = zipf.sample(&mut random);
         if version(store, n).is_some() {
             hits += 1;
         } else {

@@ -1,7 +1,7 @@
 //! Thread caches: a small table for each thread, so that threads that serve the same rows do not share a lock or a
 //! counter.
 //!
-//! These caches sit in front of the index. They need no notifications: a flag in the row (`is_gone`) shows that it has
+//! These caches sit in front of the index. They need no notifications: a flag in the row shows that it has
 //! left the index, and each hit checks its validity.
 
 use std::sync::{Arc, OnceLock};
@@ -76,7 +76,7 @@ impl<R: Row> Slots<R> {
         (key.second_word() >> 32) as usize % SETS
     }
 
-    /// The row with this key or alias (second key), unless it has left the index.
+    /// The row with this key or alias, unless it has left the index.
     #[inline]
     pub(super) fn find(&mut self, key: &RowKey) -> Option<&Arc<R>> {
         let first_slot = Self::set_number(key) * WAYS;

@@ -396,7 +396,7 @@ async fn try_call_redis<T>(
     node.reports
         .record_call(node.monotonic_now(), operation, error.as_deref());
     let (value, error_code) = split_result(result);
-    node.record_call_end(Timing::Log, operation, timer, error_code, &span);
+    node.record_call_end(Timing::LogCall, operation, timer, error_code, &span);
     value.ok_or_else(|| error.unwrap_or_default())
 }
 

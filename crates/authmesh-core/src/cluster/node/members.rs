@@ -108,12 +108,12 @@ impl Node {
             });
             *self.member_details.lock() = details.collect();
             let others = members.records.iter().filter(|(origin, _)| *origin != self.origin);
-            let peers = others.map(|(origin, record)| MemberInfo {
+            let member_infos = others.map(|(origin, record)| MemberInfo {
                 origin: *origin,
                 address: record.gossip.clone(),
                 name: record.name.clone(),
             });
-            port.suggest(peers.filter_map(|member| to_gossip_peer(&member)).collect());
+            port.suggest(member_infos.filter_map(|member| to_gossip_peer(&member)).collect());
         }
         members
     }

@@ -120,7 +120,7 @@ pub(crate) trait Extension: fmt::Debug + Send + Sync {
     /// Whether this extension serves this gossip request. The state machine serves all other requests.
     fn handles(&self, request: &[u8]) -> bool;
 
-    /// Answers a member's request (`incoming`) in its own task, so that the driver does not wait.
+    /// Responds to a member's request in its own task, so that the driver does not wait.
     fn respond(self: Arc<Self>, node: &Arc<Node>, incoming: Asked);
 
     /// Called after a cache entry was invalidated.
@@ -372,7 +372,7 @@ impl Node {
             self.counters.cache_l2_failures.add();
             return None;
         }
-        // Without a shared revocation log (`has_log`), L2 is in this process, so the call needs no client span.
+        // Without a shared revocation log, L2 is in this process, so the call needs no client span.
         let span = match self.ports.has_log {
             true => span!("authmesh.l2", otel.kind = "client", authmesh.operation = operation, error.type = Empty),
             false => Span::none(),
@@ -686,21 +686,21 @@ impl SharedState for Node {
         self.feed.add(revocations);
     }
 
-    fn publish(&self, standing: ServingState) {
+    fn publish(&self, state: ServingState) {
         let validity = &self.validity;
-        // `standing` says whether the node may serve. It never may if its snapshot is from another key ring or cluster.
-        let standing = match self.startup.has_foreign_snapshot() {
+        // The node never serves if its snapshot is from another key ring or cluster.
+        let state = match self.startup.has_foreign_snapshot() {
             true => ServingState::default(),
-            false => standing,
+            false => state,
         };
         // The node is not coherent while other nodes are still writing their revocations into an emptied Redis.
-        let lease_end = standing.coherent_until.as_nanos();
-        let (loaded, lease_end) = self.joining.withhold_while_others_write(standing.loaded, lease_end);
+        let lease_end = state.coherent_until.as_nanos();
+        let (loaded, lease_end) = self.joining.withhold_while_others_write(state.loaded, lease_end);
         // Store the flags before the lease: a change of the lease wakes callers, which then read the flags.
         validity.loaded.store(loaded, Ordering::Release);
-        validity.forgotten.store(standing.forgotten, Ordering::Release);
-        if validity.cut_off.swap(standing.cut_off, Ordering::AcqRel) != standing.cut_off && !standing.loaded {
-            log_outage(standing.cut_off);
+        validity.forgotten.store(state.forgotten, Ordering::Release);
+        if validity.cut_off.swap(state.cut_off, Ordering::AcqRel) != state.cut_off && !state.loaded {
+            log_outage(state.cut_off);
         }
         if !self.was_coherent() && lease_end > 0 {
             for extension in &self.extensions {

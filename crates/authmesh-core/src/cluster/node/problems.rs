@@ -83,7 +83,7 @@ impl Node {
     }
 
     fn blind_cause(&self, now: Moment) -> String {
-        let mut causes: Vec<String> = self.trouble(self.redis_error(now)).into_iter().collect();
+        let mut causes: Vec<String> = self.loading_error(self.redis_error(now)).into_iter().collect();
         if let Some(gossip) = self.gossip_health() {
             if gossip.forgotten {
                 return "the other nodes have removed this node from the cluster: restart it".to_owned();

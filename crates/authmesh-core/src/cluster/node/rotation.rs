@@ -241,7 +241,7 @@ async fn reencrypt_table(node: &Node, channel: ChannelId) -> Option<usize> {
     (!needs_retry).then_some(table_len)
 }
 
-/// The encryption key of a log-only (`Bare`) entry. Such an entry is written while the channel's Redis slot migrates.
+/// The encryption key of a log-only entry. Such an entry is written while the channel's hash slot migrates.
 pub(super) fn key_of_log_only(entry: &LogEntry) -> Option<SealKeyId> {
     match &entry.payload {
         Payload::Bare(sealed) => key_of(Kind::Statement, sealed).ok(),

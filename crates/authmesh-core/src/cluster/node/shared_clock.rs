@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 /// The smallest difference between the clocks that is reported, in seconds. Smaller ones can come from rounding.
 const MIN_REPORTED_OFFSET: u64 = 5;
 
-/// The last reading of the shared clock, extrapolated with this node's monotonic clock (`now.boot`).
+/// The last reading of the shared clock, extrapolated with this node's monotonic clock.
 #[derive(Debug, Default)]
 pub(crate) struct SharedClock(Mutex<ClockState>);
 

@@ -103,7 +103,7 @@ impl Node {
     }
 
     /// Why this node cannot load or follow the revocations, and what to do.
-    pub(crate) fn trouble(&self, log_error: Option<String>) -> Option<String> {
+    pub(crate) fn loading_error(&self, log_error: Option<String>) -> Option<String> {
         let missing_data = || {
             let machine = self.machine();
             let causes = [

@@ -65,7 +65,7 @@ impl SnapshotWriter {
             if matches!(self.owner, Owner::OtherNode) {
                 self.take_over(&node).await;
             }
-            // Do not write while the node still waits for the cluster's revocations (`awaits_cluster`): the next start
+            // Do not write while the node still waits for the cluster's revocations: the next start
             // would assume that the file is complete.
             let may_write = !matches!(self.owner, Owner::OtherNode) && !node.awaits_cluster();
             let mut batch = node.write_queue.take();

@@ -255,7 +255,7 @@ impl Builder {
     }
 
     /// Periods and limits of gossip. The node overwrites the fields that it knows itself: the lease, whether there is a
-    /// Redis (`has_log`), the random seed, and the supported versions. Default: [`GossipConfig::default`].
+    /// Redis, the random seed, and the supported versions. Default: [`GossipConfig::default`].
     pub fn gossip_config(mut self, config: GossipConfig) -> Self {
         self.gossip_config = config;
         self

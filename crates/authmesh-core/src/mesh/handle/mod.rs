@@ -460,7 +460,7 @@ impl AuthMesh {
         !has_redis && node.gossip().is_none() && !node.on_disk.load(Ordering::Relaxed)
     }
 
-    /// Whether all members of the cluster support this kind of wire message (statement). In a rolling upgrade, a new
+    /// Whether all members of the cluster support this kind of statement. In a rolling upgrade, a new
     /// kind is used after the last node of the old version has gone.
     #[must_use]
     pub fn may_send(&self, kind: u16) -> bool {

@@ -229,7 +229,7 @@ impl AuthMesh {
         let rechecks: Vec<_> = self.0.shared.rechecks.values().map(|one| one.status(now)).collect();
         let find = |kind: &ProblemKind| problems.iter().find(|problem| problem.kind == kind.name);
         let redis_error = find(kinds::REDIS_UNAVAILABLE).map(|problem| problem.cause.clone());
-        let trouble = self.node().trouble(redis_error).or_else(|| {
+        let trouble = self.node().loading_error(redis_error).or_else(|| {
             let problem = find(kinds::COMMITS_FAILING).or(find(kinds::CLOCK_WRONG))?;
             Some(format!("{}: {}", problem.summary, problem.cause))
         });

@@ -98,7 +98,7 @@ fn served_value(node: &Node, caches: &Caches, name: &EntryName) -> Option<ValueS
     })
 }
 
-/// A revocation's element, which nodes compare, with its hashed ID (`scope`) and creation time for the report.
+/// A revocation's element, which nodes compare, with its scope and creation time for the report.
 pub(super) struct BucketEntry {
     pub(super) element: Element,
     pub(super) scope: ScopeId,

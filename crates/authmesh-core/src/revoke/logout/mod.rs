@@ -115,8 +115,8 @@ impl Revoker {
     /// Builds the revocation for a logout. Apart from its expiry, it depends only on the token.
     fn logout_revocation(&self, issuer: &Issuer, logout: token::Logout) -> Revocation {
         let node = self.node();
-        let keyed_hasher = &node.codec.namer;
-        let scope = keyed_hasher.scope(logout.kind, &issuer.url, logout.value.as_bytes());
+        let namer = &node.codec.namer;
+        let scope = namer.scope(logout.kind, &issuer.url, logout.value.as_bytes());
         let why = match logout.kind {
             ScopeKind::Session => "the issuer ended the session",
             _ => "the issuer ended every session of the subject",

@@ -79,7 +79,7 @@ fn a_token_with_a_session_ends_only_that_session() {
 /// Access tokens of Auth0 do not name their session.
 #[test]
 fn a_logout_can_cover_the_subject() {
-    let whole = LogoutRules {
+    let subject_wide = LogoutRules {
         whole_subject: true,
         ..logout_rules()
     };
@@ -88,7 +88,14 @@ fn a_logout_can_cover_the_subject() {
         (json!({"sid": "s1", "sub": null}), ScopeKind::Session),
     ] {
         let claims = claims(more);
-        let logout = check(&whole, &rules(), Some("logout+jwt"), NOW, claims.as_object().unwrap()).unwrap();
+        let logout = check(
+            &subject_wide,
+            &rules(),
+            Some("logout+jwt"),
+            NOW,
+            claims.as_object().unwrap(),
+        )
+        .unwrap();
         assert_eq!(logout.kind, kind);
     }
 }

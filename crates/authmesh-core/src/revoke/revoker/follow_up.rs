@@ -21,7 +21,7 @@ use crate::cluster::node::Node;
 
 /// Takes the place of the issuer in the scopes of reminders. Also the author (`by`) of every reminder.
 const REMINDER_NAME: &str = "authmesh:follow-up";
-/// Other nodes reject a revocation whose cutoff time (`not_before`) is further in the future than this.
+/// Other nodes reject a revocation whose cutoff is further in the future than this.
 const MAX_DELAY: Duration = Duration::from_secs(3600);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a scan, as a multiple of the scan's duration. It bounds the CPU time if there are many reminders.

@@ -53,7 +53,7 @@ pub use revocations::{BadMarkId, MarkId, MarkInfo, MarkPage, MarkQuery};
 use submission::SubmittedOrder;
 pub use target::{Client, JwtId, Session, SigningKey, Subject, Target, Token, WholeIssuer};
 
-/// How far a revocation's cutoff time (`not_before`) may be in the future: as far as an accepted token's `iat`.
+/// How far a revocation's cutoff may be in the future: as far as an accepted token's `iat`.
 pub(crate) const MAX_TIME_AHEAD: Duration = Duration::from_secs(300);
 
 /// Makes and lists the revocations of one node.
@@ -98,7 +98,7 @@ impl Revoker {
         let shared = &self.verifier.shared;
         let now = shared.node.now();
         let wall = self.other_clocks(issuer, now).correct(now.wall);
-        // Some providers of opaque tokens (`upstreams`), such as a database, report the clock that dates their tokens.
+        // Some providers of opaque tokens, such as a database, report the clock that dates their tokens.
         let provider_time = shared.upstreams.get(issuer).and_then(|upstream| upstream.source_time());
         Now {
             wall: wall.max(provider_time.unwrap_or(0)),

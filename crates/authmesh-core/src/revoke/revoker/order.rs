@@ -111,7 +111,7 @@ impl RevocationOrder {
         }
         revoker.node().confirm_clock().await;
         let mut order = PreparedOrder::default();
-        for scope in self.target.resolve_forms(revoker).await? {
+        for scope in self.target.resolve_spellings(revoker).await? {
             let (receipt, revocation) = self.build_revocation(revoker, scope).await?;
             for claim in revocation.extension.iter().flat_map(|extension| &extension.claims) {
                 new_claims.admit(revoker, claim)?;

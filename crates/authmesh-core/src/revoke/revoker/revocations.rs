@@ -249,7 +249,7 @@ impl Revoker {
 
     /// The revocations of the target (such as a subject), in any spelling of its ID, and of its whole issuer.
     pub(crate) async fn revocations_against(&self, target: Target) -> Result<Vec<MarkInfo>, RevokeError> {
-        let resolved = target.resolve_forms(self).await?;
+        let resolved = target.resolve_spellings(self).await?;
         let node = self.node();
         let target_scopes = resolved
             .iter()
@@ -271,7 +271,7 @@ impl Revoker {
 
     /// The scopes under which an order may be stored: those of its target, and for a token also that of its subject.
     pub(crate) async fn scopes_of(&self, order: &RevocationOrder) -> Result<Vec<ScopeId>, RevokeError> {
-        let resolved = order.target.clone().resolve_forms(self).await?;
+        let resolved = order.target.clone().resolve_spellings(self).await?;
         let scopes = resolved
             .iter()
             .flat_map(|scope| [Some(scope.id), scope.token_subject.map(|token| token.subject)]);
@@ -307,7 +307,7 @@ impl Revoker {
 
     /// Counts the verdicts in L1 that the target covers.
     pub(crate) async fn preview(&self, target: Target) -> Result<u64, RevokeError> {
-        let targets = target.resolve_forms(self).await?;
+        let targets = target.resolve_spellings(self).await?;
         let shared = self.verifier.shared.clone();
         let count = tokio::task::spawn_blocking(move || {
             let now = shared.node.now().wall;

@@ -40,21 +40,21 @@ pub(super) fn submit(
         bodies.extend(order.revocations.into_iter().map(StatementBody::Revocation));
     }
     let mut statements = submit_all(bodies)?.into_iter();
-    let submitted = receipts.into_iter().filter_map(|(form_receipts, entry_count)| {
-        form_receipts.iter().for_each(DraftReceipt::log);
-        let forms = form_receipts.len();
+    let submitted = receipts.into_iter().filter_map(|(spelling_receipts, entry_count)| {
+        spelling_receipts.iter().for_each(DraftReceipt::log);
+        let spellings = spelling_receipts.len();
         // No warning for a signing key, which always has several forms: its thumbprint and its `kid`.
-        let has_spellings = forms > 1 && form_receipts.iter().all(|receipt| receipt.scope != "key");
+        let has_spellings = spellings > 1 && spelling_receipts.iter().all(|receipt| receipt.scope != "key");
         let reports = &node.reports;
         // `admits` rate-limits the log line.
         if has_spellings && reports.admits(node.monotonic_now(), Topic::RevokedId, "forms", MAX_WARNINGS_PER_MINUTE) {
             tracing::warn!(
-                target: "authmesh::revoke", forms,
+                target: "authmesh::revoke", forms = spellings,
                 "an ID contains percent-encoding or surrounding characters, so it was also revoked without them"
             );
         }
         let statements = statements.by_ref().take(entry_count).collect();
-        let receipt = form_receipts.into_iter().next()?;
+        let receipt = spelling_receipts.into_iter().next()?;
         Some(SubmittedOrder { receipt, statements })
     });
     Ok(submitted.collect())

@@ -50,7 +50,7 @@ macro_rules! targets {
 
             impl From<$name> for Target {
                 fn from(target: $name) -> Self {
-                    let kind = if target.is_exact { TargetKind::Exact } else { TargetKind::AnyForm };
+                    let kind = if target.is_exact { TargetKind::Exact } else { TargetKind::AnySpelling };
                     Self(kind(ScopeKind::$kind, target.issuer, target.value))
                 }
             }
@@ -67,8 +67,8 @@ pub struct Target(pub(super) TargetKind);
 pub(super) enum TargetKind {
     /// The kind of ID, the issuer, and the ID in exactly this spelling. The ID is empty for a whole issuer.
     Exact(ScopeKind, String, String),
-    /// Like `Exact`, for every form (spelling) of the value: as given, unquoted and percent-decoded.
-    AnyForm(ScopeKind, String, String),
+    /// Like `Exact`, for every spelling of the value: as given, unquoted and percent-decoded.
+    AnySpelling(ScopeKind, String, String),
     Claim(Claim),
     /// A token must match both targets.
     Both(Box<(Target, Target)>),
@@ -80,7 +80,7 @@ impl std::fmt::Debug for TargetKind {
     // Subjects, sessions and tokens must not appear in a log.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Exact(kind, issuer, _) | Self::AnyForm(kind, issuer, _) => write!(f, "{kind} of {issuer}"),
+            Self::Exact(kind, issuer, _) | Self::AnySpelling(kind, issuer, _) => write!(f, "{kind} of {issuer}"),
             Self::Claim(claim) => claim.fmt(f),
             Self::Both(both) => write!(f, "{:?} and {:?}", both.0, both.1),
             Self::Key(key) => key.fmt(f),
@@ -284,9 +284,9 @@ impl Token {
         // It is also ruled out for an API key, which outlives any revocation. The key's record in the database must be
         // revoked too, so the revocation has to identify that one record.
         let collapsible = collapsible.filter(|_| !issuer.ends_with(API_KEYS_SUFFIX));
-        let keyed_hasher = &revoker.node().codec.namer;
+        let namer = &revoker.node().codec.namer;
         let token_subject = collapsible.map(|(subject, issued_at)| TokenSubject {
-            subject: keyed_hasher.scope(ScopeKind::Subject, &issuer, subject.as_bytes()),
+            subject: namer.scope(ScopeKind::Subject, &issuer, subject.as_bytes()),
             issued_at,
         });
         Ok(VerifiedToken {
@@ -353,31 +353,35 @@ pub(crate) struct Scope {
 const BAD_LENGTH: RevokeError = RevokeError::BadValue("the value to revoke must have 1 to 1,024 bytes");
 
 impl Target {
-    /// One target for each form (spelling) of its IDs. The first one has the IDs as they were given.
-    pub(super) fn forms(&self) -> Result<Vec<Self>, RevokeError> {
-        let forms: Vec<_> = match &self.0 {
-            TargetKind::AnyForm(_, _, value) if bare(value).is_empty() => Vec::new(),
-            TargetKind::AnyForm(_, _, value) if id::is_token(value) => {
+    /// One target for each spelling of its IDs. The first one has the IDs as they were given.
+    pub(super) fn spellings(&self) -> Result<Vec<Self>, RevokeError> {
+        let spellings: Vec<_> = match &self.0 {
+            TargetKind::AnySpelling(_, _, value) if bare(value).is_empty() => Vec::new(),
+            TargetKind::AnySpelling(_, _, value) if id::is_token(value) => {
                 return Err(RevokeError::BadValue("the ID is a whole token: revoke it as a token"));
             }
-            TargetKind::AnyForm(kind, issuer, value) => {
-                let target = |form| Self(TargetKind::Exact(*kind, issuer.clone(), form));
+            TargetKind::AnySpelling(kind, issuer, value) => {
+                let target = |spelling| Self(TargetKind::Exact(*kind, issuer.clone(), spelling));
                 id::forms(value).into_iter().map(target).collect()
             }
             TargetKind::Both(both) => {
-                let (firsts, seconds) = (both.0.forms()?, both.1.forms()?);
+                let (firsts, seconds) = (both.0.spellings()?, both.1.spellings()?);
                 let pairs = |first: Self| seconds.iter().map(move |second| first.clone().only(second.clone()));
                 firsts.into_iter().flat_map(pairs).collect()
             }
             _ => vec![self.clone()],
         };
-        if forms.is_empty() { Err(BAD_LENGTH) } else { Ok(forms) }
+        if spellings.is_empty() {
+            Err(BAD_LENGTH)
+        } else {
+            Ok(spellings)
+        }
     }
 
-    pub(super) async fn resolve_forms(&self, revoker: &Revoker) -> Result<Vec<Scope>, RevokeError> {
+    pub(super) async fn resolve_spellings(&self, revoker: &Revoker) -> Result<Vec<Scope>, RevokeError> {
         let mut scopes = Vec::new();
-        for form in self.forms()? {
-            scopes.push(form.resolve(revoker).await?);
+        for spelling in self.spellings()? {
+            scopes.push(spelling.resolve(revoker).await?);
         }
         if let TargetKind::Key(key) = &self.0 {
             scopes.extend(key.kid_scopes(revoker)?);
@@ -392,7 +396,7 @@ impl Target {
             TargetKind::Both(both) => {
                 return Scope::combine(both.0.resolve_id(revoker)?, both.1.resolve_id(revoker)?);
             }
-            TargetKind::Exact(..) | TargetKind::AnyForm(..) | TargetKind::Claim(_) => {
+            TargetKind::Exact(..) | TargetKind::AnySpelling(..) | TargetKind::Claim(_) => {
                 return self.resolve_id(revoker);
             }
             TargetKind::Key(key) => {
@@ -415,12 +419,12 @@ impl Target {
         let formats = &revoker.verifier.shared.id_formats;
         match &self.0 {
             TargetKind::Exact(kind, issuer, value) => formats.doubt(issuer, *kind, None, value),
-            TargetKind::AnyForm(kind, issuer, value) => {
-                let doubts = id::forms(value)
+            TargetKind::AnySpelling(kind, issuer, value) => {
+                let warnings = id::forms(value)
                     .into_iter()
-                    .map(|form| formats.doubt(issuer, *kind, None, &form));
+                    .map(|spelling| formats.doubt(issuer, *kind, None, &spelling));
                 // Warns only if every form is doubtful.
-                doubts.collect::<Option<Vec<_>>>()?.pop()
+                warnings.collect::<Option<Vec<_>>>()?.pop()
             }
             TargetKind::Claim(claim) => claim.doubt(revoker),
             TargetKind::Both(both) => {
@@ -436,7 +440,7 @@ impl Target {
     /// Resolves a target that is given by an ID or a claim value.
     fn resolve_id(&self, revoker: &Revoker) -> Result<Scope, RevokeError> {
         match &self.0 {
-            TargetKind::Exact(kind, issuer, value) | TargetKind::AnyForm(kind, issuer, value) => {
+            TargetKind::Exact(kind, issuer, value) | TargetKind::AnySpelling(kind, issuer, value) => {
                 let audit_id = Some(value.clone()).filter(|value| !value.is_empty());
                 if (value.is_empty() && *kind != ScopeKind::Issuer) || value.len() > limits::MAX_REVOKED_VALUE_BYTES {
                     return Err(BAD_LENGTH);

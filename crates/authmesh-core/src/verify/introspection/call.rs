@@ -205,7 +205,7 @@ impl Upstream {
             ("result", attr_value(result)),
             ("error.type", fault),
         ];
-        node.record_timing(Timing::Upstream, timer, &attributes);
+        node.record_timing(Timing::UpstreamCall, timer, &attributes);
         match response {
             Ok(response) => {
                 permit.succeeded();
@@ -259,7 +259,7 @@ impl ProviderRequest {
         })
     }
 
-    /// Whether this node has seen the token as active, or found even a stale response for it in L2 or in L1 (`holds`).
+    /// Whether this node has seen the token as active, or found even a stale response for it in L2 or in L1.
     fn was_active(&self) -> bool {
         self.is_known || self.l2_was_too_old.load(Ordering::Acquire) || self.upstream.responses.holds(&self.name)
     }
@@ -270,7 +270,7 @@ impl ProviderRequest {
         if was_active && !self.upstream.is_for_rechecks {
             self.upstream.invalidate_everywhere(&self.node, self.name);
         }
-        // The negative cache (`inactive`) stores the key's version, so that a later invalidation expires this entry.
+        // The negative cache stores the key's version, so that a later invalidation expires this entry.
         let version = self.node.validity.versions.capture(self.name.slot());
         self.upstream
             .inactive

@@ -114,7 +114,7 @@ impl Gate {
 }
 
 impl Lane {
-    /// Fails if the breaker would reject a request now. Does not use up an open breaker's test request (probe).
+    /// Fails if the breaker would reject a request now. Does not use up an open breaker's probe.
     fn check_breaker(&self, now: Moment) -> Result<(), GateError> {
         let mut breaker = self.breaker.lock();
         let admission = breaker.enter(now);

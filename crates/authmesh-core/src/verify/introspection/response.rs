@@ -18,7 +18,7 @@ use crate::ports::ActiveToken;
 #[serde(from = "StoredResponse")]
 pub(crate) struct ProviderResponse {
     content: ResponseContent,
-    /// `asked_at` by this node's monotonic clock (`Now::boot`). Computed on first use for a response from L2.
+    /// `asked_at` by this node's monotonic clock. Computed on first use for a response from L2.
     called_at: OnceLock<Moment>,
     /// Whether this node called the provider itself, rather than reading the response from L2.
     pub(crate) is_from_provider: bool,

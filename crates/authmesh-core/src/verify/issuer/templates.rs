@@ -266,7 +266,7 @@ impl Template {
                     retry_after: failure.retry_at.since(now).max(Duration::from_secs(1)),
                 });
             }
-            if let Err(retry_after) = state.budget.draw(now) {
+            if let Err(retry_after) = state.budget.charge(now) {
                 node.counters.issuers_refused.add();
                 return Err(VerifyError::CouldNotAsk {
                     what: "the rate limit for new issuers is reached".to_owned(),
@@ -507,7 +507,7 @@ impl Issuer {
         let Some(template) = learned.template.upgrade() else {
             return Ok(None);
         };
-        template.state.lock().budget.draw(now)?;
+        template.state.lock().budget.charge(now)?;
         Ok(Some(BudgetCharge { learned, template }))
     }
 }

@@ -42,7 +42,7 @@ pub(crate) struct ReplayCache {
 struct ProofShard {
     young: Generation,
     old: Generation,
-    /// When `young` began, by the monotonic clock (`Now::boot`).
+    /// When `young` began, by the monotonic clock.
     young_since: Moment,
     /// The highest `iat` of the dropped proofs.
     newest_dropped: Option<Unix>,

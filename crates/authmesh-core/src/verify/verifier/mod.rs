@@ -614,7 +614,7 @@ impl Verifier {
             check_signature(&keys, &jws, rules.algorithms).inspect_err(|_| issuer.signature_failed(started_at.boot))?;
         let claims = claims::check(rules, jws.header().typ(), started_at.wall, &payload)?;
         node.check_lifetime(claims.issued_at, claims.expires_at, started_at.wall)?;
-        // Verdicts with the same key, algorithm and cluster-wide JWKS version (`generation`) share one `signer`.
+        // Verdicts with the same key, algorithm and JWKS generation share one `signer`.
         let signer = keys
             .signers
             .signer(&key, jws.header().algorithm(), keys.generation())

@@ -23,7 +23,7 @@ use crate::verify::introspection::{Freshness, ProviderError, ProviderResponse, U
 use crate::verify::policy::Rules;
 use crate::verify::verdict::{Answer, Basis, Level, Outcome, Verdict};
 
-/// A token and its provider (`upstream`). The token's own claims count only if the provider reports it as active.
+/// A token and its provider. The token's own claims count only if the provider reports it as active.
 pub(crate) struct ProviderQuery<'a> {
     pub(crate) upstream: &'a Arc<Upstream>,
     pub(crate) rules: &'a Rules,

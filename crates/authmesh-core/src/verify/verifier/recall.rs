@@ -153,7 +153,7 @@ impl Verifier {
         if kept.answer.verdict.binding().is_some() && !has_same_dpop_rules() {
             return None;
         }
-        // If the provider also confirms the token (a recheck), `age` is only that of the signature check. The
+        // If the provider also confirms the token, `age` is only that of the signature check. The
         // confirmation may be older than this verifier allows, if the verifier that kept the answer was less strict.
         if self.max_age < kept.max_age
             && let Some(rechecker) = self.shared.rechecks.get(kept.answer.verdict.issuer())

@@ -130,10 +130,10 @@ mod tests {
         let head = part(r#"{"alg":"ES256","kid":"k1"}"#);
         let claims = part(r#"{"iss":"https://a.example","aud":["x","y"],"azp":"app","sub":"alice"}"#);
         let token = format!("{head}.{claims}.{}", part("signature"));
-        let said = UnverifiedClaims::parse(token.as_bytes(), "expired");
-        let texts = [said.issuer, said.audience, said.client, said.kid].map(Option::unwrap);
+        let parsed = UnverifiedClaims::parse(token.as_bytes(), "expired");
+        let texts = [parsed.issuer, parsed.audience, parsed.client, parsed.kid].map(Option::unwrap);
         assert_eq!(texts, ["https://a.example", "x y", "app", "k1"]);
-        assert_eq!(said.alg, Some("ES256"));
+        assert_eq!(parsed.alg, Some("ES256"));
         assert_eq!(
             UnverifiedClaims::parse(b"opaque", "malformed"),
             UnverifiedClaims::default()

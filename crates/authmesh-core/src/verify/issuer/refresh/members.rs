@@ -66,7 +66,7 @@ impl Issuer {
         let needed_kid = self.wanted_kid().filter(|_| why == RefreshReason::UnknownKid);
         let request = JwksRequest {
             issuer: self.scope(),
-            // The generation and fetch time of this node's JWKS. Zeros mean that it has no trusted one (`Cold`).
+            // The generation and fetch time of this node's JWKS. Zeros mean that it has no trusted one.
             have: current.map_or((0, 0), |keys| match why {
                 RefreshReason::Cold => (0, 0),
                 _ => (keys.generation(), keys.shared.requested_at),
@@ -231,7 +231,7 @@ impl Issuer {
     }
 }
 
-/// Sends a request over a TCP stream (`pull`), and retries if the member hangs up. That happens after a key rotation,
+/// Sends a request over a TCP stream, and retries if the member hangs up. That happens after a key rotation,
 /// when all nodes send their requests at once and exceed the member's limit on streams per address.
 async fn send_request(node: &Node, gossip: &dyn Gossip, member: &GossipPeer, request: Vec<u8>) -> Option<Vec<u8>> {
     for _ in 1..MAX_ATTEMPTS {

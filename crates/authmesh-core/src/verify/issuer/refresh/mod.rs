@@ -357,7 +357,7 @@ impl Refresh {
         let local = current.map_or(0, |keys| keys.generation());
         let announced = self.issuer.announced_generation(&self.node);
         // Reuse the generation that another node gave to the same keys. That node's JWKS is either in L2, or this node
-        // has rejected it because their clocks differ (`skewed`).
+        // has rejected it because their clocks differ.
         let from_l2 = self
             .from_l2
             .as_ref()
