@@ -9,25 +9,25 @@ use authmesh_core::memory::{Cluster, HubGossip};
 use authmesh_core::proto::log_reader::FollowerConfig;
 use authmesh_core::{Outcome, Subject, VerifyError};
 
-use crate::support::{Place, Site, builder, eventually, is_revoked, pass, until, wired};
+use crate::support::{Site, Testbed, builder, eventually, is_revoked, pass, until, wired};
 
 /// A node with the default periods, since time passes in seconds here.
-async fn start(place: &Place, name: &str, expect: usize, gossip: &Arc<HubGossip>) -> Site {
+async fn start(testbed: &Testbed, name: &str, expect: usize, gossip: &Arc<HubGossip>) -> Site {
     let log_reader = FollowerConfig::default();
-    place
+    testbed
         .without_redis_at(name, expect, Arc::clone(gossip), log_reader)
         .await
 }
 
 /// A cluster of five without Redis, whose seeds name all of them.
-async fn cluster(place: &Place, expect: usize) -> (Vec<Arc<HubGossip>>, Vec<Site>) {
-    let gossips: Vec<_> = (0..5).map(|_| Arc::new(place.hub.node())).collect();
-    place.hub.name_seeds(gossips.iter().map(|gossip| &**gossip));
+async fn cluster(testbed: &Testbed, expect: usize) -> (Vec<Arc<HubGossip>>, Vec<Site>) {
+    let gossips: Vec<_> = (0..5).map(|_| Arc::new(testbed.hub.node())).collect();
+    testbed.hub.name_seeds(gossips.iter().map(|gossip| &**gossip));
     let mut sites = Vec::new();
     for (name, gossip) in ["a", "b", "c", "d", "e"].into_iter().zip(&gossips) {
-        sites.push(start(place, name, expect, gossip).await);
+        sites.push(start(testbed, name, expect, gossip).await);
     }
-    Place::settled(&sites).await;
+    Testbed::settled(&sites).await;
     (gossips, sites)
 }
 
@@ -38,20 +38,20 @@ async fn a_node_or_a_group_that_starts_cut_off_is_blind() {
 }
 
 async fn start_cut_off(group: &[&str]) {
-    let place = Place::new();
-    let (gossips, mut sites) = cluster(&place, group.len()).await;
-    let token = place.issuer.token("alice");
-    let revoked = sites[0].mesh.revoke(Subject::new(place.issuer.url(), "alice"));
+    let testbed = Testbed::new();
+    let (gossips, mut sites) = cluster(&testbed, group.len()).await;
+    let token = testbed.issuer.token("alice");
+    let revoked = sites[0].mesh.revoke(Subject::new(testbed.issuer.url(), "alice"));
     revoked.await.unwrap();
 
     let cut = sites.split_off(5 - group.len());
-    place.split(&sites, &cut, true);
+    testbed.split(&sites, &cut, true);
     for site in cut {
         site.mesh.shutdown().await;
     }
     let mut again = Vec::new();
     for (name, gossip) in group.iter().zip(&gossips[5 - group.len()..]) {
-        again.push(start(&place, name, group.len(), gossip).await);
+        again.push(start(&testbed, name, group.len(), gossip).await);
     }
     for _ in 0..20 {
         pass(Duration::from_secs(1)).await;
@@ -67,7 +67,7 @@ async fn start_cut_off(group: &[&str]) {
         assert!(matches!(sensitive, Err(VerifyError::Blind { .. })));
     }
 
-    place.split(&sites, &again, false);
+    testbed.split(&sites, &again, false);
     until("those that were cut off are members again", || {
         again.iter().all(Site::is_coherent)
     })
@@ -81,13 +81,13 @@ async fn start_cut_off(group: &[&str]) {
 /// Members at the former Redis tell a new node what it may write into another one.
 #[tokio::test(start_paused = true)]
 async fn a_node_at_an_empty_redis_waits_for_a_member() {
-    let (place, [a, b]) = Place::with_sites().await;
-    let token = place.issuer.token("alice");
-    let revoked = a.mesh.revoke(Subject::new(place.issuer.url(), "alice"));
+    let (testbed, [a, b]) = Testbed::with_sites().await;
+    let token = testbed.issuer.token("alice");
+    let revoked = a.mesh.revoke(Subject::new(testbed.issuer.url(), "alice"));
     revoked.await.unwrap();
 
     let other = wired(&Cluster::new());
-    let alone = builder("alone", &place.issuer).existing_cluster(true);
+    let alone = builder("alone", &testbed.issuer).existing_cluster(true);
     let alone = alone.join(Arc::clone(&other)).start().await.unwrap();
     for _ in 0..20 {
         pass(Duration::from_secs(1)).await;
@@ -103,8 +103,8 @@ async fn a_node_at_an_empty_redis_waits_for_a_member() {
         );
     }
 
-    place.hub.name_seeds([&*a.gossip, &*b.gossip]);
-    let told = place.site_with("told", |builder, _| {
+    testbed.hub.name_seeds([&*a.gossip, &*b.gossip]);
+    let told = testbed.site_with("told", |builder, _| {
         builder.existing_cluster(true).join(Arc::clone(&other))
     });
     let told = told.await;

@@ -14,7 +14,7 @@ use authmesh_testkit::{Action, Call, Fault, Faults};
 use tokio::sync::{Notify, oneshot};
 
 use crate::support::{
-    TestIssuer, Wire, cache, clocked, entry, eventually, node, node_through, soon, until, until_dropped, wired,
+    TestIssuer, Wire, cache, clocked, entry, eventually, node, node_through, soon, until, until_invalidated, wired,
 };
 
 const KEY: &str = "user:1";
@@ -49,11 +49,11 @@ enum Dies {
     /// After so many calls: hold, drop, renewal of the hold, (the write), drop, release of the hold.
     AfterCalls(u64),
     /// In the write, before it asks the source.
-    BeforeAsking,
+    BeforeWriteStarts,
     /// After it has asked the source, which does the work when the writer is dead.
-    BeforeItIsDone,
+    BeforeWriteEnds,
     /// After the source has done the work.
-    BeforeTheLastDrop,
+    BeforeLastInvalidation,
 }
 
 /// The end of the writer's process as the cluster sees it: so many of its holds, drops and releases are carried out,
@@ -154,7 +154,11 @@ impl Scene {
 #[tokio::test(start_paused = true)]
 async fn a_writer_that_dies_anywhere_leaves_nothing_old() {
     let calls = (1..=5).map(Dies::AfterCalls);
-    let inside = [Dies::BeforeAsking, Dies::BeforeItIsDone, Dies::BeforeTheLastDrop];
+    let inside = [
+        Dies::BeforeWriteStarts,
+        Dies::BeforeWriteEnds,
+        Dies::BeforeLastInvalidation,
+    ];
     for dies in calls.chain(inside) {
         let scene = Scene::new().await;
         if let Dies::AfterCalls(calls) = dies {
@@ -166,12 +170,12 @@ async fn a_writer_that_dies_anywhere_leaves_nothing_old() {
             if death.dead.load(Ordering::SeqCst) {
                 pending::<()>().await;
             }
-            if matches!(dies, Dies::BeforeAsking | Dies::BeforeItIsDone) {
+            if matches!(dies, Dies::BeforeWriteStarts | Dies::BeforeWriteEnds) {
                 death.now();
                 pending::<()>().await;
             }
             source.set("new");
-            if dies == Dies::BeforeTheLastDrop {
+            if dies == Dies::BeforeLastInvalidation {
                 death.now();
                 pending::<()>().await;
             }
@@ -183,7 +187,7 @@ async fn a_writer_that_dies_anywhere_leaves_nothing_old() {
         // A reader may get either value now, but must not keep the old one.
         let read = scene.source.read(&scene.reader).await;
         assert!(read == "old" || read == "new");
-        if dies == Dies::BeforeItIsDone {
+        if dies == Dies::BeforeWriteEnds {
             assert_eq!(read, "old");
             scene.source.set("new");
         }
@@ -284,7 +288,7 @@ async fn a_hold_that_is_lost_during_a_write_is_taken_again() {
         })
         .await;
         // The next renewal notices.
-        until_dropped(&reader, KEY).await;
+        until_invalidated(&reader, KEY).await;
         death.now();
         source.set("new");
         pending::<()>().await;

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::support::{
     HookedClock, START, TestIssuer, accepted, builder, cache, clocked, clocked_node, eventually, join, load, node,
-    one_node, poll_once, refused, until, until_dropped, wired_node,
+    one_node, poll_once, refused, until, until_invalidated, wired_node,
 };
 
 #[tokio::test]
@@ -228,7 +228,7 @@ async fn a_drop_beyond_a_full_outbox_invalidates_its_channel() {
     assert_eq!(on_a.remove("key").await, Ok(false));
     assert_eq!(a.stats().counts.soiled, 1);
     assert_eq!(a.stats().outbox, 8192, "the drop took no place");
-    until_dropped(&b, "key").await;
+    until_invalidated(&b, "key").await;
     eventually("both nodes share L2 again", || async {
         assert_eq!(load(&b, "key", "new").await, "new");
         on_a.get("key").await.is_some_and(|value| *value == "new")

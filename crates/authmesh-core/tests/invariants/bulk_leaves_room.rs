@@ -7,7 +7,7 @@ use authmesh_core::{AuthMesh, RevocationOrder, RevokeError, Subject};
 use authmesh_testkit::Op;
 use tokio::time::Instant;
 
-use crate::support::{Place, TestIssuer, builder, is_revoked, join, one_node, poll_once, until, wired_node};
+use crate::support::{TestIssuer, Testbed, builder, is_revoked, join, one_node, poll_once, until, wired_node};
 
 fn users(issuer: &TestIssuer, count: usize) -> impl Iterator<Item = Subject> + Send + 'static {
     let url = issuer.url().to_owned();
@@ -101,9 +101,9 @@ async fn a_full_table_stops_bulk_and_keeps_what_was_done() {
 
 #[tokio::test(start_paused = true)]
 async fn members_that_did_not_confirm_are_named_once() {
-    let (place, [a, _b, c]) = Place::with_sites().await;
-    place.cut(&a, &c, true);
-    let done = a.mesh.revoke_bulk(users(&place.issuer, 200)).await.unwrap();
+    let (testbed, [a, _b, c]) = Testbed::with_sites().await;
+    testbed.cut(&a, &c, true);
+    let done = a.mesh.revoke_bulk(users(&testbed.issuer, 200)).await.unwrap();
     assert_eq!((done.committed, done.everywhere), (200, 0));
     let missing: Vec<&str> = done.missing.iter().map(|member| &*member.node).collect();
     assert_eq!(missing, ["c"]);

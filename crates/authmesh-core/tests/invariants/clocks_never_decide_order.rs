@@ -10,8 +10,8 @@ use authmesh_core::{AuthMesh, Outcome, Subject, VerifyError};
 use serde_json::json;
 
 use crate::support::{
-    Lagging, START, TestIssuer, accepted, advance_until_coherent, builder, builder_with, cache, clocked, clocked_node,
-    eventually, is_revoked, join, load, manual_clock, node, refused, until, until_dropped,
+    LaggingClock, START, TestIssuer, accepted, advance_until_coherent, builder, builder_with, cache, clocked,
+    clocked_node, eventually, is_revoked, join, load, manual_clock, node, refused, until, until_invalidated,
 };
 
 const HOUR: u64 = 3600;
@@ -83,14 +83,14 @@ async fn a_wrong_clock_weakens_no_revocation() {
 async fn a_node_with_a_slow_clock_can_drop_newer_values() {
     let (_, [behind, _], [a, b]) = two_clocks(START).await;
     behind.jump_to(START - HOUR);
-    for drop_all in [false, true] {
+    for clears_all in [false, true] {
         assert_eq!(load(&b, "key", "old").await, "old");
-        if drop_all {
+        if clears_all {
             cache(&a).clear().await.unwrap();
         } else {
             cache(&a).remove("key").await.unwrap();
         }
-        until_dropped(&b, "key").await;
+        until_invalidated(&b, "key").await;
         assert_eq!(cache(&a).get("key").await, None);
     }
 }
@@ -232,7 +232,7 @@ async fn a_token_of_this_second_needs_no_leeway() {
     let (clock, cluster, issuer) = clocked();
     let mut rules = issuer.rules();
     rules.leeway = Duration::ZERO;
-    let node = builder_with(&issuer, TestIssuer::eager_keys(), rules).clock(Arc::new(Lagging(clock)));
+    let node = builder_with(&issuer, TestIssuer::eager_keys(), rules).clock(Arc::new(LaggingClock(clock)));
     let mesh = join(node, &cluster).await;
     for claim in ["iat", "nbf"] {
         let token = issuer.token_with(json!({claim: START}));

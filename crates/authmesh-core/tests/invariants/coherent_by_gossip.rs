@@ -10,7 +10,7 @@ use authmesh_core::{CommitState, Status, Subject, VerifyError, WhenBlind};
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::support::{Place, Site, accepted_token, builder, eventually, is_revoked, pass, until, wired};
+use crate::support::{Site, Testbed, accepted_token, builder, eventually, is_revoked, pass, until, wired};
 
 const LEASE: Duration = Duration::from_secs(3);
 /// The lease and some rounds of gossip.
@@ -18,14 +18,14 @@ const PAST_LEASE: Duration = Duration::from_millis(3500);
 
 #[tokio::test(start_paused = true)]
 async fn gossip_keeps_nodes_coherent_without_redis() {
-    let place = Place::new();
-    let sites: [Site; 3] = place.sites().await;
-    let token = place.issuer.token_with(json!({}));
+    let testbed = Testbed::new();
+    let sites: [Site; 3] = testbed.sites().await;
+    let token = testbed.issuer.token_with(json!({}));
     for site in &sites {
         site.mesh.verifier().verify(&token).await.unwrap();
     }
 
-    place.cluster.set_up(false);
+    testbed.cluster.set_up(false);
     for _ in 0..40 {
         pass(LEASE / 4).await;
         for site in &sites {
@@ -38,7 +38,7 @@ async fn gossip_keeps_nodes_coherent_without_redis() {
         site.mesh.verifier().sensitive().verify(&token).await.unwrap();
     }
 
-    let revocation = sites[0].mesh.revoke(Subject::new(place.issuer.url(), "alice"));
+    let revocation = sites[0].mesh.revoke(Subject::new(testbed.issuer.url(), "alice"));
     let receipt = revocation.await.unwrap();
     assert_eq!(receipt.state, CommitState::Committed);
     for site in &sites {
@@ -51,10 +51,10 @@ async fn gossip_keeps_nodes_coherent_without_redis() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_is_cut_off_is_blind_after_its_lease() {
-    let (place, [a, b, c]) = Place::with_sites().await;
-    let token = accepted_token(&c.mesh, &place.issuer).await;
+    let (testbed, [a, b, c]) = Testbed::with_sites().await;
+    let token = accepted_token(&c.mesh, &testbed.issuer).await;
     c.wire.faults().cut();
-    place.split(&[&a, &b], &[&c], true);
+    testbed.split(&[&a, &b], &[&c], true);
 
     pass(LEASE + Duration::from_millis(10)).await;
     let health = c.mesh.health();
@@ -66,7 +66,10 @@ async fn a_node_that_is_cut_off_is_blind_after_its_lease() {
     let blind = deny.verify(&token).await;
     assert!(matches!(blind, Err(VerifyError::Blind { blind_for: Some(_) })));
 
-    a.mesh.revoke(Subject::new(place.issuer.url(), "alice")).await.unwrap();
+    a.mesh
+        .revoke(Subject::new(testbed.issuer.url(), "alice"))
+        .await
+        .unwrap();
     for site in [&a, &b] {
         assert!(site.is_coherent(), "by Redis");
     }
@@ -74,7 +77,7 @@ async fn a_node_that_is_cut_off_is_blind_after_its_lease() {
     assert!(seen.in_view && seen.found == Some(false) && seen.evidence_age_ms.unwrap() >= 3000);
 
     c.wire.faults().clear();
-    place.split(&[&a, &b], &[&c], false);
+    testbed.split(&[&a, &b], &[&c], false);
     eventually("it is coherent again", || async {
         let revoked = is_revoked(&c.mesh, &token).await;
         assert!(revoked || !c.is_coherent(), "coherent again without the revocation");
@@ -86,18 +89,18 @@ async fn a_node_that_is_cut_off_is_blind_after_its_lease() {
 /// Nodes that reach neither Redis nor a node that does would otherwise renew each other's leases for ever.
 #[tokio::test(start_paused = true)]
 async fn a_majority_gives_a_lease_only_with_proof_of_redis() {
-    let (place, [r, a, b, c, d]) = Place::with_sites().await;
+    let (testbed, [r, a, b, c, d]) = Testbed::with_sites().await;
     for site in [&b, &c, &d] {
         site.wire.faults().cut();
     }
     // The control: a majority is enough while one of them has Redis.
-    place.split(&[&r], &[&b, &c, &d], true);
+    testbed.split(&[&r], &[&b, &c, &d], true);
     pass(PAST_LEASE).await;
     for site in [&r, &a, &b, &c, &d] {
         assert!(site.is_coherent());
     }
 
-    place.split(&[&a], &[&b, &c, &d], true);
+    testbed.split(&[&a], &[&b, &c, &d], true);
     pass(PAST_LEASE).await;
     // A majority, but none of them knows what Redis holds.
     for site in [&b, &c, &d] {
@@ -111,14 +114,18 @@ async fn a_majority_gives_a_lease_only_with_proof_of_redis() {
 /// A relayed proof of Redis brings everything that its sender had applied of the log when it was made.
 #[tokio::test(start_paused = true)]
 async fn a_relayed_proof_of_redis_brings_its_statements() {
-    let (place, [r, a, c]) = Place::with_sites().await;
-    let token = accepted_token(&c.mesh, &place.issuer).await;
+    let (testbed, [r, a, c]) = Testbed::with_sites().await;
+    let token = accepted_token(&c.mesh, &testbed.issuer).await;
     c.wire.faults().cut();
-    place.split(&[&r], &[&a, &c], true);
+    testbed.split(&[&r], &[&a, &c], true);
     pass(PAST_LEASE).await;
     assert!(c.is_coherent(), "a majority, with a proof of Redis through a");
 
-    let receipt = r.mesh.revoke(Subject::new(place.issuer.url(), "alice")).await.unwrap();
+    let receipt = r
+        .mesh
+        .revoke(Subject::new(testbed.issuer.url(), "alice"))
+        .await
+        .unwrap();
     assert_eq!(receipt.state, CommitState::Committed);
     pass(LEASE).await;
     // It must not be coherent a lease later without the revocation.
@@ -128,13 +135,13 @@ async fn a_relayed_proof_of_redis_brings_its_statements() {
 /// A member that does not know the joiner does not wait for it when it confirms a revocation.
 #[tokio::test(start_paused = true)]
 async fn a_joiner_holds_no_lease_before_every_member_knows_it() {
-    let (place, [a, b]) = Place::with_sites().await;
+    let (testbed, [a, b]) = Testbed::with_sites().await;
     b.wire.faults().cut();
-    place.cut(&a, &b, true);
+    testbed.cut(&a, &b, true);
     // It reaches Redis and `a`, but `b` does not hear of it. The hub's next address will be the joiner's.
     let address = SocketAddr::from(([10, 0, 0, 3], 7946));
-    place.hub.cut(address, b.gossip.address().unwrap(), true);
-    let joiner = place.site("j").await;
+    testbed.hub.cut(address, b.gossip.address().unwrap(), true);
+    let joiner = testbed.site("j").await;
     assert_eq!(joiner.gossip.address(), Some(address));
     for _ in 0..20 {
         pass(Duration::from_secs(1)).await;
@@ -146,7 +153,7 @@ async fn a_joiner_holds_no_lease_before_every_member_knows_it() {
     }
     assert!(joiner.sees("b").await.unwrap().waited_for);
 
-    place.split(&[&a, &joiner], &[&b], false);
+    testbed.split(&[&a, &joiner], &[&b], false);
     until("b knows it", || joiner.is_coherent()).await;
     assert!(joiner.mesh.health().gossip.unwrap().joined);
 }
@@ -154,9 +161,9 @@ async fn a_joiner_holds_no_lease_before_every_member_knows_it() {
 /// An operator may forget a lost member. The others then confirm revocations without it, so it cannot simply come back.
 #[tokio::test(start_paused = true)]
 async fn a_forgotten_member_is_blind_until_it_restarts() {
-    let (place, [a, b, c]) = Place::with_sites().await;
-    place.cluster.set_up(false);
-    place.split(&[&a, &b], &[&c], true);
+    let (testbed, [a, b, c]) = Testbed::with_sites().await;
+    testbed.cluster.set_up(false);
+    testbed.split(&[&a, &b], &[&c], true);
     pass(PAST_LEASE).await;
     // `c` may have revocations that they lack.
     assert!(!a.is_coherent() && !b.is_coherent());
@@ -170,8 +177,8 @@ async fn a_forgotten_member_is_blind_until_it_restarts() {
     })
     .await;
 
-    place.cluster.set_up(true);
-    place.split(&[&a, &b], &[&c], false);
+    testbed.cluster.set_up(true);
+    testbed.split(&[&a, &b], &[&c], false);
     until("c learns that it was forgotten", || {
         c.mesh.health().gossip.unwrap().forgotten
     })
@@ -183,7 +190,7 @@ async fn a_forgotten_member_is_blind_until_it_restarts() {
     assert_eq!(c.mesh.health().status, Status::Blind);
 
     c.mesh.shutdown().await;
-    let again = place.site("c").await;
+    let again = testbed.site("c").await;
     until("after a restart it is a member", || again.is_coherent()).await;
 }
 
@@ -192,16 +199,16 @@ async fn a_forgotten_member_is_blind_until_it_restarts() {
 #[tokio::test(start_paused = true)]
 async fn a_start_at_another_address_replaces_the_former_one() {
     for has_redis in [true, false] {
-        let place = Place::new();
+        let testbed = Testbed::new();
         let start = async |name: &str, former: Option<&Site>| {
-            let gossip = Arc::new(place.hub.node());
+            let gossip = Arc::new(testbed.hub.node());
             if let Some(former) = former {
                 // The hub's next address.
                 let address = SocketAddr::from(([10, 0, 0, 4], 7946));
-                place.hub.cut(address, former.gossip.address().unwrap(), true);
+                testbed.hub.cut(address, former.gossip.address().unwrap(), true);
             }
-            let wire = wired(&place.cluster);
-            let mut builder = builder(name, &place.issuer)
+            let wire = wired(&testbed.cluster);
+            let mut builder = builder(name, &testbed.issuer)
                 .unique_names(true)
                 .gossip(Arc::clone(&gossip) as _);
             builder = match has_redis {
@@ -215,25 +222,25 @@ async fn a_start_at_another_address_replaces_the_former_one() {
             Site { mesh, wire, gossip }
         };
         let [a, b, former] = [start("a", None).await, start("b", None).await, start("c", None).await];
-        Place::settled(&[&a, &b, &former]).await;
-        accepted_token(&former.mesh, &place.issuer).await;
+        Testbed::settled(&[&a, &b, &former]).await;
+        accepted_token(&former.mesh, &testbed.issuer).await;
 
         former.wire.faults().cut();
-        place.split(&[&a, &b], &[&former], true);
+        testbed.split(&[&a, &b], &[&former], true);
         let c = start("c", Some(&former)).await;
         let began = Instant::now();
-        Place::settled(&[&a, &b, &c]).await;
+        Testbed::settled(&[&a, &b, &c]).await;
         // Without a unique name it takes 38 s with Redis, and an operator without.
         let most = if has_redis { 20 } else { 10 };
         assert!(began.elapsed() < Duration::from_secs(most), "{:?}", began.elapsed());
 
-        let revocation = a.mesh.revoke(Subject::new(place.issuer.url(), "alice"));
+        let revocation = a.mesh.revoke(Subject::new(testbed.issuer.url(), "alice"));
         let receipt = revocation.deadline(Duration::from_secs(10)).await.unwrap();
         assert_eq!(receipt.state, CommitState::Committed);
         assert!(!former.is_coherent(), "it lacks the revocation");
 
         former.wire.faults().clear();
-        place.split(&[&a, &b, &c], &[&former], false);
+        testbed.split(&[&a, &b, &c], &[&former], false);
         eventually("the former start learns that it was replaced", || async {
             assert!(!former.is_coherent());
             former.mesh.health().gossip.unwrap().forgotten
@@ -246,8 +253,8 @@ async fn a_start_at_another_address_replaces_the_former_one() {
 /// Nodes without a name are all called `node`.
 #[tokio::test(start_paused = true)]
 async fn the_default_name_is_not_unique() {
-    let place = Place::new();
-    let refused = builder("node", &place.issuer).unique_names(true).start().await;
+    let testbed = Testbed::new();
+    let refused = builder("node", &testbed.issuer).unique_names(true).start().await;
     let error = refused.err().unwrap().to_string();
     assert!(
         error.contains("unique_names") && error.contains("set `name`"),
@@ -258,8 +265,8 @@ async fn the_default_name_is_not_unique() {
 /// A node says goodbye when it shuts down. Only silence may hide a node that still serves.
 #[tokio::test(start_paused = true)]
 async fn no_node_waits_for_one_that_has_shut_down() {
-    let (place, [a, b, c]) = Place::with_sites().await;
-    place.cluster.set_up(false);
+    let (testbed, [a, b, c]) = Testbed::with_sites().await;
+    testbed.cluster.set_up(false);
     pass(PAST_LEASE).await;
     c.mesh.shutdown().await;
     for _ in 0..20 {
@@ -272,23 +279,27 @@ async fn no_node_waits_for_one_that_has_shut_down() {
 /// There is no Redis at all.
 #[tokio::test(start_paused = true)]
 async fn without_any_log_nodes_keep_each_other_coherent() {
-    let place = Place::new();
-    let a = place.without_redis("a", 2).await;
+    let testbed = Testbed::new();
+    let a = testbed.without_redis("a", 2).await;
     // A log of its own proves nothing.
     assert!(!a.is_coherent() && !a.mesh.is_ready());
-    let b = place.without_redis("b", 2).await;
-    Place::settled(&[&a, &b]).await;
-    let token = place.issuer.token_with(json!({}));
+    let b = testbed.without_redis("b", 2).await;
+    Testbed::settled(&[&a, &b]).await;
+    let token = testbed.issuer.token_with(json!({}));
     for site in [&a, &b] {
         site.mesh.verifier().verify(&token).await.unwrap();
     }
 
-    let receipt = a.mesh.revoke(Subject::new(place.issuer.url(), "alice")).await.unwrap();
+    let receipt = a
+        .mesh
+        .revoke(Subject::new(testbed.issuer.url(), "alice"))
+        .await
+        .unwrap();
     assert_eq!(receipt.state, CommitState::Committed);
     assert!(!receipt.single_copy);
     assert!(is_revoked(&b.mesh, &token).await);
 
-    let c = place.without_redis("c", 2).await;
+    let c = testbed.without_redis("c", 2).await;
     eventually("the third node is a member", || async {
         let revoked = is_revoked(&c.mesh, &token).await;
         assert!(revoked || !c.is_coherent(), "coherent without the revocation");
@@ -296,7 +307,7 @@ async fn without_any_log_nodes_keep_each_other_coherent() {
     })
     .await;
 
-    place.split(&[&a, &b], &[&c], true);
+    testbed.split(&[&a, &b], &[&c], true);
     pass(PAST_LEASE).await;
     for site in [&a, &b, &c] {
         assert!(!site.is_coherent(), "no node can tell a cut link from a dead node");

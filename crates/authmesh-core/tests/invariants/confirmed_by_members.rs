@@ -6,15 +6,15 @@ use std::time::Duration;
 use authmesh_core::{Builder, CommitState, Confirm, Confirmer, Receipt, RevokeError, Subject};
 use tokio::time::Instant;
 
-use crate::support::{Place, Site, Wire, builder, eventually, pass, until, wired};
+use crate::support::{Site, Testbed, Wire, builder, eventually, pass, until, wired};
 
 fn names(confirmers: &[Confirmer]) -> Vec<&str> {
     confirmers.iter().map(|confirmer| confirmer.node.as_str()).collect()
 }
 
-async fn revoke(place: &Place, site: &Site, confirm: Confirm) -> Receipt {
+async fn revoke(testbed: &Testbed, site: &Site, confirm: Confirm) -> Receipt {
     site.mesh
-        .revoke(Subject::new(place.issuer.url(), "alice"))
+        .revoke(Subject::new(testbed.issuer.url(), "alice"))
         .confirm(confirm)
         .await
         .unwrap()
@@ -22,8 +22,8 @@ async fn revoke(place: &Place, site: &Site, confirm: Confirm) -> Receipt {
 
 #[tokio::test(start_paused = true)]
 async fn a_receipt_names_the_members_that_confirmed() {
-    let (place, [a, b, c]) = Place::with_sites().await;
-    let receipt = revoke(&place, &a, Confirm::AllLive).await;
+    let (testbed, [a, b, c]) = Testbed::with_sites().await;
+    let receipt = revoke(&testbed, &a, Confirm::AllLive).await;
     assert_eq!(receipt.state, CommitState::Committed);
     assert!(!receipt.single_copy);
     assert_eq!(names(&receipt.confirmed_by), ["b", "c"]);
@@ -32,9 +32,9 @@ async fn a_receipt_names_the_members_that_confirmed() {
     assert_eq!(confirmer.incarnation, a.sees("b").await.unwrap().incarnation);
     assert_eq!(confirmer.address, a.sees("b").await.unwrap().gossip);
 
-    place.cut(&a, &c, true);
+    testbed.cut(&a, &c, true);
     let (began, second) = (Instant::now(), Duration::from_secs(1));
-    let revocation = a.mesh.revoke(Subject::new(place.issuer.url(), "bob"));
+    let revocation = a.mesh.revoke(Subject::new(testbed.issuer.url(), "bob"));
     let revocation = revocation.confirm(Confirm::AllLive).deadline(second);
     let receipt = revocation.await.unwrap();
     assert_eq!(began.elapsed(), second, "it waited for the missing member");
@@ -43,7 +43,7 @@ async fn a_receipt_names_the_members_that_confirmed() {
     assert_eq!(names(&receipt.missing), ["c"]);
 
     let began = Instant::now();
-    let receipt = revoke(&place, &b, Confirm::Committed).await;
+    let receipt = revoke(&testbed, &b, Confirm::Committed).await;
     assert_eq!(receipt.state, CommitState::Committed);
     assert!(began.elapsed() < second, "it waited for no other member");
 }
@@ -51,18 +51,18 @@ async fn a_receipt_names_the_members_that_confirmed() {
 /// A majority is not enough: the missing member may renew its lease by Redis for ever.
 #[tokio::test(start_paused = true)]
 async fn without_redis_every_member_has_to_confirm() {
-    let (place, [a, b, c]) = Place::with_sites().await;
+    let (testbed, [a, b, c]) = Testbed::with_sites().await;
     a.wire.faults().cut();
     b.wire.faults().cut();
-    place.split(&[&a, &b], &[&c], true);
-    let receipt = revoke(&place, &a, Confirm::Committed).await;
+    testbed.split(&[&a, &b], &[&c], true);
+    let receipt = revoke(&testbed, &a, Confirm::Committed).await;
     assert_eq!(receipt.state, CommitState::Unconfirmed, "a majority is not enough");
     assert!(!receipt.single_copy);
     assert_eq!(names(&receipt.confirmed_by), ["b"]);
     assert_eq!(names(&receipt.missing), ["c"]);
 
-    place.split(&[&a, &b], &[&c], false);
-    let batch = a.mesh.revoke_all([Subject::new(place.issuer.url(), "bob")]);
+    testbed.split(&[&a, &b], &[&c], false);
+    let batch = a.mesh.revoke_all([Subject::new(testbed.issuer.url(), "bob")]);
     let receipt = batch.await.unwrap().remove(0);
     assert_eq!(receipt.state, CommitState::Committed, "every member has it");
     assert_eq!(names(&receipt.confirmed_by), ["b", "c"]);
@@ -72,26 +72,26 @@ async fn without_redis_every_member_has_to_confirm() {
 /// Redis.
 #[tokio::test(start_paused = true)]
 async fn an_unregistered_node_cannot_confirm_by_redis_alone() {
-    let place = Place::new();
-    let cluster = Arc::new(place.cluster.clone());
+    let testbed = Testbed::new();
+    let cluster = Arc::new(testbed.cluster.clone());
     let only_members_fail = |builder: Builder, wire: &Arc<Wire>| {
         let (log, bus) = (Arc::clone(&cluster), Arc::clone(&cluster));
         builder.join_through(log, bus, cluster, Arc::clone(wire) as _)
     };
-    let a = place.site_with("a", only_members_fail).await;
-    let b = place.site("b").await;
-    Place::settled(&[&a, &b]).await;
-    place.cut(&a, &b, true);
+    let a = testbed.site_with("a", only_members_fail).await;
+    let b = testbed.site("b").await;
+    Testbed::settled(&[&a, &b]).await;
+    testbed.cut(&a, &b, true);
     // Only its registration fails.
     a.wire.faults().cut();
-    let state = async || revoke(&place, &a, Confirm::Committed).await.state;
+    let state = async || revoke(&testbed, &a, Confirm::Committed).await.state;
     assert_eq!(state().await, CommitState::Committed);
     pass(Duration::from_secs(31)).await;
     assert!(!a.is_coherent());
     assert_eq!(state().await, CommitState::Unconfirmed);
 
     a.wire.faults().clear();
-    place.cut(&a, &b, false);
+    testbed.cut(&a, &b, false);
     until("the others vouch for it again", || {
         a.mesh.health().gossip.unwrap().vouched
     })
@@ -102,15 +102,15 @@ async fn an_unregistered_node_cannot_confirm_by_redis_alone() {
 /// A member that meets a kind of statement that it does not know turns blind.
 #[tokio::test(start_paused = true)]
 async fn no_statement_is_made_that_a_member_does_not_know() {
-    const DROP: u16 = 1;
+    const KEY_INVALIDATION: u16 = 1;
     const REVOCATION: u16 = 2;
     const NEW: u16 = 5;
-    let (place, [a, _b]) = Place::with_sites().await;
-    assert!(a.mesh.may_send(DROP) && a.mesh.may_send(REVOCATION) && !a.mesh.may_send(NEW));
+    let (testbed, [a, _b]) = Testbed::with_sites().await;
+    assert!(a.mesh.may_send(KEY_INVALIDATION) && a.mesh.may_send(REVOCATION) && !a.mesh.may_send(NEW));
 
-    place.announce_old_member(&a, "0.0.9", vec![DROP]).await;
-    assert!(a.mesh.may_send(DROP) && !a.mesh.may_send(REVOCATION));
-    let refused = a.mesh.revoke(Subject::new(place.issuer.url(), "alice")).await;
+    testbed.announce_old_member(&a, "0.0.9", vec![KEY_INVALIDATION]).await;
+    assert!(a.mesh.may_send(KEY_INVALIDATION) && !a.mesh.may_send(REVOCATION));
+    let refused = a.mesh.revoke(Subject::new(testbed.issuer.url(), "alice")).await;
     assert_eq!(refused.unwrap_err(), RevokeError::UnknownKind { kind: REVOCATION });
     assert_eq!(a.mesh.stats().marks, 0, "nothing was revoked");
 
@@ -126,10 +126,12 @@ async fn no_statement_is_made_that_a_member_does_not_know() {
 /// it registers again.
 #[tokio::test(start_paused = true)]
 async fn receipts_soon_stop_waiting_for_a_former_start() {
-    let place = Place::new();
+    let testbed = Testbed::new();
     let start = async |name: &str| {
-        let wire = wired(&place.cluster);
-        let builder = builder(name, &place.issuer).unique_names(true).join(Arc::clone(&wire));
+        let wire = wired(&testbed.cluster);
+        let builder = builder(name, &testbed.issuer)
+            .unique_names(true)
+            .join(Arc::clone(&wire));
         (builder.start().await.unwrap(), wire)
     };
     let (a, _) = start("a").await;

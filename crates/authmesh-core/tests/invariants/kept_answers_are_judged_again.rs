@@ -15,7 +15,7 @@ async fn kept(verifier: &Verifier, token: &str) -> Kept {
 }
 
 /// What both ways of using a kept answer return now. They have to agree.
-fn judged(verifier: &Verifier, token: &str, kept: &Kept) -> Result<Outcome, VerifyError> {
+fn revalidate(verifier: &Verifier, token: &str, kept: &Kept) -> Result<Outcome, VerifyError> {
     let recalled = verifier.recall(token, kept).unwrap().map(|answer| answer.outcome);
     assert_eq!(kept.judge().map(|answer| answer.outcome), recalled);
     recalled
@@ -27,14 +27,14 @@ async fn a_revocation_ends_an_answer_that_was_kept_before() {
     let (alice, bob) = (issuer.token_with(json!({})), issuer.token("bob"));
     let verifier = a.verifier();
     let (of_alice, of_bob) = (kept(&verifier, &alice).await, kept(&verifier, &bob).await);
-    assert_eq!(judged(&verifier, &alice, &of_alice), Ok(Outcome::Verified));
+    assert_eq!(revalidate(&verifier, &alice, &of_alice), Ok(Outcome::Verified));
     b.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
     until("a has the revocation", || a.stats().marks == 1).await;
     let refused = a.stats().counts.revoked;
     let revoked = VerifyError::Revoked(ScopeKind::Subject);
-    assert_eq!(judged(&verifier, &alice, &of_alice), Err(revoked));
+    assert_eq!(revalidate(&verifier, &alice, &of_alice), Err(revoked));
     assert_eq!(a.stats().counts.revoked, refused + 1, "it is counted");
-    assert_eq!(judged(&verifier, &bob, &of_bob), Ok(Outcome::Verified));
+    assert_eq!(revalidate(&verifier, &bob, &of_bob), Ok(Outcome::Verified));
     let answer = of_bob.judge().unwrap();
     assert_eq!(answer.ended_now(), None);
     b.revoke(Subject::new(issuer.url(), "bob")).await.unwrap();
@@ -67,7 +67,7 @@ async fn a_removed_key_ends_a_kept_answer() {
     issuer.new_key();
     issuer.retire_old_keys();
     mesh.refresh_keys(issuer.url()).await.unwrap().unwrap();
-    assert_eq!(judged(&verifier, &token, &of_alice), Err(VerifyError::UnknownKey));
+    assert_eq!(revalidate(&verifier, &token, &of_alice), Err(VerifyError::UnknownKey));
 }
 
 #[tokio::test]
@@ -88,12 +88,12 @@ async fn a_blind_node_applies_the_rule_of_the_current_caller() {
     }
     clock.advance(Duration::from_millis(1));
     assert!(matches!(
-        judged(&serve, &token, &of_alice),
+        revalidate(&serve, &token, &of_alice),
         Err(VerifyError::Blind { .. })
     ));
     cluster.set_up(true);
     advance_until_coherent(&mesh, &clock, Duration::from_millis(20)).await;
-    assert_eq!(judged(&serve, &token, &of_alice), Ok(Outcome::Verified));
+    assert_eq!(revalidate(&serve, &token, &of_alice), Ok(Outcome::Verified));
 }
 
 /// Otherwise another user's token, or a forged one, would pass in the same request.

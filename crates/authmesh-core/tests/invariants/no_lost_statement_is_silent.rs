@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::support::{
     SPACE, TestIssuer, accepted, accepted_token, cache, entry, eventually, is_revoked, load, node, node_through,
-    one_node, soon, subject, two_nodes, until, until_cached, until_dropped, wired,
+    one_node, soon, subject, two_nodes, until, until_cached, until_invalidated, wired,
 };
 
 fn user(n: usize) -> String {
@@ -102,11 +102,11 @@ async fn doubled_and_swapped_notifications_raise_no_alarm() {
 }
 
 /// `a` loads a value and drops it. `b` sees both.
-async fn share_and_drop(a: &AuthMesh, b: &AuthMesh) {
+async fn share_and_invalidate(a: &AuthMesh, b: &AuthMesh) {
     load(a, "key", "old").await;
     until_cached(b, "key").await;
     assert!(cache(a).remove("key").await.unwrap());
-    until_dropped(b, "key").await;
+    until_invalidated(b, "key").await;
 }
 
 /// A drop is committed and applied, then a failover loses it, and L2 has the old value again.
@@ -114,7 +114,7 @@ async fn share_and_drop(a: &AuthMesh, b: &AuthMesh) {
 async fn a_failover_restores_no_dropped_value() {
     let (cluster, issuer, a, b) = two_nodes().await;
     let name = entry(SPACE, "key");
-    share_and_drop(&a, &b).await;
+    share_and_invalidate(&a, &b).await;
 
     cluster.lose_newest(name.slot().channel, 1);
     eventually("the loss is found and a new epoch adopted", || async {
@@ -147,7 +147,7 @@ async fn a_lost_drop_is_found_though_the_log_has_grown() {
         .map(user)
         .find(|key| entry(SPACE, key).slot().channel == name.slot().channel)
         .unwrap();
-    share_and_drop(&a, &b).await;
+    share_and_invalidate(&a, &b).await;
 
     cluster.lose_newest(name.slot().channel, 1);
     let removing = cache(&b);

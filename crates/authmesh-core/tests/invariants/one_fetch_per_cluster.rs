@@ -8,28 +8,29 @@ use authmesh_core::{AuthMesh, KeyPolicy, MarkQuery, Outcome, VerifyError};
 use serde_json::json;
 
 use crate::support::{
-    Place, Site, TestIssuer, accepted, accepted_token, builder_with, eventually, join, namer, pass, refused, sleepy,
+    Site, TestIssuer, Testbed, accepted, accepted_token, builder_with, eventually, join, namer, pass, rare_polling,
+    refused,
 };
 
 const NODES: usize = 8;
 const CALLERS: usize = 16;
 
 /// Nodes that share an L2 and nothing else.
-async fn nodes(place: &Place, many: usize) -> Vec<AuthMesh> {
+async fn nodes(testbed: &Testbed, many: usize) -> Vec<AuthMesh> {
     let mut meshes = Vec::new();
     for number in 0..many {
-        meshes.push(start(place, &format!("n{number}")).await);
+        meshes.push(start(testbed, &format!("n{number}")).await);
     }
     meshes
 }
 
-async fn start(place: &Place, name: &str) -> AuthMesh {
-    start_with(place, name, TestIssuer::eager_keys()).await
+async fn start(testbed: &Testbed, name: &str) -> AuthMesh {
+    start_with(testbed, name, TestIssuer::eager_keys()).await
 }
 
-async fn start_with(place: &Place, name: &str, keys: KeyPolicy) -> AuthMesh {
-    let builder = builder_with(&place.issuer, keys, place.issuer.rules());
-    join(builder.name(name), &place.cluster).await
+async fn start_with(testbed: &Testbed, name: &str, keys: KeyPolicy) -> AuthMesh {
+    let builder = builder_with(&testbed.issuer, keys, testbed.issuer.rules());
+    join(builder.name(name), &testbed.cluster).await
 }
 
 /// Lifetimes in minutes instead of hours.
@@ -43,8 +44,8 @@ fn quick_keys() -> KeyPolicy {
 }
 
 /// Every caller at every node asks at once.
-async fn all_callers_ask(meshes: &[&AuthMesh], token: &str) {
-    let asks: Vec<_> = meshes
+async fn verify_concurrently(meshes: &[&AuthMesh], token: &str) {
+    let calls: Vec<_> = meshes
         .iter()
         .flat_map(|mesh| (0..CALLERS).map(|_| mesh.verifier()))
         .map(|verifier| {
@@ -52,8 +53,8 @@ async fn all_callers_ask(meshes: &[&AuthMesh], token: &str) {
             tokio::spawn(async move { verifier.verify(token).await })
         })
         .collect();
-    for ask in asks {
-        ask.await.unwrap().unwrap();
+    for call in calls {
+        call.await.unwrap().unwrap();
     }
 }
 
@@ -69,15 +70,15 @@ fn refs(meshes: &[AuthMesh]) -> Vec<&AuthMesh> {
 
 #[tokio::test(start_paused = true)]
 async fn a_cold_start_and_a_rotation_take_one_fetch_each() {
-    let place = Place::new();
-    let meshes = nodes(&place, NODES).await;
-    all_callers_ask(&refs(&meshes), &place.issuer.token_with(json!({}))).await;
-    assert_eq!(place.issuer.requests(), 1, "cold start");
+    let testbed = Testbed::new();
+    let meshes = nodes(&testbed, NODES).await;
+    verify_concurrently(&refs(&meshes), &testbed.issuer.token_with(json!({}))).await;
+    assert_eq!(testbed.issuer.requests(), 1, "cold start");
 
     pass(Duration::from_secs(5)).await;
-    place.issuer.rotate();
-    all_callers_ask(&refs(&meshes), &place.issuer.token("bob")).await;
-    assert_eq!(place.issuer.requests(), 2, "rotation");
+    testbed.issuer.rotate();
+    verify_concurrently(&refs(&meshes), &testbed.issuer.token("bob")).await;
+    assert_eq!(testbed.issuer.requests(), 2, "rotation");
     for mesh in &meshes {
         assert_eq!(mesh.health().issuers[0].generation, 2, "{}", mesh.stats().node);
     }
@@ -85,33 +86,33 @@ async fn a_cold_start_and_a_rotation_take_one_fetch_each() {
 
 #[tokio::test(start_paused = true)]
 async fn no_caller_waits_while_a_usable_key_set_is_refreshed() {
-    let place = Place::new();
-    let mesh = start_with(&place, "n", KeyPolicy::default()).await;
-    accepted(&mesh, place.issuer.token("alice")).await;
-    place.issuer.hang();
+    let testbed = Testbed::new();
+    let mesh = start_with(&testbed, "n", KeyPolicy::default()).await;
+    accepted(&mesh, testbed.issuer.token("alice")).await;
+    testbed.issuer.hang();
     pass(Duration::from_secs(700)).await;
     let before = tokio::time::Instant::now();
-    let token = place.issuer.token("during");
+    let token = testbed.issuer.token("during");
     assert_eq!(mesh.verifier().answer(token).await.unwrap().outcome, Outcome::Verified);
     assert_eq!(before.elapsed(), Duration::ZERO);
 }
 
 #[tokio::test(start_paused = true)]
 async fn without_l2_the_owners_fetch_for_the_others() {
-    let place = Place::new();
+    let testbed = Testbed::new();
     let mut sites: Vec<Site> = Vec::new();
     for name in ["a", "b", "c", "d"] {
-        sites.push(place.without_redis(name, 4).await);
+        sites.push(testbed.without_redis(name, 4).await);
     }
-    Place::settled(&sites).await;
+    Testbed::settled(&sites).await;
     pass(Duration::from_secs(30)).await;
     let meshes: Vec<_> = sites.iter().map(|site| &site.mesh).collect();
-    all_callers_ask(&meshes, &place.issuer.token_with(json!({}))).await;
-    let before = place.issuer.requests();
+    verify_concurrently(&meshes, &testbed.issuer.token_with(json!({}))).await;
+    let before = testbed.issuer.requests();
 
-    place.issuer.rotate();
-    all_callers_ask(&meshes, &place.issuer.token("bob")).await;
-    let fetches = place.issuer.requests() - before;
+    testbed.issuer.rotate();
+    verify_concurrently(&meshes, &testbed.issuer.token("bob")).await;
+    let fetches = testbed.issuer.requests() - before;
     assert!((1..=3).contains(&fetches), "{fetches} fetches");
 }
 
@@ -121,20 +122,20 @@ async fn without_l2_the_owners_fetch_for_the_others() {
 async fn nodes_with_different_clocks_agree_on_the_generation() {
     // Chance decides which of the two asks the other.
     for _ in 0..4 {
-        let place = Place::new();
-        let right = place.without_redis("right", 2).await;
-        let ahead = place.without_redis_ahead("ahead", 2, 2 * 3600).await;
-        Place::settled(&[&right, &ahead]).await;
+        let testbed = Testbed::new();
+        let right = testbed.without_redis("right", 2).await;
+        let ahead = testbed.without_redis_ahead("ahead", 2, 2 * 3600).await;
+        Testbed::settled(&[&right, &ahead]).await;
         for site in [&right, &ahead, &ahead, &right] {
-            place.issuer.rotate();
-            assert_eq!(site.mesh.refresh_keys(place.issuer.url()).await, Some(Ok(())));
+            testbed.issuer.rotate();
+            assert_eq!(site.mesh.refresh_keys(testbed.issuer.url()).await, Some(Ok(())));
         }
         pass(Duration::from_secs(10)).await;
         let generation = |site: &Site| site.mesh.health().issuers[0].generation;
-        let (before, agreed) = (place.issuer.requests(), generation(&right));
+        let (before, agreed) = (testbed.issuer.requests(), generation(&right));
         pass(Duration::from_secs(15)).await;
         assert_eq!([generation(&right), generation(&ahead)], [agreed; 2]);
-        let fetches = place.issuer.requests() - before;
+        let fetches = testbed.issuer.requests() - before;
         assert!(fetches <= 2, "{fetches} fetches in 15 s");
     }
 }
@@ -142,15 +143,15 @@ async fn nodes_with_different_clocks_agree_on_the_generation() {
 /// The restarted fleet takes the set from L2 while the issuer is down. Its age still counts from the fetch.
 #[tokio::test(start_paused = true)]
 async fn a_restart_does_not_extend_the_trust_in_a_key_set() {
-    let place = Place::new();
-    let first = start_with(&place, "first", quick_keys()).await;
-    accepted(&first, place.issuer.token("alice")).await;
+    let testbed = Testbed::new();
+    let first = start_with(&testbed, "first", quick_keys()).await;
+    accepted(&first, testbed.issuer.token("alice")).await;
     first.shutdown().await;
-    place.issuer.fail();
+    testbed.issuer.fail();
     pass(Duration::from_secs(500)).await;
 
-    let second = start_with(&place, "second", quick_keys()).await;
-    let token = place.issuer.token_with(json!({"exp": place.issuer.now() + 3600}));
+    let second = start_with(&testbed, "second", quick_keys()).await;
+    let token = testbed.issuer.token_with(json!({"exp": testbed.issuer.now() + 3600}));
     second.verifier().verify(&token).await.unwrap();
     let status = second.health().issuers[0].clone();
     assert_eq!(status.source, Some("l2"));
@@ -158,39 +159,39 @@ async fn a_restart_does_not_extend_the_trust_in_a_key_set() {
 
     // Counted from the fetch, not from the restart.
     pass(Duration::from_secs(101)).await;
-    let later = refused(&second, place.issuer.token("later")).await;
+    let later = refused(&second, testbed.issuer.token("later")).await;
     assert!(matches!(later, VerifyError::CouldNotAsk { .. }));
     assert!(!second.health().issuers[0].trusted);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_key_set_from_l2_is_confirmed_by_one_fetch() {
-    let place = Place::new();
-    let first = start(&place, "first").await;
-    accepted(&first, place.issuer.token("alice")).await;
+    let testbed = Testbed::new();
+    let first = start(&testbed, "first").await;
+    accepted(&first, testbed.issuer.token("alice")).await;
     first.shutdown().await;
     pass(Duration::from_secs(300)).await;
     // The nodes use the first fleet's set at once. One of them may begin to confirm it just as early.
-    place.issuer.hang();
-    let meshes = nodes(&place, NODES).await;
-    all_callers_ask(&refs(&meshes), &place.issuer.token_with(json!({}))).await;
-    place.issuer.recover();
+    testbed.issuer.hang();
+    let meshes = nodes(&testbed, NODES).await;
+    verify_concurrently(&refs(&meshes), &testbed.issuer.token_with(json!({}))).await;
+    testbed.issuer.recover();
     pass(Duration::from_secs(61)).await;
-    assert_eq!(place.issuer.requests(), 2, "and confirmed by one fetch");
+    assert_eq!(testbed.issuer.requests(), 2, "and confirmed by one fetch");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_removed_key_is_invalid_on_every_node() {
-    let place = Place::new();
-    let meshes = nodes(&place, 3).await;
-    let old = place.issuer.token_with(json!({}));
-    all_callers_ask(&refs(&meshes), &old).await;
+    let testbed = Testbed::new();
+    let meshes = nodes(&testbed, 3).await;
+    let old = testbed.issuer.token_with(json!({}));
+    verify_concurrently(&refs(&meshes), &old).await;
     pass(Duration::from_secs(5)).await;
-    place.issuer.new_key();
-    place.issuer.retire_old_keys();
-    meshes[0].refresh_keys(place.issuer.url()).await.unwrap().unwrap();
+    testbed.issuer.new_key();
+    testbed.issuer.retire_old_keys();
+    meshes[0].refresh_keys(testbed.issuer.url()).await.unwrap().unwrap();
     // Two more: a second request, past all caches, has confirmed the removal.
-    assert_eq!(place.issuer.requests(), 3);
+    assert_eq!(testbed.issuer.requests(), 3);
     for mesh in &meshes {
         eventually("the old key is invalid", || is_of_unknown_key(mesh, &old)).await;
     }
@@ -199,28 +200,28 @@ async fn a_removed_key_is_invalid_on_every_node() {
 /// An attacker who can write Redis puts back an old set, which is validly sealed.
 #[tokio::test(start_paused = true)]
 async fn a_replaced_key_set_does_not_come_back() {
-    let place = Place::new();
-    let first = start(&place, "first").await;
-    let stolen = place.issuer.token_with(json!({"exp": place.issuer.now() + 3600}));
+    let testbed = Testbed::new();
+    let first = start(&testbed, "first").await;
+    let stolen = testbed.issuer.token_with(json!({"exp": testbed.issuer.now() + 3600}));
     first.verifier().verify(&stolen).await.unwrap();
-    let name = namer().entry("authmesh/keys", place.issuer.url().as_bytes());
-    let stored = async || place.cluster.read(name).await.unwrap().value;
+    let name = namer().entry("authmesh/keys", testbed.issuer.url().as_bytes());
+    let stored = async || testbed.cluster.read(name).await.unwrap().value;
     eventually("the set is shared", || async { stored().await.is_some() }).await;
     let old = stored().await.unwrap();
 
     pass(Duration::from_secs(5)).await;
-    place.issuer.new_key();
-    place.issuer.retire_old_keys();
-    first.refresh_keys(place.issuer.url()).await.unwrap().unwrap();
+    testbed.issuer.new_key();
+    testbed.issuer.retire_old_keys();
+    first.refresh_keys(testbed.issuer.url()).await.unwrap().unwrap();
     eventually("the new set is shared", || async {
         stored().await.is_some_and(|now| now != old)
     })
     .await;
     let (new, hour) = (stored().await, Duration::from_secs(3600));
-    let replayed = place.cluster.insert_if_absent(name, old, new, hour).await;
+    let replayed = testbed.cluster.insert_if_absent(name, old, new, hour).await;
     assert_eq!(replayed, Ok(true));
 
-    let second = start(&place, "second").await;
+    let second = start(&testbed, "second").await;
     assert!(is_of_unknown_key(&second, &stolen).await);
     assert_ne!(second.health().issuers[0].source, Some("l2"));
 }
@@ -228,13 +229,13 @@ async fn a_replaced_key_set_does_not_come_back() {
 /// A node that starts after the end of the announcement would count from 1 again, and no one would listen to it.
 #[tokio::test(start_paused = true)]
 async fn a_generation_stays_announced_while_its_keys_are_in_use() {
-    let place = Place::new();
-    let builder = builder_with(&place.issuer, quick_keys(), place.issuer.rules());
-    let mesh = join(builder.follower(sleepy()), &place.cluster).await;
-    accepted(&mesh, place.issuer.token("alice")).await;
+    let testbed = Testbed::new();
+    let builder = builder_with(&testbed.issuer, quick_keys(), testbed.issuer.rules());
+    let mesh = join(builder.follower(rare_polling()), &testbed.cluster).await;
+    accepted(&mesh, testbed.issuer.token("alice")).await;
     pass(Duration::from_secs(5)).await;
-    place.issuer.rotate();
-    accepted(&mesh, place.issuer.token("bob")).await;
+    testbed.issuer.rotate();
+    accepted(&mesh, testbed.issuer.token("bob")).await;
     let announced = MarkQuery {
         kind: Some(ScopeKind::KeySet),
         ..MarkQuery::default()
@@ -243,7 +244,7 @@ async fn a_generation_stays_announced_while_its_keys_are_in_use() {
         pass(Duration::from_secs(3_600)).await;
         let revocations = mesh.marks(announced).marks;
         // A set is refreshed every minute, and trusted for ten.
-        let last = place.issuer.now() + 500;
+        let last = testbed.issuer.now() + 500;
         let lasts = revocations
             .iter()
             .any(|revocation| revocation.not_before == Some(2) && revocation.expires >= last);
@@ -254,21 +255,21 @@ async fn a_generation_stays_announced_while_its_keys_are_in_use() {
 /// The nodes together ask an issuer that is down hardly more often than one node would.
 #[tokio::test(start_paused = true)]
 async fn a_failed_fetch_is_shared_by_all_nodes() {
-    let place = Place::new();
+    let testbed = Testbed::new();
     let mut meshes = Vec::new();
     for number in 0..NODES {
-        meshes.push(start_with(&place, &format!("n{number}"), quick_keys()).await);
+        meshes.push(start_with(&testbed, &format!("n{number}"), quick_keys()).await);
     }
-    all_callers_ask(&refs(&meshes), &place.issuer.token_with(json!({}))).await;
-    place.issuer.fail();
-    let before = place.issuer.requests();
+    verify_concurrently(&refs(&meshes), &testbed.issuer.token_with(json!({}))).await;
+    testbed.issuer.fail();
+    let before = testbed.issuer.requests();
     pass(Duration::from_secs(300)).await;
-    let attempts = place.issuer.requests() - before;
+    let attempts = testbed.issuer.requests() - before;
     // One node alone makes at most three fetches per refresh until its circuit breaker opens, then at most one refresh
     // every 3.75 s.
     assert!((1..=90).contains(&attempts), "{attempts} attempts of {NODES} nodes");
-    let still = place.issuer.token("still");
-    all_callers_ask(&refs(&meshes), &still).await;
+    let still = testbed.issuer.token("still");
+    verify_concurrently(&refs(&meshes), &still).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -288,18 +289,18 @@ async fn contradictory_key_settings_are_refused() {
 #[tokio::test(start_paused = true)]
 async fn the_policy_decides_on_another_key_with_a_known_kid() {
     for refuse in [false, true] {
-        let place = Place::new();
+        let testbed = Testbed::new();
         let keys = KeyPolicy {
             refuse_changed_keys: refuse,
             ..TestIssuer::eager_keys()
         };
-        let mesh = start_with(&place, "n", keys).await;
-        let old = accepted_token(&mesh, &place.issuer).await;
+        let mesh = start_with(&testbed, "n", keys).await;
+        let old = accepted_token(&mesh, &testbed.issuer).await;
         pass(Duration::from_secs(5)).await;
         // The same URL and the same `kid`, `k1`, with another key.
-        let other = TestIssuer::at(place.issuer.clock());
-        place.issuer.published().set(other.document());
-        mesh.refresh_keys(place.issuer.url()).await.unwrap().unwrap();
+        let other = TestIssuer::at(testbed.issuer.clock());
+        testbed.issuer.published().set(other.document());
+        mesh.refresh_keys(testbed.issuer.url()).await.unwrap().unwrap();
         let new = other.token_with(json!({}));
         assert_eq!(mesh.verifier().verify(&old).await.is_ok(), refuse);
         assert_eq!(mesh.verifier().verify(&new).await.is_ok(), !refuse);
@@ -312,17 +313,17 @@ async fn the_policy_decides_on_another_key_with_a_known_kid() {
 /// `authmesh warm` after an outage: the failures before it hold back every node for up to 30 s.
 #[tokio::test(start_paused = true)]
 async fn an_operator_does_not_wait_for_the_back_off() {
-    let place = Place::new();
+    let testbed = Testbed::new();
     let (a, b) = (
-        start_with(&place, "a", KeyPolicy::default()).await,
-        start_with(&place, "b", KeyPolicy::default()).await,
+        start_with(&testbed, "a", KeyPolicy::default()).await,
+        start_with(&testbed, "b", KeyPolicy::default()).await,
     );
-    let fetch = async |mesh: &AuthMesh| mesh.refresh_keys(place.issuer.url()).await.unwrap();
-    place.issuer.fail();
+    let fetch = async |mesh: &AuthMesh| mesh.refresh_keys(testbed.issuer.url()).await.unwrap();
+    testbed.issuer.fail();
     for _ in 0..8 {
         fetch(&a).await.unwrap_err();
     }
-    place.issuer.recover();
+    testbed.issuer.recover();
     let before = tokio::time::Instant::now();
     fetch(&a).await.unwrap();
     fetch(&b).await.unwrap();

@@ -13,8 +13,8 @@ use authmesh_testkit::{Call, Op, TestClock};
 use tempfile::TempDir;
 
 use crate::support::{
-    Place, START, Site, advance_until_coherent, assert_all_revoked, builder, clocked, is_revoked, join, pass, subject,
-    until, user_tokens, wired,
+    START, Site, Testbed, advance_until_coherent, assert_all_revoked, builder, clocked, is_revoked, join, pass,
+    subject, until, user_tokens, wired,
 };
 
 /// Longer than the silence after which a node assumes an outage.
@@ -24,18 +24,18 @@ const STATE_FILE: &str = "the state file";
 
 /// Nodes that keep their snapshots in one folder, and a token of the user whom the tests sign out.
 struct World {
-    place: Place,
+    testbed: Testbed,
     folder: TempDir,
     token: String,
 }
 
 impl World {
     fn new() -> Self {
-        let place = Place::new();
+        let testbed = Testbed::new();
         Self {
-            token: place.issuer.token("alice"),
+            token: testbed.issuer.token("alice"),
             folder: tempfile::tempdir().unwrap(),
-            place,
+            testbed,
         }
     }
 
@@ -45,7 +45,7 @@ impl World {
 
     /// A node with a snapshot and the default periods, because seconds pass here.
     fn builder(&self, name: &str) -> Builder {
-        let node = builder(name, &self.place.issuer).follower(FollowerConfig::default());
+        let node = builder(name, &self.testbed.issuer).follower(FollowerConfig::default());
         node.snapshot(self.snapshot(name))
     }
 
@@ -53,22 +53,22 @@ impl World {
     async fn gossiping(&self, names: &[&str], change: impl Fn(Builder) -> Builder) -> Vec<Site> {
         let mut sites = Vec::new();
         for name in names {
-            let gossip = Arc::new(self.place.hub.node());
-            let site = self.place.gossiping(name, 3, gossip, |_| change(self.builder(name)));
+            let gossip = Arc::new(self.testbed.hub.node());
+            let site = self.testbed.gossiping(name, 3, gossip, |_| change(self.builder(name)));
             sites.push(site.await);
         }
         sites
     }
 
     async fn sign_out(&self, mesh: &AuthMesh) {
-        let subject = Subject::new(self.place.issuer.url(), "alice");
+        let subject = Subject::new(self.testbed.issuer.url(), "alice");
         mesh.revoke(subject).await.unwrap();
     }
 
     /// Leaves the revocation in the snapshots of `a`, `b` and `c`.
     async fn stopped_cluster(&self) {
         let sites = self.gossiping(&["a", "b", "c"], |node| node).await;
-        Place::settled(&sites).await;
+        Testbed::settled(&sites).await;
         self.sign_out(&sites[0].mesh).await;
         for site in sites {
             site.mesh.shutdown().await;
@@ -97,7 +97,7 @@ impl World {
     }
 
     async fn assert_stays_unready(&self, mesh: &AuthMesh, cause: &str) {
-        let valid = self.place.issuer.token("bob");
+        let valid = self.testbed.issuer.token("bob");
         for _ in 0..OUTAGE_SECONDS {
             let answer = mesh.verifier().verify(&valid).await;
             assert!(matches!(answer, Err(VerifyError::Blind { .. })), "{answer:?}");
@@ -129,7 +129,7 @@ async fn a_joiner_gets_the_revocations_that_members_read_from_disk() {
     let world = World::new();
     world.stopped_cluster().await;
     let restarted = world.gossiping(&["a", "b", "c"], |node| node).await;
-    Place::settled(&restarted).await;
+    Testbed::settled(&restarted).await;
     let joiner = world.gossiping(&["d"], |node| node).await;
     world.assert_rejects_once_ready(&joiner[0].mesh).await;
 }
@@ -139,9 +139,9 @@ async fn members_get_the_revocations_that_a_joiner_read_from_disk() {
     let world = World::new();
     world.stopped_node("d").await;
     let mut sites = world.gossiping(&["a", "b", "c"], |node| node).await;
-    Place::settled(&sites).await;
+    Testbed::settled(&sites).await;
     sites.extend(world.gossiping(&["d"], |node| node).await);
-    Place::settled(&sites).await;
+    Testbed::settled(&sites).await;
     for site in &sites {
         world.assert_rejects_once_ready(&site.mesh).await;
     }
@@ -150,12 +150,12 @@ async fn members_get_the_revocations_that_a_joiner_read_from_disk() {
 #[tokio::test(start_paused = true)]
 async fn a_node_of_an_existing_cluster_waits_out_an_outage() {
     let world = World::new();
-    let old = join(world.builder("old"), &world.place.cluster).await;
+    let old = join(world.builder("old"), &world.testbed.cluster).await;
     world.sign_out(&old).await;
     old.shutdown().await;
     // A snapshot lacks whatever was revoked after it was written.
     for name in ["new", "old"] {
-        let wire = wired(&world.place.cluster);
+        let wire = wired(&world.testbed.cluster);
         wire.faults().cut();
         let node = world.builder(name).existing_cluster(true).join(Arc::clone(&wire));
         let mesh = node.start().await.unwrap();
@@ -188,7 +188,7 @@ async fn an_existing_cluster_without_redis_is_not_founded_again() {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_redis_rejected_does_not_serve_in_a_later_outage() {
     let world = World::new();
-    let wire = wired(&world.place.cluster);
+    let wire = wired(&world.testbed.cluster);
     wire.faults().all().fail_with(PortError::Refused("WRONGPASS".into()));
     let mesh = world.builder("a").join(Arc::clone(&wire)).start().await.unwrap();
     world.assert_stays_unready(&mesh, "WRONGPASS").await;
@@ -230,7 +230,7 @@ async fn only_a_redis_with_the_cluster_replaces_an_unreadable_snapshot() {
     world.stopped_node("a").await;
     world.stopped_node("b").await;
     truncate(&world.snapshot("a"));
-    let cluster = &world.place.cluster;
+    let cluster = &world.testbed.cluster;
     let wire = wired(cluster);
     wire.faults().cut();
     let mesh = world.builder("a").join(Arc::clone(&wire)).start().await.unwrap();
@@ -268,7 +268,7 @@ async fn members_replace_an_unreadable_snapshot() {
 #[tokio::test(start_paused = true)]
 async fn a_newcomer_releases_no_node_that_waits_at_an_empty_redis() {
     let world = World::new();
-    let cluster = &world.place.cluster;
+    let cluster = &world.testbed.cluster;
     let summary = world.summary_of_stopped_node("old").await;
     let without_samples = RevocationSummary {
         samples: Vec::new(),
@@ -286,7 +286,7 @@ async fn a_newcomer_releases_no_node_that_waits_at_an_empty_redis() {
     pass(Duration::from_secs(2)).await;
     let newcomer = join(world.builder("newcomer"), cluster).await;
     newcomer
-        .revoke(Subject::new(world.place.issuer.url(), "carol"))
+        .revoke(Subject::new(world.testbed.issuer.url(), "carol"))
         .await
         .unwrap();
     // Samples also protect a node that starts after the newcomer.
@@ -307,7 +307,7 @@ async fn newcomers_release_no_waiting_node_by_gossip() {
     let world = World::new();
     let summary = world.summary_of_stopped_node("old").await;
     let newcomers = world.gossiping(&["x", "y", "z"], |node| node).await;
-    Place::settled(&newcomers).await;
+    Testbed::settled(&newcomers).await;
     let waiter = world.gossiping(&["waiter"], |_| world.waiter(&summary)).await;
     world.assert_stays_unready(&waiter[0].mesh, LACKS_REVOCATIONS).await;
     let _old = world.gossiping(&["old"], |node| node).await;
@@ -318,11 +318,11 @@ async fn newcomers_release_no_waiting_node_by_gossip() {
 async fn a_member_without_the_revocations_does_not_let_a_waiting_node_fill_an_empty_redis() {
     let world = World::new();
     let summary = world.summary_of_stopped_node("old").await;
-    let newcomer = world.place.site("newcomer").await;
-    world.place.hub.name_seeds([&*newcomer.gossip]);
+    let newcomer = world.testbed.site("newcomer").await;
+    world.testbed.hub.name_seeds([&*newcomer.gossip]);
     let empty = wired(&Cluster::new());
     let waiter = world
-        .place
+        .testbed
         .site_with("waiter", |_, _| world.waiter(&summary).join(empty));
     let waiter = waiter.await;
     world
@@ -338,9 +338,9 @@ async fn a_later_revocation_under_another_key_ends_the_wait() {
     summary.samples[0].expires -= 3600;
     let ring = |keys: &[[u8; 32]]| KeyRing::new([1; 32], keys.iter().copied()).unwrap();
     let old = world.builder("old").key_ring(ring(&[[3; 32], [2; 32]]));
-    let _old = join(old, &world.place.cluster).await;
+    let _old = join(old, &world.testbed.cluster).await;
     let waiter = world.waiter(&summary).key_ring(ring(&[[3; 32]]));
-    let waiter = join(waiter, &world.place.cluster).await;
+    let waiter = join(waiter, &world.testbed.cluster).await;
     world.assert_rejects_once_ready(&waiter).await;
 }
 
@@ -348,13 +348,13 @@ async fn a_later_revocation_under_another_key_ends_the_wait() {
 async fn the_wait_ends_when_the_revocations_have_expired() {
     let world = World::new();
     let mut summary = world.summary_of_stopped_node("old").await;
-    summary.until = world.place.issuer.clock().now().wall + 2 * OUTAGE_SECONDS;
+    summary.until = world.testbed.issuer.clock().now().wall + 2 * OUTAGE_SECONDS;
     summary.samples[0].expires = summary.until;
     let waiter = |name| world.builder(name).await_revocations(summary.clone(), STATE_FILE);
     let unreachable = wired(&Cluster::new());
     unreachable.faults().cut();
     let alone = waiter("alone").start().await.unwrap();
-    let at_empty_redis = join(waiter("empty"), &world.place.cluster).await;
+    let at_empty_redis = join(waiter("empty"), &world.testbed.cluster).await;
     let in_outage = waiter("outage").join(unreachable).start().await.unwrap();
     let gossiping = world.gossiping(&["x", "y", "z"], |node| {
         node.await_revocations(summary.clone(), STATE_FILE)
@@ -376,7 +376,7 @@ async fn a_clock_that_is_ahead_of_redis_does_not_end_the_wait() {
     let waiter = world
         .waiter(&summary)
         .clock(Arc::new(TestClock::at(summary.until + 60)));
-    let waiter = join(waiter, &world.place.cluster).await;
+    let waiter = join(waiter, &world.testbed.cluster).await;
     pass(Duration::from_secs(OUTAGE_SECONDS)).await;
     assert!(waiter.health().trouble.unwrap().contains(STATE_FILE));
 }
@@ -403,7 +403,7 @@ async fn a_node_without_samples_accepts_a_younger_cluster_after_the_token_lifeti
 #[tokio::test(start_paused = true)]
 async fn a_revocation_becomes_a_sample_only_after_its_commit() {
     let world = World::new();
-    let wire = wired(&world.place.cluster);
+    let wire = wired(&world.testbed.cluster);
     let mesh = world.builder("a").join(Arc::clone(&wire)).start().await.unwrap();
     let failing = wire.faults().on(Op::Commit).fail();
     world.sign_out(&mesh).await;
@@ -418,7 +418,7 @@ async fn a_revocation_becomes_a_sample_only_after_its_commit() {
 #[tokio::test(start_paused = true)]
 async fn a_joiner_waits_for_as_long_as_a_write_back_lasts() {
     let world = World::new();
-    let issuer = &world.place.issuer;
+    let issuer = &world.testbed.issuer;
     let tokens = user_tokens(issuer, 3);
     let old = world.builder("old").start().await.unwrap();
     for n in 0..tokens.len() {
@@ -427,7 +427,7 @@ async fn a_joiner_waits_for_as_long_as_a_write_back_lasts() {
             .unwrap();
     }
     old.shutdown().await;
-    let cluster = &world.place.cluster;
+    let cluster = &world.testbed.cluster;
     join(world.builder("newcomer"), cluster).await.shutdown().await;
 
     let wire = wired(cluster);
@@ -454,12 +454,12 @@ async fn a_joiner_waits_for_as_long_as_a_write_back_lasts() {
 async fn a_joiner_does_not_wait_for_a_node_that_has_stopped_writing() {
     let world = World::new();
     world.stopped_node("old").await;
-    let wire = wired(&world.place.cluster);
-    let unused = subject(&world.place.issuer, "bob").slot().channel;
+    let wire = wired(&world.testbed.cluster);
+    let unused = subject(&world.testbed.issuer, "bob").slot().channel;
     let loads_unused = move |call: &Call| matches!(call, Call::Load { channel, .. } if *channel == unused);
     wire.faults().when(loads_unused).fail();
     let _writer = world.builder("old").join(wire).start().await.unwrap();
-    let joiner = join(world.builder("joiner"), &world.place.cluster).await;
+    let joiner = join(world.builder("joiner"), &world.testbed.cluster).await;
     assert!(!joiner.is_ready());
     pass(Duration::from_secs(OUTAGE_SECONDS)).await;
     world.assert_rejects_once_ready(&joiner).await;

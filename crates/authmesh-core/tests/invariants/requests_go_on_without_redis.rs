@@ -9,16 +9,16 @@ use authmesh_core::proto::log_reader::FollowerConfig;
 use authmesh_core::{AuthMesh, CommitState, Outcome, Policy, Subject, VerifyError, WhenBlind};
 use serde_json::json;
 
-use crate::support::{Place, Wire, builder, eventually, is_revoked, pass, refused, until, wired};
+use crate::support::{Testbed, Wire, builder, eventually, is_revoked, pass, refused, until, wired};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-async fn start(place: &Place, name: &str, wire: &Arc<Wire>, when_blind: WhenBlind) -> AuthMesh {
+async fn start(testbed: &Testbed, name: &str, wire: &Arc<Wire>, when_blind: WhenBlind) -> AuthMesh {
     let policy = Policy {
         when_blind,
         ..Policy::default()
     };
-    let node = builder(name, &place.issuer).join(Arc::clone(wire)).policy(policy);
+    let node = builder(name, &testbed.issuer).join(Arc::clone(wire)).policy(policy);
     // The default periods, since the outage lasts for hours.
     node.follower(FollowerConfig::default()).start().await.unwrap()
 }
@@ -43,21 +43,21 @@ async fn ready_after(mesh: &AuthMesh, most: u64) -> Option<u64> {
 /// everywhere.
 #[tokio::test(start_paused = true)]
 async fn hours_without_redis_stop_no_ordinary_request() {
-    let place = Place::new();
-    let wire = wired(&place.cluster);
-    let a = start(&place, "a", &wire, WhenBlind::default()).await;
-    let exp = place.issuer.now() + 12 * 3600;
-    let tokens = ["alice", "bob", "carol"].map(|sub| place.issuer.token_with(json!({"sub": sub, "exp": exp})));
+    let testbed = Testbed::new();
+    let wire = wired(&testbed.cluster);
+    let a = start(&testbed, "a", &wire, WhenBlind::default()).await;
+    let exp = testbed.issuer.now() + 12 * 3600;
+    let tokens = ["alice", "bob", "carol"].map(|sub| testbed.issuer.token_with(json!({"sub": sub, "exp": exp})));
     let [alice, bob, carol] = &tokens;
     let revoke = |mesh: &AuthMesh, sub: &str| {
-        let (mesh, target) = (mesh.clone(), Subject::new(place.issuer.url(), sub));
+        let (mesh, target) = (mesh.clone(), Subject::new(testbed.issuer.url(), sub));
         async move { mesh.revoke(target).await.unwrap().state }
     };
     assert_eq!(revoke(&a, "alice").await, CommitState::Committed);
     a.verifier().answer(bob).await.unwrap();
 
-    place.cluster.set_up(false);
-    let b = start(&place, "b", &wire, WhenBlind::default()).await;
+    testbed.cluster.set_up(false);
+    let b = start(&testbed, "b", &wire, WhenBlind::default()).await;
     // It is no outage yet: Redis may answer in a moment.
     assert!(!b.is_ready());
     assert_eq!(refused(&b, bob).await, VerifyError::Blind { blind_for: None });
@@ -77,7 +77,7 @@ async fn hours_without_redis_stop_no_ordinary_request() {
         later(HOUR / 2).await;
     }
 
-    place.cluster.set_up(true);
+    testbed.cluster.set_up(true);
     until("both are coherent", || a.health().coherent && b.health().coherent).await;
     eventually("what was revoked in the outage is known", || is_revoked(&b, carol)).await;
     for mesh in [&a, &b] {
@@ -90,12 +90,12 @@ async fn hours_without_redis_stop_no_ordinary_request() {
 /// revocations.
 #[tokio::test(start_paused = true)]
 async fn a_redis_that_refuses_is_no_outage() {
-    let place = Place::new();
-    let wire = wired(&place.cluster);
+    let testbed = Testbed::new();
+    let wire = wired(&testbed.cluster);
     let refuses = || PortError::Refused("WRONGPASS".into());
     wire.faults().all().fail_with(refuses());
-    let mesh = start(&place, "a", &wire, WhenBlind::default()).await;
-    let token = place.issuer.token_with(json!({}));
+    let mesh = start(&testbed, "a", &wire, WhenBlind::default()).await;
+    let token = testbed.issuer.token_with(json!({}));
     for _ in 0..30 {
         pass(Duration::from_secs(1)).await;
         assert!(!mesh.is_ready());
@@ -106,8 +106,8 @@ async fn a_redis_that_refuses_is_no_outage() {
     // Redis is down when a node starts, and comes back with another password: the node serves meanwhile, but not for
     // ever.
     wire.faults().clear();
-    place.cluster.set_up(false);
-    let mesh = start(&place, "b", &wire, WhenBlind::default()).await;
+    testbed.cluster.set_up(false);
+    let mesh = start(&testbed, "b", &wire, WhenBlind::default()).await;
     assert!(ready_after(&mesh, 30).await.is_some());
     wire.faults().all().fail_with(refuses());
     pass(Duration::from_secs(90)).await;
@@ -117,14 +117,14 @@ async fn a_redis_that_refuses_is_no_outage() {
 
 #[tokio::test(start_paused = true)]
 async fn a_route_can_override_the_rule_for_blindness() {
-    let place = Place::new();
-    let wire = wired(&place.cluster);
-    let token = place.issuer.token_with(json!({}));
+    let testbed = Testbed::new();
+    let wire = wired(&testbed.cluster);
+    let token = testbed.issuer.token_with(json!({}));
     let at_most = Duration::from_secs(300);
-    let known = start(&place, "a", &wire, WhenBlind::Deny).await;
-    place.cluster.set_up(false);
-    let denies = start(&place, "b", &wire, WhenBlind::Deny).await;
-    let serves = start(&place, "c", &wire, WhenBlind::Serve { at_most }).await;
+    let known = start(&testbed, "a", &wire, WhenBlind::Deny).await;
+    testbed.cluster.set_up(false);
+    let denies = start(&testbed, "b", &wire, WhenBlind::Deny).await;
+    let serves = start(&testbed, "c", &wire, WhenBlind::Serve { at_most }).await;
     pass(Duration::from_secs(30)).await;
     // `known` stays ready though it denies: with no node ready, a load balancer could serve no request at all.
     assert!(known.is_ready() && !denies.is_ready() && serves.is_ready());
@@ -138,9 +138,9 @@ async fn a_route_can_override_the_rule_for_blindness() {
     later(at_most).await;
     assert!(serves.verifier().answer(&token).await.is_err() && !serves.is_ready());
 
-    place.cluster.set_up(true);
+    testbed.cluster.set_up(true);
     until("its first lease makes it ready", || denies.is_ready()).await;
-    place.cluster.set_up(false);
+    testbed.cluster.set_up(false);
     later(HOUR).await;
     assert!(denies.is_ready() && denies.verifier().answer(&token).await.is_err());
 }

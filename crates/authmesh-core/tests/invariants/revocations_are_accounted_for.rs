@@ -132,13 +132,13 @@ async fn explain_marks_lists_every_revocation_of_a_value() {
     let (_, issuer, mesh) = one_node().await;
     let token = issuer.token_with(json!({"sid": "s1"}));
     let subject = |name: &str| Subject::new(issuer.url(), name);
-    let whole = WholeIssuer::new(issuer.url());
+    let whole_issuer = WholeIssuer::new(issuer.url());
     let revocation = mesh.revoke(subject("alice")).except_session("s1");
     revocation.by("jo").await.unwrap();
     let revocation = mesh.revoke(subject("alice"));
     revocation.not_before(issuer.now() - 3600).await.unwrap();
     mesh.revoke(Client::new(issuer.url(), "app")).await.unwrap();
-    let revocation = mesh.revoke(whole.clone()).why("incident");
+    let revocation = mesh.revoke(whole_issuer.clone()).why("incident");
     revocation.not_before(issuer.now() - 7200).await.unwrap();
     mesh.revoke(Token::new(&*token)).await.unwrap();
 
@@ -148,7 +148,7 @@ async fn explain_marks_lists_every_revocation_of_a_value() {
     for (target, kinds) in [
         (Target::from(subject("alice")), &["subject", "subject", "issuer"][..]),
         (subject("bob").into(), &["issuer"]),
-        (whole.into(), &["issuer"]),
+        (whole_issuer.into(), &["issuer"]),
         (Token::new(&*token).into(), &["token", "issuer"]),
     ] {
         let revocations = mesh.explain_marks(target).await.unwrap();

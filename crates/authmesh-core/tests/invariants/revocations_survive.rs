@@ -41,9 +41,12 @@ async fn all_are_back(survivor: AuthMesh, cluster: &Cluster, issuer: &TestIssuer
     }
     survivor.shutdown().await;
     joiner.shutdown().await;
-    let heir = node("heir", cluster, issuer).await;
+    let successor = node("heir", cluster, issuer).await;
     for token in tokens {
-        assert!(is_revoked(&heir, token).await, "the table has the revocation again");
+        assert!(
+            is_revoked(&successor, token).await,
+            "the table has the revocation again"
+        );
     }
 }
 

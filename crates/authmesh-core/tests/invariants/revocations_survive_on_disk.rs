@@ -117,9 +117,12 @@ async fn files_restore_revocations_after_all_nodes_are_gone() {
     // The table has the revocations again, so the node with the file is no longer needed.
     a.shutdown().await;
     new.shutdown().await;
-    let heir = node("heir", &cluster, &issuer).await;
-    assert_all_revoked(&heir, &covered).await;
-    let revocations = heir.explain_marks(Subject::new(issuer.url(), "alice")).await.unwrap();
+    let successor = node("heir", &cluster, &issuer).await;
+    assert_all_revoked(&successor, &covered).await;
+    let revocations = successor
+        .explain_marks(Subject::new(issuer.url(), "alice"))
+        .await
+        .unwrap();
     assert_eq!(revocations[0].why, "left", "the note is restored too");
 }
 
@@ -407,8 +410,8 @@ async fn a_node_without_a_cluster_and_a_file_forgets() {
 async fn a_snapshot_needs_a_usable_path_and_a_key_ring() {
     let (folder, issuer) = (Folder::new(), TestIssuer::new());
     let the_folder = folder.0.path().to_owned();
-    for place in [the_folder, folder.file("nowhere/marks"), PathBuf::from("/")] {
-        let refused = builder("a", &issuer).snapshot(&place).start().await.unwrap_err();
+    for bad_path in [the_folder, folder.file("nowhere/marks"), PathBuf::from("/")] {
+        let refused = builder("a", &issuer).snapshot(&bad_path).start().await.unwrap_err();
         assert_eq!(refused.setting, "snapshot", "{refused}");
     }
     let alone = AuthMesh::builder().issuer(issuer.url(), issuer.source(), issuer.rules());

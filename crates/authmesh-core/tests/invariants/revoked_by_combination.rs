@@ -10,32 +10,32 @@ use authmesh_core::{
 };
 use serde_json::{Value, json};
 
-use crate::support::{Place, Site, accepted, builder, eventually, is_revoked, join, pass, until};
+use crate::support::{Site, Testbed, accepted, builder, eventually, is_revoked, join, pass, until};
 
 /// The kind of the statements that only newer versions know.
 const EXTENDED: u16 = 4;
 
 /// Alice's tokens for two apps, in two organizations, and one of bob.
-fn tokens(place: &Place) -> [String; 4] {
+fn tokens(testbed: &Testbed) -> [String; 4] {
     [
         json!({"client_id": "shop", "org": {"id": "acme"}, "groups": ["staff", "admin"], "sid": "s1"}),
         json!({"client_id": "shop", "org": {"id": 7}, "groups": ["staff"], "sid": "s2"}),
         json!({"client_id": "blog", "org": {"id": "acme"}, "groups": "admin", "sid": "s3"}),
         json!({"sub": "bob", "client_id": "shop", "org": {"id": "acme"}, "groups": [], "sid": "s4"}),
     ]
-    .map(|claims| place.issuer.token_with(claims))
+    .map(|claims| testbed.issuer.token_with(claims))
 }
 
-async fn sites(place: &Place) -> [Site; 3] {
+async fn sites(testbed: &Testbed) -> [Site; 3] {
     let sites = [
-        place.site("a").await,
-        place.site("b").await,
+        testbed.site("a").await,
+        testbed.site("b").await,
         // It may not make such revocations, but obeys them.
-        place
+        testbed
             .site_with("c", |builder, _| builder.claim_revocations(false))
             .await,
     ];
-    Place::settled(&sites).await;
+    Testbed::settled(&sites).await;
     knows_members(&sites[0].mesh).await;
     sites
 }
@@ -94,14 +94,14 @@ const CASES: [(ToTarget, [bool; 4]); 9] = [
 #[tokio::test(start_paused = true)]
 async fn exactly_the_matching_tokens_are_refused_on_every_node() {
     for (at, (target, expected)) in CASES.into_iter().enumerate() {
-        let place = Place::new();
-        let sites = sites(&place).await;
-        let tokens = tokens(&place);
+        let testbed = Testbed::new();
+        let sites = sites(&testbed).await;
+        let tokens = tokens(&testbed);
         for site in &sites {
             // From here on, memory answers.
             assert_eq!(revoked(&site.mesh, &tokens).await, [false; 4]);
         }
-        let target = target(place.issuer.url());
+        let target = target(testbed.issuer.url());
         let verdicts = sites[0].mesh.preview(target.clone()).await.unwrap();
         assert_eq!(
             verdicts,
@@ -118,7 +118,7 @@ async fn exactly_the_matching_tokens_are_refused_on_every_node() {
             assert_eq!(revoked(&site.mesh, &tokens).await, expected, "case {at}");
         }
         // A node that starts later reads the table, and verifies the tokens for the first time.
-        let late = place.site("d").await;
+        let late = testbed.site("d").await;
         until("it is coherent", || late.is_coherent()).await;
         assert_eq!(revoked(&late.mesh, &tokens).await, expected, "case {at}");
     }
@@ -126,51 +126,52 @@ async fn exactly_the_matching_tokens_are_refused_on_every_node() {
 
 #[tokio::test(start_paused = true)]
 async fn they_spread_without_redis_and_to_later_nodes() {
-    let place = Place::new();
-    let sites = sites(&place).await;
-    let tokens = tokens(&place);
-    place.cluster.set_up(false);
-    let issuer = place.issuer.url();
+    let testbed = Testbed::new();
+    let sites = sites(&testbed).await;
+    let tokens = tokens(&testbed);
+    testbed.cluster.set_up(false);
+    let issuer = testbed.issuer.url();
     let target = Subject::new(issuer, "alice").only(Claim::new(issuer, "/org/id", "acme"));
     let receipt = sites[0].mesh.revoke(target).await.unwrap();
     assert_eq!(receipt.state, CommitState::Committed, "every member has it");
     for site in &sites {
         assert_eq!(revoked(&site.mesh, &tokens).await, [true, false, true, false]);
     }
-    let late = place.site("d").await;
+    let late = testbed.site("d").await;
     until("it has compared everything with a member", || late.is_coherent()).await;
     assert_eq!(revoked(&late.mesh, &tokens).await, [true, false, true, false]);
-    place.cluster.set_up(true);
+    testbed.cluster.set_up(true);
     pass(Duration::from_secs(10)).await;
     for site in &sites {
         site.mesh.shutdown().await;
     }
     late.mesh.shutdown().await;
-    let from_redis = join(builder("e", &place.issuer), &place.cluster).await;
+    let from_redis = join(builder("e", &testbed.issuer), &testbed.cluster).await;
     assert_eq!(revoked(&from_redis, &tokens).await, [true, false, true, false]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn they_come_back_from_the_disk_with_their_claims() {
     let folder = tempfile::tempdir().unwrap();
-    let place = Place::new();
-    let tokens = tokens(&place);
+    let testbed = Testbed::new();
+    let tokens = tokens(&testbed);
     let keeping = || {
-        builder("a", &place.issuer)
+        builder("a", &testbed.issuer)
             .claim_revocations(true)
             .snapshot(folder.path().join("marks"))
     };
-    let a = join(keeping(), &place.cluster).await;
+    let a = join(keeping(), &testbed.cluster).await;
     knows_members(&a).await;
-    let issuer = place.issuer.url();
+    let issuer = testbed.issuer.url();
     a.revoke(Claim::new(issuer, "/groups", "admin")).await.unwrap();
     a.revoke(Subject::new(issuer, "bob")).await.unwrap();
     a.shutdown().await;
-    let emptied = authmesh_core::memory::Cluster::with(authmesh_core::memory::Limits::default(), place.issuer.clock());
+    let emptied =
+        authmesh_core::memory::Cluster::with(authmesh_core::memory::Limits::default(), testbed.issuer.clock());
     let a = join(keeping(), &emptied).await;
     assert_eq!(revoked(&a, &tokens).await, [true, false, true, true]);
     // It commits them again, and others read them from there.
-    let b = join(builder("b", &place.issuer), &emptied).await;
+    let b = join(builder("b", &testbed.issuer), &emptied).await;
     eventually("another node has them too", || async {
         revoked(&b, &tokens).await == [true, false, true, true]
     })
@@ -179,15 +180,15 @@ async fn they_come_back_from_the_disk_with_their_claims() {
 
 #[tokio::test(start_paused = true)]
 async fn waiters_are_woken_by_a_revocation_of_a_claim() {
-    let place = Place::new();
-    let [a, b, _] = sites(&place).await;
-    let token = place.issuer.token_with(json!({"org": "acme"}));
+    let testbed = Testbed::new();
+    let [a, b, _] = sites(&testbed).await;
+    let token = testbed.issuer.token_with(json!({"org": "acme"}));
     let verdict = accepted(&b.mesh, &token).await;
     let waiting = tokio::spawn(async move { verdict.revoked().await });
     pass(Duration::from_millis(10)).await;
     let began = tokio::time::Instant::now();
     a.mesh
-        .revoke(Claim::new(place.issuer.url(), "/org", "acme"))
+        .revoke(Claim::new(testbed.issuer.url(), "/org", "acme"))
         .await
         .unwrap();
     assert_eq!(waiting.await.unwrap(), Ended::Revoked(ScopeKind::Claim));
@@ -199,9 +200,9 @@ async fn waiters_are_woken_by_a_revocation_of_a_claim() {
 
 #[tokio::test(start_paused = true)]
 async fn equal_combinations_merge_whichever_value_comes_first() {
-    let place = Place::new();
-    let [a, b, _] = sites(&place).await;
-    let issuer = place.issuer.url();
+    let testbed = Testbed::new();
+    let [a, b, _] = sites(&testbed).await;
+    let issuer = testbed.issuer.url();
     let (alice, shop) = (|| Subject::new(issuer, "alice"), || Client::new(issuer, "shop"));
     a.mesh
         .revoke(alice().only(shop()))
@@ -223,9 +224,9 @@ async fn equal_combinations_merge_whichever_value_comes_first() {
 
 #[tokio::test(start_paused = true)]
 async fn senseless_combinations_are_refused() {
-    let place = Place::new();
-    let [a, _, c] = sites(&place).await;
-    let issuer = place.issuer.url();
+    let testbed = Testbed::new();
+    let [a, _, c] = sites(&testbed).await;
+    let issuer = testbed.issuer.url();
     let alice = || Subject::new(issuer, "alice");
     let shop = || Client::new(issuer, "shop");
     let senseless: [RevocationOrder; 9] = [
@@ -263,9 +264,9 @@ async fn senseless_combinations_are_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn revocations_that_are_made_together_share_the_limit_of_claims() {
-    let place = Place::new();
-    let [a, ..] = sites(&place).await;
-    let claim = |n: usize| Claim::new(place.issuer.url(), format!("/claim-{n}"), "x");
+    let testbed = Testbed::new();
+    let [a, ..] = sites(&testbed).await;
+    let claim = |n: usize| Claim::new(testbed.issuer.url(), format!("/claim-{n}"), "x");
     let error = a.mesh.revoke_all((0..40).map(claim)).await.unwrap_err();
     assert_eq!((error.at, a.mesh.stats().marks), (Some(32), 0));
     a.mesh.revoke_all((0..31).chain(0..31).map(claim)).await.unwrap();
@@ -277,10 +278,10 @@ async fn revocations_that_are_made_together_share_the_limit_of_claims() {
 /// An older node cannot obey them, and would turn blind.
 #[tokio::test(start_paused = true)]
 async fn none_is_made_beside_a_member_that_does_not_know_them() {
-    let place = Place::new();
-    let [a, ..] = sites(&place).await;
-    place.announce_old_member(&a, "0.1.0", vec![1, 2, 3]).await;
-    let issuer = place.issuer.url();
+    let testbed = Testbed::new();
+    let [a, ..] = sites(&testbed).await;
+    testbed.announce_old_member(&a, "0.1.0", vec![1, 2, 3]).await;
+    let issuer = testbed.issuer.url();
     let refused = a.mesh.revoke(Claim::new(issuer, "/org", "acme")).await;
     assert_eq!(refused.unwrap_err(), RevokeError::UnknownKind { kind: EXTENDED });
     a.mesh.revoke(Subject::new(issuer, "alice")).await.unwrap();
@@ -294,11 +295,11 @@ async fn none_is_made_beside_a_member_that_does_not_know_them() {
 /// The claims of a token are data: whatever they contain matches only itself.
 #[tokio::test(start_paused = true)]
 async fn values_match_only_themselves() {
-    let place = Place::new();
-    let [a, ..] = sites(&place).await;
-    let issuer = place.issuer.url();
+    let testbed = Testbed::new();
+    let [a, ..] = sites(&testbed).await;
+    let issuer = testbed.issuer.url();
     let values = ["a,b", "a", "\u{e9}\u{1f4f1}\n\"", "true", "{\"a\":1}"];
-    let of = |value: Value| place.issuer.token_with(json!({ "org": value }));
+    let of = |value: Value| testbed.issuer.token_with(json!({ "org": value }));
     for value in values {
         let (own, list) = (of(json!(value)), of(json!(["other", value])));
         let others = [

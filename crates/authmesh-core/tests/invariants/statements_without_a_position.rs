@@ -6,7 +6,7 @@ use authmesh_core::{CommitState, Subject};
 use authmesh_testkit::Op;
 use serde_json::json;
 
-use crate::support::{Place, Site, cache, eventually, is_revoked, load, node, pass, until, until_cached};
+use crate::support::{Site, Testbed, cache, eventually, is_revoked, load, node, pass, until, until_cached};
 
 const KEY: &str = "alice";
 
@@ -18,13 +18,13 @@ fn unpositioned(site: &Site) -> usize {
 /// The gossip copy of a drop arrives while Redis still has the old value.
 #[tokio::test(start_paused = true)]
 async fn l2_is_a_miss_until_the_log_has_a_gossiped_drop() {
-    let (_place, [a, b]) = Place::with_sites().await;
+    let (_place, [a, b]) = Testbed::with_sites().await;
     assert_eq!(load(&a.mesh, KEY, "old").await, "old");
     until_cached(&b.mesh, KEY).await;
 
     a.wire.faults().on(Op::Commit).fail();
     b.wire.faults().on(Op::Commit).fail();
-    let dropped = tokio::spawn({
+    let invalidation = tokio::spawn({
         let cache = cache(&a.mesh);
         async move { cache.remove(KEY).await.unwrap() }
     });
@@ -35,7 +35,7 @@ async fn l2_is_a_miss_until_the_log_has_a_gossiped_drop() {
     let loads = b.mesh.stats().counts.cache_loads;
     assert_eq!(load(&b.mesh, KEY, "new").await, "new");
     assert_eq!(b.mesh.stats().counts.cache_loads, loads + 1);
-    assert!(dropped.await.unwrap(), "both members have applied it");
+    assert!(invalidation.await.unwrap(), "both members have applied it");
 
     a.wire.faults().clear();
     b.wire.faults().clear();
@@ -49,23 +49,27 @@ async fn l2_is_a_miss_until_the_log_has_a_gossiped_drop() {
 #[tokio::test(start_paused = true)]
 #[ignore = "needs an optimized build: cargo xtask soak"]
 async fn a_statement_outlives_its_origin_and_an_outage_of_redis() {
-    let (place, [a, b, c]) = Place::with_sites().await;
-    let token = place.issuer.token_with(json!({"exp": place.issuer.now() + 7200}));
+    let (testbed, [a, b, c]) = Testbed::with_sites().await;
+    let token = testbed.issuer.token_with(json!({"exp": testbed.issuer.now() + 7200}));
     assert_eq!(load(&b.mesh, KEY, "old").await, "old");
-    place.cluster.set_up(false);
-    let receipt = a.mesh.revoke(Subject::new(place.issuer.url(), "alice")).await.unwrap();
+    testbed.cluster.set_up(false);
+    let receipt = a
+        .mesh
+        .revoke(Subject::new(testbed.issuer.url(), "alice"))
+        .await
+        .unwrap();
     assert_eq!(receipt.state, CommitState::Committed);
     assert!(cache(&a.mesh).remove(KEY).await.unwrap());
     // It is dead: no other node can reach it.
     a.wire.faults().cut();
-    place.split(&[&a], &[&b, &c], true);
+    testbed.split(&[&a], &[&b, &c], true);
     // Longer than gossip remembers statements that have a position.
     pass(Duration::from_secs(700)).await;
     assert_eq!(unpositioned(&b), 1, "it does not expire");
 
-    place.cluster.set_up(true);
+    testbed.cluster.set_up(true);
     until("the log has them", || unpositioned(&b) + unpositioned(&c) == 0).await;
-    let other = node("without-gossip", &place.cluster, &place.issuer).await;
+    let other = node("without-gossip", &testbed.cluster, &testbed.issuer).await;
     eventually("a node without gossip learns it from Redis", || {
         is_revoked(&other, &token)
     })
@@ -77,15 +81,15 @@ async fn a_statement_outlives_its_origin_and_an_outage_of_redis() {
 /// was stored since.
 #[tokio::test(start_paused = true)]
 async fn a_joiner_commits_nothing_that_the_log_has() {
-    let (place, [a, b]) = Place::with_sites().await;
+    let (testbed, [a, b]) = Testbed::with_sites().await;
     let users = ["alice", "bob", "carol", "dave"];
     for user in users {
-        a.mesh.revoke(Subject::new(place.issuer.url(), user)).await.unwrap();
+        a.mesh.revoke(Subject::new(testbed.issuer.url(), user)).await.unwrap();
         assert!(cache(&b.mesh).remove(user).await.unwrap());
     }
     assert_eq!(load(&a.mesh, KEY, "stored since").await, "stored since");
 
-    let c = place.site("c").await;
+    let c = testbed.site("c").await;
     until("c has received everything", || {
         c.mesh.stats().counts.gossip_applied == 2 * users.len() as u64
     })

@@ -9,72 +9,72 @@ use authmesh_core::{AuthMesh, Fault, Status, Subject};
 use authmesh_testkit::TestClock;
 use serde_json::json;
 
-use crate::support::{Place, START, Site, accepted, is_revoked, outcome, pass, refused, until, until_revoked};
+use crate::support::{START, Site, Testbed, accepted, is_revoked, outcome, pass, refused, until, until_revoked};
 
 const HOUR: i64 = 3600;
 const YEAR: i64 = 365 * 24 * HOUR;
 
 /// Sets a clock to the true time plus `error`.
-fn set(clock: &TestClock, place: &Place, error: i64) {
-    clock.jump_to(place.issuer.now().saturating_add_signed(error));
+fn set(clock: &TestClock, testbed: &Testbed, error: i64) {
+    clock.jump_to(testbed.issuer.now().saturating_add_signed(error));
 }
 
-async fn ready_node(place: &Place) -> Site {
-    let site = place.site("a").await;
+async fn ready_node(testbed: &Testbed) -> Site {
+    let site = testbed.site("a").await;
     until("the node is ready", || site.mesh.is_ready()).await;
     site
 }
 
 /// A node with Redis and a clock of its own, which is `error` seconds ahead.
-async fn node_with_clock(place: &Place, error: i64) -> (Arc<TestClock>, Site) {
+async fn node_with_clock(testbed: &Testbed, error: i64) -> (Arc<TestClock>, Site) {
     let clock = Arc::new(TestClock::at(START));
-    set(&clock, place, error);
-    let site = place.site_with("b", |builder, _| builder.clock(clock.clone())).await;
+    set(&clock, testbed, error);
+    let site = testbed.site_with("b", |builder, _| builder.clock(clock.clone())).await;
     until("the node is ready", || site.mesh.is_ready()).await;
     (clock, site)
 }
 
-async fn fetch_with_date(place: &Place, mesh: &AuthMesh, date: Unix) {
-    place.issuer.published().date(Some(date));
-    mesh.refresh_keys(place.issuer.url()).await.unwrap().unwrap();
+async fn fetch_with_date(testbed: &Testbed, mesh: &AuthMesh, date: Unix) {
+    testbed.issuer.published().date(Some(date));
+    mesh.refresh_keys(testbed.issuer.url()).await.unwrap().unwrap();
 }
 
-async fn sign_out(place: &Place, mesh: &AuthMesh) -> Unix {
-    let receipt = mesh.revoke(Subject::new(place.issuer.url(), "alice")).await.unwrap();
+async fn sign_out(testbed: &Testbed, mesh: &AuthMesh) -> Unix {
+    let receipt = mesh.revoke(Subject::new(testbed.issuer.url(), "alice")).await.unwrap();
     receipt.not_before.unwrap()
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_clock_that_jumps_locks_no_one_out_and_spares_no_token() {
     for error in [YEAR, 2 * HOUR, 40, -40, -2 * HOUR, -YEAR] {
-        let place = Place::new();
-        let a = ready_node(&place).await;
-        fetch_with_date(&place, &a.mesh, place.issuer.now()).await;
-        let fetches = place.issuer.requests();
-        let (clock, b) = node_with_clock(&place, 0).await;
-        let (old, cached) = (place.issuer.token("alice"), place.issuer.token("bob"));
+        let testbed = Testbed::new();
+        let a = ready_node(&testbed).await;
+        fetch_with_date(&testbed, &a.mesh, testbed.issuer.now()).await;
+        let fetches = testbed.issuer.requests();
+        let (clock, b) = node_with_clock(&testbed, 0).await;
+        let (old, cached) = (testbed.issuer.token("alice"), testbed.issuer.token("bob"));
         accepted(&b.mesh, &cached).await;
         pass(Duration::from_secs(1)).await;
-        assert_eq!(place.issuer.requests(), fetches, "b knows the issuer's clock from L2");
+        assert_eq!(testbed.issuer.requests(), fetches, "b knows the issuer's clock from L2");
 
-        set(&clock, &place, error);
+        set(&clock, &testbed, error);
         assert_eq!(outcome(&b.mesh, &cached).await, "hit", "{error}");
-        let not_before = sign_out(&place, &b.mesh).await;
-        assert!(not_before.abs_diff(place.issuer.now()) <= 1, "{error}");
-        assert_eq!(b.mesh.clock_lead(place.issuer.url()), None, "{error}");
+        let not_before = sign_out(&testbed, &b.mesh).await;
+        assert!(not_before.abs_diff(testbed.issuer.now()) <= 1, "{error}");
+        assert_eq!(b.mesh.clock_lead(testbed.issuer.url()), None, "{error}");
         until_revoked(&a.mesh, &old).await;
         pass(Duration::from_secs(2)).await;
         for site in [&a, &b] {
-            accepted(&site.mesh, place.issuer.token("alice")).await;
+            accepted(&site.mesh, testbed.issuer.token("alice")).await;
         }
-        let expired = json!({"sub": "bob", "iat": START - 1000, "exp": place.issuer.now() - 31});
-        assert_eq!(outcome(&b.mesh, &place.issuer.token_with(expired)).await, "expired");
+        let expired = json!({"sub": "bob", "iat": START - 1000, "exp": testbed.issuer.now() - 31});
+        assert_eq!(outcome(&b.mesh, &testbed.issuer.token_with(expired)).await, "expired");
 
         let health = b.mesh.health();
         assert_eq!((health.status, health.ready), (Status::Degraded, true));
         assert!(health.trouble.unwrap().contains("the node uses their time"));
         assert!(b.mesh.stats().clock_ahead_seconds.unwrap().abs_diff(error) <= 1);
-        set(&clock, &place, 0);
+        set(&clock, &testbed, 0);
         assert_eq!(b.mesh.health().status, Status::Ok);
     }
 }
@@ -82,42 +82,45 @@ async fn a_clock_that_jumps_locks_no_one_out_and_spares_no_token() {
 #[tokio::test(start_paused = true)]
 async fn a_clock_that_is_wrong_from_the_start_is_overruled() {
     for error in [YEAR, -2 * HOUR] {
-        let place = Place::new();
-        place.issuer.published().date(Some(START));
-        let (_, b) = node_with_clock(&place, error).await;
-        accepted(&b.mesh, place.issuer.token("alice")).await;
+        let testbed = Testbed::new();
+        testbed.issuer.published().date(Some(START));
+        let (_, b) = node_with_clock(&testbed, error).await;
+        accepted(&b.mesh, testbed.issuer.token("alice")).await;
         // The JWKS in L2 is dated by the corrected clock, so another node can use it.
         pass(Duration::from_secs(1)).await;
-        let a = ready_node(&place).await;
-        accepted(&a.mesh, place.issuer.token("alice")).await;
-        assert_eq!(place.issuer.requests(), 1, "{error}");
+        let a = ready_node(&testbed).await;
+        accepted(&a.mesh, testbed.issuer.token("alice")).await;
+        assert_eq!(testbed.issuer.requests(), 1, "{error}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_members_take_the_place_of_redis() {
-    let place = Place::new();
-    place.issuer.published().date(Some(START));
+    let testbed = Testbed::new();
+    testbed.issuer.published().date(Some(START));
     let mut nodes = Vec::new();
     for name in ["a", "b"] {
-        let (clock, gossip) = (Arc::new(TestClock::at(place.issuer.now())), Arc::new(place.hub.node()));
-        let site = place.gossiping(name, 2, gossip, |builder| builder.clock(clock.clone()));
+        let (clock, gossip) = (
+            Arc::new(TestClock::at(testbed.issuer.now())),
+            Arc::new(testbed.hub.node()),
+        );
+        let site = testbed.gossiping(name, 2, gossip, |builder| builder.clock(clock.clone()));
         let site = site.await;
         nodes.push((clock, site));
     }
-    Place::settled(&[&nodes[0].1, &nodes[1].1]).await;
+    Testbed::settled(&[&nodes[0].1, &nodes[1].1]).await;
     for (_, site) in &nodes {
-        accepted(&site.mesh, place.issuer.token("alice")).await;
+        accepted(&site.mesh, testbed.issuer.token("alice")).await;
     }
     // Without L2, only the node that has called the issuer knows the issuer's clock.
     nodes.sort_by_key(|(_, site)| site.mesh.health().issuers[0].source != Some("issuer"));
     for ((clock, site), expected) in nodes.iter().zip(["verified", "clocks_disagree"]) {
-        set(clock, &place, YEAR);
+        set(clock, &testbed, YEAR);
         pass(Duration::from_secs(2)).await;
-        assert_eq!(outcome(&site.mesh, &place.issuer.token("bob")).await, expected);
-        let has_warning = site.mesh.clock_lead(place.issuer.url()).is_some();
+        assert_eq!(outcome(&site.mesh, &testbed.issuer.token("bob")).await, expected);
+        let has_warning = site.mesh.clock_lead(testbed.issuer.url()).is_some();
         assert_eq!(has_warning, expected == "clocks_disagree");
-        set(clock, &place, 0);
+        set(clock, &testbed, 0);
     }
 }
 
@@ -125,30 +128,30 @@ async fn the_members_take_the_place_of_redis() {
 #[tokio::test(start_paused = true)]
 async fn a_jump_of_all_clocks_spares_no_token() {
     let clock = Arc::new(TestClock::at(START));
-    let place = Place::at(clock.clone());
-    let a = ready_node(&place).await;
-    fetch_with_date(&place, &a.mesh, clock.unix()).await;
+    let testbed = Testbed::at(clock.clone());
+    let a = ready_node(&testbed).await;
+    fetch_with_date(&testbed, &a.mesh, clock.unix()).await;
 
     clock.jump_to(START + 7200);
-    let token = place.issuer.token("alice");
-    assert!(sign_out(&place, &a.mesh).await >= START + 7200);
+    let token = testbed.issuer.token("alice");
+    assert!(sign_out(&testbed, &a.mesh).await >= START + 7200);
     assert!(is_revoked(&a.mesh, &token).await);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_sign_out_waits_only_briefly_for_a_new_reading() {
-    let place = Place::new();
-    let (clock, b) = node_with_clock(&place, 0).await;
-    fetch_with_date(&place, &b.mesh, place.issuer.now()).await;
+    let testbed = Testbed::new();
+    let (clock, b) = node_with_clock(&testbed, 0).await;
+    fetch_with_date(&testbed, &b.mesh, testbed.issuer.now()).await;
     b.wire.faults().cut();
 
-    set(&clock, &place, YEAR);
-    let began = place.issuer.now();
-    let orders = (0..100).map(|user| Subject::new(place.issuer.url(), format!("user-{user}")));
+    set(&clock, &testbed, YEAR);
+    let began = testbed.issuer.now();
+    let orders = (0..100).map(|user| Subject::new(testbed.issuer.url(), format!("user-{user}")));
     for receipt in b.mesh.revoke_all(orders).await.unwrap() {
         assert!((began..=began + 3).contains(&receipt.not_before.unwrap()));
     }
-    let lead = b.mesh.clock_lead(place.issuer.url()).unwrap();
+    let lead = b.mesh.clock_lead(testbed.issuer.url()).unwrap();
     assert!(lead.abs_diff(YEAR.unsigned_abs()) <= 1);
 }
 
@@ -156,14 +159,14 @@ async fn a_sign_out_waits_only_briefly_for_a_new_reading() {
 async fn one_other_clock_makes_a_rejection_undecidable() {
     for error in [2 * HOUR, -2 * HOUR] {
         // The issuer sends no `Date` header.
-        let place = Place::new();
-        let (clock, b) = node_with_clock(&place, 0).await;
-        let cached = place.issuer.token("bob");
+        let testbed = Testbed::new();
+        let (clock, b) = node_with_clock(&testbed, 0).await;
+        let cached = testbed.issuer.token("bob");
         accepted(&b.mesh, &cached).await;
 
-        set(&clock, &place, error);
+        set(&clock, &testbed, error);
         until("the node has a problem", || b.mesh.health().status == Status::Degraded).await;
-        let rejection = refused(&b.mesh, place.issuer.token("alice")).await;
+        let rejection = refused(&b.mesh, testbed.issuer.token("alice")).await;
         assert_eq!(
             (rejection.code(), rejection.fault()),
             ("clocks_disagree", Fault::Service)
@@ -172,12 +175,12 @@ async fn one_other_clock_makes_a_rejection_undecidable() {
         let expected = if error > 0 { "clocks_disagree" } else { "hit" };
         assert_eq!(outcome(&b.mesh, &cached).await, expected);
         for (issued_at, code) in [(START - 20_000, "expired"), (START + 20_000, "not_yet_valid")] {
-            let token = place
+            let token = testbed
                 .issuer
                 .token_with(json!({"iat": issued_at, "exp": issued_at + 60}));
             assert_eq!(outcome(&b.mesh, &token).await, code, "invalid by both clocks");
         }
-        assert_eq!(b.mesh.clock_lead(place.issuer.url()).is_some(), error > 0);
+        assert_eq!(b.mesh.clock_lead(testbed.issuer.url()).is_some(), error > 0);
     }
 }
 
@@ -185,19 +188,19 @@ async fn one_other_clock_makes_a_rejection_undecidable() {
 #[tokio::test(start_paused = true)]
 async fn a_wrong_redis_clock_does_not_count_twice() {
     let redis_clock = Arc::new(TestClock::at(START));
-    let mut place = Place::new();
-    place.cluster = Place::at(redis_clock.clone()).cluster;
-    let a = ready_node(&place).await;
-    fetch_with_date(&place, &a.mesh, place.issuer.now()).await;
+    let mut testbed = Testbed::new();
+    testbed.cluster = Testbed::at(redis_clock.clone()).cluster;
+    let a = ready_node(&testbed).await;
+    fetch_with_date(&testbed, &a.mesh, testbed.issuer.now()).await;
     pass(Duration::from_secs(1)).await;
 
-    set(&redis_clock, &place, -2 * HOUR);
-    let (_, b) = node_with_clock(&place, 0).await;
-    accepted(&b.mesh, place.issuer.token("bob")).await;
+    set(&redis_clock, &testbed, -2 * HOUR);
+    let (_, b) = node_with_clock(&testbed, 0).await;
+    accepted(&b.mesh, testbed.issuer.token("bob")).await;
     pass(Duration::from_secs(15)).await;
     for site in [&a, &b] {
-        accepted(&site.mesh, place.issuer.token("carol")).await;
+        accepted(&site.mesh, testbed.issuer.token("carol")).await;
     }
-    let now = place.issuer.now();
-    assert!(sign_out(&place, &b.mesh).await >= now);
+    let now = testbed.issuer.now();
+    assert!(sign_out(&testbed, &b.mesh).await >= now);
 }

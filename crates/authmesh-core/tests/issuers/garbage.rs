@@ -8,7 +8,7 @@ use authmesh_testkit::forge::with_broken_signature;
 use serde_json::json;
 
 use crate::issuers::provider::{PATTERN, Provider, url};
-use crate::support::{accepted, assert_all_hit, join, pass, refused, sleepy};
+use crate::support::{accepted, assert_all_hit, join, pass, rare_polling, refused};
 
 /// How long the caller has to wait before it asks again. Any other result is wrong.
 fn could_not_ask(result: Result<impl Sized, VerifyError>) -> Duration {
@@ -31,9 +31,9 @@ fn learned(mesh: &AuthMesh, on_trial: bool) -> Vec<String> {
 /// First fetches have a budget, however many tenants a flood of tokens names.
 #[tokio::test(start_paused = true)]
 async fn a_flood_of_unknown_tenants_costs_only_the_budget() {
-    let (provider, place) = Provider::with_place();
+    let (provider, testbed) = Provider::with_testbed();
     let acme = provider.tenant("acme");
-    let mesh = provider.node(&place, PATTERN.into()).await;
+    let mesh = provider.node(&testbed, PATTERN.into()).await;
     let good = acme.token_with(json!({}));
     mesh.verifier().verify(&good).await.unwrap();
     let before = provider.fetches();
@@ -130,8 +130,12 @@ async fn a_failed_first_fetch_is_remembered_but_no_verdict() {
 
 #[tokio::test(start_paused = true)]
 async fn an_issuer_that_verifies_no_token_is_forgotten() {
-    let (provider, place) = Provider::with_place();
-    let mesh = join(provider.builder(PATTERN.into()).follower(sleepy()), &place.cluster).await;
+    let (provider, testbed) = Provider::with_testbed();
+    let mesh = join(
+        provider.builder(PATTERN.into()).follower(rare_polling()),
+        &testbed.cluster,
+    )
+    .await;
     let token = provider.tenant("acme").token_with(json!({}));
     mesh.verifier().verify(with_broken_signature(&token)).await.unwrap_err();
     assert_eq!(learned(&mesh, true), [url("acme")]);

@@ -6,7 +6,7 @@ use authmesh_core::{AuthMesh, VerifyError};
 use tokio::time::Instant;
 
 use crate::issuers::provider::rules;
-use crate::support::{Place, TestIssuer, accepted, join, pass, ring};
+use crate::support::{TestIssuer, Testbed, accepted, join, pass, ring};
 
 /// How a source behaves.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -22,14 +22,14 @@ const SLOW: Duration = Duration::from_secs(9);
 
 /// A node with `count` issuers.
 async fn many(
-    place: &Place,
+    testbed: &Testbed,
     count: usize,
     behaviour: impl Fn(usize) -> Behaviour,
 ) -> (AuthMesh, Vec<(TestIssuer, Behaviour)>) {
     let mut issuers = Vec::new();
-    let mut builder = AuthMesh::builder().key_ring(ring()).clock(place.issuer.clock());
+    let mut builder = AuthMesh::builder().key_ring(ring()).clock(testbed.issuer.clock());
     for n in 0..count {
-        let issuer = TestIssuer::named(&format!("https://i{n}.test"), place.issuer.clock());
+        let issuer = TestIssuer::named(&format!("https://i{n}.test"), testbed.issuer.clock());
         let behaviour = behaviour(n);
         match behaviour {
             Behaviour::Works => {}
@@ -40,7 +40,7 @@ async fn many(
         builder = builder.issuer(issuer.url(), issuer.source(), rules());
         issuers.push((issuer, behaviour));
     }
-    (join(builder, &place.cluster).await, issuers)
+    (join(builder, &testbed.cluster).await, issuers)
 }
 
 /// The issuers that behave like this.
@@ -61,8 +61,8 @@ fn behaviours(n: usize) -> Behaviour {
 
 #[tokio::test(start_paused = true)]
 async fn broken_issuers_delay_no_first_token_of_another() {
-    let place = Place::new();
-    let (mesh, issuers) = many(&place, 300, behaviours).await;
+    let testbed = Testbed::new();
+    let (mesh, issuers) = many(&testbed, 300, behaviours).await;
     // Callers of all broken issuers wait at the same time.
     let mut waiting = Vec::new();
     for (issuer, _) in issuers.iter().filter(|(_, behaviour)| *behaviour != Behaviour::Works) {
@@ -89,8 +89,8 @@ async fn broken_issuers_delay_no_first_token_of_another() {
 #[tokio::test(start_paused = true)]
 #[ignore = "needs an optimized build: cargo xtask soak"]
 async fn broken_issuers_delay_no_refresh_of_another() {
-    let place = Place::new();
-    let (mesh, issuers) = many(&place, 90, behaviours).await;
+    let testbed = Testbed::new();
+    let (mesh, issuers) = many(&testbed, 90, behaviours).await;
     assert!(!mesh.wait_for_keys(Duration::from_secs(60)).await, "some never come");
     let before: Vec<u64> = with(&issuers, Behaviour::Works).map(TestIssuer::requests).collect();
     for round in 0..12 {
@@ -115,9 +115,9 @@ async fn broken_issuers_delay_no_refresh_of_another() {
 
 #[tokio::test(start_paused = true)]
 async fn the_first_fetches_of_many_issuers_are_spread_out() {
-    let place = Place::new();
+    let testbed = Testbed::new();
     let before = Instant::now();
-    let (mesh, issuers) = many(&place, 300, |_| Behaviour::Works).await;
+    let (mesh, issuers) = many(&testbed, 300, |_| Behaviour::Works).await;
     // The number of fetches in each quarter of a second. There are thirty of ten fetches on average.
     let (mut slices, mut fetched) = (Vec::new(), 0);
     while fetched < 300 {
@@ -131,17 +131,17 @@ async fn the_first_fetches_of_many_issuers_are_spread_out() {
     assert!(mesh.wait_for_keys(Duration::from_secs(1)).await);
     assert!(issuers.iter().all(|(issuer, _)| issuer.requests() == 1));
     // The control: the keys of a few issuers are fetched at once.
-    let place = Place::new();
+    let testbed = Testbed::new();
     let before = Instant::now();
-    let (mesh, _) = many(&place, 16, |_| Behaviour::Works).await;
+    let (mesh, _) = many(&testbed, 16, |_| Behaviour::Works).await;
     assert!(mesh.wait_for_keys(Duration::from_secs(30)).await);
     assert!(before.elapsed() <= Duration::from_millis(500), "{:?}", before.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_caller_does_not_wait_until_a_fetch_is_due() {
-    let place = Place::new();
-    let (mesh, issuers) = many(&place, 300, |_| Behaviour::Works).await;
+    let testbed = Testbed::new();
+    let (mesh, issuers) = many(&testbed, 300, |_| Behaviour::Works).await;
     for (issuer, _) in &issuers {
         let before = Instant::now();
         accepted(&mesh, issuer.token("alice")).await;

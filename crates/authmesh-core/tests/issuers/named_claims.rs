@@ -4,18 +4,18 @@ use authmesh_core::{AuthMesh, Rules, Session, Subject, claim_has};
 use serde_json::json;
 
 use crate::issuers::provider::{PATTERN, Provider, rules, url};
-use crate::support::{Place, TestIssuer, accepted, is_revoked, policy};
+use crate::support::{TestIssuer, Testbed, accepted, is_revoked, policy};
 
 #[tokio::test(start_paused = true)]
 async fn configured_and_learned_issuers_have_their_own_places() {
-    let (provider, place) = Provider::with_place();
+    let (provider, testbed) = Provider::with_testbed();
     let own = rules().named_claim("tenant", "/org/id").named_claim("roles", "/groups");
     let mesh = provider.builder(PATTERN.into());
-    let mesh = mesh.issuer(place.issuer.url(), place.issuer.source(), own);
+    let mesh = mesh.issuer(testbed.issuer.url(), testbed.issuer.source(), own);
     let mesh = mesh.start().await.unwrap();
 
     let claims = json!({"org": {"id": "a,\n\"ü\""}, "groups": ["admin", 7], "tid": "other"});
-    let read = accepted(&mesh, place.issuer.token_with(claims)).await.named_claims();
+    let read = accepted(&mesh, testbed.issuer.token_with(claims)).await.named_claims();
     assert_eq!(read.get("tenant"), Some(&json!("a,\n\"ü\"")));
     assert!(claim_has(read.get("roles").unwrap(), "admin"));
     assert_eq!((read.get("plan"), read.at("/groups/1")), (None, Some(&json!(7))));
@@ -26,7 +26,7 @@ async fn configured_and_learned_issuers_have_their_own_places() {
 
     let of = |issuer: &str| mesh.claim_names(issuer).map(|names| names.iter().collect::<Vec<_>>());
     assert_eq!(
-        of(place.issuer.url()),
+        of(testbed.issuer.url()),
         Some(vec![("roles", "/groups"), ("tenant", "/org/id")])
     );
     for issuer in [PATTERN, &url("acme"), &url("not-seen-yet")] {
@@ -45,11 +45,11 @@ async fn node_with(issuer: &TestIssuer, rules: Rules) -> AuthMesh {
 /// Otherwise a revocation by a claim could miss the tokens of one route.
 #[tokio::test(start_paused = true)]
 async fn the_names_of_an_issuer_are_the_same_in_every_policy() {
-    let place = Place::new();
+    let testbed = Testbed::new();
     let rules = || Rules::for_audiences(["api"]).named_claim("tenant", "/org");
-    let mesh = node_with(&place.issuer, rules()).await;
-    let under = |rules| mesh.verifier_for(policy(place.issuer.url(), rules));
-    let token = place.issuer.token_with(json!({"org": "acme"}));
+    let mesh = node_with(&testbed.issuer, rules()).await;
+    let under = |rules| mesh.verifier_for(policy(testbed.issuer.url(), rules));
+    let token = testbed.issuer.token_with(json!({"org": "acme"}));
     for rules in [rules(), Rules::for_audiences(["api"])] {
         let verdict = under(rules).unwrap().verify(&token).await.unwrap();
         assert_eq!(verdict.named_claims().get("tenant"), Some(&json!("acme")));
@@ -64,7 +64,7 @@ async fn the_names_of_an_issuer_are_the_same_in_every_policy() {
         rules().named_claim("Tenant", "/org"),
         rules().named_claim("tenant", "org"),
     ] {
-        let builder = AuthMesh::builder().issuer(place.issuer.url(), place.issuer.source(), rules);
+        let builder = AuthMesh::builder().issuer(testbed.issuer.url(), testbed.issuer.source(), rules);
         assert_eq!(builder.start().await.unwrap_err().setting, "named_claim");
     }
 }
@@ -72,16 +72,16 @@ async fn the_names_of_an_issuer_are_the_same_in_every_policy() {
 /// The caller of `revoke` may know a session only by the claim that was used before another one was named.
 #[tokio::test(start_paused = true)]
 async fn a_named_session_can_be_revoked_by_either_claim() {
-    let place = Place::new();
+    let testbed = Testbed::new();
     let rules = Rules::for_audiences(["api"])
         .named_claim("session", "/ext/sid")
         .named_claim("subject", "/user");
-    let mesh = node_with(&place.issuer, rules).await;
-    let url = place.issuer.url();
+    let mesh = node_with(&testbed.issuer, rules).await;
+    let url = testbed.issuer.url();
     let token = |n: u32| {
         let claims =
             json!({"ext": {"sid": format!("s{n}")}, "sid": format!("old{n}"), "user": "alice", "sub": format!("t{n}")});
-        place.issuer.token_with(claims)
+        testbed.issuer.token_with(claims)
     };
     let verdict = accepted(&mesh, token(1)).await;
     assert_eq!((verdict.session(), verdict.subject()), (Some("s1"), Some("alice")));
@@ -95,6 +95,6 @@ async fn a_named_session_can_be_revoked_by_either_claim() {
     for n in 1..=4 {
         assert!(is_revoked(&mesh, &token(n)).await, "{n}");
     }
-    let odd = place.issuer.token_with(json!({"ext": {"sid": ["s"]}}));
+    let odd = testbed.issuer.token_with(json!({"ext": {"sid": ["s"]}}));
     assert_eq!(mesh.verifier().verify(odd).await.unwrap_err().code(), "wrong_claim");
 }

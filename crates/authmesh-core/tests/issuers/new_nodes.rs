@@ -4,25 +4,25 @@ use std::time::Duration;
 
 use authmesh_core::AuthMesh;
 
-use crate::support::{Place, Site, accepted, pass};
+use crate::support::{Site, Testbed, accepted, pass};
 
 /// Waits until the node answers requests. Its first caller then gets an answer.
-async fn serves_at_once(place: &Place, mesh: &AuthMesh) {
+async fn serves_at_once(testbed: &Testbed, mesh: &AuthMesh) {
     while !mesh.health().coherent {
         pass(Duration::from_millis(20)).await;
     }
-    accepted(mesh, place.issuer.token("alice")).await;
+    accepted(mesh, testbed.issuer.token("alice")).await;
 }
 
 /// All nodes have the issuer's second key set, whose generation is announced.
-async fn rotated(place: &Place, sites: &[Site]) {
+async fn rotated(testbed: &Testbed, sites: &[Site]) {
     for site in sites {
-        accepted(&site.mesh, place.issuer.token("alice")).await;
+        accepted(&site.mesh, testbed.issuer.token("alice")).await;
     }
     pass(Duration::from_secs(5)).await;
-    place.issuer.rotate();
+    testbed.issuer.rotate();
     for site in sites {
-        accepted(&site.mesh, place.issuer.token("alice")).await;
+        accepted(&site.mesh, testbed.issuer.token("alice")).await;
     }
     pass(Duration::from_secs(5)).await;
 }
@@ -31,20 +31,20 @@ async fn rotated(place: &Place, sites: &[Site]) {
 #[tokio::test(start_paused = true)]
 async fn new_nodes_get_keys_from_members_without_redis() {
     for hangs in [false, true] {
-        let place = Place::new();
+        let testbed = Testbed::new();
         let mut sites: Vec<Site> = Vec::new();
         for name in ["a", "b"] {
-            sites.push(place.without_redis(name, 2).await);
+            sites.push(testbed.without_redis(name, 2).await);
         }
-        Place::settled(&sites).await;
-        rotated(&place, &sites).await;
+        Testbed::settled(&sites).await;
+        rotated(&testbed, &sites).await;
         match hangs {
-            true => drop(place.issuer.hang()),
-            false => place.issuer.fail(),
+            true => drop(testbed.issuer.hang()),
+            false => testbed.issuer.fail(),
         }
         for name in ["c", "d", "e", "f", "g", "h"] {
-            let new = place.without_redis(name, 2).await;
-            serves_at_once(&place, &new.mesh).await;
+            let new = testbed.without_redis(name, 2).await;
+            serves_at_once(&testbed, &new.mesh).await;
             sites.push(new);
         }
     }
@@ -52,14 +52,14 @@ async fn new_nodes_get_keys_from_members_without_redis() {
 
 #[tokio::test(start_paused = true)]
 async fn new_nodes_get_keys_from_members_if_redis_was_emptied() {
-    let place = Place::new();
-    let sites: [Site; 2] = place.sites().await;
-    rotated(&place, &sites).await;
-    place.issuer.fail();
-    place.cluster.wipe();
+    let testbed = Testbed::new();
+    let sites: [Site; 2] = testbed.sites().await;
+    rotated(&testbed, &sites).await;
+    testbed.issuer.fail();
+    testbed.cluster.wipe();
     pass(Duration::from_secs(30)).await;
     for name in ["c", "d"] {
-        let new = place.site(name).await;
-        serves_at_once(&place, &new.mesh).await;
+        let new = testbed.site(name).await;
+        serves_at_once(&testbed, &new.mesh).await;
     }
 }

@@ -8,7 +8,7 @@ use authmesh_core::ports::{BoxFuture, Clock, Fetched, KeyFetch, KeySource, Upstr
 use authmesh_core::{AuthMesh, Builder, IssuerTemplate, KeyPolicy, Rules};
 use authmesh_testkit::forge::with_broken_signature;
 
-use crate::support::{Place, TestIssuer, join, ring};
+use crate::support::{TestIssuer, Testbed, join, ring};
 
 pub(crate) const PATTERN: &str = "https://login.example.com/{tenant}/v2.0";
 
@@ -37,22 +37,22 @@ pub(crate) fn url(tenant: &str) -> String {
 }
 
 impl Provider {
-    /// A provider, and a new place whose clock it uses.
-    pub(crate) fn with_place() -> (Arc<Self>, Place) {
-        let place = Place::new();
+    /// A provider, and a new testbed whose clock it uses.
+    pub(crate) fn with_testbed() -> (Arc<Self>, Testbed) {
+        let testbed = Testbed::new();
         let provider = Arc::new(Self {
-            clock: place.issuer.clock(),
+            clock: testbed.issuer.clock(),
             tenants: Mutex::default(),
             made: AtomicU64::new(0),
             fetches: AtomicU64::new(0),
         });
-        (provider, place)
+        (provider, testbed)
     }
 
     /// A provider, and the only node of a cluster. The node knows no other issuers.
     pub(crate) async fn with_node(template: IssuerTemplate) -> (Arc<Self>, AuthMesh) {
-        let (provider, place) = Self::with_place();
-        let mesh = provider.node(&place, template).await;
+        let (provider, testbed) = Self::with_testbed();
+        let mesh = provider.node(&testbed, template).await;
         (provider, mesh)
     }
 
@@ -106,9 +106,9 @@ impl Provider {
         builder.issuer_template(template, factory, keys, rules())
     }
 
-    /// A node in the cluster of `place` that knows no other issuers.
-    pub(crate) async fn node(self: &Arc<Self>, place: &Place, template: IssuerTemplate) -> AuthMesh {
-        join(self.builder(template), &place.cluster).await
+    /// A node in the cluster of `testbed` that knows no other issuers.
+    pub(crate) async fn node(self: &Arc<Self>, testbed: &Testbed, template: IssuerTemplate) -> AuthMesh {
+        join(self.builder(template), &testbed.cluster).await
     }
 }
 

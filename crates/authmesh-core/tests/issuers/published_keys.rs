@@ -10,7 +10,7 @@ use authmesh_core::{AuthMesh, KeyPolicy, Rules, VerifyError};
 
 use serde_json::{Value, json};
 
-use crate::support::{Place, eventually, pass, sleepy, until};
+use crate::support::{Testbed, eventually, pass, rare_polling, until};
 
 const ISSUER: &str = "https://login.example.com";
 /// The public keys of the first two examples of RFC 8032 section 7.1.
@@ -59,9 +59,9 @@ fn jwks(kids: &[usize]) -> String {
 
 async fn start(source: &Arc<FixedKeys>, policy: KeyPolicy, store: Arc<Own>) -> AuthMesh {
     AuthMesh::builder()
-        .clock(Place::new().issuer.clock())
+        .clock(Testbed::new().issuer.clock())
         .issuer_with(ISSUER, Arc::clone(source) as _, policy, Rules::for_audiences(["api"]))
-        .follower(sleepy())
+        .follower(rare_polling())
         .publish_keys(store)
         .start()
         .await

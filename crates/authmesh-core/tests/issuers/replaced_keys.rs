@@ -13,30 +13,30 @@ use tokio::time::Instant;
 
 use super::provider::{PATTERN, Provider};
 use crate::support::{
-    Place, TestIssuer, accepted, accepted_token, builder_with, is_revoked, join, pass, refused, sleepy,
+    TestIssuer, Testbed, accepted, accepted_token, builder_with, is_revoked, join, pass, rare_polling, refused,
 };
 
 const PERIOD: Duration = KeyPolicy::DEFAULT.unknown_kid_period;
 const SECOND: Duration = Duration::from_secs(1);
 const NODES: usize = 3;
 
-fn builder(place: &Place) -> authmesh_core::Builder {
-    builder_with(&place.issuer, KeyPolicy::DEFAULT, place.issuer.rules()).follower(sleepy())
+fn builder(testbed: &Testbed) -> authmesh_core::Builder {
+    builder_with(&testbed.issuer, KeyPolicy::DEFAULT, testbed.issuer.rules()).follower(rare_polling())
 }
 
 /// Nodes that have the issuer's JWKS, and share it through Redis or only by gossip.
-async fn cluster(place: &Place, has_redis: bool) -> Vec<AuthMesh> {
+async fn cluster(testbed: &Testbed, has_redis: bool) -> Vec<AuthMesh> {
     let (mut meshes, mut sites) = (Vec::new(), Vec::new());
     for name in (0..NODES).map(|n| format!("n{n}")) {
         match has_redis {
-            true => meshes.push(join(builder(place).name(name), &place.cluster).await),
-            false => sites.push(place.without_redis(&name, NODES).await),
+            true => meshes.push(join(builder(testbed).name(name), &testbed.cluster).await),
+            false => sites.push(testbed.without_redis(&name, NODES).await),
         }
     }
-    Place::settled(&sites).await;
+    Testbed::settled(&sites).await;
     meshes.extend(sites.into_iter().map(|site| site.mesh));
     for mesh in &meshes {
-        accepted_token(mesh, &place.issuer).await;
+        accepted_token(mesh, &testbed.issuer).await;
     }
     meshes
 }
@@ -68,19 +68,23 @@ async fn one_token_makes_all_nodes_replace_the_key() {
         (true, Algorithm::ES256, json!({})),
         (false, Algorithm::EdDSA, json!({})),
     ] {
-        let place = Place::new();
-        let meshes = cluster(&place, has_redis).await;
-        let old = place.issuer.sign(header.clone(), place.issuer.claims(json!({})));
+        let testbed = Testbed::new();
+        let meshes = cluster(&testbed, has_redis).await;
+        let old = testbed.issuer.sign(header.clone(), testbed.issuer.claims(json!({})));
         for mesh in &meshes {
             accepted(mesh, &old).await;
         }
         pass(PERIOD + SECOND).await;
-        let successor = replace_key(&place.issuer, algorithm);
+        let successor = replace_key(&testbed.issuer, algorithm);
         let new = successor.sign(header, successor.claims(json!({})));
-        let fetches = place.issuer.requests();
+        let fetches = testbed.issuer.requests();
         refused(&meshes[0], &new).await;
         pass(2 * SECOND).await;
-        assert_eq!(place.issuer.requests() - fetches, 2, "one fetch, and its confirmation");
+        assert_eq!(
+            testbed.issuer.requests() - fetches,
+            2,
+            "one fetch, and its confirmation"
+        );
         for mesh in &meshes {
             accepted(mesh, &new).await;
             refused(mesh, &old).await;
@@ -90,17 +94,17 @@ async fn one_token_makes_all_nodes_replace_the_key() {
 
 #[tokio::test(start_paused = true)]
 async fn a_forged_token_never_waits() {
-    let place = Place::new();
-    let mesh = builder(&place).start().await.unwrap();
-    let forged = with_broken_signature(&accepted_token(&mesh, &place.issuer).await);
+    let testbed = Testbed::new();
+    let mesh = builder(&testbed).start().await.unwrap();
+    let forged = with_broken_signature(&accepted_token(&mesh, &testbed.issuer).await);
     pass(PERIOD).await;
-    let _hang = place.issuer.hang();
+    let _hang = testbed.issuer.hang();
     for _ in 0..2 {
         let start = Instant::now();
         assert_eq!(refused(&mesh, &forged).await, VerifyError::BadSignature);
         assert_eq!(start.elapsed(), Duration::ZERO);
         pass(SECOND).await;
-        assert_eq!(place.issuer.requests(), 2);
+        assert_eq!(testbed.issuer.requests(), 2);
     }
 }
 
@@ -109,9 +113,9 @@ async fn forged_signatures_cause_no_more_fetches_than_unknown_kids() {
     for has_redis in [true, false] {
         let mut fetches = Vec::new();
         for has_known_kid in [true, false] {
-            let place = Place::new();
-            let meshes = cluster(&place, has_redis).await;
-            let (issuer, before, mut count) = (&place.issuer, place.issuer.requests(), 0);
+            let testbed = Testbed::new();
+            let meshes = cluster(&testbed, has_redis).await;
+            let (issuer, before, mut count) = (&testbed.issuer, testbed.issuer.requests(), 0);
             let forge = || {
                 count += 1;
                 match has_known_kid {
@@ -129,28 +133,28 @@ async fn forged_signatures_cause_no_more_fetches_than_unknown_kids() {
 
 #[tokio::test(start_paused = true)]
 async fn forged_signatures_hold_back_no_real_key() {
-    let place = Place::new();
-    let meshes = cluster(&place, true).await;
-    let forged = with_broken_signature(&place.issuer.token("mallory"));
+    let testbed = Testbed::new();
+    let meshes = cluster(&testbed, true).await;
+    let forged = with_broken_signature(&testbed.issuer.token("mallory"));
     flood(&meshes, 12 * PERIOD + 2 * SECOND, || forged.clone()).await;
-    let new = replace_key(&place.issuer, Algorithm::EdDSA).token("alice");
+    let new = replace_key(&testbed.issuer, Algorithm::EdDSA).token("alice");
     flood(&meshes, PERIOD + SECOND, || forged.clone()).await;
     for mesh in &meshes {
         accepted(mesh, &new).await;
     }
-    place.issuer.rotate();
+    testbed.issuer.rotate();
     for mesh in &meshes {
-        accepted_token(mesh, &place.issuer).await;
+        accepted_token(mesh, &testbed.issuer).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_revoked_key_does_not_cover_its_replacement() {
-    let place = Place::new();
-    let mesh = builder(&place).start().await.unwrap();
-    let old = accepted_token(&mesh, &place.issuer).await;
-    let new = replace_key(&place.issuer, Algorithm::EdDSA).token("alice");
-    mesh.revoke(SigningKey::kid(place.issuer.url(), "k1")).await.unwrap();
+    let testbed = Testbed::new();
+    let mesh = builder(&testbed).start().await.unwrap();
+    let old = accepted_token(&mesh, &testbed.issuer).await;
+    let new = replace_key(&testbed.issuer, Algorithm::EdDSA).token("alice");
+    mesh.revoke(SigningKey::kid(testbed.issuer.url(), "k1")).await.unwrap();
     assert!(is_revoked(&mesh, &old).await);
     refused(&mesh, &new).await;
     pass(PERIOD + SECOND).await;
@@ -159,12 +163,12 @@ async fn a_revoked_key_does_not_cover_its_replacement() {
 
 #[tokio::test(start_paused = true)]
 async fn a_logout_token_finds_the_new_key() {
-    let place = Place::new();
-    let builder = builder(&place).logout(place.issuer.url(), LogoutRules::for_clients(["web"]));
+    let testbed = Testbed::new();
+    let builder = builder(&testbed).logout(testbed.issuer.url(), LogoutRules::for_clients(["web"]));
     let mesh = builder.start().await.unwrap();
-    accepted_token(&mesh, &place.issuer).await;
+    accepted_token(&mesh, &testbed.issuer).await;
     pass(PERIOD + SECOND).await;
-    let successor = replace_key(&place.issuer, Algorithm::EdDSA);
+    let successor = replace_key(&testbed.issuer, Algorithm::EdDSA);
     let events = json!({"http://schemas.openid.net/event/backchannel-logout": {}});
     let logout =
         successor.token_with(json!({"aud": "web", "jti": "j1", "exp": successor.now() + 120, "events": events}));
@@ -174,34 +178,34 @@ async fn a_logout_token_finds_the_new_key() {
 #[tokio::test(start_paused = true)]
 async fn the_first_token_of_the_new_key_can_be_revoked() {
     for algorithm in [Algorithm::EdDSA, Algorithm::ES256] {
-        let place = Place::new();
-        let mesh = builder(&place).start().await.unwrap();
-        accepted_token(&mesh, &place.issuer).await;
+        let testbed = Testbed::new();
+        let mesh = builder(&testbed).start().await.unwrap();
+        accepted_token(&mesh, &testbed.issuer).await;
         pass(PERIOD + SECOND).await;
-        let token = replace_key(&place.issuer, algorithm).token("alice");
+        let token = replace_key(&testbed.issuer, algorithm).token("alice");
         mesh.revoke(Token::new(token.as_str())).await.unwrap();
         assert!(is_revoked(&mesh, &token).await);
 
         // The JWKS is recent now, so a forged token neither waits nor causes a fetch.
-        let (began, requests) = (Instant::now(), place.issuer.requests());
+        let (began, requests) = (Instant::now(), testbed.issuer.requests());
         let forged = Token::new(with_broken_signature(&token));
         let error = mesh.revoke(forged).await.unwrap_err();
         assert_eq!(error, VerifyError::BadSignature.into());
-        assert_eq!((began.elapsed(), place.issuer.requests()), (Duration::ZERO, requests));
+        assert_eq!((began.elapsed(), testbed.issuer.requests()), (Duration::ZERO, requests));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_did_not_fetch_updates_its_key_store() {
-    let (place, store) = (Place::new(), Arc::new(MemoryKeys::default()));
-    let fetcher = join(builder(&place).name("a"), &place.cluster).await;
-    let copier = builder(&place).name("b").publish_keys(Arc::clone(&store) as _);
-    let copier = join(copier, &place.cluster).await;
+    let (testbed, store) = (Testbed::new(), Arc::new(MemoryKeys::default()));
+    let fetcher = join(builder(&testbed).name("a"), &testbed.cluster).await;
+    let copier = builder(&testbed).name("b").publish_keys(Arc::clone(&store) as _);
+    let copier = join(copier, &testbed.cluster).await;
     pass(PERIOD).await;
-    let stored = async || store.get(place.issuer.url(), "k1").await.unwrap().unwrap();
+    let stored = async || store.get(testbed.issuer.url(), "k1").await.unwrap().unwrap();
     let old = stored().await;
-    replace_key(&place.issuer, Algorithm::EdDSA);
-    fetcher.refresh_keys(place.issuer.url()).await.unwrap().unwrap();
+    replace_key(&testbed.issuer, Algorithm::EdDSA);
+    fetcher.refresh_keys(testbed.issuer.url()).await.unwrap().unwrap();
     pass(2 * SECOND).await;
     assert_eq!(copier.health().issuers[0].source, Some("l2"));
     assert_ne!(stored().await, old);
@@ -210,9 +214,9 @@ async fn a_node_that_did_not_fetch_updates_its_key_store() {
 /// Anyone can make a node learn many tenants, so their own budgets would limit nothing.
 #[tokio::test(start_paused = true)]
 async fn tenants_on_trial_find_their_keys_within_one_budget() {
-    let (provider, place) = Provider::with_place();
+    let (provider, testbed) = Provider::with_testbed();
     let tenants = ["a", "b"].map(|name| provider.tenant(name));
-    let first = provider.node(&place, PATTERN.into()).await;
+    let first = provider.node(&testbed, PATTERN.into()).await;
     for tenant in &tenants {
         accepted_token(&first, tenant).await;
     }
@@ -220,7 +224,7 @@ async fn tenants_on_trial_find_their_keys_within_one_budget() {
     first.shutdown().await;
     // Enough to learn both tenants from L2, and to refresh one.
     let template = IssuerTemplate::new(PATTERN).first_fetches(3, 60 * PERIOD);
-    let mesh = provider.node(&place, template).await;
+    let mesh = provider.node(&testbed, template).await;
     let [a, b] = tenants.map(|tenant| replace_key(&tenant, Algorithm::EdDSA).token("alice"));
     for token in [&a, &b] {
         assert_eq!(refused(&mesh, token).await, VerifyError::BadSignature);

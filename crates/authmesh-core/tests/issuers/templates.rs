@@ -12,13 +12,13 @@ use authmesh_testkit::forge::with_broken_signature;
 use serde_json::json;
 
 use crate::issuers::provider::{PATTERN, Provider, rules, url};
-use crate::support::{TestIssuer, accepted, eventually, is_revoked, join, pass, policy, refused, sleepy};
+use crate::support::{TestIssuer, accepted, eventually, is_revoked, join, pass, policy, rare_polling, refused};
 
 #[tokio::test(start_paused = true)]
 async fn a_tenant_is_learned_from_its_first_token() {
-    let (provider, place) = Provider::with_place();
+    let (provider, testbed) = Provider::with_testbed();
     let (acme, globex) = (provider.tenant("acme"), provider.tenant("globex"));
-    let mesh = provider.node(&place, PATTERN.into()).await;
+    let mesh = provider.node(&testbed, PATTERN.into()).await;
     assert_eq!((provider.made(), mesh.health().issuers.len()), (0, 0));
 
     let token = acme.token_with(json!({}));
@@ -39,10 +39,10 @@ async fn a_tenant_is_learned_from_its_first_token() {
 
 #[tokio::test(start_paused = true)]
 async fn no_fetch_for_what_the_template_or_the_claims_refuse() {
-    let (provider, place) = Provider::with_place();
+    let (provider, testbed) = Provider::with_testbed();
     let only_acme = IssuerTemplate::new(PATTERN).allow("tenant", ["acme"]);
-    let mesh = provider.node(&place, only_acme).await;
-    let other = |iss: &str| TestIssuer::named(iss, place.issuer.clock()).token_with(json!({}));
+    let mesh = provider.node(&testbed, only_acme).await;
+    let other = |iss: &str| TestIssuer::named(iss, testbed.issuer.clock()).token_with(json!({}));
     for iss in [
         &url("globex"),
         &url("acme/../globex"),
@@ -69,20 +69,20 @@ async fn no_fetch_for_what_the_template_or_the_claims_refuse() {
 
 #[tokio::test(start_paused = true)]
 async fn a_policy_can_name_a_template_like_an_issuer() {
-    let (provider, place) = Provider::with_place();
+    let (provider, testbed) = Provider::with_testbed();
     let acme = provider.tenant("acme");
     let mesh = provider.builder(PATTERN.into());
-    let mesh = mesh.issuer(place.issuer.url(), place.issuer.source(), rules());
+    let mesh = mesh.issuer(testbed.issuer.url(), testbed.issuer.source(), rules());
     let mesh = mesh.start().await.unwrap();
     let under = |issuer: &str, rules| mesh.verifier_for(policy(issuer, rules));
     let billing = under(PATTERN, Rules::for_audiences(["billing"])).unwrap();
     let for_billing = acme.token_with(json!({"aud": "billing"}));
     billing.verify(for_billing).await.unwrap();
     // Neither policy names the issuer of its second token.
-    let of_other = under(place.issuer.url(), rules()).unwrap();
+    let of_other = under(testbed.issuer.url(), rules()).unwrap();
     for (verifier, token, error) in [
         (&billing, acme.token("alice"), VerifyError::WrongAudience),
-        (&billing, place.issuer.token("alice"), VerifyError::WrongIssuer),
+        (&billing, testbed.issuer.token("alice"), VerifyError::WrongIssuer),
         (&of_other, acme.token("alice"), VerifyError::WrongIssuer),
     ] {
         assert_eq!(verifier.verify(token).await.unwrap_err(), error);
@@ -94,8 +94,8 @@ async fn a_policy_can_name_a_template_like_an_issuer() {
 
 #[tokio::test(start_paused = true)]
 async fn a_configured_issuer_is_not_learned_by_a_template() {
-    let (provider, place) = Provider::with_place();
-    let own = TestIssuer::named(&url("acme"), place.issuer.clock());
+    let (provider, testbed) = Provider::with_testbed();
+    let own = TestIssuer::named(&url("acme"), testbed.issuer.clock());
     let mesh = provider.builder(PATTERN.into());
     let mesh = mesh.issuer(own.url(), own.source(), Rules::for_audiences(["own"]));
     let mesh = mesh.start().await.unwrap();
@@ -112,7 +112,7 @@ async fn a_configured_issuer_is_not_learned_by_a_template() {
 
 #[tokio::test(start_paused = true)]
 async fn overlapping_templates_are_refused() {
-    let (provider, _) = Provider::with_place();
+    let (provider, _) = Provider::with_testbed();
     let both = |one: &str, other: &str| {
         let builder = provider.add(AuthMesh::builder(), one.into());
         provider.add(builder, other.into()).start()
@@ -132,10 +132,10 @@ async fn overlapping_templates_are_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn a_revocation_covers_tenants_that_are_not_learned_yet() {
-    let (provider, place) = Provider::with_place();
+    let (provider, testbed) = Provider::with_testbed();
     let acme = provider.tenant("acme");
-    let a = provider.node(&place, PATTERN.into()).await;
-    let b = provider.node(&place, PATTERN.into()).await;
+    let a = provider.node(&testbed, PATTERN.into()).await;
+    let b = provider.node(&testbed, PATTERN.into()).await;
     let (alice, bob) = (acme.token("alice"), acme.token("bob"));
     b.verifier().verify(&alice).await.unwrap();
     // `a` knows no tenant yet.
@@ -163,7 +163,7 @@ async fn a_revocation_covers_tenants_that_are_not_learned_yet() {
 
 #[tokio::test(start_paused = true)]
 async fn a_tenant_logs_users_out_under_its_templates_rules() {
-    let (provider, _) = Provider::with_place();
+    let (provider, _) = Provider::with_testbed();
     let acme = provider.tenant("acme");
     let mesh = provider.builder(PATTERN.into());
     let mesh = mesh.logout(PATTERN, LogoutRules::for_clients(["web"]));
@@ -186,9 +186,13 @@ async fn a_tenant_logs_users_out_under_its_templates_rules() {
 
 #[tokio::test(start_paused = true)]
 async fn a_learned_issuer_can_rotate_keys_and_have_an_outage() {
-    let (provider, place) = Provider::with_place();
+    let (provider, testbed) = Provider::with_testbed();
     let acme = provider.tenant("acme");
-    let mesh = join(provider.builder(PATTERN.into()).follower(sleepy()), &place.cluster).await;
+    let mesh = join(
+        provider.builder(PATTERN.into()).follower(rare_polling()),
+        &testbed.cluster,
+    )
+    .await;
     mesh.verifier().verify(acme.token_with(json!({}))).await.unwrap();
     pass(Duration::from_secs(60)).await;
     acme.rotate();
@@ -207,14 +211,14 @@ async fn a_learned_issuer_can_rotate_keys_and_have_an_outage() {
 /// Its keys would fail for ever, and so would the alerts about them.
 #[tokio::test(start_paused = true)]
 async fn a_tenant_that_has_left_is_forgotten() {
-    let (provider, _) = Provider::with_place();
+    let (provider, _) = Provider::with_testbed();
     let (acme, globex) = (provider.tenant("acme"), provider.tenant("globex"));
     let policy = KeyPolicy {
         max_trust_age: Duration::from_secs(7_200),
         ..KeyPolicy::default()
     };
     let builder = provider.builder_with(PATTERN.into(), policy);
-    let mesh = builder.follower(sleepy()).start().await.unwrap();
+    let mesh = builder.follower(rare_polling()).start().await.unwrap();
     for tenant in [&acme, &globex] {
         accepted(&mesh, tenant.token("alice")).await;
         tenant.fail();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use authmesh_core::{AuthMesh, Cache, Namespace};
 
-use crate::support::{Place, Site, builder, node, pass, until};
+use crate::support::{Site, Testbed, builder, node, pass, until};
 
 fn cache(mesh: &AuthMesh) -> Cache<String> {
     mesh.cache(Namespace::new("records").lifetime(Duration::from_secs(3600)))
@@ -12,14 +12,16 @@ fn cache(mesh: &AuthMesh) -> Cache<String> {
 }
 
 /// A node with Redis and gossip that asks a member for so many names.
-async fn joiner(place: &Place, names: usize) -> Site {
-    place.site_with("b", |builder, _| builder.warm_from_peers(names)).await
+async fn joiner(testbed: &Testbed, names: usize) -> Site {
+    testbed
+        .site_with("b", |builder, _| builder.warm_from_peers(names))
+        .await
 }
 
 /// Two nodes that share an L2 and nothing else.
-async fn pair(place: &Place) -> (AuthMesh, AuthMesh) {
-    let a = node("a", &place.cluster, &place.issuer).await;
-    (a, node("b", &place.cluster, &place.issuer).await)
+async fn pair(testbed: &Testbed) -> (AuthMesh, AuthMesh) {
+    let a = node("a", &testbed.cluster, &testbed.issuer).await;
+    (a, node("b", &testbed.cluster, &testbed.issuer).await)
 }
 
 async fn fill(cache: &Cache<String>, entries: usize) {
@@ -33,8 +35,8 @@ async fn fill(cache: &Cache<String>, entries: usize) {
 
 #[tokio::test(start_paused = true)]
 async fn warm_reads_entries_from_l2_and_loads_nothing() {
-    let place = Place::new();
-    let (a, b) = pair(&place).await;
+    let testbed = Testbed::new();
+    let (a, b) = pair(&testbed).await;
     fill(&cache(&a), 100).await;
     pass(Duration::from_secs(1)).await;
     let keys = (0..150).map(|n| format!("k{n}"));
@@ -44,7 +46,7 @@ async fn warm_reads_entries_from_l2_and_loads_nothing() {
     // The second time all of it is in memory.
     assert_eq!(cache(&b).warm(keys).await, 100);
     assert_eq!(b.stats().counts.cache_l2, 100);
-    place.cluster.set_up(false);
+    testbed.cluster.set_up(false);
     for n in 0..100 {
         assert_eq!(*cache(&b).get(format!("k{n}")).await.unwrap(), format!("v{n}"));
     }
@@ -53,8 +55,8 @@ async fn warm_reads_entries_from_l2_and_loads_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn dropped_entries_are_not_warmed() {
-    let place = Place::new();
-    let (a, b) = pair(&place).await;
+    let testbed = Testbed::new();
+    let (a, b) = pair(&testbed).await;
     fill(&cache(&a), 3).await;
     cache(&a).remove("k1").await.unwrap();
     pass(Duration::from_secs(1)).await;
@@ -64,8 +66,8 @@ async fn dropped_entries_are_not_warmed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_joiner_warms_only_the_hottest_entries_of_a_member() {
-    let place = Place::new();
-    let a = place.site("a").await;
+    let testbed = Testbed::new();
+    let a = testbed.site("a").await;
     // What a node fills before it follows the log does not go to L2.
     pass(Duration::from_secs(5)).await;
     let (of_a, other) = (cache(&a.mesh), a.mesh.cache::<String>(Namespace::new("other")).unwrap());
@@ -81,7 +83,7 @@ async fn a_joiner_warms_only_the_hottest_entries_of_a_member() {
             other.get(format!("k{n}")).await.unwrap();
         }
     }
-    let b = joiner(&place, 10).await;
+    let b = joiner(&testbed, 10).await;
     let of_b = cache(&b.mesh);
     let warm = || b.mesh.stats().counts.cache_l2;
     until("the hot ones are there", || warm() >= 10).await;
@@ -99,24 +101,24 @@ async fn a_joiner_warms_only_the_hottest_entries_of_a_member() {
 
 #[tokio::test(start_paused = true)]
 async fn no_member_is_asked_unless_warming_is_enabled() {
-    let place = Place::new();
-    let a = place.site("a").await;
+    let testbed = Testbed::new();
+    let a = testbed.site("a").await;
     fill(&cache(&a.mesh), 20).await;
-    let b = joiner(&place, 0).await;
+    let b = joiner(&testbed, 0).await;
     let _declared = cache(&b.mesh);
     pass(Duration::from_secs(60)).await;
     assert_eq!(b.mesh.stats().counts.cache_l2, 0);
-    let refused = builder("c", &place.issuer).warm_from_peers(1001).start().await;
+    let refused = builder("c", &testbed.issuer).warm_from_peers(1001).start().await;
     assert_eq!(refused.unwrap_err().setting, "warm_from_peers");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_silent_member_delays_no_caller() {
-    let place = Place::new();
-    let a = place.site("a").await;
-    let b = joiner(&place, 10).await;
-    Place::settled(&[&a, &b]).await;
-    place.cut(&a, &b, true);
+    let testbed = Testbed::new();
+    let a = testbed.site("a").await;
+    let b = joiner(&testbed, 10).await;
+    Testbed::settled(&[&a, &b]).await;
+    testbed.cut(&a, &b, true);
     let before = tokio::time::Instant::now();
     let of_b = cache(&b.mesh);
     of_b.insert("k", "v".to_owned()).await.unwrap();

@@ -8,8 +8,8 @@ use std::time::Duration;
 use authmesh_core::{AuthMesh, Checked, Load, Subject};
 use serde_json::json;
 
-use super::{is_sound, observe, put_back, stored};
-use crate::support::{Place, Site, cache, entry, pass};
+use super::{is_consistent, observe, put_back, stored};
+use crate::support::{Site, Testbed, cache, entry, pass};
 
 const KEYS: usize = 40;
 
@@ -90,12 +90,12 @@ async fn work(
     }
 }
 
-async fn is_quiet_under_load(place: &Place, sites: &[Site]) {
+async fn is_quiet_under_load(testbed: &Testbed, sites: &[Site]) {
     let (database, stop) = (Database::default(), Arc::new(AtomicBool::new(false)));
     let token = |user: usize| {
-        place
+        testbed
             .issuer
-            .token_with(json!({"sub": format!("user{user}"), "exp": place.issuer.now() + 3000}))
+            .token_with(json!({"sub": format!("user{user}"), "exp": testbed.issuer.now() + 3000}))
     };
     let tokens = Arc::new((0..100).map(token).collect::<Vec<_>>());
     let mut workers = Vec::new();
@@ -106,7 +106,7 @@ async fn is_quiet_under_load(place: &Place, sites: &[Site]) {
                 seed * 2 + half,
                 database.clone(),
                 Arc::clone(&tokens),
-                place.issuer.url().to_owned(),
+                testbed.issuer.url().to_owned(),
                 Arc::clone(&stop),
             )));
         }
@@ -116,7 +116,7 @@ async fn is_quiet_under_load(place: &Place, sites: &[Site]) {
     for _ in 0..5 {
         for site in sites {
             let report = observe(&site.mesh).await;
-            assert!(report.coherent && is_sound(&report), "{report:#?}");
+            assert!(report.coherent && is_consistent(&report), "{report:#?}");
             checked.verdicts += report.checked.verdicts;
             checked.entries += report.checked.entries;
             checked.in_l2 += report.checked.in_l2;
@@ -145,20 +145,20 @@ async fn is_quiet_under_load(place: &Place, sites: &[Site]) {
 
 #[tokio::test(start_paused = true)]
 async fn a_healthy_mesh_under_load_has_no_inconsistency() {
-    let place = Place::new();
-    let sites: [Site; 3] = place.sites().await;
-    is_quiet_under_load(&place, &sites).await;
+    let testbed = Testbed::new();
+    let sites: [Site; 3] = testbed.sites().await;
+    is_quiet_under_load(&testbed, &sites).await;
 
     // The control: a single old value in the same mesh is found.
     let (mesh, name) = (&sites[0].mesh, entry("users", "k0"));
     let database = Database::default();
     cache(mesh).remove("k0").await.unwrap();
     read(mesh, &database, 0).await;
-    let old = stored(&place, name, None).await;
+    let old = stored(&testbed, name, None).await;
     database.write(0);
     cache(mesh).remove("k0").await.unwrap();
     read(mesh, &database, 0).await;
-    let new = stored(&place, name, Some(&old)).await;
-    put_back(&place, name, &old, &new).await;
+    let new = stored(&testbed, name, Some(&old)).await;
+    put_back(&testbed, name, &old, &new).await;
     assert_eq!(observe(mesh).await.inconsistent, 1);
 }

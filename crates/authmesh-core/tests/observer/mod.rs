@@ -1,7 +1,7 @@
 //! The observer finds each kind of inconsistency when it is there, and none in a healthy mesh under load.
 
 mod healthy;
-mod lies;
+mod tampering;
 
 use std::time::Duration;
 
@@ -12,31 +12,30 @@ use authmesh_core::{AuthMesh, CommitState, Explained, Inconsistency, Observation
 use authmesh_testkit::{Faulty, Op};
 
 use crate::support::{
-    Place, START, Site, builder, cache, entry, eventually, join, load, pass, subject, until, until_dropped,
+    START, Site, Testbed, builder, cache, entry, eventually, join, load, pass, subject, until, until_invalidated,
 };
-use lies::Lie;
+use tampering::Tampering;
 
 const KEY: &str = "alice";
 const FAR: u64 = START + 40 * 3600;
 
 /// The only node of its cluster.
-async fn alone(place: &Place) -> Site {
-    let site = place.site("a").await;
+async fn single_node(testbed: &Testbed) -> Site {
+    let site = testbed.site("a").await;
     until("it is coherent", || site.is_coherent()).await;
     site
 }
 
-/// An observation that covers everything.
-fn whole() -> Observation {
+fn full_observation() -> Observation {
     Observation::default().sample(1000).peers(16).channels(64)
 }
 
 async fn observe(mesh: &AuthMesh) -> Report {
-    mesh.observe(whole()).await.unwrap()
+    mesh.observe(full_observation()).await.unwrap()
 }
 
 /// Exactly one inconsistency, of this kind.
-fn the_only(report: &Report, kind: Inconsistency) -> Explained {
+fn only_finding(report: &Report, kind: Inconsistency) -> Explained {
     let [found] = &*report.found else {
         panic!("{report:#?}");
     };
@@ -47,47 +46,47 @@ fn the_only(report: &Report, kind: Inconsistency) -> Explained {
     found.first.clone()
 }
 
-fn is_sound(report: &Report) -> bool {
+fn is_consistent(report: &Report) -> bool {
     report.inconsistent == 0 && report.found.is_empty() && report.oldest_seconds.is_none()
 }
 
-async fn value_of(place: &Place, name: EntryName) -> Option<Vec<u8>> {
-    place.cluster.read(name).await.unwrap().value
+async fn value_of(testbed: &Testbed, name: EntryName) -> Option<Vec<u8>> {
+    testbed.cluster.read(name).await.unwrap().value
 }
 
 /// Waits until L2 holds a value under `name` other than `but`.
-async fn stored(place: &Place, name: EntryName, but: Option<&[u8]>) -> Vec<u8> {
+async fn stored(testbed: &Testbed, name: EntryName, but: Option<&[u8]>) -> Vec<u8> {
     // A fill lease is shorter than any record.
     let is_it = |value: &Vec<u8>| value.len() > 64 && but != Some(&**value);
     eventually("L2 has the value", async || {
-        value_of(place, name).await.as_ref().is_some_and(is_it)
+        value_of(testbed, name).await.as_ref().is_some_and(is_it)
     })
     .await;
-    value_of(place, name).await.filter(is_it).unwrap()
+    value_of(testbed, name).await.filter(is_it).unwrap()
 }
 
 /// Puts an old value of L2 back, as a Redis that was restored from a backup would.
-async fn put_back(place: &Place, name: EntryName, old: &[u8], over: &[u8]) {
+async fn put_back(testbed: &Testbed, name: EntryName, old: &[u8], over: &[u8]) {
     let (life, over) = (Duration::from_secs(300), Some(over.to_vec()));
-    let put = place.cluster.insert_if_absent(name, old.to_vec(), over, life);
+    let put = testbed.cluster.insert_if_absent(name, old.to_vec(), over, life);
     assert!(put.await.unwrap());
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_old_value_that_came_back_in_l2_is_found() {
-    let (place, [a, b]) = Place::with_sites().await;
+    let (testbed, [a, b]) = Testbed::with_sites().await;
     let name = entry("users", KEY);
     load(&a.mesh, KEY, "old").await;
-    let old = stored(&place, name, None).await;
+    let old = stored(&testbed, name, None).await;
     cache(&a.mesh).remove(KEY).await.unwrap();
-    eventually("it is gone", async || value_of(&place, name).await.is_none()).await;
+    eventually("it is gone", async || value_of(&testbed, name).await.is_none()).await;
     load(&a.mesh, KEY, "new").await;
-    let new = stored(&place, name, Some(&old)).await;
-    assert!(is_sound(&observe(&a.mesh).await));
+    let new = stored(&testbed, name, Some(&old)).await;
+    assert!(is_consistent(&observe(&a.mesh).await));
 
-    put_back(&place, name, &old, &new).await;
+    put_back(&testbed, name, &old, &new).await;
     let report = observe(&a.mesh).await;
-    let first = the_only(&report, Inconsistency::Level2);
+    let first = only_finding(&report, Inconsistency::Level2);
     assert_eq!((report.checked.entries, report.checked.in_l2), (1, 1));
     assert_eq!(first.name.len(), 64);
     assert!(first.age_seconds >= 3, "it has lasted for the bound");
@@ -99,7 +98,7 @@ async fn an_old_value_that_came_back_in_l2_is_found() {
     // A node that reads the old value from L2 serves it, and sees that its members disagree.
     assert_eq!(*cache(&b.mesh).get(KEY).await.unwrap(), "old");
     let report = observe(&b.mesh).await;
-    let first = the_only(&report, Inconsistency::PeerValue);
+    let first = only_finding(&report, Inconsistency::PeerValue);
     assert_eq!(first.peer.as_deref(), Some("a"));
     assert_eq!((report.checked.peers, report.checked.at_peers), (1, 1));
 }
@@ -107,7 +106,7 @@ async fn an_old_value_that_came_back_in_l2_is_found() {
 /// The loser must not keep its own value in memory, since L2 has the winner's.
 #[tokio::test(start_paused = true)]
 async fn two_inserts_at_once_leave_one_value() {
-    let (_place, [a, b]) = Place::with_sites().await;
+    let (_place, [a, b]) = Testbed::with_sites().await;
     let (of_a, of_b) = (cache(&a.mesh), cache(&b.mesh));
     for round in 0..20 {
         let key = format!("k{round}");
@@ -117,22 +116,22 @@ async fn two_inserts_at_once_leave_one_value() {
     }
     for site in [&a, &b] {
         let report = observe(&site.mesh).await;
-        assert!(is_sound(&report), "{report:#?}");
+        assert!(is_consistent(&report), "{report:#?}");
     }
 }
 
 /// A change that is on its way is gone within the bound.
 #[tokio::test(start_paused = true)]
 async fn a_difference_that_ends_within_the_bound_is_not_counted() {
-    let place = Place::new();
-    let a = alone(&place).await;
+    let testbed = Testbed::new();
+    let a = single_node(&testbed).await;
     let name = entry("users", KEY);
     load(&a.mesh, KEY, "old").await;
-    let old = stored(&place, name, None).await;
+    let old = stored(&testbed, name, None).await;
     cache(&a.mesh).remove(KEY).await.unwrap();
     load(&a.mesh, KEY, "new").await;
-    let new = stored(&place, name, Some(&old)).await;
-    put_back(&place, name, &old, &new).await;
+    let new = stored(&testbed, name, Some(&old)).await;
+    put_back(&testbed, name, &old, &new).await;
 
     let observing = tokio::spawn({
         let mesh = a.mesh.clone();
@@ -143,7 +142,7 @@ async fn a_difference_that_ends_within_the_bound_is_not_counted() {
     // The drop comes late, but it comes.
     cache(&a.mesh).remove(KEY).await.unwrap();
     let report = observing.await.unwrap();
-    assert!(is_sound(&report), "{report:#?}");
+    assert!(is_consistent(&report), "{report:#?}");
     assert_eq!((report.in_flight, report.checked.in_l2), (1, 1));
     assert_eq!(a.mesh.stats().counts.observed_in_flight, 1);
     assert_eq!(a.mesh.stats().counts.inconsistent_level2, 0);
@@ -152,143 +151,150 @@ async fn a_difference_that_ends_within_the_bound_is_not_counted() {
 /// It counts only after the other nodes have had the time to commit it.
 #[tokio::test(start_paused = true)]
 async fn a_revocation_that_the_table_lacks_is_found() {
-    let place = Place::new();
-    let a = alone(&place).await;
-    a.mesh.revoke(Subject::new(place.issuer.url(), "bob")).await.unwrap();
+    let testbed = Testbed::new();
+    let a = single_node(&testbed).await;
+    a.mesh.revoke(Subject::new(testbed.issuer.url(), "bob")).await.unwrap();
     let report = observe(&a.mesh).await;
-    assert!(is_sound(&report) && report.checked.channels == 64, "{report:#?}");
+    assert!(is_consistent(&report) && report.checked.channels == 64, "{report:#?}");
 
     let refused = a.wire.faults().on(Op::Commit).fail();
-    let receipt = a.mesh.revoke(Subject::new(place.issuer.url(), "alice")).await.unwrap();
+    let receipt = a
+        .mesh
+        .revoke(Subject::new(testbed.issuer.url(), "alice"))
+        .await
+        .unwrap();
     assert_eq!(receipt.state, CommitState::Unconfirmed);
     let report = observe(&a.mesh).await;
-    let first = the_only(&report, Inconsistency::Table);
+    let first = only_finding(&report, Inconsistency::Table);
     assert!(
         first.what.contains("lacks a revocation that this node has"),
         "{first:?}"
     );
-    let scope = subject(&place.issuer, "alice");
+    let scope = subject(&testbed.issuer, "alice");
     assert_eq!(first.channel, scope.slot().channel.number());
     assert!(first.age_seconds >= 8, "the others have had the time to commit it");
 
     refused.lift();
     until("it is committed", || a.mesh.stats().outbox == 0).await;
-    assert!(is_sound(&observe(&a.mesh).await));
+    assert!(is_consistent(&observe(&a.mesh).await));
 }
 
 /// A node whose observer gets altered answers from its member.
-async fn lied_to(place: &Place, lie: Lie) -> (Site, AuthMesh) {
-    let honest = place.site("honest").await;
-    let gossip = Faulty::new(std::sync::Arc::new(place.hub.node()));
-    gossip.faults().on(Op::Pull).alter(lie.alteration());
-    let lied = join(builder("lied-to", &place.issuer).gossip(gossip), &place.cluster).await;
+async fn with_tampering(testbed: &Testbed, tampering: Tampering) -> (Site, AuthMesh) {
+    let honest = testbed.site("honest").await;
+    let gossip = Faulty::new(std::sync::Arc::new(testbed.hub.node()));
+    gossip.faults().on(Op::Pull).alter(tampering.alteration());
+    let deceived = join(builder("lied-to", &testbed.issuer).gossip(gossip), &testbed.cluster).await;
     eventually("they see each other as members", async || {
-        let both = [honest.mesh.health(), lied.health()];
+        let both = [honest.mesh.health(), deceived.health()];
         both.iter()
             .all(|health| health.coherent && health.gossip.as_ref().is_some_and(|gossip| gossip.members == 1))
     })
     .await;
-    let revocation = honest.mesh.revoke(Subject::new(place.issuer.url(), "alice"));
+    let revocation = honest.mesh.revoke(Subject::new(testbed.issuer.url(), "alice"));
     revocation.await.unwrap();
-    (honest, lied)
+    (honest, deceived)
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_revocation_that_a_member_lacks_is_found() {
-    let place = Place::new();
-    let (honest, lied) = lied_to(&place, Lie::LacksAll).await;
-    let report = observe(&lied).await;
-    let first = the_only(&report, Inconsistency::PeerMarks);
+    let testbed = Testbed::new();
+    let (honest, deceived) = with_tampering(&testbed, Tampering::HideAll).await;
+    let report = observe(&deceived).await;
+    let first = only_finding(&report, Inconsistency::PeerMarks);
     assert_eq!(first.peer.as_deref(), Some("honest"));
     assert!(first.what.contains("a member lacks"), "{first:?}");
     // The report names the scope.
-    let scope = subject(&place.issuer, "alice");
+    let scope = subject(&testbed.issuer, "alice");
     assert_eq!(first.name, hex::encode(scope.as_bytes()));
-    assert!(is_sound(&observe(&honest.mesh).await), "this node gets honest answers");
+    assert!(
+        is_consistent(&observe(&honest.mesh).await),
+        "this node gets honest answers"
+    );
 }
 
 /// One that is about to expire does not count: each node removes revocations by its own clocks.
 #[tokio::test(start_paused = true)]
 async fn a_revocation_that_only_a_member_holds_is_found() {
-    let place = Place::new();
+    let testbed = Testbed::new();
     let element = Element {
         digest: Digest([9; 16]),
         expires: FAR,
     };
-    let (_honest, lied) = lied_to(&place, Lie::Holds(element)).await;
-    let report = observe(&lied).await;
-    let first = the_only(&report, Inconsistency::PeerMarks);
+    let (_honest, deceived) = with_tampering(&testbed, Tampering::Add(element)).await;
+    let report = observe(&deceived).await;
+    let first = only_finding(&report, Inconsistency::PeerMarks);
     assert!(first.what.contains("this node lacks"), "{first:?}");
 
     let past = Element {
         digest: Digest([9; 16]),
-        expires: place.issuer.now() + 10,
+        expires: testbed.issuer.now() + 10,
     };
-    let other = Place::new();
-    let (_honest, lied) = lied_to(&other, Lie::Holds(past)).await;
-    assert!(is_sound(&observe(&lied).await), "it is about to expire");
+    let other = Testbed::new();
+    let (_honest, deceived) = with_tampering(&other, Tampering::Add(past)).await;
+    assert!(is_consistent(&observe(&deceived).await), "it is about to expire");
 }
 
 /// While revocations come and go, each look finds one on its way in the same bucket, but never the same one.
 #[tokio::test(start_paused = true)]
 async fn revocations_on_their_way_are_never_counted() {
-    let place = Place::new();
-    let (_honest, lied) = lied_to(&place, Lie::HoldsAnother(FAR)).await;
-    let report = observe(&lied).await;
-    assert!(is_sound(&report), "{report:#?}");
+    let testbed = Testbed::new();
+    let (_honest, deceived) = with_tampering(&testbed, Tampering::AddNewEachTime(FAR)).await;
+    let report = observe(&deceived).await;
+    assert!(is_consistent(&report), "{report:#?}");
     assert_eq!((report.in_flight, report.checked.peers), (1, 1));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_member_that_serves_another_value_is_found() {
-    let place = Place::new();
-    let a = place.without_redis("a", 2).await;
-    let b = place.without_redis("b", 2).await;
-    Place::settled(&[&a, &b]).await;
+    let testbed = Testbed::new();
+    let a = testbed.without_redis("a", 2).await;
+    let b = testbed.without_redis("b", 2).await;
+    Testbed::settled(&[&a, &b]).await;
     // The nodes share only statements, so each loads the value for itself.
     load(&a.mesh, "bob", "same").await;
     load(&b.mesh, "bob", "same").await;
     let report = observe(&a.mesh).await;
-    assert!(is_sound(&report) && report.checked.at_peers == 1, "{report:#?}");
+    assert!(is_consistent(&report) && report.checked.at_peers == 1, "{report:#?}");
     assert_eq!(report.checked.channels, 0, "there is no table");
 
     load(&a.mesh, KEY, "one").await;
     pass(Duration::from_secs(5)).await;
     load(&b.mesh, KEY, "two").await;
     let report = observe(&a.mesh).await;
-    let first = the_only(&report, Inconsistency::PeerValue);
+    let first = only_finding(&report, Inconsistency::PeerValue);
     assert_eq!(first.peer.as_deref(), Some("b"));
     assert_eq!(first.name, hex::encode(entry("users", KEY).as_bytes()));
 
     cache(&a.mesh).remove(KEY).await.unwrap();
-    until_dropped(&b.mesh, KEY).await;
-    assert!(is_sound(&observe(&a.mesh).await));
+    until_invalidated(&b.mesh, KEY).await;
+    assert!(is_consistent(&observe(&a.mesh).await));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_observes_by_itself_only_when_configured() {
-    let place = Place::new();
-    let quiet = alone(&place).await;
-    let watching = place.builder("watching").observe_every(Duration::from_secs(10));
-    let watching = join(watching, &place.cluster).await;
+    let testbed = Testbed::new();
+    let quiet = single_node(&testbed).await;
+    let watching = testbed.builder("watching").observe_every(Duration::from_secs(10));
+    let watching = join(watching, &testbed.cluster).await;
     pass(Duration::from_secs(100)).await;
     let rounds = watching.stats().counts.observations;
     assert!((8..=13).contains(&rounds), "{rounds}");
     assert_eq!(quiet.mesh.stats().counts.observations, 0);
     watching.shutdown().await;
-    assert_eq!(watching.observe(whole()).await, Err(ObserveError::ShutDown));
+    assert_eq!(watching.observe(full_observation()).await, Err(ObserveError::ShutDown));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_blind_node_is_not_compared() {
-    let (place, [a, b]) = Place::with_sites().await;
+    let (testbed, [a, b]) = Testbed::with_sites().await;
     load(&a.mesh, KEY, "one").await;
     // `b` has lost Redis and `a`, and loads another value meanwhile.
     b.wire.faults().cut();
-    place.cut(&a, &b, true);
+    testbed.cut(&a, &b, true);
     until("b is blind", || !b.is_coherent()).await;
     load(&b.mesh, KEY, "two").await;
     let report = observe(&b.mesh).await;
-    assert!(!report.coherent && is_sound(&report), "{report:#?}");
+    assert!(!report.coherent && is_consistent(&report), "{report:#?}");
     assert_eq!((report.checked.peers, report.checked.channels), (0, 0));
 }

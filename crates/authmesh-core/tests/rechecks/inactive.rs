@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::calls::explained;
 use super::world::{Condition, LIFETIME, S, World, timed};
-use crate::support::{join, namer, outcome, pass, sleepy};
+use crate::support::{join, namer, outcome, pass, rare_polling};
 
 /// The namespaces of a token's counters in Redis.
 const NAMESPACES: [&str; 2] = ["authmesh/inactive", "authmesh/reactivated"];
@@ -50,7 +50,7 @@ async fn a_busy_token_ends_on_all_nodes_within_the_lifetime() {
 async fn an_outage_revives_it_on_no_node() {
     for condition in [Condition::Down, Condition::Hangs, Condition::Limits] {
         let world = World::new();
-        let node = |name| join(world.builder(name).follower(sleepy()), &world.cluster);
+        let node = |name| join(world.builder(name).follower(rare_polling()), &world.cluster);
         let (a, b) = (node("a").await, node("b").await);
         let token = disabled_token(&world, &a, "alice").await;
         world.provider.set(condition);

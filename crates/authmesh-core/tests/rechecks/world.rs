@@ -35,8 +35,8 @@ impl Condition {
 pub(super) struct Response {
     pub(super) token: String,
     pub(super) is_active: bool,
-    pub(super) asked: Instant,
-    pub(super) answered: Instant,
+    pub(super) called_at: Instant,
+    pub(super) responded_at: Instant,
 }
 
 #[derive(Debug)]
@@ -78,7 +78,7 @@ impl Provider {
 impl TokenSource for Provider {
     fn ask<'a>(&'a self, token: &'a str) -> BoxFuture<'a, Result<TokenState, UpstreamError>> {
         Box::pin(async move {
-            let asked = Instant::now();
+            let called_at = Instant::now();
             let (condition, is_active) = self.with(|state| {
                 state.calls += 1;
                 (state.condition, !state.disabled.contains(token))
@@ -96,8 +96,8 @@ impl TokenSource for Provider {
             let response = Response {
                 token: token.to_owned(),
                 is_active,
-                asked,
-                answered: Instant::now(),
+                called_at,
+                responded_at: Instant::now(),
             };
             self.with(|state| state.responses.push(response));
             // The response contradicts the token, so that a test notices if its claims are used.

@@ -7,9 +7,9 @@ use authmesh_core::proto::time::Now;
 
 /// A clock whose coarse reading still shows the second before.
 #[derive(Debug)]
-pub(crate) struct Lagging(pub(crate) Arc<dyn Clock>);
+pub(crate) struct LaggingClock(pub(crate) Arc<dyn Clock>);
 
-impl Clock for Lagging {
+impl Clock for LaggingClock {
     fn now(&self) -> Now {
         let now = self.exactly();
         Now {

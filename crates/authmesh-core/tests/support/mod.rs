@@ -29,8 +29,8 @@ pub(crate) use authmesh_testkit::forge::es256_twin as twin;
 pub(crate) use authmesh_testkit::{TestIssuer, eventually, key_ring as ring, quick, soon};
 pub(crate) use holder::{Holder, Request};
 pub(crate) use hooked::HookedClock;
-pub(crate) use lagging::Lagging;
-pub(crate) use sites::{Place, Site, pass};
+pub(crate) use lagging::LaggingClock;
+pub(crate) use sites::{Site, Testbed, pass};
 
 /// Where manual clocks start.
 pub(crate) const START: Unix = 1_800_000_000;
@@ -124,7 +124,7 @@ pub(crate) async fn until_cached(mesh: &AuthMesh, key: &str) {
 }
 
 /// Waits until a node finds no value for a key of [`cache`].
-pub(crate) async fn until_dropped(mesh: &AuthMesh, key: &str) {
+pub(crate) async fn until_invalidated(mesh: &AuthMesh, key: &str) {
     eventually("the drop is applied", || async { cache(mesh).get(key).await.is_none() }).await;
 }
 
@@ -222,7 +222,7 @@ pub(crate) fn builder_with(issuer: &TestIssuer, keys: KeyPolicy, rules: Rules) -
 }
 
 /// Periods for tests in which hours pass and nothing happens to the log. Polling it would take most of their time.
-pub(crate) fn sleepy() -> FollowerConfig {
+pub(crate) fn rare_polling() -> FollowerConfig {
     FollowerConfig {
         watermark_period: Duration::from_secs(60),
         lease: Duration::from_secs(180),
@@ -232,7 +232,7 @@ pub(crate) fn sleepy() -> FollowerConfig {
 }
 
 /// Periods for tests in paused time, where polling costs more than waiting.
-pub(crate) fn leisurely() -> FollowerConfig {
+pub(crate) fn moderate_polling() -> FollowerConfig {
     FollowerConfig {
         watermark_period: Duration::from_millis(250),
         audit_period: Duration::from_millis(250),

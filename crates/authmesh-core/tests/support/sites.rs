@@ -16,13 +16,13 @@ use authmesh_core::proto::wire;
 use authmesh_core::{AuthMesh, Builder, Member};
 use authmesh_testkit::TestClock;
 
-use super::{START, TestIssuer, Wire, builder, eventually, leisurely, ring, wired};
+use super::{START, TestIssuer, Wire, builder, eventually, moderate_polling, ring, wired};
 
 /// A clock whose wall clock is so many seconds ahead.
 #[derive(Debug)]
-struct Ahead(Arc<dyn Clock>, u64);
+struct SkewedClock(Arc<dyn Clock>, u64);
 
-impl Clock for Ahead {
+impl Clock for SkewedClock {
     fn now(&self) -> Now {
         let now = self.0.exactly();
         Now {
@@ -33,13 +33,13 @@ impl Clock for Ahead {
 }
 
 /// A cluster, a gossip hub and an issuer, all in virtual time.
-pub(crate) struct Place {
+pub(crate) struct Testbed {
     pub(crate) cluster: Cluster,
     pub(crate) hub: Hub,
     pub(crate) issuer: TestIssuer,
 }
 
-impl Place {
+impl Testbed {
     /// Call it within a runtime whose time is paused.
     pub(crate) fn new() -> Self {
         Self::at(Arc::new(TestClock::at(START)))
@@ -54,16 +54,16 @@ impl Place {
         }
     }
 
-    /// A new place with its [`Place::sites`].
+    /// A new testbed with its [`Testbed::sites`].
     pub(crate) async fn with_sites<const N: usize>() -> (Self, [Site; N]) {
-        let place = Self::new();
-        let sites = place.sites().await;
-        (place, sites)
+        let testbed = Self::new();
+        let sites = testbed.sites().await;
+        (testbed, sites)
     }
 
     /// A node that is not in the cluster yet.
     pub(crate) fn builder(&self, name: &str) -> Builder {
-        builder(name, &self.issuer).follower(leisurely())
+        builder(name, &self.issuer).follower(moderate_polling())
     }
 
     /// A node with Redis and gossip, which need not be coherent yet.
@@ -82,13 +82,13 @@ impl Place {
 
     /// A node without Redis; `expect` is [`GossipConfig::expect`].
     pub(crate) async fn without_redis(&self, name: &str, expect: usize) -> Site {
-        self.without_redis_at(name, expect, Arc::new(self.hub.node()), leisurely())
+        self.without_redis_at(name, expect, Arc::new(self.hub.node()), moderate_polling())
             .await
     }
 
     /// The same with a wall clock that is so many seconds ahead.
     pub(crate) async fn without_redis_ahead(&self, name: &str, expect: usize, ahead: u64) -> Site {
-        let clock = Arc::new(Ahead(self.issuer.clock(), ahead));
+        let clock = Arc::new(SkewedClock(self.issuer.clock(), ahead));
         let gossip = Arc::new(self.hub.node());
         self.gossiping(name, expect, gossip, |builder| builder.clock(clock))
             .await

@@ -7,8 +7,8 @@ use authmesh_core::ports::UpstreamFault;
 use authmesh_core::{Answer, Client, Level, Outcome, Rules, VerifyError, VouchedBy};
 use serde_json::json;
 
-use crate::support::{Lagging, START, accepted, answer, outcome, pass, policy, refused};
-use crate::upstreams::provider::{ISSUER, LIFETIME, S, Says, World, active, with};
+use crate::support::{LaggingClock, START, accepted, answer, outcome, pass, policy, refused};
+use crate::upstreams::provider::{ISSUER, LIFETIME, Response, S, World, active, with};
 
 #[tokio::test(start_paused = true)]
 async fn after_one_call_an_opaque_token_is_served_from_memory() {
@@ -40,9 +40,9 @@ async fn after_one_call_an_opaque_token_is_served_from_memory() {
 async fn an_answer_about_a_token_of_this_second_needs_no_leeway() {
     let world = World::new();
     let rules = with(|rules| rules.tokens.leeway = Duration::ZERO);
-    let clock = Arc::new(Lagging(Arc::clone(&world.clock) as _));
+    let clock = Arc::new(LaggingClock(Arc::clone(&world.clock) as _));
     let mesh = world.start(world.builder("a").clock(clock), rules).await;
-    world.provider.says_active("new", json!({"iat": START, "nbf": START}));
+    world.provider.set_active("new", json!({"iat": START, "nbf": START}));
     assert_eq!(outcome(&mesh, "new").await, "verified");
     assert_eq!(outcome(&mesh, "new").await, "hit");
     assert_eq!(world.provider.calls(), 1);
@@ -51,7 +51,7 @@ async fn an_answer_about_a_token_of_this_second_needs_no_leeway() {
 #[tokio::test(start_paused = true)]
 async fn the_answer_of_a_provider_has_named_claims() {
     let world = World::new();
-    world.provider.says_active("good", json!({"org": "acme"}));
+    world.provider.set_active("good", json!({"org": "acme"}));
     let rules = with(|rules| rules.tokens = rules.tokens.clone().named_claim("tenant", "/org"));
     let mesh = world.node_with("a", rules).await;
     let read = accepted(&mesh, "good").await.named_claims();
@@ -64,7 +64,7 @@ async fn an_answer_may_name_the_client_in_its_own_way() {
     let world = World::new();
     world
         .provider
-        .says_active("good", json!({"client_id": null, "cid": "shop"}));
+        .set_active("good", json!({"client_id": null, "cid": "shop"}));
     let rules = with(|rules| rules.tokens = rules.tokens.clone().named_claim("client", "/cid"));
     let mesh = world.node_with("a", rules).await;
     assert_eq!(accepted(&mesh, "good").await.client(), Some("shop"));
@@ -93,7 +93,7 @@ async fn an_answer_counts_for_five_minutes() {
     let mesh = world.node("a").await;
     mesh.verifier().verify("good").await.unwrap();
     pass(LIFETIME - S).await;
-    world.provider.blocks();
+    world.provider.block();
     assert!(mesh.verifier().try_hit("good").is_some());
     pass(S).await;
     assert!(mesh.verifier().try_hit("good").is_none());
@@ -102,7 +102,7 @@ async fn an_answer_counts_for_five_minutes() {
 #[tokio::test(start_paused = true)]
 async fn an_answer_never_counts_beyond_exp() {
     let world = World::new();
-    world.provider.says_active("short", json!({"exp": START + 60}));
+    world.provider.set_active("short", json!({"exp": START + 60}));
     let passed = hits_for(&world, "short", 100).await;
     assert!((58..=60).contains(&passed), "{passed}");
     // There is no leeway, even for an answer that has just come from the provider.
@@ -115,17 +115,17 @@ async fn an_answer_never_counts_longer_than_the_provider_allows() {
     let world = World::new();
     let mut brief = active();
     brief.max_age = Some(40 * S);
-    world.provider.says("brief", Says::Active(brief.clone()));
+    world.provider.set_response("brief", Response::Active(brief.clone()));
     brief.max_age = Some(Duration::ZERO);
-    world.provider.says("never", Says::Active(brief));
+    world.provider.set_response("never", Response::Active(brief));
     let mesh = world.node("a").await;
     answer(&mesh, "brief").await;
-    world.provider.blocks();
+    world.provider.block();
     pass(39 * S).await;
     assert!(mesh.verifier().try_hit("brief").is_some());
     pass(S).await;
     assert!(mesh.verifier().try_hit("brief").is_none());
-    world.provider.opens();
+    world.provider.unblock();
 
     // It is kept nowhere: neither in memory, nor in L2, nor as a stale answer.
     let other = world.node("b").await;
@@ -136,7 +136,7 @@ async fn an_answer_never_counts_longer_than_the_provider_allows() {
             assert_eq!(world.provider.calls(), calls + 1);
         }
     }
-    world.provider.goes_down();
+    world.provider.go_down();
     assert_eq!(outcome(&mesh, "never").await, "could_not_ask");
 }
 
@@ -154,7 +154,7 @@ async fn max_age_limits_the_age_of_an_answer() {
     assert_eq!(minute.answer("good").await.unwrap().outcome.as_str(), "verified");
     assert_eq!(world.provider.calls(), 6);
     // With zero, an answer must not be older than its caller's request, so concurrent callers all ask.
-    world.provider.takes(S);
+    world.provider.set_delay(S);
     let together = (0..5).map(|_| {
         let always = always.clone();
         tokio::spawn(async move { always.verify("good").await })
@@ -179,7 +179,7 @@ async fn inactive_is_remembered_briefly_and_never_as_success() {
     pass(9 * S).await;
     assert_eq!(refused(&mesh, "ended").await, VerifyError::Inactive);
     assert_eq!(world.provider.calls(), 2);
-    world.provider.says_active("ended", json!({}));
+    world.provider.set_active("ended", json!({}));
     pass(S).await;
     assert_eq!(outcome(&mesh, "ended").await, "verified");
 }
@@ -236,15 +236,15 @@ async fn bad_answers_are_refused() {
     .enumerate()
     {
         let token = format!("token-{n}");
-        world.provider.says_active(&token, more.clone());
+        world.provider.set_active(&token, more.clone());
         assert_eq!(refused(&mesh, &token).await, error, "{more}");
     }
     let mut odd = active();
     for claims in [&b"[]"[..], b"{\"a\":1,\"a\":2}", b"{\"a\":\"\xff\"}", b""] {
         odd.claims = claims.to_vec();
-        world.provider.says("odd", Says::Active(odd.clone()));
+        world.provider.set_response("odd", Response::Active(odd.clone()));
         assert_eq!(outcome(&mesh, "odd").await, "could_not_ask");
-        world.provider.says_active("fine", json!({}));
+        world.provider.set_active("fine", json!({}));
         mesh.verifier().max_age(Duration::ZERO).verify("fine").await.unwrap();
     }
     assert_eq!(mesh.stats().verdicts, 1);
@@ -254,11 +254,11 @@ async fn bad_answers_are_refused() {
 #[tokio::test(start_paused = true)]
 async fn a_token_without_exp_gets_the_longest_lifetime() {
     let world = World::new();
-    world.provider.says_active("endless", json!({"exp": null}));
+    world.provider.set_active("endless", json!({"exp": null}));
     world
         .provider
-        .says_active("old", json!({"exp": null, "iat": START - 86_401}));
-    world.provider.says_active("ageless", json!({"exp": null, "iat": null}));
+        .set_active("old", json!({"exp": null, "iat": START - 86_401}));
+    world.provider.set_active("ageless", json!({"exp": null, "iat": null}));
     let mesh = world.node("a").await;
     assert_eq!(answer(&mesh, "endless").await.verdict.expires_at(), START - 10 + 86_400);
     assert!(matches!(refused(&mesh, "old").await, VerifyError::Expired { .. }));
@@ -294,7 +294,7 @@ async fn invalidate_and_clear_ask_again() {
 #[tokio::test(start_paused = true)]
 async fn a_call_goes_on_after_its_caller_has_left() {
     let world = World::new();
-    world.provider.takes(2 * S);
+    world.provider.set_delay(2 * S);
     let mesh = world.node("a").await;
     let verifier = mesh.verifier();
     assert!(tokio::time::timeout(S, verifier.verify("good")).await.is_err());
@@ -306,7 +306,9 @@ async fn a_call_goes_on_after_its_caller_has_left() {
 #[tokio::test(start_paused = true)]
 async fn a_failed_call_is_not_repeated_for_its_caller() {
     let (world, mesh) = World::with_node().await;
-    world.provider.says_of_all(Says::fails(UpstreamFault::Timeout));
+    world
+        .provider
+        .set_all_responses(Response::fails(UpstreamFault::Timeout));
     for calls in 1..=4 {
         assert_eq!(outcome(&mesh, "good").await, "could_not_ask");
         assert_eq!(world.provider.calls(), calls);

@@ -5,7 +5,7 @@ use authmesh_core::possession::{Presentation, RequestUri, Scheme};
 use authmesh_core::{AuthMesh, Level, VerifyError};
 use serde_json::json;
 
-use super::provider::{S, Says, World, active_with};
+use super::provider::{Response, S, World, active_with};
 use crate::support::{Holder, Request, START, pass};
 
 const URI: &str = "https://api.example.com/";
@@ -33,7 +33,7 @@ async fn an_opaque_token_is_bound_on_every_node() {
     let world = World::new();
     let holder = Holder::new();
     let reply = active_with(json!({"cnf": holder.cnf(), "token_type": "DPoP"}));
-    world.provider.says("bound", Says::Active(reply));
+    world.provider.set_response("bound", Response::Active(reply));
     let (a, b) = (world.node("a").await, world.node("b").await);
     let mut levels = Vec::new();
     for (n, mesh) in [&a, &a, &b, &b].into_iter().enumerate() {
@@ -50,7 +50,7 @@ async fn an_opaque_token_is_bound_on_every_node() {
         "the refused call before it brought the verdict into memory"
     );
     // The same holds while the provider is down.
-    world.provider.goes_down();
+    world.provider.go_down();
     pass(301 * S).await;
     assert_eq!(a.verifier().verify("bound").await.unwrap_err(), VerifyError::Bound);
 }
@@ -70,11 +70,11 @@ async fn a_binding_that_is_not_understood_is_refused() {
     .enumerate()
     {
         let token = format!("odd-{n}");
-        world.provider.says_active(&token, more.clone());
+        world.provider.set_active(&token, more.clone());
         let refused = mesh.verifier().verify(&token).await.unwrap_err();
         assert_eq!(refused.code(), "unsupported_binding", "{more}");
     }
-    world.provider.says_active("plain", json!({"token_type": "Bearer"}));
+    world.provider.set_active("plain", json!({"token_type": "Bearer"}));
     mesh.verifier().verify("plain").await.unwrap();
 }
 
@@ -103,7 +103,7 @@ async fn a_provider_cannot_remove_the_tokens_own_binding() {
                 .replacen('{', "{\"cnf\":null,", 1)
                 .into_bytes();
         }
-        world.provider.says(&token, Says::Active(reply));
+        world.provider.set_response(&token, Response::Active(reply));
         mesh.verifier().invalidate(&token).await.unwrap();
         let refused = mesh.verifier().verify(&token).await.unwrap_err();
         assert_eq!(refused.code(), code, "{n}");

@@ -6,12 +6,12 @@ use authmesh_core::ports::UpstreamFault;
 use tokio::time::Instant;
 
 use crate::support::{outcome, outcome_of, pass};
-use crate::upstreams::provider::{LIFETIME, S, Says, World, asking, with};
+use crate::upstreams::provider::{LIFETIME, Response, S, World, spawn_outcome, with};
 
 #[tokio::test(start_paused = true)]
 async fn a_flood_is_bounded_in_calls_and_waiting_callers() {
     let (world, mesh) = World::with_node().await;
-    world.provider.blocks();
+    world.provider.block();
     let flood: Vec<_> = (0..1000)
         .map(|n| {
             let mesh = mesh.clone();
@@ -21,10 +21,10 @@ async fn a_flood_is_bounded_in_calls_and_waiting_callers() {
             })
         })
         .collect();
-    world.provider.asked(64).await;
+    world.provider.until_called(64).await;
     pass(S).await;
     assert_eq!(world.provider.calls(), 64, "at once");
-    world.provider.opens();
+    world.provider.unblock();
     let (mut refused, mut asked) = (0, 0);
     for one in flood {
         match one.await.unwrap() {
@@ -46,9 +46,9 @@ async fn a_flood_does_not_delay_calls_for_known_tokens() {
         .await;
     outcome(&mesh, "good").await;
     pass(LIFETIME - S).await;
-    world.provider.takes(5 * S);
+    world.provider.set_delay(5 * S);
     for n in 0..2000 {
-        asking(&mesh, format!("garbage-{n}"));
+        spawn_outcome(&mesh, format!("garbage-{n}"));
     }
     pass(2 * S).await;
     let began = Instant::now();
@@ -63,7 +63,9 @@ async fn failures_of_unknown_tokens_do_not_block_known_ones() {
     let (world, mesh) = World::with_warm_node().await;
     for n in 0..50 {
         let token = format!("odd-{n}");
-        world.provider.says(&token, Says::fails(UpstreamFault::Answer));
+        world
+            .provider
+            .set_response(&token, Response::fails(UpstreamFault::Answer));
         assert_eq!(outcome(&mesh, &token).await, "could_not_ask");
     }
     assert!(world.provider.calls() <= 6);
@@ -80,15 +82,15 @@ async fn a_caller_that_waits_for_its_turn_blocks_no_other_node() {
     let world = World::new();
     let crowded = world.node_with("a", with(|rules| rules.calls = 1)).await;
     let free = world.node("b").await;
-    world.provider.takes(4 * S);
+    world.provider.set_delay(4 * S);
     for n in 0..20 {
-        asking(&crowded, format!("garbage-{n}"));
+        spawn_outcome(&crowded, format!("garbage-{n}"));
     }
     pass(S).await;
-    let waiting = asking(&crowded, "good");
+    let waiting = spawn_outcome(&crowded, "good");
     // Within the lifetime of a lock that is not renewed.
     pass(S / 10).await;
-    world.provider.takes(Duration::ZERO);
+    world.provider.set_delay(Duration::ZERO);
     let began = Instant::now();
     assert_eq!(outcome(&free, "good").await, "verified");
     assert!(began.elapsed() < S / 10, "{:?}", began.elapsed());
@@ -99,9 +101,9 @@ async fn a_caller_that_waits_for_its_turn_blocks_no_other_node() {
 async fn the_wait_for_a_turn_counts_toward_the_ten_seconds() {
     let world = World::new();
     let mesh = world.node_with("a", with(|rules| rules.calls = 1)).await;
-    world.provider.takes(9 * S);
-    asking(&mesh, "garbage");
-    world.provider.asked(1).await;
+    world.provider.set_delay(9 * S);
+    spawn_outcome(&mesh, "garbage");
+    world.provider.until_called(1).await;
     let began = Instant::now();
     assert_eq!(outcome(&mesh, "good").await, "could_not_ask");
     assert_eq!(began.elapsed(), 10 * S);

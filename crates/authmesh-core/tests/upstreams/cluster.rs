@@ -9,7 +9,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use crate::support::{START, answer, eventually, is_revoked, outcome, pass, refused, soon, wired};
-use crate::upstreams::provider::{ISSUER, LIFETIME, S, Says, World, asking, rules, with};
+use crate::upstreams::provider::{ISSUER, LIFETIME, Response, S, World, rules, spawn_outcome, with};
 
 #[tokio::test(start_paused = true)]
 async fn one_call_serves_all_nodes_and_later_ones() {
@@ -36,9 +36,9 @@ async fn callers_of_all_nodes_wait_for_one_call() {
 
 async fn wait_for_one_call_that_takes(long: Duration) {
     let world = World::new();
-    world.provider.takes(long);
+    world.provider.set_delay(long);
     let nodes = [world.node("a").await, world.node("b").await, world.node("c").await];
-    let calls: Vec<_> = (0..90).map(|n| asking(&nodes[n % 3], "good")).collect();
+    let calls: Vec<_> = (0..90).map(|n| spawn_outcome(&nodes[n % 3], "good")).collect();
     let mut outcomes = Vec::new();
     for call in calls {
         outcomes.push(soon("an answer", call).await.unwrap());
@@ -55,7 +55,7 @@ async fn an_answer_from_l2_counts_from_the_original_call() {
     pass(200 * S).await;
     assert_eq!(outcome(&b, "good").await, "l2");
     pass(60 * S).await;
-    world.provider.blocks();
+    world.provider.block();
     pass(40 * S).await;
     assert!(b.verifier().try_hit("good").is_none(), "five minutes after the call");
 }
@@ -75,7 +75,7 @@ async fn without_l2_each_node_asks() {
 async fn new_tokens_do_not_wait_for_a_redis_that_hangs() {
     let world = World::new();
     for token in ["first", "second", "third"] {
-        world.provider.says_active(token, json!({}));
+        world.provider.set_active(token, json!({}));
     }
     let wire = wired(&world.cluster);
     let builder = world.builder("a").join(Arc::clone(&wire));
@@ -102,7 +102,7 @@ async fn a_token_that_the_provider_has_ended_ends_everywhere() {
     for mesh in [&a, &b] {
         outcome(mesh, "good").await;
     }
-    world.provider.says("good", Says::Inactive);
+    world.provider.set_response("good", Response::Inactive);
     // The provider has not been asked again.
     assert_eq!(outcome(&b, "good").await, "hit");
     // A node that never saw the token finds out, since it asks past every cache.
@@ -114,10 +114,10 @@ async fn a_token_that_the_provider_has_ended_ends_everywhere() {
     }
     // The same happens when a caller wants a younger answer than L2 has.
     for mesh in [&a, &b] {
-        world.provider.says_active("other", json!({}));
+        world.provider.set_active("other", json!({}));
         outcome(mesh, "other").await;
     }
-    world.provider.says("other", Says::Inactive);
+    world.provider.set_response("other", Response::Inactive);
     pass(30 * S).await;
     assert!(c.verifier().max_age(20 * S).verify("other").await.is_err());
     pass(S).await;
@@ -158,7 +158,7 @@ async fn opaque_tokens_can_be_previewed_explained_and_revoked() {
 #[tokio::test(start_paused = true)]
 async fn a_stream_ends_when_its_token_does() {
     let world = World::new();
-    world.provider.says_active("short", json!({"exp": START + 400}));
+    world.provider.set_active("short", json!({"exp": START + 400}));
     let mesh = world.node("a").await;
     let held = answer(&mesh, "short").await;
     let since = tokio::time::Instant::now();
@@ -170,7 +170,7 @@ async fn a_stream_ends_when_its_token_does() {
 #[tokio::test(start_paused = true)]
 async fn a_revocation_can_spare_an_opaque_token() {
     let world = World::new();
-    world.provider.says_active("mine", json!({"sid": "s2", "jti": "j2"}));
+    world.provider.set_active("mine", json!({"sid": "s2", "jti": "j2"}));
     let (a, b) = (world.node("a").await, world.node("b").await);
     for token in ["good", "mine"] {
         outcome(&b, token).await;
@@ -191,7 +191,7 @@ async fn a_failed_call_for_a_younger_answer_leaves_l2_as_it_was() {
     let (a, b, c) = (world.node("a").await, world.node("b").await, world.node("c").await);
     outcome(&a, "good").await;
     pass(60 * S).await;
-    world.provider.goes_down();
+    world.provider.go_down();
     let error = b.verifier().max_age(30 * S).verify("good").await.unwrap_err();
     assert_eq!(error.code(), "could_not_ask");
     pass(S).await;
@@ -206,7 +206,7 @@ async fn a_failed_call_for_a_younger_answer_leaves_l2_as_it_was() {
 #[tokio::test(start_paused = true)]
 async fn revocations_count_with_and_without_the_final_slash_of_the_address() {
     let world = World::new();
-    world.provider.says_active("mine", json!({"sub": "bob"}));
+    world.provider.set_active("mine", json!({"sub": "bob"}));
     let node = async |name: &str, address: &str| {
         let builder = world.builder(name);
         let builder = builder.upstream(address, Arc::clone(&world.provider) as _, rules());

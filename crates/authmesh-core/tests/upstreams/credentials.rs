@@ -6,7 +6,7 @@ use authmesh_core::ports::{BoxFuture, TokenSource, TokenState, UpstreamError, Up
 use authmesh_core::{AuthMesh, Rules, Status, UpstreamRules};
 use authmesh_testkit::TestClock;
 
-use super::provider::{ISSUER, Provider, S, Says, active};
+use super::provider::{ISSUER, Provider, Response, S, active};
 use crate::support::{outcome, pass};
 
 #[derive(Debug)]
@@ -27,9 +27,9 @@ impl TokenSource for WithCredentials {
 }
 
 /// Starts a node whose provider responds to unknown tokens in this way.
-async fn start(says: Says) -> (Arc<Provider>, AuthMesh) {
+async fn start(response: Response) -> (Arc<Provider>, AuthMesh) {
     let provider = Provider::new();
-    provider.says_of_all(says);
+    provider.set_all_responses(response);
     let rules = UpstreamRules::new(Rules::for_audiences(["orders-api"]).opaque(true));
     let builder = AuthMesh::builder().upstream(ISSUER, Arc::new(WithCredentials(Arc::clone(&provider))), rules);
     let mesh = builder.clock(Arc::new(TestClock::new())).start().await.unwrap();
@@ -45,7 +45,7 @@ fn kinds(mesh: &AuthMesh) -> Vec<&'static str> {
 async fn flood(provider: &Provider, mesh: &AuthMesh, fault: UpstreamFault) {
     for number in 0..120 {
         let token = format!("garbage-{number}");
-        provider.says(&token, Says::fails(fault));
+        provider.set_response(&token, Response::fails(fault));
         outcome(mesh, &token).await;
         pass(S / 2).await;
         assert_eq!(mesh.health().status, Status::Ok, "{:?}", mesh.health().problems);
@@ -54,18 +54,18 @@ async fn flood(provider: &Provider, mesh: &AuthMesh, fault: UpstreamFault) {
 
 #[tokio::test(start_paused = true)]
 async fn rejected_credentials_are_a_problem_until_a_later_test_passes() {
-    let (provider, mesh) = start(Says::fails(UpstreamFault::Configuration)).await;
+    let (provider, mesh) = start(Response::fails(UpstreamFault::Configuration)).await;
     assert_eq!((kinds(&mesh), mesh.is_ready()), (vec!["credentials_rejected"], true));
     pass(120 * S).await;
     assert!(provider.calls() <= 9, "{} calls", provider.calls());
-    provider.says_of_all(Says::Inactive);
+    provider.set_all_responses(Response::Inactive);
     pass(31 * S).await;
     assert!(kinds(&mesh).is_empty());
     let calls = provider.calls();
     pass(120 * S).await;
     assert_eq!(provider.calls(), calls, "a healthy provider gets no test calls");
 
-    provider.says_of_all(Says::fails(UpstreamFault::Configuration));
+    provider.set_all_responses(Response::fails(UpstreamFault::Configuration));
     outcome(&mesh, "any").await;
     pass(S).await;
     assert_eq!(kinds(&mesh), ["credentials_rejected"], "one failed call starts a test");
@@ -74,7 +74,7 @@ async fn rejected_credentials_are_a_problem_until_a_later_test_passes() {
 #[tokio::test(start_paused = true)]
 async fn errors_about_invalid_tokens_are_only_a_warning_and_cause_few_test_calls() {
     for fault in [UpstreamFault::Answer, UpstreamFault::Configuration] {
-        let (provider, mesh) = start(Says::Inactive).await;
+        let (provider, mesh) = start(Response::Inactive).await;
         flood(&provider, &mesh, fault).await;
         assert!(mesh.health().upstreams[0].open);
         assert_eq!(kinds(&mesh), ["token_checks_failing"]);
@@ -85,9 +85,9 @@ async fn errors_about_invalid_tokens_are_only_a_warning_and_cause_few_test_calls
 
 #[tokio::test(start_paused = true)]
 async fn test_calls_prove_nothing_at_a_provider_that_fails_for_every_unknown_token() {
-    let (provider, mesh) = start(Says::fails(UpstreamFault::Answer)).await;
+    let (provider, mesh) = start(Response::fails(UpstreamFault::Answer)).await;
     assert_eq!(kinds(&mesh), ["provider_failing"]);
-    provider.says("good", Says::Active(active()));
+    provider.set_response("good", Response::Active(active()));
     outcome(&mesh, "good").await;
     flood(&provider, &mesh, UpstreamFault::Answer).await;
 }

@@ -10,13 +10,13 @@ use serde_json::json;
 use crate::support::{
     TARGETS, accepted, eventually, is_revoked, namer, outcome, outcome_of, pass, refused, soon, until, wired,
 };
-use crate::upstreams::provider::{ISSUER, LIFETIME, S, Says, World, active, asking, rules};
+use crate::upstreams::provider::{ISSUER, LIFETIME, Response, S, World, active, rules, spawn_outcome};
 
 /// Invariant 1 for each scope: from memory, in a new call, from L2, and as a stale answer.
 #[tokio::test(start_paused = true)]
 async fn a_revoked_token_is_refused_from_every_level() {
     for (kind, target) in TARGETS {
-        let world = World::sleepy();
+        let world = World::with_rare_polling();
         let (a, b, c) = (world.node("a").await, world.node("b").await, world.node("c").await);
         for mesh in [&a, &b] {
             outcome(mesh, "good").await;
@@ -37,7 +37,7 @@ async fn a_revoked_token_is_refused_from_every_level() {
         until("c has the revocation", || c.stats().marks == 1).await;
         revoked(&c).await;
         pass(LIFETIME + S).await;
-        world.provider.goes_down();
+        world.provider.go_down();
         for mesh in [&a, &b, &c] {
             let code = outcome(mesh, "good").await;
             assert!(["revoked", "could_not_ask"].contains(&code), "{code}");
@@ -49,12 +49,12 @@ async fn a_revoked_token_is_refused_from_every_level() {
 #[tokio::test(start_paused = true)]
 async fn a_call_from_before_a_revocation_restores_no_token() {
     let (world, a, b) = World::with_two_nodes().await;
-    world.provider.blocks();
-    let asking = asking(&a, "good");
-    world.provider.asked(1).await;
+    world.provider.block();
+    let asking = spawn_outcome(&a, "good");
+    world.provider.until_called(1).await;
     b.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
     until("a has the revocation", || a.stats().marks == 1).await;
-    world.provider.opens();
+    world.provider.unblock();
     assert_eq!(soon("the caller", asking).await.unwrap(), "revoked");
     for mesh in [&a, &b] {
         assert_eq!(outcome(mesh, "good").await, "revoked");
@@ -73,7 +73,7 @@ async fn the_rule_for_blindness_covers_answers_of_a_provider() {
     pass(10 * S).await;
     assert_eq!(outcome(&mesh, "good").await, "blind");
     assert_eq!(outcome_of(&mesh.verifier().sensitive(), "good").await, "blind");
-    world.provider.goes_down();
+    world.provider.go_down();
     pass(LIFETIME).await;
     let bounded = mesh.verifier().when_blind(WhenBlind::Serve { at_most: 10 * S });
     // The stale answer is not given either.
@@ -83,15 +83,15 @@ async fn the_rule_for_blindness_covers_answers_of_a_provider() {
 /// Invariant 3: an answer that overlapped an invalidation of its token enters neither level.
 #[tokio::test(start_paused = true)]
 async fn an_answer_that_a_drop_overtakes_is_not_cached() {
-    for whole in [false, true] {
+    for clears_all in [false, true] {
         let (world, a, b) = World::with_two_nodes().await;
-        world.provider.blocks();
+        world.provider.block();
         let asking = tokio::spawn({
             let a = a.clone();
             async move { accepted(&a, "good").await.subject().map(str::to_owned) }
         });
-        world.provider.asked(1).await;
-        if whole {
+        world.provider.until_called(1).await;
+        if clears_all {
             b.clear().await.unwrap();
         } else {
             b.verifier().invalidate("good").await.unwrap();
@@ -101,15 +101,15 @@ async fn an_answer_that_a_drop_overtakes_is_not_cached() {
             applied > 0 || a.stats().counts.statements_applied > applied
         })
         .await;
-        world.provider.opens();
+        world.provider.unblock();
         let subject = soon("the early caller", asking).await.unwrap();
         assert_eq!(subject.as_deref(), Some("alice"));
         // The provider has changed its answer, which everyone who asks from now on gets.
-        world.provider.says_active("good", json!({"sub": "bob"}));
+        world.provider.set_active("good", json!({"sub": "bob"}));
         pass(S).await;
         for mesh in [&a, &b, &world.node("c").await] {
             let verdict = mesh.verifier().verify("good").await.unwrap();
-            assert_eq!(verdict.subject(), Some("bob"), "whole: {whole}");
+            assert_eq!(verdict.subject(), Some("bob"), "clears_all: {clears_all}");
         }
         assert_eq!(world.provider.calls(), 2);
     }
@@ -120,12 +120,12 @@ async fn an_answer_that_a_drop_overtakes_is_not_cached() {
 #[tokio::test(start_paused = true)]
 async fn a_caller_after_a_drop_does_not_join_an_earlier_call() {
     let (world, mesh) = World::with_node().await;
-    world.provider.takes(5 * S);
-    let early = asking(&mesh, "good");
-    world.provider.asked(1).await;
+    world.provider.set_delay(5 * S);
+    let early = spawn_outcome(&mesh, "good");
+    world.provider.until_called(1).await;
     mesh.verifier().invalidate("good").await.unwrap();
-    world.provider.takes(Duration::ZERO);
-    world.provider.says_active("good", json!({"sub": "bob"}));
+    world.provider.set_delay(Duration::ZERO);
+    world.provider.set_active("good", json!({"sub": "bob"}));
     let began = tokio::time::Instant::now();
     assert_eq!(mesh.verifier().verify("good").await.unwrap().subject(), Some("bob"));
     assert!(began.elapsed() < S, "{:?}", began.elapsed());
@@ -141,7 +141,7 @@ async fn garbage_evicts_nothing_and_makes_no_statement() {
     let mesh = world.start(builder, rules()).await;
     let good: Vec<String> = (0..50).map(|n| format!("good-{n}")).collect();
     for token in &good {
-        world.provider.says_active(token, json!({}));
+        world.provider.set_active(token, json!({}));
         assert_eq!(outcome(&mesh, token).await, "verified");
     }
     for token in &good {
@@ -171,9 +171,7 @@ async fn garbage_evicts_nothing_and_makes_no_statement() {
 async fn the_store_reveals_no_token_and_no_claim() {
     let (world, mesh) = World::with_node().await;
     let token = "a-token-that-stays-secret";
-    world
-        .provider
-        .says_active(token, json!({"sub": "secret-subject-alice"}));
+    world.provider.set_active(token, json!({"sub": "secret-subject-alice"}));
     outcome(&mesh, token).await;
     pass(S).await;
     let identity = "introspection of idp.test as orders-api";
@@ -199,7 +197,7 @@ async fn an_outage_of_the_provider_is_never_a_verdict() {
         UpstreamFault::Configuration,
     ] {
         let (world, a, b) = World::with_two_nodes().await;
-        world.provider.says_of_all(Says::fails(fault));
+        world.provider.set_all_responses(Response::fails(fault));
         for _ in 0..3 {
             let error = refused(&a, "good").await;
             assert_eq!((error.fault(), error.code()), (Fault::Service, "could_not_ask"));
@@ -208,14 +206,14 @@ async fn an_outage_of_the_provider_is_never_a_verdict() {
         let counts = a.stats().counts;
         assert_eq!((counts.could_not_ask, counts.refused, a.stats().verdicts), (3, 0, 0));
         // The provider is back, and the next caller gets its answer, on this node and on others.
-        world.provider.says_of_all(Says::Active(active()));
+        world.provider.set_all_responses(Response::Active(active()));
         assert_eq!(outcome(&a, "good").await, "verified");
         assert_eq!(outcome(&b, "good").await, "l2");
         // It fails again after it has refused a token. The refusal counts for its ten seconds, and then there is no
         // answer.
-        world.provider.says_of_all(Says::Inactive);
+        world.provider.set_all_responses(Response::Inactive);
         assert_eq!(outcome(&a, "ended").await, "inactive");
-        world.provider.says_of_all(Says::fails(fault));
+        world.provider.set_all_responses(Response::fails(fault));
         pass(11 * S).await;
         assert_eq!(outcome_of(&a.verifier(), "ended").await, "could_not_ask");
     }

@@ -9,7 +9,9 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use crate::support::{START, TestIssuer, answer, outcome, outcome_of, pass, refused};
-use crate::upstreams::provider::{ISSUER, LIFETIME, Provider, S, Says, World, active, asking, rules, shut, with};
+use crate::upstreams::provider::{
+    ISSUER, LIFETIME, Provider, Response, S, World, active, jws_only_rules, rules, spawn_outcome, with,
+};
 
 const SOFT: Duration = Duration::from_millis(250);
 
@@ -17,7 +19,7 @@ const SOFT: Duration = Duration::from_millis(250);
 async fn with_a_stale_answer_a_slow_provider_costs_250_ms() {
     let (world, mesh) = World::with_warm_node().await;
     pass(LIFETIME + 10 * S).await;
-    world.provider.takes(3 * S);
+    world.provider.set_delay(3 * S);
     let asked = Instant::now();
     let stale = answer(&mesh, "good").await;
     assert_eq!((stale.outcome, stale.age), (Outcome::Stale, LIFETIME + 10 * S + SOFT));
@@ -37,11 +39,11 @@ async fn with_a_stale_answer_a_slow_provider_costs_250_ms() {
 #[tokio::test(start_paused = true)]
 async fn without_a_stale_answer_a_caller_waits_at_most_10_s() {
     let (world, mesh) = World::with_node().await;
-    world.provider.takes(3 * S);
+    world.provider.set_delay(3 * S);
     let asked = Instant::now();
     assert_eq!(outcome(&mesh, "good").await, "verified");
     assert_eq!(asked.elapsed(), 3 * S);
-    world.provider.takes(3600 * S);
+    world.provider.set_delay(3600 * S);
     let asked = Instant::now();
     let error = refused(&mesh, "new").await;
     assert_eq!((error.code(), error.fault()), ("could_not_ask", Fault::Service));
@@ -57,7 +59,7 @@ async fn served_for(world: &World, token: &str, rules: authmesh_core::UpstreamRu
     let began = Instant::now();
     assert_eq!(outcome(&mesh, token).await, "verified");
     pass(20 * S).await;
-    world.provider.goes_down();
+    world.provider.go_down();
     let mut last = 0;
     loop {
         match outcome(&mesh, token).await {
@@ -75,7 +77,7 @@ async fn served_for(world: &World, token: &str, rules: authmesh_core::UpstreamRu
 async fn a_stale_answer_is_served_up_to_its_limit() {
     for (stale_for, end) in [(0, 300), (60, 360), (300, 600)] {
         let rules = with(|rules| rules.stale_for = stale_for * S);
-        let last = served_for(&World::sleepy(), "good", rules).await;
+        let last = served_for(&World::with_rare_polling(), "good", rules).await;
         assert!((end - 2..end).contains(&last), "{last} of {end}");
     }
 }
@@ -83,7 +85,7 @@ async fn a_stale_answer_is_served_up_to_its_limit() {
 #[tokio::test(start_paused = true)]
 async fn a_stale_answer_is_never_served_after_exp() {
     let world = World::new();
-    world.provider.says_active("short", json!({"exp": START + 400}));
+    world.provider.set_active("short", json!({"exp": START + 400}));
     let last = served_for(&world, "short", rules()).await;
     assert!((397..400).contains(&last), "{last}");
 }
@@ -92,7 +94,7 @@ async fn a_stale_answer_is_never_served_after_exp() {
 async fn a_stale_answer_is_marked_counted_and_explained() {
     let (world, mesh) = World::with_warm_node().await;
     pass(LIFETIME + S).await;
-    world.provider.goes_down();
+    world.provider.go_down();
     let stale = answer(&mesh, "good").await;
     assert_eq!((stale.outcome, stale.level), (Outcome::Stale, Level::L1));
     assert_eq!(stale.age, LIFETIME + S);
@@ -113,7 +115,7 @@ async fn strict_routes_get_no_stale_answer() {
     let verifier = mesh.verifier();
     outcome(&mesh, "good").await;
     pass(40 * S).await;
-    world.provider.goes_down();
+    world.provider.go_down();
     for strict in [
         verifier.clone().sensitive(),
         verifier.clone().sensitive().when_blind(WhenBlind::default()),
@@ -132,18 +134,18 @@ async fn strict_routes_get_no_stale_answer() {
 async fn no_stale_answer_after_the_provider_has_ended_the_token() {
     let (world, mesh) = World::with_warm_node().await;
     pass(LIFETIME + S).await;
-    world.provider.says("good", Says::Inactive);
+    world.provider.set_response("good", Response::Inactive);
     assert_eq!(refused(&mesh, "good").await, VerifyError::Inactive);
-    world.provider.goes_down();
+    world.provider.go_down();
     pass(11 * S).await;
     assert_eq!(outcome(&mesh, "good").await, "could_not_ask");
 }
 
 #[tokio::test(start_paused = true)]
 async fn after_five_failures_there_is_one_probe_at_a_time() {
-    let world = World::sleepy();
+    let world = World::with_rare_polling();
     let mesh = world.node("a").await;
-    world.provider.goes_down();
+    world.provider.go_down();
     for n in 0..5 {
         assert_eq!(outcome(&mesh, &format!("new-{n}")).await, "could_not_ask");
     }
@@ -156,22 +158,22 @@ async fn after_five_failures_there_is_one_probe_at_a_time() {
     }
     assert_eq!((world.provider.calls(), asked.elapsed()), (5, Duration::ZERO));
 
-    world.provider.takes(S);
+    world.provider.set_delay(S);
     pass(S).await;
-    let many: Vec<_> = (0..50).map(|n| asking(&mesh, format!("probe-{n}"))).collect();
+    let many: Vec<_> = (0..50).map(|n| spawn_outcome(&mesh, format!("probe-{n}"))).collect();
     for one in many {
         assert_eq!(one.await.unwrap(), "could_not_ask");
     }
     assert_eq!(world.provider.calls(), 6, "one probe");
     // During half an hour of failures, probes are half a second to half a minute apart.
-    world.provider.takes(Duration::ZERO);
+    world.provider.set_delay(Duration::ZERO);
     for _ in 0..3600 {
         outcome(&mesh, "good").await;
         pass(S / 2).await;
     }
     let probes = world.provider.calls() - 6;
     assert!((1800 / 31..400).contains(&probes), "{probes}");
-    world.provider.says_of_all(Says::Active(active()));
+    world.provider.set_all_responses(Response::Active(active()));
     let mut waited = 0;
     while outcome(&mesh, "good").await != "verified" {
         pass(S).await;
@@ -186,9 +188,9 @@ async fn retry_after_of_the_provider_is_respected() {
     let (world, mesh) = World::with_node().await;
     let mut busy = UpstreamError::new(UpstreamFault::Answer, "429");
     busy.retry_after = Some(20 * S);
-    world.provider.says_of_all(Says::Fails(busy));
+    world.provider.set_all_responses(Response::Fails(busy));
     assert_eq!(refused(&mesh, "good").await.retry_after(), Some(20 * S));
-    world.provider.says_of_all(Says::Active(active()));
+    world.provider.set_all_responses(Response::Active(active()));
     pass(10 * S).await;
     assert_eq!(refused(&mesh, "good").await.retry_after(), Some(10 * S));
     assert_eq!(world.provider.calls(), 1);
@@ -204,16 +206,16 @@ async fn a_dead_provider_costs_other_issuers_nothing() {
     let mesh = world.builder("a").issuer(signer.url(), signer.source(), signer.rules());
     let mesh = mesh
         .upstream(ISSUER, Arc::clone(&world.provider) as _, rules())
-        .upstream("https://other.test", Arc::clone(&other) as _, shut());
+        .upstream("https://other.test", Arc::clone(&other) as _, jws_only_rules());
     let mesh = mesh.start().await.unwrap();
-    world.provider.blocks();
-    let stuck: Vec<_> = (0..1000).map(|n| asking(&mesh, format!("stuck-{n}"))).collect();
-    world.provider.asked(64).await;
+    world.provider.block();
+    let stuck: Vec<_> = (0..1000).map(|n| spawn_outcome(&mesh, format!("stuck-{n}"))).collect();
+    world.provider.until_called(64).await;
     let asked = Instant::now();
     for n in 0..200 {
         let claims = json!({"iss": "https://other.test", "n": n, "iat": START, "exp": START + 600});
         let theirs = signer.sign(json!({}), claims);
-        other.says_active(&theirs, json!({}));
+        other.set_active(&theirs, json!({}));
         assert_eq!(outcome(&mesh, &theirs).await, "verified");
         assert_eq!(outcome(&mesh, &signer.token_with(json!({"n": n}))).await, "verified");
     }
@@ -231,7 +233,7 @@ async fn a_stale_answer_for_a_revoked_token_is_not_served() {
         outcome(mesh, "good").await;
     }
     pass(LIFETIME + S).await;
-    world.provider.goes_down();
+    world.provider.go_down();
     assert_eq!(outcome(&b, "good").await, "stale");
     a.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
     assert_eq!(outcome(&a, "good").await, "revoked");
@@ -241,18 +243,18 @@ async fn a_stale_answer_for_a_revoked_token_is_not_served() {
 
 #[tokio::test(start_paused = true)]
 async fn no_stale_answer_for_an_invalidated_token() {
-    for whole in [false, true] {
+    for clears_all in [false, true] {
         let (world, a, b) = World::with_two_nodes().await;
         outcome(&a, "good").await;
         pass(LIFETIME + S).await;
-        world.provider.goes_down();
+        world.provider.go_down();
         assert_eq!(outcome(&a, "good").await, "stale");
-        if whole {
+        if clears_all {
             b.clear().await.unwrap();
         } else {
             b.verifier().invalidate("good").await.unwrap();
         }
         pass(S).await;
-        assert_eq!(outcome(&a, "good").await, "could_not_ask", "whole: {whole}");
+        assert_eq!(outcome(&a, "good").await, "could_not_ask", "clears_all: {clears_all}");
     }
 }

@@ -12,45 +12,45 @@ use authmesh_testkit::{Faulty, Op, TestClock};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use crate::support::{START, outcome, ring, sleepy};
+use crate::support::{START, outcome, rare_polling, ring};
 
 pub(crate) const ISSUER: &str = "https://idp.test";
 pub(crate) const S: Duration = Duration::from_secs(1);
 pub(crate) const LIFETIME: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Debug)]
-pub(crate) enum Says {
+pub(crate) enum Response {
     Active(Box<ActiveToken>),
     Inactive,
     Fails(UpstreamError),
 }
 
-impl Says {
+impl Response {
     pub(crate) fn fails(fault: UpstreamFault) -> Self {
         Self::Fails(UpstreamError::new(fault, "it is down"))
     }
 }
 
-/// Answers for each token as the script says, with the faults of the test kit.
+/// Responds for each token as the script says, with the faults of the test kit.
 #[derive(Debug)]
 pub(crate) struct Provider(Arc<Faulty<Script>>);
 
 #[derive(Debug)]
 struct Script {
     identity: String,
-    /// The answers for some tokens, and the one for all others.
-    answers: Mutex<(HashMap<String, Says>, Says)>,
+    /// The responses for some tokens, and the one for all others.
+    responses: Mutex<(HashMap<String, Response>, Response)>,
 }
 
 impl TokenSource for Script {
     fn ask<'a>(&'a self, token: &'a str) -> BoxFuture<'a, Result<TokenState, UpstreamError>> {
-        let answers = self.answers.lock().unwrap();
-        let answer = match answers.0.get(token).unwrap_or(&answers.1).clone() {
-            Says::Active(active) => Ok(TokenState::Active(active)),
-            Says::Inactive => Ok(TokenState::Inactive),
-            Says::Fails(error) => Err(error),
+        let responses = self.responses.lock().unwrap();
+        let response = match responses.0.get(token).unwrap_or(&responses.1).clone() {
+            Response::Active(active) => Ok(TokenState::Active(active)),
+            Response::Inactive => Ok(TokenState::Inactive),
+            Response::Fails(error) => Err(error),
         };
-        Box::pin(std::future::ready(answer))
+        Box::pin(std::future::ready(response))
     }
 
     fn identity(&self) -> String {
@@ -76,43 +76,43 @@ impl Provider {
     pub(crate) fn named(identity: &str) -> Arc<Self> {
         Arc::new(Self(Faulty::new(Arc::new(Script {
             identity: identity.to_owned(),
-            answers: Mutex::new((HashMap::new(), Says::Inactive)),
+            responses: Mutex::new((HashMap::new(), Response::Inactive)),
         }))))
     }
 
-    pub(crate) fn says(&self, token: &str, says: Says) {
-        let mut answers = self.0.inner().answers.lock().unwrap();
-        answers.0.insert(token.to_owned(), says);
+    pub(crate) fn set_response(&self, token: &str, response: Response) {
+        let mut responses = self.0.inner().responses.lock().unwrap();
+        responses.0.insert(token.to_owned(), response);
     }
 
     /// Calls a token active. `more` has the members that differ from [`active`]; `null` removes one.
-    pub(crate) fn says_active(&self, token: &str, more: Value) {
-        self.says(token, Says::Active(active_with(more)));
+    pub(crate) fn set_active(&self, token: &str, more: Value) {
+        self.set_response(token, Response::Active(active_with(more)));
     }
 
-    /// Sets the answer for every token, and forgets earlier ones.
-    pub(crate) fn says_of_all(&self, says: Says) {
-        *self.0.inner().answers.lock().unwrap() = (HashMap::new(), says);
+    /// Sets the response for every token, and forgets earlier ones.
+    pub(crate) fn set_all_responses(&self, response: Response) {
+        *self.0.inner().responses.lock().unwrap() = (HashMap::new(), response);
     }
 
-    pub(crate) fn goes_down(&self) {
-        self.says_of_all(Says::fails(UpstreamFault::Unreachable));
+    pub(crate) fn go_down(&self) {
+        self.set_all_responses(Response::fails(UpstreamFault::Unreachable));
     }
 
     /// Sets how long later calls take.
-    pub(crate) fn takes(&self, time: Duration) {
-        self.opens();
+    pub(crate) fn set_delay(&self, time: Duration) {
+        self.unblock();
         if !time.is_zero() {
             self.0.faults().all().delay(time);
         }
     }
 
-    /// Answers nothing until [`Provider::opens`].
-    pub(crate) fn blocks(&self) {
+    /// Responds to nothing until [`Provider::unblock`].
+    pub(crate) fn block(&self) {
         self.0.faults().all().hang();
     }
 
-    pub(crate) fn opens(&self) {
+    pub(crate) fn unblock(&self) {
         self.0.faults().clear();
     }
 
@@ -121,7 +121,7 @@ impl Provider {
     }
 
     /// Waits until it has been called so often.
-    pub(crate) async fn asked(&self, calls: u64) {
+    pub(crate) async fn until_called(&self, calls: u64) {
         self.0.faults().called(Op::AskToken, calls).await;
     }
 }
@@ -133,16 +133,16 @@ pub(crate) fn active() -> Box<ActiveToken> {
 
 /// The same with other members; `null` removes one.
 pub(crate) fn active_with(more: Value) -> Box<ActiveToken> {
-    let mut answer = json!({"active": true, "aud": "api", "sub": "alice", "client_id": "app", "sid": "s1", "jti": "j1",
-        "scope": "read write", "iat": START - 10, "exp": START + 3600});
+    let mut response = json!({"active": true, "aud": "api", "sub": "alice", "client_id": "app", "sid": "s1",
+        "jti": "j1", "scope": "read write", "iat": START - 10, "exp": START + 3600});
     for (name, value) in more.as_object().unwrap() {
         if value.is_null() {
-            answer.as_object_mut().unwrap().remove(name);
+            response.as_object_mut().unwrap().remove(name);
         } else {
-            answer[name] = value.clone();
+            response[name] = value.clone();
         }
     }
-    let text = |name: &str| answer[name].as_str().map(str::to_owned);
+    let text = |name: &str| response[name].as_str().map(str::to_owned);
     let words = |name: &str| text(name).map(|text| text.split(' ').map(str::to_owned).collect::<Vec<_>>());
     Box::new(ActiveToken {
         issuer: text("iss"),
@@ -152,11 +152,11 @@ pub(crate) fn active_with(more: Value) -> Box<ActiveToken> {
         session: text("sid"),
         jwt_id: text("jti"),
         scopes: words("scope").unwrap_or_default(),
-        issued_at: answer["iat"].as_u64(),
-        not_before: answer["nbf"].as_u64(),
-        expires_at: answer["exp"].as_u64(),
+        issued_at: response["iat"].as_u64(),
+        not_before: response["nbf"].as_u64(),
+        expires_at: response["exp"].as_u64(),
         max_age: None,
-        claims: answer.to_string().into_bytes(),
+        claims: response.to_string().into_bytes(),
     })
 }
 
@@ -173,7 +173,7 @@ impl World {
     pub(crate) fn new() -> Self {
         let clock = Arc::new(TestClock::at(START));
         let provider = Provider::new();
-        provider.says_active("good", json!({}));
+        provider.set_active("good", json!({}));
         Self {
             cluster: Cluster::with(Limits::default(), Arc::clone(&clock) as _),
             clock,
@@ -183,9 +183,9 @@ impl World {
     }
 
     /// Like [`World::new`], for tests in which minutes pass and Redis stays up.
-    pub(crate) fn sleepy() -> Self {
+    pub(crate) fn with_rare_polling() -> Self {
         Self {
-            log_reader: sleepy(),
+            log_reader: rare_polling(),
             ..Self::new()
         }
     }
@@ -204,7 +204,7 @@ impl World {
         (world, a, b)
     }
 
-    /// Like [`World::new`], with a node that has the answer for `good` in memory.
+    /// Like [`World::new`], with a node that has the response for `good` in memory.
     pub(crate) async fn with_warm_node() -> (Self, AuthMesh) {
         let (world, mesh) = Self::with_node().await;
         outcome(&mesh, "good").await;
@@ -240,7 +240,7 @@ pub(crate) fn rules() -> UpstreamRules {
 }
 
 /// Rules for a provider that gets no opaque tokens.
-pub(crate) fn shut() -> UpstreamRules {
+pub(crate) fn jws_only_rules() -> UpstreamRules {
     UpstreamRules::new(Rules::for_audiences(["api"]))
 }
 
@@ -251,7 +251,7 @@ pub(crate) fn with(change: impl FnOnce(&mut UpstreamRules)) -> UpstreamRules {
 }
 
 /// Gets the outcome in another task.
-pub(crate) fn asking(mesh: &AuthMesh, token: impl Into<String>) -> JoinHandle<&'static str> {
+pub(crate) fn spawn_outcome(mesh: &AuthMesh, token: impl Into<String>) -> JoinHandle<&'static str> {
     let (mesh, token) = (mesh.clone(), token.into());
     tokio::spawn(async move { outcome(&mesh, &token).await })
 }

@@ -3,7 +3,7 @@
 use authmesh_core::ports::UpstreamFault;
 
 use crate::support::{answer, outcome, pass};
-use crate::upstreams::provider::{LIFETIME, S, Says, World};
+use crate::upstreams::provider::{LIFETIME, Response, S, World};
 
 /// One caller starts the refresh, and no caller waits for it.
 #[tokio::test(start_paused = true)]
@@ -14,7 +14,7 @@ async fn an_answer_is_refreshed_in_its_last_tenth() {
     pass(S / 2).await;
     assert_eq!(world.provider.calls(), 1, "not before");
     pass(S).await;
-    world.provider.takes(2 * S);
+    world.provider.set_delay(2 * S);
     for _ in 0..100 {
         assert_eq!(outcome(&mesh, "good").await, "hit");
         assert!(mesh.verifier().try_hit("good").is_some());
@@ -48,7 +48,9 @@ async fn nodes_refresh_an_answer_by_one_call() {
 async fn the_next_caller_repeats_a_failed_refresh() {
     let (world, mesh) = World::with_warm_node().await;
     pass(LIFETIME * 9 / 10).await;
-    world.provider.says("good", Says::fails(UpstreamFault::Timeout));
+    world
+        .provider
+        .set_response("good", Response::fails(UpstreamFault::Timeout));
     for calls in 2..=4 {
         assert_eq!(outcome(&mesh, "good").await, "hit");
         pass(S).await;
@@ -63,7 +65,7 @@ async fn a_refresh_that_finds_the_token_inactive_ends_it() {
         outcome(mesh, "good").await;
     }
     pass(LIFETIME * 9 / 10).await;
-    world.provider.says("good", Says::Inactive);
+    world.provider.set_response("good", Response::Inactive);
     assert_eq!(outcome(&a, "good").await, "hit");
     pass(2 * S).await;
     for mesh in [&a, &b] {

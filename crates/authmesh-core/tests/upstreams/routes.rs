@@ -8,7 +8,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::json;
 
 use crate::support::{START, TestIssuer, answer, outcome, refused};
-use crate::upstreams::provider::{ISSUER, Provider, Says, World, active, rules, shut};
+use crate::upstreams::provider::{ISSUER, Provider, Response, World, active, jws_only_rules, rules};
 
 /// A JWS as anyone with a key can make it.
 fn jws(clock: &Arc<authmesh_testkit::TestClock>, header: serde_json::Value, claims: serde_json::Value) -> String {
@@ -25,14 +25,14 @@ async fn a_jws_goes_only_to_the_provider_of_its_issuer() {
     // The algorithm does not matter, since no signature is checked here.
     for alg in ["EdDSA", "HS256", "none"] {
         let token = jws(&world.clock, json!({"alg": alg}), own.clone());
-        world.provider.says_active(&token, json!({}));
+        world.provider.set_active(&token, json!({}));
         assert_eq!(outcome(&mesh, &token).await, "verified", "{alg}");
     }
     assert_eq!(world.provider.calls(), 3);
 
     // This one is verified by its signature.
     assert_eq!(outcome(&mesh, &signer.token("alice")).await, "verified");
-    world.provider.says_of_all(Says::Active(active()));
+    world.provider.set_all_responses(Response::Active(active()));
     for claims in [
         json!({"iss": "https://other.test", "iat": START, "exp": START + 600}),
         json!({"sub": "x"}),
@@ -58,7 +58,7 @@ async fn of_two_times_the_stricter_one_counts() {
     let (world, mesh) = World::with_node().await;
     let claims = json!({"iss": ISSUER, "iat": START - 50, "exp": START + 600, "sid": "of the token", "sub": "mallory", "tenant": 7});
     let token = jws(&world.clock, json!({}), claims);
-    world.provider.says_active(&token, json!({"sid": null}));
+    world.provider.set_active(&token, json!({"sid": null}));
     let verdict = answer(&mesh, &token).await.verdict;
     assert_eq!(verdict.issued_at(), Some(START - 50));
     assert_eq!(verdict.expires_at(), START + 600);
@@ -76,7 +76,7 @@ async fn a_logout_token_is_refused_even_if_the_provider_agrees() {
     for (header, events) in [(json!({"typ": "logout+jwt"}), json!(null)), (json!({}), logout)] {
         let claims = json!({"iss": ISSUER, "iat": START, "exp": START + 60, "events": events});
         let token = jws(&world.clock, header, claims);
-        world.provider.says_active(&token, json!({}));
+        world.provider.set_active(&token, json!({}));
         assert_eq!(refused(&mesh, &token).await, VerifyError::WrongType);
     }
 }
@@ -84,7 +84,7 @@ async fn a_logout_token_is_refused_even_if_the_provider_agrees() {
 #[tokio::test(start_paused = true)]
 async fn opaque_tokens_are_malformed_unless_an_issuer_takes_them() {
     let world = World::new();
-    let mesh = world.node_with("a", shut()).await;
+    let mesh = world.node_with("a", jws_only_rules()).await;
     assert!(matches!(refused(&mesh, "good").await, VerifyError::Malformed(_)));
     assert_eq!(world.provider.calls(), 0);
 }
@@ -96,11 +96,11 @@ async fn two_providers_share_no_answer_and_no_subject() {
     let mesh = world
         .builder("a")
         .upstream(ISSUER, Arc::clone(&world.provider) as _, rules())
-        .upstream("https://other.test", Arc::clone(&other) as _, shut());
+        .upstream("https://other.test", Arc::clone(&other) as _, jws_only_rules());
     let mesh = mesh.start().await.unwrap();
     let claims = json!({"iss": "https://other.test", "iat": START, "exp": START + 600});
     let theirs = jws(&world.clock, json!({}), claims);
-    other.says_active(&theirs, json!({}));
+    other.set_active(&theirs, json!({}));
     assert_eq!(outcome(&mesh, "good").await, "verified");
     assert_eq!(outcome(&mesh, &theirs).await, "verified");
     assert_eq!((world.provider.calls(), other.calls()), (1, 1));
@@ -110,7 +110,7 @@ async fn two_providers_share_no_answer_and_no_subject() {
 
     // Another endpoint, or another client that asks, gives another answer about the same token.
     let elsewhere = Provider::named("introspection of idp.test as billing");
-    elsewhere.says_active("good", json!({"sub": "bob"}));
+    elsewhere.set_active("good", json!({"sub": "bob"}));
     let b = world.builder("b").upstream(ISSUER, elsewhere as _, rules());
     let b = b.start().await.unwrap();
     assert_eq!(answer(&b, "good").await.verdict.subject(), Some("bob"));

@@ -7,7 +7,7 @@ use authmesh_core::memory::FixedKeys;
 use authmesh_core::{BuildError, Namespace, Rules, UpstreamRules};
 
 use crate::support::policy;
-use crate::upstreams::provider::{ISSUER, Provider, S, World, rules, shut, with};
+use crate::upstreams::provider::{ISSUER, Provider, S, World, jws_only_rules, rules, with};
 
 async fn refusal(rules: UpstreamRules) -> Option<BuildError> {
     let world = World::new();
@@ -75,7 +75,7 @@ async fn a_policy_sends_opaque_tokens_to_one_issuer() {
     assert_eq!(twice.start().await.unwrap_err().setting, "upstream");
 
     // Two issuers in separate policies are fine.
-    let mesh = both(shut()).await.unwrap();
+    let mesh = both(jws_only_rules()).await.unwrap();
     mesh.verifier_for(policy(second, rules().tokens)).unwrap();
 }
 

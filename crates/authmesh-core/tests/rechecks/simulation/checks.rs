@@ -134,7 +134,7 @@ impl History {
             return Ok(());
         }
         tally.confirmed += 1;
-        let is_recent = |response: &Response| response.asked + request.max_age() + ROUNDING >= request.began;
+        let is_recent = |response: &Response| response.called_at + request.max_age() + ROUNDING >= request.began;
         let mut responses = self.responses_until(request.token, request.ended);
         ensure(
             responses.any(|response| response.is_active && is_recent(response)),
@@ -155,7 +155,8 @@ impl History {
         };
         // An invalidation evicts the verdicts of its whole slot, which may include those of other tokens.
         let (since, until) = (previous.began - STEP, request.ended);
-        let is_invalidation = |response: &Response| !response.is_active && (since..=until).contains(&response.answered);
+        let is_invalidation =
+            |response: &Response| !response.is_active && (since..=until).contains(&response.responded_at);
         let is_evicted = self.responses.iter().any(is_invalidation)
             || self.any_event(since, until, |event| matches!(event, Event::Clear | Event::Restart(_)))
             || self.has_redis_fault(since, until);
@@ -186,21 +187,22 @@ impl History {
     /// After an inactive response, only an active one lets the token pass again.
     fn check_revival(&self, request: &Request, previous: Option<&Request>, tally: &mut Tally) -> Check {
         let responses = || self.responses_until(request.token, request.ended);
-        let is_known = |response: &&Response| !response.is_active && response.answered + PROPAGATION < request.began;
+        let is_known =
+            |response: &&Response| !response.is_active && response.responded_at + PROPAGATION < request.began;
         let Some(inactive) = responses().rfind(is_known) else {
             return Ok(());
         };
-        if responses().any(|response| response.is_active && response.answered >= inactive.asked) {
+        if responses().any(|response| response.is_active && response.responded_at >= inactive.called_at) {
             return Ok(());
         }
         let has_rejected_it = previous.is_some_and(|previous| {
             previous.outcome == "inactive"
-                && previous.began >= inactive.asked
+                && previous.began >= inactive.called_at
                 && !self.any_event(previous.began, request.began, |event| {
                     event == Event::Restart(request.node)
                 })
         });
-        let shares_redis = !self.has_redis_fault(inactive.asked, request.ended) && !self.is_young(request);
+        let shares_redis = !self.has_redis_fault(inactive.called_at, request.ended) && !self.is_young(request);
         if !has_rejected_it && !shares_redis {
             return Ok(());
         }
@@ -222,7 +224,7 @@ impl History {
         }
         let inactive = inactive.ok_or("rejected a token that the provider never reported as inactive")?;
         ensure(
-            inactive.answered + LIFETIME >= request.began || self.had_outage(request),
+            inactive.responded_at + LIFETIME >= request.began || self.had_outage(request),
             "rejected a token without asking the provider again",
         )
     }
@@ -233,10 +235,11 @@ impl History {
         let Some(inactive) = responses().rfind(|response| !response.is_active) else {
             return Ok(());
         };
-        let is_newer = |active: &Response| active.asked > inactive.answered && active.answered < request.began;
+        let is_newer =
+            |active: &Response| active.called_at > inactive.responded_at && active.responded_at < request.began;
         if !responses().any(is_newer)
-            || request.began <= inactive.answered + LIFETIME
-            || self.has_redis_fault(inactive.asked, request.ended)
+            || request.began <= inactive.responded_at + LIFETIME
+            || self.has_redis_fault(inactive.called_at, request.ended)
         {
             return Ok(());
         }
@@ -250,7 +253,7 @@ impl History {
 
     fn responses_until(&self, token: usize, time: Instant) -> impl DoubleEndedIterator<Item = &Response> {
         let responses = self.responses.iter();
-        responses.filter(move |response| response.answered <= time && response.token == self.tokens[token])
+        responses.filter(move |response| response.responded_at <= time && response.token == self.tokens[token])
     }
 
     fn any_event(&self, since: Instant, until: Instant, matches: impl Fn(Event) -> bool) -> bool {
@@ -294,7 +297,7 @@ impl History {
         let at = |time: Instant| (time - self.began).as_secs_f64();
         let events = self.events.iter().map(|(time, event)| (*time, format!("{event:?}")));
         let responses = self.responses_until(request.token, request.ended);
-        let responses = responses.map(|response| (response.answered, format!("active: {}", response.is_active)));
+        let responses = responses.map(|response| (response.responded_at, format!("active: {}", response.is_active)));
         let mut lines: Vec<_> = events
             .chain(responses)
             .filter(|(time, _)| *time <= request.ended)

@@ -54,9 +54,9 @@ fn every_promise_about_rechecks_holds() {
 }
 
 /// SplitMix64.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, end: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mixed = (self.0 ^ self.0 >> 30).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -67,7 +67,7 @@ impl Dice {
 
 struct Simulation {
     world: World,
-    dice: Dice,
+    rng: Rng,
     nodes: Vec<(AuthMesh, Arc<Wire>)>,
     history: History,
 }
@@ -80,7 +80,7 @@ async fn play(seed: u64) -> History {
     let history = History::new(tokens.collect());
     let mut simulation = Simulation {
         world,
-        dice: Dice(seed),
+        rng: Rng(seed),
         nodes: Vec::new(),
         history,
     };
@@ -90,7 +90,7 @@ async fn play(seed: u64) -> History {
     }
     let (began, mut requests) = (Instant::now(), JoinSet::new());
     while began.elapsed() < DURATION {
-        if simulation.dice.below(12) == 0 {
+        if simulation.rng.below(12) == 0 {
             simulation.inject_event(seed % 2 == 1).await;
         }
         simulation.send_requests(&mut requests);
@@ -111,8 +111,8 @@ impl Simulation {
     }
 
     async fn inject_event(&mut self, may_cut_redis: bool) {
-        let (node, token) = (self.dice.below(NODES), self.dice.below(TOKENS));
-        let event = match self.dice.below(16) {
+        let (node, token) = (self.rng.below(NODES), self.rng.below(TOKENS));
+        let event = match self.rng.below(16) {
             0..=2 => Event::Disable(token),
             3..=5 => Event::Enable(token),
             6..=7 => {
@@ -122,7 +122,7 @@ impl Simulation {
                     Condition::Limits,
                     Condition::Responds(2 * S),
                 ];
-                Event::Provider(faults[self.dice.below(faults.len())])
+                Event::Provider(faults[self.rng.below(faults.len())])
             }
             8..=11 => Event::Provider(Condition::UP),
             12 => Event::Restart(node),
@@ -158,8 +158,8 @@ impl Simulation {
         let mut targets: Vec<_> = (0..NODES * BUSY_TOKENS)
             .map(|n| (n % NODES, n / NODES, Route::Ordinary))
             .collect();
-        let (node, token) = (self.dice.below(NODES), self.dice.below(TOKENS));
-        let route = [Route::Sensitive, Route::MaxAge, Route::Ordinary][self.dice.below(3)];
+        let (node, token) = (self.rng.below(NODES), self.rng.below(TOKENS));
+        let route = [Route::Sensitive, Route::MaxAge, Route::Ordinary][self.rng.below(3)];
         targets.push((node, token, route));
         for (node, token, route) in targets {
             let verifier = self.nodes[node].0.verifier();
