@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_budget_gives_its_burst_then_one_per_period_and_takes_back() {
+    fn budget_allows_a_burst_then_one_per_period_and_refunds() {
         let period = Duration::from_secs(10);
         let start = Moment::ORIGIN.plus(Duration::from_secs(1000));
         let mut budget = Budget::new(3, period, start);

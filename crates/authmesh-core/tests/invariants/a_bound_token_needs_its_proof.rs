@@ -346,7 +346,7 @@ async fn one_request_may_check_its_proof_repeatedly() {
 
 /// A full memory refuses new proofs rather than forget old ones, and each client has a limited share of it.
 #[tokio::test]
-async fn one_client_cannot_fill_the_memory_of_proofs() {
+async fn one_client_cannot_fill_the_replay_cache() {
     let memory = ProofMemory {
         proofs: 6,
         of_one_key: 4,

@@ -65,7 +65,7 @@ fn revocations(mesh: &AuthMesh) -> Vec<Value> {
 
 /// A `sid` ends that session alone. Only a token without one ends all sessions of its `sub`.
 #[tokio::test]
-async fn a_logout_ends_one_session_on_every_node() {
+async fn a_logout_revokes_one_session_on_every_node() {
     let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
     let wire = wired(&cluster);
     let (a, b) = (node("a", &wire, &issuer).await, node("b", &wire, &issuer).await);
@@ -248,7 +248,7 @@ async fn access_tokens_and_id_tokens_log_no_one_out() {
 }
 
 #[tokio::test]
-async fn an_issuer_ends_only_its_own_sessions() {
+async fn an_issuer_revokes_only_its_own_sessions() {
     let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
     let (other, third) = (issuer.other(), TestIssuer::new());
     let a = builder("a", &issuer)

@@ -336,7 +336,7 @@ async fn a_write_takes_1_to_64_keys_and_none_after_shutdown() {
 }
 
 #[tokio::test]
-async fn shutdown_waits_for_the_last_drop_of_a_write() {
+async fn shutdown_waits_for_the_last_invalidation_of_a_write() {
     let scene = Scene::new().await;
     let (started, begun) = oneshot::channel();
     let (source, users) = (scene.source.clone(), cache(&scene.writer));

@@ -41,7 +41,7 @@ async fn at_the_cap_revoking_fails_and_no_revocation_is_evicted() {
 
 /// The second caller asks while the first one's revocation is still being applied.
 #[tokio::test]
-async fn two_callers_cannot_both_take_the_last_place() {
+async fn concurrent_revocations_cannot_exceed_the_cap() {
     let clock = HookedClock::new();
     let (cluster, issuer) = (Cluster::new(), TestIssuer::at(Arc::clone(&clock) as _));
     let mesh = join(builder("a", &issuer).mark_cap(1), &cluster).await;
@@ -211,7 +211,7 @@ async fn a_full_outbox_refuses_new_statements() {
 
 /// A drop is never refused for lack of room. A new epoch invalidates its whole channel on every node instead.
 #[tokio::test]
-async fn a_drop_beyond_a_full_outbox_invalidates_its_channel() {
+async fn key_invalidation_with_a_full_outbox_invalidates_its_channel() {
     let (cluster, issuer, wire, a) = wired_node().await;
     let b = node("b", &cluster, &issuer).await;
     let on_a = cache(&a);

@@ -58,7 +58,7 @@ async fn a_single_revocation_is_accepted_while_bulk_waits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bulk_keeps_to_the_asked_rate() {
+async fn bulk_keeps_to_the_requested_rate() {
     let (_, issuer, mesh) = one_node().await;
     let began = Instant::now();
     mesh.revoke_bulk(users(&issuer, 100)).rate(10).await.unwrap();

@@ -80,7 +80,7 @@ async fn a_wrong_clock_weakens_no_revocation() {
 
 /// Invalidation versions decide the order of a drop and a fill, whatever the clocks say.
 #[tokio::test]
-async fn a_node_with_a_slow_clock_can_drop_newer_values() {
+async fn a_node_with_a_slow_clock_can_invalidate_newer_values() {
     let (_, [behind, _], [a, b]) = two_clocks(START).await;
     behind.jump_to(START - HOUR);
     for clears_all in [false, true] {
@@ -118,7 +118,7 @@ async fn a_clock_jump_removes_no_revocation() {
 
 /// The log keeps a past revocation until its next change there, and a node that was cut off reads it again.
 #[tokio::test]
-async fn a_past_revocation_is_removed_for_good() {
+async fn an_expired_revocation_is_removed_permanently() {
     let (clock, _, issuer, mesh) = clocked_node().await;
     mesh.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
     for _ in 0..2 {

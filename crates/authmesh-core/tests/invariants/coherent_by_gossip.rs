@@ -197,7 +197,7 @@ async fn a_forgotten_member_is_blind_until_it_restarts() {
 /// The former start lives on, cut off, so the others cannot tell whether it is dead. The new start has its name, and
 /// can.
 #[tokio::test(start_paused = true)]
-async fn a_start_at_another_address_replaces_the_former_one() {
+async fn a_run_at_another_address_replaces_the_former_one() {
     for has_redis in [true, false] {
         let testbed = Testbed::new();
         let start = async |name: &str, former: Option<&Site>| {

@@ -125,7 +125,7 @@ async fn no_statement_is_made_that_a_member_does_not_know() {
 /// Receipts without gossip wait for registered members. That of a former start goes early, and if the start still runs,
 /// it registers again.
 #[tokio::test(start_paused = true)]
-async fn receipts_soon_stop_waiting_for_a_former_start() {
+async fn receipts_soon_stop_waiting_for_a_former_run() {
     let testbed = Testbed::new();
     let start = async |name: &str| {
         let wire = wired(&testbed.cluster);

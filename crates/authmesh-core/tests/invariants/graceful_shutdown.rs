@@ -50,7 +50,7 @@ async fn shutdown_commits_pending_statements_and_takes_no_more() {
 }
 
 #[tokio::test]
-async fn after_shutdown_memory_answers_until_the_lease_ends() {
+async fn after_shutdown_l1_serves_until_the_lease_expires() {
     let (clock, _, issuer, a) = clocked_node().await;
     let token = accepted_token(&a, &issuer).await;
     soon("the shutdown", a.shutdown()).await;

@@ -5,7 +5,7 @@
 //! virtual.
 
 mod a_bound_token_needs_its_proof;
-mod a_cluster_is_founded_once;
+mod a_cluster_is_bootstrapped_once;
 mod a_logout_is_idempotent;
 mod a_write_leaves_nothing_old;
 mod an_outage_is_never_a_verdict;
@@ -17,9 +17,8 @@ mod coherent_by_gossip;
 mod confirmed_by_members;
 mod flaws_of_other_token_caches;
 mod follow_ups_survive_their_node;
-mod garbage_cannot_push_out_truth;
 mod graceful_shutdown;
-mod kept_answers_are_judged_again;
+mod kept_answers_are_revalidated;
 mod key_rotation;
 mod no_guess_blocks_a_sign_out;
 mod no_lost_statement_is_silent;
@@ -38,4 +37,5 @@ mod revoked_by_combination;
 mod revoked_is_never_served;
 mod statements_without_a_position;
 mod two_clocks_overrule_one;
+mod unverified_input_evicts_nothing;
 mod waiters_learn_that_a_verdict_ended;

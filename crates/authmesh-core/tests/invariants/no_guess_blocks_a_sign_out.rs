@@ -25,7 +25,7 @@ async fn an_id_is_revoked_as_given_cleaned_and_decoded() {
 }
 
 #[tokio::test]
-async fn every_way_to_revoke_covers_all_forms() {
+async fn every_way_to_revoke_covers_all_spellings() {
     let (_, issuer, mesh) = one_node().await;
     let url = issuer.url();
     let subjects = ["a%7C1", "a%7C2"].map(|subject| Subject::new(url, subject));
@@ -56,7 +56,7 @@ async fn only_an_empty_id_or_a_whole_token_is_rejected() {
 }
 
 #[tokio::test]
-async fn an_exact_id_has_no_other_form() {
+async fn an_exact_id_has_no_other_spelling() {
     let (_, issuer, mesh) = one_node().await;
     mesh.revoke(Subject::exact(issuer.url(), "%61nn")).await.unwrap();
     assert!(is_revoked(&mesh, &issuer.token("%61nn")).await);
@@ -65,7 +65,7 @@ async fn an_exact_id_has_no_other_form() {
 
 /// A portion of 512 such IDs would need more room than bulk revocations may take.
 #[tokio::test(start_paused = true)]
-async fn a_long_list_of_ids_with_four_forms_is_revoked() {
+async fn a_long_list_of_ids_with_four_spellings_is_revoked() {
     let (_, issuer, mesh) = one_node().await;
     let subjects = (0..1_000).map(|n| Subject::new(issuer.url(), format!("'a%7C{n}'")));
     assert_eq!(mesh.revoke_bulk(subjects).await.unwrap().committed, 1_000);

@@ -111,7 +111,7 @@ async fn share_and_invalidate(a: &AuthMesh, b: &AuthMesh) {
 
 /// A drop is committed and applied, then a failover loses it, and L2 has the old value again.
 #[tokio::test]
-async fn a_failover_restores_no_dropped_value() {
+async fn a_failover_restores_no_invalidated_value() {
     let (cluster, issuer, a, b) = two_nodes().await;
     let name = entry(SPACE, "key");
     share_and_invalidate(&a, &b).await;
@@ -140,7 +140,7 @@ async fn a_failover_restores_no_dropped_value() {
 
 /// The newest entry does not show the loss: another node committed into the channel after the failover.
 #[tokio::test]
-async fn a_lost_drop_is_found_though_the_log_has_grown() {
+async fn a_lost_invalidation_is_found_though_the_log_has_grown() {
     let (cluster, _, a, b) = two_nodes().await;
     let name = entry(SPACE, "key");
     let neighbour = (0..)

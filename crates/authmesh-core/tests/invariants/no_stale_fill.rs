@@ -118,7 +118,7 @@ async fn a_fill_that_ends_late_leaves_nothing_behind() {
 /// Callers share a load only at equal invalidation versions. Here the early load still hangs when the late caller has
 /// its answer.
 #[tokio::test]
-async fn a_caller_after_a_drop_does_not_join_an_earlier_load() {
+async fn a_caller_after_an_invalidation_does_not_join_an_earlier_load() {
     let (_, _, a) = one_node().await;
     let on_a = cache(&a);
     let (early, held) = held_read(&on_a).await;
@@ -132,7 +132,7 @@ async fn a_caller_after_a_drop_does_not_join_an_earlier_load() {
 
 /// A drop applies here before the log has it. Until then L2 may still hold the old value, so it is not asked.
 #[tokio::test]
-async fn l2_is_a_miss_while_a_drop_is_not_committed() {
+async fn l2_is_a_miss_while_an_invalidation_is_not_committed() {
     let (cluster, issuer, wire, a) = wired_node().await;
     let b = node("b", &cluster, &issuer).await;
     for statement in Statement::ALL {
@@ -174,7 +174,7 @@ async fn fill_l2(mesh: &AuthMesh) {
 
 /// Without its lock a fill cannot store its value late, even if another fill holds a new lock by then.
 #[tokio::test]
-async fn a_drop_deletes_the_lock_of_a_fill() {
+async fn an_invalidation_deletes_the_lock_of_a_fill() {
     let (cluster, issuer, a, b) = two_nodes().await;
     let (early, first) = held_read(&cache(&a)).await;
     cache(&b).remove(KEY).await.unwrap();
@@ -200,7 +200,7 @@ async fn a_drop_deletes_the_lock_of_a_fill() {
 /// A read that is sent while the drop is not committed yet, and answered afterwards, returns the value and the head
 /// from before the drop.
 #[tokio::test]
-async fn an_l2_read_that_a_drop_overtakes_is_a_miss() {
+async fn l2_read_is_a_miss_if_invalidated_during_the_read() {
     let (cluster, issuer, wire, a) = wired_node().await;
     let b = node("b", &cluster, &issuer).await;
     fill_l2(&b).await;

@@ -85,7 +85,7 @@ async fn a_cold_start_and_a_rotation_take_one_fetch_each() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_caller_waits_while_a_usable_key_set_is_refreshed() {
+async fn no_caller_waits_while_a_usable_jwks_is_refreshed() {
     let testbed = Testbed::new();
     let mesh = start_with(&testbed, "n", KeyPolicy::default()).await;
     accepted(&mesh, testbed.issuer.token("alice")).await;
@@ -142,7 +142,7 @@ async fn nodes_with_different_clocks_agree_on_the_generation() {
 
 /// The restarted fleet takes the set from L2 while the issuer is down. Its age still counts from the fetch.
 #[tokio::test(start_paused = true)]
-async fn a_restart_does_not_extend_the_trust_in_a_key_set() {
+async fn a_restart_does_not_extend_the_trust_in_a_jwks() {
     let testbed = Testbed::new();
     let first = start_with(&testbed, "first", quick_keys()).await;
     accepted(&first, testbed.issuer.token("alice")).await;
@@ -165,7 +165,7 @@ async fn a_restart_does_not_extend_the_trust_in_a_key_set() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_set_from_l2_is_confirmed_by_one_fetch() {
+async fn a_jwks_from_l2_is_confirmed_by_one_fetch() {
     let testbed = Testbed::new();
     let first = start(&testbed, "first").await;
     accepted(&first, testbed.issuer.token("alice")).await;
@@ -199,7 +199,7 @@ async fn a_removed_key_is_invalid_on_every_node() {
 
 /// An attacker who can write Redis puts back an old set, which is validly sealed.
 #[tokio::test(start_paused = true)]
-async fn a_replaced_key_set_does_not_come_back() {
+async fn a_replaced_jwks_does_not_come_back() {
     let testbed = Testbed::new();
     let first = start(&testbed, "first").await;
     let stolen = testbed.issuer.token_with(json!({"exp": testbed.issuer.now() + 3600}));

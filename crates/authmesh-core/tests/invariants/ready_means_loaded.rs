@@ -166,7 +166,7 @@ async fn a_node_of_an_existing_cluster_waits_out_an_outage() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_existing_cluster_without_redis_is_not_founded_again() {
+async fn an_existing_cluster_without_redis_is_not_bootstrapped_again() {
     let world = World::new();
     world.stopped_node("a").await;
     let existing = |node: Builder| node.existing_cluster(true);
@@ -247,7 +247,7 @@ async fn only_a_redis_with_the_cluster_replaces_an_unreadable_snapshot() {
 
 /// A deployment tool has replaced the key ring, and an autoscaler adds a node with an empty disk.
 #[tokio::test(start_paused = true)]
-async fn no_cluster_is_founded_beside_unreadable_snapshots() {
+async fn no_cluster_is_bootstrapped_beside_unreadable_snapshots() {
     let world = World::new();
     world.stopped_cluster().await;
     let sites = world.gossiping(&["a", "b", "c", "d"], with_another_ring).await;

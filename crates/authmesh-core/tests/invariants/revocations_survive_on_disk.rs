@@ -166,7 +166,7 @@ async fn a_file_does_not_make_a_node_coherent() {
 
 /// Writing very many takes a while. What was revoked is known all the same.
 #[tokio::test]
-async fn a_node_answers_while_it_writes_its_file_into_an_empty_redis() {
+async fn a_node_serves_while_it_writes_its_file_into_an_empty_redis() {
     let (_folder, path, issuer) = folder_and_issuer();
     let tokens = kept(&path, &issuer, 3).await;
     let wire = wired(&Cluster::new());
@@ -292,7 +292,7 @@ async fn a_running_node_reseals_its_file_for_a_new_key_ring() {
 }
 
 #[tokio::test]
-async fn past_revocations_in_a_file_are_not_committed() {
+async fn expired_revocations_in_a_file_are_not_committed() {
     let (folder, clock) = (Folder::new(), manual_clock());
     let issuer = TestIssuer::at(Arc::clone(&clock) as _);
     let path = folder.file("marks");
@@ -312,7 +312,7 @@ async fn past_revocations_in_a_file_are_not_committed() {
 
 /// As in a rolling restart on one volume.
 #[tokio::test]
-async fn one_node_writes_a_file_and_its_heir_takes_it_over() {
+async fn one_node_writes_a_file_and_its_successor_takes_it_over() {
     let (_folder, path, issuer) = folder_and_issuer();
     let tokens = ["alice", "bob", "carol"].map(|user| issuer.token(user));
     let alone = || builder("a", &issuer).snapshot(&path).start();

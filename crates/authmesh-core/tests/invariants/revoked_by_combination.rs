@@ -125,7 +125,7 @@ async fn exactly_the_matching_tokens_are_refused_on_every_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn they_spread_without_redis_and_to_later_nodes() {
+async fn extended_revocations_spread_without_redis_and_to_later_nodes() {
     let testbed = Testbed::new();
     let sites = sites(&testbed).await;
     let tokens = tokens(&testbed);
@@ -151,7 +151,7 @@ async fn they_spread_without_redis_and_to_later_nodes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn they_come_back_from_the_disk_with_their_claims() {
+async fn extended_revocations_are_restored_from_disk_with_their_claims() {
     let folder = tempfile::tempdir().unwrap();
     let testbed = Testbed::new();
     let tokens = tokens(&testbed);
@@ -277,7 +277,7 @@ async fn revocations_that_are_made_together_share_the_limit_of_claims() {
 
 /// An older node cannot obey them, and would turn blind.
 #[tokio::test(start_paused = true)]
-async fn none_is_made_beside_a_member_that_does_not_know_them() {
+async fn extended_revocations_need_support_from_every_member() {
     let testbed = Testbed::new();
     let [a, ..] = sites(&testbed).await;
     testbed.announce_old_member(&a, "0.1.0", vec![1, 2, 3]).await;

@@ -17,7 +17,7 @@ fn unpositioned(site: &Site) -> usize {
 
 /// The gossip copy of a drop arrives while Redis still has the old value.
 #[tokio::test(start_paused = true)]
-async fn l2_is_a_miss_until_the_log_has_a_gossiped_drop() {
+async fn l2_is_a_miss_until_the_log_has_a_gossiped_invalidation() {
     let (_place, [a, b]) = Testbed::with_sites().await;
     assert_eq!(load(&a.mesh, KEY, "old").await, "old");
     until_cached(&b.mesh, KEY).await;

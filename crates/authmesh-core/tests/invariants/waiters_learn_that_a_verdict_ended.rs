@@ -145,7 +145,7 @@ async fn no_wake_is_lost_among_concurrent_waiters() {
 /// The revocation comes after the waiter has looked for revocations and before it sleeps. So waiters register first and
 /// look afterwards.
 #[tokio::test(start_paused = true)]
-async fn no_wake_is_lost_between_look_and_sleep() {
+async fn no_wake_is_lost_between_check_and_sleep() {
     let clock = HookedClock::new();
     let (cluster, issuer) = (Cluster::new(), TestIssuer::at(Arc::clone(&clock) as _));
     let mesh = node("a", &cluster, &issuer).await;

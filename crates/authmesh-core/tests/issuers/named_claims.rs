@@ -7,7 +7,7 @@ use crate::issuers::provider::{PATTERN, Provider, rules, url};
 use crate::support::{TestIssuer, Testbed, accepted, is_revoked, policy};
 
 #[tokio::test(start_paused = true)]
-async fn configured_and_learned_issuers_have_their_own_places() {
+async fn configured_and_learned_issuers_have_their_own_claim_pointers() {
     let (provider, testbed) = Provider::with_testbed();
     let own = rules().named_claim("tenant", "/org/id").named_claim("roles", "/groups");
     let mesh = provider.builder(PATTERN.into());

@@ -98,7 +98,7 @@ async fn other_programs_read_the_present_keys() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_refreshes_ahead_an_unused_node_asks_nothing() {
+async fn without_refresh_ahead_an_idle_node_fetches_nothing() {
     let source = Arc::new(FixedKeys::new(jwks(&[0])));
     let policy = KeyPolicy {
         refresh_ahead_percent: 0,

@@ -54,7 +54,7 @@ async fn warm_reads_entries_from_l2_and_loads_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn dropped_entries_are_not_warmed() {
+async fn invalidated_entries_are_not_warmed() {
     let testbed = Testbed::new();
     let (a, b) = pair(&testbed).await;
     fill(&cache(&a), 3).await;
@@ -100,7 +100,7 @@ async fn a_joiner_warms_only_the_hottest_entries_of_a_member() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_member_is_asked_unless_warming_is_enabled() {
+async fn no_member_is_queried_unless_warming_is_enabled() {
     let testbed = Testbed::new();
     let a = testbed.site("a").await;
     fill(&cache(&a.mesh), 20).await;

@@ -237,7 +237,7 @@ async fn a_revocation_that_only_a_member_holds_is_found() {
 
 /// While revocations come and go, each look finds one on its way in the same bucket, but never the same one.
 #[tokio::test(start_paused = true)]
-async fn revocations_on_their_way_are_never_counted() {
+async fn revocations_in_flight_are_never_counted() {
     let testbed = Testbed::new();
     let (_honest, deceived) = with_tampering(&testbed, Tampering::AddNewEachTime(FAR)).await;
     let report = observe(&deceived).await;

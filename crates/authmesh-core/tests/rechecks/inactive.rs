@@ -29,7 +29,7 @@ async fn disabled_token(world: &World, mesh: &AuthMesh, subject: &str) -> String
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_busy_token_ends_on_all_nodes_within_the_lifetime() {
+async fn a_busy_token_is_rejected_on_all_nodes_within_the_lifetime() {
     let world = World::new();
     let (a, b, token) = (world.node("a").await, world.node("b").await, world.old_token("alice"));
     for mesh in [&a, &b] {
@@ -47,7 +47,7 @@ async fn a_busy_token_ends_on_all_nodes_within_the_lifetime() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_revives_it_on_no_node() {
+async fn an_outage_revives_an_inactive_token_on_no_node() {
     for condition in [Condition::Down, Condition::Hangs, Condition::Limits] {
         let world = World::new();
         let node = |name| join(world.builder(name).follower(rare_polling()), &world.cluster);
@@ -79,7 +79,7 @@ async fn a_call_that_hangs_does_not_revive_a_young_token() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_second_valid_signature_does_not_revive_it() {
+async fn a_second_valid_signature_does_not_revive_an_inactive_token() {
     let world = World::new();
     let mesh = world.node("a").await;
     let twin = authmesh_testkit::forge::es256_twin(&disabled_token(&world, &mesh, "alice").await);
@@ -88,7 +88,7 @@ async fn a_second_valid_signature_does_not_revive_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_remembers_it_without_redis_and_shares_it_later() {
+async fn a_node_keeps_an_inactive_record_without_redis_and_shares_it_later() {
     let world = World::new();
     let ((a, wire), b) = (world.wired_node("a").await, world.node("b").await);
     assert_eq!(outcome(&a, &world.token("bob", S)).await, "verified");
@@ -148,7 +148,7 @@ async fn an_active_response_counts_even_if_no_request_waits_for_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_without_redis_removes_the_marker_later_unless_it_was_set_again() {
+async fn a_node_without_redis_removes_the_inactive_record_later_unless_it_was_set_again() {
     for (is_set_again, expected) in [(false, "stale"), (true, "inactive")] {
         let world = World::new();
         let ((a, wire), b) = (world.wired_node("a").await, world.node("b").await);
@@ -171,7 +171,7 @@ async fn a_node_without_redis_removes_the_marker_later_unless_it_was_set_again()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_marker_that_redis_has_lost_is_no_reactivation() {
+async fn an_inactive_record_that_redis_has_lost_is_no_reactivation() {
     let world = World::new();
     let mesh = world.node("a").await;
     let token = disabled_token(&world, &mesh, "alice").await;
@@ -191,7 +191,7 @@ async fn a_marker_that_redis_has_lost_is_no_reactivation() {
 
 /// Nodes of the previous version know only the inactive record's counter: they increment it, read it and delete it.
 #[tokio::test(start_paused = true)]
-async fn the_marker_is_shared_with_the_previous_version() {
+async fn the_inactive_record_is_shared_with_the_previous_version() {
     let world = World::new();
     let (mesh, token) = (world.node("a").await, world.old_token("alice"));
     let name = counter_name(NAMESPACES[0], &token);
@@ -283,7 +283,7 @@ async fn the_counters_in_redis_expire_after_the_token() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_node_forgets_the_marker_that_expires_first() {
+async fn a_full_node_evicts_the_inactive_record_that_expires_first() {
     let mut world = World::new();
     world.rules.inactive_cap = 2;
     let (mesh, wire) = world.wired_node("a").await;

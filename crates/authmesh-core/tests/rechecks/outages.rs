@@ -111,7 +111,7 @@ async fn a_recheck_counts_by_the_result_of_its_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_response_ends_a_token_that_was_served_stale() {
+async fn a_late_response_invalidates_a_token_that_was_served_stale() {
     let world = World::new();
     let (mesh, token) = (world.node("a").await, world.old_token("alice"));
     world.provider.set(Condition::Responds(2 * SOFT_TIMEOUT));

@@ -49,7 +49,7 @@ async fn wait_for_one_call_that_takes(long: Duration) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_from_l2_counts_from_the_original_call() {
+async fn a_response_from_l2_ages_from_the_original_call() {
     let (world, a, b) = World::with_two_nodes().await;
     outcome(&a, "good").await;
     pass(200 * S).await;
@@ -61,7 +61,7 @@ async fn an_answer_from_l2_counts_from_the_original_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_l2_each_node_asks() {
+async fn without_l2_each_node_calls_the_provider() {
     let world = World::new();
     for name in ["a", "b"] {
         let mesh = world.node_with(name, with(|rules| rules.l2 = false)).await;
@@ -96,7 +96,7 @@ async fn new_tokens_do_not_wait_for_a_redis_that_hangs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_token_that_the_provider_has_ended_ends_everywhere() {
+async fn a_token_that_the_provider_has_revoked_is_rejected_everywhere() {
     let world = World::new();
     let (a, b, c) = (world.node("a").await, world.node("b").await, world.node("c").await);
     for mesh in [&a, &b] {
@@ -186,7 +186,7 @@ async fn a_revocation_can_spare_an_opaque_token() {
 
 /// To get a younger answer, a node replaces the one in L2 by its lock. If the call fails, it puts the old one back.
 #[tokio::test(start_paused = true)]
-async fn a_failed_call_for_a_younger_answer_leaves_l2_as_it_was() {
+async fn a_failed_call_for_a_younger_response_leaves_l2_as_it_was() {
     let world = World::new();
     let (a, b, c) = (world.node("a").await, world.node("b").await, world.node("c").await);
     outcome(&a, "good").await;

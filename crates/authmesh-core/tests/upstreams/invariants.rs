@@ -63,7 +63,7 @@ async fn a_call_from_before_a_revocation_restores_no_token() {
 
 /// Invariant 2: a node that is blind for longer than its rule allows gives no such answer either, stale or not.
 #[tokio::test(start_paused = true)]
-async fn the_rule_for_blindness_covers_answers_of_a_provider() {
+async fn the_rule_for_blindness_covers_responses_of_a_provider() {
     let world = World::new();
     let wire = wired(&world.cluster);
     let builder = world.builder("a").join(Arc::clone(&wire));
@@ -82,7 +82,7 @@ async fn the_rule_for_blindness_covers_answers_of_a_provider() {
 
 /// Invariant 3: an answer that overlapped an invalidation of its token enters neither level.
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_a_drop_overtakes_is_not_cached() {
+async fn response_is_not_cached_if_invalidated_during_the_call() {
     for clears_all in [false, true] {
         let (world, a, b) = World::with_two_nodes().await;
         world.provider.block();
@@ -118,7 +118,7 @@ async fn an_answer_that_a_drop_overtakes_is_not_cached() {
 /// Invariant 3: callers share a call only at equal invalidation versions. Here the early call still hangs when the late
 /// caller has its answer.
 #[tokio::test(start_paused = true)]
-async fn a_caller_after_a_drop_does_not_join_an_earlier_call() {
+async fn a_caller_after_an_invalidation_does_not_join_an_earlier_call() {
     let (world, mesh) = World::with_node().await;
     world.provider.set_delay(5 * S);
     let early = spawn_outcome(&mesh, "good");

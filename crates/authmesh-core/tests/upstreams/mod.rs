@@ -1,6 +1,5 @@
 //! Tokens that a provider validates, in virtual time, with a scripted provider and nodes of one in-memory cluster.
 
-mod answers;
 mod bound;
 mod budget;
 mod cluster;
@@ -9,5 +8,6 @@ mod invariants;
 mod outages;
 mod provider;
 mod refresh;
+mod responses;
 mod routes;
 mod settings;

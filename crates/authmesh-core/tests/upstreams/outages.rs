@@ -16,7 +16,7 @@ use crate::upstreams::provider::{
 const SOFT: Duration = Duration::from_millis(250);
 
 #[tokio::test(start_paused = true)]
-async fn with_a_stale_answer_a_slow_provider_costs_250_ms() {
+async fn with_a_stale_response_a_slow_provider_costs_250_ms() {
     let (world, mesh) = World::with_warm_node().await;
     pass(LIFETIME + 10 * S).await;
     world.provider.set_delay(3 * S);
@@ -37,7 +37,7 @@ async fn with_a_stale_answer_a_slow_provider_costs_250_ms() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_stale_answer_a_caller_waits_at_most_10_s() {
+async fn without_a_stale_response_a_caller_waits_at_most_10_s() {
     let (world, mesh) = World::with_node().await;
     world.provider.set_delay(3 * S);
     let asked = Instant::now();
@@ -74,7 +74,7 @@ async fn served_for(world: &World, token: &str, rules: authmesh_core::UpstreamRu
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stale_answer_is_served_up_to_its_limit() {
+async fn a_stale_response_is_served_up_to_its_limit() {
     for (stale_for, end) in [(0, 300), (60, 360), (300, 600)] {
         let rules = with(|rules| rules.stale_for = stale_for * S);
         let last = served_for(&World::with_rare_polling(), "good", rules).await;
@@ -83,7 +83,7 @@ async fn a_stale_answer_is_served_up_to_its_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stale_answer_is_never_served_after_exp() {
+async fn a_stale_response_is_never_served_after_exp() {
     let world = World::new();
     world.provider.set_active("short", json!({"exp": START + 400}));
     let last = served_for(&world, "short", rules()).await;
@@ -91,7 +91,7 @@ async fn a_stale_answer_is_never_served_after_exp() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stale_answer_is_marked_counted_and_explained() {
+async fn a_stale_response_is_marked_counted_and_explained() {
     let (world, mesh) = World::with_warm_node().await;
     pass(LIFETIME + S).await;
     world.provider.go_down();
@@ -109,7 +109,7 @@ async fn a_stale_answer_is_marked_counted_and_explained() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn strict_routes_get_no_stale_answer() {
+async fn strict_routes_get_no_stale_response() {
     let world = World::new();
     let mesh = world.node_with("a", with(|rules| rules.lifetime = 30 * S)).await;
     let verifier = mesh.verifier();
@@ -131,7 +131,7 @@ async fn strict_routes_get_no_stale_answer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_stale_answer_after_the_provider_has_ended_the_token() {
+async fn no_stale_response_after_the_provider_has_revoked_the_token() {
     let (world, mesh) = World::with_warm_node().await;
     pass(LIFETIME + S).await;
     world.provider.set_response("good", Response::Inactive);
@@ -227,7 +227,7 @@ async fn a_dead_provider_costs_other_issuers_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stale_answer_for_a_revoked_token_is_not_served() {
+async fn a_stale_response_for_a_revoked_token_is_not_served() {
     let (world, a, b) = World::with_two_nodes().await;
     for mesh in [&a, &b] {
         outcome(mesh, "good").await;
@@ -242,7 +242,7 @@ async fn a_stale_answer_for_a_revoked_token_is_not_served() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_stale_answer_for_an_invalidated_token() {
+async fn no_stale_response_for_an_invalidated_token() {
     for clears_all in [false, true] {
         let (world, a, b) = World::with_two_nodes().await;
         outcome(&a, "good").await;

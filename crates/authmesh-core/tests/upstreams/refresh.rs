@@ -7,7 +7,7 @@ use crate::upstreams::provider::{LIFETIME, Response, S, World};
 
 /// One caller starts the refresh, and no caller waits for it.
 #[tokio::test(start_paused = true)]
-async fn an_answer_is_refreshed_in_its_last_tenth() {
+async fn a_response_is_refreshed_in_its_last_tenth() {
     let (world, mesh) = World::with_warm_node().await;
     pass(LIFETIME * 9 / 10 - S).await;
     assert_eq!(outcome(&mesh, "good").await, "hit");
@@ -29,7 +29,7 @@ async fn an_answer_is_refreshed_in_its_last_tenth() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_refresh_an_answer_by_one_call() {
+async fn nodes_refresh_a_response_by_one_call() {
     let world = World::new();
     let nodes = [world.node("a").await, world.node("b").await, world.node("c").await];
     for mesh in &nodes {
@@ -59,7 +59,7 @@ async fn the_next_caller_repeats_a_failed_refresh() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refresh_that_finds_the_token_inactive_ends_it() {
+async fn a_refresh_that_finds_the_token_inactive_invalidates_it() {
     let (world, a, b) = World::with_two_nodes().await;
     for mesh in [&a, &b] {
         outcome(mesh, "good").await;

@@ -90,7 +90,7 @@ async fn opaque_tokens_are_malformed_unless_an_issuer_takes_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_providers_share_no_answer_and_no_subject() {
+async fn two_providers_share_no_response_and_no_subject() {
     let world = World::new();
     let other = Provider::named("userinfo of other.test");
     let mesh = world

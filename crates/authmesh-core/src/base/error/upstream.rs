@@ -54,7 +54,7 @@ mod tests {
     use crate::VerifyError;
 
     #[test]
-    fn an_answer_that_was_refused_is_no_outage() {
+    fn an_invalid_response_is_not_an_outage() {
         let error = |fault, what: &str| {
             let UpstreamError { what, .. } = describe_jwks_error(UpstreamError::new(fault, what));
             VerifyError::CouldNotAsk {

@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_stands_around_an_id_is_removed() {
+    fn text_around_an_id_is_removed() {
         let ann = [
             "ann\r",
             " ann\n",
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn only_forms_within_the_limit_count() {
+    fn spellings_above_the_size_limit_are_omitted() {
         assert_eq!(forms(&"%C3%AB".repeat(200)), ["ë".repeat(200)]);
         assert_eq!(forms(&"x".repeat(1025)), [""; 0]);
     }
@@ -140,7 +140,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_id_is_among_its_own_forms_and_those_of_its_encoding(id in "\\PC{1,40}") {
+        fn every_id_is_among_its_own_spellings_and_those_of_its_encoding(id in "\\PC{1,40}") {
             prop_assert_eq!(&forms(&id)[0], &id);
             let encoded = percent_encoding::utf8_percent_encode(&id, percent_encoding::NON_ALPHANUMERIC);
             prop_assert!(forms(&encoded.to_string()).contains(&id));

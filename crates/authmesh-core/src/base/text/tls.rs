@@ -78,7 +78,7 @@ mod tests {
 
     /// The inputs follow `Display` in `error.rs` of rustls 0.23.
     #[test]
-    fn tls_errors_are_told_in_words() {
+    fn tls_errors_are_rewritten_as_plain_text() {
         for (message, expected) in [
             ("connection refused (os error 111)", "connection refused (os error 111)"),
             (

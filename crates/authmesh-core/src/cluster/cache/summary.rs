@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_values_of_two_names_have_other_digests() {
+    fn equal_values_under_different_names_have_different_digests() {
         let namer = |seed| Namer::new(&KeyRing::new([seed; 32], [[2; 32]]).unwrap(), "authmesh");
         let digester = ValueDigester::new(&namer(1));
         let [a, b] = ["a", "b"].map(|key| namer(1).entry("users", key.as_bytes()));

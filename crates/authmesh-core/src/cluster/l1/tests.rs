@@ -139,7 +139,7 @@ fn a_row_larger_than_the_store_is_not_kept() {
 }
 
 #[test]
-fn a_new_row_replaces_the_one_with_its_name() {
+fn a_new_row_replaces_the_one_with_its_key() {
     let store = Store::new(&Pool::new(100_000));
     store.insert(item(1, 1));
     warm(&store, 1);
@@ -196,7 +196,7 @@ fn thread_caches_drop_removed_rows_and_end_with_their_store() {
 }
 
 #[test]
-fn a_second_name_is_valid_as_long_as_the_first() {
+fn an_alias_is_valid_as_long_as_its_key() {
     let store = Store::new(&Pool::new(100_000));
     let row = item(1, 1);
     store.insert(Arc::clone(&row));
@@ -289,7 +289,7 @@ fn a_value_may_use_the_store_while_it_is_evicted() {
 /// mini-moka queues writes and rejects by key. If two rows of one name had the same key, rejecting the first would lose
 /// the second, and its weight would stay forever.
 #[test]
-fn rejecting_a_row_does_not_affect_the_next_with_its_name() {
+fn rejecting_a_row_does_not_affect_the_next_with_its_key() {
     let store = Store::new(&Pool::new(100_000));
     // mini-moka counts one request for each.
     for version in 0..2 {

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_believed_where_ours_is_behind_as_late_as_it_can_be() {
+    fn latest_redis_time_is_used_if_the_local_clock_is_behind() {
         let clock = read(Duration::from_millis(60_900));
         assert_eq!(
             clock.latest_wall_time(at(1200, WALL), LATEST),
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_absurd_proves_nothing() {
+    fn an_implausible_reading_is_not_trusted() {
         let latest = |ahead| read(ahead).latest_wall_time(at(1200, WALL), LATEST);
         assert_eq!(latest(Duration::from_secs(300)), LATEST);
         assert_eq!(latest(Duration::from_secs(301)), WALL);

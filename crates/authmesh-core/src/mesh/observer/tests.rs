@@ -180,7 +180,7 @@ fn incoming_request(from: &Node, request: &CheckRequest) -> (Asked, oneshot::Rec
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_round_and_one_answer_at_a_time() {
+async fn rounds_and_responses_run_one_at_a_time() {
     let world = World::new();
     let [a, _b] = world.pair().await;
     let permit = a.0.observer.rounds.clone().try_acquire_owned().unwrap();
@@ -242,7 +242,7 @@ fn a_sample_is_fair() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_blind_node_answers_that_it_is_blind() {
+async fn a_blind_node_responds_that_it_is_blind() {
     let world = World::new();
     let [a, b] = world.pair().await;
     let request = CheckRequest {

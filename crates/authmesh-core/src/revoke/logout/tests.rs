@@ -65,7 +65,7 @@ fn invalid(name: &'static str) -> LogoutError {
 }
 
 #[test]
-fn a_token_with_a_session_ends_only_that_session() {
+fn a_token_with_a_session_revokes_only_that_session() {
     for (more, kind, value) in [
         (json!({}), ScopeKind::Session, "s1"),
         (json!({ "sub": null }), ScopeKind::Session, "s1"),
@@ -232,7 +232,7 @@ fn the_type_must_not_be_that_of_another_token() {
 }
 
 #[test]
-fn the_revocation_of_an_accepted_token_is_not_past() {
+fn the_revocation_of_an_accepted_token_is_not_expired() {
     // The oldest `iat` that can be accepted, with the longest leeway.
     let mut rules = rules();
     rules.leeway = std::time::Duration::from_secs(300);

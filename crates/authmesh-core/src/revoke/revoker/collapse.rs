@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sixty_fifth_live_revocation_is_one_of_the_subject_up_to_the_newest_token() {
+    fn the_65th_token_revocation_revokes_the_subject_up_to_the_newest_token() {
         let subjects = SubjectCounts::default();
         for n in 0..MAX_REVOKED_TOKENS_PER_SUBJECT {
             let issued_at = NOW - 1000 + n as Unix;
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn revocations_that_are_past_do_not_count_and_reach_no_further() {
+    fn expired_revocations_neither_count_nor_extend_the_cutoff() {
         let subjects = SubjectCounts::default();
         for n in 0..MAX_REVOKED_TOKENS_PER_SUBJECT {
             let (issued_at, expires) = if n == 0 {
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_subjects_are_counted_than_there_is_room_for_and_the_busiest_stay() {
+    fn subject_counts_are_bounded_and_keep_the_busiest() {
         let subjects = SubjectCounts::default();
         for n in 0..MAX_REVOKED_TOKENS_PER_SUBJECT {
             add(&subjects, n, owner(0, NOW));

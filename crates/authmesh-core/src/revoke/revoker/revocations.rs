@@ -327,7 +327,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_reads_back_and_nothing_else_does() {
+    fn revocation_ids_round_trip_and_invalid_ones_are_rejected() {
         let other = ScopeId([0xfe; 16]);
         for condition in [Condition::None, Condition::Except(other), Condition::Only(other)] {
             let id = MarkId(RevocationKey {

@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_of_another_form_is_doubted() {
+    fn an_id_in_an_unknown_format_gets_a_warning() {
         for (tokens, given, says) in [
             (&[UUID][..], "ann@example.com", "is a UUID; you gave an e-mail address"),
             (&[UUID], "ann", "is a UUID; you gave a name"),
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_of_a_known_form_is_not() {
+    fn an_id_in_a_known_format_gets_no_warning() {
         for (tokens, given) in [
             (&[UUID][..], "00000000-2b34-4da1-9baa-8bc8c9d6a490"),
             (&[AUTH0], "auth0|000000000000000000000000"),
@@ -471,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_token_has_shown_is_not_known() {
+    fn a_format_is_unknown_until_a_token_shows_it() {
         assert!(doubt(&seen(&[]), "ann").unwrap().starts_with("ID not checked"));
         let forms = seen(&["ann"]);
         let session = forms.doubt(ISSUER, ScopeKind::Session, None, "s1").unwrap().to_string();

@@ -326,7 +326,7 @@ fn another_claim_can_replace_the_audience() {
 }
 
 #[test]
-fn a_second_place_of_the_subject_counts_for_revocations_only() {
+fn a_second_subject_claim_counts_for_revocations_only() {
     let rules = rules().also_subject("/oid");
     let read = |more: Value| check_by(&rules, more).unwrap();
     let both = read(json!({"oid": "8eaef023"}));

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn five_failures_in_a_row_open_it() {
+    fn five_failures_in_a_row_open_the_breaker() {
         let mut breaker = Breaker::new(RULES);
         for _ in 0..3 {
             for _ in 0..4 {
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn one_probe_at_a_time_and_its_answer_closes_it() {
+    fn one_probe_runs_at_a_time_and_its_success_closes_the_breaker() {
         let mut breaker = open();
         assert_eq!(breaker.enter(at(499)), Err(Duration::from_millis(1)));
         assert_eq!(breaker.enter(at(500)), Ok(true));
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn retry_after_opens_it_at_once_and_is_limited() {
+    fn retry_after_opens_the_breaker_at_once_and_is_capped() {
         let mut breaker = Breaker::new(RULES);
         breaker.failed(at(0), Some(Duration::from_secs(7)), 0, false);
         assert_eq!(breaker.enter(at(0)), Err(Duration::from_secs(7)));

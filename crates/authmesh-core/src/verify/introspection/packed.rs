@@ -127,7 +127,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_comes_back(
+        fn any_text_round_trips(
             called_at in 0..END,
             distance in 0..1_000_000_u64,
             parts in proptest::collection::vec(prop_oneof![

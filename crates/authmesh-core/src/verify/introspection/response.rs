@@ -257,7 +257,7 @@ mod tests {
 
     /// Including the key, Redis uses 448 bytes for a value of 205 to 252 bytes.
     #[test]
-    fn an_ordinary_answer_takes_half_of_its_length() {
+    fn packing_halves_a_typical_response() {
         let claims = ordinary();
         let text = serde_json::to_string(&response(&claims, true)).unwrap();
         assert_eq!((claims.to_string().len(), text.len()), (186, 96));
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn older_nodes_write_and_read_the_whole_answer() {
+    fn older_nodes_write_and_read_the_unpacked_response() {
         let text = r#"{"asked_at":1766398800,"issuer":null,"subject":"alice","audiences":["api"],"client":null,"session":null,"jwt_id":null,"scopes":["read"],"issued_at":null,"not_before":null,"expires_at":1766398860,"max_age":null,"claims":"{\"active\":true,\"aud\":\"api\",\"exp\":1766398860,\"scope\":\"read\",\"sub\":\"alice\"}"}"#;
         let read: ProviderResponse = serde_json::from_str(text).unwrap();
         assert_eq!(
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_claims_do_not_say_is_kept() {
+    fn fields_that_differ_from_the_claims_are_kept() {
         let mut response = response(&ordinary(), true);
         response.content.subject = Some("by another name".to_owned());
         let read: ProviderResponse = serde_json::from_str(&serde_json::to_string(&response).unwrap()).unwrap();

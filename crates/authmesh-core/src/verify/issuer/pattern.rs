@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_meet_if_an_issuer_could_match_both() {
+    fn patterns_overlap_if_an_issuer_could_match_both() {
         let meet = |a: &str, b: &str| {
             let (a, b) = (pattern(a), pattern(b));
             assert_eq!(a.overlaps(&b), b.overlaps(&a));

@@ -534,7 +534,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn some_places_are_reserved_for_issuers_on_trial() {
+    fn some_capacity_is_reserved_for_issuers_on_trial() {
         assert_eq!([8, 16, 17, 256, 4096].map(trial_slots), [1, 1, 2, 16, 256]);
     }
 }

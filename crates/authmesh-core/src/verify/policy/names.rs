@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_places_are_checked() {
+    fn names_and_pointers_are_checked() {
         assert_eq!(ClaimNames::parse("tenant=/org_id"), Ok(("tenant", "/org_id")));
         assert_eq!(ClaimNames::parse("a=/x=y, z"), Ok(("a", "/x=y, z")));
         assert_eq!(

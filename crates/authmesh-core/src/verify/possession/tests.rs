@@ -249,7 +249,7 @@ fn a_forgotten_proof_is_not_accepted_again() {
 }
 
 #[test]
-fn a_full_memory_refuses_new_proofs() {
+fn a_full_replay_cache_rejects_new_proofs() {
     let replays = memory(10, 4);
     for proof in 0..4 {
         replays.add(&key(1), [proof; 16], IAT, at(0)).unwrap();

@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn forms_of_one_uri_are_equal() {
+    fn spellings_of_one_uri_are_equal() {
         for spelling in [
             "https://api.example.com/a/b",
             "HTTPS://API.example.COM:443/a/b",

@@ -210,7 +210,7 @@ async fn a_loader_that_panics_affects_only_its_callers() {
 
 /// Callers of one flight need not agree on the type of their errors.
 #[tokio::test]
-async fn an_error_of_another_type_is_no_answer() {
+async fn a_load_error_of_another_type_becomes_no_answer() {
     let mesh = node(&Cluster::new()).await;
     let cache = users(&mesh);
     let (started, release, fails) = gated(Err::<String, _>(7_u32));
@@ -227,7 +227,7 @@ async fn an_error_of_another_type_is_no_answer() {
 }
 
 #[tokio::test]
-async fn a_caller_that_goes_away_cancels_nothing() {
+async fn a_cancelled_caller_does_not_cancel_the_load() {
     let mesh = node(&Cluster::new()).await;
     let cache = users(&mesh);
     let (_, release, loading) = gated(Ok::<_, ()>("one".to_owned()));

@@ -15,7 +15,7 @@ fn stopped() -> (Arc<ManualClock>, Cluster) {
 }
 
 #[tokio::test]
-async fn counters_add_up_over_nodes_and_run_out() {
+async fn counters_add_up_across_nodes_and_expire() {
     let (clock, cluster) = stopped();
     let (a, b) = (
         node_at(&cluster, Some(&clock)).await,
@@ -39,7 +39,7 @@ async fn counters_add_up_over_nodes_and_run_out() {
 
 /// The namespace has a lifetime, and each load may have one too.
 #[tokio::test]
-async fn an_entry_ends_with_the_shorter_of_its_lifetimes() {
+async fn an_entry_expires_with_the_shorter_of_its_lifetimes() {
     let (clock, cluster) = stopped();
     let mesh = node_at(&cluster, Some(&clock)).await;
     let rule = WhenBlind::Serve { at_most: Duration::MAX };

@@ -22,7 +22,7 @@ fn revalidate(verifier: &Verifier, token: &str, kept: &Kept) -> Result<Outcome, 
 }
 
 #[tokio::test]
-async fn a_revocation_ends_an_answer_that_was_kept_before() {
+async fn a_revocation_invalidates_a_kept_answer() {
     let (_, issuer, a, b) = two_nodes().await;
     let (alice, bob) = (issuer.token_with(json!({})), issuer.token("bob"));
     let verifier = a.verifier();
@@ -59,7 +59,7 @@ async fn a_kept_answer_expires_with_its_token() {
 }
 
 #[tokio::test]
-async fn a_removed_key_ends_a_kept_answer() {
+async fn a_removed_key_invalidates_a_kept_answer() {
     let (_, issuer, mesh) = one_node().await;
     let token = issuer.token_with(json!({}));
     let verifier = mesh.verifier();

@@ -37,7 +37,7 @@ async fn after_one_call_an_opaque_token_is_served_from_memory() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_about_a_token_of_this_second_needs_no_leeway() {
+async fn a_response_about_a_token_of_this_second_needs_no_leeway() {
     let world = World::new();
     let rules = with(|rules| rules.tokens.leeway = Duration::ZERO);
     let clock = Arc::new(LaggingClock(Arc::clone(&world.clock) as _));
@@ -49,7 +49,7 @@ async fn an_answer_about_a_token_of_this_second_needs_no_leeway() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_answer_of_a_provider_has_named_claims() {
+async fn the_response_of_a_provider_has_named_claims() {
     let world = World::new();
     world.provider.set_active("good", json!({"org": "acme"}));
     let rules = with(|rules| rules.tokens = rules.tokens.clone().named_claim("tenant", "/org"));
@@ -60,7 +60,7 @@ async fn the_answer_of_a_provider_has_named_claims() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_may_name_the_client_in_its_own_way() {
+async fn a_response_may_name_the_client_in_its_own_way() {
     let world = World::new();
     world
         .provider
@@ -87,7 +87,7 @@ async fn hits_for(world: &World, token: &str, most: u64) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_counts_for_five_minutes() {
+async fn a_response_is_cached_for_five_minutes() {
     let world = World::new();
     // The provider is blocked in time, since a refresh would extend the answer.
     let mesh = world.node("a").await;
@@ -100,7 +100,7 @@ async fn an_answer_counts_for_five_minutes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_never_counts_beyond_exp() {
+async fn a_response_is_never_cached_beyond_exp() {
     let world = World::new();
     world.provider.set_active("short", json!({"exp": START + 60}));
     let passed = hits_for(&world, "short", 100).await;
@@ -111,7 +111,7 @@ async fn an_answer_never_counts_beyond_exp() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_never_counts_longer_than_the_provider_allows() {
+async fn a_response_is_never_cached_longer_than_the_provider_allows() {
     let world = World::new();
     let mut brief = active();
     brief.max_age = Some(40 * S);
@@ -141,7 +141,7 @@ async fn an_answer_never_counts_longer_than_the_provider_allows() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn max_age_limits_the_age_of_an_answer() {
+async fn max_age_limits_the_age_of_a_response() {
     let (world, mesh) = World::with_node().await;
     let (always, minute) = (mesh.verifier().max_age(Duration::ZERO), mesh.verifier().max_age(60 * S));
     for calls in 1..=5 {
@@ -185,7 +185,7 @@ async fn inactive_is_remembered_briefly_and_never_as_success() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_answer_serves_policies_with_different_rules() {
+async fn one_response_serves_policies_with_different_rules() {
     let (world, mesh) = World::with_node().await;
     let under = |rules: Rules| mesh.verifier_for(policy(ISSUER, rules.opaque(true))).unwrap();
     let mut strict = Rules::for_audiences(["api"]);
@@ -203,7 +203,7 @@ async fn one_answer_serves_policies_with_different_rules() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bad_answers_are_refused() {
+async fn bad_responses_are_refused() {
     let (world, mesh) = World::with_node().await;
     let missing = |claim: &str| VerifyError::MissingClaim(claim.into());
     for (n, (more, error)) in [
@@ -270,7 +270,7 @@ async fn a_token_without_exp_gets_the_longest_lifetime() {
 
 /// An answer is stored under another name than the verdict of a signed token, and has to be dropped by that name.
 #[tokio::test(start_paused = true)]
-async fn invalidate_and_clear_ask_again() {
+async fn invalidate_and_clear_cause_a_new_call() {
     let (world, a, b) = World::with_two_nodes().await;
     let warm = async || {
         for mesh in [&a, &b] {
