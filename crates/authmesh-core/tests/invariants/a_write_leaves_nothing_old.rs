@@ -272,7 +272,7 @@ async fn writes_work_in_an_outage_and_are_committed_later() {
     scene.nothing_old_is_left("after the outage").await;
 }
 
-/// The drop is repeated too, since an old value may have been cached in the gap.
+/// The invalidation is repeated too, since an old value may have been cached in the gap.
 #[tokio::test]
 async fn a_hold_that_is_lost_during_a_write_is_taken_again() {
     let scene = Scene::new().await;

@@ -209,7 +209,7 @@ async fn a_full_outbox_refuses_new_statements() {
     mesh.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
 }
 
-/// A drop is never refused for lack of room. A new epoch invalidates its whole channel on every node instead.
+/// An invalidation is never refused for lack of room. A new epoch invalidates its whole channel on every node instead.
 #[tokio::test]
 async fn key_invalidation_with_a_full_outbox_invalidates_its_channel() {
     let (cluster, issuer, wire, a) = wired_node().await;

@@ -78,7 +78,7 @@ async fn a_wrong_clock_weakens_no_revocation() {
     }
 }
 
-/// Invalidation versions decide the order of a drop and a fill, whatever the clocks say.
+/// Invalidation versions decide the order of an invalidation and a fill, whatever the clocks say.
 #[tokio::test]
 async fn a_node_with_a_slow_clock_can_invalidate_newer_values() {
     let (_, [behind, _], [a, b]) = two_clocks(START).await;

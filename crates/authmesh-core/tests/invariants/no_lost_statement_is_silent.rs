@@ -109,7 +109,7 @@ async fn share_and_invalidate(a: &AuthMesh, b: &AuthMesh) {
     until_invalidated(b, "key").await;
 }
 
-/// A drop is committed and applied, then a failover loses it, and L2 has the old value again.
+/// An invalidation is committed and applied, then a failover loses it, and L2 has the old value again.
 #[tokio::test]
 async fn a_failover_restores_no_invalidated_value() {
     let (cluster, issuer, a, b) = two_nodes().await;
@@ -187,7 +187,7 @@ async fn trim(cluster: &Cluster, a: &AuthMesh, channel: ChannelId) {
     cluster.trim(channel, 1);
 }
 
-/// `b` misses a drop and a revocation. When it returns, the log was trimmed past them, or Redis was emptied.
+/// `b` misses an invalidation and a revocation. When it returns, the log was trimmed past them, or Redis was emptied.
 #[tokio::test]
 async fn a_node_recovers_from_a_trimmed_or_emptied_log() {
     for emptied in [false, true] {
@@ -214,7 +214,7 @@ async fn a_node_recovers_from_a_trimmed_or_emptied_log() {
         eventually(&what, || async { cache(&b).get("key").await.is_none() }).await;
         assert_eq!(load(&b, "key", "new").await, "new", "emptied: {emptied}");
         if emptied {
-            // The drop is committed again, and may void a value that was loaded before.
+            // The invalidation is committed again, and may outdate a value that was loaded before.
             eventually("L2 works again", || async {
                 load(&b, "key", "new").await;
                 cache(&a).get("key").await.is_some_and(|value| *value == "new")

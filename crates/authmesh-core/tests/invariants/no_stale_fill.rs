@@ -130,7 +130,7 @@ async fn a_caller_after_an_invalidation_does_not_join_an_earlier_load() {
     assert_eq!(read(&on_a).await, "new");
 }
 
-/// A drop applies here before the log has it. Until then L2 may still hold the old value, so it is not asked.
+/// An invalidation applies here before the log has it. Until then L2 may still hold the old value, so it is not asked.
 #[tokio::test]
 async fn l2_is_a_miss_while_an_invalidation_is_not_committed() {
     let (cluster, issuer, wire, a) = wired_node().await;
@@ -197,8 +197,8 @@ async fn an_invalidation_deletes_the_lock_of_a_fill() {
     .await;
 }
 
-/// A read that is sent while the drop is not committed yet, and answered afterwards, returns the value and the head
-/// from before the drop.
+/// A read that is sent while the invalidation is not committed yet, and answered afterwards, returns the value and the
+/// head from before the invalidation.
 #[tokio::test]
 async fn l2_read_is_a_miss_if_invalidated_during_the_read() {
     let (cluster, issuer, wire, a) = wired_node().await;

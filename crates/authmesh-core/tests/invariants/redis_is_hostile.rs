@@ -199,7 +199,7 @@ async fn a_forged_statement_costs_only_its_channel() {
 }
 
 /// A statement under a key that this node lacks may be a revocation. The table does not open either, so the node stays
-/// blind. After a drop under such a key a new epoch is enough.
+/// blind. After an invalidation under such a key a new epoch is enough.
 #[tokio::test]
 async fn a_revocation_under_an_unknown_key_ends_the_lease() {
     let (clock, cluster, issuer) = clocked();

@@ -15,7 +15,7 @@ fn unpositioned(site: &Site) -> usize {
     site.mesh.stats().gossip.unwrap().unpositioned
 }
 
-/// The gossip copy of a drop arrives while Redis still has the old value.
+/// The gossip copy of an invalidation arrives while Redis still has the old value.
 #[tokio::test(start_paused = true)]
 async fn l2_is_a_miss_until_the_log_has_a_gossiped_invalidation() {
     let (_place, [a, b]) = Testbed::with_sites().await;

@@ -14,7 +14,7 @@ async fn serves_at_once(testbed: &Testbed, mesh: &AuthMesh) {
     accepted(mesh, testbed.issuer.token("alice")).await;
 }
 
-/// All nodes have the issuer's second key set, whose generation is announced.
+/// All nodes have the issuer's second JWKS, whose generation is announced.
 async fn rotated(testbed: &Testbed, sites: &[Site]) {
     for site in sites {
         accepted(&site.mesh, testbed.issuer.token("alice")).await;

@@ -139,7 +139,7 @@ async fn a_difference_that_ends_within_the_bound_is_not_counted() {
     });
     pass(Duration::from_millis(2500)).await;
     assert!(!observing.is_finished(), "it waits for the bound");
-    // The drop comes late, but it comes.
+    // The invalidation comes late, but it comes.
     cache(&a.mesh).remove(KEY).await.unwrap();
     let report = observing.await.unwrap();
     assert!(is_consistent(&report), "{report:#?}");

@@ -348,8 +348,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
                 let log_version = (epoch, generation);
                 self.shared.store(&name, nonce, log_version, &captured, &prepared).await;
             }
-            // This value may be outdated: its source is being written (`OnHold`), or another writer has stored a value
-            // (`Present`) or has the lock (`Held`).
+            // This value may be outdated: its source is being written, or another writer has stored a value or has the
+            // lock.
             Some(LeaseOutcome::OnHold | LeaseOutcome::Present | LeaseOutcome::Held(_)) => return Ok(()),
             // L2 is in another epoch than this node, so only L1 gets the value. Fills must not wait for the lock.
             Some(LeaseOutcome::Taken(..)) => self.shared.node.release_lock(name, nonce).await,

@@ -274,8 +274,7 @@ impl SourceWriter {
             match outcome {
                 Some(HoldOutcome::Taken) if state != HoldState::Missing => state = HoldState::Taken,
                 Some(HoldOutcome::Renewed | HoldOutcome::Taken) => {}
-                // The key's channel has no log in Redis yet (`Unborn`), the key has too many holds (`Crowded`), or the
-                // call failed.
+                // The key's channel has no log in Redis yet, the key has too many holds, or the call failed.
                 Some(HoldOutcome::Unborn | HoldOutcome::Crowded) | None => state = HoldState::Missing,
             }
         }

@@ -825,7 +825,6 @@ fn report_gossip(node: &Node, event: &gossip::Event) {
             tracing::error!(target: "authmesh::audit", from = hex::encode(from.0), "members report statements that the originating node never made");
         }
         gossip::Event::Overflow(channel) => {
-            // `soiled` counts the channels that were invalidated as a whole.
             counters.soiled.add();
             tracing::warn!(target: TARGET, %channel, "too many statements are queued for the revocation log; invalidating the whole channel instead");
         }

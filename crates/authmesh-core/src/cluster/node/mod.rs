@@ -436,7 +436,7 @@ impl Node {
     }
 }
 
-/// The state that the machine shares with the threads that answer requests. Every request reads the lease.
+/// The state that the machine shares with the threads that serve requests. Every request reads the lease.
 #[derive(Debug)]
 pub(crate) struct Validity {
     /// Invalidation versions for verdicts and provider responses. They do not rise when Redis loses statements.
@@ -511,7 +511,7 @@ impl Validity {
         }
     }
 
-    /// Whether a blind node may answer at all. Each route limits for how long.
+    /// Whether a blind node may serve at all. Each route limits for how long.
     fn may_serve_blind(&self) -> bool {
         !self.forgotten.load(Ordering::Acquire)
             && (self.loaded.load(Ordering::Acquire) || self.cut_off.load(Ordering::Acquire))

@@ -110,7 +110,7 @@ mod tests {
         }
     }
 
-    /// Asked at 1.0 s, answered at 1.2 s. The clock is `ahead` of our `WALL`.
+    /// Sent at 1.0 s, received at 1.2 s. The clock is `ahead` of our `WALL`.
     fn read(ahead: Duration) -> SharedClock {
         let clock = SharedClock::default();
         clock.record(Duration::from_secs(WALL) + ahead, at(1000, 0).boot, at(1200, WALL));

@@ -279,7 +279,6 @@ impl Node {
     /// commit queue. Revocations have no such fallback.
     fn invalidate_whole_channel(&self, name: &EntryName) -> SubmittedStatement {
         let channel = name.slot().channel;
-        // `soiled` counts these invalidations of a whole channel.
         self.counters.soiled.add();
         tracing::warn!(target: "authmesh::node::outbox", %channel, "too many statements are waiting to be committed; invalidating the whole channel instead of one entry");
         self.invalidate_channel(channel);

@@ -84,7 +84,7 @@ async fn reply(node: &Node, caches: &Caches, request: &CheckRequest) -> CheckRes
         .iter()
         .map(|name| served_value(node, caches, name))
         .collect();
-    // If the node became blind meanwhile, the answer may be incomplete.
+    // If the node became blind meanwhile, the response may be incomplete.
     reply.coherent &= node.coherence().is_coherent();
     reply
 }

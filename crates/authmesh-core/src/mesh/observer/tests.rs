@@ -162,7 +162,7 @@ async fn a_served_verdict_that_is_revoked_is_found() {
     ));
 }
 
-/// A question as a member sends it, and the answer.
+/// A request as a member sends it, and the receiver of the response.
 fn incoming_request(from: &Node, request: &CheckRequest) -> (Asked, oneshot::Receiver<Vec<u8>>) {
     let (sender, receiver) = oneshot::channel();
     let from = GossipPeer {

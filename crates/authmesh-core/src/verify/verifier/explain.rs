@@ -100,8 +100,8 @@ pub struct ExplainedKey {
     pub kid: Option<String>,
     /// The `alg` in the token's header.
     pub alg: &'static str,
-    /// Whether the issuer's current JWKS contains a matching key. If the issuer is not accepted: whether any JWKS on
-    /// this node does.
+    /// Whether the issuer's current JWKS contains a matching key. If the issuer is not accepted: whether any JWKS on this
+    /// node does.
     pub in_current_set: bool,
 }
 

@@ -277,7 +277,7 @@ impl Verifier {
     }
 
     /// Gets the provider's response from L1, L2 or the provider, counts the result, and records it in the token's
-    /// schedule. Without a response, a token with an inactive record is inactive.
+    /// schedule. Without a response, a token that was recorded as inactive stays so.
     async fn confirm(
         &self,
         token: &[u8],

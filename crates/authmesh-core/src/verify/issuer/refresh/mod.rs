@@ -56,9 +56,9 @@ pub(super) struct Refresh {
     has_ended: bool,
     /// What the last read found in L2, for the compare-and-swap that replaces it.
     stored_jwks: StoredJwks,
-    /// A version stamp (`Place`) of the lock's channel in L2, from when this refresh took the lock. The stamp changes
-    /// when Redis loses writes or all of the channel's entries are invalidated. The fetch record carries this stamp, so
-    /// such a change also invalidates the fetch record.
+    /// The place of the lock's channel in L2, from when this refresh took the lock. It changes when Redis loses writes
+    /// or all of the channel's entries are invalidated. The fetch record carries this stamp, so such a change also
+    /// invalidates the fetch record.
     lock_place: Option<Place>,
     /// The JWKS that each source has supplied. The machine picks the one to install.
     from_l2: Option<ParsedJwks>,
