@@ -1,5 +1,5 @@
-//! A logout token makes one revocation, which depends on the token alone, so a replay changes nothing. Logout tokens and access
-//! tokens never pass for each other.
+//! A logout token makes one revocation, which depends on the token alone, so a replay changes nothing. Logout tokens
+//! and access tokens never pass for each other.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,7 +65,7 @@ fn revocations(mesh: &AuthMesh) -> Vec<Value> {
 
 /// A `sid` ends that session alone. Only a token without one ends all sessions of its `sub`.
 #[tokio::test]
-async fn a_logout_ends_one_session_on_every_node() {
+async fn a_logout_revokes_one_session_on_every_node() {
     let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
     let wire = wired(&cluster);
     let (a, b) = (node("a", &wire, &issuer).await, node("b", &wire, &issuer).await);
@@ -205,7 +205,8 @@ async fn a_logout_token_is_never_an_access_token() {
     let (issuer, _, a) = one_node().await;
     let claims = issuer.claims(json!({ "jti": "j1", "sid": "s1" }));
     let events = issuer.claims(json!({ "jti": "j1", "sid": "s1", "events": { EVENT: {} } }));
-    // The audience and the times are those of an access token. Each has the type of a logout token, its events, or both.
+    // The audience and the times are those of an access token. Each has the type of a logout token, its events, or
+    // both.
     let forged = [
         issuer.sign(json!({ "typ": "logout+jwt" }), claims.clone()),
         issuer.sign(json!({ "typ": "JWT" }), events.clone()),
@@ -247,7 +248,7 @@ async fn access_tokens_and_id_tokens_log_no_one_out() {
 }
 
 #[tokio::test]
-async fn an_issuer_ends_only_its_own_sessions() {
+async fn an_issuer_revokes_only_its_own_sessions() {
     let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
     let (other, third) = (issuer.other(), TestIssuer::new());
     let a = builder("a", &issuer)

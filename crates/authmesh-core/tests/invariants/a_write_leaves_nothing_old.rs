@@ -1,5 +1,5 @@
-//! Invariant 3 for services that change the source: after a write no cache holds the old value, wherever the writer died, as
-//! long as the source is done before the writer's hold expires.
+//! Invariant 3 for services that change the source: after a write no cache holds the old value, wherever the writer
+//! died, as long as the source is done before the writer's hold expires.
 
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +14,7 @@ use authmesh_testkit::{Action, Call, Fault, Faults};
 use tokio::sync::{Notify, oneshot};
 
 use crate::support::{
-    TestIssuer, Wire, cache, clocked, entry, eventually, node, node_through, soon, until, until_dropped, wired,
+    TestIssuer, Wire, cache, clocked, entry, eventually, node, node_through, soon, until, until_invalidated, wired,
 };
 
 const KEY: &str = "user:1";
@@ -49,15 +49,15 @@ enum Dies {
     /// After so many calls: hold, drop, renewal of the hold, (the write), drop, release of the hold.
     AfterCalls(u64),
     /// In the write, before it asks the source.
-    BeforeAsking,
+    BeforeWriteStarts,
     /// After it has asked the source, which does the work when the writer is dead.
-    BeforeItIsDone,
+    BeforeWriteEnds,
     /// After the source has done the work.
-    BeforeTheLastDrop,
+    BeforeLastInvalidation,
 }
 
-/// The end of the writer's process as the cluster sees it: so many of its holds, drops and releases are carried out, the answer
-/// to the last one is lost, and nothing after it is carried out.
+/// The end of the writer's process as the cluster sees it: so many of its holds, drops and releases are carried out,
+/// the answer to the last one is lost, and nothing after it is carried out.
 struct Death {
     dead: Arc<AtomicBool>,
     last: OnceLock<Fault>,
@@ -154,7 +154,11 @@ impl Scene {
 #[tokio::test(start_paused = true)]
 async fn a_writer_that_dies_anywhere_leaves_nothing_old() {
     let calls = (1..=5).map(Dies::AfterCalls);
-    let inside = [Dies::BeforeAsking, Dies::BeforeItIsDone, Dies::BeforeTheLastDrop];
+    let inside = [
+        Dies::BeforeWriteStarts,
+        Dies::BeforeWriteEnds,
+        Dies::BeforeLastInvalidation,
+    ];
     for dies in calls.chain(inside) {
         let scene = Scene::new().await;
         if let Dies::AfterCalls(calls) = dies {
@@ -166,12 +170,12 @@ async fn a_writer_that_dies_anywhere_leaves_nothing_old() {
             if death.dead.load(Ordering::SeqCst) {
                 pending::<()>().await;
             }
-            if matches!(dies, Dies::BeforeAsking | Dies::BeforeItIsDone) {
+            if matches!(dies, Dies::BeforeWriteStarts | Dies::BeforeWriteEnds) {
                 death.now();
                 pending::<()>().await;
             }
             source.set("new");
-            if dies == Dies::BeforeTheLastDrop {
+            if dies == Dies::BeforeLastInvalidation {
                 death.now();
                 pending::<()>().await;
             }
@@ -183,7 +187,7 @@ async fn a_writer_that_dies_anywhere_leaves_nothing_old() {
         // A reader may get either value now, but must not keep the old one.
         let read = scene.source.read(&scene.reader).await;
         assert!(read == "old" || read == "new");
-        if dies == Dies::BeforeItIsDone {
+        if dies == Dies::BeforeWriteEnds {
             assert_eq!(read, "old");
             scene.source.set("new");
         }
@@ -268,7 +272,7 @@ async fn writes_work_in_an_outage_and_are_committed_later() {
     scene.nothing_old_is_left("after the outage").await;
 }
 
-/// The drop is repeated too, since an old value may have been cached in the gap.
+/// The invalidation is repeated too, since an old value may have been cached in the gap.
 #[tokio::test]
 async fn a_hold_that_is_lost_during_a_write_is_taken_again() {
     let scene = Scene::new().await;
@@ -284,7 +288,7 @@ async fn a_hold_that_is_lost_during_a_write_is_taken_again() {
         })
         .await;
         // The next renewal notices.
-        until_dropped(&reader, KEY).await;
+        until_invalidated(&reader, KEY).await;
         death.now();
         source.set("new");
         pending::<()>().await;
@@ -332,7 +336,7 @@ async fn a_write_takes_1_to_64_keys_and_none_after_shutdown() {
 }
 
 #[tokio::test]
-async fn shutdown_waits_for_the_last_drop_of_a_write() {
+async fn shutdown_waits_for_the_last_invalidation_of_a_write() {
     let scene = Scene::new().await;
     let (started, begun) = oneshot::channel();
     let (source, users) = (scene.source.clone(), cache(&scene.writer));

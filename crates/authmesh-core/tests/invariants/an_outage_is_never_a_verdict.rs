@@ -1,4 +1,4 @@
-//! Invariant 9: "could not ask" is an error of its own, never "invalid token", and is never cached.
+//! Invariant 9: an unavailable provider is an error of its own, never "invalid token", and is never cached.
 
 use std::time::Duration;
 
@@ -83,7 +83,8 @@ async fn an_unknown_kid_during_an_outage_is_no_verdict() {
     accepted(&mesh, &known).await;
 }
 
-/// When the budget for unknown `kid`s is spent, the answer is "could not ask": a real rotation may wait behind the flood.
+/// When the budget for unknown `kid`s is spent, the answer is "could not ask": a real rotation may wait behind the
+/// flood.
 #[tokio::test]
 async fn an_empty_fetch_budget_is_no_verdict() {
     let (clock, cluster, issuer) = clocked();

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::support::{
     HookedClock, START, TestIssuer, accepted, builder, cache, clocked, clocked_node, eventually, join, load, node,
-    one_node, poll_once, refused, until, until_dropped, wired_node,
+    one_node, poll_once, refused, until, until_invalidated, wired_node,
 };
 
 #[tokio::test]
@@ -41,7 +41,7 @@ async fn at_the_cap_revoking_fails_and_no_revocation_is_evicted() {
 
 /// The second caller asks while the first one's revocation is still being applied.
 #[tokio::test]
-async fn two_callers_cannot_both_take_the_last_place() {
+async fn concurrent_revocations_cannot_exceed_the_cap() {
     let clock = HookedClock::new();
     let (cluster, issuer) = (Cluster::new(), TestIssuer::at(Arc::clone(&clock) as _));
     let mesh = join(builder("a", &issuer).mark_cap(1), &cluster).await;
@@ -181,8 +181,8 @@ async fn a_temporary_limit_for_the_age_of_verdicts_ends() {
     assert_eq!(level().await, Level::L1, "the limit has ended");
 }
 
-/// Repeats one statement, so that the outbox fills up before the table of revocations does. Lists leave half of it to single
-/// revocations.
+/// Repeats one statement, so that the outbox fills up before the table of revocations does. Lists leave half of it to
+/// single revocations.
 #[tokio::test]
 async fn a_full_outbox_refuses_new_statements() {
     let (_, issuer, wire, mesh) = wired_node().await;
@@ -209,9 +209,9 @@ async fn a_full_outbox_refuses_new_statements() {
     mesh.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
 }
 
-/// A drop is never refused for lack of room. A new epoch invalidates its whole channel on every node instead.
+/// An invalidation is never refused for lack of room. A new epoch invalidates its whole channel on every node instead.
 #[tokio::test]
-async fn a_drop_beyond_a_full_outbox_invalidates_its_channel() {
+async fn key_invalidation_with_a_full_outbox_invalidates_its_channel() {
     let (cluster, issuer, wire, a) = wired_node().await;
     let b = node("b", &cluster, &issuer).await;
     let on_a = cache(&a);
@@ -228,7 +228,7 @@ async fn a_drop_beyond_a_full_outbox_invalidates_its_channel() {
     assert_eq!(on_a.remove("key").await, Ok(false));
     assert_eq!(a.stats().counts.soiled, 1);
     assert_eq!(a.stats().outbox, 8192, "the drop took no place");
-    until_dropped(&b, "key").await;
+    until_invalidated(&b, "key").await;
     eventually("both nodes share L2 again", || async {
         assert_eq!(load(&b, "key", "new").await, "new");
         on_a.get("key").await.is_some_and(|value| *value == "new")

@@ -10,8 +10,8 @@ use authmesh_core::{AuthMesh, Outcome, Subject, VerifyError};
 use serde_json::json;
 
 use crate::support::{
-    Lagging, START, TestIssuer, accepted, advance_until_coherent, builder, builder_with, cache, clocked, clocked_node,
-    eventually, is_revoked, join, load, manual_clock, node, refused, until, until_dropped,
+    LaggingClock, START, TestIssuer, accepted, advance_until_coherent, builder, builder_with, cache, clocked,
+    clocked_node, eventually, is_revoked, join, load, manual_clock, node, refused, until, until_invalidated,
 };
 
 const HOUR: u64 = 3600;
@@ -78,19 +78,19 @@ async fn a_wrong_clock_weakens_no_revocation() {
     }
 }
 
-/// Invalidation versions decide the order of a drop and a fill, whatever the clocks say.
+/// Invalidation versions decide the order of an invalidation and a fill, whatever the clocks say.
 #[tokio::test]
-async fn a_node_with_a_slow_clock_can_drop_newer_values() {
+async fn a_node_with_a_slow_clock_can_invalidate_newer_values() {
     let (_, [behind, _], [a, b]) = two_clocks(START).await;
     behind.jump_to(START - HOUR);
-    for drop_all in [false, true] {
+    for clears_all in [false, true] {
         assert_eq!(load(&b, "key", "old").await, "old");
-        if drop_all {
+        if clears_all {
             cache(&a).clear().await.unwrap();
         } else {
             cache(&a).remove("key").await.unwrap();
         }
-        until_dropped(&b, "key").await;
+        until_invalidated(&b, "key").await;
         assert_eq!(cache(&a).get("key").await, None);
     }
 }
@@ -118,7 +118,7 @@ async fn a_clock_jump_removes_no_revocation() {
 
 /// The log keeps a past revocation until its next change there, and a node that was cut off reads it again.
 #[tokio::test]
-async fn a_past_revocation_is_removed_for_good() {
+async fn an_expired_revocation_is_removed_permanently() {
     let (clock, _, issuer, mesh) = clocked_node().await;
     mesh.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
     for _ in 0..2 {
@@ -136,8 +136,8 @@ async fn a_past_revocation_is_removed_for_good() {
     }
 }
 
-/// The issuer's clock is 40 s ahead, and a token is revoked 30 s after its issue: a `not_before` by the node's clock would
-/// spare it. The node learns the issuer's time from the `iat` of tokens and the `Date` of responses.
+/// The issuer's clock is 40 s ahead, and a token is revoked 30 s after its issue: a `not_before` by the node's clock
+/// would spare it. The node learns the issuer's time from the `iat` of tokens and the `Date` of responses.
 #[tokio::test]
 async fn not_before_is_in_the_time_of_the_issuer() {
     let (clock, cluster, issuer) = clocked();
@@ -168,8 +168,9 @@ async fn not_before_is_in_the_time_of_the_issuer() {
     eventually("the other node has the revocation", || is_revoked(&accepted, &bob)).await;
 }
 
-/// The node's clock, the tokens that it has seen and the issuer's `Date` would all spare newer tokens. Redis' clock, which all
-/// nodes share, does not. Alone, it does not correct a node that is more than 5 min behind: that refuses new tokens itself.
+/// The node's clock, the tokens that it has seen and the issuer's `Date` would all spare newer tokens. Redis' clock,
+/// which all nodes share, does not. Alone, it does not correct a node that is more than 5 min behind: that refuses new
+/// tokens itself.
 #[tokio::test]
 async fn a_slow_clock_spares_no_token_from_a_revocation() {
     for (by, seen) in [(1, START), (300, START), (301, START - 301)] {
@@ -188,7 +189,8 @@ async fn a_slow_clock_spares_no_token_from_a_revocation() {
     }
 }
 
-/// Redis and the issuer agree that the node's clock is behind, by whatever time. Then it revokes in their time, also for the others.
+/// Redis and the issuer agree that the node's clock is behind, by whatever time. Then it revokes in their time, also
+/// for the others.
 #[tokio::test]
 async fn two_clocks_correct_a_third_for_a_revocation() {
     for by in [301, 2 * HOUR, 3 * 24 * HOUR] {
@@ -230,7 +232,7 @@ async fn a_token_of_this_second_needs_no_leeway() {
     let (clock, cluster, issuer) = clocked();
     let mut rules = issuer.rules();
     rules.leeway = Duration::ZERO;
-    let node = builder_with(&issuer, TestIssuer::eager_keys(), rules).clock(Arc::new(Lagging(clock)));
+    let node = builder_with(&issuer, TestIssuer::eager_keys(), rules).clock(Arc::new(LaggingClock(clock)));
     let mesh = join(node, &cluster).await;
     for claim in ["iat", "nbf"] {
         let token = issuer.token_with(json!({claim: START}));

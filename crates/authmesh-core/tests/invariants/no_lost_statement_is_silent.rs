@@ -1,5 +1,5 @@
-//! Invariant 4: a missed notification, a failover that lost acknowledged writes, a trimmed log and an emptied Redis are all
-//! detected and repaired, for drops as well as revocations.
+//! Invariant 4: a missed notification, a failover that lost acknowledged writes, a trimmed log and an emptied Redis are
+//! all detected and repaired, for key invalidations as well as revocations.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::support::{
     SPACE, TestIssuer, accepted, accepted_token, cache, entry, eventually, is_revoked, load, node, node_through,
-    one_node, soon, subject, two_nodes, until, until_cached, until_dropped, wired,
+    one_node, soon, subject, two_nodes, until, until_cached, until_invalidated, wired,
 };
 
 fn user(n: usize) -> String {
@@ -102,19 +102,19 @@ async fn doubled_and_swapped_notifications_raise_no_alarm() {
 }
 
 /// `a` loads a value and drops it. `b` sees both.
-async fn share_and_drop(a: &AuthMesh, b: &AuthMesh) {
+async fn share_and_invalidate(a: &AuthMesh, b: &AuthMesh) {
     load(a, "key", "old").await;
     until_cached(b, "key").await;
     assert!(cache(a).remove("key").await.unwrap());
-    until_dropped(b, "key").await;
+    until_invalidated(b, "key").await;
 }
 
-/// A drop is committed and applied, then a failover loses it, and L2 has the old value again.
+/// An invalidation is committed and applied, then a failover loses it, and L2 has the old value again.
 #[tokio::test]
-async fn a_failover_restores_no_dropped_value() {
+async fn a_failover_restores_no_invalidated_value() {
     let (cluster, issuer, a, b) = two_nodes().await;
     let name = entry(SPACE, "key");
-    share_and_drop(&a, &b).await;
+    share_and_invalidate(&a, &b).await;
 
     cluster.lose_newest(name.slot().channel, 1);
     eventually("the loss is found and a new epoch adopted", || async {
@@ -140,14 +140,14 @@ async fn a_failover_restores_no_dropped_value() {
 
 /// The newest entry does not show the loss: another node committed into the channel after the failover.
 #[tokio::test]
-async fn a_lost_drop_is_found_though_the_log_has_grown() {
+async fn a_lost_invalidation_is_found_though_the_log_has_grown() {
     let (cluster, _, a, b) = two_nodes().await;
     let name = entry(SPACE, "key");
     let neighbour = (0..)
         .map(user)
         .find(|key| entry(SPACE, key).slot().channel == name.slot().channel)
         .unwrap();
-    share_and_drop(&a, &b).await;
+    share_and_invalidate(&a, &b).await;
 
     cluster.lose_newest(name.slot().channel, 1);
     let removing = cache(&b);
@@ -187,7 +187,7 @@ async fn trim(cluster: &Cluster, a: &AuthMesh, channel: ChannelId) {
     cluster.trim(channel, 1);
 }
 
-/// `b` misses a drop and a revocation. When it returns, the log was trimmed past them, or Redis was emptied.
+/// `b` misses an invalidation and a revocation. When it returns, the log was trimmed past them, or Redis was emptied.
 #[tokio::test]
 async fn a_node_recovers_from_a_trimmed_or_emptied_log() {
     for emptied in [false, true] {
@@ -214,7 +214,7 @@ async fn a_node_recovers_from_a_trimmed_or_emptied_log() {
         eventually(&what, || async { cache(&b).get("key").await.is_none() }).await;
         assert_eq!(load(&b, "key", "new").await, "new", "emptied: {emptied}");
         if emptied {
-            // The drop is committed again, and may void a value that was loaded before.
+            // The invalidation is committed again, and may outdate a value that was loaded before.
             eventually("L2 works again", || async {
                 load(&b, "key", "new").await;
                 cache(&a).get("key").await.is_some_and(|value| *value == "new")

@@ -1,5 +1,5 @@
-//! Invariant 5 when no node is left: revocations come back from the nodes' disks. A file restores revocations and proves nothing
-//! else.
+//! Invariant 5 when no node is left: revocations come back from the nodes' disks. A file restores revocations and
+//! proves nothing else.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -117,9 +117,12 @@ async fn files_restore_revocations_after_all_nodes_are_gone() {
     // The table has the revocations again, so the node with the file is no longer needed.
     a.shutdown().await;
     new.shutdown().await;
-    let heir = node("heir", &cluster, &issuer).await;
-    assert_all_revoked(&heir, &covered).await;
-    let revocations = heir.explain_marks(Subject::new(issuer.url(), "alice")).await.unwrap();
+    let successor = node("heir", &cluster, &issuer).await;
+    assert_all_revoked(&successor, &covered).await;
+    let revocations = successor
+        .explain_marks(Subject::new(issuer.url(), "alice"))
+        .await
+        .unwrap();
     assert_eq!(revocations[0].why, "left", "the note is restored too");
 }
 
@@ -163,7 +166,7 @@ async fn a_file_does_not_make_a_node_coherent() {
 
 /// Writing very many takes a while. What was revoked is known all the same.
 #[tokio::test]
-async fn a_node_answers_while_it_writes_its_file_into_an_empty_redis() {
+async fn a_node_serves_while_it_writes_its_file_into_an_empty_redis() {
     let (_folder, path, issuer) = folder_and_issuer();
     let tokens = kept(&path, &issuer, 3).await;
     let wire = wired(&Cluster::new());
@@ -289,7 +292,7 @@ async fn a_running_node_reseals_its_file_for_a_new_key_ring() {
 }
 
 #[tokio::test]
-async fn past_revocations_in_a_file_are_not_committed() {
+async fn expired_revocations_in_a_file_are_not_committed() {
     let (folder, clock) = (Folder::new(), manual_clock());
     let issuer = TestIssuer::at(Arc::clone(&clock) as _);
     let path = folder.file("marks");
@@ -309,7 +312,7 @@ async fn past_revocations_in_a_file_are_not_committed() {
 
 /// As in a rolling restart on one volume.
 #[tokio::test]
-async fn one_node_writes_a_file_and_its_heir_takes_it_over() {
+async fn one_node_writes_a_file_and_its_successor_takes_it_over() {
     let (_folder, path, issuer) = folder_and_issuer();
     let tokens = ["alice", "bob", "carol"].map(|user| issuer.token(user));
     let alone = || builder("a", &issuer).snapshot(&path).start();
@@ -407,8 +410,8 @@ async fn a_node_without_a_cluster_and_a_file_forgets() {
 async fn a_snapshot_needs_a_usable_path_and_a_key_ring() {
     let (folder, issuer) = (Folder::new(), TestIssuer::new());
     let the_folder = folder.0.path().to_owned();
-    for place in [the_folder, folder.file("nowhere/marks"), PathBuf::from("/")] {
-        let refused = builder("a", &issuer).snapshot(&place).start().await.unwrap_err();
+    for bad_path in [the_folder, folder.file("nowhere/marks"), PathBuf::from("/")] {
+        let refused = builder("a", &issuer).snapshot(&bad_path).start().await.unwrap_err();
         assert_eq!(refused.setting, "snapshot", "{refused}");
     }
     let alone = AuthMesh::builder().issuer(issuer.url(), issuer.source(), issuer.rules());

@@ -101,7 +101,7 @@ async fn a_recheck_counts_by_the_result_of_its_call() {
         assert_eq!(outcome(&mesh, token).await, later);
     }
 
-    // A marker rejects the token, but the provider has not said so again.
+    // An inactive record rejects the token, but the provider has not said so again.
     world.provider.set(Condition::Hangs);
     pass(LIFETIME).await;
     let [_, inactive_count, _] = counts();
@@ -111,7 +111,7 @@ async fn a_recheck_counts_by_the_result_of_its_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_response_ends_a_token_that_was_served_stale() {
+async fn a_late_response_invalidates_a_token_that_was_served_stale() {
     let world = World::new();
     let (mesh, token) = (world.node("a").await, world.old_token("alice"));
     world.provider.set(Condition::Responds(2 * SOFT_TIMEOUT));

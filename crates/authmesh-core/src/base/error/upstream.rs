@@ -1,17 +1,17 @@
 //! Distinguishes an issuer's outage from an invalid response, which has to be fixed at the issuer or in the settings.
 //!
-//! The distinction is encoded in the *headline*, the fixed beginning of the message, because the fields of
+//! The distinction is encoded in a fixed prefix of the message, because the fields of
 //! [`VerifyError::CouldNotAsk`](super::VerifyError::CouldNotAsk) are public and cannot be extended.
 
 use crate::ports::{UpstreamError, UpstreamFault};
 
 const ISSUER_UNAVAILABLE: &str = "the issuer could not be queried";
-pub(crate) const KEY_SET_REFUSED: &str = "the issuer responded with an invalid JWKS";
+pub(crate) const INVALID_JWKS: &str = "the issuer responded with an invalid JWKS";
 const NOT_A_JWKS: &str = "the issuer's response is not a JWKS";
 const INVALID_TOKEN_RESPONSE: &str = "the issuer's response about the token is invalid";
 
 pub(super) fn headline(message: &str) -> &'static str {
-    let headlines = [KEY_SET_REFUSED, NOT_A_JWKS, INVALID_TOKEN_RESPONSE];
+    let headlines = [INVALID_JWKS, NOT_A_JWKS, INVALID_TOKEN_RESPONSE];
     headlines
         .into_iter()
         .find(|headline| message.starts_with(headline))
@@ -38,7 +38,7 @@ pub(crate) fn describe_token_error(error: UpstreamError) -> UpstreamError {
     prepend_headline(error, INVALID_TOKEN_RESPONSE)
 }
 
-/// Only an invalid response ([`UpstreamFault::Answer`]) gets a headline, and only once. `what` is the message.
+/// Only an invalid response ([`UpstreamFault::Answer`]) gets a headline, and only once.
 fn prepend_headline(mut error: UpstreamError, headline: &str) -> UpstreamError {
     if error.fault == UpstreamFault::Answer && !is_invalid_response(&error.what) {
         error.what = format!("{headline}: {}", error.what);
@@ -54,7 +54,7 @@ mod tests {
     use crate::VerifyError;
 
     #[test]
-    fn an_answer_that_was_refused_is_no_outage() {
+    fn an_invalid_response_is_not_an_outage() {
         let error = |fault, what: &str| {
             let UpstreamError { what, .. } = describe_jwks_error(UpstreamError::new(fault, what));
             VerifyError::CouldNotAsk {
@@ -65,11 +65,11 @@ mod tests {
         for (fault, headline, is_known) in [
             (UpstreamFault::Unreachable, ISSUER_UNAVAILABLE, false),
             (UpstreamFault::Answer, NOT_A_JWKS, false),
-            (UpstreamFault::Answer, KEY_SET_REFUSED, true),
+            (UpstreamFault::Answer, INVALID_JWKS, true),
         ] {
-            let whole = format!("{headline}: no keys");
-            let error = error(fault, if is_known { &whole } else { "no keys" });
-            assert_eq!((error.headline(), error.to_string()), (Some(headline), whole));
+            let message = format!("{headline}: no keys");
+            let error = error(fault, if is_known { &message } else { "no keys" });
+            assert_eq!((error.headline(), error.to_string()), (Some(headline), message));
         }
     }
 }

@@ -4,16 +4,16 @@ use std::borrow::Cow;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// An operation that is timed. `Log` is a call to the revocation log, `Upstream` a call to a provider about a token,
-/// and `Propagation` the wait until all nodes have acknowledged a revocation.
+/// An operation that is timed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Timing {
     Verify,
     L2,
-    Log,
+    LogCall,
     KeyFetch,
-    Upstream,
+    UpstreamCall,
     Commit,
+    /// Until all nodes have acknowledged a revocation.
     Propagation,
     GossipExchange,
 }
@@ -23,9 +23,9 @@ impl Timing {
     pub(crate) const ALL: [(Self, &'static str); 8] = [
         (Self::Verify, "authmesh.verify.duration"),
         (Self::L2, "authmesh.l2.duration"),
-        (Self::Log, "authmesh.log.duration"),
+        (Self::LogCall, "authmesh.log.duration"),
         (Self::KeyFetch, "authmesh.keys.fetch.duration"),
-        (Self::Upstream, "authmesh.upstream.duration"),
+        (Self::UpstreamCall, "authmesh.upstream.duration"),
         (Self::Commit, "authmesh.commit.duration"),
         (Self::Propagation, "authmesh.propagation.duration"),
         (Self::GossipExchange, "authmesh.gossip.exchange.duration"),

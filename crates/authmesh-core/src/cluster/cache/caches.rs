@@ -1,4 +1,4 @@
-//! The state that all *namespaces* of a node share. A namespace is one named cache, with its own type of values.
+//! The state that all cache namespaces of a node share.
 
 use std::any::TypeId;
 use std::collections::HashMap;
@@ -34,33 +34,32 @@ pub(crate) struct Caches {
 }
 
 impl Caches {
-    /// `warm_from_peers`: how many entries to preload at start-up, chosen from another node's most used ones. `namer`
-    /// makes keyed hashes that are the same on all nodes.
-    pub(crate) fn new(pool: &Arc<Pool>, warm_from_peers: usize, namer: &Namer, entropy: &dyn Entropy) -> Self {
+    /// At start-up, the node preloads up to `entries_to_warm` of another member's most used entries.
+    pub(crate) fn new(pool: &Arc<Pool>, entries_to_warm: usize, namer: &Namer, entropy: &dyn Entropy) -> Self {
         Self {
             entries: Store::new(pool),
             digester: Digester::new(entropy),
             values: ValueDigester::new(namer),
             flights: Flights::default(),
             declared: Mutex::default(),
-            warmup: WarmupState::new(warm_from_peers),
+            warmup: WarmupState::new(entries_to_warm),
         }
     }
 }
 
-/// Serves other nodes' requests (`HotEntriesRequest`) for the *names* (hashed keys) of this node's most used entries.
+/// Serves other members' requests for the names of this node's most used entries.
 impl Extension for Caches {
     /// Whether this extension handles the request.
-    fn answers(&self, request: &[u8]) -> bool {
+    fn handles(&self, request: &[u8]) -> bool {
         HotEntriesRequest::matches(request)
     }
 
-    fn answer(self: Arc<Self>, node: &Arc<Node>, request: Asked) {
-        warm::answer(self, node, request);
+    fn respond(self: Arc<Self>, node: &Arc<Node>, request: Asked) {
+        warm::respond(self, node, request);
     }
 
     /// Frees the memory of an invalidated entry.
-    fn dropped(&self, name: &EntryName) {
+    fn on_key_invalidated(&self, name: &EntryName) {
         self.entries.invalidate(&name.into());
     }
 }

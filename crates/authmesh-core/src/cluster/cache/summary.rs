@@ -1,5 +1,5 @@
-//! Summaries of cached values: a digest, and the time at which the value was loaded. Nodes exchange them as
-//! `ValueSummary`. The observer, a background check, compares them to find nodes with different values.
+//! Summarizes a cached value by its digest and load time. The observer compares these summaries to find nodes with
+//! different values.
 
 use std::sync::Arc;
 
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_values_of_two_names_have_other_digests() {
+    fn equal_values_under_different_names_have_different_digests() {
         let namer = |seed| Namer::new(&KeyRing::new([seed; 32], [[2; 32]]).unwrap(), "authmesh");
         let digester = ValueDigester::new(&namer(1));
         let [a, b] = ["a", "b"].map(|key| namer(1).entry("users", key.as_bytes()));

@@ -1,5 +1,5 @@
-//! Writes to a cache's *source*, such as a database, in four steps: hold the keys, invalidate them, write, and
-//! invalidate them again. A *hold* is a marker in L2 that keeps all nodes from caching a key.
+//! Writes to a cache's source, such as a database, in four steps: hold the keys, invalidate them, write, and invalidate
+//! them again.
 //!
 //! `docs/design/decisions/0010-a-write-holds-its-keys.md` explains this order. An old value can stay cached until it
 //! expires only if the writer dies and one of the following also happens:
@@ -61,8 +61,8 @@ impl WriteRules {
         self
     }
 
-    /// The longest time that a write keeps its keys out of the caches. A longer write continues, but nodes may cache the
-    /// keys again. Default: 60 s.
+    /// The longest time that a write keeps its keys out of the caches. A longer write continues, but nodes may cache
+    /// the keys again. Default: 60 s.
     #[must_use]
     pub fn longest(mut self, longest: Duration) -> Self {
         self.longest = longest;
@@ -274,8 +274,7 @@ impl SourceWriter {
             match outcome {
                 Some(HoldOutcome::Taken) if state != HoldState::Missing => state = HoldState::Taken,
                 Some(HoldOutcome::Renewed | HoldOutcome::Taken) => {}
-                // The key's channel has no log in Redis yet (`Unborn`), the key has too many holds (`Crowded`), or the
-                // call failed.
+                // The key's channel has no log in Redis yet, the key has too many holds, or the call failed.
                 Some(HoldOutcome::Unborn | HoldOutcome::Crowded) | None => state = HoldState::Missing,
             }
         }

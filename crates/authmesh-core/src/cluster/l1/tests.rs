@@ -139,7 +139,7 @@ fn a_row_larger_than_the_store_is_not_kept() {
 }
 
 #[test]
-fn a_new_row_replaces_the_one_with_its_name() {
+fn a_new_row_replaces_the_one_with_its_key() {
     let store = Store::new(&Pool::new(100_000));
     store.insert(item(1, 1));
     warm(&store, 1);
@@ -196,7 +196,7 @@ fn thread_caches_drop_removed_rows_and_end_with_their_store() {
 }
 
 #[test]
-fn a_second_name_is_valid_as_long_as_the_first() {
+fn an_alias_is_valid_as_long_as_its_key() {
     let store = Store::new(&Pool::new(100_000));
     let row = item(1, 1);
     store.insert(Arc::clone(&row));
@@ -286,10 +286,10 @@ fn a_value_may_use_the_store_while_it_is_evicted() {
         .expect("there is no deadlock");
 }
 
-/// mini-moka queues writes and rejects by key. If two rows of one name had the same key, rejecting the first would lose the
-/// second, and its weight would stay forever.
+/// mini-moka queues writes and rejects by key. If two rows of one name had the same key, rejecting the first would lose
+/// the second, and its weight would stay forever.
 #[test]
-fn rejecting_a_row_does_not_affect_the_next_with_its_name() {
+fn rejecting_a_row_does_not_affect_the_next_with_its_key() {
     let store = Store::new(&Pool::new(100_000));
     // mini-moka counts one request for each.
     for version in 0..2 {
@@ -373,7 +373,7 @@ impl Zipf {
         Self(sums.collect())
     }
 
-    fn draw(&self, random: &mut Random) -> u64 {
+    fn sample(&self, random: &mut Random) -> u64 {
         let all = self.0[self.0.len() - 1];
         let at = random.next() as f64 / u64::MAX as f64 * all;
         self.0.partition_point(|sum| *sum < at) as u64
@@ -386,7 +386,7 @@ fn hit_rate(skew: f64, shift: u64, mut read: impl FnMut(u64) -> bool) -> f64 {
     let (zipf, mut random, mut hits) = (Zipf::new(20_000, skew), Random(7), 0);
     for round in 0..2 * READS {
         let moved = if round < READS { 0 } else { shift };
-        let hit = read(zipf.draw(&mut random) + moved);
+        let hit = read(zipf.sample(&mut random) + moved);
         hits += u32::from(hit && round >= READS / 2);
     }
     f64::from(hits) / f64::from(2 * READS - READS / 2)
@@ -457,7 +457,7 @@ fn shared_hits(first: &Store<Item>, second: &Store<Item>) -> u32 {
     for round in 0..2 * READS {
         let often = random.below(10) > 0;
         let store = if often == (round < READS) { first } else { second };
-        let n = zipf.draw(&mut random);
+        let n = zipf.sample(&mut random);
         if version(store, n).is_some() {
             hits += 1;
         } else {

@@ -1,15 +1,7 @@
-//! The driver: the event loop between the node's state machine and the *ports*, the traits for Redis and gossip.
+//! The event loop between the node's state machine and the ports.
 //!
 //! Each call that the machine requests runs in its own task, with a timeout. Data is encrypted on the way out and
 //! decrypted on the way back. The machine's reports become log lines and counters.
-//!
-//! Each channel has a log of *statements* (revocations and cache invalidations), whose last entry is its *head*, and a
-//! *table* of revocations. A *log-only* entry is in a log but not in its table. An *epoch* identifies a stretch of a
-//! log without lost writes.
-//!
-//! A *member* is a node of the cluster, and its *origin* is the random ID of its current run. To *seal* is to encrypt,
-//! and to *open* is to decrypt. A *bell* is a pub/sub message. `boot` is the monotonic clock, and `has_log` says
-//! whether the node uses Redis.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -189,9 +181,9 @@ impl Driver {
     fn call(&mut self, id: CallId, call: Call) {
         let node = Arc::clone(&self.node);
         let span = self.span_for(&call);
-        let to_result = move |answer| JobResult::Input(Box::new(Input::CallEnded(id, answer)));
-        let answer = async move { to_result(execute_call(&node, call).await) };
-        self.spawn(to_result(None), answer.instrument(span));
+        let to_result = move |result| JobResult::Input(Box::new(Input::CallEnded(id, result)));
+        let job = async move { to_result(execute_call(&node, call).await) };
+        self.spawn(to_result(None), job.instrument(span));
     }
 
     fn span_for(&self, call: &Call) -> Span {
@@ -199,7 +191,7 @@ impl Driver {
             // The span of the call that submitted the statement, if that was on this node.
             Call::Commit { statement, .. } => self.node.statements.span_for(&statement.id),
             Call::Log(channel, _) => repair_span("read", *channel),
-            // If the node is up to date with a channel (*settled*), reading its table is a routine check, not a repair.
+            // If the channel is settled, reading its table is a routine check, not a repair.
             Call::Table(channel, _) if self.node.machine().log_reader().settled(*channel).is_none() => {
                 repair_span("load", *channel)
             }
@@ -225,19 +217,19 @@ impl Driver {
                 to,
                 request,
                 by_stream,
-            } => self.ask(exchange, to, request, by_stream),
+            } => self.send_request(exchange, to, request, by_stream),
         }
     }
 
     /// Sends a gossip request to a member: over TCP if `by_stream`, and otherwise as a datagram.
-    fn ask(&mut self, exchange_id: u64, to: MemberInfo, request: Vec<u8>, by_stream: bool) {
+    fn send_request(&mut self, exchange_id: u64, to: MemberInfo, request: Vec<u8>, by_stream: bool) {
         let node = Arc::clone(&self.node);
         let to_result = move |response| {
             let exchange = exchange_id;
             JobResult::Input(Box::new(Input::Gossip(gossip::Input::Response { exchange, response })))
         };
-        let ask = async move { to_result(exchange(&node, &to, request, by_stream).await) };
-        self.spawn(to_result(None), ask);
+        let job = async move { to_result(exchange(&node, &to, request, by_stream).await) };
+        self.spawn(to_result(None), job);
     }
 
     fn subscribe(&mut self, delay: Duration) {
@@ -255,7 +247,7 @@ impl Driver {
             JobResult::Subscribed(None) => self.subscribe(RECONNECT_DELAY),
             JobResult::Subscribed(notifications) => {
                 self.notifications = notifications;
-                // `Disconnected` means that notifications may be missing, as are those from before this subscription.
+                // Notifications from before this subscription may be missing, as after a disconnect.
                 self.handle(Input::Disconnected);
             }
             JobResult::GossipOpened(None) => self.reopen_gossip(),
@@ -263,8 +255,8 @@ impl Driver {
         }
     }
 
-    /// Sends a direct message (*notice*), such as an acknowledgement, to a member. If an acknowledgement is lost, the
-    /// revoking node waits for one lease instead, after which every coherent node has the revocation.
+    /// If an acknowledgement is lost, the revoking node waits for one lease instead, after which every coherent node
+    /// has the revocation.
     fn notify(&self, member: Origin, notice: &Notice) {
         let node = Arc::clone(&self.node);
         let sealed = node.codec.seal_notice(node.origin, member, notice);
@@ -319,9 +311,9 @@ impl Driver {
             return self.reopen_gossip();
         };
         self.last_request_id += 1;
-        let (input, answer) = from_gossip(&self.node, event, self.last_request_id);
+        let (input, responder) = from_gossip(&self.node, event, self.last_request_id);
         self.responders
-            .extend(answer.map(|answer| (self.last_request_id, answer)));
+            .extend(responder.map(|responder| (self.last_request_id, responder)));
         if let Some(input) = input {
             self.handle(Input::Gossip(input));
         }
@@ -404,7 +396,7 @@ async fn try_call_redis<T>(
     node.reports
         .record_call(node.monotonic_now(), operation, error.as_deref());
     let (value, error_code) = split_result(result);
-    node.record_call_end(Timing::Log, operation, timer, error_code, &span);
+    node.record_call_end(Timing::LogCall, operation, timer, error_code, &span);
     value.ok_or_else(|| error.unwrap_or_default())
 }
 
@@ -496,7 +488,6 @@ async fn read_log(node: &Node, channel: ChannelId, from: Position) -> Option<Sli
     })
 }
 
-/// `is_log_only`: an earlier attempt wrote the statement to the log but not to the table.
 async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option<CallResult> {
     // The log may exist although the table lacks revocations: another node created it, or a backup restored it. Every
     // kind of entry counts, because an old lifetime guarantee is enough to release a node that waits for its cluster.
@@ -530,9 +521,9 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
         }
     };
     match try_call_redis(node, "commit", Box::pin(call)).await {
-        Ok(answer) => {
+        Ok(response) => {
             node.reports.record_commit_success(statement.id);
-            Some(answer)
+            Some(response)
         }
         Err(error) => {
             // Not reported if the statement is in the log anyway, or if Redis is down, which has its own report.
@@ -545,7 +536,7 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
     }
 }
 
-/// Writes this node's record, which shows that it is alive, to Redis. `view` is the members that it knows by gossip.
+/// Writes this node's registration to Redis.
 async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<CallResult> {
     let gossip_address = node.gossip().and_then(|gossip| gossip.address());
     let (kinds, lifetime) = (statement::KINDS.into_iter(), node.machine().announced_lifetime());
@@ -586,7 +577,7 @@ async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<CallRes
 
 /// Reads and decrypts a table. `None`: it could not be read, or has revocations that only other nodes can decrypt.
 async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Digests>) -> Option<Table> {
-    // `proves`: the table came from a writable primary, so it is known to be current.
+    // Only a table from a writable primary is known to be current.
     let (table, proves) = call_redis(node, "load", node.ports.log.load_unproven(channel, known_digests)).await?;
     let will_restore_table = table.head.is_none() && node.ports.has_log && node.revocations().count_of(channel) > 0;
     // Redis has lost this table. Joining nodes must wait until this node has written its revocations back.
@@ -597,8 +588,8 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
         node.counters.unopened.add();
         node.reports.record_event(node.monotonic_now(), event, channel);
     };
-    // `root` is the XOR (`toggled`) of the digests of all revocations, and must match the root in the head. A table is
-    // split into *buckets*, and Redis omits a bucket if its digest is the `same` as this node's.
+    // The XOR of the digests of all revocations must match the root digest in the head. Redis omits a bucket if its
+    // digest equals this node's.
     let mut root = Digest::EMPTY;
     for (bucket, digest) in known_digests.into_iter().flatten().enumerate() {
         if table.same.contains(bucket) {
@@ -622,12 +613,12 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
                 root = root.toggled(stored.digest);
                 revocations.push((revocation, stored.digest));
             }
-            // `Foreign`: only a node with another key or a newer version can read it. No node needs an expired one.
+            // No node needs an expired revocation, whichever key or version wrote it.
             Err(UnreadableRevocation::Foreign(_)) if stored.hour.saturating_mul(3600) < expiry_cutoff => {
                 root = root.toggled(stored.digest);
             }
-            // A *lifetime guarantee* only records how long revocations live, and revokes no token, so the table is
-            // usable without it. It is re-encrypted once this node has the key, or has made the same guarantee.
+            // A lifetime guarantee revokes no token, so the table is usable without it. It is re-encrypted once this
+            // node has the key, or has made the same guarantee.
             Err(UnreadableRevocation::Foreign(Some(key))) if stored.field.starts_with(guarantee_scope.as_bytes()) => {
                 root = root.toggled(stored.digest);
                 other_keys.insert(key);
@@ -692,11 +683,11 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
 /// The differences between a channel's table and the revocations of this node.
 pub(crate) struct Differences {
     /// Whether the table matches the digest in the head of its log.
-    pub(crate) whole: bool,
+    pub(crate) is_complete: bool,
     /// Revocations that this node has, but that are in neither the table nor the log.
-    pub(crate) lacking_there: Vec<Revocation>,
+    pub(crate) missing_in_redis: Vec<Revocation>,
     /// Revocations in the table that this node does not have.
-    pub(crate) lacking_here: Vec<Revocation>,
+    pub(crate) missing_locally: Vec<Revocation>,
 }
 
 /// Compares a channel's table with the revocations of this node: first the digests of its buckets, then the
@@ -712,16 +703,16 @@ pub(crate) async fn compare_table(node: &Node, channel: ChannelId) -> Option<Dif
     let table_revocations = || table.revocations.iter().map(|(revocation, _)| revocation);
     // A time that both this node's clock and that of Redis have reached.
     let expired_by = node.ports.shared_clock.confirmed_time(now).unwrap_or(0);
-    let mut lacking_there = revocations.missing_from(channel, table_revocations(), table.same, now, expired_by);
-    lacking_there.retain(|revocation| !table.has_log_only(revocation));
+    let mut missing_in_redis = revocations.missing_from(channel, table_revocations(), table.same, now, expired_by);
+    missing_in_redis.retain(|revocation| !table.has_log_only(revocation));
     // Each node forgets expired revocations by its own clocks.
     let min_expiry = now.wall.saturating_add(node.max_skew.as_secs());
-    let lacking_here =
+    let missing_locally =
         table_revocations().filter(|revocation| revocation.expires >= min_expiry && !revocations.covers(revocation));
     Some(Differences {
-        whole: table.is_complete,
-        lacking_there,
-        lacking_here: lacking_here.cloned().collect(),
+        is_complete: table.is_complete,
+        missing_in_redis,
+        missing_locally: missing_locally.cloned().collect(),
     })
 }
 
@@ -802,7 +793,6 @@ fn report_gossip(node: &Node, event: &gossip::Event) {
             "a member has revocations made by this node that this node lacks, so this node's machine was rolled back \
              or cloned while running. This node stays blind: restart it"
         ),
-        // This node has *taken over* (copied) the member's revocations.
         gossip::Event::FullSyncCompleted(from) => {
             tracing::info!(target: TARGET, from = hex::encode(from.0), "completed a full sync with a member")
         }
@@ -835,7 +825,6 @@ fn report_gossip(node: &Node, event: &gossip::Event) {
             tracing::error!(target: "authmesh::audit", from = hex::encode(from.0), "members report statements that the originating node never made");
         }
         gossip::Event::Overflow(channel) => {
-            // `soiled` counts the channels that were invalidated as a whole.
             counters.soiled.add();
             tracing::warn!(target: TARGET, %channel, "too many statements are queued for the revocation log; invalidating the whole channel instead");
         }

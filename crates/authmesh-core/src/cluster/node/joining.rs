@@ -1,8 +1,8 @@
 //! Joining a Redis into which other nodes are still writing their revocations, after it was emptied or replaced.
 //!
 //! Such a Redis has only some of the revocations, and nothing in it shows that. So a writer announces its writing in
-//! the statistics (*figures*) that each node publishes in Redis. A node that joins without gossip takes no lease until
-//! all writers have finished, or have stopped publishing.
+//! the statistics that each node publishes in Redis. A node that joins without gossip takes no lease until all writers
+//! have finished, or have stopped publishing.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -136,7 +136,7 @@ async fn has_other_writers(node: &Node, writer_stats: &mut HashMap<Vec<u8>, (Vec
     let now = node.monotonic_now();
     let writers = node.published_stats().await?.into_iter();
     let own_id = node.origin.0;
-    let writers = writers.filter(|(entry, figures)| figures.writes && entry.id != own_id);
+    let writers = writers.filter(|(entry, statistics)| statistics.writes && entry.id != own_id);
     let mut has_live_writer = false;
     for (entry, _) in writers {
         let (sealed, changed_at) = writer_stats

@@ -1,18 +1,12 @@
-//! The node: the state that all parts of an `AuthMesh` share, and the driver (event loop) that keeps it coherent.
+//! The state that all parts of an `AuthMesh` share, and the driver that keeps the node coherent.
 //!
 //! [`NodeMachine`] makes all decisions about coherence, and the [`driver`] executes them in one task. Cache hits only
 //! read the atomics of [`Validity`].
-//!
-//! A *statement* is a revocation or a cache invalidation. A *member* is a node of the cluster. A *scope* is the keyed
-//! hash of a revoked ID or of a cache tag. *Ports* are the traits for Redis, gossip, time and randomness. An *epoch*
-//! identifies a stretch of a channel's log without lost writes. *Invalidation versions* are counters that invalidations
-//! increment. An L1 entry is valid while its own are unchanged.
 
 mod clock;
 mod codec;
 mod driver;
 mod feed;
-mod figures;
 mod gossip;
 mod joining;
 mod members;
@@ -23,6 +17,7 @@ mod rotation;
 mod shared_clock;
 mod startup;
 mod statements;
+mod statistics;
 mod wakes;
 mod write_queue;
 
@@ -57,7 +52,6 @@ use crate::ports::{Asked, BoxFuture, Gossip, LeaseOutcome, PortError};
 pub(crate) use authmesh_proto::node::CommitProgress;
 pub(crate) use codec::Codec;
 pub(crate) use driver::{Driver, compare_table, keep_reporting};
-pub(crate) use figures::keep_publishing_stats;
 pub use gossip::{GossipHealth, GossipStats};
 pub(crate) use gossip::{gossip_node, to_gossip_peer};
 pub(crate) use joining::start_join_tasks;
@@ -68,6 +62,7 @@ pub(crate) use revocable::{Revocable, other_spelling};
 pub(crate) use rotation::reencrypt_on_key_change;
 pub(crate) use startup::SnapshotState;
 pub(crate) use statements::{COMMIT_WAIT, Deduplication, SubmittedStatement, WriteGuard};
+pub(crate) use statistics::keep_publishing_stats;
 use wakes::Wakes;
 pub(crate) use write_queue::belongs_in_snapshot;
 
@@ -98,7 +93,7 @@ pub(crate) struct Node {
     extensions: Vec<Arc<dyn Extension>>,
     pub(crate) counters: Counters,
     /// The statistics that the node publishes for operators, such as request rates.
-    figures: Mutex<MemberStatistics>,
+    statistics: Mutex<MemberStatistics>,
     /// The members' details from the last read of their registrations, for an outage of Redis.
     member_details: Mutex<members::DetailsByOrigin>,
     /// Latency histograms. Set if metrics are enabled.
@@ -123,13 +118,13 @@ pub(crate) struct Node {
 /// The node owns its extensions, so an extension must not own the node.
 pub(crate) trait Extension: fmt::Debug + Send + Sync {
     /// Whether this extension serves this gossip request. The state machine serves all other requests.
-    fn answers(&self, request: &[u8]) -> bool;
+    fn handles(&self, request: &[u8]) -> bool;
 
-    /// Answers a member's request (`asked`) in its own task, so that the driver does not wait.
-    fn answer(self: Arc<Self>, node: &Arc<Node>, asked: Asked);
+    /// Responds to a member's request in its own task, so that the driver does not wait.
+    fn respond(self: Arc<Self>, node: &Arc<Node>, incoming: Asked);
 
     /// Called after a cache entry was invalidated.
-    fn dropped(&self, _name: &EntryName) {}
+    fn on_key_invalidated(&self, _name: &EntryName) {}
 
     /// Called before the node is coherent for the first time. The node is not coherent until this returns.
     fn before_first_coherence(&self, _node: &Node) {}
@@ -201,7 +196,7 @@ impl Node {
             statements: statements::Statements::default(),
             extensions: parts.extensions,
             counters: Counters::default(),
-            figures: Mutex::default(),
+            statistics: Mutex::default(),
             member_details: Mutex::default(),
             timings: OnceLock::new(),
             reports: Reports::default(),
@@ -281,8 +276,8 @@ impl Node {
         self.machine().revocation_expires(self.now(), issued_at, self)
     }
 
-    /// The maximum token lifetime that revocations cover. It is lower for tokens issued before the limit was raised.
-    /// It follows from the *guarantees*: the members' promises of how long they keep revocations.
+    /// The maximum token lifetime that revocations cover, according to the members' lifetime guarantees. It is lower
+    /// for tokens issued before the limit was raised.
     pub(crate) fn lifetime_limit(&self, issued_at: Option<Unix>, now: Unix) -> Duration {
         let scope = lifetimes::scope(&self.codec.namer);
         let guarantees = lifetimes::known(&self.revocations(), scope);
@@ -305,7 +300,7 @@ impl Node {
     /// it. It is rounded down to the hour, and is at least an hour ago by all known clocks.
     pub(crate) fn expiry_cutoff(&self) -> Unix {
         let now = self.now();
-        // `past_before` is the machine's own cutoff. `GRACE` is the hour for which expired revocations are kept.
+        // Expired revocations are kept for a grace period of one hour.
         let cutoff = match self.machine().past_before(now) {
             // No second clock has confirmed the time. Ours may have jumped ahead, so cap it at start time plus uptime.
             0 => {
@@ -377,7 +372,7 @@ impl Node {
             self.counters.cache_l2_failures.add();
             return None;
         }
-        // Without a shared revocation log (`has_log`), L2 is in this process, so the call needs no client span.
+        // Without a shared revocation log, L2 is in this process, so the call needs no client span.
         let span = match self.ports.has_log {
             true => span!("authmesh.l2", otel.kind = "client", authmesh.operation = operation, error.type = Empty),
             false => Span::none(),
@@ -397,9 +392,9 @@ impl Node {
         value
     }
 
-    /// Tries to take the single-flight lock on an L2 entry. It is also called a lease, but is unrelated to coherence.
-    /// `stale` is an outdated value that the lock may replace. Returns `None` if L2 failed.
-    pub(crate) async fn take_lease(
+    /// Tries to take the single-flight lock on an L2 entry. The lock may replace the outdated value `stale`. Returns
+    /// `None` if L2 failed.
+    pub(crate) async fn acquire_lock(
         &self,
         name: EntryName,
         nonce: Nonce,
@@ -411,12 +406,12 @@ impl Node {
     }
 
     /// Extends a single-flight lock. Returns `false` if this node has lost the lock, or L2 failed.
-    pub(crate) async fn renew_lease(&self, name: EntryName, nonce: Nonce, ttl: Duration) -> bool {
+    pub(crate) async fn renew_lock(&self, name: EntryName, nonce: Nonce, ttl: Duration) -> bool {
         let call = self.ports.store.renew(name, nonce, ttl);
         self.call_l2("renew", call).await == Some(true)
     }
 
-    pub(crate) async fn release_lease(&self, name: EntryName, nonce: Nonce) {
+    pub(crate) async fn release_lock(&self, name: EntryName, nonce: Nonce) {
         self.call_l2("release", self.ports.store.release(name, nonce)).await;
     }
 
@@ -441,7 +436,7 @@ impl Node {
     }
 }
 
-/// The state that the machine shares with the threads that answer requests. Every request reads the lease.
+/// The state that the machine shares with the threads that serve requests. Every request reads the lease.
 #[derive(Debug)]
 pub(crate) struct Validity {
     /// Invalidation versions for verdicts and provider responses. They do not rise when Redis loses statements.
@@ -516,8 +511,8 @@ impl Validity {
         }
     }
 
-    /// Whether a blind node may answer at all. Each route limits for how long.
-    fn may_answer_blind(&self) -> bool {
+    /// Whether a blind node may serve at all. Each route limits for how long.
+    fn may_serve_blind(&self) -> bool {
         !self.forgotten.load(Ordering::Acquire)
             && (self.loaded.load(Ordering::Acquire) || self.cut_off.load(Ordering::Acquire))
     }
@@ -572,7 +567,7 @@ impl Node {
         let lease_end = validity.coherent_until.load(Ordering::Acquire);
         if now.as_nanos() < lease_end {
             Coherence::Coherent
-        } else if !validity.may_answer_blind() {
+        } else if !validity.may_serve_blind() {
             Coherence::NeverYet
         } else {
             let blind_since = Moment::from_nanos(lease_end).max(validity.started_at);
@@ -615,7 +610,7 @@ impl Node {
         self.validity.revocations.write()
     }
 
-    /// Describes the revocation that covers (*voids*) the token, if there is one.
+    /// Describes the revocation that covers the token, if there is one.
     pub(crate) fn find_revocation(&self, token: &Revocable<'_>) -> Option<RevocationMatch> {
         let read_claims = |pointers: &[&str]| token.claim_scopes(&self.codec.namer, pointers);
         self.revocations().check_claims(token.scopes, read_claims)
@@ -651,7 +646,9 @@ impl SharedState for Node {
             Invalidation::Entry(name) => {
                 validity.versions.bump(name.slot());
                 validity.data_versions.bump(name.slot());
-                self.extensions.iter().for_each(|extension| extension.dropped(&name));
+                self.extensions
+                    .iter()
+                    .for_each(|extension| extension.on_key_invalidated(&name));
             }
             Invalidation::Tag(tag) => {
                 validity.versions.bump(tag.slot());
@@ -689,21 +686,21 @@ impl SharedState for Node {
         self.feed.add(revocations);
     }
 
-    fn publish(&self, standing: ServingState) {
+    fn publish(&self, state: ServingState) {
         let validity = &self.validity;
-        // `standing` says whether the node may serve. It never may if its snapshot is from another key ring or cluster.
-        let standing = match self.startup.has_foreign_snapshot() {
+        // The node never serves if its snapshot is from another key ring or cluster.
+        let state = match self.startup.has_foreign_snapshot() {
             true => ServingState::default(),
-            false => standing,
+            false => state,
         };
         // The node is not coherent while other nodes are still writing their revocations into an emptied Redis.
-        let lease_end = standing.coherent_until.as_nanos();
-        let (loaded, lease_end) = self.joining.withhold_while_others_write(standing.loaded, lease_end);
+        let lease_end = state.coherent_until.as_nanos();
+        let (loaded, lease_end) = self.joining.withhold_while_others_write(state.loaded, lease_end);
         // Store the flags before the lease: a change of the lease wakes callers, which then read the flags.
         validity.loaded.store(loaded, Ordering::Release);
-        validity.forgotten.store(standing.forgotten, Ordering::Release);
-        if validity.cut_off.swap(standing.cut_off, Ordering::AcqRel) != standing.cut_off && !standing.loaded {
-            log_outage(standing.cut_off);
+        validity.forgotten.store(state.forgotten, Ordering::Release);
+        if validity.cut_off.swap(state.cut_off, Ordering::AcqRel) != state.cut_off && !state.loaded {
+            log_outage(state.cut_off);
         }
         if !self.was_coherent() && lease_end > 0 {
             for extension in &self.extensions {

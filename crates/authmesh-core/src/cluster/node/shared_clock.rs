@@ -1,5 +1,5 @@
-//! The *shared clock*: the wall clock of Redis, which a node reads whenever it renews its registration there. Every
-//! node compares its own clock with it.
+//! Tracks the wall clock of Redis, which a node reads whenever it renews its registration there. Every node compares
+//! its own clock with it.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 /// The smallest difference between the clocks that is reported, in seconds. Smaller ones can come from rounding.
 const MIN_REPORTED_OFFSET: u64 = 5;
 
-/// The last reading of the shared clock, extrapolated with this node's monotonic clock (`now.boot`).
+/// The last reading of the shared clock, extrapolated with this node's monotonic clock.
 #[derive(Debug, Default)]
 pub(crate) struct SharedClock(Mutex<ClockState>);
 
@@ -110,7 +110,7 @@ mod tests {
         }
     }
 
-    /// Asked at 1.0 s, answered at 1.2 s. The clock is `ahead` of our `WALL`.
+    /// Sent at 1.0 s, received at 1.2 s. The clock is `ahead` of our `WALL`.
     fn read(ahead: Duration) -> SharedClock {
         let clock = SharedClock::default();
         clock.record(Duration::from_secs(WALL) + ahead, at(1000, 0).boot, at(1200, WALL));
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_believed_where_ours_is_behind_as_late_as_it_can_be() {
+    fn latest_redis_time_is_used_if_the_local_clock_is_behind() {
         let clock = read(Duration::from_millis(60_900));
         assert_eq!(
             clock.latest_wall_time(at(1200, WALL), LATEST),
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_absurd_proves_nothing() {
+    fn an_implausible_reading_is_not_trusted() {
         let latest = |ahead| read(ahead).latest_wall_time(at(1200, WALL), LATEST);
         assert_eq!(latest(Duration::from_secs(300)), LATEST);
         assert_eq!(latest(Duration::from_secs(301)), WALL);

@@ -1,6 +1,4 @@
-//! Submits statements (revocations and cache key invalidations) to the state machine, and lets callers wait until they
-//! are committed to the cluster. The *driver* is the node's event loop. An `EntryName` is the keyed hash of a cache
-//! key.
+//! Submits statements to the state machine, and lets callers wait until they are committed to the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -183,8 +181,8 @@ impl Node {
         }
     }
 
-    /// Like [`Node::submit_all`], but fails if more than `max_pending` statements would be uncommitted. This leaves room
-    /// for other callers.
+    /// Like [`Node::submit_all`], but fails if more than `max_pending` statements would be uncommitted. This leaves
+    /// room for other callers.
     pub(crate) fn submit_within(
         &self,
         bodies: Vec<StatementBody>,
@@ -281,7 +279,6 @@ impl Node {
     /// commit queue. Revocations have no such fallback.
     fn invalidate_whole_channel(&self, name: &EntryName) -> SubmittedStatement {
         let channel = name.slot().channel;
-        // `soiled` counts these invalidations of a whole channel.
         self.counters.soiled.add();
         tracing::warn!(target: "authmesh::node::outbox", %channel, "too many statements are waiting to be committed; invalidating the whole channel instead of one entry");
         self.invalidate_channel(channel);
@@ -300,7 +297,7 @@ impl Node {
         };
         let previous = awaited.progress.send_replace(progress);
         let record_timing = |timing| self.record_timing(timing, awaited.timer, &[("kind", attr_value(awaited.kind))]);
-        // `confirmed`: at least one other node has.
+        // Counts only if at least one other node has confirmed.
         if progress.everywhere && progress.confirmed && !previous.everywhere {
             record_timing(Timing::Propagation);
         }

@@ -43,13 +43,13 @@ impl AuthMesh {
         let issuer = shared.issuer(issuer).ok_or(VerifyError::WrongIssuer)?;
         let mut keys = issuer.use_keys(&shared.node).await?;
         // `names` tests whether the JWKS has the `kid`, and `named` returns the keys with it.
-        if !keys.set.names(kid) {
-            let may_ask_other_nodes = true;
+        if !keys.jwks.names(kid) {
+            let may_query_owners = true;
             keys = issuer
-                .await_key(&shared.node, kid, may_ask_other_nodes, |set| set.names(kid))
+                .await_key(&shared.node, kid, may_query_owners, |jwks| jwks.names(kid))
                 .await?;
         }
-        keys.set.named(kid).first().cloned().ok_or(VerifyError::UnknownKey)
+        keys.jwks.named(kid).first().cloned().ok_or(VerifyError::UnknownKey)
     }
 
     /// Derives an OAuth client's secret from the node's key ring. See [`client_secret`](crate::keyring::client_secret).
@@ -59,8 +59,7 @@ impl AuthMesh {
         secret_text(&self.node().codec.namer.client_secret(client))
     }
 
-    /// Derives the secret of a *follower*, a service that streams the revocations from a node. See
-    /// [`follower_secret`](crate::keyring::follower_secret).
+    /// Derives the secret of a follower. See [`follower_secret`](crate::keyring::follower_secret).
     #[doc(hidden)]
     #[must_use]
     pub fn follower_secret(&self, follower: &str) -> String {

@@ -1,8 +1,5 @@
-//! Compares this node with other nodes (members), for the consistency check. Revocations are compared by digests: first
-//! one per channel (its *root*), then one per *bucket* of a channel, then one per revocation (an *element*). Cached
-//! values are compared by digests too, for a `sample` of the L1 entries by their hashed keys (*names*). A difference
-//! may be a message in flight, so it is only a *suspect* until [`confirm_suspects`] finds it again. `Checked` counts
-//! what the check has compared.
+//! Compares this node's revocations and a sample of its cached values with those of other members, by digests. A
+//! mismatch may be a message in flight, so it only counts once [`confirm_mismatches`] finds it again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,9 +13,9 @@ use authmesh_proto::observe::{
 };
 use authmesh_proto::time::Unix;
 
-use super::answer::{BucketEntry, elements};
-use super::level2::{is_served, is_still_served, seconds_different};
+use super::l2::{is_served, is_still_served, seconds_different};
 use super::report::{Checked, Explained, Inconsistency, LastingDifference};
+use super::responder::{BucketEntry, elements};
 use super::round::MAX_TRACKED;
 use crate::base::random::reservoir;
 use crate::cluster::cache::Entry;
@@ -44,7 +41,7 @@ struct MissingElement {
     bucket: usize,
     element: Element,
     /// Whether this node or the member lacks the revocation.
-    lacks: MissingAt,
+    missing_at: MissingAt,
     /// The keyed hash of the revoked ID, and the revocation's creation time. `None` if this node does not have it.
     scope_and_time: Option<(ScopeId, Unix)>,
 }
@@ -57,21 +54,21 @@ pub(super) async fn compare(
     checked: &mut Checked,
     failure_count: &mut u64,
 ) -> Vec<MemberMismatch> {
-    let mut suspects = Vec::new();
+    let mut mismatches = Vec::new();
     for member in shared.node.random_members(member_count) {
         let Some(differences) = compare_member(shared, &member, sample, checked).await else {
             *failure_count += 1;
             continue;
         };
         checked.peers += 1;
-        let free_capacity = MAX_TRACKED - suspects.len().min(MAX_TRACKED);
+        let free_capacity = MAX_TRACKED - mismatches.len().min(MAX_TRACKED);
         let differences = differences.into_iter().take(free_capacity);
-        suspects.extend(differences.map(|difference| MemberMismatch::new(&member, difference)));
+        mismatches.extend(differences.map(|difference| MemberMismatch::new(&member, difference)));
     }
-    suspects
+    mismatches
 }
 
-/// `None`: the member did not answer, or is blind.
+/// `None`: the member did not respond, or is blind.
 async fn compare_member(
     shared: &VerifierState,
     member: &GossipPeer,
@@ -82,7 +79,7 @@ async fn compare_member(
     // Only entries that this node would return to a caller.
     let served = sample.iter().filter(|(_, entry)| is_served(node, entry));
     let served: Vec<_> = served.take(MAX_ENTRIES).collect();
-    let question = CheckRequest {
+    let request = CheckRequest {
         roots: {
             let revocations = node.revocations();
             ChannelId::all().map(|channel| revocations.root(channel)).collect()
@@ -90,7 +87,7 @@ async fn compare_member(
         buckets: Vec::new(),
         entries: served.iter().map(|(name, _)| *name).collect(),
     };
-    let reply = ask(node, member, &question).await?;
+    let reply = send_request(node, member, &request).await?;
     let mut diffs = Vec::new();
     for ((name, entry), member_value) in served.into_iter().zip(&reply.entries) {
         let Some(member_value) = member_value else { continue };
@@ -117,20 +114,20 @@ fn differs(shared: &VerifierState, name: &EntryName, entry: &Arc<Entry>, member_
 
 /// Finds the revocations that only one side has. `buckets` holds pairs of a channel number and a bucket number.
 async fn find_missing(node: &Node, member: &GossipPeer, buckets: Vec<(u8, u8)>) -> Option<Vec<MissingElement>> {
-    let question = CheckRequest {
+    let request = CheckRequest {
         buckets,
         ..CheckRequest::default()
     };
-    let reply = ask(node, member, &question).await?;
-    Some(diff_buckets(node, &question, &reply))
+    let reply = send_request(node, member, &request).await?;
+    Some(diff_buckets(node, &request, &reply))
 }
 
-fn diff_buckets(node: &Node, question: &CheckRequest, reply: &CheckResponse) -> Vec<MissingElement> {
+fn diff_buckets(node: &Node, request: &CheckRequest, reply: &CheckResponse) -> Vec<MissingElement> {
     // Ignore revocations that expire soon, because a node whose clock is ahead may already have removed them.
     let min_expiry = node.now().wall.saturating_add(node.max_skew.as_secs());
     let lifetime_limit_scope = lifetimes::scope(&node.codec.namer);
     let mut differences = Vec::new();
-    for ((channel, bucket), member_elements) in question.asked_buckets().zip(&reply.buckets) {
+    for ((channel, bucket), member_elements) in request.asked_buckets().zip(&reply.buckets) {
         let entries = elements(node, channel, bucket, MAX_ELEMENTS);
         let (Some(entries), Some(member_elements)) = (entries, member_elements) else {
             continue;
@@ -138,7 +135,7 @@ fn diff_buckets(node: &Node, question: &CheckRequest, reply: &CheckResponse) -> 
         let by_digest: BTreeMap<Digest, &BucketEntry> =
             entries.iter().map(|entry| (entry.element.digest, entry)).collect();
         let elements: Vec<Element> = entries.iter().map(|entry| entry.element).collect();
-        for (element, lacks) in missing_elements(&elements, member_elements, min_expiry) {
+        for (element, missing_at) in missing_elements(&elements, member_elements, min_expiry) {
             let entry = by_digest.get(&element.digest);
             // Ignore the entries by which nodes announce their maximum token lifetime. They are stored as revocations,
             // but revoke nothing, and members renew them.
@@ -149,7 +146,7 @@ fn diff_buckets(node: &Node, question: &CheckRequest, reply: &CheckResponse) -> 
                 channel,
                 bucket,
                 element,
-                lacks,
+                missing_at,
                 scope_and_time: entry.map(|entry| (entry.scope, entry.at)),
             });
         }
@@ -157,11 +154,11 @@ fn diff_buckets(node: &Node, question: &CheckRequest, reply: &CheckResponse) -> 
     differences
 }
 
-async fn ask(node: &Node, member: &GossipPeer, question: &CheckRequest) -> Option<CheckResponse> {
+async fn send_request(node: &Node, member: &GossipPeer, request: &CheckRequest) -> Option<CheckResponse> {
     let gossip = node.gossip()?;
-    let call = tokio::time::timeout(MEMBER_TIMEOUT, gossip.pull(member, question.encode()));
-    let answer = call.await.ok()?.ok()?;
-    match CheckResponse::decode(&answer, question) {
+    let call = tokio::time::timeout(MEMBER_TIMEOUT, gossip.pull(member, request.encode()));
+    let response = call.await.ok()?.ok()?;
+    match CheckResponse::decode(&response, request) {
         // A blind member may lack revocations.
         Ok(reply) => reply.coherent.then_some(reply),
         Err(error) => {
@@ -171,40 +168,40 @@ async fn ask(node: &Node, member: &GossipPeer, question: &CheckRequest) -> Optio
     }
 }
 
-pub(super) async fn confirm_suspects(shared: &VerifierState, suspects: &mut Vec<MemberMismatch>) {
+pub(super) async fn confirm_mismatches(shared: &VerifierState, mismatches: &mut Vec<MemberMismatch>) {
     let mut by_member: BTreeMap<GossipPeer, Vec<Difference>> = BTreeMap::new();
-    for MemberMismatch { member, difference } in suspects.drain(..) {
+    for MemberMismatch { member, difference } in mismatches.drain(..) {
         by_member.entry(member).or_default().push(difference);
     }
     for (member, differences) in by_member {
         let remaining = recheck_member(shared, &member, differences).await.into_iter();
-        suspects.extend(remaining.map(|difference| MemberMismatch::new(&member, difference)));
+        mismatches.extend(remaining.map(|difference| MemberMismatch::new(&member, difference)));
     }
 }
 
 /// Returns the differences that remain. The list is empty if the member does not respond.
 async fn recheck_member(shared: &VerifierState, member: &GossipPeer, differences: Vec<Difference>) -> Vec<Difference> {
     let node = &shared.node;
-    let (mut buckets, mut suspected, mut entries) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    let (mut buckets, mut previous, mut entries) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for difference in differences {
         match difference {
             Difference::Revocation(missing) => {
                 buckets.insert((missing.channel.number(), missing.bucket as u8));
-                suspected.insert((missing.element, missing.lacks));
+                previous.insert((missing.element, missing.missing_at));
             }
             Difference::Value(name, entry, _) => entries.push((name, entry)),
         }
     }
-    let question = CheckRequest {
+    let request = CheckRequest {
         roots: Vec::new(),
         buckets: buckets.into_iter().collect(),
         entries: entries.iter().map(|(name, _)| *name).collect(),
     };
-    let Some(reply) = ask(node, member, &question).await else {
+    let Some(reply) = send_request(node, member, &request).await else {
         return Vec::new();
     };
-    let revocations = diff_buckets(node, &question, &reply).into_iter();
-    let revocations = revocations.filter(|missing| suspected.contains(&(missing.element, missing.lacks)));
+    let revocations = diff_buckets(node, &request, &reply).into_iter();
+    let revocations = revocations.filter(|missing| previous.contains(&(missing.element, missing.missing_at)));
     let mut remaining: Vec<Difference> = revocations.map(Difference::Revocation).collect();
     for ((name, entry), member_value) in entries.into_iter().zip(&reply.entries) {
         if let Some(member_value) = member_value
@@ -228,7 +225,7 @@ impl MemberMismatch {
         let (kind, what, name, channel, age) = match &self.difference {
             Difference::Revocation(missing) => (
                 Inconsistency::PeerMarks,
-                match missing.lacks {
+                match missing.missing_at {
                     MissingAt::OtherNode => "a member lacks a revocation that this node has, but claims to be coherent",
                     MissingAt::ThisNode => "this node lacks a revocation that a member has, but claims to be coherent",
                 }

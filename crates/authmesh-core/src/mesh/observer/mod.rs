@@ -1,14 +1,14 @@
 //! An observer that checks consistency, like Meta's Polaris: does any node still serve outdated data?
 //!
-//! A round compares a random sample of L1 with the node's revocations, L2 and other nodes (members). It also compares
-//! the revocations with Redis and other members. Differences are normal while an update propagates, so they only count
-//! if they last for `Observation::settle`. The observer repairs nothing. Its reports identify entries only by keyed
+//! A round compares a random sample of L1 with the node's revocations, L2 and other members. It also compares the
+//! revocations with Redis and other members. Differences are normal while an update propagates, so they only count if
+//! they last for `Observation::settle`. The observer repairs nothing. Its reports identify entries only by keyed
 //! hashes.
 
-mod answer;
-mod level2;
+mod l2;
 mod members;
 mod report;
+mod responder;
 mod revocations;
 mod round;
 mod sample;
@@ -25,8 +25,8 @@ use tokio::sync::Semaphore;
 use crate::cluster::node::Node;
 use crate::verify::verifier::VerifierState;
 
-pub(crate) use answer::ObserverResponder;
 pub use report::{Checked, Explained, Findings, Inconsistency, ObserveError, Report};
+pub(crate) use responder::ObserverResponder;
 
 /// Settings for one round of consistency checks.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -65,7 +65,7 @@ fn invalid(name: &'static str) -> LogoutError {
 }
 
 #[test]
-fn a_token_with_a_session_ends_only_that_session() {
+fn a_token_with_a_session_revokes_only_that_session() {
     for (more, kind, value) in [
         (json!({}), ScopeKind::Session, "s1"),
         (json!({ "sub": null }), ScopeKind::Session, "s1"),
@@ -79,7 +79,7 @@ fn a_token_with_a_session_ends_only_that_session() {
 /// Access tokens of Auth0 do not name their session.
 #[test]
 fn a_logout_can_cover_the_subject() {
-    let whole = LogoutRules {
+    let subject_wide = LogoutRules {
         whole_subject: true,
         ..logout_rules()
     };
@@ -88,7 +88,14 @@ fn a_logout_can_cover_the_subject() {
         (json!({"sid": "s1", "sub": null}), ScopeKind::Session),
     ] {
         let claims = claims(more);
-        let logout = check(&whole, &rules(), Some("logout+jwt"), NOW, claims.as_object().unwrap()).unwrap();
+        let logout = check(
+            &subject_wide,
+            &rules(),
+            Some("logout+jwt"),
+            NOW,
+            claims.as_object().unwrap(),
+        )
+        .unwrap();
         assert_eq!(logout.kind, kind);
     }
 }
@@ -225,7 +232,7 @@ fn the_type_must_not_be_that_of_another_token() {
 }
 
 #[test]
-fn the_revocation_of_an_accepted_token_is_not_past() {
+fn the_revocation_of_an_accepted_token_is_not_expired() {
     // The oldest `iat` that can be accepted, with the longest leeway.
     let mut rules = rules();
     rules.leeway = std::time::Duration::from_secs(300);

@@ -1,5 +1,4 @@
-//! Limits the revocations that one user can cause by logging in and out all the time, by *collapsing* them into one. A
-//! `ScopeId` is the keyed hash of a subject, session or token, and is unrelated to OAuth scopes.
+//! Limits the revocations that one user can cause by logging in and out all the time, by collapsing them into one.
 //!
 //! The node counts its active revocations of single tokens per subject. After [`MAX_REVOKED_TOKENS_PER_SUBJECT`] of
 //! them, the next one revokes the subject instead, up to the newest `iat` of those tokens, so that later tokens stay
@@ -98,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sixty_fifth_live_revocation_is_one_of_the_subject_up_to_the_newest_token() {
+    fn the_65th_token_revocation_revokes_the_subject_up_to_the_newest_token() {
         let subjects = SubjectCounts::default();
         for n in 0..MAX_REVOKED_TOKENS_PER_SUBJECT {
             let issued_at = NOW - 1000 + n as Unix;
@@ -115,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn revocations_that_are_past_do_not_count_and_reach_no_further() {
+    fn expired_revocations_neither_count_nor_extend_the_cutoff() {
         let subjects = SubjectCounts::default();
         for n in 0..MAX_REVOKED_TOKENS_PER_SUBJECT {
             let (issued_at, expires) = if n == 0 {
@@ -134,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_subjects_are_counted_than_there_is_room_for_and_the_busiest_stay() {
+    fn subject_counts_are_bounded_and_keep_the_busiest() {
         let subjects = SubjectCounts::default();
         for n in 0..MAX_REVOKED_TOKENS_PER_SUBJECT {
             add(&subjects, n, owner(0, NOW));

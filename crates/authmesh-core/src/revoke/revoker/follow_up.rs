@@ -1,9 +1,8 @@
 //! Follow-up revocations, which repeat a revocation later, to also cover the tokens that were issued in between.
 //!
-//! A follow-up must happen even if the node that planned it has stopped. The plan is therefore stored as a *reminder*:
-//! an entry of the revocation table that matches no token, because its scope (hashed ID) is made up. Nodes commit,
-//! distribute and save a reminder like any revocation, and every node executes the reminders that are due. See
-//! `docs/design/decisions/0067-follow-up-revocations-are-stored.md`.
+//! A follow-up must happen even if the node that planned it has stopped. The plan is therefore stored as a reminder,
+//! whose made-up scope matches no token. Nodes commit, distribute and save a reminder like any revocation, and every
+//! node executes the reminders that are due. See `docs/design/decisions/0067-follow-up-revocations-are-stored.md`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +21,7 @@ use crate::cluster::node::Node;
 
 /// Takes the place of the issuer in the scopes of reminders. Also the author (`by`) of every reminder.
 const REMINDER_NAME: &str = "authmesh:follow-up";
-/// Other nodes reject a revocation whose cutoff time (`not_before`) is further in the future than this.
+/// Other nodes reject a revocation whose cutoff is further in the future than this.
 const MAX_DELAY: Duration = Duration::from_secs(3600);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a scan, as a multiple of the scan's duration. It bounds the CPU time if there are many reminders.

@@ -1,5 +1,5 @@
-//! Submits revocation orders (targets with their options). An order makes one revocation for each form (spelling) of
-//! its IDs: as given, unquoted and percent-decoded. The order gets one receipt for all of them.
+//! Submits orders. An order makes one revocation for each spelling of its IDs: as given, unquoted and percent-decoded.
+//! The order gets one receipt for all of them.
 
 use authmesh_proto::statement::{Revocation, StatementBody};
 use tokio::time::Instant;
@@ -17,8 +17,7 @@ const MAX_WARNINGS_PER_MINUTE: u32 = 10;
 pub(super) struct PreparedOrder {
     /// One for each form of the order's IDs. There is at least one.
     pub(super) receipts: Vec<DraftReceipt>,
-    /// The entries for the revocation table: the revocations, and any *reminders*. A reminder makes the nodes repeat a
-    /// revocation later, to also cover the tokens that were issued in between.
+    /// The entries for the revocation table, including any reminders.
     pub(super) revocations: Vec<Revocation>,
 }
 
@@ -41,21 +40,21 @@ pub(super) fn submit(
         bodies.extend(order.revocations.into_iter().map(StatementBody::Revocation));
     }
     let mut statements = submit_all(bodies)?.into_iter();
-    let submitted = receipts.into_iter().filter_map(|(form_receipts, entry_count)| {
-        form_receipts.iter().for_each(DraftReceipt::log);
-        let forms = form_receipts.len();
+    let submitted = receipts.into_iter().filter_map(|(spelling_receipts, entry_count)| {
+        spelling_receipts.iter().for_each(DraftReceipt::log);
+        let spellings = spelling_receipts.len();
         // No warning for a signing key, which always has several forms: its thumbprint and its `kid`.
-        let has_spellings = forms > 1 && form_receipts.iter().all(|receipt| receipt.scope != "key");
+        let has_spellings = spellings > 1 && spelling_receipts.iter().all(|receipt| receipt.scope != "key");
         let reports = &node.reports;
         // `admits` rate-limits the log line.
         if has_spellings && reports.admits(node.monotonic_now(), Topic::RevokedId, "forms", MAX_WARNINGS_PER_MINUTE) {
             tracing::warn!(
-                target: "authmesh::revoke", forms,
+                target: "authmesh::revoke", forms = spellings,
                 "an ID contains percent-encoding or surrounding characters, so it was also revoked without them"
             );
         }
         let statements = statements.by_ref().take(entry_count).collect();
-        let receipt = form_receipts.into_iter().next()?;
+        let receipt = spelling_receipts.into_iter().next()?;
         Some(SubmittedOrder { receipt, statements })
     });
     Ok(submitted.collect())
@@ -82,7 +81,6 @@ impl SubmittedOrder {
             let mut progress = statement.wait(deadline, &is_done).await;
             if let Some(slowest) = slowest {
                 progress.committed &= slowest.committed;
-                // `logged`: how many Redis replicas have confirmed it.
                 progress.everywhere &= slowest.everywhere;
                 progress.confirmed &= slowest.confirmed;
                 progress.logged = progress.logged.min(slowest.logged);

@@ -114,7 +114,7 @@ impl Gate {
 }
 
 impl Lane {
-    /// Fails if the breaker would reject a request now. Does not use up an open breaker's test request (probe).
+    /// Fails if the breaker would reject a request now. Does not use up an open breaker's probe.
     fn check_breaker(&self, now: Moment) -> Result<(), GateError> {
         let mut breaker = self.breaker.lock();
         let admission = breaker.enter(now);
@@ -150,7 +150,7 @@ impl CallPermit {
         self.other_lane.breaker.lock().succeeded();
     }
 
-    /// Records a failed request. `jitter` is a random number for the breaker's backoff.
+    /// Records a failed request.
     pub(crate) fn failed(mut self, error: &UpstreamError, now: Moment, jitter: u32) {
         let is_probe = std::mem::take(&mut self.is_probe);
         let record = |lane: &Lane, is_probe| lane.breaker.lock().failed(now, error.retry_after, jitter, is_probe);

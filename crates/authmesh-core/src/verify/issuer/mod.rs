@@ -1,11 +1,8 @@
 //! An issuer: its current JWKS, and the refreshes that replace the JWKS.
 //!
 //! [`authmesh_proto::keys`] decides when and how to refresh, and this module executes those decisions. A refresh runs
-//! in its own task, and continues if the waiting callers give up. Each distinct JWKS has a *generation*, a cluster-wide
-//! version number. Nodes announce a new generation by storing it in an entry of the revocation table, in the field
-//! `not_before`. Without Redis, an issuer's *owners* are the nodes that fetch its JWKS for the cluster. `now.boot` is
-//! the node's monotonic clock. The *machine* is the `KeyMachine`, and a `keys::JwksRecord` is an unparsed JWKS with its
-//! generation, whereas a plain `JwksRecord` is a parsed one.
+//! in its own task, and continues if the waiting callers give up. Nodes announce a new JWKS generation by storing it in
+//! an entry of the revocation table, in the field `not_before`.
 
 mod clock;
 mod pattern;
@@ -52,10 +49,10 @@ const REPLACED_KEY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The background task wakes at least this often, because the node's clock can run differently from tokio's timers.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 const KEY_STORE_RETRY_DELAY: Duration = Duration::from_secs(30);
-/// For the argument `may_ask_owners`: the refresh may request the JWKS from the issuer's owners.
-const MAY_ASK_OWNERS: bool = true;
+/// For the argument `may_query_owners`: the refresh may request the JWKS from the issuer's owners.
+const MAY_QUERY_OWNERS: bool = true;
 
-/// An issuer that is configured, or *learned*: added when a token's `iss` matched an [`IssuerTemplate`].
+/// An issuer that is configured, or learned through an [`IssuerTemplate`].
 #[derive(Debug)]
 pub(crate) struct Issuer {
     pub(crate) url: Arc<str>,
@@ -66,7 +63,7 @@ pub(crate) struct Issuer {
     machine: Mutex<KeyMachine>,
     current: ArcSwapOption<Keys>,
     /// This node's own count of changes to the JWKS, unlike the cluster-wide generation. 0 if there is no JWKS.
-    edition: AtomicU64,
+    jwks_version: AtomicU64,
     /// Until when the current JWKS is trusted, in nanoseconds of the monotonic clock.
     trusted_until: AtomicU64,
     completed: watch::Sender<CompletedRefresh>,
@@ -114,7 +111,7 @@ impl Issuer {
             limits: KeySetLimits::default(),
             machine: Mutex::new(KeyMachine::new(policy, now)),
             current: ArcSwapOption::empty(),
-            edition: AtomicU64::new(0),
+            jwks_version: AtomicU64::new(0),
             trusted_until: AtomicU64::new(0),
             completed: watch::Sender::default(),
             last_error: Mutex::new(None),
@@ -180,8 +177,8 @@ impl Issuer {
         self.node.upgrade()
     }
 
-    pub(crate) fn edition(&self) -> u64 {
-        self.edition.load(Ordering::Acquire)
+    pub(crate) fn jwks_version(&self) -> u64 {
+        self.jwks_version.load(Ordering::Acquire)
     }
 
     /// The keyed hash under which the generations of this issuer's JWKS are stored in the revocation table.
@@ -197,14 +194,14 @@ impl Issuer {
         };
         let due_refresh = self.machine.lock().record_use(now);
         if let Some(refresh) = due_refresh {
-            self.spawn_refresh(node, refresh, MAY_ASK_OWNERS);
+            self.spawn_refresh(node, refresh, MAY_QUERY_OWNERS);
         }
         Ok(keys)
     }
 
     pub(crate) async fn await_keys(self: &Arc<Self>, node: &Arc<Node>) -> Result<Arc<Keys>, VerifyError> {
         let completed = self
-            .await_refresh(node, 0, MAY_ASK_OWNERS, |machine, now| machine.want_jwks(now))
+            .await_refresh(node, 0, MAY_QUERY_OWNERS, |machine, now| machine.want_jwks(now))
             .await;
         match self.trusted_keys(node.monotonic_now()) {
             Some(keys) => Ok(keys),
@@ -222,12 +219,12 @@ impl Issuer {
         self: &Arc<Self>,
         node: &Arc<Node>,
         kid: &str,
-        may_ask_owners: bool,
+        may_query_owners: bool,
         has_key: impl Fn(&KeySet) -> bool,
     ) -> Result<Arc<Keys>, VerifyError> {
         let matching_keys = || {
             self.trusted_keys(node.monotonic_now())
-                .filter(|keys| has_key(&keys.set))
+                .filter(|keys| has_key(&keys.jwks))
         };
         let mut last_seen = 0;
         // Two attempts suffice: if the first joins a refresh that began before this call, the second gets a later one.
@@ -236,7 +233,7 @@ impl Issuer {
                 return Ok(keys);
             }
             let want = |machine: &mut KeyMachine, now| self.want_kid(machine, now, kid);
-            let completed = self.await_refresh(node, last_seen, may_ask_owners, want).await;
+            let completed = self.await_refresh(node, last_seen, may_query_owners, want).await;
             match (matching_keys(), completed) {
                 (Some(keys), _) => return Ok(keys),
                 (None, Err(error)) => return Err(error),
@@ -253,7 +250,7 @@ impl Issuer {
     /// Refreshes the JWKS at an operator's request.
     pub(crate) async fn refresh(self: &Arc<Self>, node: &Arc<Node>) -> Result<(), VerifyError> {
         let by_operator = true;
-        let completed = self.await_new_refresh(node, MAY_ASK_OWNERS, by_operator).await;
+        let completed = self.await_new_refresh(node, MAY_QUERY_OWNERS, by_operator).await;
         completed.map(drop)
     }
 
@@ -261,28 +258,27 @@ impl Issuer {
     async fn await_new_refresh(
         self: &Arc<Self>,
         node: &Arc<Node>,
-        may_ask_owners: bool,
+        may_query_owners: bool,
         by_operator: bool,
     ) -> Result<CompletedRefresh, VerifyError> {
         let want = |machine: &mut KeyMachine, now| match by_operator {
             true => machine.want_refresh_now(now),
             false => machine.want_refresh(now),
         };
-        let completed = self.await_refresh(node, 0, may_ask_owners, want).await?;
+        let completed = self.await_refresh(node, 0, may_query_owners, want).await?;
         if completed.proves_absence {
             return Ok(completed);
         }
-        self.await_refresh(node, completed.number, may_ask_owners, want).await
+        self.await_refresh(node, completed.number, may_query_owners, want).await
     }
 
     /// Starts or joins a refresh, as `want` decides, and waits for it to complete. `last_seen` is the number of a
     /// refresh that the caller has already waited for, or 0. Any later refresh has begun after the caller arrived.
-    /// Without `may_ask_owners`, a new refresh does not wait for the nodes that fetch this JWKS for the cluster.
     async fn await_refresh(
         self: &Arc<Self>,
         node: &Arc<Node>,
         last_seen: u64,
-        may_ask_owners: bool,
+        may_query_owners: bool,
         want: impl FnOnce(&mut KeyMachine, Moment) -> CallerAction,
     ) -> Result<CompletedRefresh, VerifyError> {
         let mut completed = self.completed.subscribe();
@@ -297,10 +293,10 @@ impl Issuer {
             CallerAction::Absent => return Err(VerifyError::UnknownKey),
             CallerAction::RetryLater { retry_after } => return Err(self.unavailable_error(node, retry_after)),
             CallerAction::Fetch(refresh) => {
-                self.spawn_refresh(node, refresh, may_ask_owners);
+                self.spawn_refresh(node, refresh, may_query_owners);
                 (refresh.number, true)
             }
-            // `proves`: that refresh has not begun yet, so it will prove that a missing key does not exist.
+            // Only a refresh that has not begun yet proves that a missing key does not exist.
             CallerAction::Wait { refresh, proves } => {
                 // The machine may have rescheduled a planned refresh to an earlier time.
                 self.schedule_changed.notify_one();
@@ -320,8 +316,8 @@ impl Issuer {
         })
     }
 
-    /// Asks the machine for a JWKS with this `kid`. A learned issuer is *on trial* until it has had a valid token, and
-    /// its fetches are charged to a separate rate limit. `settle` refunds the charge if no new fetch results.
+    /// Requests a JWKS with this `kid`. The fetches of an issuer on trial are charged to a separate budget, and
+    /// refunded if no new fetch results.
     fn want_kid(&self, machine: &mut KeyMachine, now: Moment, kid: &str) -> CallerAction {
         let charge = match self.charge_trial_budget(now) {
             Ok(charge) => charge,
@@ -364,7 +360,7 @@ impl Issuer {
     /// Waits briefly for the refresh that a failed signature has just started, if any. Returns whether it has changed
     /// the keys. Only for sign-outs, which no one repeats after a rejection.
     pub(crate) async fn await_replaced_key(&self, now: Moment) -> bool {
-        let (edition, mut completed) = (self.edition(), self.refreshes());
+        let (jwks_version, mut completed) = (self.jwks_version(), self.refreshes());
         let is_refreshing = {
             let machine = self.machine.lock();
             machine.current_refresh().is_some() || machine.poll_timeout() <= now
@@ -372,7 +368,7 @@ impl Issuer {
         if is_refreshing {
             let _ = tokio::time::timeout(REPLACED_KEY_TIMEOUT, completed.changed()).await;
         }
-        self.edition() != edition
+        self.jwks_version() != jwks_version
     }
 
     /// The `kid` that triggered the last refresh. The refresh looks for this key in the JWKS of other nodes.
@@ -402,8 +398,8 @@ impl Issuer {
     }
 
     /// Runs a refresh in its own task. The machine already considers it started.
-    fn spawn_refresh(self: &Arc<Self>, node: &Arc<Node>, refresh: RefreshRequest, may_ask_owners: bool) {
-        let refresh = Refresh::new(self, node, refresh, may_ask_owners);
+    fn spawn_refresh(self: &Arc<Self>, node: &Arc<Node>, refresh: RefreshRequest, may_query_owners: bool) {
+        let refresh = Refresh::new(self, node, refresh, may_query_owners);
         node.tasks.spawn(refresh.run());
     }
 
@@ -463,7 +459,7 @@ impl Issuer {
                 (machine.tick(now), machine.poll_timeout())
             };
             if let Some(refresh) = refresh {
-                this.spawn_refresh(&node, refresh, MAY_ASK_OWNERS);
+                this.spawn_refresh(&node, refresh, MAY_QUERY_OWNERS);
             }
             let sleep = next_tick.since(now).min(MAX_SLEEP);
             tokio::select! {
@@ -479,9 +475,9 @@ impl Issuer {
 /// An installed JWKS.
 #[derive(Debug)]
 pub(crate) struct Keys {
-    pub(crate) set: Arc<KeySet>,
+    pub(crate) jwks: Arc<KeySet>,
     /// This node's count of changes to the JWKS. Cached verdicts store it to detect such changes.
-    pub(crate) edition: u64,
+    pub(crate) jwks_version: u64,
     /// The JWKS as nodes share it: the document, its generation, and when it was fetched.
     pub(crate) shared: Arc<keys::JwksRecord>,
     source: Source,
@@ -497,7 +493,7 @@ impl Keys {
 /// A parsed JWKS that is not installed yet.
 #[derive(Debug, Clone)]
 struct ParsedJwks {
-    set: Arc<KeySet>,
+    jwks: Arc<KeySet>,
     shared: Arc<keys::JwksRecord>,
     /// The `kid`s that the issuer has reused for another key. The previous key was kept.
     reused_kids: Arc<[Arc<str>]>,
@@ -505,17 +501,17 @@ struct ParsedJwks {
 
 impl Issuer {
     fn parse(&self, shared: keys::JwksRecord) -> Result<ParsedJwks, KeySetError> {
-        let set = KeySet::parse(&shared.document, &self.limits)?;
+        let jwks = KeySet::parse(&shared.document, &self.limits)?;
         let current = self
             .current_keys()
             .filter(|_| self.machine.lock().policy().refuse_changed_keys);
-        let (set, reused_kids) = match current {
+        let (jwks, reused_kids) = match current {
             // For each `kid` that now names another key, keeps the current key.
-            Some(keys) => set.keeping(&keys.set),
-            None => (set, Vec::new()),
+            Some(keys) => jwks.keeping(&keys.jwks),
+            None => (jwks, Vec::new()),
         };
         Ok(ParsedJwks {
-            set: Arc::new(set),
+            jwks: Arc::new(jwks),
             shared: Arc::new(shared),
             reused_kids: reused_kids.into(),
         })
@@ -524,7 +520,7 @@ impl Issuer {
     /// Makes a JWKS the current one. Returns whether the keys have changed.
     fn install(&self, node: &Node, parsed: &ParsedJwks, source: Source) -> bool {
         let current = self.current.load_full();
-        let is_unchanged = current.as_ref().is_some_and(|keys| *keys.set == *parsed.set);
+        let is_unchanged = current.as_ref().is_some_and(|keys| *keys.jwks == *parsed.jwks);
         let is_same_document = current
             .as_ref()
             .is_some_and(|keys| keys.shared.document == parsed.shared.document);
@@ -536,19 +532,19 @@ impl Issuer {
         if !is_unchanged {
             self.log_changes(node, current.as_deref(), parsed);
         }
-        let edition = current.as_ref().map_or(0, |keys| keys.edition) + u64::from(!is_unchanged);
+        let jwks_version = current.as_ref().map_or(0, |keys| keys.jwks_version) + u64::from(!is_unchanged);
         self.current.store(Some(Arc::new(Keys {
-            set: match current {
-                Some(keys) if is_unchanged => Arc::clone(&keys.set),
-                _ => Arc::clone(&parsed.set),
+            jwks: match current {
+                Some(keys) if is_unchanged => Arc::clone(&keys.jwks),
+                _ => Arc::clone(&parsed.jwks),
             },
-            edition,
+            jwks_version,
             shared: Arc::clone(&parsed.shared),
             source,
             signers: Signers::default(),
         })));
-        // Stored after the JWKS, so that a reader of the new edition finds the new JWKS.
-        self.edition.store(edition, Ordering::Release);
+        // Stored after the JWKS, so that a reader of the new JWKS version finds the new JWKS.
+        self.jwks_version.store(jwks_version, Ordering::Release);
         let is_from_issuer = source == Source::Issuer;
         self.is_provisional
             .store(!is_from_issuer && !node.was_coherent(), Ordering::Release);
@@ -556,7 +552,7 @@ impl Issuer {
     }
 
     fn log_changes(&self, node: &Node, current: Option<&Keys>, parsed: &ParsedJwks) {
-        for skipped in parsed.set.skipped() {
+        for skipped in parsed.jwks.skipped() {
             node.counters.keys_skipped.add();
             if skipped.reason.exposes_secret() {
                 tracing::error!(target: "authmesh::audit", issuer = &*self.url, index = skipped.index, reason = skipped.reason.to_string(),
@@ -577,19 +573,19 @@ impl Issuer {
             target: "authmesh::issuer",
             issuer = &*self.url,
             generation,
-            keys = parsed.set.len(),
+            keys = parsed.jwks.len(),
             "the issuer has a new JWKS"
         );
         let Some(current) = current else { return };
         let name = |key: &VerificationKey| key.kid().map_or_else(|| "(none)".to_owned(), ToString::to_string);
-        for key in parsed.set.added_to(&current.set) {
+        for key in parsed.jwks.added_to(&current.jwks) {
             node.counters.keys_added.add();
             tracing::info!(target: "authmesh::audit", issuer = &*self.url, generation, kid = name(key), "a signing key was added");
         }
-        // With the sets swapped, `added_to` returns the removed keys.
-        for key in current.set.added_to(&parsed.set) {
+        // With the arguments swapped, `added_to` returns the removed keys.
+        for key in current.jwks.added_to(&parsed.jwks) {
             node.counters.keys_removed.add();
-            if key.kid().is_some() && parsed.set.iter().any(|other| other.kid() == key.kid()) {
+            if key.kid().is_some() && parsed.jwks.iter().any(|other| other.kid() == key.kid()) {
                 tracing::warn!(target: "authmesh::audit", issuer = &*self.url, generation, kid = name(key),
                     "a signing key was replaced by another key with the same kid; tokens signed by the old key are invalid");
             } else {
@@ -697,10 +693,10 @@ impl Issuer {
         let keys = self.current.load_full();
         IssuerStatus {
             issuer: self.url.to_string(),
-            keys: keys.as_ref().map_or(0, |keys| keys.set.len()),
+            keys: keys.as_ref().map_or(0, |keys| keys.jwks.len()),
             skipped: keys.as_ref().map_or_else(Vec::new, |keys| {
                 let describe = |key: &SkippedKey| format!("key {}: {}", key.index, key.reason);
-                keys.set.skipped().iter().map(describe).collect()
+                keys.jwks.skipped().iter().map(describe).collect()
             }),
             generation: keys.as_ref().map_or(0, |keys| keys.generation()),
             age_seconds: machine.fetched_at().map(|at| now.since(at).as_secs()),
@@ -727,13 +723,13 @@ pub struct SigningKeys(pub(crate) Arc<Keys>);
 impl SigningKeys {
     /// The keys, ordered by `kid`.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &VerificationKey> {
-        self.0.set.iter().map(|key| &**key)
+        self.0.jwks.iter().map(|key| &**key)
     }
 
     /// The key with this `kid`.
     #[must_use]
     pub fn get(&self, kid: &str) -> Option<&VerificationKey> {
-        self.0.set.named(kid).first().map(|key| &**key)
+        self.0.jwks.named(kid).first().map(|key| &**key)
     }
 
     /// The cluster-wide generation of the JWKS. It increases when the JWKS changes.
@@ -794,7 +790,7 @@ impl Issuer {
         // The node that fetched the JWKS writes all keys. Other nodes only write missing and replaced keys.
         let has_fetched = keys.source == Source::Issuer;
         let mut current_keys = BTreeMap::new();
-        for key in keys.set.iter() {
+        for key in keys.jwks.iter() {
             let Some(kid) = key.kid().filter(|kid| !current_keys.contains_key(*kid)) else {
                 continue;
             };

@@ -9,7 +9,7 @@ use super::IssuerTemplate;
 use crate::base::error::BuildError;
 use crate::base::limits;
 
-/// The lowest allowed `max_issuers`, which limits how many matching issuers a node adds (*learns*) from tokens.
+/// The lowest allowed `max_issuers`.
 const MIN_LEARNED_ISSUERS: usize = 8;
 /// Limits for the value of a parameter. RFC 1035 section 2.3.4 sets the limit for labels.
 const MAX_SEGMENT_BYTES: usize = 128;
@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_meet_if_an_issuer_could_match_both() {
+    fn patterns_overlap_if_an_issuer_could_match_both() {
         let meet = |a: &str, b: &str| {
             let (a, b) = (pattern(a), pattern(b));
             assert_eq!(a.overlaps(&b), b.overlaps(&a));

@@ -1,8 +1,9 @@
-//! Issuers that a node learns from tokens, such as the tenants of a provider.
+//! A *template* is a URL pattern for many issuers, such as the tenants of a provider. A *learned issuer* is one that
+//! the node added because a token's `iss` matched a template.
 //!
 //! Anyone can write a token that names a matching issuer, so an issuer is *on trial* until one of its tokens has been
-//! verified. Issuers on trial share one *budget* (rate limit) for JWKS fetches, and are removed if no valid token
-//! arrives soon. They never evict a verified issuer. An issuer's keys are *trusted* until its JWKS is too old to use.
+//! verified. Issuers on trial share one budget for JWKS fetches, and are removed if no valid token arrives soon. They
+//! never evict a verified issuer.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
@@ -265,7 +266,7 @@ impl Template {
                     retry_after: failure.retry_at.since(now).max(Duration::from_secs(1)),
                 });
             }
-            if let Err(retry_after) = state.budget.draw(now) {
+            if let Err(retry_after) = state.budget.charge(now) {
                 node.counters.issuers_refused.add();
                 return Err(VerifyError::CouldNotAsk {
                     what: "the rate limit for new issuers is reached".to_owned(),
@@ -506,7 +507,7 @@ impl Issuer {
         let Some(template) = learned.template.upgrade() else {
             return Ok(None);
         };
-        template.state.lock().budget.draw(now)?;
+        template.state.lock().budget.charge(now)?;
         Ok(Some(BudgetCharge { learned, template }))
     }
 }
@@ -533,7 +534,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn some_places_are_reserved_for_issuers_on_trial() {
+    fn some_capacity_is_reserved_for_issuers_on_trial() {
         assert_eq!([8, 16, 17, 256, 4096].map(trial_slots), [1, 1, 2, 16, 256]);
     }
 }

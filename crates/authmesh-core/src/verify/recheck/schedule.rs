@@ -1,10 +1,10 @@
-//! Decides when to recheck a token, that is, to confirm with the provider that it is active. Callers pass in the time.
+//! Decides when to recheck a token. Callers pass in the time.
 
 use std::time::Duration;
 
 use authmesh_proto::time::Moment;
 
-use crate::verify::introspection::{AnswerTimes, UpstreamRules};
+use crate::verify::introspection::{ResponseTimes, UpstreamRules};
 
 /// The delay after a token's first failed recheck. It doubles with each failure, up to 90 % of a response's lifetime.
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -117,7 +117,7 @@ impl Schedule {
     }
 
     /// Records a response that confirms the token.
-    pub(crate) fn confirm(&mut self, times: &AnswerTimes) {
+    pub(crate) fn confirm(&mut self, times: &ResponseTimes) {
         *self = Self {
             age_at: (times.called_at, Duration::ZERO),
             confirmed_until: times.fresh_until,
@@ -126,8 +126,8 @@ impl Schedule {
         };
     }
 
-    /// Records that the recheck that began at `started_at` got no response. `lifetime` is how long a response counts as
-    /// a confirmation, and `jitter` is a random number.
+    /// Records that the recheck that began at `started_at` got no response. A response counts as a confirmation for
+    /// `lifetime`.
     pub(crate) fn fail(&mut self, started_at: Moment, now: Moment, lifetime: Duration, jitter: u32) {
         self.discount_idle_time(started_at);
         let backoff = FIRST_RETRY_DELAY.saturating_mul(2u32.saturating_pow(self.failures));

@@ -1,14 +1,12 @@
-//! Calls the provider for a recheck, which confirms that a token with a valid signature is still active.
+//! Calls the provider for a recheck.
 //!
 //! The claims come from the signed token, so the response cache stores a placeholder instead of the provider's claims.
-//! A *marker* records that a token was reported as inactive, so that it stays rejected during an outage. Nodes share
-//! their markers through Redis.
 
 use std::sync::Arc;
 
-use super::markers::{InactiveMarkers, SignedToken};
+use super::inactive_records::{InactiveRecords, SignedToken};
 use crate::ports::{ActiveToken, BoxFuture, TokenSource, TokenState, UpstreamError};
-use crate::verify::introspection::ProviderAnswer;
+use crate::verify::introspection::ProviderResponse;
 
 /// The cached claims if the provider reports the token as active.
 const ACTIVE: &str = "{}";
@@ -16,36 +14,39 @@ const ACTIVE: &str = "{}";
 const UNSUPPORTED: &str = r#"{"unsupported":true}"#;
 
 /// Whether a cached response says nothing about its token.
-pub(crate) fn is_unsupported(answer: &ProviderAnswer) -> bool {
-    answer.claims == UNSUPPORTED
+pub(crate) fn is_unsupported(response: &ProviderResponse) -> bool {
+    response.claims == UNSUPPORTED
 }
 
-/// Calls the provider. It also updates the markers, because a call can outlive the requests that wait for it.
+/// Calls the provider. It also updates the inactive records, because a call can outlive the requests that wait for it.
 #[derive(Debug)]
 pub(super) struct RecheckSource {
     provider: Arc<dyn TokenSource>,
-    markers: Arc<InactiveMarkers>,
+    inactive_records: Arc<InactiveRecords>,
 }
 
 impl RecheckSource {
-    pub(super) const fn new(provider: Arc<dyn TokenSource>, markers: Arc<InactiveMarkers>) -> Self {
-        Self { provider, markers }
+    pub(super) const fn new(provider: Arc<dyn TokenSource>, inactive_records: Arc<InactiveRecords>) -> Self {
+        Self {
+            provider,
+            inactive_records,
+        }
     }
 
     async fn call(&self, text: &str) -> Result<TokenState, UpstreamError> {
         let token = SignedToken::new(text.as_bytes());
-        let start = self.markers.start_call(&token).await;
+        let start = self.inactive_records.start_call(&token).await;
         let claims = match self.provider.recheck(text).await? {
             Some(TokenState::Active(_)) => {
-                self.markers.clear(&token, start).await;
+                self.inactive_records.clear(&token, start).await;
                 ACTIVE
             }
             Some(TokenState::Inactive) => {
-                self.markers.set(&token).await;
+                self.inactive_records.set(&token).await;
                 return Ok(TokenState::Inactive);
             }
             // `None`: the provider cannot check this token.
-            None if self.markers.contains(&token).await => return Ok(TokenState::Inactive),
+            None if self.inactive_records.contains(&token).await => return Ok(TokenState::Inactive),
             None => UNSUPPORTED,
         };
         Ok(TokenState::Active(Box::new(ActiveToken {

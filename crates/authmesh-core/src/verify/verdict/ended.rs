@@ -1,5 +1,4 @@
-//! Waits for a verdict to become invalid. For streams, sockets and long requests. An [`Answer`] is a verifier's result:
-//! a verdict, and how it was reached. A verdict's *basis* is the JWT's signing key, or the provider's response.
+//! Waits for a verdict to become invalid. For streams, sockets and long requests.
 
 use std::fmt;
 use std::sync::Arc;
@@ -172,14 +171,14 @@ impl Verdict {
             return Err(Ended::Revoked(revocation.kind));
         }
         let now = node.now();
-        // `until` is the token's expiry, leeway included. `now.boot`, below, is the monotonic clock.
+        // The limit includes the leeway.
         if now.wall >= self.until {
             return Err(Ended::Expired);
         }
         let mut sleep = Duration::from_secs(self.until - now.wall);
         if let Basis::Key { issuer, signer } = &self.basis {
             let keys = issuer.trusted_keys(now.boot).ok_or(Ended::KeysUntrusted)?;
-            if !keys.set.contains(&signer.key) {
+            if !keys.jwks.contains(&signer.key) {
                 return Err(Ended::KeyGone);
             }
             sleep = sleep.min(issuer.trusted_until().since(now.boot));

@@ -1,4 +1,4 @@
-//! The L1 entry for a verdict, which is the cached result of verifying a token.
+//! The L1 entry for a verdict.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -8,14 +8,14 @@ use authmesh_proto::time::{Moment, Unix};
 
 use super::recheck::RecheckState;
 use crate::cluster::l1::{ARC_BYTES, Row, RowState, allocated};
-use crate::verify::introspection::AnswerTimes;
+use crate::verify::introspection::ResponseTimes;
 use crate::verify::issuer::Issuer;
 use crate::verify::verdict::Verdict;
 
 /// A verdict in L1, with everything that a hit checks.
 #[derive(Debug)]
 pub(crate) struct VerdictEntry {
-    /// The entry's cache key and bookkeeping in L1, which calls its entries *rows*.
+    /// The entry's cache key and bookkeeping in L1.
     pub(crate) state: RowState,
     pub(crate) verdict: Arc<Verdict>,
     pub(crate) source: VerdictSource,
@@ -24,7 +24,7 @@ pub(crate) struct VerdictEntry {
     pub(crate) stamps: [Stamp; 2],
     /// The node's count of applied revocations when this verdict was last checked against them.
     pub(crate) revocation_counter: AtomicU64,
-    /// This node's count of the issuer's JWKS changes (the *edition*) when the signing key was last found in the JWKS.
+    /// The issuer's JWKS version when the signing key was last found in the JWKS.
     pub(crate) jwks_version: AtomicU64,
     /// When the signature was verified, or the provider was asked.
     pub(crate) verified_at: Moment,
@@ -47,7 +47,7 @@ pub(crate) enum VerdictSource {
 impl VerdictSource {
     /// Whether the JWKS is trusted and still has `jwks_version`, or the provider's response is still fresh.
     pub(crate) fn is_valid(&self, jwks_version: u64, now: Moment) -> bool {
-        let has_same_keys = |issuer: &Issuer| issuer.is_trusted(now) && issuer.edition() == jwks_version;
+        let has_same_keys = |issuer: &Issuer| issuer.is_trusted(now) && issuer.jwks_version() == jwks_version;
         match self {
             Self::Keys(issuer) => has_same_keys(issuer),
             Self::Rechecked(state) => has_same_keys(&state.issuer),
@@ -74,7 +74,7 @@ impl Row for VerdictEntry {
 /// The deadlines and refresh state of the provider's response.
 #[derive(Debug)]
 pub(crate) struct ProviderState {
-    pub(super) times: AnswerTimes,
+    pub(super) times: ResponseTimes,
     /// Whether a background refresh has been started.
     pub(super) refreshing: AtomicBool,
 }

@@ -1,7 +1,4 @@
-//! Explains whether the node would accept a token and why, for operators who debug a rejection. A *scope* is a
-//! revocable ID, not an OAuth scope. An `upstream` is a provider that the node calls to validate tokens. An issuer
-//! *template* is a URL pattern that matches many issuers. A JWKS's *generation* is its version in the cluster.
-//! `now.boot` is the monotonic clock.
+//! Explains whether the node would accept a token and why, for operators who debug a rejection.
 
 use std::sync::Arc;
 
@@ -183,7 +180,6 @@ impl Verifier {
     /// verdict must not grant access, because no proof of possession was checked.
     #[doc(hidden)]
     pub async fn explain_with_verdict(&self, token: &[u8]) -> (Explanation, Option<Arc<Verdict>>) {
-        // An *answer* is a verdict, with details such as its age and the cache level that had it.
         let answer = self.answer_without_proof(token).await;
         let (decision, code, reason) = match &answer {
             Ok(answer) => {
@@ -251,7 +247,7 @@ impl Verifier {
         let now = self.shared.node.now();
         let status = query.upstream.status();
         let cache_key = query.upstream.entry_name(query.token.as_bytes());
-        let response = query.upstream.answers.cached(&cache_key);
+        let response = query.upstream.responses.cached(&cache_key);
         explanation.issuer = Some(ExplainedIssuer {
             url: status.issuer,
             known: true,
@@ -273,8 +269,8 @@ impl Verifier {
                 Some(response) => Some(now.boot.since(response.called_at(now)).as_secs()),
                 None if is_inactive => {
                     // Inactive tokens have their own cache. Without an entry there, the provider was called just now.
-                    let asked_at = query.upstream.inactive.asked_at(&cache_key).unwrap_or(now.boot);
-                    Some(now.boot.since(asked_at).as_secs())
+                    let called_at = query.upstream.inactive.called_at(&cache_key).unwrap_or(now.boot);
+                    Some(now.boot.since(called_at).as_secs())
                 }
                 None => explanation.age_seconds,
             },
@@ -333,7 +329,7 @@ impl Verifier {
                 generation: status.map(|status| status.generation),
             });
             if let Some(keys) = issuer.and_then(|issuer| issuer.trusted_keys(now.boot)) {
-                key.in_current_set = keys.set.candidates(jws.header()).is_ok();
+                key.in_current_set = keys.jwks.candidates(jws.header()).is_ok();
                 if is_revoked
                     && let Ok(signing_key) = check_signature(&keys, &jws, rules.algorithms)
                     && let Ok(valid_claims) = claims::check(rules, jws.header().typ(), now.wall, &payload)
@@ -357,7 +353,7 @@ impl Verifier {
             });
             explanation.accepted_issuers = self.policy().issuers.keys().cloned().collect();
             let mut key_sets = self.shared.all_issuers().filter_map(|issuer| issuer.current_keys());
-            key.in_current_set = key_sets.any(|keys| keys.set.candidates(jws.header()).is_ok());
+            key.in_current_set = key_sets.any(|keys| keys.jwks.candidates(jws.header()).is_ok());
         }
         explanation.key = Some(key);
     }

@@ -6,13 +6,7 @@
 //!          miss -> issuer -> JWKS -> signature -> claims -> revocations -> recheck -> fill L1 --> proof of possession
 //! ```
 //!
-//! To follow a cache hit, start at [`Verifier::try_hit_presented`], which finds a [`VerdictEntry`] in L1. The entry's
-//! *stamps* are copies of invalidation counters: if a counter has changed, the entry is out of date. A *recheck*
-//! confirms a signed token with its provider, and an *upstream* is a provider that the node calls. A *presentation* is
-//! a token with the sender's proof of possession. A *template* is a URL pattern for issuers that are added on demand.
-//! An `Answer` is a verdict together with how it was reached. An `EntryName` is the hash of a token by which all nodes
-//! invalidate it, and its *slot* selects an invalidation counter. `boot` is the time by the monotonic clock. The *miss
-//! report* shows an operator where cache misses come from.
+//! To follow a cache hit, start at [`Verifier::try_hit_presented`], which finds a [`VerdictEntry`] in L1.
 
 mod age_limit;
 mod entry;
@@ -442,11 +436,11 @@ impl Verifier {
         }))
     }
 
-    /// Whether the issuer's JWKS still has the signing key. The `edition` counts the JWKS changes on this node, and
-    /// `jwks_version` is the last edition in which the key was found.
+    /// Whether the issuer's JWKS still has the signing key. Searches the JWKS only if it has changed since the key was
+    /// last found.
     fn has_key(&self, issuer: &Issuer, entry: &VerdictEntry) -> bool {
-        let edition = issuer.edition();
-        if entry.jwks_version.load(Ordering::Acquire) == edition {
+        let jwks_version = issuer.jwks_version();
+        if entry.jwks_version.load(Ordering::Acquire) == jwks_version {
             return true;
         }
         let (Some(keys), Some(key)) = (
@@ -455,9 +449,9 @@ impl Verifier {
         ) else {
             return false;
         };
-        let has_key = keys.set.contains(key);
+        let has_key = keys.jwks.contains(key);
         if has_key {
-            entry.jwks_version.store(keys.edition, Ordering::Release);
+            entry.jwks_version.store(keys.jwks_version, Ordering::Release);
         }
         has_key
     }
@@ -518,17 +512,13 @@ impl Verifier {
         };
         if presentation.scheme() != Scheme::Dpop
             && self
-                .rules_for_verdict(verdict)
+                .rules_by_issuer(verdict.issuer())
                 .is_some_and(|rules| rules.bound_as_bearer)
         {
             return Ok(());
         }
         let shared = &self.shared;
         presentation.prove(binding, &shared.node, &self.policy().dpop, &shared.replays)
-    }
-
-    fn rules_for_verdict(&self, verdict: &Verdict) -> Option<&Rules> {
-        self.rules_by_issuer(verdict.issuer())
     }
 
     fn count_proof(&self, proof_result: &Result<(), VerifyError>) {
@@ -624,7 +614,7 @@ impl Verifier {
             check_signature(&keys, &jws, rules.algorithms).inspect_err(|_| issuer.signature_failed(started_at.boot))?;
         let claims = claims::check(rules, jws.header().typ(), started_at.wall, &payload)?;
         node.check_lifetime(claims.issued_at, claims.expires_at, started_at.wall)?;
-        // Verdicts with the same key, algorithm and cluster-wide JWKS version (`generation`) share one `signer`.
+        // Verdicts with the same key, algorithm and JWKS generation share one `signer`.
         let signer = keys
             .signers
             .signer(&key, jws.header().algorithm(), keys.generation())
@@ -661,7 +651,7 @@ impl Verifier {
             source,
             stamps,
             revocation_counter: AtomicU64::new(revocation_counter),
-            jwks_version: AtomicU64::new(keys.edition),
+            jwks_version: AtomicU64::new(keys.jwks_version),
             verified_at: started_at.boot,
             from: claims.from,
             until: claims.until,
@@ -780,7 +770,7 @@ pub(crate) fn check_signature(
     algorithms: AlgorithmSet,
 ) -> Result<Arc<VerificationKey>, VerifyError> {
     let mut last_error = JwsError::UnknownKey;
-    for key in keys.set.candidates(jws.header())? {
+    for key in keys.jwks.candidates(jws.header())? {
         match key.verify(jws, algorithms) {
             Ok(_) => return Ok(Arc::clone(key)),
             Err(error) => last_error = error,
@@ -789,8 +779,8 @@ pub(crate) fn check_signature(
     Err(last_error.into())
 }
 
-/// The *scopes* of a verified token: the keyed hashes by which a revocation can match it. `token` is the SHA-256 of its
-/// signing input, or of the whole opaque token.
+/// The scopes by which a revocation can match a verified token. `token` is the SHA-256 of its signing input, or of the
+/// whole opaque token.
 fn token_scopes(
     node: &Node,
     issuer: &str,

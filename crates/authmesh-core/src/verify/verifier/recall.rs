@@ -1,6 +1,5 @@
 //! Keeps a token's result for reuse within one request. Each use checks the result again, so that a revocation between
-//! two uses takes effect. An *answer* is a verdict, with how it was obtained: its `level` is L1, L2 or `Source` (just
-//! verified). `Ended` says why an answer is no longer valid. `when_blind` says whether a blind node may serve it.
+//! two uses takes effect.
 
 use std::fmt;
 use std::sync::Arc;
@@ -154,7 +153,7 @@ impl Verifier {
         if kept.answer.verdict.binding().is_some() && !has_same_dpop_rules() {
             return None;
         }
-        // If the provider also confirms the token (a recheck), `age` is only that of the signature check. The
+        // If the provider also confirms the token, `age` is only that of the signature check. The
         // confirmation may be older than this verifier allows, if the verifier that kept the answer was less strict.
         if self.max_age < kept.max_age
             && let Some(rechecker) = self.shared.rechecks.get(kept.answer.verdict.issuer())

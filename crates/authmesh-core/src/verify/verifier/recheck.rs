@@ -1,7 +1,4 @@
-//! Applies [rechecks](crate::verify::recheck), which confirm with the provider that a signed token is still active.
-//! They run after all other checks. A *marker* records that the provider has reported a token as inactive. `upstream`
-//! is the provider's client, and its `answers` are the cached responses. An `Answer` is the result of a verification.
-//! A token's `Schedule` says until when it is confirmed, and when its next recheck is due. `boot` is monotonic time.
+//! Applies [rechecks](crate::verify::recheck), which run after all other checks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -145,12 +142,12 @@ impl Verifier {
             Ok(Err(ProviderError::Inactive)) => return Err(ProviderError::Inactive),
             Ok(Err(ProviderError::CouldNotAsk { .. })) => {}
             Err(_) => {
-                let has_marker = rechecker.markers.contains(&SignedToken::new(token)).await;
-                if !has_marker {
+                let has_inactive_record = rechecker.inactive_records.contains(&SignedToken::new(token)).await;
+                if !has_inactive_record {
                     state.update(|schedule| schedule.stop_waiting(started_at, node.monotonic_now(), rules));
                 }
                 node.tasks.spawn(self.until_shutdown(confirm));
-                if has_marker {
+                if has_inactive_record {
                     return Err(ProviderError::Inactive);
                 }
             }
@@ -183,9 +180,9 @@ impl Verifier {
             return Arc::clone(state);
         }
         let now = node.now();
-        // Issuing a token counts as its first confirmation, unless the token has a marker.
+        // Issuing a token counts as its first confirmation, unless the token has an inactive record.
         let schedule = match verdict.issued_at() {
-            Some(issued_at) if !rechecker.markers.contains_locally(&SignedToken::new(token)) => {
+            Some(issued_at) if !rechecker.inactive_records.contains_locally(&SignedToken::new(token)) => {
                 let age = Duration::from_secs(now.wall.saturating_sub(issued_at));
                 Schedule::issued(age, now.boot, rechecker.lifetime())
             }
@@ -247,11 +244,12 @@ impl Verifier {
         let (node, runtime) = (&self.shared.node, &rechecker.upstream.runtime);
         node.counters.upstream_refreshes.add();
         let confirm = self.detached_confirm(token, rechecker, state, Freshness::NotDueForRefresh);
-        let (markers, token) = (Arc::clone(&rechecker.markers), token.to_vec());
+        let (inactive_records, token) = (Arc::clone(&rechecker.inactive_records), token.to_vec());
         let task = Box::pin(async move {
-            // Called for its side effect: if another node has stored a marker in Redis, the lookup invalidates the
-            // verdict at once. Without it, the token would be accepted while the call to the provider hangs.
-            markers.contains(&SignedToken::new(&token)).await;
+            // Called for its side effect: if another node has stored an inactive record in Redis, the lookup
+            // invalidates the verdict at once. Without it, the token would be accepted while the call to the provider
+            // hangs.
+            inactive_records.contains(&SignedToken::new(&token)).await;
             confirm.await
         });
         node.tasks.spawn_on(self.until_shutdown(task), runtime);
@@ -279,7 +277,7 @@ impl Verifier {
     }
 
     /// Gets the provider's response from L1, L2 or the provider, counts the result, and records it in the token's
-    /// schedule. Without a response, a token with a marker is inactive.
+    /// schedule. Without a response, a token that was recorded as inactive stays so.
     async fn confirm(
         &self,
         token: &[u8],
@@ -292,7 +290,7 @@ impl Verifier {
         // A JWS is ASCII.
         let text = String::from_utf8_lossy(token);
         // Sensitive routes have a reserved part of the concurrency limit, so a backlog of rechecks cannot fail them.
-        let call = self.upstream_answer(upstream, &text, upstream.entry_name(token), freshness, self.sensitive);
+        let call = self.upstream_response(upstream, &text, upstream.entry_name(token), freshness, self.sensitive);
         let timeout = upstream.rules.hard_timeout;
         let result = tokio::time::timeout(timeout, call).await;
         let result =
@@ -302,14 +300,14 @@ impl Verifier {
             state.update(|schedule| schedule.fail(started_at, node.monotonic_now(), rechecker.lifetime(), jitter));
         };
         match &result {
-            Ok((answer, _)) => {
+            Ok((response, _)) => {
                 let now = node.now();
-                let times = answer.times(&upstream.rules, now);
-                if is_unsupported(answer) {
+                let times = response.times(&upstream.rules, now);
+                if is_unsupported(response) {
                     rechecker.count_unsupported(node);
                 } else {
                     rechecker.count_active(node);
-                    rechecker.markers.clear_locally(&signed, times.called_at);
+                    rechecker.inactive_records.clear_locally(&signed, times.called_at);
                 }
                 match now.boot < times.fresh_until {
                     true => state.update(|schedule| schedule.confirm(&times)),
@@ -323,7 +321,7 @@ impl Verifier {
             }
             Err(ProviderError::CouldNotAsk { .. }) => {
                 node.counters.rechecks_failed.add();
-                if rechecker.markers.contains(&signed).await {
+                if rechecker.inactive_records.contains(&signed).await {
                     state.update(|schedule| *schedule = Schedule::UNCONFIRMED);
                     return Err(ProviderError::Inactive);
                 }
@@ -345,7 +343,7 @@ impl Verifier {
         };
         let (upstream, now) = (&rechecker.upstream, self.shared.node.now());
         let (name, status) = (upstream.entry_name(token), upstream.status());
-        let response = upstream.answers.cached(&name);
+        let response = upstream.responses.cached(&name);
         explanation.recheck = Some(match (answer, &response) {
             (Err(VerifyError::Inactive), _) => {
                 explanation.hint = upstream
@@ -364,8 +362,7 @@ impl Verifier {
             (Ok(_), _) => ExplainedRecheck::Active,
         });
         let called_at = response.map(|response| response.called_at(now));
-        // `inactive` is the negative cache.
-        let called_at = called_at.or_else(|| upstream.inactive.asked_at(&name));
+        let called_at = called_at.or_else(|| upstream.inactive.called_at(&name));
         explanation.provider = Some(super::ExplainedProvider {
             asked_seconds_ago: called_at.map(|at| now.boot.since(at).as_secs()),
             failures: status.failures,

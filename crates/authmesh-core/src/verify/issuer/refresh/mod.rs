@@ -3,18 +3,15 @@
 //! A refresh always reports its end to the issuer's state machine and wakes the waiting callers, even after a panic or
 //! at shutdown. If L2 fails, the refresh continues without L2.
 //!
-//! With L2, the node that holds the single-flight lock fetches the JWKS. It then replaces the lock with a record of the
-//! outcome. Without L2, rendezvous hashing (Thaler and Ravishankar, 1998) ranks the nodes (*members*) for each issuer,
-//! and the first ones (its *owners*) fetch for the others. A node only asks members that rank before it, so no two
-//! nodes wait for each other. If nodes disagree about who is alive, there are more fetches.
+//! With L2, the node that holds the single-flight lock fetches the JWKS. It then replaces the lock with a fetch record.
+//! Without L2, rendezvous hashing (Thaler and Ravishankar, 1998) ranks the members for each issuer, and the first ones
+//! become its owners. A node only queries members that rank before it, so no two nodes wait for each other. If nodes
+//! disagree about who is alive, there are more fetches.
 //!
 //! A node without a JWKS, with or without L2, asks random members for their cached JWKS.
-//!
-//! A *generation* is the cluster-wide version number of a JWKS. A node *announces* a new one to all members.
-//! `requested_at` is when the request to the issuer was sent.
 
 mod fetch;
-mod level2;
+mod l2;
 mod members;
 
 use std::sync::Arc;
@@ -31,8 +28,8 @@ use tokio::time::Instant;
 use tracing::{Instrument as _, Span};
 
 use fetch::JwksResponse;
-pub(super) use level2::IssuerNames;
-use level2::{L2State, StoredSet};
+pub(super) use l2::IssuerNames;
+use l2::{L2State, StoredJwks};
 pub(super) use members::MAX_REQUESTS_PER_ISSUER;
 
 use super::{Issuer, ParsedJwks};
@@ -53,15 +50,15 @@ pub(super) struct Refresh {
     request: RefreshRequest,
     config: RefreshConfig,
     machine: KeyRefresh,
-    may_ask_owners: bool,
+    may_query_owners: bool,
     owners: Vec<GossipPeer>,
     began: Instant,
     has_ended: bool,
     /// What the last read found in L2, for the compare-and-swap that replaces it.
-    stored_set: StoredSet,
-    /// A version stamp (`Place`) of the lock's channel in L2, from when this refresh took the lock. The stamp changes
-    /// when Redis loses writes or all of the channel's entries are invalidated. The fetch record carries this stamp, so
-    /// such a change also invalidates the fetch record.
+    stored_jwks: StoredJwks,
+    /// The place of the lock's channel in L2, from when this refresh took the lock. It changes when Redis loses writes
+    /// or all of the channel's entries are invalidated. The fetch record carries this stamp, so such a change also
+    /// invalidates the fetch record.
     lock_place: Option<Place>,
     /// The JWKS that each source has supplied. The machine picks the one to install.
     from_l2: Option<ParsedJwks>,
@@ -90,20 +87,20 @@ enum ActionResult {
 }
 
 impl Refresh {
-    pub(super) fn new(issuer: &Arc<Issuer>, node: &Arc<Node>, request: RefreshRequest, may_ask_owners: bool) -> Self {
+    pub(super) fn new(issuer: &Arc<Issuer>, node: &Arc<Node>, request: RefreshRequest, may_query_owners: bool) -> Self {
         let config = RefreshConfig::for_policy(issuer.machine.lock().policy());
-        let (owners, machine) = plan(issuer, node, request, may_ask_owners);
+        let (owners, machine) = plan(issuer, node, request, may_query_owners);
         Self {
             issuer: Arc::clone(issuer),
             node: Arc::clone(node),
             request,
             config,
             machine,
-            may_ask_owners,
+            may_query_owners,
             owners,
             began: Instant::now(),
             has_ended: false,
-            stored_set: StoredSet::default(),
+            stored_jwks: StoredJwks::default(),
             lock_place: None,
             from_l2: None,
             from_member: None,
@@ -143,7 +140,7 @@ impl Refresh {
         let mut coherent = self.node.validity.wakes.coherence();
         // After the wait, the refresh continues as in an outage.
         let _ = tokio::time::timeout(COHERENCE_TIMEOUT, coherent.wait_for(|coherent| *coherent)).await;
-        (self.owners, self.machine) = plan(&self.issuer, &self.node, self.request, self.may_ask_owners);
+        (self.owners, self.machine) = plan(&self.issuer, &self.node, self.request, self.may_query_owners);
         self.began = Instant::now();
     }
 
@@ -190,7 +187,7 @@ impl Refresh {
                 let kid = issuer.wanted_kid();
                 Box::pin(async move {
                     // `names` says whether the JWKS has a key with this `kid`.
-                    let has_key = move |set: &KeySet| kid.as_ref().is_some_and(|kid| set.names(kid));
+                    let has_key = move |jwks: &KeySet| kid.as_ref().is_some_and(|kid| jwks.names(kid));
                     ActionResult::L2Read(Box::new(issuer.read_l2(&node, &has_key).await))
                 })
             }
@@ -198,7 +195,7 @@ impl Refresh {
                 let (outcome, place) = issuer.take_fetch_lock(&node, nonce, invalid_entry, lock_ttl).await;
                 ActionResult::Lock(outcome, place)
             }),
-            // Charges the fetch to the cluster's rate limit (*budget*) for unknown `kid`s.
+            // The cluster shares one budget for unknown `kid`s.
             Action::ChargeBudget => {
                 Box::pin(async move { ActionResult::BudgetDelay(issuer.charge_budget(&node).await) })
             }
@@ -212,14 +209,14 @@ impl Refresh {
                 let member = self.owners.get(owner).cloned();
                 let why = self.request.reason;
                 let span = span!("authmesh.keys.ask", authmesh.issuer = issuer.label());
-                let ask = async move {
-                    let answer = match member {
-                        Some(member) => issuer.ask_owner(&node, &member, why).await,
+                let call = async move {
+                    let response = match member {
+                        Some(member) => issuer.request_from_owner(&node, &member, why).await,
                         None => Err(None),
                     };
-                    ActionResult::MemberJwks(Box::new(answer))
+                    ActionResult::MemberJwks(Box::new(response))
                 };
-                Box::pin(ask.instrument(span))
+                Box::pin(call.instrument(span))
             }
             // Asks random members for their cached JWKS.
             Action::SearchMembers => {
@@ -235,30 +232,30 @@ impl Refresh {
             }
             Action::RenewLock => {
                 let renew = async move {
-                    node.renew_lease(issuer.names.fetch_record, nonce, lock_ttl).await;
+                    node.renew_lock(issuer.names.fetch_record, nonce, lock_ttl).await;
                 };
                 self.node.tasks.spawn(renew.in_current_span());
                 return None;
             }
             // Checks that this node still has the lock. Unlike `RenewLock`, it waits for the result.
             Action::CheckLock => Box::pin(async move {
-                let is_renewed = node.renew_lease(issuer.names.fetch_record, nonce, lock_ttl).await;
+                let is_renewed = node.renew_lock(issuer.names.fetch_record, nonce, lock_ttl).await;
                 ActionResult::LockRenewed(is_renewed)
             }),
             Action::UseJwks(source) => {
                 self.install_from(source);
                 return None;
             }
-            Action::Finish { outcome: end, proof } => {
-                self.end(end, proof);
+            Action::Finish { outcome, proof } => {
+                self.finish(outcome, proof);
                 return None;
             }
             Action::PublishJwks { changed } => {
-                let stored_set = std::mem::take(&mut self.stored_set);
+                let stored_jwks = std::mem::take(&mut self.stored_jwks);
                 Box::pin(async move {
                     // Before the JWKS, so that a node that finds the JWKS also finds the issuer's clock.
                     issuer.share_clock(&node).await;
-                    ActionResult::Published(issuer.publish(&node, changed, stored_set).await)
+                    ActionResult::Published(issuer.publish(&node, changed, stored_jwks).await)
                 })
             }
             // Replaces the lock with a fetch record, which keeps other nodes from fetching again until it expires.
@@ -275,7 +272,7 @@ impl Refresh {
                 })
             }
             Action::ReleaseLock => Box::pin(async move {
-                node.release_lease(issuer.names.fetch_record, nonce).await;
+                node.release_lock(issuer.names.fetch_record, nonce).await;
                 ActionResult::NoInput
             }),
         })
@@ -284,8 +281,8 @@ impl Refresh {
     fn on_result(&mut self, result: ActionResult) -> Option<Input> {
         Some(match result {
             ActionResult::L2Read(l2) => {
-                self.stored_set = l2.stored;
-                let (jwks, parsed) = l2.set.unzip();
+                self.stored_jwks = l2.stored;
+                let (jwks, parsed) = l2.jwks.unzip();
                 self.from_l2 = parsed;
                 let jwks = jwks.map(|jwks| self.with_replaced_key(jwks));
                 Input::L2Read {
@@ -293,13 +290,13 @@ impl Refresh {
                     fetch_record: l2.fetch_record,
                 }
             }
-            ActionResult::Lock(end, place) => {
+            ActionResult::Lock(outcome, place) => {
                 self.lock_place = place.or(self.lock_place);
-                Input::LockAttempted(end)
+                Input::LockAttempted(outcome)
             }
             ActionResult::BudgetDelay(delay) => Input::BudgetCharged(delay),
             ActionResult::LockGone => Input::LockEnded,
-            ActionResult::MemberJwks(answer) => Input::MemberResponded((*answer).map(|(jwks, parsed)| {
+            ActionResult::MemberJwks(response) => Input::MemberResponded((*response).map(|(jwks, parsed)| {
                 self.from_member = Some(parsed);
                 self.with_replaced_key(jwks)
             })),
@@ -311,9 +308,9 @@ impl Refresh {
     }
 
     /// After a failed signature, any later JWKS may have the wanted key.
-    fn with_replaced_key(&self, mut set: SharedJwks) -> SharedJwks {
-        set.has_kid |= set.newer && self.issuer.machine.lock().wanted_kid() == Some(keys::REPLACED_KID);
-        set
+    fn with_replaced_key(&self, mut jwks: SharedJwks) -> SharedJwks {
+        jwks.has_kid |= jwks.newer && self.issuer.machine.lock().wanted_kid() == Some(keys::REPLACED_KID);
+        jwks
     }
 
     /// Compares the result of a fetch with the current JWKS.
@@ -338,11 +335,11 @@ impl Refresh {
         };
         node.counters.key_fetches_ok.add();
         let current = self.issuer.current_keys();
-        let set = &response.parsed.set;
-        let changed = current.as_ref().is_none_or(|keys| *keys.set != **set);
+        let jwks = &response.parsed.jwks;
+        let changed = current.as_ref().is_none_or(|keys| *keys.jwks != **jwks);
         tracing::debug!(target: "authmesh::issuer", issuer = &*self.issuer.url, changed, "refresh: fetched the JWKS");
         // `a.added_to(b)` returns the keys of `a` that `b` lacks.
-        let keys_removed = current.is_some_and(|keys| keys.set.added_to(set).next().is_some());
+        let keys_removed = current.is_some_and(|keys| keys.jwks.added_to(jwks).next().is_some());
         // A newer generation was announced after the request, so this response may be outdated.
         let is_outdated = self.issuer.announced_generation(node) > response.announced;
         FetchOutcome::Succeeded {
@@ -360,18 +357,18 @@ impl Refresh {
         let local = current.map_or(0, |keys| keys.generation());
         let announced = self.issuer.announced_generation(&self.node);
         // Reuse the generation that another node gave to the same keys. That node's JWKS is either in L2, or this node
-        // has rejected it because their clocks differ (`skewed`).
+        // has rejected it because their clocks differ.
         let from_l2 = self
             .from_l2
             .as_ref()
-            .filter(|jwks| *jwks.set == *response.parsed.set)
+            .filter(|parsed| *parsed.jwks == *response.parsed.jwks)
             .map(|jwks| jwks.shared.generation);
-        let skewed = self.issuer.skewed_generation(&response.parsed.set);
+        let skewed = self.issuer.skewed_generation(&response.parsed.jwks);
         let reusable = from_l2.max(skewed).filter(|number| *number >= announced.max(local));
         let (generation, is_new) = match reusable {
             Some(reusable) => (reusable, false),
             None if changed || local < announced || local == 0 => {
-                (local.max(announced).max(self.stored_set.generation) + 1, true)
+                (local.max(announced).max(self.stored_jwks.generation) + 1, true)
             }
             None => (local, false),
         };
@@ -401,10 +398,11 @@ impl Refresh {
         }
     }
 
-    /// Reports the result to [`Issuer`]. `proves_absence`: the JWKS is so fresh that a `kid` it lacks does not exist.
-    fn end(&mut self, end: RefreshOutcome, proves_absence: bool) {
+    /// Reports the result to [`Issuer`]. Set `proves_absence` if the JWKS is so fresh that a `kid` it lacks does not
+    /// exist.
+    fn finish(&mut self, outcome: RefreshOutcome, proves_absence: bool) {
         self.has_ended = true;
-        let outcome = match &end {
+        let label = match &outcome {
             RefreshOutcome::Fetched { .. } => "fetched",
             // Another node fetched the JWKS.
             RefreshOutcome::Shared { .. } => "taken",
@@ -412,21 +410,21 @@ impl Refresh {
             // The issuer was not called, because of the rate limit or another node's recent failure.
             RefreshOutcome::Skipped { .. } => "refused",
         };
-        Span::current().record("authmesh.end", outcome);
-        let (end, error) = match end {
+        Span::current().record("authmesh.end", label);
+        let (outcome, error) = match outcome {
             RefreshOutcome::Fetched {
                 requested_at, max_age, ..
             } => {
                 let generation = self.issuer.current_keys().map_or(0, |keys| keys.generation());
-                let end = RefreshOutcome::Fetched {
+                let outcome = RefreshOutcome::Fetched {
                     requested_at,
                     max_age,
                     generation,
                 };
-                (end, None)
+                (outcome, None)
             }
-            RefreshOutcome::Shared { .. } => (end, None),
-            RefreshOutcome::Failed { .. } => (end, self.error.take()),
+            RefreshOutcome::Shared { .. } => (outcome, None),
+            RefreshOutcome::Failed { .. } => (outcome, self.error.take()),
             RefreshOutcome::Skipped { retry_after, by_budget } => {
                 self.node.counters.key_trips_refused.add();
                 let what = match by_budget {
@@ -435,25 +433,30 @@ impl Refresh {
                 };
                 let mut error = UpstreamError::new(UpstreamFault::Unreachable, what);
                 error.retry_after = Some(retry_after);
-                (end, Some(error))
+                (outcome, Some(error))
             }
         };
         let (issuer, node) = (&self.issuer, &self.node);
-        self.retry_at = issuer.complete_refresh(node, self.request, end, proves_absence, error);
+        self.retry_at = issuer.complete_refresh(node, self.request, outcome, proves_absence, error);
     }
 }
 
 /// Returns the owners that a refresh may ask, and its state machine.
-fn plan(issuer: &Issuer, node: &Node, request: RefreshRequest, may_ask_owners: bool) -> (Vec<GossipPeer>, KeyRefresh) {
+fn plan(
+    issuer: &Issuer,
+    node: &Node,
+    request: RefreshRequest,
+    may_query_owners: bool,
+) -> (Vec<GossipPeer>, KeyRefresh) {
     let config = RefreshConfig::for_policy(issuer.machine.lock().policy());
-    let owners = match may_ask_owners {
+    let owners = match may_query_owners {
         true => issuer.owners(node),
         false => Vec::new(),
     };
     let (nonce, has_l2) = (Nonce(node.random()), node.ports.has_log);
-    let may_ask_any_member = node.gossip().is_some() && !issuer.is_trusted(node.monotonic_now());
+    let may_query_any_member = node.gossip().is_some() && !issuer.is_trusted(node.monotonic_now());
     let (owner_count, start) = (owners.len(), Moment::ORIGIN);
-    let machine = KeyRefresh::with_search(config, request, nonce, owner_count, may_ask_any_member, has_l2, start);
+    let machine = KeyRefresh::with_search(config, request, nonce, owner_count, may_query_any_member, has_l2, start);
     (owners, machine)
 }
 
@@ -462,7 +465,7 @@ impl Drop for Refresh {
         if !self.has_ended {
             let error = UpstreamError::new(UpstreamFault::Unreachable, "the fetch was aborted");
             self.error = Some(error);
-            self.end(RefreshOutcome::Failed { retry_after: None }, false);
+            self.finish(RefreshOutcome::Failed { retry_after: None }, false);
         }
     }
 }

@@ -1,7 +1,6 @@
-//! Serves the consistency checks (the *observer*) of other nodes (members). They compare revocations by digests: first
-//! one per channel (its *root*), then one per *bucket* (part) of a channel, and finally one per revocation (an
-//! *element*). A request (`CheckRequest`) may also list hashed cache keys (`entries`), whose cached values are then
-//! compared.
+//! Serves the consistency checks of other members. They compare revocations by digests: first each channel's root
+//! digest, then its buckets, then the elements of a bucket. A request may also list entry names, whose cached values
+//! are then compared.
 
 use std::sync::Arc;
 
@@ -11,7 +10,7 @@ use authmesh_proto::revocations::element_digest;
 use authmesh_proto::time::Unix;
 use tokio::sync::Semaphore;
 
-use super::level2::is_served;
+use super::l2::is_served;
 use crate::cluster::cache::Caches;
 use crate::cluster::node::{Extension, Node};
 use crate::ports::Asked;
@@ -32,49 +31,47 @@ impl ObserverResponder {
     }
 }
 
-// The node passes each request that arrives by gossip (`Asked`) to the `Extension` that `answers` its kind.
 impl Extension for ObserverResponder {
-    fn answers(&self, request: &[u8]) -> bool {
+    fn handles(&self, request: &[u8]) -> bool {
         CheckRequest::matches(request)
     }
 
-    fn answer(self: Arc<Self>, node: &Arc<Node>, asked: Asked) {
+    fn respond(self: Arc<Self>, node: &Arc<Node>, incoming: Asked) {
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
             return;
         };
-        let Ok(question) = CheckRequest::decode(&asked.request) else {
+        let Ok(request) = CheckRequest::decode(&incoming.request) else {
             node.counters.gossip_malformed.add();
-            tracing::warn!(target: "authmesh::observer::answer", from = hex::encode(asked.from.origin.0), "a member sent an invalid request for the consistency check");
+            tracing::warn!(target: "authmesh::observer::answer", from = hex::encode(incoming.from.origin.0), "a member sent an invalid request for the consistency check");
             return;
         };
         let node = Arc::clone(node);
         node.tasks.clone().spawn(async move {
-            let reply = reply(&node, &self.caches, &question).await.encode();
-            // `limit` is the largest response that can be sent, in bytes.
-            if reply.len() <= asked.limit {
+            let reply = reply(&node, &self.caches, &request).await.encode();
+            if reply.len() <= incoming.limit {
                 // Fails only if the member has stopped waiting.
-                let _ = asked.answer.send(reply);
+                let _ = incoming.answer.send(reply);
             }
             drop(permit);
         });
     }
 }
 
-async fn reply(node: &Node, caches: &Caches, question: &CheckRequest) -> CheckResponse {
+async fn reply(node: &Node, caches: &Caches, request: &CheckRequest) -> CheckResponse {
     let mut reply = CheckResponse {
         coherent: node.coherence().is_coherent(),
         ..CheckResponse::default()
     };
     {
         let table = node.revocations();
-        for (channel, root) in ChannelId::all().zip(&question.roots) {
+        for (channel, root) in ChannelId::all().zip(&request.roots) {
             if table.root(channel) != *root {
                 reply.channels.push((channel.number(), table.digests(channel).to_vec()));
             }
         }
     }
     let mut remaining = MAX_ELEMENTS;
-    for (channel, bucket) in question.asked_buckets() {
+    for (channel, bucket) in request.asked_buckets() {
         let elements = elements(node, channel, bucket, remaining);
         remaining -= elements.as_ref().map_or(0, Vec::len);
         let elements = elements.map(|entries| entries.into_iter().map(|entry| entry.element).collect());
@@ -82,12 +79,12 @@ async fn reply(node: &Node, caches: &Caches, question: &CheckRequest) -> CheckRe
         // Let other tasks run, because each bucket locks the revocation table and scans a whole channel.
         tokio::task::yield_now().await;
     }
-    reply.entries = question
+    reply.entries = request
         .entries
         .iter()
         .map(|name| served_value(node, caches, name))
         .collect();
-    // If the node became blind meanwhile, the answer may be incomplete.
+    // If the node became blind meanwhile, the response may be incomplete.
     reply.coherent &= node.coherence().is_coherent();
     reply
 }
@@ -101,7 +98,7 @@ fn served_value(node: &Node, caches: &Caches, name: &EntryName) -> Option<ValueS
     })
 }
 
-/// A revocation's element, which nodes compare, with its hashed ID (`scope`) and creation time for the report.
+/// A revocation's element, which nodes compare, with its scope and creation time for the report.
 pub(super) struct BucketEntry {
     pub(super) element: Element,
     pub(super) scope: ScopeId,
