@@ -1,12 +1,7 @@
 //! One channel of the in-memory cluster: its log, revocation table, L2 values and counters.
 //!
-//! - The table has `BUCKETS` *buckets*, and a revocation's expiry hour selects its bucket.
-//! - A *hold* keeps an entry out of L2 during a database write.
-//! - The log's *head* is its state after the last entry. A channel without a log is `Unborn`.
-//! - The head's *epoch* changes when writes were lost. A `Mint` entry starts an epoch.
-//! - A commit's *effect* adds a revocation to the table, or deletes an L2 value.
-//! - A `Bare` entry is in the log without its effect. It increments the head's *generation*, as a `Mint` entry does.
-//! - An L2 value is valid only while it has the head's epoch and generation.
+//! A log-only entry and a new epoch both increment the generation. An L2 value is valid only while it has the head's
+//! epoch and generation.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -21,7 +16,7 @@ use authmesh_proto::time::Moment;
 use super::values::Values;
 use crate::ports::{Effect, LeaseOutcome, LogSlice, MarkTable, StoredMark};
 
-/// Identifies a revocation in the table: its expiry hour, and an encoding of what it revokes (`field`).
+/// A revocation's expiry hour, and the encoding of what it revokes.
 type ElementId = (u64, [u8; 33]);
 
 fn encode_value(head: Head, content: Content) -> Vec<u8> {
@@ -53,7 +48,7 @@ pub(super) struct Channel {
     revocations: BTreeMap<ElementId, StoredMark>,
     /// One element for each entry of `log`.
     undo: VecDeque<Undo>,
-    /// The XOR (`toggled`) of the digests of all `revocations`. Nodes compare it with their own to detect losses.
+    /// The XOR of the digests of all `revocations`. Nodes compare it with their own to detect losses.
     root: Digest,
     pub(super) values: Values,
     /// Whether the channel belongs to a node without a cluster. There is no failover to simulate, and the node already
@@ -112,7 +107,7 @@ impl Channel {
         Undo::Revocation(id, previous)
     }
 
-    /// Appends an entry. `first_epoch` is used only if the log is empty. `cap` is the log's maximum length.
+    /// Appends an entry. `first_epoch` is used only if the log is empty.
     pub(super) fn append(
         &mut self,
         channel: ChannelId,
@@ -197,7 +192,7 @@ impl Channel {
         }
     }
 
-    /// Reports that every bucket has the digest that the caller has (`known`), so that a single node loads nothing.
+    /// Reports that every bucket has the digest that the caller has, so that a single node loads nothing.
     fn single_node_table(&self, known: Option<&Digests>) -> MarkTable {
         let mut same_buckets = Buckets::NONE;
         (0..BUCKETS).for_each(|bucket| same_buckets.add(bucket));
@@ -211,7 +206,7 @@ impl Channel {
         }
     }
 
-    /// The revocations, without the buckets whose digests match those that the caller has (`known`).
+    /// The revocations, without the buckets whose digests match those that the caller has.
     pub(super) fn table(&self, known: Option<&Digests>) -> MarkTable {
         if self.is_single_node {
             return self.single_node_table(known);
@@ -313,7 +308,6 @@ impl Channel {
         let is_replaceable = invalid_value.is_some() && self.value(&name, now) == invalid_value;
         match self.current_value(&name, now).map(|stored| stored.content) {
             Some(Content::Hold(_)) => return LeaseOutcome::OnHold,
-            // A `Record` is a cached value.
             Some(Content::Record { .. }) if !is_replaceable => return LeaseOutcome::Present,
             Some(Content::Lock(holder)) if holder != nonce => return LeaseOutcome::Held(holder),
             Some(_) | None => {}

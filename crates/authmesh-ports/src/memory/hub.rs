@@ -1,5 +1,4 @@
-//! In-memory gossip between the nodes of one process. An `Origin` is the ID of one run of a node, from start to stop.
-//! `ask` sends a small request, like a datagram, and `pull` a large one, like a stream. Both arrive as `Asked` events.
+//! In-memory gossip between the nodes of one process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -74,9 +73,8 @@ impl Hub {
         }
     }
 
-    /// Sets the *seeds*, the nodes that every node contacts first. Without Redis, a node must reach more than half of
-    /// them before it forms a new cluster. Default: none; nodes form one once they see as many members as their
-    /// settings expect.
+    /// Sets the seeds. Without Redis, a node must reach more than half of them before it forms a new cluster. Default:
+    /// none; nodes form one once they see as many members as their settings expect.
     pub fn name_seeds<'a>(&self, nodes: impl IntoIterator<Item = &'a HubGossip>) {
         let addresses = nodes.into_iter().map(|node| node.address).collect();
         self.state().seeds = Some(addresses);
@@ -110,7 +108,7 @@ impl HubState {
         let (Some(sender), Some(receiver)) = (self.nodes.get(&from), self.nodes.get(&to)) else {
             return false;
         };
-        // The receiver can decrypt (`open`) what the sender encrypts (`seal`) only with the same keys and cluster name.
+        // The receiver can decrypt what the sender encrypts only with the same keys and cluster name.
         from != to
             && !sender.has_left
             && !receiver.has_left

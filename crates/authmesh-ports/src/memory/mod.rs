@@ -1,13 +1,8 @@
-//! In-memory implementations of the *ports*, the traits through which a node does its I/O, except `TokenSource`.
+//! In-memory implementations of all [`ports`](crate::ports) except `TokenSource`.
 //!
 //! [`Cluster`] replaces Redis for the nodes of one process: it has the log, notifications, L2 and registrations of
-//! members. It stores the same encrypted (*sealed*) bytes, and can simulate the failures of Redis. [`Hub`] is the
-//! network between the nodes. [`ports`](crate::ports) documents each method.
-//!
-//! A *statement* carries a revocation or an invalidation. A *hold* keeps an entry out of L2 while its source is
-//! written. A log's *epoch* (`incarnation`) is a random ID, which `mint` replaces after lost writes. A log's *head* is
-//! its last entry, an *element* is a stored revocation, a *name* is a hashed cache key, and an `Origin` is the ID of a
-//! running node.
+//! members. It stores the same encrypted bytes, and can simulate the failures of Redis. [`Hub`] is the network between
+//! the nodes.
 
 mod channel;
 mod fixed;
@@ -47,7 +42,6 @@ pub use keys::MemoryKeys;
 const NOTIFICATION_QUEUE_LEN: usize = 4096;
 
 const MAX_MEMBER_ID_BYTES: usize = 32;
-/// How long a member's published statistics (*figures*) are kept.
 const FIGURES_TTL: Duration = Duration::from_secs(90);
 /// A short log is enough for a single node, which reads its own statements at once.
 const SINGLE_NODE_LOG_LEN: usize = 256;
@@ -84,7 +78,7 @@ struct Inner {
     max_value_bytes: Box<dyn Fn() -> u64 + Send + Sync>,
     clock: Arc<dyn Clock>,
     state: Mutex<ClusterState>,
-    /// Pub/sub messages (*bells*) with their recipient: `None` for a log entry, `Some` for a notice to one member.
+    /// Pub/sub messages with their recipient: `None` for a log entry, `Some` for a notice to one member.
     notifications: broadcast::Sender<(Option<Origin>, Vec<u8>)>,
     /// Incremented when a fill lock may have ended, to wake the callers of [`Store::gone`].
     lock_changes: watch::Sender<u64>,
@@ -207,8 +201,8 @@ impl Cluster {
         self.append_raw(channel, Payload::Statement(statement));
     }
 
-    /// Like [`Cluster::forge`], but appends a *log-only* entry: one whose revocation is not in the table. A commit
-    /// leaves such an entry while a hash slot of Redis Cluster migrates.
+    /// Like [`Cluster::forge`], but appends a log-only entry, whose revocation is not in the table. A commit leaves
+    /// such an entry while a hash slot of Redis Cluster migrates.
     pub fn forge_bare(&self, channel: ChannelId, statement: Vec<u8>) {
         self.append_raw(channel, Payload::Bare(statement));
     }
@@ -260,7 +254,7 @@ impl Cluster {
         let _ = self.0.notifications.send((None, entry.encode()));
     }
 
-    /// Subscribes to log entries, and to direct messages (*notices*) for `me`. `Broken` means that some were lost.
+    /// Subscribes to notifications, and to the notices for `me`.
     fn listen(&self, me: Option<Origin>) -> Result<BusStream, PortError> {
         let guard = self.available()?;
         let messages = BroadcastStream::new(self.0.notifications.subscribe());

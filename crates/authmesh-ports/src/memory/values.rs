@@ -10,7 +10,7 @@ use authmesh_proto::time::Moment;
 /// The approximate cost of an entry in the map and in the eviction order.
 const ENTRY_OVERHEAD_BYTES: u64 = 192;
 
-/// An encoded cached value or lock, and when it expires. An `EntryName` is the keyed hash of its cache key.
+/// An encoded cached value or lock, and when it expires.
 type ExpiringBytes = (Vec<u8>, Moment);
 
 /// The kinds of entries. The first kind is evicted first.
@@ -19,12 +19,11 @@ enum Kind {
     /// A cached value, which can be loaded again.
     Cached,
     Counter,
-    /// The single-flight lock of a fill, or a writer's lock (*hold*). Evicting one could let a stale value be stored.
+    /// A fill's lock or a writer's hold. Evicting one could let a stale value be stored.
     Lock,
 }
 
 fn kind((value, _): &ExpiringBytes) -> Kind {
-    // A *guard* is a lock of either kind.
     if Stored::is_lock_or_hold(value) {
         Kind::Lock
     } else {

@@ -1,6 +1,5 @@
-//! The bus (pub/sub). A *log notification* carries a new entry of the revocation log to all nodes. A *notice*, such
-//! as the acknowledgement of a revocation, goes to one node (*member*), identified by the ID of its process (its
-//! [`Origin`]).
+//! The pub/sub bus. It carries each new entry of the revocation log to all nodes, and notices, such as the
+//! acknowledgement of a revocation, to one member.
 
 use std::fmt;
 use std::pin::Pin;
@@ -14,8 +13,8 @@ pub type BusStream = Pin<Box<dyn Stream<Item = BusEvent> + Send>>;
 
 /// Delivers the log notifications of all channels.
 ///
-/// Delivery is best effort: notifications may be lost, duplicated and reordered. The node detects this; the bus
-/// only has to report when it *knows* that something may be missing.
+/// Delivery is best effort: notifications may be lost, duplicated and reordered. The node detects this; the bus only
+/// has to report when it knows that something may be missing.
 pub trait Bus: fmt::Debug + Send + Sync {
     /// Subscribes to all 64 channels. The subscription is active when the future resolves: the stream delivers every
     /// log entry that is committed afterwards.

@@ -1,7 +1,7 @@
 //! Gossip: the transport between nodes that needs no Redis.
 //!
-//! An implementation (*adapter*) of [`Gossip`] carries bytes between members and reports membership.
-//! `authmesh_proto::gossip` decides what the bytes mean, which members to trust, and when a node is coherent.
+//! An adapter of [`Gossip`] carries bytes between members and reports membership. `authmesh_proto::gossip` decides what
+//! the bytes mean, which members to trust, and when a node is coherent.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -35,8 +35,7 @@ pub trait Gossip: fmt::Debug + Send + Sync {
     /// Binds the sockets and joins the cluster. Opening again ends the previous stream.
     ///
     /// # Errors
-    /// When the sockets could not be bound. Unresponsive *seeds*, the configured addresses of other nodes, are not an
-    /// error: they are retried indefinitely.
+    /// When the sockets could not be bound. Unresponsive seeds are not an error: they are retried indefinitely.
     fn open(&self, me: GossipNode) -> BoxFuture<'_, Result<GossipStream, PortError>>;
 
     /// Sends an item of at most [`MAX_SMALL`] bytes to every member immediately. Best effort; failures are not
@@ -94,8 +93,7 @@ pub struct GossipNode {
 
 /// Encrypts and decrypts datagrams and stream frames with the cluster's key ring, which may be rotated at any time.
 pub trait DatagramSeal: fmt::Debug + Send + Sync {
-    /// Encrypts `plain`. The result, an *envelope*, is
-    /// [`ENVELOPE_OVERHEAD`](authmesh_proto::crypto::ENVELOPE_OVERHEAD) bytes longer.
+    /// Encrypts `plain`. The result is [`ENVELOPE_OVERHEAD`](authmesh_proto::crypto::ENVELOPE_OVERHEAD) bytes longer.
     fn seal(&self, plain: &[u8]) -> Vec<u8>;
 
     /// Decrypts an envelope.

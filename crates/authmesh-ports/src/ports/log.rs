@@ -1,10 +1,7 @@
 //! The revocation log, which orders statements for all nodes, and the revocation table beside it.
 //!
-//! A *statement* is the wire message of a revocation or a cache invalidation. The table of revocations is split into
-//! *buckets* by expiry hour. The *head* is the state of a log after its last entry. A log gets a new random *epoch*
-//! when Redis has lost writes. A *bare* (log-only) entry has no effect on the table; it raises the *L2 generation*,
-//! which invalidates all L2 values of the channel. An *element* is a stored revocation, and the *root digest* is the
-//! checksum of all elements of a channel.
+//! The table is split into buckets by expiry hour. A log gets a new epoch when Redis has lost writes. A log-only entry
+//! has no effect on the table, but invalidates all L2 values of its channel.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Registration of the cluster's nodes (*members*), and their statistics (*figures*). *Sealed* bytes are encrypted.
+//! The registrations and statistics of the cluster's members.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use super::{BoxFuture, PortError};
 /// The maximum size of a member's encrypted statistics, in bytes.
 pub const MAX_FIGURES: usize = 1024;
 
-/// Stores one encrypted registration record per member, on a *server* such as Redis.
+/// Stores one encrypted registration per member, on a server such as Redis.
 ///
 /// Cancel safety: dropping a future may leave the change made or not made; every call can be repeated.
 pub trait Members: fmt::Debug + Send + Sync {

@@ -1,7 +1,8 @@
-//! The ports: traits for everything external that authmesh needs.
+//! The *ports*: traits for everything external that authmesh needs.
 //!
-//! An adapter implements one or more ports, and the SDK is written against them. One conformance suite per port (in the
-//! workspace's `tests` package) runs against every adapter, so that a fake is never more lenient than the real thing.
+//! An *adapter* implements one or more ports, and the SDK is written against them. One conformance suite per port (in
+//! the workspace's `tests` package) runs against every adapter, so that a fake is never more lenient than the real
+//! thing.
 //!
 //! Futures are boxed so that the traits stay object safe. Every method documents what may have changed when it fails.
 //!
@@ -19,15 +20,18 @@
 //!
 //! # Terms
 //!
-//! | term | meaning |
+//! Some public names in this module differ from the words of the manual:
+//!
+//! | in a name | meaning |
 //! | --- | --- |
-//! | statement | the wire message of a revocation or a cache invalidation |
 //! | mark | a revocation, as a table stores it |
-//! | sealed | encrypted and authenticated with the key ring |
-//! | origin | the ID of one run of a node |
-//! | epoch | the random ID of a log's history. It changes when Redis has lost writes |
 //! | lease | in [`Store`], the single-flight lock of an L2 entry |
-//! | hold | a lock that keeps an entry out of L2 while a writer changes its source |
+//! | bell | a pub/sub message |
+//! | bare | log-only: in the log, but not in the table |
+//! | figures | a member's statistics |
+//!
+//! See also [`Statement`](authmesh_proto::statement::Statement), [`Origin`](authmesh_proto::ident::Origin),
+//! [`Epoch`](authmesh_proto::ident::Epoch) and [`Head`](authmesh_proto::log::Head).
 
 mod bus;
 mod clock;
@@ -78,8 +82,8 @@ pub enum PortError {
     #[error("refused: {0}")]
     Refused(String),
     /// A revocation was appended to the log, but could not be added to the revocation table, because its Redis Cluster
-    /// slot is migrating. Nodes get such a log-only (*bare*) revocation from the log, or from [`MarkTable::bare`] when
-    /// they load the table. To add it to the table, commit it again with [`Commit::bare_done`].
+    /// hash slot is migrating. Nodes get such a log-only revocation from the log, or from [`MarkTable::bare`] when they
+    /// load the table. To add it to the table, commit it again with [`Commit::bare_done`].
     #[error("only in the log: {0}")]
     Partly(String),
     /// The peer is out of space. Nothing was changed.

@@ -9,20 +9,19 @@ use authmesh_proto::log::Head;
 
 use super::{BoxFuture, PortError};
 
-/// Stores opaque values by *name*, a keyed hash of the cache key. The name also selects the value's channel.
+/// Stores opaque values by [`EntryName`], which also selects the value's channel.
 ///
 /// [`Store::lease`] takes the single-flight lock of a name: only its owner, identified by a random nonce, may store the
-/// value. A *hold* keeps a name empty while a writer changes the value's source.
+/// value. [`Store::hold`] keeps a name empty while a writer changes the value's source.
 ///
 /// A value is an encoded [`Stored`](authmesh_proto::record::Stored). The store reads only its unencrypted part, the
-/// *epoch* (which changes when Redis loses writes) and the *generation* (which rises when the whole channel is
-/// invalidated). A value is outdated unless both equal those of its channel's log. Committing the invalidation of
-/// a cache key deletes its value or lock without going through this trait, which makes a late [`Store::store`] fail.
-/// Such a commit does not delete a hold.
+/// epoch and the generation. A value is outdated unless both equal those of its channel's log. Committing the
+/// invalidation of a cache key deletes its value or lock without going through this trait, which makes a late
+/// [`Store::store`] fail. Such a commit does not delete a hold.
 ///
 /// Cancel safety: dropping a future leaves at most a lock, which expires.
 pub trait Store: fmt::Debug + Send + Sync {
-    /// The value under a name, and the state (*head*) of its channel's log, read in one round trip from the primary.
+    /// The value under a name, and the head of its channel's log, read in one round trip from the primary.
     ///
     /// # Errors
     /// When the call failed.
