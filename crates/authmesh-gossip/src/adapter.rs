@@ -1,5 +1,5 @@
-//! Implements the `Gossip` trait: turns the node's calls into TCP streams, or into commands for the *driver*: the task
-//! that owns the sockets and runs SWIM. A request is an *ask* if it goes by UDP, and a *pull* if it goes by TCP.
+//! Implements the `Gossip` trait: turns the node's calls into TCP streams, or into commands for the task that owns the
+//! sockets and runs SWIM.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -48,7 +48,6 @@ struct DriverHandle {
     local: SocketAddr,
     /// Encrypts and decrypts with the node's key ring.
     seal: Arc<dyn DatagramSeal>,
-    /// What is known about the *seeds*: the configured addresses through which a node joins the cluster.
     seed_status: watch::Receiver<GossipSeeds>,
 }
 
@@ -136,7 +135,6 @@ impl SwimGossip {
         let (commands, received_commands) = mpsc::channel(COMMAND_QUEUE_SIZE);
         let (seal, counters) = (me.seal, Arc::clone(&self.counters));
         let timings = self.config.timings();
-        // The SWIM state machine. `boot` is the time on the monotonic clock.
         let engine = Engine::new(
             identity.clone(),
             timings,

@@ -1,4 +1,4 @@
-//! Adds SWIM gossip to a node's builder. `Builder::at_start` defers a step, and so its errors, until the node starts.
+//! Adds SWIM gossip to a node's builder. Errors in its settings are reported when the node starts.
 
 use std::sync::Arc;
 

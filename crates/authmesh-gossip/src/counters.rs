@@ -25,8 +25,7 @@ impl Counter {
     }
 }
 
-/// The live values behind [`GossipCounts`]. "Taken" means accepted, "unopened" that decryption failed, and "limited"
-/// that a size, rate or time limit was hit. "Challenged" senders had to prove their address.
+/// The live values behind [`GossipCounts`].
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) datagrams_sent: Counter,

@@ -1,8 +1,8 @@
 //! Gossip between authmesh nodes, over UDP and TCP: membership, broadcasts to all members, and requests to one.
 //!
 //! [`SwimGossip`] implements the [`Gossip`](authmesh_core::ports::Gossip) trait. It needs one port number, for both UDP
-//! and TCP, and the address of any other node. It only transports bytes; `authmesh_proto::gossip` defines their
-//! meaning.
+//! and TCP, and a *seed*: a configured `host:port` at which it looks for other nodes. An *item* is the payload of a
+//! broadcast. This crate only transports bytes; `authmesh_proto::gossip` defines their meaning.
 //!
 //! | module | role |
 //! | --- | --- |

@@ -1,5 +1,5 @@
-//! Broadcasts *items* (opaque messages of at most `MAX_SMALL` bytes) to the members, whose IDs are `Origin`s. Each node
-//! forwards each new item, local or received, in a few *rounds*. A round sends all due items to a few random members.
+//! Broadcasts items of at most `MAX_SMALL` bytes to the members. Each node forwards each new item, local or received,
+//! in a few rounds, each to a few random members.
 //!
 //! The SWIM library foca has its own broadcast, but there adding an item takes time in proportion to the backlog, new
 //! items displace older ones, and items near the packet limit are never sent. This module sends every item.

@@ -1,4 +1,4 @@
-//! Test support: encryption (*seals*) with known keys, and a simulated network of nodes in virtual time.
+//! Test support: encryption with known keys, and a simulated network of nodes in virtual time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -1,5 +1,5 @@
-//! Rate limits for datagrams, checked before decryption. A source address is *proven* once it has answered a challenge,
-//! which shows that it has the key ring and is not spoofed.
+//! Rate limits for datagrams, checked before decryption. Proven source addresses have their own limits, because they
+//! have the key ring and are not spoofed.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,10 +1,10 @@
-//! Sessions between nodes, which prove a sender's address and prevent replays. A *link* is the state of one session.
+//! Sessions between nodes, which prove a sender's address and prevent replays.
 //!
 //! To send to a node, a sender needs a *session*, a random number that the receiver chose for it. The receiver ignores
-//! the content of a datagram without a known session, and answers with a challenge that contains a session. The first
-//! datagram in that session, from the same address and *origin* (run of a node), proves that the sender has the key
-//! ring, receives what is sent to its address, and is alive now. So recorded datagrams are useless: at the same node
-//! because of their sequence numbers, at other nodes and after a restart because sessions are random.
+//! the content of a datagram without a known session, and responds with a *challenge* that contains a session. The
+//! first datagram in that session, from the same address and origin, makes the sender *proven*: it has the key ring,
+//! receives what is sent to its address, and is alive now. So recorded datagrams are useless: at the same node because
+//! of their sequence numbers, at other nodes and after a restart because sessions are random.
 //!
 //! A challenge repeats session and sequence number of the datagram that it answers. A node ignores challenges that do
 //! not match what it sent.

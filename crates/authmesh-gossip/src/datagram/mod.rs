@@ -4,8 +4,7 @@
 //! tag (1) | origin (16) | session (16) | sequence (8) | kind (1) | length (2) | body | zeros
 //! ```
 //!
-//! Sizes are in bytes, and all of it is encrypted. A node answers an unknown sender with a *challenge*, which assigns a
-//! session that the sender must use from then on. The zeros pad each datagram to the size of a challenge, so that a
+//! Sizes are in bytes, and all of it is encrypted. The zeros pad each datagram to the size of a challenge, so that a
 //! forged source address cannot amplify traffic.
 
 mod limits;

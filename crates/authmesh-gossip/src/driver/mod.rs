@@ -1,7 +1,5 @@
-//! The driver task: moves bytes between the sockets and the engine (the gossip state machine), and runs timers and DNS
-//! lookups. "The node" is the rest of authmesh in this process, which sends commands and reads events. An *origin* is
-//! the random ID of one process of a node, and an *item* is the payload of a broadcast. *Seeds* are the configured host
-//! names through which a node finds its first members.
+//! The task that moves bytes between the sockets and the engine, and runs timers and DNS lookups. It receives the
+//! node's commands, and sends it events.
 
 mod seeds;
 mod sockets;
@@ -59,7 +57,7 @@ pub(crate) enum Command {
 
 #[derive(Debug)]
 enum TaskOutput {
-    /// The node's response to another member's request. `number` is the ID that the member gave its request.
+    /// The node's response to another member's request.
     Response {
         to: SocketAddr,
         number: u64,
@@ -291,7 +289,6 @@ impl Driver {
 
     fn transmit(&mut self) {
         while let Some((to, datagram)) = self.engine.poll_transmit() {
-            // `true`: the filter lets the datagram pass.
             if self.packet_filter.datagram(to, datagram.len()) {
                 // Best effort: a full socket buffer is treated like packet loss.
                 let _ = self

@@ -1,4 +1,4 @@
-//! DNS lookups of *seeds*, the configured `host:port` names at which a node looks for other nodes.
+//! DNS lookups of the seeds.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,10 +1,6 @@
 //! One node's gossip as a state machine: datagrams, timers and commands go in, datagrams and events come out.
 //!
-//! It has no sockets and no clock: time is an argument, and randomness comes from the [`DatagramSeal`], which also
-//! encrypts and decrypts. An *item* is a broadcast message. `links` holds a *session* with each other node, to
-//! detect replayed datagrams. A sender is *proven* once it has answered a challenge, which shows that its source
-//! address is not forged. A *seed* is a configured `host:port` at which to look for nodes. `MAX_SMALL` is the largest
-//! request or response that fits into a datagram.
+//! It has no sockets and no clock: time is an argument, and randomness comes from the [`DatagramSeal`].
 
 mod join;
 
@@ -38,7 +34,7 @@ const USUAL_LAG: Duration = Duration::from_millis(200);
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Event {
     Up(GossipPeer),
-    /// SWIM no longer reaches the member. An *origin* identifies one run of a node.
+    /// SWIM no longer reaches the member.
     Down(Origin),
     /// The member has left. It comes back only after a restart, with a new origin.
     Left(Origin),

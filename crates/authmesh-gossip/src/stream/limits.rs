@@ -1,4 +1,4 @@
-//! Limits for incoming TCP connections (*streams*). One is *unproven* until its peer shows that it has the key ring.
+//! Limits for incoming TCP connections. Stricter ones apply until the peer shows that it has the key ring.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

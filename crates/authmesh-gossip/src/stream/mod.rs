@@ -1,7 +1,6 @@
 //! One request and one response over TCP, in encrypted frames.
 //!
-//! The node that accepts the connection (the *acceptor*) first sends its nonce: 16 random bytes. An *envelope* is a
-//! ciphertext with its header. With sizes in bytes, each frame is
+//! The node that accepts the connection first sends its nonce: 16 random bytes. With sizes in bytes, each frame is
 //!
 //! ```text
 //! length of the envelope (4) | envelope around:
@@ -79,7 +78,6 @@ struct Nonces {
 #[derive(Debug)]
 struct Frames<S> {
     stream: S,
-    /// Encrypts (`seal`) and decrypts (`open`) with the key ring.
     seal: Arc<dyn DatagramSeal>,
     counters: Arc<Counters>,
 }

@@ -1,4 +1,4 @@
-//! The client side of a *stream*: one encrypted request and its response over a TCP connection.
+//! The client side of one encrypted request and its response over TCP.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use super::{Direction, Frames, Nonces, StreamError};
 use crate::counters::Counters;
 use crate::swim::{Identity, encode_identity};
 
-/// Sends a request over a new stream, and reads the response. The caller sets a timeout. `seal` encrypts and decrypts.
-/// Against replays, every frame repeats two nonces: one that the server (*acceptor*) sends first, and one of this node.
+/// Sends a request over a new stream, and reads the response. The caller sets a timeout. Against replays, every frame
+/// repeats two nonces: one that the acceptor sends first, and one of this node.
 pub(crate) async fn pull(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     me: &Identity,

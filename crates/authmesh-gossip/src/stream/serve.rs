@@ -1,4 +1,4 @@
-//! The server side of a *stream*: one encrypted request and its response over a TCP connection.
+//! The server side of one encrypted request and its response over TCP.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

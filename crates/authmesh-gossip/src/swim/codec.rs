@@ -8,9 +8,9 @@
 //! member    identity | incarnation (2) | state (1): 0 alive, 1 suspect, 2 down
 //! ```
 //!
-//! An identity's `origin` is the random ID of a node's process. Of two identities at one address, the one with the
-//! higher `rank` wins, and `renewals` counts how often the node has raised its rank. `incarnation` is SWIM's counter
-//! for refuting a suspicion. The `origin` in foca's `Message` is unrelated: it is the member that started a probe.
+//! Of two identities at one address, the one with the higher `rank` wins, and `renewals` counts how often the node has
+//! raised its rank. `incarnation` is SWIM's counter for refuting a suspicion. The `origin` in foca's `Message` is
+//! unrelated to an identity's: it is the member that started a probe.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -29,8 +29,8 @@ pub(crate) enum CodecError {
     Full,
 }
 
-/// The codec for foca. A joining node knows only the address of a *seed*, the node that it contacts first, so it writes
-/// a placeholder (*unknown*) identity as the receiver. The node that decodes such a message is the receiver.
+/// The codec for foca. A joining node knows only the address of a seed, so it writes a placeholder identity as the
+/// receiver. The node that decodes such a message is the receiver.
 #[derive(Debug, Clone)]
 pub(crate) struct Codec {
     /// The address that this node advertises to other nodes.

@@ -1,4 +1,4 @@
-//! The identity of a member in SWIM. Its *origin* is the ID of the node's process, which is new after each restart.
+//! The identity of a member in SWIM. It is new after each restart.
 
 use std::net::SocketAddr;
 

@@ -1,7 +1,7 @@
 //! SWIM membership and failure detection, implemented by the `foca` crate.
 //!
 //! Wraps foca in a state machine that gets the time as an argument. It also stores what foca leaves to its user:
-//! timers, members, and the addresses of former members. An `Origin` is a node's ID, new at each restart.
+//! timers, members, and the addresses of former members.
 
 mod codec;
 mod identity;
@@ -32,7 +32,7 @@ pub(crate) use identity::{Identity, MAX_NAME_BYTES};
 const MAX_MEMBERS: usize = 4096;
 /// How long to remember a member that went down.
 const RETENTION: Duration = Duration::from_secs(3600);
-/// How long timeouts stay lengthened (*stretched*) after this node was slow, for example because it got no CPU time.
+/// How long timeouts stay stretched after this node was slow, for example because it got no CPU time.
 const STRETCH_DURATION: Duration = Duration::from_secs(30);
 /// The largest factor by which timeouts are stretched.
 const MAX_STRETCH: u32 = 8;

@@ -97,8 +97,8 @@ impl Mesh {
         heard
     }
 
-    /// Waits until each node knows all others, and no one else. Events are not counted: on a busy machine, a node may take another
-    /// one for dead for a moment.
+    /// Waits until each node knows all others, and no one else. Events are not counted: on a busy machine, a node may
+    /// take another one for dead for a moment.
     async fn agrees(&mut self, what: &str) {
         let all: BTreeSet<Origin> = self.nodes.values().map(|node| node.origin).collect();
         let agreed = timeout(DEADLINE, async {

@@ -1,8 +1,8 @@
 //! Addresses where other nodes may be, and when to contact them.
 //!
-//! The node keeps an address while a *seed* (a configured host name or address) resolves to it, while it belongs to a
-//! member, and for a while after it was *suggested*, which means found in a member's registration in Redis. Pods behind
-//! a DNS name come and go, and their old addresses must not crowd out new ones.
+//! The node keeps an address while a seed resolves to it, while it belongs to a member, and for a while after it was
+//! found in a member's registration in Redis. Pods behind a DNS name come and go, and their old addresses must not
+//! crowd out new ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -42,7 +42,7 @@ pub(crate) struct AddressBook {
     addresses: BTreeMap<SocketAddr, Reasons>,
     /// Other addresses of this node, known because its own datagrams came back. A subset of `addresses`.
     aliases: BTreeSet<SocketAddr>,
-    /// Which run of a node (*origin*) answers from an address, whatever address it advertises. A subset of `addresses`.
+    /// The origin that responds from an address, whatever address it advertises. A subset of `addresses`.
     responders: BTreeMap<SocketAddr, Origin>,
     /// The result of [`AddressBook::seed_origins`] may have changed.
     has_changed: bool,
@@ -133,7 +133,7 @@ impl AddressBook {
         std::mem::take(&mut self.has_changed)
     }
 
-    /// For each address of a seed, the node that answers there, if known. `me` is the ID of this node's run.
+    /// For each address of a seed, the node that responds there, if known.
     pub(crate) fn seed_origins(&self, me: Origin) -> Vec<Option<Origin>> {
         let seed_addresses = self.addresses.iter().filter(|(_, reasons)| !reasons.seeds.is_empty());
         let responder = |address: &SocketAddr| match *address == self.own_address || self.aliases.contains(address) {
