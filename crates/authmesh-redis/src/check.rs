@@ -1,4 +1,4 @@
-//! Checks that a server meets the requirements of authmesh. Each `info` is the server's reply to `INFO`.
+//! Checks that a server meets the requirements of authmesh, from its reply to `INFO`.
 
 /// The random ID that a Redis process chooses when it starts, in hexadecimal.
 pub(crate) type RunId = [u8; 40];

@@ -1,9 +1,8 @@
-//! Runs the scripts that commit a statement (a revocation or cache invalidation), and parses their replies.
+//! Runs the scripts that commit a statement, and parses their replies.
 //!
-//! A *full* commit appends to the log of a channel. It also adds a revocation to the channel's table, or deletes one
-//! cached value (a *drop*). The table consists of Redis hashes (*buckets*). A *log-only* commit only appends. It is the
-//! fallback while Redis Cluster migrates the channel's slot, when a script with several keys can fail. The *head* of a
-//! log is its last entry. An *epoch* identifies a stretch of a log without lost writes.
+//! A full commit appends to the log of a channel, and also adds a revocation to the channel's table or deletes one
+//! cached value. While Redis Cluster migrates the channel's hash slot, a script with several keys can fail, so the
+//! commit falls back to a log-only entry.
 
 use std::time::Duration;
 
@@ -100,7 +99,6 @@ impl RedisAdapter {
     /// Calls the script once. With `with_buckets`, it gets the Redis keys of the whole table. It needs them if the log
     /// is empty; without them it then does nothing, and this returns `None`.
     async fn commit_once(&self, commits: &[Commit], with_buckets: bool) -> Result<Option<Vec<Outcome>>, RouteError> {
-        // `birth` is a random epoch, used if this commit is the first entry of the log.
         let Some(Commit { channel, birth, .. }) = commits.first() else {
             return Ok(Some(Vec::new()));
         };
@@ -156,7 +154,7 @@ impl RedisAdapter {
         let (channel, keys) = (commit.channel, self.keys());
         let migrating = || PortError::from(RouteError::Migrating);
         let is_revocation = matches!(commit.effect, Effect::Mark(_));
-        // `bare_done`: an earlier attempt has appended a log-only entry, so only a full commit can make progress.
+        // After a log-only entry, only a full commit can make progress.
         if is_revocation && commit.bare_done {
             return Err(migrating());
         }
@@ -175,7 +173,8 @@ impl RedisAdapter {
                  revocation, and it is added to the revocation table when the slot has moved"
             )));
         }
-        // A drop needs nothing more, because a log-only entry invalidates all of the channel's entries in L2.
+        // A key invalidation needs nothing more, because a log-only entry invalidates all of the channel's entries in
+        // L2.
         Ok(committed)
     }
 
@@ -245,7 +244,7 @@ pub(crate) fn bucket_field(revocation: &StoredMark) -> Vec<u8> {
     [&revocation.hour.to_be_bytes()[..], &revocation.field].concat()
 }
 
-/// The value of that hash field. Of two revocations for one field, the higher `rank` stays. `sealed` is the ciphertext.
+/// The value of that hash field. Of two revocations for one field, the higher `rank` stays.
 pub(crate) fn bucket_value(revocation: &StoredMark) -> Vec<u8> {
     [
         &revocation.rank.to_be_bytes()[..],

@@ -1,6 +1,5 @@
 //! Stores each signing key of an issuer as a plain JWK in a Redis string, for other programs to read. In a Redis
-//! Cluster, these strings are in the same hash slot as the list of nodes (`SlotId::MEMBERS`). `keys()` builds
-//! the names of Redis keys, and `values()` is the client for L2.
+//! Cluster, these strings are in the same hash slot as the registrations.
 
 use std::time::Duration;
 

@@ -1,6 +1,4 @@
-//! The names of Redis keys. A *channel* is one of 64 shards of the data, not a pub/sub channel. Its keys share a hash
-//! tag, and so a slot of a Redis Cluster. A *member* is a running node, and an `Origin` is its ID. An `EntryName` is
-//! the keyed hash of a cache key. Its `slot()` is not a Redis slot: it selects a channel and an invalidation counter.
+//! The names of Redis keys. The keys of a channel share a hash tag, and so a hash slot of a Redis Cluster.
 
 use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Origin};
 use authmesh_proto::revocations::{BUCKETS, bucket_of_hour};
@@ -63,7 +61,7 @@ impl Keys {
         format!("{}:{{{MEMBERS_TAG}}}:identity:{nonce:016x}", self.root)
     }
 
-    /// The Redis hash (*bucket*) with the revocations that expire in `hour`, counted from the Unix epoch.
+    /// The Redis hash with the revocations that expire in `hour`, counted from the Unix epoch.
     pub(crate) fn bucket(&self, channel: ChannelId, hour: u64) -> String {
         self.bucket_key(channel, bucket_of_hour(hour))
     }
@@ -118,8 +116,7 @@ impl Keys {
         &self.root
     }
 
-    /// The prefix of the scratch keys that [`survey`](crate::survey), the diagnosis of a Redis, writes. Nodes never use
-    /// them.
+    /// The prefix of the scratch keys that [`survey`](crate::survey) writes. Nodes never use them.
     pub(crate) fn survey(&self) -> String {
         format!("{}:{{survey}}:", self.root)
     }

@@ -1,5 +1,5 @@
-//! The Redis adapter of an authmesh cluster: revocation log, pub/sub, L2 cache and registry of nodes (*members*). It
-//! works with a single server or a Redis Cluster, version 7.0 or newer.
+//! The Redis adapter of an authmesh cluster: revocation log, pub/sub, L2 cache and registry of members. It works with a
+//! single server or a Redis Cluster, version 7.0 or newer.
 //!
 //! [`WithRedis`] adds it to a builder in one line. To use the adapter directly:
 //!
@@ -21,13 +21,13 @@
 //!
 //! # Keys
 //!
-//! The data is split into 64 partitions, the *channels*. Each has a log of *statements* (revocations and cache
-//! invalidations), and a table of the unexpired revocations. Every key begins with `PREFIX:1:CLUSTER:{TAG}:`, with the
-//! configured prefix and cluster name. Each channel has its own hash tag, spread evenly over the Redis Cluster slots.
+//! The data is split into 64 channels. Each has a log of statements, and a table of the unexpired revocations. Every
+//! key begins with `PREFIX:1:CLUSTER:{TAG}:`, with the configured prefix and cluster name. Each channel has its own
+//! hash tag, spread evenly over the Redis Cluster hash slots.
 //!
 //! | key | type | content |
 //! | --- | --- | --- |
-//! | `log` | stream | the log; each entry has one field `e`, with the same bytes as its pub/sub message. The last entry is called the *head* |
+//! | `log` | stream | the log; each entry has one field `e`, with the same bytes as its pub/sub message |
 //! | `marks:0` to `marks:31` | hash | the table of revocations, split by their hour of expiry. Field: that hour (8 bytes), what is revoked (33 bytes). Value: the issue time up to which tokens are revoked (8 bytes), a digest (16 bytes), the encrypted revocation |
 //! | `e:NAME` | string | a cache entry or its single-flight lock, with a time to live |
 //! | `c:NAME` | string | a counter, with a time to live |
@@ -49,7 +49,7 @@
 //! - on a Redis Cluster, one for cached values, which `CLIENT LIST` names `authmesh-values`;
 //! - if the primary has replicas, up to 8 for commits. A commit waits for one replica to confirm it (`WAIT`), at most
 //!   [`replica_wait`](RedisConfig::replica_wait);
-//! - one for each pub/sub (*bus*) subscription, with a heartbeat every 250 ms, or every second while it is idle.
+//! - one for each pub/sub subscription, with a heartbeat every 250 ms, or every second while it is idle.
 //!
 //! Each new connection rereads the password and certificate files. Without Redis Cluster, a failover may point the
 //! configured address to a new primary. So connections are replaced every 30 s, immediately when the server becomes a
@@ -92,9 +92,9 @@
 //! # While a slot moves
 //!
 //! Heads, logs, L2 values and counters have one key each, and stay available. A commit uses two keys, and Redis rejects
-//! it while they are on two servers. After three attempts within 100 ms, the statement is appended as a *log-only*
-//! entry, which invalidates the channel's L2 entries. That completes a cache invalidation. For a revocation the caller
-//! gets [`PortError::Partly`](authmesh_core::ports::PortError::Partly), and a later retry of the commit adds it to the
+//! it while they are on two servers. After three attempts within 100 ms, the statement is appended as a log-only entry,
+//! which invalidates the channel's L2 entries. That completes a cache invalidation. For a revocation the caller gets
+//! [`PortError::Partly`](authmesh_core::ports::PortError::Partly), and a later retry of the commit adds it to the
 //! table. Single-flight locks and L2 writes in that channel fail meanwhile, which counts as a miss. A channel without a
 //! log gets its log only after the slot has moved.
 

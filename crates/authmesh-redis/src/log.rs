@@ -1,9 +1,5 @@
-//! The `Log` port. Each of the 64 *channels* (shards) has a capped stream, whose last entry is its *head*, and a table
-//! of revocations in 32 hashes (*buckets*). An *epoch* identifies a stretch of a log without lost writes; to *mint* is
-//! to start one. A read is *proven* if a *probe* showed that the server still accepts writes. *Sealed* means encrypted.
-//! A *log-only* entry was appended during a slot migration, so the table may lack its revocation. A *statement* is the
-//! content of a log entry. Log reads and commits go through `link()`, our own connections to the primaries. The other
-//! commands go through `values()`, the client that L2 uses.
+//! The `Log` port. Each channel has a capped stream, and a revocation table in 32 Redis hashes. Log reads and commits
+//! go through [`link`](crate::link), and the other commands through [`values`](crate::values).
 
 use std::collections::BTreeMap;
 
@@ -20,7 +16,7 @@ use crate::link::{RouteError, RoutedReply, SlotId, head_command};
 
 /// The hash field that holds a bucket's digest (a 16-byte hash of its content) and earliest expiry hour (8 bytes).
 const SUMMARY_FIELD: &[u8] = b"d";
-/// The length of the rank and digest before the encrypted revocation. The *rank* is the latest `iat` that it covers.
+/// The length of the cutoff and the digest before the encrypted revocation.
 const VALUE_HEADER_BYTES: usize = 8 + 16;
 
 impl Log for RedisAdapter {

@@ -1,8 +1,8 @@
-//! The `Members` port. One hash holds the registry of members, and two expiring hashes hold the members' statistics
-//! (*figures*) of this minute and of the previous one. A member is a running node, and `sealed` means encrypted.
+//! The `Members` port. One Redis hash holds the registrations, and two expiring ones hold the members' statistics of
+//! this minute and of the previous one. All three are in one hash slot.
 //!
-//! Calls that a node's coherence depends on go through `link()`, the client for the revocation log. The other calls go
-//! through `values()`, the L2 client. `SlotId::MEMBERS` is the Redis Cluster slot of all three hashes.
+//! Calls that a node's coherence depends on go through [`link`](crate::link), and the others through
+//! [`values`](crate::values).
 
 use std::collections::BTreeSet;
 use std::time::Duration;

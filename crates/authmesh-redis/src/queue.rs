@@ -1,5 +1,4 @@
-//! Batches commits, each of which writes one statement (a revocation or cache invalidation) to the log of a *channel*
-//! (shard). While a call for a channel is in flight, its further commits are queued, and then sent in one call.
+//! Batches commits. While a call for a channel is in flight, its further commits are queued, and then sent in one call.
 
 use std::collections::VecDeque;
 
@@ -101,7 +100,7 @@ fn next_batch(backlog: &mut VecDeque<QueuedCommit>) -> Vec<(Commit, oneshot::Sen
 }
 
 fn payload_bytes(commit: &Commit) -> usize {
-    // A revocation also has an encrypted (`sealed`) copy for the table. An invalidation has none.
+    // A revocation also has an encrypted copy for the table. An invalidation has none.
     let table_bytes = match &commit.effect {
         Effect::Mark(revocation) => revocation.sealed.len(),
         Effect::Drop(_) => 0,

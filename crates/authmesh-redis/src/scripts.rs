@@ -17,8 +17,7 @@ const LOG_ONLY_ENTRIES: &str = include_str!("scripts/log_only_entries.lua");
 
 /// Each script is described at the top of its file in `scripts/`.
 pub(crate) struct Scripts {
-    // The revocation log and table. `log_only` commits without updating the table, an *epoch* is a stretch of a log
-    // without lost writes, `reseal` re-encrypts revocations, `slice` reads part of a log, and `head` its last entry.
+    // The revocation log and table.
     pub(crate) commit: Script,
     pub(crate) log_only: Script,
     pub(crate) start_epoch: Script,
@@ -27,7 +26,7 @@ pub(crate) struct Scripts {
     pub(crate) slice: Script,
     pub(crate) load: Script,
     pub(crate) head: Script,
-    // L2. A *hold* keeps the entry from being filled while its source is being changed.
+    // L2.
     pub(crate) lock: Script,
     pub(crate) renew: Script,
     pub(crate) store: Script,
@@ -37,7 +36,7 @@ pub(crate) struct Scripts {
     pub(crate) insert: Script,
     pub(crate) increment: Script,
     pub(crate) counter: Script,
-    // The registry of nodes, and their statistics (*figures*).
+    // Registrations and statistics.
     pub(crate) register: Script,
     pub(crate) list: Script,
     pub(crate) publish_figures: Script,

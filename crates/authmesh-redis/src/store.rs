@@ -1,10 +1,6 @@
-//! The L2 cache: one Redis key for each entry and each counter. Instead of a value, an entry may contain the lock of
-//! the node that is loading the value, or a *hold* (which keeps the value uncached while its source is written). Each
-//! entry belongs to a channel (`name.slot().channel`), and is in the Redis hash slot (`SlotId`) of that channel's
-//! revocation log. An entry is valid only while its *epoch* and *generation* match the log's last entry.
-//!
-//! A `nonce` identifies the holder of a lock or a hold. A `replaced_value` is an outdated value that a call may
-//! overwrite. `self.values()` is the Redis client for L2. It never retries a request that may have been executed.
+//! The L2 cache: one Redis key for each entry and each counter, in the hash slot of its channel's log. An entry
+//! contains a value, a lock or a hold, and is valid only while its epoch and generation match the log's head. A request
+//! that may have been executed is never retried.
 
 use std::time::Duration;
 
@@ -100,7 +96,6 @@ impl Store for RedisAdapter {
             match reply.as_deref() {
                 Some(b"T") => Ok(HoldOutcome::Taken),
                 Some(b"R") => Ok(HoldOutcome::Renewed),
-                // `Crowded`: the entry has too many holds. `Unborn`: its channel's log does not exist yet.
                 Some(b"C") => Ok(HoldOutcome::Crowded),
                 Some(b"U") => Ok(HoldOutcome::Unborn),
                 _ => Err(unreadable(self.link().peer())),
@@ -216,8 +211,8 @@ fn check_length(value: &[u8]) -> Result<(), PortError> {
     )))
 }
 
-/// Whether the entry still contains the lock with this nonce. A lock is void once the log has another epoch,
-/// because Redis lost writes, or another generation, because the whole channel was invalidated.
+/// Whether the entry still contains the lock with this nonce. A lock is invalid once the log has another epoch, because
+/// Redis lost writes, or another generation, because the whole channel was invalidated.
 fn is_locked(read: &StoreRead, nonce: Nonce) -> bool {
     let (Some(head), Some(value)) = (&read.head, &read.value) else {
         return false;
@@ -231,8 +226,6 @@ fn is_locked(read: &StoreRead, nonce: Nonce) -> bool {
 fn parse_lock(reply: Value) -> Option<LeaseOutcome> {
     let mut parts = array(reply)?.into_iter();
     match &bytes(parts.next()?)?[..] {
-        // `Unborn`: the log does not exist yet. `Present`: the entry has a value. `OnHold`: it has a hold.
-        // `Held`: another fill has the lock. `Taken`: the caller now has the lock.
         b"U" => Some(LeaseOutcome::Unborn),
         b"P" => Some(LeaseOutcome::Present),
         b"B" => Some(LeaseOutcome::OnHold),

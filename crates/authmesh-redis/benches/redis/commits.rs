@@ -1,4 +1,4 @@
-//! Commits per second of one node, compared with plain XADD, and in a storm.
+//! Commits per second of one node, compared with plain XADD, and in a burst.
 
 use std::time::Instant;
 

@@ -1,5 +1,5 @@
-//! A pub/sub connection to one primary. It receives *notifications*: copies of the new entries in the log of each
-//! *channel* (one of 64 shards of the revocation log). A *heartbeat* is a command that checks the connection.
+//! A pub/sub connection to one primary. It receives the notifications of that primary's channels, and checks itself
+//! with heartbeats.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -229,7 +229,6 @@ fn receive(push: PushInfo, state: &SubscriptionState, has_ended: &AtomicBool) {
                 return;
             };
             *state.last_message_at.lock() = Instant::now();
-            // `Bell` is the event that carries a notification.
             let event = || BusEvent::Bell(notification.clone());
             if notification.len() <= MAX_NOTIFICATION_BYTES && state.notifications.try_send(event()).is_ok() {
                 return;

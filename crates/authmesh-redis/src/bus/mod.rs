@@ -1,13 +1,10 @@
-//! The `Bus` port over Redis sharded pub/sub. A subscription receives the new entries (*notifications*) of all 64
-//! *channels* (shards of the revocation log), on its own connection to each primary.
+//! The `Bus` port over Redis sharded pub/sub. A subscription receives the notifications of all 64 channels, on its own
+//! connection to each primary.
 //!
 //! The pub/sub of client libraries can go silent after a server fault without reporting it. So each connection sends a
 //! heartbeat, and is replaced when the reply is missing, when the server cancels a subscription, or when another server
 //! takes over the slots. The heartbeat is a command with a key, which only the primary of a Redis Cluster answers:
 //! replicas accept subscriptions too, but get no notifications for half a second after a change of roles.
-//!
-//! The `Link` owns the *command connections*, which carry ordinary commands, and the map from hash slots to primaries.
-//! To *search* is to fetch that map again.
 
 mod connection;
 
@@ -48,7 +45,6 @@ impl Bus for RedisAdapter {
         Box::pin(self.listen(Some(member)))
     }
 
-    /// Sends a direct message (a *notice*) to one node, which is identified by its `Origin`.
     fn tell(&self, member: Origin, message: Vec<u8>) -> BoxFuture<'_, Result<(), PortError>> {
         Box::pin(async move {
             let (id, name) = self.keys().notice_channel(&member);
@@ -143,8 +139,8 @@ impl Subscription {
         }
     }
 
-    /// Without Redis Cluster, retires the connections that are older than the command connection, since the address may
-    /// now lead to another server. Returns `true` for a routine *renewal*: some were retired, and none had failed.
+    /// Without Redis Cluster, retires the connections that are older than the shared connection, since the address may
+    /// now lead to another server. Returns `true` for a routine renewal: some were retired, and none had failed.
     fn retire_outdated(&mut self, link: &Link) -> bool {
         if !link.known_map().is_some_and(|map| map.is_single) {
             return false;

@@ -1,5 +1,4 @@
-//! Classifies Redis errors by whether the request may have been executed. `PortError` is the error that the node gets;
-//! `PortError::Unknown` means that the outcome is unknown. `peer` names the Redis server in error messages.
+//! Classifies Redis errors by whether the request may have been executed.
 
 mod advice;
 mod tls;

@@ -1,4 +1,4 @@
-//! Sends *commits* (scripts that write to the revocation log), and waits for a replica to confirm each of them.
+//! Sends commits, and waits for a replica to confirm each of them.
 //!
 //! `WAIT` covers only the writes of its own connection, and blocks every later request on it. So a commit and its
 //! `WAIT` use one of a few connections that carry nothing else.
@@ -29,9 +29,9 @@ pub(super) struct CommitPool {
 
 #[derive(Default)]
 struct PoolState {
-    /// Idle connections, each with the number that the *shared connection* (for all other commands) had at that time.
-    /// The shared connection gets a new number when it reconnects, possibly to a new primary. Idle connections with an
-    /// older number are then dropped.
+    /// Idle connections, each with the number that the shared connection had at that time. The shared connection gets a
+    /// new number when it reconnects, possibly to a new primary. Idle connections with an older number are then
+    /// dropped.
     idle: Vec<(u64, CommandConnection)>,
     replicas: u32,
     replicas_counted_at: Option<Instant>,

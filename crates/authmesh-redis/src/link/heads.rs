@@ -1,5 +1,4 @@
-//! Reads the head (the last entry) of the revocation log of each of the 64 *channels* (shards). Those reads prove that
-//! a node has missed nothing.
+//! Reads the head of each channel's log. Those reads prove that a node has missed nothing.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +25,7 @@ pub(crate) fn head_command(log: &str) -> Cmd {
 }
 
 impl Link {
-    /// Reads all heads, in the order of the channels. All primaries are read concurrently, each after a *probe* that it
+    /// Reads all heads, in the order of the channels. All primaries are read concurrently, each after a probe that it
     /// still accepts writes. Fails as a whole if any read or probe fails.
     pub(crate) async fn read_heads(&self, keys: &Keys) -> Result<Vec<Option<Head>>, PortError> {
         let slot_map = self.map().await?;

@@ -1,7 +1,6 @@
-//! Routes the requests that a node depends on: *commits* (writes to the revocation log), registrations of nodes,
-//! pub/sub messages, and the reads that prove that the node is *current* (has missed no log entry). Each goes to the
-//! single server, or to the primary of its slot. A *primary probe* checks that a server still accepts writes. Without
-//! it, a read could come from a former primary that lacks the newest entries.
+//! Routes the requests that a node depends on: commits, registrations, pub/sub messages, and the reads that prove that
+//! the node has missed no log entry. Each goes to the single server, or to the primary of its hash slot. Those reads
+//! follow a [`probe`], or else they could come from a former primary that lacks the newest entries.
 //!
 //! The cluster client of the `redis` crate, which [`values`](crate::values) uses, does not fit here. It cannot keep a
 //! commit and its `WAIT` on one connection, and a read of all logs must fail as a whole within the timeout.
@@ -54,7 +53,7 @@ struct LinkState {
     map: watch::Sender<Option<Arc<SlotMap>>>,
     /// Incremented when the main command connection to any server is replaced.
     reconnections: Arc<watch::Sender<u64>>,
-    /// The last *search*: a query of the known servers for a new slot map.
+    /// The last query of the known servers for a new slot map.
     search: tokio::sync::Mutex<LastSearch>,
     is_searching: AtomicBool,
     /// Round-robin offset of the server that the next search starts with.

@@ -2,8 +2,8 @@
 //!
 //! A demoted server keeps its clients and still serves reads, from stale data. So every read that proves that a node is
 //! up to date follows a script that declares writes but makes none. Redis runs that script only if it would accept a
-//! *commit* (a write to the revocation log). The script comes *first*: otherwise a lagging replica could serve the read
-//! and be promoted before the script runs.
+//! commit. The script must come first: otherwise a lagging replica could serve the read and be promoted before the
+//! script runs.
 
 use authmesh_core::ports::PortError;
 use redis::{Cmd, Value};

@@ -1,5 +1,4 @@
-//! Searches for the current slot map (which Redis server serves which hash slot), by querying the known servers.
-//! A `Link` holds the connections to all servers. A map `is_single` if Redis is one server, not a Redis Cluster.
+//! Searches for the current slot map, by querying the known servers.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -234,8 +234,8 @@ impl RedisServer {
         self.send_on(&mut shared, commands, is_importing).await
     }
 
-    /// Like [`Self::commands`], preceded by a *primary probe*: a check that the server still accepts writes, so that
-    /// its data is current. `key` must be in a slot of this server.
+    /// Like [`Self::commands`], preceded by a probe that the server still accepts writes, so that its data is current.
+    /// `key` must be in a slot of this server.
     pub(super) async fn probed_send(
         &self,
         key: &str,

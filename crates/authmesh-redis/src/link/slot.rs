@@ -1,5 +1,4 @@
-//! The Redis Cluster hash slots that authmesh uses: one for each of the 64 channels (the shards of the revocation
-//! log), and one for the list of nodes (members). A hash tag (`TAGS`) puts each channel's keys into its slot.
+//! The Redis Cluster hash slots that authmesh uses: one for each of the 64 channels, and one for the registrations.
 
 use std::sync::LazyLock;
 

@@ -1,4 +1,4 @@
-//! Caches the *head* (last entry) of the revocation log of each *channel* (shard), so that only changed ones are read.
+//! Caches the head of each channel's log, so that only changed heads are read.
 //!
 //! This is Redis's client-side caching (`CLIENT TRACKING`). When a key that a connection has read is modified, deleted,
 //! flushed or migrated, Redis sends an invalidation on that connection, ahead of the reply to any later command. So
@@ -39,7 +39,7 @@ pub(super) struct TrackingState {
 
 /// A connection on which Redis tracks the logs, and the heads that were read on it.
 ///
-/// All other commands use the *shared connection*, which is replaced at intervals. This connection is not: Redis
+/// All other commands use the shared connection, which is replaced at intervals. This connection is not: Redis
 /// remembers a closed connection until the tracked key changes, so replacements would use more and more of Redis's
 /// memory while the logs are idle.
 struct Tracker {
@@ -234,7 +234,7 @@ impl RedisServer {
         let groups = entries.chunks(if shared.facts.is_cluster { 1 } else { CHANNELS });
 
         let mut pipeline = redis::pipe();
-        // The *probe* is a script that fails unless the server accepts writes.
+        // Fails unless the server accepts writes.
         pipeline.add_command(probe::script(&keys.log(*first)));
         pipeline.cmd("INFO").arg("replication").arg("keyspace");
         for group in groups.clone() {

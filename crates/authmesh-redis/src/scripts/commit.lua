@@ -1,10 +1,10 @@
 -- Commits statements of one channel in their order. Each merges its revocation or deletes its entry, then appends, then
 -- publishes. One that fails changes nothing, and the others are committed all the same.
--- KEYS: log, for each statement its entry (drop) or bucket (revocation), then the 32 buckets if the log may have no
--- head. The notification channel is not among them: a key that does not exist makes the script fail while the slot is
--- migrating.
+-- KEYS: log, for each statement its entry (key invalidation) or bucket (revocation), then the 32 buckets if the log may
+-- have no head. The notification channel is not among them: a key that does not exist makes the script fail while the
+-- hash slot is migrating.
 -- ARGV: channel, cap, epoch of a new log, notification channel, the caller's hour; then for each statement its nonce,
--- the statement, and of a revocation field and value (rank, digest, sealed), which are empty for a drop.
+-- the statement, and a revocation's field and value (cutoff, digest, ciphertext), both empty for a key invalidation.
 -- Returns {'N'} if the log has no head and the caller did not name the buckets. Else for each statement
 -- {'A', entry, published} or {'E', error}.
 local FIRST, EACH = 5, 4

@@ -1,5 +1,4 @@
-//! Tests whether the Redis user has the permissions that the adapter needs. It is part of the *survey*, the diagnosis
-//! of a Redis setup. The *adapter* is authmesh's Redis client. `Silent` is the error if the server cannot be examined.
+//! Tests whether the Redis user has the permissions that the adapter needs.
 
 use redis::{Cmd, RedisError, Value};
 
@@ -61,7 +60,6 @@ fn commands(key_prefix: &str, is_cluster: bool) -> Vec<(&'static str, Cmd)> {
     commands.collect()
 }
 
-/// `keys` builds the names of Redis keys: `survey()` is the prefix of scratch keys, and `root()` that of all keys.
 pub(super) async fn inspect(client: &mut SurveyClient, keys: &Keys, is_cluster: bool) -> Result<Permissions, Silent> {
     let key_prefix = keys.survey();
     let mut whoami = redis::cmd("ACL");

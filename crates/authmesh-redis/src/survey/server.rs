@@ -1,5 +1,4 @@
-//! Reads the version, role, settings and clock of one Redis server, for a *survey* (`authmesh doctor`). The error
-//! type `Silent` describes a server that is unreachable or unusable.
+//! Reads the version, role, settings and clock of one Redis server, for `authmesh doctor`.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};

@@ -1,9 +1,8 @@
-//! The *trial*: makes the same Redis calls as a node, on scratch keys, to see if each server accepts them. It uses one
-//! channel of the revocation log per server, and is part of the *survey*, which inspects a Redis for `authmesh doctor`.
+//! A smoke test for `authmesh doctor`: makes the same Redis calls as a node, on scratch keys in one channel per server.
 //!
-//! Permissions do not show whether a server runs the scripts: managed services forbid some commands only inside scripts,
-//! and a primary may reject all writes. The scratch keys have fixed names, so that a trial deletes what an interrupted
-//! one has left. Only errors count, not results, so concurrent trials do not disturb each other.
+//! Permissions do not show whether a server runs the scripts: managed services forbid some commands only inside
+//! scripts, and a primary may reject all writes. The scratch keys have fixed names, so that a test deletes what an
+//! interrupted one has left. Only errors count, not results, so concurrent tests do not disturb each other.
 
 use std::time::Duration;
 
@@ -19,7 +18,6 @@ use crate::keys::Keys;
 use crate::link::SlotId;
 
 const NONCE: Nonce = Nonce([1; 16]);
-/// The ID of the scratch log's history. A real log gets a new epoch when it has lost writes.
 const EPOCH: Epoch = Epoch([1; 16]);
 const PAYLOAD: &[u8] = b"trial";
 const VALUE_TTL: Duration = Duration::from_secs(60);
@@ -69,7 +67,7 @@ async fn try_server(adapter: &RedisAdapter, server: &mut Server) -> Result<(), P
     Ok(())
 }
 
-/// Tries the registry of nodes, with `PAYLOAD` as a node's ID and as its record. The caller deletes (`forget`) it.
+/// Registers a scratch member, which the caller must delete.
 async fn try_registry(adapter: &RedisAdapter) -> Result<(), PortError> {
     adapter.register(PAYLOAD.to_vec(), PAYLOAD.to_vec()).await?;
     adapter.is_registered(PAYLOAD.to_vec()).await?;
@@ -110,17 +108,15 @@ impl ChannelTrial<'_> {
         let commit = Commit {
             channel: self.channel,
             nonce: NONCE,
-            // The epoch to use if the log is empty.
             birth: EPOCH,
             // Redis uses the earlier of this time and its own clock to decide which revocations have expired.
             now: u64::MAX,
             effect,
             statement: PAYLOAD.to_vec(),
-            // Whether an earlier attempt has already appended the entry to the log.
             bare_done: false,
         };
         match self.adapter.commit(commit).await {
-            // `Partly`: the slot is migrating, and a node would complete the commit later.
+            // The hash slot is migrating, and a node would complete the commit later.
             Ok(_) | Err(PortError::Partly(_)) => Ok(()),
             Err(error) => Err(error),
         }
@@ -128,10 +124,10 @@ impl ChannelTrial<'_> {
 
     async fn try_log(&self) -> Result<(), PortError> {
         let (adapter, channel) = (self.adapter, self.channel);
-        // `mint` starts an epoch, which creates the log.
+        // Creates the log.
         adapter.mint(channel, None, EPOCH, NONCE).await?;
         // This revocation expired long ago, so the script also runs the commands that remove expired revocations.
-        // `hour` is its expiry, in hours since 1970. The other values are arbitrary.
+        // The other values are arbitrary.
         let revocation = StoredMark {
             hour: 0,
             field: [1; 33],
@@ -140,14 +136,13 @@ impl ChannelTrial<'_> {
             sealed: PAYLOAD.to_vec(),
         };
         self.commit(Effect::Mark(revocation)).await?;
-        // `Drop` invalidates a cache entry.
         self.commit(Effect::Drop(self.entry())).await?;
         let start = Position {
             id: StreamId::default(),
             nonce: NONCE,
         };
         Log::read(adapter, channel, start, 1).await?;
-        // With `digests` (checksums of the caller's revocations), `load` runs a script, which the trial must test.
+        // Only with digests does `load` run its script.
         let digests = std::array::from_fn(|_| Digest([1; 16]));
         adapter.load(channel, Some(digests)).await.map(drop)
     }
@@ -175,8 +170,7 @@ impl ChannelTrial<'_> {
         arrival.map_err(|_| PortError::Unavailable(format!("{} did not deliver a test message in time", link.peer())))
     }
 
-    /// Deletes each key with its own command, which also works while the slot migrates. A `bucket` is the Redis hash
-    /// with the revocations that expire in one hour.
+    /// Deletes each key with its own command, which also works while the hash slot migrates.
     async fn delete_keys(&self) -> Result<(), PortError> {
         let (keys, channel, entry) = (self.adapter.keys(), self.channel, self.entry());
         for key in [

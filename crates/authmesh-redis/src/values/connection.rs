@@ -1,5 +1,5 @@
-//! The connection for cached values to one server of a Redis Cluster. It is separate from the *shared connection* for
-//! other commands, so that large values do not delay the reads of the revocation log.
+//! The connection for cached values to one server of a Redis Cluster. It is separate from the shared connection, so
+//! that large values do not delay the reads of the revocation log.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

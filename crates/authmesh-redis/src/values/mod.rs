@@ -1,6 +1,5 @@
 //! Sends the requests for L2 values, and all other requests except log reads and commits. On a Redis Cluster they use
-//! the cluster client of the `redis` crate (*the library*). The [`Link`] has the slot map and the server connections,
-//! and its `peer` is the name of this Redis in error messages. A `PortError` is the error that the node gets.
+//! the cluster client of the `redis` crate, with the slot map and the connections of the [`Link`].
 
 mod connection;
 mod node;

@@ -1,9 +1,8 @@
 //! The connection type that the `redis` crate's cluster client uses for a node of a Redis Cluster.
 //!
-//! The library's own connections never reload passwords and certificates, and accept only one name in a certificate.
-//! The library also keeps querying a hung node after a failover. So [`NodeConnection`] wraps a [`RedisServer`], which
-//! connects lazily. It answers the library's topology queries from the slot map of the [`Link`], which is this crate's
-//! own router for Redis requests. In this file, a *node* is a Redis server.
+//! That crate's own connections never reload passwords and certificates, and accept only one name in a certificate. Its
+//! client also keeps querying a hung server after a failover. So [`NodeConnection`] wraps a [`RedisServer`], which
+//! connects lazily, and responds to topology queries from the slot map of the [`Link`].
 
 use std::collections::BTreeMap;
 use std::io;

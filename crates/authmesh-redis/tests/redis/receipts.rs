@@ -1,4 +1,4 @@
-//! What nodes that share a real Redis may count on: a receipt without missing nodes, and answers that outlive an emptied server.
+//! Nodes that share a real Redis: receipts without missing nodes, and cached responses that survive a flush of Redis.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Cached values, which have the cluster client of the library, while single connections and nodes fail.
+//! Cached values, which use the cluster client of the `redis` crate, while single connections and servers fail.
 
 use std::sync::Arc;
 use std::time::Duration;
