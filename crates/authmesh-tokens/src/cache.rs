@@ -1,7 +1,6 @@
-//! Caches token records. All records of an owner (a user) are one cache entry, so a write invalidates exactly one
-//! entry. A *token record* is a row of the database *table*: an API key, a session or a single-use link.
-//! L2 also holds the locks for cluster-wide jobs, and *announcements*, which tell nodes without database access that
-//! another node has the table for an issuer.
+//! Caches token records. All records of an owner are one cache entry, so a write invalidates exactly one entry. L2 also
+//! holds the locks for cluster-wide jobs, and tells nodes without database access that another node has the table for
+//! an issuer.
 //!
 //! The owner of a row never changes, so the entry that maps an ID to its owner needs no invalidation.
 

@@ -3,8 +3,6 @@
 //! Nodes compare timestamps that other nodes wrote: when a refresh token was replaced, which one-time code is the
 //! newest, whether a token has expired. A node with a wrong clock would sign users out. So each node uses the corrected
 //! time: the median of its own clock, the database's and that of Redis, which tolerates one wrong clock.
-//!
-//! `exactly()` reads the precise clock instead of the coarse one. Its `boot` is monotonic, and its `wall` is Unix time.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};

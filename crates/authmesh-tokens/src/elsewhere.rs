@@ -1,5 +1,4 @@
-//! A *token record* is the database row of an API key or session that authmesh issued. A node without that table finds
-//! out here whether a revoked token has a record that must be marked as revoked (*ended*) too.
+//! Lets a node without the token table find out whether a revoked token has a record that must be updated too.
 
 use authmesh_core::{API_KEYS_SUFFIX, AuthMesh};
 use authmesh_proto::time::Unix;

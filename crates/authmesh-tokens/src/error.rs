@@ -1,4 +1,4 @@
-//! Errors of token records: the API keys, sessions, links and codes that authmesh issues and keeps in a database table.
+//! Errors of token records.
 
 use std::time::Duration;
 

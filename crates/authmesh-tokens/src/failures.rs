@@ -1,4 +1,4 @@
-//! Logs database errors, and keeps the latest for the health report until a probe (a test of the database) succeeds.
+//! Logs database errors, and keeps the latest for the health report until a probe succeeds.
 
 use std::sync::Arc;
 use std::time::Duration;

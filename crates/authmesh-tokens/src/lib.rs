@@ -1,5 +1,6 @@
-//! Token records for authmesh, in one table of your database: API keys, single-use links (such as for a password
-//! reset), one-time codes, refresh tokens and signing keys.
+//! A *token record* is a row in one table of your database, for a token that authmesh issues: an API key, a single-use
+//! link (such as for a password reset), a one-time code or a session with refresh tokens. The table also stores signing
+//! keys.
 //!
 //! ```no_run
 //! # use authmesh_core as authmesh;

@@ -153,8 +153,8 @@ impl TimedStore {
             self.metrics.record_query(operation, start, &result);
             match (&result, operation) {
                 (Ok(_), _) => {}
-                // No request depends on recording a token's last use (`touch`) or on the cleanup (`sweep`). So their
-                // errors are only logged. Other errors also show in the node's health.
+                // No request depends on recording a token's last use or on the cleanup. So their errors are only
+                // logged. Other errors also show in the node's health.
                 (Err(error), "touch" | "sweep") => self.failures.log(operation, error),
                 (Err(error), _) => self.failures.record(operation, error),
             }

@@ -8,8 +8,7 @@ use parking_lot::RwLock;
 use crate::error::Error;
 use crate::value::{TokenId, constant_time_eq, random};
 
-/// [`Sealer`], which encrypts (*seals*), binds each ciphertext to a cluster name. Token records belong to no cluster,
-/// so they use this name.
+/// [`Sealer`] binds each ciphertext to a cluster name. Token records belong to no cluster, so they use this name.
 const DOMAIN: &str = "authmesh tokens";
 
 /// Creates and verifies MACs, and encrypts private keys.

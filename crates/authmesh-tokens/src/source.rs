@@ -19,7 +19,7 @@ use crate::store::{Row, Store, StoreError};
 use crate::tokens::TokensHandle;
 use crate::value::{Brand, TokenId, ValueKind, api_key_id, constant_time_eq, digest};
 
-/// The time of an API key's last use is written (`touch`) at most once per interval.
+/// The time of an API key's last use is written at most once per interval.
 const TOUCH_INTERVAL: Duration = HOUR;
 
 /// Answers introspection requests for API keys from the table.

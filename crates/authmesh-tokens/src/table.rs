@@ -64,8 +64,8 @@ impl Table {
         Ok(Self::read_only(url).await?.ring(ring))
     }
 
-    /// Opens the table without a key ring. Despite the name, the table is writable: a service can verify tokens, and
-    /// create API keys and single-use links. It cannot sign, or use one-time codes or refresh tokens.
+    /// Opens the table without a key ring. A service can then verify tokens, and create API keys and single-use links,
+    /// which writes to the table. It cannot sign, or use one-time codes or refresh tokens.
     ///
     /// # Errors
     /// As [`Table::open`].
@@ -244,7 +244,7 @@ impl WithTokens for Builder {
             let signing_keys = table.signing_keys_for(&issuer)?;
             table.audiences.get_or_init(|| audiences.clone());
             let rules = Rules::for_audiences(&audiences);
-            // API keys are opaque tokens, and the table takes the place of their provider (`upstream`).
+            // API keys are opaque tokens, and the table takes the place of their provider.
             let prefix = table.brand.prefix(ValueKind::Key);
             // Imported keys have no known prefix, so `opaque` accepts any opaque token that no other issuer matches.
             let api_key_rules = rules.clone().opaque_prefix(prefix).opaque(table.accepts_imported);

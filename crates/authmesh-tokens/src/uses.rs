@@ -1,5 +1,5 @@
-//! Finds out which keys of the token table's key ring (*ring keys*) are still needed, so that an operator can remove
-//! the others. Ring keys create the MACs of tokens, and encrypt the *signing keys* with which authmesh issues JWTs.
+//! Finds out which keys of the token table's key ring are still needed, so that an operator can remove the others.
+//! These keys create the MACs of tokens, and encrypt the keys with which authmesh signs JWTs.
 //!
 //! The MAC of a refresh token or a one-time code does not show which key created it, so each row lists the key IDs.
 

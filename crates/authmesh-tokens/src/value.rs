@@ -1,4 +1,5 @@
-//! Token values: the secret strings that holders present.
+//! A token's *value* is the secret string that its holder presents. It begins with a *brand*: a configurable prefix,
+//! such as `acme`.
 //!
 //! ```text
 //! acme_key_ | base62 of (row ID, secret) | base62 of the CRC32 of the preceding characters

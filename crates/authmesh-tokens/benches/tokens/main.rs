@@ -1,11 +1,11 @@
-//! Token records beside the same statements by bare sqlx, on a local PostgreSQL.
+//! Token records, compared with the same SQL statements in plain sqlx, on a local PostgreSQL.
 //!
 //! ```text
 //! cargo bench -p authmesh-tokens --bench tokens -- [--json FILE] [--quick] [--part calls|sweep]
 //! ```
 //!
-//! The server does not wait for its disk, which would hide everything else. The references use a pool with sqlx's defaults, and
-//! change the same columns of rows like ours, each by its key.
+//! The server does not wait for its disk, which would hide everything else. The references use a pool with sqlx's
+//! defaults, and change the same columns of rows like ours, each by its key.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 

@@ -1,8 +1,7 @@
 //! The keys that sign access tokens. Each is in the JWKS before it signs, and until its last token has expired.
 //!
-//! Private keys are stored in the database table of token records, encrypted (*sealed*) with the table's key ring
-//! (`Ring`). A process without the ring cannot sign.
-//! A key is *live* while it is in the JWKS, and its row gets an `ended_at` time when it is removed.
+//! Private keys are stored in the token table, encrypted with the table's key ring. A process without the ring cannot
+//! sign. A key's row gets an `ended_at` time when the key is removed from the JWKS.
 
 mod claims;
 mod plan;

@@ -32,8 +32,7 @@ pub(super) fn live(keys: &[Key]) -> impl Iterator<Item = &Key> + Clone {
 pub(super) fn next_step(keys: &[Key], now: Unix) -> Option<Step<'_>> {
     if !live(keys).any(|key| key.is_decryptable) {
         // There is no signing key yet, or the key ring cannot decrypt any stored private key. A new key signs at once,
-        // unless this node still has an old one in memory (`is_in_use`). It then uses that until verifiers know the new
-        // key.
+        // unless this node still has an old one in memory. It then uses that until verifiers know the new key.
         let is_in_use = live(keys).any(|key| key.is_in_use);
         let signs_at = if is_in_use { earliest_start(now, now) } else { now };
         return Some(Step::Add { signs_at });

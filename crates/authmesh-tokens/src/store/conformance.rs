@@ -1,6 +1,4 @@
-//! The contract of [`Store`], as checks for any implementation. A row *ends* when its token is revoked or consumed. Its
-//! *owner* is the user to whom the token belongs. `swap` is a compare-and-swap on the row's version. `touch` sets
-//! the time of last use, and `sweep` deletes rows.
+//! The contract of [`Store`], as checks for any implementation.
 //!
 //! ```no_run
 //! # async fn doc(table: std::sync::Arc<dyn authmesh_tokens::Store>) {
@@ -48,7 +46,7 @@ pub async fn suite(store: Arc<dyn Store>) -> Result<(), Broken> {
     old_rows_are_swept(&*store).await
 }
 
-/// An ID starts with the time from which its row may be deleted, the end of the row's *life*.
+/// An ID starts with the time from which its row may be deleted.
 fn random_id(delete_after: Unix) -> Result<TokenId, Broken> {
     let random = random().map_err(|error| Broken(error.to_string()))?;
     Ok(TokenId::new(Some(delete_after), random))

@@ -1,5 +1,4 @@
-//! The database table of token records in memory, for tests and for development. [`Store`] documents the methods: `end`
-//! revokes or consumes tokens, `touch` records their last use, and `sweep` deletes rows.
+//! The token table in memory, for tests and for development.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

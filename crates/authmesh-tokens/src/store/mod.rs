@@ -1,4 +1,7 @@
-//! Storage for the token table. A row has "ended" when its token was consumed or revoked, and a sweep deletes old rows.
+//! Storage for the token table.
+//!
+//! A row has *ended* when its token was consumed or revoked, and is *live* until it ends or expires. Its *owner* is the
+//! user to whom the token belongs.
 
 pub mod conformance;
 mod memory;

@@ -34,7 +34,7 @@ const LAST_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_LIFETIME: Duration = Duration::from_secs(30);
 /// A connection that rejects writes is replaced only after this age, so a read-only database causes few reconnects.
 const READ_ONLY_LIFETIME: Duration = Duration::from_millis(500);
-/// The lifetime of a connection while the server is out of connections (a *shortage*) and callers are waiting.
+/// The lifetime of a connection while the server is out of connections and callers are waiting.
 const SHORTAGE_LIFETIME: Duration = Duration::from_secs(1);
 /// During a shortage, how long a connection is kept while no caller needs it.
 const SHORTAGE_IDLE_TIMEOUT: Duration = Duration::from_millis(200);

@@ -1,4 +1,4 @@
-//! Background tasks: rotate signing keys on schedule, and sweep (delete) old rows of the token table.
+//! Background tasks: rotate signing keys on schedule, and delete old rows of the token table.
 
 use std::time::Duration;
 
@@ -128,7 +128,7 @@ impl Tokens {
         }
         let clock = &self.0.table.clock;
         let now = clock.earlier_of_corrected_and_database(&**self.store()).await?;
-        // Selects the rows whose lifetime is over, and those that were revoked or consumed ("ended") long ago.
+        // Selects the rows whose lifetime is over, and those that were revoked or consumed long ago.
         let filter = Sweep::Old {
             life_before: now,
             ended_before: now.saturating_sub(REVOKED_ROW_RETENTION.as_secs()),

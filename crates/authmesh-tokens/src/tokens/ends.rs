@@ -1,7 +1,4 @@
-//! Revokes tokens: first on all nodes (the mesh), then in the database table. To "end" a row is to set its `ended_at`.
-//!
-//! An *owner* is the user that a token belongs to. A *cutoff* is the issue time up to which a revocation covers tokens.
-//! A `Record` is the public form of a `Row`. `after_revocation` notes in an error that the tokens are already rejected.
+//! Revokes tokens: first on all nodes, then in the token table.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,8 +30,8 @@ pub struct Ended {
     pub confirmed: bool,
 }
 
-/// Logs the revocation to the audit trail. After the database is restored from a backup,
-/// `authmesh tokens restored` repeats the logged revocations.
+/// Writes the revocation to the audit log. After the database is restored from a backup, `authmesh tokens restored`
+/// repeats the logged revocations.
 pub(super) fn audit_key_end(id: TokenId, cause: &'static str) {
     tracing::info!(target: "authmesh::audit", %id, of = API_KEY, cause, "revoked an API key");
 }
@@ -109,7 +106,6 @@ impl Tokens {
             }
             Err(StoreError::Unavailable("too many concurrent changes to the row".into()))
         };
-        // `write` runs the change, and invalidates the owner's cached records.
         self.0.cache.write(&owner, end_row).await
     }
 

@@ -100,7 +100,7 @@ impl Tokens {
         let row = key.into_row(now)?;
         let (store, new_row) = (Arc::clone(self.store()), row.clone());
         let insert = async move { store.insert(&new_row).await };
-        // `write` runs the insert and invalidates the owner's cached records. `false`: the row already exists.
+        // `false`: the row already exists.
         if self.0.cache.write(&row.owner, insert).await? {
             let is_expired = !row.is_live(now);
             return Ok(ImportOutcome::New { is_expired });

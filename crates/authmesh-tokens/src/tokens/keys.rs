@@ -1,4 +1,4 @@
-//! Signs access tokens, and rotates the signing keys. A compromised key is "withdrawn": revoked on all nodes.
+//! Signs access tokens, rotates the signing keys, and revokes a compromised key on all nodes.
 
 use std::sync::Arc;
 use std::time::Duration;

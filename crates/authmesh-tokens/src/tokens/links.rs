@@ -1,7 +1,6 @@
 //! Single-use links, and one-time codes of six digits. Each has a purpose, such as `reset`, which is stored as the
-//! `kind` of its row. A row "ends" when its token is consumed or revoked. A link or code can also revoke its owner's
-//! tokens of one other kind when it is consumed, as a password reset revokes sessions. A token's *value* is the secret
-//! string that its user gets, and its *owner* is that user. A `Record` is the public form of a database `Row`.
+//! `kind` of its row. Consuming one can also revoke its owner's tokens of one other kind, as a password reset revokes
+//! sessions.
 
 use std::sync::Arc;
 
@@ -58,7 +57,6 @@ impl Tokens {
     /// Returns the ID in a link's value, and the value's digest.
     fn parse_link(&self, value: &str) -> Result<(TokenId, [u8; 32]), Error> {
         let value = value.trim();
-        // The *brand* is the configurable prefix of a token's value.
         let id = Brand::from_value(value).and_then(|brand| brand.parse_id(ValueKind::Link, value));
         Ok((id.ok_or(Error::Refused(Refusal::Unknown))?, digest(value)))
     }
@@ -177,7 +175,6 @@ impl Tokens {
             false => Vec::new(),
         };
         let end = async move { store.end(&owner, [&kinds[0], &kinds[1]], now).await };
-        // `write` runs the change, and invalidates the owner's cached records.
         let ended_ids: Vec<TokenId> = self.0.cache.write(&row.owner, end).await?;
         let is_api_key = |id: &&TokenId| revoked_kind == API_KEY && links.iter().all(|link| link.id != **id);
         for id in ended_ids.iter().filter(is_api_key) {

@@ -41,7 +41,7 @@ pub use restored::{EndedEarlier, Restored};
 pub use revoked::{Revoked, ScanReport};
 pub use unused::Unused;
 
-/// Revoking a session also revokes its access tokens that are issued up to this many seconds later (the *lead*).
+/// Revoking a session also revokes its access tokens that are issued up to this many seconds later.
 const REVOCATION_LEAD_SECS: Unix = 240;
 /// The limit for that lead: a node rejects a revocation whose cutoff is 5 minutes or more ahead of its own clock.
 const MAX_REVOCATION_LEAD_SECS: Unix = 299;
@@ -272,7 +272,6 @@ impl Tokens {
     /// Generates a token's value. Also returns what the table stores to verify the value (`Secret`). Codes and refresh
     /// tokens use a MAC, so the third element is the ID of the key-ring key that computed it.
     fn generate_secret(&self, new: &New, id: TokenId) -> Result<(Value, Secret, Option<SealKeyId>), Error> {
-        // The table's `brand` is the prefix of its token values.
         let value_format = &self.0.table.brand;
         let with_digest = |kind| {
             let value = value_format.encode_secret(kind, id, &random()?);
@@ -287,8 +286,8 @@ impl Tokens {
                 Ok((value, secret, Some(key_id)))
             }
             TokenType::Session => {
-                // Each refresh token contains its own random ID (*tag*) and that of its predecessor. The first token
-                // has no predecessor. The session's `Chain` tracks which tags are valid.
+                // Each refresh token contains its own random tag and that of its predecessor. The first token has no
+                // predecessor.
                 let tags = Tags {
                     parent: [0; 8],
                     own: random()?,

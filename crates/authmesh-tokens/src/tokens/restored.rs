@@ -1,5 +1,4 @@
 //! Recovery after the table was restored from a backup. A restore revives the tokens that were revoked since then.
-//! In names, to *end* a token is to revoke it and record that in its row.
 
 use authmesh_core::{RevocationOrder, SigningKey, WholeIssuer};
 use authmesh_proto::time::Unix;

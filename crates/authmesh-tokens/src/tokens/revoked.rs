@@ -1,9 +1,7 @@
-//! Ends the records of revoked tokens: sets their `ended_at`, because the revocation itself expires after about a day.
+//! Sets `ended_at` in the records of revoked tokens, because the revocation itself expires after about a day.
 //!
-//! A *record* is a row of the token table in the database. It has every value that a revocation can match. So each node
-//! with that table scans for rows that a revocation covers, and needs no message from the node that revoked them.
-//! A `ScopeKind` is the kind of ID that a revocation names, such as a subject. It is unrelated to OAuth scopes.
-//! `mesh` is this process's authmesh node. A revocation's *cutoff* is the latest `iat` that it covers.
+//! A record has every value that a revocation can match. So each node with the token table scans for rows that a
+//! revocation covers, and needs no message from the node that revoked them.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,6 +1,4 @@
-//! Issues and exchanges the refresh tokens of sessions. A "tag" identifies a refresh token within its session, and the
-//! "chain" is the session's rotation state. [`crate::refresh`] has the rotation rules. A token's "value" is the
-//! string that the client holds. It begins with a "brand": a configurable prefix, such as `acme`.
+//! Issues and exchanges the refresh tokens of sessions. [`crate::refresh`] has the rotation rules.
 
 use authmesh_proto::crypto::SealKeyId;
 

@@ -1,4 +1,4 @@
-//! Finds unused tokens across all owners (users). A token is *live* until it expires or is revoked or consumed.
+//! Finds the unused tokens of all owners.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Bad input: a clear refusal, and nothing that tells a stranger more.
+//! Bad input is rejected with a clear error that reveals nothing to an attacker.
 
 use std::time::Duration;
 

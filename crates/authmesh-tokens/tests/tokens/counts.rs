@@ -1,4 +1,4 @@
-//! How many tokens a call has ended, also if another node wrote their end first.
+//! The number of tokens that a call has revoked, also if another node updated their rows first.
 
 use authmesh_core::ports::BoxFuture;
 use authmesh_tokens::{MemoryStore, New, Row, Store, StoreError, Sweep, TokenId};

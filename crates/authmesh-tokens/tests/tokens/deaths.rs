@@ -1,4 +1,4 @@
-//! A node dies after each step of each flow. What remains is what `docs/token-records.md` names.
+//! A node crashes after each step of each flow, and must leave one of the states that `docs/token-records.md` lists.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -129,8 +129,8 @@ struct Hers {
     signed: String,
 }
 
-/// Runs a flow on node 0, which dies after one more step each time, until the flow is complete. After each death, `judge` asks
-/// node 1.
+/// Runs a flow on node 0, which dies after one more step each time, until the flow is complete. After each death,
+/// `judge` asks node 1.
 async fn dies_in<F: Future<Output = ()> + Send + 'static>(
     flow: impl Fn(Tokens, &Hers) -> F,
     judge: impl AsyncFn(&World, &Hers),

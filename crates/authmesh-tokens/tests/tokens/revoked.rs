@@ -1,4 +1,4 @@
-//! What a revocation covers does not come back when the revocation has ended.
+//! Revoked tokens stay invalid after their revocation has expired.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! A month of token records in virtual time: real nodes in memory, and a database, each with a clock of its own.
 //!
-//! Everything sleeps most of the time, and wakes when something happens. `AUTHMESH_SEEDS=1000 AUTHMESH_FROM=0` chooses the months. A seed
-//! decides what happens and when; IDs and secrets stay random.
+//! Everything sleeps most of the time, and wakes when something happens. `AUTHMESH_SEEDS=1000 AUTHMESH_FROM=0` chooses
+//! the months. A seed decides what happens and when; IDs and secrets stay random.
 
 pub(crate) mod cluster;
 mod database;

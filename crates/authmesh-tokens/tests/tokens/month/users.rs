@@ -1,4 +1,4 @@
-//! Carries out the plan of a month, and knows the true history.
+//! Executes the plan of a month, and tracks the expected state of every token.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
