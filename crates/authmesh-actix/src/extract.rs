@@ -1,5 +1,4 @@
-//! The extractors that give a handler the authenticated caller. A `Head` is a request without its body.
-//! A `RequestScope` (not an OAuth scope) holds what the middlewares have verified for one request.
+//! The extractors that give a handler the authenticated caller.
 
 use std::fmt;
 use std::future::Future;

@@ -22,7 +22,7 @@ impl Head {
         let mut extensions = Extensions::new();
         {
             let actix_extensions = request.extensions();
-            // A `RequestScope` holds the caller that an outer middleware has verified. It is not an OAuth scope.
+            // An outer middleware may already have verified the caller.
             if let Some(scope) = actix_extensions.get::<RequestScope>() {
                 extensions.insert(scope.clone());
             }

@@ -121,7 +121,7 @@ where
 
 /// Stores the caller in the request's extensions for the extractors. Returns the changes to make to the response.
 fn store_caller(request: &ServiceRequest, admission: Admission) -> ResponseChanges {
-    // `scope` is the request's verification result. An outer middleware may already have stored it.
+    // An outer middleware may already have stored the scope.
     if admission.is_new {
         request.extensions_mut().insert(admission.scope);
     }

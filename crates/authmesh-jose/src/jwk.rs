@@ -178,7 +178,7 @@ fn parse_ec(jwk: &Map<String, Value>) -> Result<DecodedKey, SkipReason> {
     ParsedPublicKey::new(algorithm, &point).map_err(|_| SkipReason::NotOnCurve)?;
     let (x, y) = (base64url::encode(&x), base64url::encode(&y));
     let json = canonical_json(&[("crv", crv), ("kty", "EC"), ("x", &x), ("y", &y)]);
-    // Despite its name, `from_ec_der` takes the point and not DER.
+    // `jsonwebtoken` passes these bytes to the verifier unparsed, and the verifier expects the point, not DER.
     Ok((key_type, json, DecodingKey::from_ec_der(&point)))
 }
 

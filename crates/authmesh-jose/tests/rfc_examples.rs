@@ -1,5 +1,5 @@
-//! The examples of RFC 7520, RFC 8037 and RFC 7797, through the public API alone. They are not part of the project: the test
-//! is skipped unless [`FOLDER_VARIABLE`] names a folder that has them.
+//! The examples of RFC 7520, RFC 8037 and RFC 7797, through the public API alone. They are not part of the project: the
+//! test is skipped unless [`FOLDER_VARIABLE`] names a folder that has them.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! Failed requests to a provider (the *upstream*), with advice for the operator.
+//! Failed requests to a provider, with advice for the operator.
 
 use std::error::Error;
 

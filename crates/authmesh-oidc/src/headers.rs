@@ -1,6 +1,6 @@
 //! Parses response headers: `Cache-Control`, `ETag`, `Date`, `Retry-After`, `Content-Type`, `WWW-Authenticate`.
 //!
-//! An invalid header counts as absent. Caching headers affect only *when* to fetch again, never what to trust.
+//! An invalid header counts as absent. Caching headers affect only when to fetch again, never what to trust.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

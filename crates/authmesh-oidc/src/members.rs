@@ -1,4 +1,4 @@
-//! Converts the JSON members (fields) of introspection and userinfo responses to their standard types.
+//! Converts the JSON members of introspection and userinfo responses to their standard types.
 
 use serde_json::{Map, Number, Value};
 

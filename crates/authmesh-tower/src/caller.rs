@@ -1,5 +1,4 @@
-//! The authenticated caller of a request (the token's user or client), for extractors of any framework. A
-//! `RequestScope` is the verification state that the middleware stores in a request, and is unrelated to OAuth scopes.
+//! The authenticated user or client of a request, for extractors of any framework.
 
 use std::fmt;
 use std::ops::Deref;

@@ -1,14 +1,10 @@
-//! The guard admits or rejects requests, independently of any framework. Each middleware uses it in three steps:
+//! A *guard* admits or rejects requests, independently of any framework. Each middleware uses it in three steps:
 //!
 //! 1. [`Guard::try_admit`] decides from the L1 cache. On a miss, [`Guard::admit`] waits for the verification.
-//! 2. The middleware puts the [`RequestScope`] of the [`Admission`] into the request's extensions. It holds the
-//!    request's verification results for inner guards and extractors, and is unrelated to OAuth scopes.
+//! 2. The middleware puts the [`RequestScope`] of the [`Admission`] into the request's extensions, for inner guards and
+//!    extractors.
 //! 3. It applies the [`ResponseChanges`] in [`Admission::finish`] to the response. [`Guard::respond`] turns a
 //!    [`Rejection`] into a response.
-//!
-//! An [`Answer`] is the result of verifying a token. A [`RequestProof`] remembers the DPoP proof that a request has
-//! used, so that a second check within the same request does not count as a replay. `Demands` are a validated
-//! route policy, and a *presentation* is a token with its proof of possession.
 
 use std::fmt;
 use std::sync::Arc;
@@ -105,7 +101,6 @@ impl Guard {
     /// If the policy contradicts itself, or has requirements although the token is [optional](Self::optional).
     pub fn policy(self, policy: RoutePolicy) -> Result<Self, PolicyError> {
         let demands = policy.build()?;
-        // `of_the_token`: the policy requires more than a valid token, such as a scope.
         if self.0.is_token_optional && demands.of_the_token() {
             return Err(PolicyError::OptionalWithDemands);
         }
@@ -152,9 +147,9 @@ impl Guard {
         self.with(|settings| settings.adds_explain_headers = explain)
     }
 
-    /// The public URLs (*origins*) of the service, such as `https://api.example.com`. A DPoP proof names the URI of its
-    /// request (RFC 9449 section 4.3), and the sender can forge the `Host` header. So without an origin, **every token
-    /// that is bound to a DPoP key is rejected**. If there are several origins, the request's host selects one.
+    /// The public URLs of the service, such as `https://api.example.com`. A DPoP proof names the URI of its request
+    /// (RFC 9449 section 4.3), and the sender can forge the `Host` header. So without an origin, **every token that is
+    /// bound to a DPoP key is rejected**. If there are several origins, the request's host selects one.
     ///
     /// If a proxy or router removes a path prefix before this guard, include it: `https://api.example.com/v1`. Default:
     /// none.
@@ -182,8 +177,8 @@ impl Guard {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// Uses the cache for only this fraction of the requests. The other requests use *direct verification*, which
-    /// bypasses the cache. Use it to introduce the cache step by step. Default: 1, all requests.
+    /// Uses the cache for only this fraction of the requests. The other requests bypass it. Use it to introduce the
+    /// cache step by step. Default: 1, all requests.
     ///
     /// # Errors
     /// If the share is not between 0 and 1.
@@ -262,7 +257,7 @@ impl Guard {
     /// [`RequestScope`] yet, so one is created with the result already in it, which needs no lock.
     fn try_admit_first(&self, credentials: &RequestCredentials<'_>) -> Option<Result<Admission, Rejection>> {
         let used_proof = RequestProof::new();
-        // A `Kept` is an answer that can be checked again later in the request.
+        // The answer must be checked again later in the request.
         let kept = match self.try_keep(self.policy_verifier(), credentials, &used_proof)? {
             Ok(kept) => kept,
             Err(error) => return Some(Err(self.reject(error))),
@@ -420,7 +415,7 @@ impl Guard {
         }
     }
 
-    /// Like `try_answer`, but the result (a `Kept`) can be checked again later in the request.
+    /// Like `try_answer`, but the result can be checked again later in the request.
     #[inline]
     pub(crate) fn try_keep(
         &self,

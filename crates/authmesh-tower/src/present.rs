@@ -1,8 +1,7 @@
-//! The credentials that a request presents (a token and its proof of possession).
+//! The token and the proof of possession that a request presents.
 //!
 //! All verifications go through [`RequestCredentials`], so that no path skips the proof of possession. Pass the same
 //! `used_proof` throughout a request. It remembers the request's DPoP proof, so that a second check is not a replay.
-//! A `Guard` is the configuration of one middleware layer, and a `RequestHead` is a request without its body.
 
 use authmesh_core::Verifier;
 use authmesh_core::possession::{Presentation, RequestProof};
@@ -45,8 +44,7 @@ impl<'a> RequestCredentials<'a> {
         Ok(candidate.map(|candidate| Self::new(head, candidate)))
     }
 
-    /// Verifies each token and chooses one, after [`RequestCredentials::find`] found several (`Rivals`) and returned
-    /// `conflict`. `scope` holds the verification results of this request, and is not an OAuth scope.
+    /// Verifies each token and chooses one, after [`RequestCredentials::find`] found several and returned `conflict`.
     pub(crate) async fn choose(
         head: &RequestHead<'a>,
         guard: &Guard,

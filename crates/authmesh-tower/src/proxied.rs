@@ -1,7 +1,7 @@
 //! Forward auth: admits or rejects a client's request on behalf of a proxy.
 //!
 //! The headers of the proxy's request carry the client's credentials. The [`ClientRequest`] adds the client's method,
-//! URI and certificate. A *guard* enforces one route's policy; if several could apply, the request must pass them all.
+//! URI and certificate. If the guards of several routes could apply, the request must pass them all.
 
 use std::sync::Arc;
 
@@ -84,7 +84,7 @@ pub async fn admit<'g>(
     let credentials = match RequestCredentials::find(head, guard.source()) {
         Ok(credentials) => credentials.ok_or_else(|| reject_missing_token(head, guard.source()))?,
         Err(conflict) => {
-            // The request has several tokens (*rivals*). Verify all of them, and then choose one.
+            // The request has several tokens. Verify all of them, and then choose one.
             let rivals = Rivals::of(head, guard.source(), conflict)?;
             let mut answers = Vec::with_capacity(rivals.tokens().len());
             // Each guard checks the chosen token again below, which is then a cache hit.
@@ -146,7 +146,6 @@ impl<'g> GuardResults<'g> {
         if last_verdict.is_some_and(|verdict| !Arc::ptr_eq(verdict, &answer.verdict)) {
             self.claims = ClaimCache::default();
         }
-        // `demands` are the route's requirements on the claims, such as scopes and roles.
         guard.demands().check_with(&answer.verdict, &mut self.claims)?;
         self.last = Some((guard, answer));
         Ok(())

@@ -1,9 +1,7 @@
-//! The request scope (unrelated to OAuth scopes): the layers and extractors of a request share one verification.
+//! The *request scope* (unrelated to OAuth scopes): the layers and extractors of a request share one verification.
 //!
-//! The verification's result (its *answer*) lives as long as the request, and is **checked again at each use**: the
-//! token may have been revoked or have expired, or the node may have become blind (it may be missing revocations).
-//! A `Kept` is a stored answer. To *recall* a `Kept` is to repeat those checks, which returns the answer or an error.
-//! A *guard* is the part of a layer that admits or rejects requests. The *caller* is the token's user or client.
+//! The verification's result lives as long as the request, and is **checked again at each use**: the token may have
+//! been revoked or have expired, or the node may have become blind.
 
 use std::any::{Any, TypeId};
 use std::fmt;
@@ -180,7 +178,7 @@ impl RequestScope {
             Some(age) => guard.policy_verifier().clone().sensitive().max_age(age),
             None => guard.policy_verifier().clone(),
         };
-        // `recall_of_policy` checks a kept answer again. It returns `None` for another policy, or if it is too old.
+        // There is no answer if it is for another policy, or too old.
         if let Some(answer) = current.and_then(|current| verifier.recall_of_policy(&current.kept)) {
             self.0.lookups.fetch_add(1, Ordering::Relaxed);
             return Ok(Some(answer?));
@@ -199,7 +197,7 @@ impl RequestScope {
             }
         }
         .map_err(|error| guard.reject(error))?;
-        // Checks each guard's requirements (`demands`) again: a new introspection response may have fewer OAuth scopes.
+        // Checks each guard's requirements again: a new introspection response may have fewer OAuth scopes.
         for guard in self.0.state.lock().guards() {
             guard.demands().check(&answer.verdict)?;
         }

@@ -1,4 +1,4 @@
-//! Tests of keys, key sets and verification, with keys made on the spot. The examples of the RFCs run in `tests/rfc_examples.rs`.
+//! Tests of keys, JWKS and verification, with generated keys. The examples of the RFCs run in `tests/rfc_examples.rs`.
 
 mod jwk;
 mod keys;

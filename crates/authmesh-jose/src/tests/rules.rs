@@ -15,8 +15,8 @@ fn signed(pair: &Pair, algorithm: Algorithm, header: &str, payload: &str) -> Str
     format!("{input}.{}", base64url::encode(&pair.sign(algorithm, input.as_bytes())))
 }
 
-/// RFC 8725 section 3.1: the key's own `alg` decides. One RSA key can check six algorithms, so a token for PS384 under a key for
-/// PS256 has a good signature, and is rejected.
+/// RFC 8725 section 3.1: the key's own `alg` decides. One RSA key can check six algorithms, so a token for PS384 under
+/// a key for PS256 has a good signature, and is rejected.
 #[test]
 fn a_key_with_an_alg_is_for_no_other() {
     let rsa = Algorithm::ALL.into_iter().filter(|alg| alg.signature_bytes().is_none());
@@ -70,8 +70,8 @@ fn algorithms_and_curves_that_are_not_supported_are_refused_on_both_sides() {
     assert_eq!(refusal(&crossed, &keys), JwsError::KeyMismatch);
 }
 
-/// Without a protected header nothing says what a signature means, and a detached payload (RFC 7515 appendix F) is not there to be
-/// checked. A payload that is not encoded (RFC 7797) may have a dot, so that there are four parts.
+/// Without a protected header nothing says what a signature means, and a detached payload (RFC 7515 appendix F) is not
+/// there to be checked. A payload that is not encoded (RFC 7797) may have a dot, so that there are four parts.
 #[test]
 fn only_the_compact_form_with_its_payload_is_a_token() {
     let keys = set(&[ED.jwk(json!({}))]);
@@ -156,7 +156,8 @@ proptest! {
         prop_assert_eq!(verify_jws(&token, &keys, AlgorithmSet::ALL).is_ok(), b64 != Some(false));
     }
 
-    /// RFC 7515 section 2: no padding, no white space, no character that base64url lacks; in no part, even if it was signed so.
+    /// RFC 7515 section 2: no padding, no white space, no character that base64url lacks; in no part, even if it was
+    /// signed so.
     #[test]
     fn a_character_that_base64url_lacks_is_refused(
         part in 0..3_usize, at in any::<prop::sample::Index>(), c in "[^A-Za-z0-9_.-]"

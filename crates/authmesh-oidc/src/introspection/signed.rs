@@ -112,7 +112,6 @@ impl SignedAnswers {
             Failure::from(response_error(message))
         };
         let text = body.trim_ascii();
-        // `now.boot` is the monotonic clock.
         let mut keys = self.keys.get(now.boot, None).await?;
         let mut verified = verify_jws(text, &keys, self.algorithms);
         // An issuer may replace a key and keep its `kid`, even with another algorithm.

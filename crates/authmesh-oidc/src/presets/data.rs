@@ -1,5 +1,5 @@
-//! The schema of the TOML files that define the presets: ready-made settings for known identity providers. A string
-//! "with parameters in braces" is a template: `{tenant}` is replaced with the value that the user has configured.
+//! The schema of the TOML files that define the presets. In their templates, a parameter such as `{tenant}` is replaced
+//! with the value that the user has configured.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Errors of presets, the built-in settings for well-known identity providers.
+//! Errors of presets.
 
 use super::names;
 

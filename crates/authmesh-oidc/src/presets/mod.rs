@@ -1,4 +1,4 @@
-//! Presets for common providers, which need only your tenant and audience.
+//! A *preset* holds the built-in settings for a common provider, so that you supply only your tenant and audience.
 //!
 //! ```
 //! use authmesh_oidc::{HttpClient, presets};

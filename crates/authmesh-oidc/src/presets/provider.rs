@@ -1,5 +1,4 @@
-//! Identity providers that are built from a *preset* (the built-in settings for a product such as Keycloak), and
-//! templates that match the issuers of many tenants.
+//! Identity providers that are built from a preset, and templates that match the issuers of many tenants.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Lists a user's sessions at the provider, page by page.
 //!
-//! The whole list is read before any session is ended, because ending a session shifts the later pages.
+//! The whole list is read before any session is terminated, because terminating a session shifts the later pages.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ const MAX_PAGE_BYTES: usize = 4 << 20;
 /// The values of `status` with which Clerk and WorkOS list sessions that are over. Any other session counts as live.
 const FINAL_STATUSES: [&str; 6] = ["abandoned", "ended", "expired", "removed", "replaced", "revoked"];
 
-/// How to list a user's sessions at a provider. Part of a *preset*, the built-in settings for that provider.
+/// How a preset lists a user's sessions at its provider.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ListSettings {

@@ -1,4 +1,4 @@
-//! Ends sessions and refresh tokens at the identity provider.
+//! Terminates sessions and revokes refresh tokens at the identity provider.
 
 mod access;
 mod api;

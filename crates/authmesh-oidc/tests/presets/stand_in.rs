@@ -1,4 +1,4 @@
-//! A server that stands in for all providers.
+//! A mock server for all providers.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

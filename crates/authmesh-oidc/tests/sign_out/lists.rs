@@ -1,4 +1,4 @@
-//! Lists a user's sessions and ends each: at Keycloak, Clerk and WorkOS.
+//! Lists a user's sessions and terminates each: at Keycloak, Clerk and WorkOS.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,4 @@
-//! Ends sessions at a provider: the documented requests of each preset, and names that stay text.
+//! Terminates sessions at a provider: the documented requests of each preset, and the escaping of IDs.
 
 mod lists;
 

@@ -1,8 +1,4 @@
-//! The calls and events that faults can affect, for each *port*: a trait through which a node reaches the outside. An
-//! *element* is a revocation in a table. A *statement* is the wire message of a revocation or an invalidation. An
-//! `Origin` is a node's ID, and *sealed* means encrypted. A log gets a new *epoch* (a random ID) when its entries may
-//! have been lost. A `Nonce` identifies one writer, such as the holder of a lock. A *member* is a node of the cluster,
-//! and its *registration* is its record in Redis.
+//! The calls and events of each port that faults can affect.
 
 use std::fmt;
 use std::time::Duration;

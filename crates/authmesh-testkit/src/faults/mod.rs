@@ -1,5 +1,5 @@
-//! Injects delays, failures, losses, hangs and changed responses into a *port*: a trait through which a node reaches
-//! Redis, gossip or an identity provider. An *adapter* implements a port.
+//! Injects delays, failures, losses, hangs and changed responses into a node's [ports](authmesh_core::ports): its calls
+//! to Redis, gossip and identity providers.
 //!
 //! [`Faulty`] wraps an adapter and forwards all calls; [`Faults`] controls what happens to them. Several wrappers can
 //! share one `Faults`, and a wrapper can wrap another one.
@@ -107,8 +107,8 @@ impl<T: ?Sized + fmt::Debug> fmt::Debug for Faulty<T> {
     }
 }
 
-/// The faults of a [`Faulty`]. Clones share them. A fault applies until it is *lifted* (ended), or to a given number
-/// of calls.
+/// The faults of a [`Faulty`]. Clones share them. A fault applies until it is [lifted](Fault::lift), or to a given
+/// number of calls.
 #[derive(Clone)]
 pub struct Faults(Arc<FaultsInner>);
 
@@ -176,8 +176,6 @@ impl Faults {
     /// Disconnects the node until the fault is lifted: all calls fail as unavailable, and no notifications or messages
     /// from members arrive. Membership events still do, because the adapter itself creates them.
     pub fn cut(&self) -> Fault {
-        // `Hear` is an incoming gossip event, such as a broadcast (`Item`) or a request (`Asked`). `Bell` is a pub/sub
-        // notification.
         self.all().decide(|call| match call {
             Call::Hear(Heard::Item(_) | Heard::Asked { .. }) | Call::Bell(_) | Call::Broadcast(_) | Call::Leave => {
                 Action::Lose

@@ -1,5 +1,4 @@
 //! A fault: which calls it applies to, how often, and what it does. [`Fault`] is the public handle of a [`Rule`].
-//! A `Port` is one of the node's interfaces to Redis, gossip or a provider, and an `Op` is one of its operations.
 
 use std::fmt;
 use std::sync::Arc;

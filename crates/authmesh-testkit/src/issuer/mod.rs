@@ -1,4 +1,4 @@
-//! A mock identity provider (an *issuer*) that the test controls.
+//! A mock identity provider that the test controls.
 
 mod mint;
 mod opaque;

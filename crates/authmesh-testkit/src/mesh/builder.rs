@@ -23,9 +23,7 @@ pub fn key_ring() -> KeyRing {
     }
 }
 
-/// Short intervals for the reader of the revocation log, so that tests finish quickly. They apply to polling the log
-/// (`watermark`), catching up (`repair`), retrying, restarting the log after lost writes (`mint`), and comparing tables
-/// (`audit`). The coherence lease keeps its default of 3 s.
+/// Short intervals for the log reader, so that tests finish quickly. The lease keeps its default of 3 s.
 #[must_use]
 pub fn quick() -> FollowerConfig {
     FollowerConfig {

@@ -1,4 +1,4 @@
-//! Extractors that give a handler its authenticated caller. A node is *blind* while it may be missing revocations.
+//! Extractors that give a handler its authenticated caller.
 
 use std::ops::Deref;
 use std::time::Duration;

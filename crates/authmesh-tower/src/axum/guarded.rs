@@ -71,7 +71,7 @@ where
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Self::Rejection> {
         let head = RequestHead::from(&*parts);
-        // A layer that has admitted the request has left a `RequestScope` (not an OAuth scope) in its extensions.
+        // A layer that has admitted the request has left a `RequestScope` in its extensions.
         if RequestScope::of(&head).is_none() {
             let layer = AuthLayer::from_ref(state);
             // The guard decides about requests. `try_admit` uses only the L1 cache, and `admit` handles a miss.

@@ -41,8 +41,8 @@
 //! | [`FreshWithin<SECS, C>`] | a token that was verified at most `SECS` seconds ago, and a coherent node |
 //! | [`Guarded<E>`] | what `E` requires, behind the layer in the router's state |
 //!
-//! A node is *coherent* while it can prove that it has every revocation. Without `C`, no claims are parsed. All
-//! extractors of a request share one verification, and parse the claims once per type.
+//! Without `C`, no claims are parsed. All extractors of a request share one verification, and parse the claims once per
+//! type.
 //!
 //! # Routes without a layer
 //!
@@ -81,8 +81,8 @@ pub struct AuthRejection {
 impl AuthRejection {
     fn new(rejection: Rejection, parts: &Parts) -> Self {
         let head = RequestHead::from(parts);
-        // The `RequestScope` (not an OAuth scope) lists the guards, one for each layer that has admitted the request.
-        // The innermost guard's `MapRejection` builds the response.
+        // The `RequestScope` lists the guards, one for each layer that has admitted the request. The innermost guard's
+        // `MapRejection` builds the response.
         let response = match RequestScope::of(&head).and_then(RequestScope::innermost) {
             Some(guard) => guard.respond(&rejection, &head),
             None => respond::respond(&Standard, &rejection, &head),

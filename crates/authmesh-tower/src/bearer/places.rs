@@ -46,7 +46,8 @@ pub(super) fn from_cookie<'a>(headers: &'a HeaderMap, name: &str) -> Result<Opti
 /// The tokens in the cookies of this name. Skips values that cannot be tokens: they belong to other applications, or
 /// were emptied by a sign-out.
 ///
-/// Splits bytes, because other cookies in the header may not be ASCII. No multi-byte UTF-8 character contains `;` or `=`.
+/// Splits bytes, because other cookies in the header may not be ASCII. No multi-byte UTF-8 character contains `;` or
+/// `=`.
 pub(super) fn cookies<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = Token<'a>> {
     // HTTP/2 may split the header into several (RFC 9113 section 8.2.3).
     let lines = headers.get_all(COOKIE).iter().filter(move |_| !name.is_empty());

@@ -1,4 +1,4 @@
-//! Chooses one token from a request that has several (*rivals*).
+//! Chooses one token from a request that has several.
 //!
 //! A browser may have two cookies with the same name: one for the site, and one for a path or a parent domain. Often
 //! one is expired or belongs to another application. Signing in again does not remove it, so it must be tolerated.

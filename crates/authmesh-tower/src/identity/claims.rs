@@ -1,4 +1,4 @@
-//! Forwards claims in headers. A *named claim* is an alias that the issuer's rules define for a claim.
+//! Forwards claims in headers.
 //!
 //! Strings are percent-encoded, including their commas, because commas separate the elements of a list. Numbers and
 //! booleans are written as in JSON. An object becomes the list of its keys. The header is empty if the claim is absent,

@@ -91,7 +91,7 @@ where
     S: Service<Request<B>>,
 {
     fn admitted(service: &mut S, mut request: Request<B>, admission: Admission) -> Self {
-        // The first auth layer stores the verification state (`scope`), so that inner layers and handlers reuse it.
+        // The first auth layer stores the scope, so that inner layers and handlers reuse it.
         if admission.is_new {
             request.extensions_mut().insert(admission.scope);
         }

@@ -1,5 +1,5 @@
-//! Route policies: what a route requires of a request. A *named claim* is an alias, such as `tenant`, that an issuer's
-//! rules define for a claim.
+//! Route policies: what a route requires of a request. A policy can refer to a claim by an alias, such as `tenant`,
+//! from [`Rules::named_claim`](authmesh_core::Rules::named_claim).
 //!
 //! ```
 //! use std::time::Duration;
@@ -38,7 +38,7 @@ pub struct RoutePolicy {
     deferred_error: Option<PolicyError>,
 }
 
-/// A list of scopes, roles or claim values (`names`), of which the token must have all or at least one.
+/// A list of scopes, roles or claim values, of which the token must have all or at least one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Requirement {
     kind: RequirementKind,
@@ -245,7 +245,6 @@ impl RoutePolicy {
         if self.deferred_error.is_some() {
             return self.deferred_error.clone();
         }
-        // `of_the_token`: the policy requires more than a valid token.
         if self.demands.public && self.demands.of_the_token() {
             return Some(PolicyError::PublicWithDemands);
         }

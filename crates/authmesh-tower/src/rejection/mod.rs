@@ -421,7 +421,7 @@ impl From<VerifyError> for Rejection {
                 rejection
             }
             Fault::Service => {
-                // A `headline` is the error's message without its cause, which is only for the operator's log.
+                // Omits the error's cause, which is only for the operator's log.
                 let detail = match error.headline() {
                     Some(headline) => format!("{headline}; try again"),
                     None => error.to_string(),

@@ -1,5 +1,5 @@
-//! Introduces the cache gradually. Either only a fraction (a *share*) of the requests use the cache, or, in *shadow
-//! mode*, cached results are only compared with *direct verification*, which bypasses the cache.
+//! Introduces the cache gradually. Either only a share of the requests use the cache, or, in shadow mode, cached
+//! results are only compared with those of a verification that bypasses the cache.
 //!
 //! [`Guard::share`](crate::Guard::share) and [`Guard::shadow`](crate::Guard::shadow) use it.
 
@@ -108,8 +108,8 @@ impl Rollout {
         }
     }
 
-    /// Verifies a *presentation*: a token with its proof of possession, if any. Shadow mode checks a DPoP proof twice,
-    /// so build the presentation with [`Presentation::within`]; otherwise the second check counts as a replay.
+    /// Verifies a token with its proof of possession, if any. Shadow mode checks a DPoP proof twice, so build the
+    /// presentation with [`Presentation::within`]; otherwise the second check counts as a replay.
     ///
     /// # Errors
     /// If the token is rejected or cannot be verified.

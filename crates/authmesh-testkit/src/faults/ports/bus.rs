@@ -1,5 +1,4 @@
-//! Injects faults into the `Bus` port (Redis pub/sub). An `Origin` is a node's ID, `tell` sends a message to one node,
-//! and a `Bell` is an incoming notification.
+//! Injects faults into the `Bus` port.
 
 use authmesh_core::ports::{BoxFuture, Bus, BusEvent, BusStream, Origin, PortError};
 

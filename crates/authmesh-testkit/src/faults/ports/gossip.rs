@@ -1,6 +1,4 @@
-//! Injects faults into an adapter of the `Gossip` trait. `forward` passes a call to the wrapped adapter, and runs more
-//! than once if a fault duplicates the call. `ask` sends a request in a datagram, and `pull` over a stream. `Hear` is
-//! an incoming event, such as a broadcast.
+//! Injects faults into the `Gossip` port: its calls, and its incoming events.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,5 +1,4 @@
-//! Injects faults into the `Log` port (the revocation logs and tables in Redis). [`Log`] documents the methods. `mint`
-//! gives a log a new *epoch* (a random ID), and `reseal` re-encrypts. `incarnation` is another name for an epoch.
+//! Injects faults into the [`Log`] port.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -1,6 +1,4 @@
-//! Injects faults into the `Members` port (the nodes' registrations in Redis). `sealed` is an encrypted record, and
-//! *figures* are a node's statistics, which get no faults. `announce` writes a node's registration, and `register` also
-//! returns whether it existed.
+//! Injects faults into the `Members` port, except into its calls for statistics.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

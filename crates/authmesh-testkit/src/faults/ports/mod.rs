@@ -1,5 +1,5 @@
-//! Implements the traits for Redis, gossip and providers (the *ports*) for `Faulty`. Each `impl` denies
-//! `clippy::missing_trait_methods`, so that methods with a default body are forwarded as well.
+//! Implements the ports for `Faulty`. Each `impl` denies `clippy::missing_trait_methods`, so that methods with a
+//! default body are forwarded as well.
 
 mod bus;
 mod gossip;

@@ -1,7 +1,4 @@
-//! Injects faults into the `Store` port (the L2 cache in Redis). [`Store`] documents the methods. `gone` waits for the
-//! end of an entry's single-flight lock. A *hold* keeps an entry uncached during a database write. `nonce` identifies
-//! the owner of either, and `over` is an invalid value to overwrite. An entry's `name` is the keyed hash of its cache
-//! key. Faults are matched against a `Call`, which describes a call.
+//! Injects faults into the [`Store`] port.
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
-//! Injects faults into token introspection. `Faulty` wraps a `TokenSource` (the client of a provider), whose method
-//! `ask` introspects a token. `faults.request` runs a call with the faults that the test has set for it.
+//! Injects faults into token introspection.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
