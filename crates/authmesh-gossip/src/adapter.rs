@@ -25,7 +25,7 @@ use crate::stream::{self, Acceptor, EXCHANGE_TIMEOUT};
 use crate::swim::{Identity, MAX_NAME_BYTES};
 
 /// Limit on concurrent outgoing requests over TCP.
-const MAX_PULLS: usize = 64;
+const MAX_OUTGOING_STREAMS: usize = 64;
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Gossip over UDP and TCP, with SWIM for membership.
@@ -34,7 +34,7 @@ pub struct SwimGossip {
     config: GossipConfig,
     packet_filter: Arc<dyn PacketFilter>,
     counters: Arc<Counters>,
-    pull_permits: Semaphore,
+    stream_permits: Semaphore,
     handle: Mutex<Option<DriverHandle>>,
 }
 
@@ -82,7 +82,7 @@ impl SwimGossip {
             config,
             packet_filter,
             counters: Arc::default(),
-            pull_permits: Semaphore::new(MAX_PULLS),
+            stream_permits: Semaphore::new(MAX_OUTGOING_STREAMS),
             handle: Mutex::new(None),
         })
     }
@@ -183,17 +183,21 @@ impl SwimGossip {
         is_sent
     }
 
-    async fn ask_by_datagram(&self, to: GossipPeer, request: Vec<u8>) -> Result<Vec<u8>, PortError> {
+    async fn request_by_udp(&self, to: GossipPeer, request: Vec<u8>) -> Result<Vec<u8>, PortError> {
         check_length(&request, MAX_SMALL)?;
-        let (answer, receiver) = oneshot::channel();
-        if !self.send_command(Command::Ask { to, request, answer }) {
+        let (response_sender, receiver) = oneshot::channel();
+        if !self.send_command(Command::Request {
+            to,
+            request,
+            response_sender,
+        }) {
             return Err(PortError::Unavailable("gossip is not running, or is overloaded".into()));
         }
-        let answer = receiver.await;
-        answer.map_err(|_| PortError::Unknown("no response arrived within a second".into()))
+        let response = receiver.await;
+        response.map_err(|_| PortError::Unknown("no response arrived within a second".into()))
     }
 
-    async fn pull_by_stream(&self, to: GossipPeer, request: Vec<u8>) -> Result<Vec<u8>, PortError> {
+    async fn request_by_tcp(&self, to: GossipPeer, request: Vec<u8>) -> Result<Vec<u8>, PortError> {
         check_length(&request, MAX_LARGE)?;
         let unavailable = |problem: String| PortError::Unavailable(format!("gossip: {}: {problem}", to.address));
         let (me, local, seal) = match &*self.handle.lock() {
@@ -204,7 +208,7 @@ impl SwimGossip {
         // Errors are `Unavailable` (not sent) until the connection is open, and then `Unknown` (possibly processed).
         let started_at = tokio::time::Instant::now();
         let connecting = async {
-            let permit = self.pull_permits.acquire().await;
+            let permit = self.stream_permits.acquire().await;
             let permit = permit.map_err(|error| unavailable(error.to_string()))?;
             if !self.packet_filter.stream(to.address) {
                 return Err(unavailable("blocked by the packet filter".into()));
@@ -217,9 +221,9 @@ impl SwimGossip {
             .map_err(|_| unavailable("no connection in time".into()))??;
         self.counters.streams_opened.increment();
         let remaining = EXCHANGE_TIMEOUT.saturating_sub(started_at.elapsed());
-        let exchange = stream::pull(stream, &me, &request, seal, Arc::clone(&self.counters));
-        let answer = timeout(remaining, exchange).await.map_err(|_| timed_out())?;
-        answer.map_err(|error| PortError::Unknown(format!("gossip: {}: {error}", to.address)))
+        let exchange = stream::send_request(stream, &me, &request, seal, Arc::clone(&self.counters));
+        let response = timeout(remaining, exchange).await.map_err(|_| timed_out())?;
+        response.map_err(|error| PortError::Unknown(format!("gossip: {}: {error}", to.address)))
     }
 }
 
@@ -248,11 +252,11 @@ impl Gossip for SwimGossip {
     }
 
     fn ask(&self, to: &GossipPeer, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, PortError>> {
-        Box::pin(self.ask_by_datagram(to.clone(), request))
+        Box::pin(self.request_by_udp(to.clone(), request))
     }
 
     fn pull(&self, to: &GossipPeer, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, PortError>> {
-        Box::pin(self.pull_by_stream(to.clone(), request))
+        Box::pin(self.request_by_tcp(to.clone(), request))
     }
 
     fn suggest(&self, peers: Vec<GossipPeer>) {

@@ -148,7 +148,7 @@ impl Links {
                 return Action::Replayed;
             }
             link.last_heard = now;
-        } else if self.answers_challenge(from, &datagram, now) {
+        } else if self.responds_to_challenge(from, &datagram, now) {
             let link = Inbound {
                 origin: datagram.origin,
                 session: datagram.session,
@@ -173,7 +173,7 @@ impl Links {
         }
     }
 
-    fn answers_challenge(&self, from: SocketAddr, datagram: &Datagram, now: Moment) -> bool {
+    fn responds_to_challenge(&self, from: SocketAddr, datagram: &Datagram, now: Moment) -> bool {
         self.challenges
             .get(&(from, datagram.origin))
             .is_some_and(|(session, since)| *session == datagram.session && now.since(*since) < CHALLENGE_LIFETIME)

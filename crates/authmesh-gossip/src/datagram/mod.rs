@@ -66,9 +66,9 @@ pub(crate) enum Kind {
     /// Broadcast messages, each with a 2-byte length prefix.
     Items = 4,
     /// A request: its number (8), then its bytes.
-    Ask = 5,
+    Request = 5,
     /// A response: the request's number (8), then the bytes.
-    Answer = 6,
+    Response = 6,
     /// The sender leaves the cluster.
     Leave = 7,
 }
@@ -80,8 +80,8 @@ impl Kind {
             2 => Self::Hello,
             3 => Self::Swim,
             4 => Self::Items,
-            5 => Self::Ask,
-            6 => Self::Answer,
+            5 => Self::Request,
+            6 => Self::Response,
             7 => Self::Leave,
             _ => return None,
         })

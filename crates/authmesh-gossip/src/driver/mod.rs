@@ -43,11 +43,11 @@ const LEAVE_REPEAT_DELAY: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(crate) enum Command {
     Broadcast(Vec<u8>),
-    /// Send a request to a member in a datagram. `answer` receives the response.
-    Ask {
+    /// Send a request to a member in a datagram.
+    Request {
         to: GossipPeer,
         request: Vec<u8>,
-        answer: oneshot::Sender<Vec<u8>>,
+        response_sender: oneshot::Sender<Vec<u8>>,
     },
     /// Contact these peers, whose addresses the node has read from Redis.
     Suggest(Vec<GossipPeer>),
@@ -61,7 +61,7 @@ enum TaskOutput {
     Response {
         to: SocketAddr,
         number: u64,
-        answer: Vec<u8>,
+        response: Vec<u8>,
     },
     /// The addresses of each seed, by the seed's index.
     SeedAddresses(Vec<(usize, Vec<SocketAddr>)>),
@@ -143,8 +143,8 @@ impl Driver {
                 Wakeup::TcpConnection(Ok((tcp, from))) => self.serve_tcp(tcp, from, &limits, &mut tasks),
                 // The process has probably run out of file descriptors, so an immediate retry would fail too.
                 Wakeup::TcpConnection(Err(_)) => accept_resumes_at = now().plus(ACCEPT_RETRY_DELAY),
-                Wakeup::Task(TaskOutput::Response { to, number, answer }) => {
-                    self.engine.answer(to, number, &answer, now())
+                Wakeup::Task(TaskOutput::Response { to, number, response }) => {
+                    self.engine.respond(to, number, &response, now())
                 }
                 Wakeup::Task(TaskOutput::SeedAddresses(lookups)) => {
                     is_resolving = false;
@@ -201,7 +201,11 @@ impl Driver {
             Command::Broadcast(item) => {
                 self.engine.broadcast(&item, now());
             }
-            Command::Ask { to, request, answer } => self.engine.ask(&to, &request, answer, now()),
+            Command::Request {
+                to,
+                request,
+                response_sender,
+            } => self.engine.request(&to, &request, response_sender, now()),
             Command::Suggest(peers) => self.engine.suggest(peers.iter().map(|peer| peer.address), now()),
             Command::Leave(done) => {
                 self.engine.leave(now());
@@ -235,11 +239,11 @@ impl Driver {
                         self.acceptor.counters.dropped.increment();
                         continue;
                     }
-                    let (answer, receiver) = oneshot::channel();
+                    let (response_sender, receiver) = oneshot::channel();
                     let to = from.address;
                     tasks.spawn(async move {
                         match timeout(RESPONSE_TIMEOUT, receiver).await {
-                            Ok(Ok(answer)) => TaskOutput::Response { to, number, answer },
+                            Ok(Ok(response)) => TaskOutput::Response { to, number, response },
                             _ => TaskOutput::Nothing,
                         }
                     });
@@ -247,7 +251,7 @@ impl Driver {
                         from,
                         request,
                         limit: TARGET_RESPONSE_BYTES,
-                        answer,
+                        answer: response_sender,
                     })
                 }
             });

@@ -54,7 +54,7 @@ pub(crate) enum Event {
 struct PendingRequest {
     deadline: Moment,
     responder: Origin,
-    answer: oneshot::Sender<Vec<u8>>,
+    response_sender: oneshot::Sender<Vec<u8>>,
 }
 
 #[derive(Debug)]
@@ -164,7 +164,7 @@ impl Engine {
                 }
                 true
             }
-            Kind::Ask => {
+            Kind::Request => {
                 let Some((number, request)) = split_number(body) else {
                     return false;
                 };
@@ -179,15 +179,15 @@ impl Engine {
                 self.emit(Event::Request { from, number, request });
                 true
             }
-            Kind::Answer => {
-                let Some((number, answer)) = split_number(body) else {
+            Kind::Response => {
+                let Some((number, response)) = split_number(body) else {
                     return false;
                 };
                 if self.requests.get(&number).is_some_and(|call| call.responder == origin)
                     && let Some(call) = self.requests.remove(&number)
                 {
                     // The caller may have given up.
-                    let _ = call.answer.send(answer.to_vec());
+                    let _ = call.response_sender.send(response.to_vec());
                 }
                 true
             }
@@ -250,8 +250,14 @@ impl Engine {
         is_new
     }
 
-    /// Sends a request to a member. Drops the `answer` channel if the request cannot be sent or times out.
-    pub(crate) fn ask(&mut self, to: &GossipPeer, request: &[u8], answer: oneshot::Sender<Vec<u8>>, now: Moment) {
+    /// Sends a request to a member. Drops the sender if the request cannot be sent or times out.
+    pub(crate) fn request(
+        &mut self,
+        to: &GossipPeer,
+        request: &[u8],
+        response_sender: oneshot::Sender<Vec<u8>>,
+        now: Moment,
+    ) {
         if self.requests.len() >= MAX_PENDING_REQUESTS || request.len() > MAX_SMALL {
             return self.counters.dropped.increment();
         }
@@ -259,17 +265,17 @@ impl Engine {
         let pending = PendingRequest {
             deadline: now.plus(RESPONSE_TIMEOUT),
             responder: to.origin,
-            answer,
+            response_sender,
         };
         self.requests.insert(self.last_request_number, pending);
-        self.send_numbered(to.address, Kind::Ask, self.last_request_number, request, now);
+        self.send_numbered(to.address, Kind::Request, self.last_request_number, request, now);
     }
 
-    pub(crate) fn answer(&mut self, to: SocketAddr, number: u64, answer: &[u8], now: Moment) {
-        if answer.len() > MAX_SMALL {
+    pub(crate) fn respond(&mut self, to: SocketAddr, number: u64, response: &[u8], now: Moment) {
+        if response.len() > MAX_SMALL {
             return self.counters.dropped.increment();
         }
-        self.send_numbered(to, Kind::Answer, number, answer, now);
+        self.send_numbered(to, Kind::Response, number, response, now);
     }
 
     /// Records the addresses to which the seed with this index has resolved.

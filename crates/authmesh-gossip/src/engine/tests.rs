@@ -306,21 +306,21 @@ fn the_halves_of_a_split_cluster_find_each_other() {
 #[test]
 fn only_the_recipient_can_answer_a_request() {
     let mut mesh = Mesh::joined(10, 3);
-    let (answer, mut answered) = oneshot::channel();
+    let (response, mut answered) = oneshot::channel();
     let to = identity(2, 0).peer();
-    mesh.at(1, |engine, now| engine.ask(&to, &[5; MAX_SMALL], answer, now));
+    mesh.at(1, |engine, now| engine.request(&to, &[5; MAX_SMALL], response, now));
     mesh.run(Duration::from_millis(20));
-    let asked = mesh.events[&address(2)].iter().find_map(|(_, event)| match event {
+    let received = mesh.events[&address(2)].iter().find_map(|(_, event)| match event {
         Event::Request { from, number, request } => Some((from.clone(), *number, request.len())),
         _ => None,
     });
-    let (from, number, length) = asked.expect("the request arrived");
+    let (from, number, length) = received.expect("the request arrived");
     assert_eq!((from.clone(), length), (identity(1, 0).peer(), MAX_SMALL));
     // Another node answers first, with the right number.
-    mesh.at(0, |engine, now| engine.answer(address(1), number, b"a lie", now));
+    mesh.at(0, |engine, now| engine.respond(address(1), number, b"a lie", now));
     mesh.run(Duration::from_millis(20));
     assert!(answered.try_recv().is_err());
-    mesh.at(2, |engine, now| engine.answer(from.address, number, b"the truth", now));
+    mesh.at(2, |engine, now| engine.respond(from.address, number, b"the truth", now));
     mesh.run(Duration::from_millis(20));
     assert_eq!(answered.try_recv().as_deref(), Ok(&b"the truth"[..]));
 }
@@ -328,9 +328,9 @@ fn only_the_recipient_can_answer_a_request() {
 #[test]
 fn an_unanswered_request_ends_after_a_second() {
     let mut mesh = Mesh::joined(11, 2);
-    let (answer, mut answered) = oneshot::channel();
+    let (response, mut answered) = oneshot::channel();
     let to = identity(1, 0).peer();
-    mesh.at(0, |engine, now| engine.ask(&to, b"?", answer, now));
+    mesh.at(0, |engine, now| engine.request(&to, b"?", response, now));
     mesh.run(Duration::from_millis(900));
     assert_eq!(answered.try_recv(), Err(oneshot::error::TryRecvError::Empty));
     mesh.run(Duration::from_millis(200));
@@ -587,7 +587,7 @@ proptest! {
         let mut mesh = Mesh::joined(21, 2);
         let now = mesh.now;
         let node = mesh.nodes.get_mut(&address(0)).unwrap();
-        let kind = match kind { 1..=2 => Kind::Hello, 3 | 8 => Kind::Swim, 4 => Kind::Items, 5 => Kind::Ask, 6 => Kind::Answer, _ => Kind::Swim };
+        let kind = match kind { 1..=2 => Kind::Hello, 3 | 8 => Kind::Swim, 4 => Kind::Items, 5 => Kind::Request, 6 => Kind::Response, _ => Kind::Swim };
         node.handle_body(address(1), identity(1, 0).origin, kind, &body, now);
         node.flush(now);
         mesh.run(SECOND);

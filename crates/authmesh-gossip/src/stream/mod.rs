@@ -12,8 +12,8 @@
 //! So neither end accepts a replayed stream, and no frame can be reordered, omitted or truncated. A request begins with
 //! the requester's identity, in the format of `swim::encode_identity`.
 
+mod client;
 mod limits;
-mod pull;
 mod serve;
 
 #[cfg(test)]
@@ -29,8 +29,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::counters::Counters;
 
+pub(crate) use client::send_request;
 pub(crate) use limits::StreamLimits;
-pub(crate) use pull::pull;
 pub(crate) use serve::{Acceptor, serve};
 
 /// The first plaintext byte of a frame. Datagrams use a different tag.

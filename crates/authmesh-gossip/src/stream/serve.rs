@@ -73,7 +73,7 @@ async fn exchange(
     if request.len() > MAX_LARGE {
         return Err(StreamError::Malformed);
     }
-    let (sender, answer) = oneshot::channel();
+    let (sender, response) = oneshot::channel();
     let event = Asked {
         from,
         request: request.to_vec(),
@@ -83,11 +83,11 @@ async fn exchange(
     drop(message.bytes); // Frees the buffer before the waits below.
     let result = acceptor.events.send(GossipEvent::Asked(event)).await;
     result.map_err(|_| StreamError::NoResponse)?;
-    let answer = answer.await.map_err(|_| StreamError::NoResponse)?;
-    if answer.len() > MAX_LARGE {
+    let response = response.await.map_err(|_| StreamError::NoResponse)?;
+    if response.len() > MAX_LARGE {
         return Err(StreamError::NoResponse);
     }
-    frames.write(Direction::Response, message.nonces, &answer).await?;
+    frames.write(Direction::Response, message.nonces, &response).await?;
     frames.stream.shutdown().await?;
     Ok(())
 }

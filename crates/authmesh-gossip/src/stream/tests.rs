@@ -38,14 +38,14 @@ fn spawn_server(stream: DuplexStream, seal: Arc<TestSeal>) -> TestServer {
     };
     let permit = StreamLimits::default().admit(from().ip()).unwrap();
     let requests = Arc::<Mutex<Vec<Vec<u8>>>>::default();
-    let asked_for = Arc::clone(&requests);
+    let received_requests = Arc::clone(&requests);
     tokio::spawn(async move {
-        while let Some(GossipEvent::Asked(asked)) = received.recv().await {
-            assert_eq!(asked.from, identity(1, 0).peer());
-            asked_for.lock().unwrap().push(asked.request.clone());
-            let mut answer = asked.request;
-            answer.reverse();
-            let _ = asked.answer.send(answer);
+        while let Some(GossipEvent::Asked(incoming)) = received.recv().await {
+            assert_eq!(incoming.from, identity(1, 0).peer());
+            received_requests.lock().unwrap().push(incoming.request.clone());
+            let mut response = incoming.request;
+            response.reverse();
+            let _ = incoming.answer.send(response);
         }
     });
     let task = tokio::spawn(serve(stream, from(), acceptor, permit));
@@ -56,8 +56,8 @@ fn spawn_server(stream: DuplexStream, seal: Arc<TestSeal>) -> TestServer {
     }
 }
 
-async fn pulls(stream: impl AsyncRead + AsyncWrite + Unpin, request: &[u8]) -> Result<Vec<u8>, StreamError> {
-    pull(stream, &identity(1, 0), request, seal(), Arc::default()).await
+async fn request_over_tcp(stream: impl AsyncRead + AsyncWrite + Unpin, request: &[u8]) -> Result<Vec<u8>, StreamError> {
+    send_request(stream, &identity(1, 0), request, seal(), Arc::default()).await
 }
 
 #[tokio::test]
@@ -74,8 +74,8 @@ async fn requests_and_answers_of_every_size_arrive() {
         let (a, b) = duplex(100_000);
         let served = spawn_server(b, seal());
         let request: Vec<u8> = (0..length).map(|n| (n % 251) as u8).collect();
-        let answer = pulls(a, &request).await.unwrap();
-        assert!(answer.iter().rev().eq(&request), "{length}");
+        let response = request_over_tcp(a, &request).await.unwrap();
+        assert!(response.iter().rev().eq(&request), "{length}");
         served.task.await.unwrap();
         assert_eq!(served.counters.streams_taken.get(), 1);
     }
@@ -85,7 +85,7 @@ async fn requests_and_answers_of_every_size_arrive() {
 async fn a_request_beyond_the_limit_is_refused() {
     let (a, b) = duplex(100_000);
     let served = spawn_server(b, seal());
-    assert!(pulls(a, &vec![0; MAX_LARGE + 300]).await.is_err());
+    assert!(request_over_tcp(a, &vec![0; MAX_LARGE + 300]).await.is_err());
     served.task.await.unwrap();
     assert_eq!(served.counters.malformed.get(), 1);
     assert!(served.requests.lock().unwrap().is_empty());
@@ -95,7 +95,7 @@ async fn a_request_beyond_the_limit_is_refused() {
 async fn another_cluster_gets_no_answer() {
     let (a, b) = duplex(100_000);
     let served = spawn_server(b, TestSeal::new("other", 9, 2));
-    assert!(pulls(a, b"hello").await.is_err());
+    assert!(request_over_tcp(a, b"hello").await.is_err());
     served.task.await.unwrap();
     assert_eq!(
         (served.counters.unopened.get(), served.counters.streams_taken.get()),
@@ -121,7 +121,7 @@ async fn recorded() -> Vec<u8> {
         back.abort();
         bytes
     });
-    pulls(a, b"revoke nothing").await.unwrap();
+    request_over_tcp(a, b"revoke nothing").await.unwrap();
     served.task.await.unwrap();
     recorder.await.unwrap()
 }

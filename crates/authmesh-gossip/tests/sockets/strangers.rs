@@ -60,9 +60,9 @@ async fn half_open_streams_end_and_disturb_no_member() {
         open.push(stream);
     }
     let peer = a.company(1).await.into_iter().next().unwrap();
-    let asker = Arc::clone(&a.gossip);
-    let answer = b.during(asker.pull(&peer, vec![1, 2])).await;
-    assert_eq!(answer, Ok(vec![2, 1]));
+    let requester = Arc::clone(&a.gossip);
+    let response = b.during(requester.pull(&peer, vec![1, 2])).await;
+    assert_eq!(response, Ok(vec![2, 1]));
     // The node accepts eight of them, and closes them after two seconds. It refuses the other four.
     let ends = async {
         for stream in &mut open {

@@ -11,7 +11,7 @@ use crate::swim::{Identity, encode_identity};
 
 /// Sends a request over a new stream, and reads the response. The caller sets a timeout. Against replays, every frame
 /// repeats two nonces: one that the acceptor sends first, and one of this node.
-pub(crate) async fn pull(
+pub(crate) async fn send_request(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     me: &Identity,
     request: &[u8],
@@ -26,9 +26,9 @@ pub(crate) async fn pull(
     message.extend_from_slice(request);
     let mut frames = Frames { stream, seal, counters };
     frames.write(Direction::Request, nonces, &message).await?;
-    let mut answer = frames
+    let mut response = frames
         .read_first(Direction::Response, nonces.acceptor, Some(nonces.requester))
         .await?;
-    frames.read_rest(Direction::Response, &mut answer).await?;
-    Ok(answer.bytes)
+    frames.read_rest(Direction::Response, &mut response).await?;
+    Ok(response.bytes)
 }
