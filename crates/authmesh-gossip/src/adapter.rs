@@ -259,8 +259,8 @@ impl Gossip for SwimGossip {
         Box::pin(self.request_by_tcp(to.clone(), request))
     }
 
-    fn suggest(&self, peers: Vec<GossipPeer>) {
-        self.send_command(Command::Suggest(peers));
+    fn suggest(&self, members: Vec<GossipPeer>) {
+        self.send_command(Command::Suggest(members));
     }
 
     fn leave(&self) -> BoxFuture<'_, ()> {

@@ -397,27 +397,27 @@ async fn requests_fail_and_hang_and_answers_are_altered() {
             }
         }
     });
-    let peer = authmesh_core::ports::GossipPeer {
+    let member = authmesh_core::ports::GossipPeer {
         origin: Origin([2; 16]),
         address: plain.address().unwrap(),
         name: "n2".into(),
     };
-    assert_eq!(faulty.ask(&peer, vec![1]).await, Ok(vec![1]));
-    assert_eq!(faulty.pull(&peer, vec![1]).await, Ok(vec![1]));
+    assert_eq!(faulty.ask(&member, vec![1]).await, Ok(vec![1]));
+    assert_eq!(faulty.pull(&member, vec![1]).await, Ok(vec![1]));
     faulty.faults().on([Op::Ask, Op::Pull]).times(2).fail();
-    assert!(faulty.ask(&peer, vec![1]).await.is_err());
-    assert!(faulty.pull(&peer, vec![1]).await.is_err());
+    assert!(faulty.ask(&member, vec![1]).await.is_err());
+    assert!(faulty.pull(&member, vec![1]).await.is_err());
     faulty.faults().on(Op::Pull).alter(|call, reply| {
         if let (Call::Pull { request, .. }, Reply::Bytes(Ok(answer))) = (call, reply) {
             answer.extend(request);
         }
     });
-    assert_eq!(faulty.pull(&peer, vec![1]).await, Ok(vec![1, 1]));
+    assert_eq!(faulty.pull(&member, vec![1]).await, Ok(vec![1, 1]));
     let hangs = faulty.faults().on(Op::Ask).hang();
-    let waits = tokio::time::timeout(60 * SECOND, faulty.ask(&peer, vec![1])).await;
+    let waits = tokio::time::timeout(60 * SECOND, faulty.ask(&member, vec![1])).await;
     assert!(waits.is_err());
     hangs.lift();
-    assert_eq!(faulty.ask(&peer, vec![1]).await, Ok(vec![1]));
+    assert_eq!(faulty.ask(&member, vec![1]).await, Ok(vec![1]));
     answering.abort();
 }
 

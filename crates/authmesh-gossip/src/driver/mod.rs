@@ -49,7 +49,7 @@ pub(crate) enum Command {
         request: Vec<u8>,
         response_sender: oneshot::Sender<Vec<u8>>,
     },
-    /// Contact these peers, whose addresses the node has read from Redis.
+    /// Contact these members, whose addresses the node has read from Redis.
     Suggest(Vec<GossipPeer>),
     /// Leave the cluster, and signal when the members have been told.
     Leave(oneshot::Sender<()>),
@@ -206,7 +206,7 @@ impl Driver {
                 request,
                 response_sender,
             } => self.engine.request(&to, &request, response_sender, now()),
-            Command::Suggest(peers) => self.engine.suggest(peers.iter().map(|peer| peer.address), now()),
+            Command::Suggest(members) => self.engine.suggest(members.iter().map(|member| member.address), now()),
             Command::Leave(done) => {
                 self.engine.leave(now());
                 tasks.spawn(async move {
@@ -228,7 +228,7 @@ impl Driver {
             };
             let Some(event) = self.engine.poll_event() else { break };
             permit.send(match event {
-                Event::Up(peer) => GossipEvent::Up(peer),
+                Event::Up(member) => GossipEvent::Up(member),
                 Event::Down(origin) => GossipEvent::Down(origin),
                 Event::Left(origin) => GossipEvent::Left(origin),
                 Event::Item(item) => GossipEvent::Item(item),

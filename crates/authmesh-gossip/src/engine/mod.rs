@@ -212,7 +212,7 @@ impl Engine {
             }
         }
         if !self.has_left && self.address_book.next_round() <= now {
-            let members = self.swim.members().values().map(|peer| peer.address);
+            let members = self.swim.members().values().map(|member| member.address);
             for to in self.address_book.start_round(members, self.swim.former_members(), now) {
                 self.swim.announce(to, now);
             }
@@ -299,7 +299,7 @@ impl Engine {
 
     /// Leaves the cluster. A second call only repeats the message, in case members missed the first one.
     pub(crate) fn leave(&mut self, now: Moment) {
-        let members: Vec<_> = self.swim.members().values().map(|peer| peer.address).collect();
+        let members: Vec<_> = self.swim.members().values().map(|member| member.address).collect();
         for address in members {
             self.send(address, Kind::Leave, &[], now);
         }
@@ -345,7 +345,7 @@ impl Engine {
         while let Some(change) = self.swim.poll_change() {
             has_changed = true;
             self.emit(match change {
-                Change::Up(peer) => Event::Up(peer),
+                Change::Up(member) => Event::Up(member),
                 Change::Down(origin) => Event::Down(origin),
             });
         }
@@ -362,7 +362,7 @@ impl Engine {
             let members = self.swim.members();
             let addresses: Vec<_> = targets
                 .iter()
-                .filter_map(|origin| members.get(origin).map(|peer| peer.address))
+                .filter_map(|origin| members.get(origin).map(|member| member.address))
                 .collect();
             for to in addresses {
                 for body in &bodies {

@@ -30,7 +30,7 @@ fn deliver(mesh: &mut Mesh, from: SocketAddr, to: usize, bytes: Vec<u8>) {
 /// Matches the event that reports this run of a node as up.
 fn found(n: usize, start: u64) -> impl Fn(&Event) -> bool {
     let origin = identity(n, start).origin;
-    move |event: &Event| matches!(event, Event::Up(peer) if peer.origin == origin)
+    move |event: &Event| matches!(event, Event::Up(member) if member.origin == origin)
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn sixteen_nodes_find_each_other_through_one() {
         let up: BTreeSet<_> = mesh.events[&address(n)]
             .iter()
             .filter_map(|(_, event)| match event {
-                Event::Up(peer) => Some((peer.origin, peer.name.clone(), peer.address)),
+                Event::Up(member) => Some((member.origin, member.name.clone(), member.address)),
                 _ => None,
             })
             .collect();
@@ -307,7 +307,7 @@ fn the_halves_of_a_split_cluster_find_each_other() {
 fn only_the_recipient_can_answer_a_request() {
     let mut mesh = Mesh::joined(10, 3);
     let (response, mut answered) = oneshot::channel();
-    let to = identity(2, 0).peer();
+    let to = identity(2, 0).to_member();
     mesh.at(1, |engine, now| engine.request(&to, &[5; MAX_SMALL], response, now));
     mesh.run(Duration::from_millis(20));
     let received = mesh.events[&address(2)].iter().find_map(|(_, event)| match event {
@@ -315,7 +315,7 @@ fn only_the_recipient_can_answer_a_request() {
         _ => None,
     });
     let (from, number, length) = received.expect("the request arrived");
-    assert_eq!((from.clone(), length), (identity(1, 0).peer(), MAX_SMALL));
+    assert_eq!((from.clone(), length), (identity(1, 0).to_member(), MAX_SMALL));
     // Another node answers first, with the right number.
     mesh.at(0, |engine, now| engine.respond(address(1), number, b"a lie", now));
     mesh.run(Duration::from_millis(20));
@@ -329,7 +329,7 @@ fn only_the_recipient_can_answer_a_request() {
 fn an_unanswered_request_ends_after_a_second() {
     let mut mesh = Mesh::joined(11, 2);
     let (response, mut answered) = oneshot::channel();
-    let to = identity(1, 0).peer();
+    let to = identity(1, 0).to_member();
     mesh.at(0, |engine, now| engine.request(&to, b"?", response, now));
     mesh.run(Duration::from_millis(900));
     assert_eq!(answered.try_recv(), Err(oneshot::error::TryRecvError::Empty));

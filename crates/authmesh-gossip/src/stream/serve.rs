@@ -69,7 +69,7 @@ async fn exchange(
     let mut request = message.bytes.as_slice();
     let from = decode_identity(&mut request)
         .map_err(|_| StreamError::Malformed)?
-        .peer();
+        .to_member();
     if request.len() > MAX_LARGE {
         return Err(StreamError::Malformed);
     }

@@ -41,7 +41,7 @@ fn spawn_server(stream: DuplexStream, seal: Arc<TestSeal>) -> TestServer {
     let received_requests = Arc::clone(&requests);
     tokio::spawn(async move {
         while let Some(GossipEvent::Asked(incoming)) = received.recv().await {
-            assert_eq!(incoming.from, identity(1, 0).peer());
+            assert_eq!(incoming.from, identity(1, 0).to_member());
             received_requests.lock().unwrap().push(incoming.request.clone());
             let mut response = incoming.request;
             response.reverse();

@@ -42,7 +42,7 @@ impl Identity {
         self.origin == UNKNOWN
     }
 
-    pub(crate) fn peer(&self) -> GossipPeer {
+    pub(crate) fn to_member(&self) -> GossipPeer {
         GossipPeer {
             origin: self.origin,
             address: self.address,

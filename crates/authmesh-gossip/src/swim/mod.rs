@@ -289,7 +289,7 @@ impl Runtime<Identity> for &mut SwimRuntime {
 impl SwimRuntime {
     fn mark_up(&mut self, member: &Identity) {
         self.former_members.remove(&member.address);
-        let peer = member.peer();
+        let peer = member.to_member();
         if self.members.get(&member.origin) != Some(&peer) {
             self.members.insert(member.origin, peer.clone());
             self.changes.push_back(Change::Up(peer));

@@ -72,12 +72,12 @@ impl Mesh {
             Some(packet_filter) => SwimGossip::with_packet_filter(config, Arc::clone(packet_filter)),
             None => SwimGossip::new(config),
         };
-        let mut peer = GossipMember::open(Arc::new(gossip.unwrap()), &format!("node-{n}"), "sixteen").await;
-        let (gossip, origin) = (Arc::clone(&peer.gossip), peer.origin);
+        let mut member = GossipMember::open(Arc::new(gossip.unwrap()), &format!("node-{n}"), "sixteen").await;
+        let (gossip, origin) = (Arc::clone(&member.gossip), member.origin);
         let sender = self.sender.clone();
         let task = tokio::spawn(async move {
             loop {
-                let event = peer.event().await;
+                let event = member.event().await;
                 if sender.send((origin, event)).is_err() {
                     return;
                 }
@@ -90,7 +90,7 @@ impl Mesh {
         let heard = self.incoming.recv().await.unwrap();
         let view = self.views.entry(heard.0).or_default();
         match &heard.1 {
-            GossipEvent::Up(peer) => drop(view.insert(peer.origin)),
+            GossipEvent::Up(member) => drop(view.insert(member.origin)),
             GossipEvent::Down(origin) | GossipEvent::Left(origin) => drop(view.remove(origin)),
             _ => {}
         }

@@ -59,9 +59,9 @@ async fn half_open_streams_end_and_disturb_no_member() {
         let _ = stream.write_all(&[0, 0]).await;
         open.push(stream);
     }
-    let peer = a.company(1).await.into_iter().next().unwrap();
+    let member = a.company(1).await.into_iter().next().unwrap();
     let requester = Arc::clone(&a.gossip);
-    let response = b.during(requester.pull(&peer, vec![1, 2])).await;
+    let response = b.during(requester.pull(&member, vec![1, 2])).await;
     assert_eq!(response, Ok(vec![2, 1]));
     // The node accepts eight of them, and closes them after two seconds. It refuses the other four.
     let ends = async {

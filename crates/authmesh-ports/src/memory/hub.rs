@@ -126,7 +126,7 @@ impl HubState {
                 .iter()
                 .filter(|other| self.can_reach(**other, *addr) && self.can_reach(*addr, **other))
                 .filter_map(|other| self.nodes.get(other).map(|node| (node, *other)))
-                .map(|(node, address)| (node.info.origin, member_info(&node.info, address)))
+                .map(|(node, address)| (node.info.origin, to_member(&node.info, address)))
                 .collect();
             let Some(node) = self.nodes.get_mut(addr) else {
                 continue;
@@ -140,9 +140,9 @@ impl HubState {
                 is_delivered &= is_up || node.events.try_send(GossipEvent::Down(*origin)).is_ok();
                 is_up
             });
-            for (origin, member_info) in members {
-                if node.members.insert(origin, member_info.address).is_none() {
-                    is_delivered &= node.events.try_send(GossipEvent::Up(member_info)).is_ok();
+            for (origin, member) in members {
+                if node.members.insert(origin, member.address).is_none() {
+                    is_delivered &= node.events.try_send(GossipEvent::Up(member)).is_ok();
                 }
             }
             if !is_delivered {
@@ -155,7 +155,7 @@ impl HubState {
     }
 }
 
-fn member_info(node: &GossipNode, address: SocketAddr) -> GossipPeer {
+fn to_member(node: &GossipNode, address: SocketAddr) -> GossipPeer {
     GossipPeer {
         origin: node.origin,
         address,
@@ -227,7 +227,7 @@ impl HubGossip {
             };
             self.counters.sent.fetch_add(1, Ordering::Relaxed);
             let event = GossipEvent::Asked(Asked {
-                from: member_info(&sender.info, self.address),
+                from: to_member(&sender.info, self.address),
                 request,
                 limit: max_bytes,
                 answer: reply_sender,

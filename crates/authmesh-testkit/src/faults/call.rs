@@ -287,7 +287,7 @@ pub enum Heard {
 impl Heard {
     pub(crate) fn from_event(event: &GossipEvent) -> Self {
         match event {
-            GossipEvent::Up(peer) => Self::Up(peer.clone()),
+            GossipEvent::Up(member) => Self::Up(member.clone()),
             GossipEvent::Down(origin) => Self::Down(*origin),
             GossipEvent::Left(origin) => Self::Left(*origin),
             GossipEvent::Item(item) => Self::Item(item.clone()),
@@ -302,7 +302,7 @@ impl Heard {
     /// A copy of the event; `None` for a request, which can be answered only once.
     pub(crate) fn copy(event: &GossipEvent) -> Option<GossipEvent> {
         Some(match event {
-            GossipEvent::Up(peer) => GossipEvent::Up(peer.clone()),
+            GossipEvent::Up(member) => GossipEvent::Up(member.clone()),
             GossipEvent::Down(origin) => GossipEvent::Down(*origin),
             GossipEvent::Left(origin) => GossipEvent::Left(*origin),
             GossipEvent::Item(item) => GossipEvent::Item(item.clone()),

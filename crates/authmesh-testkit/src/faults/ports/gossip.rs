@@ -51,9 +51,9 @@ impl<T: Gossip + ?Sized + 'static> Gossip for Faulty<T> {
         Box::pin(self.faults.request(call, forward))
     }
 
-    fn suggest(&self, peers: Vec<GossipPeer>) {
-        let (inner, call) = (Arc::clone(&self.inner), Call::Suggest(peers.clone()));
-        self.faults.send_message(call, move || inner.suggest(peers.clone()));
+    fn suggest(&self, members: Vec<GossipPeer>) {
+        let (inner, call) = (Arc::clone(&self.inner), Call::Suggest(members.clone()));
+        self.faults.send_message(call, move || inner.suggest(members.clone()));
     }
 
     fn leave(&self) -> BoxFuture<'_, ()> {
