@@ -29,17 +29,17 @@ impl Counter {
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) datagrams_sent: Counter,
-    pub(crate) datagrams_taken: Counter,
+    pub(crate) datagrams_accepted: Counter,
     pub(crate) bytes_sent: Counter,
     pub(crate) bytes_received: Counter,
-    pub(crate) unopened: Counter,
+    pub(crate) undecryptable: Counter,
     pub(crate) replayed: Counter,
     pub(crate) limited: Counter,
     pub(crate) malformed: Counter,
     pub(crate) challenged: Counter,
     pub(crate) dropped: Counter,
     pub(crate) streams_opened: Counter,
-    pub(crate) streams_taken: Counter,
+    pub(crate) streams_accepted: Counter,
     pub(crate) members: Counter,
 }
 
@@ -47,17 +47,17 @@ impl Counters {
     pub(crate) fn read(&self) -> GossipCounts {
         let mut counts = GossipCounts::default();
         counts.datagrams_sent = self.datagrams_sent.get();
-        counts.datagrams_taken = self.datagrams_taken.get();
+        counts.datagrams_taken = self.datagrams_accepted.get();
         counts.bytes_sent = self.bytes_sent.get();
         counts.bytes_received = self.bytes_received.get();
-        counts.unopened = self.unopened.get();
+        counts.unopened = self.undecryptable.get();
         counts.replayed = self.replayed.get();
         counts.limited = self.limited.get();
         counts.malformed = self.malformed.get();
         counts.challenged = self.challenged.get();
         counts.dropped = self.dropped.get();
         counts.streams_opened = self.streams_opened.get();
-        counts.streams_taken = self.streams_taken.get();
+        counts.streams_taken = self.streams_accepted.get();
         counts.members = self.members.get();
         counts
     }

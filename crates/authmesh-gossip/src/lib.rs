@@ -12,7 +12,7 @@
 //! | `engine` | the protocol over datagrams, as a state machine without sockets and clock |
 //! | `datagram` | layout, sessions, replay window, rate limits before decryption |
 //! | `swim` | membership and failure detection, by the `foca` crate |
-//! | `spread` | broadcasts |
+//! | `broadcast` | broadcasts |
 //! | `stream` | one request and one response over TCP |
 //! | [`PacketFilter`] | drops traffic in tests |
 //!
@@ -23,6 +23,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod adapter;
+mod broadcast;
 mod builder;
 mod config;
 mod counters;
@@ -30,7 +31,6 @@ mod datagram;
 mod driver;
 mod engine;
 mod packet_filter;
-mod spread;
 mod stream;
 mod swim;
 #[cfg(test)]

@@ -18,9 +18,9 @@ use authmesh_proto::time::Moment;
 use tokio::sync::oneshot;
 
 use self::join::AddressBook;
+use crate::broadcast::{Broadcaster, parse_items};
 use crate::counters::Counters;
 use crate::datagram::{Action, Kind, Links, MAX_DATAGRAM_BYTES, MIN_DATAGRAM_BYTES, RateLimiter};
-use crate::spread::{Broadcaster, parse_items};
 use crate::swim::{Change, Identity, Swim, Timings};
 
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -120,12 +120,12 @@ impl Engine {
         }
         let Ok(plain) = self.seal.open(sealed) else {
             // The datagram could not be decrypted.
-            return self.counters.unopened.increment();
+            return self.counters.undecryptable.increment();
         };
         let seal = Arc::clone(&self.seal);
         match self.links.incoming(from, &plain, now, &mut |bytes| seal.random(bytes)) {
             Action::Accept { origin, kind, body } => {
-                self.counters.datagrams_taken.increment();
+                self.counters.datagrams_accepted.increment();
                 self.address_book.record_responder(from, origin);
                 if !self.handle_body(from, origin, kind, &body, now) {
                     self.counters.malformed.increment();

@@ -64,10 +64,10 @@ fn an_item_reaches_sixteen_nodes_once_each() {
     let mut last = Vec::new();
     for n in 0..64_u8 {
         mesh.clear_events();
-        let born = mesh.now;
+        let started_at = mesh.now;
         assert!(mesh.at(usize::from(n % 16), |engine, now| engine.broadcast(&[n; 200], now)));
         mesh.run(SECOND);
-        let mut latest = born;
+        let mut latest = started_at;
         for other in (0..16).filter(|other| *other != usize::from(n % 16)) {
             assert_eq!(mesh.count_events(other, is_item), 1, "node {other}, item {n}");
             let (at, _) = mesh.events[&address(other)]
@@ -76,7 +76,7 @@ fn an_item_reaches_sixteen_nodes_once_each() {
                 .unwrap();
             latest = latest.max(*at);
         }
-        last.push(latest.since(born));
+        last.push(latest.since(started_at));
     }
     last.sort();
     eprintln!(
@@ -205,11 +205,11 @@ fn a_leaving_node_is_gone_at_once_and_for_good() {
             .iter()
             .filter(|(_, event)| !is_item(event))
             .collect();
-        let downs = events.iter().filter(|(_, event)| *event == Event::Down(node_origin(2)));
-        assert_eq!(downs.count(), 1, "{events:?}");
-        let lefts = events.iter().filter(|(_, event)| *event == Event::Left(node_origin(2)));
-        let lefts = lefts.count();
-        assert!(lefts > 0 && lefts == events.len() - 1, "{events:?}");
+        let down_events = events.iter().filter(|(_, event)| *event == Event::Down(node_origin(2)));
+        assert_eq!(down_events.count(), 1, "{events:?}");
+        let leave_events = events.iter().filter(|(_, event)| *event == Event::Left(node_origin(2)));
+        let leave_events = leave_events.count();
+        assert!(leave_events > 0 && leave_events == events.len() - 1, "{events:?}");
         let after = events[0].0.since(left_at);
         assert!(after < Duration::from_millis(5), "{after:?}");
     }
@@ -368,7 +368,7 @@ fn recorded_datagrams_are_never_accepted() {
 /// How many datagrams all nodes together have accepted.
 fn accepted(mesh: &Mesh) -> u64 {
     let counters = mesh.counters.values();
-    counters.map(|counters| counters.datagrams_taken.get()).sum()
+    counters.map(|counters| counters.datagrams_accepted.get()).sum()
 }
 
 #[test]
@@ -393,7 +393,7 @@ fn nodes_of_another_cluster_or_key_cannot_join() {
         mesh.start_with(identity(2, 0), TestSeal::new(cluster, key, 5));
         mesh.run(SECOND * 5);
         assert_eq!((mesh.members(0), mesh.members(2)), (1, 0), "{cluster} {key}");
-        assert!(mesh.counters[&address(0)].unopened.get() > 0);
+        assert!(mesh.counters[&address(0)].undecryptable.get() > 0);
         let answered = mesh.recorded.iter().any(|packet| packet.to == address(2));
         assert!(!answered, "a sender without the key gets no answer at all");
     }
@@ -445,7 +445,7 @@ fn a_flood_from_one_source_does_not_stop_others() {
     assert_eq!(mesh.count_events(1, is_item), 100, "members get through");
     assert_eq!(mesh.members(3), 3, "the new node joins");
     // Only a few of 20,000 datagrams are decrypted.
-    let attempts = mesh.counters[&address(1)].unopened.get();
+    let attempts = mesh.counters[&address(1)].undecryptable.get();
     assert!(attempts <= 32 + 16 * 5, "{attempts}");
     assert!(mesh.counters[&address(1)].limited.get() > 19_000);
 }
@@ -462,7 +462,7 @@ fn a_flood_from_many_sources_does_not_delay_members() {
     mesh.run(SECOND);
     assert_eq!(mesh.count_events(1, is_item), 1);
     // All unproven sources share one bucket.
-    assert!(mesh.counters[&address(1)].unopened.get() <= 520);
+    assert!(mesh.counters[&address(1)].undecryptable.get() <= 520);
 }
 
 #[test]

@@ -34,7 +34,7 @@ pub(crate) async fn serve(
         return;
     };
     match error {
-        StreamError::Undecryptable => counters.unopened.increment(),
+        StreamError::Undecryptable => counters.undecryptable.increment(),
         StreamError::Malformed => counters.malformed.increment(),
         // The timeout is one of the limits on what a peer may use, so it counts like a rate limit.
         StreamError::TimedOut => counters.limited.increment(),
@@ -64,7 +64,7 @@ async fn exchange(
         .unwrap_or(Err(StreamError::TimedOut))?;
     // The peer is authenticated, so the stream no longer counts towards the limit on unauthenticated streams.
     permit.mark_proven();
-    acceptor.counters.streams_taken.increment();
+    acceptor.counters.streams_accepted.increment();
     frames.read_rest(Direction::Request, &mut message).await?;
     let mut request = message.bytes.as_slice();
     let from = decode_identity(&mut request)

@@ -77,7 +77,7 @@ async fn requests_and_answers_of_every_size_arrive() {
         let response = request_over_tcp(a, &request).await.unwrap();
         assert!(response.iter().rev().eq(&request), "{length}");
         served.task.await.unwrap();
-        assert_eq!(served.counters.streams_taken.get(), 1);
+        assert_eq!(served.counters.streams_accepted.get(), 1);
     }
 }
 
@@ -98,7 +98,10 @@ async fn another_cluster_gets_no_answer() {
     assert!(request_over_tcp(a, b"hello").await.is_err());
     served.task.await.unwrap();
     assert_eq!(
-        (served.counters.unopened.get(), served.counters.streams_taken.get()),
+        (
+            served.counters.undecryptable.get(),
+            served.counters.streams_accepted.get()
+        ),
         (1, 0)
     );
 }

@@ -33,13 +33,13 @@ impl Drop for Node {
 }
 
 /// A node, and an event that it had.
-type Heard = (Origin, GossipEvent);
+type Observations = (Origin, GossipEvent);
 
 struct Mesh {
     addresses: Vec<SocketAddr>,
     nodes: BTreeMap<usize, Node>,
-    sender: mpsc::UnboundedSender<Heard>,
-    incoming: mpsc::UnboundedReceiver<Heard>,
+    sender: mpsc::UnboundedSender<Observations>,
+    incoming: mpsc::UnboundedReceiver<Observations>,
     /// Whom each node knows.
     views: BTreeMap<Origin, BTreeSet<Origin>>,
     packet_filter: Option<Arc<dyn PacketFilter>>,
@@ -86,7 +86,7 @@ impl Mesh {
         self.nodes.insert(n, Node { gossip, origin, task });
     }
 
-    async fn next(&mut self) -> Heard {
+    async fn next(&mut self) -> Observations {
         let heard = self.incoming.recv().await.unwrap();
         let view = self.views.entry(heard.0).or_default();
         match &heard.1 {

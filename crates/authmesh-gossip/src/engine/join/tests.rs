@@ -13,36 +13,36 @@ const ME: usize = 60_000;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// All addresses that a node without members contacts.
-fn contacted(join: &mut AddressBook, now: Moment) -> BTreeSet<SocketAddr> {
-    let rounds = join.addresses.len() / ALONE_BATCH + 1;
+fn contacted(address_book: &mut AddressBook, now: Moment) -> BTreeSet<SocketAddr> {
+    let rounds = address_book.addresses.len() / ALONE_BATCH + 1;
     (0..rounds)
-        .flat_map(|_| join.start_round(std::iter::empty(), std::iter::empty(), now))
+        .flat_map(|_| address_book.start_round(std::iter::empty(), std::iter::empty(), now))
         .collect()
 }
 
 #[test]
 fn old_pods_behind_a_name_do_not_crowd_out_new_ones() {
     let mut now = Moment::ORIGIN;
-    let mut join = AddressBook::new(at(ME), now);
+    let mut address_book = AddressBook::new(at(ME), now);
     for pods in 0..200 {
         now = now.plus(SECOND * 300);
         let pods: BTreeSet<_> = (pods * 40..pods * 40 + 50).map(at).collect();
-        join.update_seed(0, pods.iter().copied(), now);
-        assert_eq!(contacted(&mut join, now), pods);
+        address_book.update_seed(0, pods.iter().copied(), now);
+        assert_eq!(contacted(&mut address_book, now), pods);
     }
 }
 
 #[test]
 fn suggestions_replace_older_ones_but_never_a_seeds_address() {
     let mut now = Moment::ORIGIN;
-    let mut join = AddressBook::new(at(ME), now);
-    join.update_seed(0, (0..100).map(at), now);
+    let mut address_book = AddressBook::new(at(ME), now);
+    address_book.update_seed(0, (0..100).map(at), now);
     for n in 0..3000 {
         now = now.plus(Duration::from_millis(1));
-        join.suggest([at(1000 + n)], now);
+        address_book.suggest([at(1000 + n)], now);
     }
-    assert_eq!(join.addresses.len(), MAX_ADDRESSES);
-    let contacted = contacted(&mut join, now);
+    assert_eq!(address_book.addresses.len(), MAX_ADDRESSES);
+    let contacted = contacted(&mut address_book, now);
     assert!(
         (0..100).all(|n| contacted.contains(&at(n))),
         "all addresses of the seed"
@@ -53,27 +53,30 @@ fn suggestions_replace_older_ones_but_never_a_seeds_address() {
 
 #[test]
 fn a_failed_lookup_keeps_the_addresses() {
-    let mut join = AddressBook::new(at(ME), Moment::ORIGIN);
-    join.update_seed(0, [at(1)], Moment::ORIGIN);
+    let mut address_book = AddressBook::new(at(ME), Moment::ORIGIN);
+    address_book.update_seed(0, [at(1)], Moment::ORIGIN);
     let later = Moment::ORIGIN.plus(SECOND * 86_400);
-    join.update_seed(0, [], later);
-    assert_eq!(join.start_round(std::iter::empty(), std::iter::empty(), later), [at(1)]);
+    address_book.update_seed(0, [], later);
+    assert_eq!(
+        address_book.start_round(std::iter::empty(), std::iter::empty(), later),
+        [at(1)]
+    );
 }
 
 #[test]
 fn a_node_does_not_contact_its_own_addresses() {
-    let mut join = AddressBook::new(at(ME), Moment::ORIGIN);
-    join.update_seed(0, [at(1), at(2)], Moment::ORIGIN);
-    join.mark_own(at(1));
+    let mut address_book = AddressBook::new(at(ME), Moment::ORIGIN);
+    address_book.update_seed(0, [at(1), at(2)], Moment::ORIGIN);
+    address_book.mark_own(at(1));
     assert_eq!(
-        join.start_round(std::iter::empty(), std::iter::empty(), Moment::ORIGIN),
+        address_book.start_round(std::iter::empty(), std::iter::empty(), Moment::ORIGIN),
         [at(2)]
     );
     // The address disappeared, and returned for another node.
-    join.update_seed(0, [at(2)], Moment::ORIGIN);
-    join.start_round(std::iter::empty(), std::iter::empty(), Moment::ORIGIN);
-    join.update_seed(0, [at(1), at(2)], Moment::ORIGIN);
-    let contacted = join.start_round(std::iter::empty(), std::iter::empty(), Moment::ORIGIN);
+    address_book.update_seed(0, [at(2)], Moment::ORIGIN);
+    address_book.start_round(std::iter::empty(), std::iter::empty(), Moment::ORIGIN);
+    address_book.update_seed(0, [at(1), at(2)], Moment::ORIGIN);
+    let contacted = address_book.start_round(std::iter::empty(), std::iter::empty(), Moment::ORIGIN);
     assert_eq!(contacted, [at(1), at(2)]);
 }
 
@@ -106,7 +109,7 @@ proptest! {
     #[test]
     fn only_addresses_with_a_current_reason_are_kept(steps in steps()) {
         let mut now = Moment::ORIGIN.plus(SECOND * 1000);
-        let mut join = AddressBook::new(at(ME), now);
+        let mut address_book = AddressBook::new(at(ME), now);
         let mut named: BTreeMap<usize, BTreeSet<usize>> = BTreeMap::new();
         let mut suggested_at: BTreeMap<usize, Moment> = BTreeMap::new();
         let mut members = BTreeSet::new();
@@ -114,25 +117,25 @@ proptest! {
         for step in steps {
             match step {
                 Step::LookedUp(seed, addresses) => {
-                    join.update_seed(seed, addresses.iter().map(|n| at(*n)), now);
+                    address_book.update_seed(seed, addresses.iter().map(|n| at(*n)), now);
                     if !addresses.is_empty() {
                         named.insert(seed, addresses);
                     }
                 }
                 Step::Suggested(addresses) => {
-                    join.suggest(addresses.iter().map(|n| at(*n)), now);
+                    address_book.suggest(addresses.iter().map(|n| at(*n)), now);
                     suggested_at.extend(addresses.into_iter().map(|n| (n, now)));
                 }
                 Step::Members(there) => members = there.into_iter().map(at).collect(),
                 Step::Later(secs) => now = now.plus(SECOND * secs as u32),
                 Step::Round => {}
             }
-            prop_assert!(join.addresses.len() <= MAX_ADDRESSES);
-            was_full |= join.addresses.len() == MAX_ADDRESSES;
-            let contacted = join.start_round(members.iter().copied(), std::iter::empty(), now);
-            prop_assert!(contacted.iter().all(|address| join.addresses.contains_key(address) && !members.contains(address)));
+            prop_assert!(address_book.addresses.len() <= MAX_ADDRESSES);
+            was_full |= address_book.addresses.len() == MAX_ADDRESSES;
+            let contacted = address_book.start_round(members.iter().copied(), std::iter::empty(), now);
+            prop_assert!(contacted.iter().all(|address| address_book.addresses.contains_key(address) && !members.contains(address)));
             for n in 0..3000 {
-                let is_kept = join.addresses.contains_key(&at(n));
+                let is_kept = address_book.addresses.contains_key(&at(n));
                 let is_named = named.values().any(|of| of.contains(&n));
                 let is_suggested = suggested_at.get(&n).is_some_and(|at| now.since(*at) < SUGGESTION_LIFETIME);
                 prop_assert!(is_kept || !is_named, "a seed has this address: {n}");
