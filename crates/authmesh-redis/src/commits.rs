@@ -14,9 +14,9 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::RedisAdapter;
-use crate::answer::{array, bytes, number, unreadable};
 use crate::error;
 use crate::link::{RouteError, RoutedReply, SlotId};
+use crate::reply::{array, bytes, number, unreadable};
 
 /// Retry limits for a full commit (log and table) while its slot migrates. After that, only the log is written.
 const FULL_COMMIT_TRIES: u32 = 3;

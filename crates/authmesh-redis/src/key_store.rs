@@ -7,8 +7,8 @@ use authmesh_core::ports::{BoxFuture, KeyStore, PortError};
 use redis::Value;
 
 use crate::RedisAdapter;
-use crate::answer::{bytes, unreadable};
 use crate::link::SlotId;
+use crate::reply::{bytes, unreadable};
 
 impl KeyStore for RedisAdapter {
     fn get<'a>(&'a self, issuer: &'a str, kid: &'a str) -> BoxFuture<'a, Result<Option<String>, PortError>> {

@@ -102,7 +102,6 @@
 #![warn(missing_docs)]
 
 mod address;
-mod answer;
 mod builder;
 mod bus;
 mod certificate;
@@ -117,6 +116,7 @@ mod link;
 mod log;
 mod members;
 mod queue;
+mod reply;
 mod scripts;
 mod store;
 pub mod survey;

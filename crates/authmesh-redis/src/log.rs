@@ -10,9 +10,9 @@ use authmesh_proto::revocations::{Buckets, Digests, bucket_of_hour};
 use redis::{Cmd, Value};
 
 use crate::RedisAdapter;
-use crate::answer::{array, bytes, fields, head, number, pairs, stream, unreadable};
 use crate::commits::{bucket_field, bucket_value};
 use crate::link::{RouteError, RoutedReply, SlotId, head_command};
+use crate::reply::{array, bytes, fields, head, number, pairs, stream, unreadable};
 
 /// The hash field that holds a bucket's digest (a 16-byte hash of its content) and earliest expiry hour (8 bytes).
 const SUMMARY_FIELD: &[u8] = b"d";

@@ -11,8 +11,8 @@ use authmesh_core::ports::{BoxFuture, MAX_FIGURES, MemberEntry, Members, PortErr
 use redis::Value;
 
 use crate::RedisAdapter;
-use crate::answer::{array, bytes, fields, number, time, unreadable};
 use crate::link::SlotId;
+use crate::reply::{array, bytes, fields, number, time, unreadable};
 
 const MAX_ID_BYTES: usize = 32;
 const MAX_RECORD_BYTES: usize = 16 * 1024;

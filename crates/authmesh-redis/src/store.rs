@@ -10,8 +10,8 @@ use authmesh_proto::record::{Content, Stored};
 use redis::Value;
 
 use crate::RedisAdapter;
-use crate::answer::{array, bytes, head, number, single_value, unreadable};
 use crate::link::{Call, Script, SlotId, head_command};
+use crate::reply::{array, bytes, head, number, single_value, unreadable};
 
 /// The encrypted values that nodes store are far shorter than this limit.
 const MAX_VALUE_BYTES: usize = 1 << 20;

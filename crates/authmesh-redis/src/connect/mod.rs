@@ -27,9 +27,9 @@ use tokio_rustls::rustls::ClientConfig;
 use zeroize::Zeroizing;
 
 use crate::address::Address;
-use crate::answer::{bytes, pairs};
 use crate::config::RedisConfig;
 use crate::error;
+use crate::reply::{bytes, pairs};
 pub(crate) use names::CertificateName;
 
 /// How much of a password or certificate file is read.

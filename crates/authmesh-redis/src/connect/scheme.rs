@@ -13,7 +13,7 @@ use crate::address::Address;
 /// Returns an error if the server expects the other scheme. The caller sets a timeout.
 pub(super) async fn mismatch(address: &Address, uses_tls: bool) -> Option<PortError> {
     let advice = match uses_tls {
-        true if answers_in_plain_text(address).await == Some(true) => {
+        true if replies_in_plain_text(address).await == Some(true) => {
             "does not use TLS on this port: write redis:// in redis.url, or use the TLS port"
         }
         false if tls::is_offered_by(address).await => "expects TLS on this port: write rediss:// in redis.url",
@@ -23,7 +23,7 @@ pub(super) async fn mismatch(address: &Address, uses_tls: bool) -> Option<PortEr
 }
 
 /// Sends `PING` without TLS. `None` if there is no reply.
-async fn answers_in_plain_text(address: &Address) -> Option<bool> {
+async fn replies_in_plain_text(address: &Address) -> Option<bool> {
     let mut server = TcpStream::connect((address.host.as_str(), address.port)).await.ok()?;
     server.write_all(b"*1\r\n$4\r\nPING\r\n").await.ok()?;
     // `+PONG`, or an error such as `-NOAUTH`.

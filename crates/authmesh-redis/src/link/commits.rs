@@ -13,9 +13,9 @@ use tokio::time::Instant;
 
 use super::call::Call;
 use super::server::{CommandConnection, RedisServer, Replies, SharedConnection};
-use crate::answer::number;
 use crate::check;
 use crate::error::{CallError, Failure};
+use crate::reply::number;
 
 /// Limit on concurrent commits to a server with replicas. Further commits wait.
 const MAX_CONCURRENT: usize = 8;

@@ -11,9 +11,9 @@ use tokio::task::JoinSet;
 use super::probe::ProbeOutcome;
 use super::{Link, RedisServer, SlotId};
 use crate::address::Address;
-use crate::answer::{head, unreadable};
 use crate::error::CallError;
 use crate::keys::Keys;
+use crate::reply::{head, unreadable};
 
 /// Channels with their heads. `None`: the channel has no log.
 type ChannelHeads = Vec<(ChannelId, Option<Head>)>;

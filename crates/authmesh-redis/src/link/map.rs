@@ -7,7 +7,7 @@ use redis::Value;
 
 use super::slot::SlotId;
 use crate::address::Address;
-use crate::answer::{array, bytes, number, pairs};
+use crate::reply::{array, bytes, number, pairs};
 
 /// The most servers of a cluster to remember. Redis recommends no more than 1,000.
 pub(super) const MAX_SERVERS: usize = 1024;

@@ -26,9 +26,9 @@ use redis::{Cmd, Value};
 use tokio::sync::watch;
 
 use crate::address::Address;
-use crate::answer::unreadable;
 use crate::config::RedisConfig;
 use crate::error::{CallError, ConnectError, Failure};
+use crate::reply::unreadable;
 use map::{MAX_SERVERS, SlotMap};
 use search::LastSearch;
 

@@ -9,9 +9,9 @@ use authmesh_core::ports::PortError;
 use redis::{Cmd, Value};
 
 use crate::address::Address;
-use crate::answer::unreadable;
 use crate::check::{self, ReplicationId};
 use crate::error::CallError;
+use crate::reply::unreadable;
 
 /// The shebang without `no-writes` declares that the script writes. It has `allow-oom` because commits have that flag.
 const SCRIPT: &str = "#!lua flags=allow-oom\nreturn 1";

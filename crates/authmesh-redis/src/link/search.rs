@@ -14,9 +14,9 @@ use super::map::SlotMap;
 use super::server::RedisServer;
 use super::slot::SlotId;
 use crate::address::Address;
-use crate::answer::unreadable;
 use crate::check;
 use crate::error::CallError;
+use crate::reply::unreadable;
 
 /// The shortest time between two searches.
 const MIN_INTERVAL: Duration = Duration::from_millis(200);

@@ -17,12 +17,12 @@ use super::identity::{AddressSample, setup_error};
 use super::probe::{self, ProbeOutcome};
 use super::tracking::TrackingState;
 use crate::address::Address;
-use crate::answer::unreadable;
 use crate::check::{self, ServerFacts};
 use crate::config::RedisConfig;
 use crate::connect::{self, CertificateName};
 use crate::error::{self, CallError, Failure};
 use crate::keys::Keys;
+use crate::reply::unreadable;
 
 /// Limit on concurrent requests per connection. Further requests wait.
 const MAX_CONCURRENT_REQUESTS: usize = 1024;

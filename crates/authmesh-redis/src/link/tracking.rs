@@ -20,10 +20,10 @@ use tokio::time::Instant;
 use super::heads::head_command;
 use super::probe::{self, ProbeOutcome};
 use super::server::{CommandConnection, RedisServer, Replies, SharedConnection};
-use crate::answer::{self, number};
 use crate::check::{self, ReplicationId, RunId};
 use crate::error::Failure;
 use crate::keys::Keys;
+use crate::reply::{self, number};
 
 const CLIENT_NAME: &str = "authmesh-heads";
 /// Sets and deletes a key, to trigger an invalidation without storing anything.
@@ -92,7 +92,7 @@ impl Tracker {
     /// A missing log is not cached: while its slot migrates, the log would be created on another server, and this
     /// server would send no invalidation.
     fn store(&self, channel: ChannelId, version: u64, reply: Value) -> Option<Option<Head>> {
-        let head = answer::head(channel, reply)?;
+        let head = reply::head(channel, reply)?;
         let mut cache = self.cache.lock();
         let entry = &mut cache.entries[channel.index()];
         if entry.version == version {

@@ -15,13 +15,13 @@ use authmesh_core::ports::PortError;
 use redis::{AsyncConnectionConfig, Value};
 
 use crate::address::Address;
-use crate::answer::{array, number};
 use crate::check;
 use crate::config::RedisConfig;
 use crate::connect::{self, CertificateName};
 use crate::error::{self, ConnectError};
 use crate::keys::Keys;
 use crate::link::map;
+use crate::reply::{array, number};
 
 /// The number of slots in a Redis Cluster.
 pub const SLOTS: u32 = 16_384;
@@ -363,12 +363,12 @@ mod tests {
     #[test]
     fn each_primary_is_listed_once_and_in_order() {
         let source = Address::new("seed", 1);
-        let answer = Value::Array(vec![
+        let reply = Value::Array(vec![
             range(100, 199, vec![node("b", 2), node("r", 9)]),
             range(0, 99, vec![node("", 1)]),
             range(200, 200, vec![node("seed", 1)]),
         ]);
-        let slots = parse_slots(answer, &source).unwrap();
+        let slots = parse_slots(reply, &source).unwrap();
         let plain = |host: &str, port| (Address::new(host, port), None);
         assert_eq!(slots.primaries, [plain("seed", 1), plain("b", 2)]);
         assert_eq!(slots.covered, 201);

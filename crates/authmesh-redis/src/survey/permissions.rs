@@ -3,8 +3,8 @@
 use redis::{Cmd, RedisError, Value};
 
 use super::{Missing, Permissions, Silent, SurveyClient, Tested};
-use crate::answer::bytes;
 use crate::keys::Keys;
+use crate::reply::bytes;
 
 /// The time to live of the survey's keys if it cannot delete them.
 const SCRATCH_TTL_SECONDS: usize = 60;

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use redis::{RedisError, Value};
 
 use super::{Server, Silent, SurveyClient, permissions};
-use crate::answer::time;
 use crate::keys::Keys;
+use crate::reply::time;
 use crate::{check, connect};
 
 /// Settings that affect safety and availability.

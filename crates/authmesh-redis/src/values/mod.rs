@@ -15,10 +15,10 @@ use redis::{Cmd, ConnectionAddr, RedisError, Value};
 use tokio::task::JoinSet;
 
 use crate::address::Address;
-use crate::answer::unreadable;
 use crate::error::{self, CallError};
 use crate::link::map::SlotMap;
 use crate::link::{Call, Link, Replies, RouteError, SlotId};
+use crate::reply::unreadable;
 use node::{LinkRegistration, NodeConnection};
 
 /// How many times the library resends a request that was not executed, after a redirection or during a slot migration.
