@@ -123,7 +123,7 @@ impl Keys {
 
     /// The keys on which [`survey`](crate::survey) tries the scripts. They are in the same slots as the real keys and
     /// match the same ACL patterns, but nodes never use them.
-    pub(crate) fn for_trial(&self) -> Self {
+    pub(crate) fn for_smoke_test(&self) -> Self {
         let root = format!("{}:trial", self.root);
         Self { root }
     }

@@ -6,7 +6,7 @@
 
 mod permissions;
 mod server;
-mod trial;
+mod smoke_test;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -212,7 +212,7 @@ pub async fn survey(config: &RedisConfig) -> Result<Survey, ConnectError> {
         }
     }
     // Makes the same calls as a node, on scratch keys, and records the failures in each `Server`.
-    trial::run(config, &keys, &mut report.servers).await?;
+    smoke_test::run(config, &keys, &mut report.servers).await?;
     Ok(report)
 }
 

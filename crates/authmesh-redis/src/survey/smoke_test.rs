@@ -27,7 +27,7 @@ const VALUE_TTL: Duration = Duration::from_secs(60);
 pub(super) async fn run(config: &RedisConfig, keys: &Keys, servers: &mut [Server]) -> Result<(), ConnectError> {
     // The adapter normally rejects a Redis that may evict its keys. The survey reports that separately.
     let config = config.clone().danger_any_eviction_policy(true);
-    let adapter = RedisAdapter::with_keys(&config, keys.for_trial())?;
+    let adapter = RedisAdapter::with_keys(&config, keys.for_smoke_test())?;
     for server in servers {
         let mut missing = server.permissions.missing.iter();
         if server.primary && !server.loading && missing.all(|missing| missing.limitation().is_some()) {
@@ -54,7 +54,7 @@ async fn try_server(adapter: &RedisAdapter, server: &mut Server) -> Result<(), P
     let mut result = Ok(Vec::new());
     // No log can be created in a migrating slot, so a second channel gets a chance.
     for channel in channels.into_iter().take(2) {
-        result = ChannelTrial { adapter, channel }.run().await;
+        result = ChannelTest { adapter, channel }.run().await;
         if result.is_ok() {
             break;
         }
@@ -74,12 +74,12 @@ async fn try_registry(adapter: &RedisAdapter) -> Result<(), PortError> {
     adapter.list_current().await.map(drop)
 }
 
-struct ChannelTrial<'a> {
+struct ChannelTest<'a> {
     adapter: &'a RedisAdapter,
     channel: ChannelId,
 }
 
-impl ChannelTrial<'_> {
+impl ChannelTest<'_> {
     /// Fails if the revocation log does not work. Otherwise describes the optional features that fail.
     async fn run(&self) -> Result<Vec<String>, PortError> {
         let calls = async {
