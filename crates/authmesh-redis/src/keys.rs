@@ -90,7 +90,7 @@ impl Keys {
     }
 
     /// The two hashes with the members' statistics, for even and odd minutes.
-    pub(crate) fn figures(&self) -> [String; 2] {
+    pub(crate) fn statistics(&self) -> [String; 2] {
         [0, 1].map(|minute| format!("{}:{{{MEMBERS_TAG}}}:f:{minute}", self.root))
     }
 

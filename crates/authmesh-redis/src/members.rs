@@ -66,7 +66,7 @@ impl Members for RedisAdapter {
         Box::pin(async move {
             check_length("ID", &id, MAX_ID_BYTES)?;
             check_length("figures", &sealed, MAX_FIGURES)?;
-            let publish = self.scripts().publish_figures.call().keys(self.keys().figures());
+            let publish = self.scripts().publish_statistics.call().keys(self.keys().statistics());
             let publish = publish.arg(id).arg(sealed).number(self.link().config().members);
             self.values().invoke(SlotId::MEMBERS, &publish).await?;
             Ok(())
@@ -75,8 +75,8 @@ impl Members for RedisAdapter {
 
     fn figures(&self) -> BoxFuture<'_, Result<Vec<MemberEntry>, PortError>> {
         Box::pin(async move {
-            let figures = self.scripts().figures.call().keys(self.keys().figures());
-            let reply = self.values().invoke(SlotId::MEMBERS, &figures).await?;
+            let statistics = self.scripts().statistics.call().keys(self.keys().statistics());
+            let reply = self.values().invoke(SlotId::MEMBERS, &statistics).await?;
             let parse = || {
                 let [current, previous] = fields(reply)?;
                 let (mut current, previous) = (parse_entries(current)?, parse_entries(previous)?);

@@ -39,8 +39,8 @@ pub(crate) struct Scripts {
     // Registrations and statistics.
     pub(crate) register: Script,
     pub(crate) list: Script,
-    pub(crate) publish_figures: Script,
-    pub(crate) figures: Script,
+    pub(crate) publish_statistics: Script,
+    pub(crate) statistics: Script,
 }
 
 impl Scripts {
@@ -68,8 +68,8 @@ impl Scripts {
             // `ALLOW_OOM`, because a node that cannot register cannot prove that it has every revocation.
             register: script(&[ALLOW_OOM, include_str!("scripts/register.lua")]),
             list: script(&[READS, include_str!("scripts/list.lua")]),
-            publish_figures: script(&[WRITES, include_str!("scripts/publish_figures.lua")]),
-            figures: script(&[READS, include_str!("scripts/figures.lua")]),
+            publish_statistics: script(&[WRITES, include_str!("scripts/publish_statistics.lua")]),
+            statistics: script(&[READS, include_str!("scripts/statistics.lua")]),
         }
     }
 }

@@ -42,7 +42,7 @@ pub use keys::MemoryKeys;
 const NOTIFICATION_QUEUE_LEN: usize = 4096;
 
 const MAX_MEMBER_ID_BYTES: usize = 32;
-const FIGURES_TTL: Duration = Duration::from_secs(90);
+const STATISTICS_TTL: Duration = Duration::from_secs(90);
 /// A short log is enough for a single node, which reads its own statements at once.
 const SINGLE_NODE_LOG_LEN: usize = 256;
 
@@ -91,7 +91,7 @@ struct ClusterState {
     /// The encrypted registrations, by member ID.
     members: BTreeMap<Vec<u8>, Vec<u8>>,
     /// Each member's statistics, with their expiry.
-    figures: BTreeMap<Vec<u8>, (Vec<u8>, Moment)>,
+    statistics: BTreeMap<Vec<u8>, (Vec<u8>, Moment)>,
     /// The time part of the last log entry's ID, which imitates a Redis stream ID. It rises by one for each log entry.
     last_id_millis: u64,
 }
@@ -136,7 +136,7 @@ impl Cluster {
                 accepts_commits: true,
                 channels: (0..CHANNELS).map(|_| Channel::new(is_single_node)).collect(),
                 members: BTreeMap::new(),
-                figures: BTreeMap::new(),
+                statistics: BTreeMap::new(),
                 last_id_millis: 0,
             }),
             notifications: broadcast::Sender::new(NOTIFICATION_QUEUE_LEN),
@@ -163,7 +163,7 @@ impl Cluster {
             *channel = Channel::new(channel.is_single_node);
         }
         state.members.clear();
-        state.figures.clear();
+        state.statistics.clear();
         drop(state);
         self.wake_lock_waiters();
     }
@@ -605,11 +605,11 @@ impl Members for Cluster {
                     "statistics may have at most {MAX_FIGURES} bytes"
                 )));
             }
-            state.figures.retain(|_, (_, until)| *until > now);
-            if state.figures.len() >= self.0.limits.members && !state.figures.contains_key(&id) {
+            state.statistics.retain(|_, (_, until)| *until > now);
+            if state.statistics.len() >= self.0.limits.members && !state.statistics.contains_key(&id) {
                 return Err(PortError::Full("too many members publish statistics".into()));
             }
-            state.figures.insert(id, (sealed, now.plus(FIGURES_TTL)));
+            state.statistics.insert(id, (sealed, now.plus(STATISTICS_TTL)));
             Ok(())
         }))
     }
@@ -617,7 +617,7 @@ impl Members for Cluster {
     fn figures(&self) -> BoxFuture<'_, Result<Vec<MemberEntry>, PortError>> {
         let now = self.now();
         ready(self.available().map(|state| {
-            let current = state.figures.iter().filter(|(_, (_, until))| *until > now);
+            let current = state.statistics.iter().filter(|(_, (_, until))| *until > now);
             let entry = |(id, (sealed, _)): (&Vec<u8>, &(Vec<u8>, Moment))| MemberEntry {
                 id: id.clone(),
                 sealed: sealed.clone(),
