@@ -158,8 +158,8 @@ mod tests {
         assert_eq!(header.algorithm(), Algorithm::ES256);
         assert_eq!(header.kid().map(|kid| &**kid), Some("k"));
         assert_eq!((header.typ(), header.cty()), (Some("at+jwt"), Some("x")));
-        let bare = Header::parse(br#"{"alg":"ES256"}"#).unwrap();
-        assert_eq!((bare.kid(), bare.typ(), bare.cty()), (None, None, None));
+        let minimal = Header::parse(br#"{"alg":"ES256"}"#).unwrap();
+        assert_eq!((minimal.kid(), minimal.typ(), minimal.cty()), (None, None, None));
     }
 
     #[test]
@@ -176,12 +176,12 @@ mod tests {
 
     #[test]
     fn null_is_absent_and_so_is_an_empty_kid() {
-        let bare = Header::parse(br#"{"alg":"ES256"}"#);
+        let minimal = Header::parse(br#"{"alg":"ES256"}"#);
         for same in [
             r#"{"alg":"ES256","kid":null,"typ":null,"cty":null}"#,
             r#"{"alg":"ES256","kid":""}"#,
         ] {
-            assert_eq!(Header::parse(same.as_bytes()), bare, "{same}");
+            assert_eq!(Header::parse(same.as_bytes()), minimal, "{same}");
         }
     }
 

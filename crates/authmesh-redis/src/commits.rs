@@ -99,7 +99,12 @@ impl RedisAdapter {
     /// Calls the script once. With `with_buckets`, it gets the Redis keys of the whole table. It needs them if the log
     /// is empty; without them it then does nothing, and this returns `None`.
     async fn commit_once(&self, commits: &[Commit], with_buckets: bool) -> Result<Option<Vec<Outcome>>, RouteError> {
-        let Some(Commit { channel, birth, .. }) = commits.first() else {
+        let Some(Commit {
+            channel,
+            birth: first_epoch,
+            ..
+        }) = commits.first()
+        else {
             return Ok(Some(Vec::new()));
         };
         let (channel, keys) = (*channel, self.keys());
@@ -116,7 +121,7 @@ impl RedisAdapter {
         script = script
             .arg([channel.number()])
             .number(self.link().config().log_entries)
-            .arg(birth.as_bytes())
+            .arg(first_epoch.as_bytes())
             .arg(keys.notification(channel))
             .number(now / 3600); // Revocations expire by the hour.
         for commit in commits {

@@ -117,21 +117,21 @@ async fn a_restarted_node_has_an_empty_cache_but_all_revocations() {
     let fresh = mesh.issuer().token("bob");
     mesh[0].revoke(alice(&mesh)).await.unwrap();
     mesh.verify(2, &fresh).await.unwrap();
-    let before = incarnation(&mesh, 2).await;
+    let before = origins(&mesh, 2).await;
 
     mesh.stop(2).await;
     assert!(!mesh.node(2).is_running());
     mesh.settled().await;
     mesh.restart(2).await;
     mesh.settled().await;
-    assert_ne!(incarnation(&mesh, 2).await, before);
+    assert_ne!(origins(&mesh, 2).await, before);
     assert_eq!(mesh[2].stats().counts.hits, 0);
     assert!(is_revoked(mesh.verify(2, &token).await));
     mesh.verify(2, &fresh).await.unwrap();
     mesh.shutdown().await;
 }
 
-async fn incarnation(mesh: &TestMesh, node: usize) -> Vec<String> {
+async fn origins(mesh: &TestMesh, node: usize) -> Vec<String> {
     let mut members = mesh[node].members().await.unwrap();
     members.retain(|member| member.node == format!("node-{node}"));
     members.into_iter().map(|member| member.incarnation).collect()

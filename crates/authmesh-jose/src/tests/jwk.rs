@@ -126,13 +126,13 @@ fn a_public_key_with_empty_private_members_is_a_public_key() {
         json!(false),
     ] {
         for pair in [&RSA, &P256, &ED] {
-            let bare = pair.jwk(json!({"kid": "a"}));
-            let mut jwk = bare.clone();
+            let minimal = pair.jwk(json!({"kid": "a"}));
+            let mut jwk = minimal.clone();
             for name in ["d", "p", "q", "dp", "dq", "qi", "oth", "k", "priv"] {
                 jwk[name] = empty.clone();
             }
             let found = set(std::slice::from_ref(&jwk));
-            assert!(found.skipped().is_empty() && found == set(&[bare]), "{jwk}");
+            assert!(found.skipped().is_empty() && found == set(&[minimal]), "{jwk}");
         }
     }
 }

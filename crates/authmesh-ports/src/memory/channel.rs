@@ -226,12 +226,12 @@ impl Channel {
             .revocations
             .values()
             .filter(|revocation| !same_buckets.contains(bucket_of_hour(revocation.hour)));
-        let is_bare = |entry: &&LogEntry| matches!(entry.payload, Payload::Bare(_));
+        let is_log_only = |entry: &&LogEntry| matches!(entry.payload, Payload::Bare(_));
         MarkTable {
             head: self.head(),
             marks: revocations.cloned().collect(),
             same: same_buckets,
-            bare: self.log.iter().filter(is_bare).cloned().collect(),
+            bare: self.log.iter().filter(is_log_only).cloned().collect(),
         }
     }
 

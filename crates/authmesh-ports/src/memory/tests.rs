@@ -16,7 +16,7 @@ fn name(last: u8) -> EntryName {
     EntryName(bytes)
 }
 
-fn drop_of(name: EntryName, nonce: u8) -> Commit {
+fn invalidation(name: EntryName, nonce: u8) -> Commit {
     Commit {
         channel: name.slot().channel,
         nonce: Nonce([nonce; 16]),
@@ -28,7 +28,7 @@ fn drop_of(name: EntryName, nonce: u8) -> Commit {
     }
 }
 
-async fn put(cluster: &Cluster, name: EntryName) {
+async fn fill(cluster: &Cluster, name: EntryName) {
     let locked = cluster.lease(name, Nonce([9; 16]), None, TTL).await.unwrap();
     assert!(matches!(locked, LeaseOutcome::Taken(..)));
     assert!(cluster.store(name, Nonce([9; 16]), vec![5], TTL).await.unwrap());
@@ -41,11 +41,11 @@ async fn value(cluster: &Cluster, name: EntryName) -> Option<Vec<u8>> {
 #[tokio::test]
 async fn lost_entries_are_undone() {
     let cluster = Cluster::new();
-    cluster.commit(drop_of(name(0), 1)).await.unwrap();
-    put(&cluster, name(1)).await;
-    put(&cluster, name(2)).await;
-    cluster.commit(drop_of(name(1), 2)).await.unwrap();
-    cluster.commit(drop_of(name(2), 3)).await.unwrap();
+    cluster.commit(invalidation(name(0), 1)).await.unwrap();
+    fill(&cluster, name(1)).await;
+    fill(&cluster, name(2)).await;
+    cluster.commit(invalidation(name(1), 2)).await.unwrap();
+    cluster.commit(invalidation(name(2), 3)).await.unwrap();
     let values = async || [value(&cluster, name(1)).await, value(&cluster, name(2)).await];
     assert_eq!(values().await, [None, None]);
 
@@ -71,7 +71,7 @@ async fn losing_a_revocation_restores_the_table_and_its_root() {
             digest: Digest([digest; 16]),
             sealed: vec![digest],
         }),
-        ..drop_of(name(0), digest)
+        ..invalidation(name(0), digest)
     };
     cluster.commit(revocation(1, 1)).await.unwrap();
     let before = cluster.load(channel, None).await.unwrap();
@@ -81,7 +81,7 @@ async fn losing_a_revocation_restores_the_table_and_its_root() {
     let after = cluster.load(channel, None).await.unwrap();
     assert_eq!((after.marks, after.head), (before.marks, before.head));
     // The next entry's root digest covers the remaining revocations.
-    let committed = cluster.commit(drop_of(name(1), 3)).await.unwrap();
+    let committed = cluster.commit(invalidation(name(1), 3)).await.unwrap();
     assert_eq!(committed.entry.head.root, Digest([1; 16]));
 }
 
@@ -100,7 +100,7 @@ async fn a_single_node_has_no_second_copy_of_its_revocations() {
         };
         let commit = Commit {
             effect: Effect::Mark(revocation),
-            ..drop_of(name(0), 1)
+            ..invalidation(name(0), 1)
         };
         cluster.commit(commit).await.unwrap();
     }
@@ -120,11 +120,11 @@ async fn a_single_node_has_no_second_copy_of_its_revocations() {
 #[tokio::test]
 async fn an_outage_loses_no_data() {
     let cluster = Cluster::new();
-    cluster.commit(drop_of(name(0), 1)).await.unwrap();
-    put(&cluster, name(1)).await;
+    cluster.commit(invalidation(name(0), 1)).await.unwrap();
+    fill(&cluster, name(1)).await;
     cluster.set_up(false);
     let down = |error: PortError| matches!(error, PortError::Unavailable(_));
-    assert!(down(cluster.commit(drop_of(name(1), 2)).await.unwrap_err()));
+    assert!(down(cluster.commit(invalidation(name(1), 2)).await.unwrap_err()));
     assert!(down(cluster.heads().await.unwrap_err()));
     assert!(down(Store::read(&cluster, name(1)).await.unwrap_err()));
     assert!(down(cluster.list().await.unwrap_err()));
@@ -140,26 +140,26 @@ async fn the_limit_of_values_does_not_affect_logs() {
         ..Limits::default()
     };
     let cluster = Cluster::with(limits, Arc::new(SystemClock));
-    cluster.commit(drop_of(name(0), 1)).await.unwrap();
+    cluster.commit(invalidation(name(0), 1)).await.unwrap();
     let head = cluster.heads().await.unwrap()[0];
     for n in 1..=100 {
-        put(&cluster, name(n)).await;
+        fill(&cluster, name(n)).await;
         cluster.increment(name(n), 1, TTL).await.unwrap();
     }
-    let held: usize = cluster
+    let count: usize = cluster
         .state()
         .channels
         .iter()
         .map(|channel| channel.values.len())
         .sum();
-    assert!(held <= 10, "{held}");
+    assert!(count <= 10, "{count}");
     assert_eq!(cluster.heads().await.unwrap()[0], head);
 }
 
 #[tokio::test]
 async fn the_values_of_one_node_have_a_size() {
     let cluster = Cluster::of_one_node(Arc::new(SystemClock), || 10_000);
-    cluster.commit(drop_of(name(0), 1)).await.unwrap();
+    cluster.commit(invalidation(name(0), 1)).await.unwrap();
     let bytes = || {
         cluster
             .state()
@@ -168,15 +168,15 @@ async fn the_values_of_one_node_have_a_size() {
             .map(|channel| channel.values.cached_bytes())
             .sum::<u64>()
     };
-    let mut most = 0;
+    let mut max_bytes = 0;
     for n in 1..=100 {
         let stored = cluster.insert_if_absent(name(n), vec![0; 1_000], None, TTL);
         assert!(stored.await.unwrap());
-        most = most.max(bytes());
+        max_bytes = max_bytes.max(bytes());
     }
-    assert!((9_000..12_000).contains(&most), "{most}");
+    assert!((9_000..12_000).contains(&max_bytes), "{max_bytes}");
     for n in 1..=100 {
-        cluster.commit(drop_of(name(n), n)).await.unwrap();
+        cluster.commit(invalidation(name(n), n)).await.unwrap();
     }
     assert_eq!(bytes(), 0);
 }
@@ -186,10 +186,10 @@ async fn a_hold_outlasts_the_values_of_a_full_store() {
     let cluster = Cluster::of_one_node(Arc::new(SystemClock), || 10_000);
     // Only the backend of a single node frees memory, and a wipe must not change its kind.
     cluster.wipe();
-    cluster.commit(drop_of(name(0), 1)).await.unwrap();
+    cluster.commit(invalidation(name(0), 1)).await.unwrap();
     let (writer, reader) = (Nonce([1; 16]), Nonce([2; 16]));
-    let held = cluster.hold(name(0), writer, Duration::from_secs(5)).await.unwrap();
-    assert_eq!(held, HoldOutcome::Taken);
+    let outcome = cluster.hold(name(0), writer, Duration::from_secs(5)).await.unwrap();
+    assert_eq!(outcome, HoldOutcome::Taken);
     assert_eq!(cluster.increment(name(0), 1, Duration::from_secs(5)).await.unwrap(), 1);
     for n in 1..=100 {
         let stored = cluster.insert_if_absent(name(n), vec![0; 1_000], None, TTL);
@@ -210,7 +210,7 @@ async fn the_length_of_logs_is_limited() {
     };
     let cluster = Cluster::with(limits, Arc::new(SystemClock));
     for n in 0..20 {
-        cluster.commit(drop_of(name(0), n)).await.unwrap();
+        cluster.commit(invalidation(name(0), n)).await.unwrap();
     }
     let start = Position {
         id: Default::default(),

@@ -39,7 +39,7 @@ pub(crate) async fn measure(server: &Server, statements: usize) -> Vec<Figure> {
     let publisher = server.raw().await;
     let before: Vec<u64> = nodes.iter().map(applied).collect();
     let turns = take_turns(nodes[0].clone(), publisher, Arc::clone(&heard), plain, statements);
-    let [revocations, drops, messages] = tokio::spawn(turns).await.unwrap();
+    let [revocations, invalidations, messages] = tokio::spawn(turns).await.unwrap();
     for (node, before) in nodes.iter().zip(before) {
         // Otherwise the benchmark timed something else.
         assert_eq!(
@@ -59,7 +59,7 @@ pub(crate) async fn measure(server: &Server, statements: usize) -> Vec<Figure> {
         Figure::new("revocation to the last of 16 nodes, p99", slowest, "ms")
             .beside("SPUBLISH to 16 subscribers", quantile(&messages, 0.99) / 1e3)
             .at_most(50.0),
-        beside("drop to the last of 16 nodes, median", 0.5, &drops).at_most_times(2.0),
+        beside("drop to the last of 16 nodes, median", 0.5, &invalidations).at_most_times(2.0),
         Figure::new(
             "bytes of the notification of a revocation",
             heard.bytes.load(Ordering::Relaxed) as f64,
@@ -86,7 +86,7 @@ async fn take_turns(
         let revocation = heard.time(revoke(&origin, n)).await;
         // The notification of a revocation is the longest.
         let message = vec![7_u8; heard.bytes.load(Ordering::Relaxed)];
-        let drop = heard
+        let invalidation = heard
             .time(async {
                 assert!(
                     cache
@@ -104,7 +104,7 @@ async fn take_turns(
         });
         let message = publish.await;
         if n > 0 {
-            for (times, time) in times.iter_mut().zip([revocation, drop, message]) {
+            for (times, time) in times.iter_mut().zip([revocation, invalidation, message]) {
                 times.push(time);
             }
         }

@@ -6,7 +6,8 @@ use authmesh_core::ports::{Log, PortError};
 use authmesh_redis::RedisAdapter;
 
 use crate::fixture::{
-    broken, channel, commits, dropping, eventually, head, marking, notifies_again, revocation, subscribe, table,
+    broken, channel, commits, eventually, head, invalidation, notifies_again, revocation, revocation_commit, subscribe,
+    table,
 };
 use crate::proxy::Proxy;
 use crate::server::Server;
@@ -41,7 +42,7 @@ async fn after_a_demotion_the_address_is_followed() {
     let proxy = Proxy::to(&old).await;
     let adapter = old.adapter(proxy.config()).await;
     let mut notifications = subscribe(&adapter).await;
-    commits(&adapter, dropping(1)).await;
+    commits(&adapter, invalidation(1)).await;
     let direct = new.config();
 
     new.cli(&["REPLICAOF", "NO", "ONE"]);
@@ -49,9 +50,9 @@ async fn after_a_demotion_the_address_is_followed() {
     let refused = adapter.heads().await;
     assert!(matches!(refused, Err(PortError::Unavailable(_))), "{refused:?}");
     // The address still leads to the old one.
-    assert!(adapter.heads().await.is_err() && adapter.commit(dropping(2)).await.is_err());
+    assert!(adapter.heads().await.is_err() && adapter.commit(invalidation(2)).await.is_err());
 
-    let newest = commits(&*new.adapter(direct).await, dropping(3)).await;
+    let newest = commits(&*new.adapter(direct).await, invalidation(3)).await;
     proxy.leads_to(&new);
     eventually("the new primary is read", async || adapter.heads().await.is_ok()).await;
     assert_eq!(head(&adapter).await, Some(newest.head));
@@ -64,7 +65,7 @@ async fn a_planned_failover_is_noticed() {
     let (old, new) = pair().await;
     let proxy = Proxy::to(&old).await;
     let adapter = old.adapter(proxy.config()).await;
-    commits(&adapter, dropping(1)).await;
+    commits(&adapter, invalidation(1)).await;
     proxy.leads_to(&new);
     old.cli(&["FAILOVER"]);
     eventually("the roles have changed", async || {
@@ -72,7 +73,7 @@ async fn a_planned_failover_is_noticed() {
             && new.cli(&["INFO", "replication"]).contains("role:master")
     })
     .await;
-    let newest = commits(&*new.adapter(new.config()).await, dropping(2)).await;
+    let newest = commits(&*new.adapter(new.config()).await, invalidation(2)).await;
     eventually("reads succeed", async || adapter.heads().await.is_ok()).await;
     assert_eq!(head(&adapter).await, Some(newest.head), "the head of the new primary");
 }
@@ -89,7 +90,7 @@ async fn a_primary_without_replicas_is_left_for_the_new_primary() {
         // Counts attempts instead of time. They end long before the routine renewal after 25 s.
         let mut attempts = 0;
         while match is_committing {
-            true => adapter.commit(dropping(1)).await.is_err(),
+            true => adapter.commit(invalidation(1)).await.is_err(),
             false => adapter.heads().await.is_err(),
         } {
             attempts += 1;
@@ -111,7 +112,7 @@ async fn rejected_writes_do_not_cause_a_connection_each() {
     };
     let (began, before) = (std::time::Instant::now(), connections());
     for _ in 0..200 {
-        adapter.commit(dropping(1)).await.unwrap_err();
+        adapter.commit(invalidation(1)).await.unwrap_err();
     }
     // One of the connections reads the counter.
     let opened = connections() - before - 1;
@@ -122,7 +123,7 @@ async fn rejected_writes_do_not_cause_a_connection_each() {
 async fn a_writable_replica_proves_nothing() {
     let (primary, other) = pair().await;
     let adapter = other.adapter(Proxy::to(&primary).await.config()).await;
-    commits(&adapter, dropping(1)).await;
+    commits(&adapter, invalidation(1)).await;
     primary.cli(&["CONFIG", "SET", "replica-read-only", "no"]);
     other.cli(&["REPLICAOF", "NO", "ONE"]);
     primary.follow(&other);
@@ -138,8 +139,8 @@ async fn an_address_that_moved_is_followed_in_time() {
         .adapter(proxy.config().reconnect_after(Duration::from_secs(1)))
         .await;
     let mut notifications = subscribe(&adapter).await;
-    commits(&adapter, dropping(1)).await;
-    let there = commits(&*new.adapter(new.config()).await, dropping(2)).await;
+    commits(&adapter, invalidation(1)).await;
+    let there = commits(&*new.adapter(new.config()).await, invalidation(2)).await;
     proxy.leads_to(&new);
     eventually("the adapter uses the other server", async || {
         let heads = adapter.heads().await;
@@ -153,11 +154,11 @@ async fn an_address_that_moved_is_followed_in_time() {
 async fn without_enough_replicas_a_primary_proves_nothing() {
     let (server, adapter) = Server::connected().await;
     let kept = revocation(1);
-    commits(&adapter, marking(&kept)).await;
+    commits(&adapter, revocation_commit(&kept)).await;
     server.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
     proves_nothing(&adapter, "min-replicas-to-write").await;
     assert!(matches!(
-        adapter.commit(dropping(1)).await,
+        adapter.commit(invalidation(1)).await,
         Err(PortError::Unavailable(_))
     ));
     let (read, proves) = adapter.load_unproven(channel(), None).await.unwrap();
@@ -175,7 +176,7 @@ async fn a_server_that_cannot_save_proves_nothing() {
     std::fs::create_dir(&gone).unwrap();
     let server = Server::with(&["--dir", gone.to_str().unwrap()]).await;
     let adapter = server.adapter(server.config()).await;
-    commits(&adapter, dropping(1)).await;
+    commits(&adapter, invalidation(1)).await;
     server.cli(&["CONFIG", "SET", "save", "3600 1"]);
     std::fs::remove_dir(&gone).unwrap();
     server.cli(&["BGSAVE"]);
@@ -199,7 +200,7 @@ async fn a_server_that_cannot_save_proves_nothing() {
 async fn an_idle_commit_connection_that_was_closed_is_replaced() {
     let (primary, _replica) = pair().await;
     let adapter = primary.adapter(primary.config()).await;
-    commits(&adapter, dropping(1)).await;
+    commits(&adapter, invalidation(1)).await;
     let mut raw = primary.raw().await;
     let killed: i64 = redis::cmd("CLIENT")
         .arg(&["KILL", "TYPE", "normal", "SKIPME", "yes"])
@@ -209,6 +210,6 @@ async fn an_idle_commit_connection_that_was_closed_is_replaced() {
     assert!(killed >= 2, "the shared connection and that for commits: {killed}");
     // After this round trip the client has noticed the closed connections.
     let () = redis::cmd("PING").exec_async(&mut raw).await.unwrap();
-    let committed = adapter.commit(dropping(2)).await;
+    let committed = adapter.commit(invalidation(2)).await;
     assert!(committed.is_ok(), "{committed:?}");
 }

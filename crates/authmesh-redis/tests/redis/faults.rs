@@ -6,33 +6,36 @@ use authmesh_core::ports::{Log, PortError};
 use authmesh_redis::{ConnectError, RedisAdapter, RedisConfig};
 use authmesh_tests::ports::Port;
 
-use crate::fixture::{broken, commits, dropping, eventually, head, notifies_again, soon, subscribe};
+use crate::fixture::{broken, commits, eventually, head, invalidation, notifies_again, soon, subscribe};
 use crate::proxy::Proxy;
 use crate::server::Server;
 
 #[tokio::test]
 async fn the_outcome_of_a_commit_to_a_frozen_server_is_unknown() {
     let (server, adapter) = Server::connected().await;
-    commits(&adapter, dropping(1)).await;
+    commits(&adapter, invalidation(1)).await;
     server.freeze();
     let since = Instant::now();
-    let answer = soon("a timeout", adapter.commit(dropping(2))).await;
+    let answer = soon("a timeout", adapter.commit(invalidation(2))).await;
     assert!(matches!(answer, Err(PortError::Unknown(_))), "{answer:?}");
     assert!(
         since.elapsed() >= Duration::from_millis(900),
         "the commit waits for the timeout"
     );
     // There is no connection, so the next commit is not sent.
-    let answer = soon("an answer", adapter.commit(dropping(3))).await;
+    let answer = soon("an answer", adapter.commit(invalidation(3))).await;
     assert!(matches!(answer, Err(PortError::Unavailable(_))), "{answer:?}");
     server.thaw();
-    eventually("commits succeed", async || adapter.commit(dropping(4)).await.is_ok()).await;
+    eventually("commits succeed", async || {
+        adapter.commit(invalidation(4)).await.is_ok()
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn a_dead_server_is_unavailable_until_it_restarts() {
     let (mut server, adapter) = Server::connected().await;
-    commits(&adapter, dropping(1)).await;
+    commits(&adapter, invalidation(1)).await;
     server.kill();
     eventually("the loss is noticed", async || {
         matches!(adapter.heads().await, Err(PortError::Unavailable(_)))

@@ -63,7 +63,7 @@ fn commit(effect: Effect) -> Commit {
     }
 }
 
-pub(crate) fn dropping(n: u8) -> Commit {
+pub(crate) fn invalidation(n: u8) -> Commit {
     commit(Effect::Drop(entry(n)))
 }
 
@@ -78,7 +78,7 @@ pub(crate) fn revocation(field: u8) -> StoredMark {
     }
 }
 
-pub(crate) fn marking(revocation: &StoredMark) -> Commit {
+pub(crate) fn revocation_commit(revocation: &StoredMark) -> Commit {
     commit(Effect::Mark(revocation.clone()))
 }
 
@@ -131,7 +131,7 @@ pub(crate) async fn broken(notifications: &mut BusStream) {
 pub(crate) async fn notifies_again(adapter: &RedisAdapter, notifications: &mut BusStream) {
     let notified = async {
         loop {
-            let Ok(done) = adapter.commit(dropping(9)).await else {
+            let Ok(done) = adapter.commit(invalidation(9)).await else {
                 tokio::time::sleep(Duration::from_millis(10)).await;
                 continue;
             };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use authmesh_core::ports::{Log, Members};
 
 use crate::demoted::pair;
-use crate::fixture::{channel, commits, dropping, eventually, head, notifies_again, subscribe};
+use crate::fixture::{channel, commits, eventually, head, invalidation, notifies_again, subscribe};
 use crate::proxy::Proxy;
 use crate::server::Server;
 
@@ -23,7 +23,7 @@ async fn open_connections_outlast_their_maximum_age() {
     reject_new_clients(&server);
     for n in 0..2 {
         tokio::time::sleep(MAX_AGE).await;
-        let newest = commits(&adapter, dropping(n)).await;
+        let newest = commits(&adapter, invalidation(n)).await;
         assert_eq!(head(&adapter).await, Some(newest.head));
     }
     notifies_again(&adapter, &mut notifications).await;
@@ -35,7 +35,7 @@ async fn a_commit_needs_no_new_connection() {
     let (primary, _replica) = pair().await;
     let adapter = primary.adapter(primary.config()).await;
     reject_new_clients(&primary);
-    let committed = adapter.commit(dropping(1)).await.unwrap();
+    let committed = adapter.commit(invalidation(1)).await.unwrap();
     assert_eq!(committed.replicas, 0);
     assert_eq!(head(&adapter).await, Some(committed.entry.head));
 }
@@ -43,7 +43,7 @@ async fn a_commit_needs_no_new_connection() {
 #[tokio::test]
 async fn the_old_server_is_left_if_the_address_leads_to_another_that_is_full() {
     let (old, new) = (Server::start().await, Server::start().await);
-    let there = commits(&*new.adapter(new.config()).await, dropping(1)).await;
+    let there = commits(&*new.adapter(new.config()).await, invalidation(1)).await;
     let mut admin = new.raw().await;
     reject_new_clients(&new);
     let proxy = Proxy::to(&old).await;

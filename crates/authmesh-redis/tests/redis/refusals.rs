@@ -11,7 +11,7 @@ use authmesh_tests::ports::Port;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
-use crate::fixture::{commits, dropping, eventually, notifies_again, subscribe};
+use crate::fixture::{commits, eventually, invalidation, notifies_again, subscribe};
 use crate::server::Server;
 
 /// Checks that connecting fails with these words, and not as in an outage, during which a new node would serve.
@@ -179,7 +179,7 @@ async fn a_cluster_that_announces_ip_addresses_is_verified_by_name() {
     let patient = |url: &str| RedisConfig::new(url).unwrap().connect_timeout(Duration::from_secs(20));
     let by_name = || patient(&format!("rediss://localhost:{port}"));
     let adapter = server.adapter(by_name().ca_file(authority.certificate())).await;
-    commits(&adapter, dropping(1)).await;
+    commits(&adapter, invalidation(1)).await;
     notifies_again(&adapter, &mut subscribe(&adapter).await).await;
     let found = survey(&by_name().ca_file(authority.certificate())).await.unwrap();
     assert!(found.silent.is_empty() && found.servers.len() == 1, "{found:?}");

@@ -93,7 +93,7 @@ async fn a_rotation_leaves_nothing_to_the_old_key() {
     }
 }
 
-/// Nodes that start read log-only entries from up to nine days ago, unless a newer epoch has made them void.
+/// Nodes that start read log-only entries from up to nine days ago, unless a newer epoch has made them obsolete.
 #[tokio::test]
 async fn log_only_entries_do_not_keep_a_key_in_the_ring() {
     let (server, adapter) = Server::connected().await;

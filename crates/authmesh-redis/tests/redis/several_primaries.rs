@@ -7,7 +7,7 @@ use authmesh_redis::survey::survey;
 use authmesh_redis::{RedisAdapter, Secret};
 
 use crate::demoted::pair;
-use crate::fixture::{commits, dropping, eventually, head, notifies_again, subscribe};
+use crate::fixture::{commits, eventually, head, invalidation, notifies_again, subscribe};
 use crate::proxy::{Proxy, find};
 use crate::server::{Server, listed_permissions};
 use crate::tracking::count_calls;
@@ -31,7 +31,7 @@ async fn unrelated_primaries_are_rejected_until_one_is_left() {
     let config = proxy.config().username("node").password(Secret::new("s3cret"));
     let adapter = RedisAdapter::lazy(config.clone()).unwrap();
     assert!(names_the_reason(&adapter.heads().await));
-    assert!(names_the_reason(&adapter.commit(dropping(1)).await));
+    assert!(names_the_reason(&adapter.commit(invalidation(1)).await));
     let report = survey(&config).await.unwrap();
     let refusal = report.servers[0].refusal.as_ref();
     assert!(refusal.is_some_and(|text| text.contains(REASON)), "{report:?}");
@@ -67,7 +67,7 @@ async fn a_primary_that_is_added_later_is_noticed_by_each_kind_of_connection() {
         proxy.leads_to(&b);
         match kind {
             "pub/sub" => drop(adapter.subscribe().await),
-            "commit" => assert!(adapter.commit(dropping(1)).await.is_err()),
+            "commit" => assert!(adapter.commit(invalidation(1)).await.is_err()),
             "tracking" => {
                 let connections = || count_calls(&b.cli(&["INFO", "commandstats"]), "hello");
                 let before = connections();
@@ -112,7 +112,7 @@ async fn processes_that_share_their_data_count_as_one_primary() {
     let adapter = server.adapter(proxy.config()).await;
     notifies_again(&adapter, &mut subscribe(&adapter).await).await;
     for n in 0..3 {
-        let newest = commits(&adapter, dropping(n)).await;
+        let newest = commits(&adapter, invalidation(n)).await;
         assert_eq!(head(&adapter).await, Some(newest.head));
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use authmesh_core::ports::{BusEvent, Commit, Committed, Log, PortError};
 use authmesh_redis::{RedisAdapter, Secret};
 
-use crate::fixture::{commits, dropping, head, marking, next, revocation, soon, subscribe, table};
+use crate::fixture::{commits, head, invalidation, next, revocation, revocation_commit, soon, subscribe, table};
 use crate::server::Server;
 use crate::tracking::count_calls;
 
@@ -51,13 +51,13 @@ fn calls(server: &Server) -> usize {
 async fn waiting_commits_go_in_one_call_and_in_their_order() {
     let (server, adapter) = Server::connected().await;
     let mut notifications = subscribe(&adapter).await;
-    let first = commits(&adapter, dropping(1)).await;
+    let first = commits(&adapter, invalidation(1)).await;
     assert_eq!(next(&mut notifications).await, BusEvent::Bell(first.encode()));
     let revocations: Vec<_> = (0..LIMIT).map(|n| revocation(u8::try_from(n).unwrap())).collect();
     let orders: Vec<Commit> = revocations
         .iter()
-        .map(marking)
-        .chain([dropping(2), dropping(3)])
+        .map(revocation_commit)
+        .chain([invalidation(2), invalidation(3)])
         .collect();
     let before = calls(&server);
     let outcomes = on(&server, &adapter, orders.clone()).await;
@@ -82,7 +82,11 @@ async fn commits_that_wait_for_the_first_of_a_channel_share_its_epoch() {
     let outcomes = on(
         &server,
         &adapter,
-        vec![dropping(1), marking(&revocation(1)), marking(&revocation(2))],
+        vec![
+            invalidation(1),
+            revocation_commit(&revocation(1)),
+            revocation_commit(&revocation(2)),
+        ],
     )
     .await;
     let heads: Vec<_> = outcomes
@@ -96,7 +100,7 @@ async fn commits_that_wait_for_the_first_of_a_channel_share_its_epoch() {
 #[tokio::test]
 async fn a_refused_statement_does_not_affect_those_beside_it() {
     let (server, adapter) = Server::connected().await;
-    commits(&adapter, dropping(1)).await;
+    commits(&adapter, invalidation(1)).await;
     server.cli(&["SET", BUCKET, "foreign"]);
     let in_bucket = |field, hour| {
         let mut revocation = revocation(field);
@@ -105,11 +109,11 @@ async fn a_refused_statement_does_not_affect_those_beside_it() {
     };
     let (bad, good) = (in_bucket(1, 40), [in_bucket(2, 41), in_bucket(3, 41)]);
     let orders = vec![
-        dropping(1),
-        marking(&good[0]),
-        marking(&bad),
-        marking(&good[1]),
-        dropping(2),
+        invalidation(1),
+        revocation_commit(&good[0]),
+        revocation_commit(&bad),
+        revocation_commit(&good[1]),
+        invalidation(2),
     ];
     let outcomes = on(&server, &adapter, orders).await;
     let refused: Vec<bool> = outcomes.iter().map(Result::is_err).collect();
@@ -123,7 +127,7 @@ async fn a_refused_statement_does_not_affect_those_beside_it() {
 async fn each_statement_that_stops_halfway_is_undone() {
     let (server, full) = Server::connected().await;
     let kept = revocation(1);
-    let before = commits(&full, marking(&kept)).await;
+    let before = commits(&full, revocation_commit(&kept)).await;
     let user = "ACL SETUSER no-append on >s3cret ~authmesh:* &authmesh:* +@all -xadd";
     assert_eq!(server.cli(&user.split(' ').collect::<Vec<_>>()), "OK");
     let config = server.config().username("no-append").password(Secret::new("s3cret"));
@@ -131,7 +135,7 @@ async fn each_statement_that_stops_halfway_is_undone() {
     let mut higher = kept.clone();
     higher.rank = 7;
     let orders = [&revocation(2), &higher, &revocation(3), &revocation(3)]
-        .map(marking)
+        .map(revocation_commit)
         .to_vec();
     for outcome in on(&server, &adapter, orders).await {
         assert!(
@@ -146,11 +150,11 @@ async fn each_statement_that_stops_halfway_is_undone() {
 #[tokio::test]
 async fn a_caller_that_gives_up_holds_up_no_one() {
     let (server, adapter) = Server::connected().await;
-    let first = commits(&adapter, dropping(1)).await;
+    let first = commits(&adapter, invalidation(1)).await;
     server.freeze();
     let begin = |n| {
         let adapter = Arc::clone(&adapter);
-        tokio::spawn(async move { adapter.commit(dropping(n)).await })
+        tokio::spawn(async move { adapter.commit(invalidation(n)).await })
     };
     let (sent, waits, stays) = (begin(2), begin(3), begin(4));
     tokio::task::yield_now().await;

@@ -10,8 +10,8 @@ use tokio_stream::StreamExt;
 
 use super::{adapter, config, shared};
 use crate::fixture::{
-    LONG, SLOT, broken, channel, commits, dropping, entry, eventually, head, marking, nonce, notifies_again,
-    revocation, soon, start_epoch, subscribe, table, unique,
+    LONG, SLOT, broken, channel, commits, entry, eventually, head, invalidation, nonce, notifies_again, revocation,
+    revocation_commit, soon, start_epoch, subscribe, table, unique,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -38,13 +38,13 @@ async fn a_cluster_is_found_by_any_address_and_has_one_database() {
 async fn a_missing_second_copy_is_reported_in_time() {
     let cluster = shared().await;
     let adapter = adapter(config(&cluster)).await;
-    let done = adapter.commit(dropping(1)).await.unwrap();
+    let done = adapter.commit(invalidation(1)).await.unwrap();
     assert_eq!(done.replicas, 1);
 
     let replica = cluster.replica_of(cluster.primary_of(SLOT).await).await;
     cluster.pause(replica);
     let began = Instant::now();
-    let done = adapter.commit(dropping(1)).await.unwrap();
+    let done = adapter.commit(invalidation(1)).await.unwrap();
     assert_eq!(done.replicas, 0, "the replica is frozen");
     assert!(
         began.elapsed() >= Duration::from_millis(90),
@@ -54,7 +54,7 @@ async fn a_missing_second_copy_is_reported_in_time() {
     let commits: Vec<_> = (0..20)
         .map(|n| {
             let adapter = adapter.clone();
-            tokio::spawn(async move { adapter.commit(dropping(n)).await })
+            tokio::spawn(async move { adapter.commit(invalidation(n)).await })
         })
         .collect();
     let mut reads = Vec::new();
@@ -71,7 +71,10 @@ async fn a_missing_second_copy_is_reported_in_time() {
     assert!(usual < Duration::from_millis(95), "reads wait for a replica: {usual:?}");
     cluster.resume(replica);
     eventually("the replica confirms again", async || {
-        adapter.commit(dropping(1)).await.is_ok_and(|done| done.replicas == 1)
+        adapter
+            .commit(invalidation(1))
+            .await
+            .is_ok_and(|done| done.replicas == 1)
     })
     .await;
 }
@@ -80,7 +83,7 @@ async fn a_missing_second_copy_is_reported_in_time() {
 async fn a_frozen_primary_fails_the_heads_and_is_replaced() {
     let cluster = shared().await;
     let adapter = adapter(config(&cluster)).await;
-    commits(&adapter, dropping(1)).await;
+    commits(&adapter, invalidation(1)).await;
     let primary = cluster.primary_of(SLOT).await;
     cluster.pause(primary);
     let answer = soon("an answer", adapter.heads()).await;
@@ -89,10 +92,16 @@ async fn a_frozen_primary_fails_the_heads_and_is_replaced() {
         "{answer:?}"
     );
     eventually("the replica has taken over", async || adapter.heads().await.is_ok()).await;
-    eventually("commits succeed", async || adapter.commit(dropping(2)).await.is_ok()).await;
+    eventually("commits succeed", async || {
+        adapter.commit(invalidation(2)).await.is_ok()
+    })
+    .await;
     cluster.resume(primary);
     eventually("the old primary follows", async || {
-        adapter.commit(dropping(2)).await.is_ok_and(|done| done.replicas == 1)
+        adapter
+            .commit(invalidation(2))
+            .await
+            .is_ok_and(|done| done.replicas == 1)
     })
     .await;
 }
@@ -102,7 +111,7 @@ async fn a_frozen_primary_fails_the_heads_and_is_replaced() {
 async fn a_promotion_under_load_appends_every_commit_once() {
     let cluster = shared().await;
     let adapter = adapter(config(&cluster).log_entries(100_000)).await;
-    commits(&adapter, dropping(1)).await;
+    commits(&adapter, invalidation(1)).await;
     let replica = cluster.replica_of(cluster.primary_of(SLOT).await).await;
     let load = {
         let adapter = adapter.clone();
@@ -110,7 +119,7 @@ async fn a_promotion_under_load_appends_every_commit_once() {
             let (mut done, until) = (Vec::new(), Instant::now() + Duration::from_secs(3));
             let mut unsure = 0;
             while Instant::now() < until {
-                match adapter.commit(dropping(3)).await {
+                match adapter.commit(invalidation(3)).await {
                     Ok(committed) => done.push(committed.entry.head.position),
                     Err(PortError::Unknown(_)) => unsure += 1,
                     Err(_) => {}
@@ -171,7 +180,7 @@ async fn a_moving_slot_takes_revocations_and_loses_none() {
     let adapter = adapter(config(&cluster).cluster(name.clone())).await;
     let key = |what: &str| format!("authmesh:1:{name}:{{14}}:{what}");
     let kept = revocation(1);
-    let born = commits(&adapter, marking(&kept)).await.head;
+    let first_commit = commits(&adapter, revocation_commit(&kept)).await.head;
     let taken = adapter.lease(entry(1), nonce(), None, LONG).await.unwrap();
     assert!(matches!(taken, LeaseOutcome::Taken(..)));
     let mut notifications = subscribe(&adapter).await;
@@ -194,36 +203,36 @@ async fn a_moving_slot_takes_revocations_and_loses_none() {
         }
         println!("{step}");
         let before = head(&adapter).await.unwrap();
-        // The dropped entry does not exist, so its key is on neither server. The drop is complete all the same.
-        let drop = dropping(9);
-        let dropped = adapter.commit(drop.clone()).await.unwrap();
-        assert_eq!(dropped.entry.head.previous, Some(before.position), "{step}");
+        // The invalidated entry does not exist, so its key is on neither server. The commit is complete all the same.
+        let commit = invalidation(9);
+        let committed = adapter.commit(commit.clone()).await.unwrap();
+        assert_eq!(committed.entry.head.previous, Some(before.position), "{step}");
         assert!(
-            matches!(&dropped.entry.payload, Payload::Bare(statement) if *statement == drop.statement),
+            matches!(&committed.entry.payload, Payload::Bare(statement) if *statement == commit.statement),
             "{step}: {:?}",
-            dropped.entry.payload
+            committed.entry.payload
         );
         assert_eq!(
-            dropped.entry.head.generation,
+            committed.entry.head.generation,
             before.generation + 1,
             "the channel's L2 entries are invalid"
         );
-        assert_eq!(dropped.entry.head.root, before.root);
-        notification_of(&mut notifications, &dropped.entry.encode(), step).await;
+        assert_eq!(committed.entry.head.root, before.root);
+        notification_of(&mut notifications, &committed.entry.encode(), step).await;
 
         // The revocation's bucket does not exist on either server.
         let mut other = revocation(u8::try_from(at + 2).unwrap());
         other.hour = 41;
-        let marked = marking(&other);
-        let answer = adapter.commit(marked.clone()).await;
+        let attempted = revocation_commit(&other);
+        let answer = adapter.commit(attempted.clone()).await;
         assert!(matches!(answer, Err(PortError::Partly(_))), "{step}: {answer:?}");
         let log_only = head(&adapter).await.unwrap();
-        assert_eq!(log_only.position.nonce, marked.nonce, "{step}: the log has it");
+        assert_eq!(log_only.position.nonce, attempted.nonce, "{step}: the log has it");
         assert_eq!(
-            statement_of(&adapter, &marked).await,
-            Some(Payload::Bare(marked.statement.clone()))
+            statement_of(&adapter, &attempted).await,
+            Some(Payload::Bare(attempted.statement.clone()))
         );
-        let mut again = marked.clone();
+        let mut again = attempted.clone();
         again.bare_done = true;
         let answer = adapter.commit(again).await;
         assert!(matches!(answer, Err(PortError::Unavailable(_))), "{step}: {answer:?}");
@@ -249,24 +258,24 @@ async fn a_moving_slot_takes_revocations_and_loses_none() {
         let started = start_epoch(&adapter, Some(Epoch(unique()))).await;
         assert_eq!(started, Ok(false), "{step}");
     }
-    let started = start_epoch(&adapter, Some(born.incarnation)).await;
+    let started = start_epoch(&adapter, Some(first_commit.incarnation)).await;
     assert_eq!(started, Ok(true), "an epoch needs only the log");
     // The node that started the epoch may have loaded the table before these entries were appended.
     let log_only = adapter.load(channel(), None).await.unwrap().bare;
     assert_eq!(
         log_only.len(),
         6,
-        "three drops and three revocations, which the table still lacks after the new epoch"
+        "three key invalidations and three revocations, which the table still lacks after the new epoch"
     );
 
     cluster.end_move(SLOT, from, to).await;
     let late = revocation(2);
     eventually("commits are complete again", async || {
-        adapter.commit(marking(&late)).await.is_ok()
+        adapter.commit(revocation_commit(&late)).await.is_ok()
     })
     .await;
     assert_eq!(table(&adapter).await, [kept, late]);
-    assert_eq!(head(&adapter).await.unwrap().generation, born.generation + 7);
+    assert_eq!(head(&adapter).await.unwrap().generation, first_commit.generation + 7);
     notifies_again(&adapter, &mut notifications).await;
 }
 
@@ -290,20 +299,20 @@ async fn a_channel_without_a_log_waits_for_its_moving_slot() {
     let from = cluster.primary_of(SLOT).await;
     let to = cluster.primaries().await.into_iter().find(|n| *n != from).unwrap();
     cluster.begin_move(SLOT, from, to).await;
-    for commit in [dropping(1), marking(&revocation(1))] {
+    for commit in [invalidation(1), revocation_commit(&revocation(1))] {
         let answer = soon("an answer", adapter.commit(commit)).await;
         assert!(matches!(answer, Err(PortError::Unavailable(_))), "{answer:?}");
     }
     assert_eq!(head(&adapter).await, None);
     cluster.end_move(SLOT, from, to).await;
-    eventually("the log exists", async || adapter.commit(dropping(1)).await.is_ok()).await;
+    eventually("the log exists", async || adapter.commit(invalidation(1)).await.is_ok()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_and_notifications_survive_a_dead_primary() {
     let cluster = shared().await;
     let adapter = adapter(config(&cluster)).await;
-    commits(&adapter, dropping(1)).await;
+    commits(&adapter, invalidation(1)).await;
     let mut notifications = adapter.subscribe().await.unwrap();
     adapter.announce(b"m".to_vec(), b"r".to_vec()).await.unwrap();
     cluster.kill(cluster.primary_of(SLOT).await);

@@ -9,7 +9,7 @@ use authmesh_redis::{RedisAdapter, RedisConfig};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::fixture::{dropping, eventually, soon};
+use crate::fixture::{eventually, invalidation, soon};
 
 const INFO: &str =
     "redis_version:7.0.15\r\nrole:master\r\nmaxmemory_policy:noeviction\r\ncluster_enabled:1\r\nconnected_slaves:0";
@@ -180,7 +180,7 @@ async fn bounded_everything_redirections_end() {
     assert!(matches!(heads, Err(PortError::Unavailable(_))), "{heads:?}");
     let sent = asked.load(Ordering::Relaxed);
     assert!(sent <= 64 * 5, "{sent} requests for 64 heads");
-    let committed = soon("an answer", adapter.commit(dropping(1))).await;
+    let committed = soon("an answer", adapter.commit(invalidation(1))).await;
     assert!(matches!(committed, Err(PortError::Unavailable(_))), "{committed:?}");
     // The connection still works.
     eventually("it is answered again", async || {

@@ -10,7 +10,7 @@ use authmesh_tests::redis_cluster::RedisCluster;
 use tokio_stream::StreamExt;
 
 use super::{adapter, config, shared};
-use crate::fixture::{SLOT, commits, dropping, subscribe};
+use crate::fixture::{SLOT, commits, invalidation, subscribe};
 
 /// How long to watch after a fault. The cluster replaces a dead or frozen node within 2.6 s.
 const OUTAGE: Duration = Duration::from_secs(7);
@@ -35,7 +35,7 @@ async fn watch(cluster: &RedisCluster, watched: Duration, fault: impl AsyncFnOnc
         let config = config(cluster).log_entries(100_000);
         (adapter(config.clone()).await, adapter(config).await)
     };
-    commits(&writer, dropping(1)).await;
+    commits(&writer, invalidation(1)).await;
     let mut notifications = subscribe(&reader).await;
     let began = Instant::now();
     let until = began + Duration::from_millis(500) + watched;
@@ -90,7 +90,7 @@ async fn write(writer: Arc<RedisAdapter>, until: Instant) -> Vec<(Instant, Vec<u
     let mut done = Vec::new();
     while Instant::now() < until {
         let at = Instant::now();
-        if let Ok(committed) = writer.commit(dropping(3)).await {
+        if let Ok(committed) = writer.commit(invalidation(3)).await {
             done.push((at, committed.entry.encode()));
         }
         tokio::time::sleep(EVERY).await;

@@ -6,7 +6,7 @@ use authmesh_tests::certificates::Authority;
 use authmesh_tests::redis_cluster::RedisCluster;
 
 use super::adapter;
-use crate::fixture::{commits, dropping, entry, notifies_again, subscribe};
+use crate::fixture::{commits, entry, invalidation, notifies_again, subscribe};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_connection_reads_and_checks_the_certificates() {
@@ -36,7 +36,7 @@ async fn each_connection_reads_and_checks_the_certificates() {
     std::fs::copy(&own.certificate, &certificate).unwrap();
     std::fs::copy(&own.key, &key).unwrap();
     let adapter = adapter(trusting().client_certificate(&certificate, &key)).await;
-    let done = commits(&adapter, dropping(1)).await;
+    let done = commits(&adapter, invalidation(1)).await;
     assert_eq!(done.head.previous, None);
     let mut notifications = subscribe(&adapter).await;
     notifies_again(&adapter, &mut notifications).await;

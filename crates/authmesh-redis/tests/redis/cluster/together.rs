@@ -4,16 +4,16 @@ use authmesh_core::ports::{Log, PortError};
 use authmesh_proto::log::Payload;
 
 use super::{adapter, config, shared};
-use crate::fixture::{SLOT, commits, dropping, eventually, marking, revocation, table};
+use crate::fixture::{SLOT, commits, eventually, invalidation, revocation, revocation_commit, table};
 use crate::together::together;
 
 #[tokio::test]
 async fn commits_in_one_call_wait_for_one_replica_together() {
     let cluster = shared().await;
     let adapter = adapter(config(&cluster)).await;
-    let first = commits(&adapter, dropping(0)).await;
+    let first = commits(&adapter, invalidation(0)).await;
     let primary = cluster.primary_of(SLOT).await;
-    let orders = (1..20).map(dropping).collect();
+    let orders = (1..20).map(invalidation).collect();
     let outcomes = together(|| cluster.pause(primary), || cluster.resume(primary), &adapter, orders).await;
     let mut previous = first.head.position;
     for outcome in outcomes {
@@ -29,7 +29,7 @@ async fn while_a_slot_moves_each_statement_has_its_own_result() {
     let cluster = shared().await;
     let adapter = adapter(config(&cluster)).await;
     let kept: Vec<_> = [1, 2, 3, 4].map(revocation).to_vec();
-    commits(&adapter, marking(&kept[0])).await;
+    commits(&adapter, revocation_commit(&kept[0])).await;
     let from = cluster.primary_of(SLOT).await;
     let to = cluster.primaries().await.into_iter().find(|n| *n != from).unwrap();
     cluster.begin_move(SLOT, from, to).await;
@@ -37,23 +37,23 @@ async fn while_a_slot_moves_each_statement_has_its_own_result() {
     let mut late = revocation(5);
     late.hour = 41;
     let orders = vec![
-        marking(&kept[1]),
-        marking(&kept[2]),
-        marking(&late),
-        dropping(9),
-        marking(&kept[3]),
+        revocation_commit(&kept[1]),
+        revocation_commit(&kept[2]),
+        revocation_commit(&late),
+        invalidation(9),
+        revocation_commit(&kept[3]),
     ];
     let outcomes = together(|| cluster.pause(from), || cluster.resume(from), &adapter, orders).await;
-    let [first, second, missing, dropped, last] = <[_; 5]>::try_from(outcomes).unwrap();
-    for whole in [first, second, last] {
-        assert!(matches!(whole.unwrap().entry.payload, Payload::Statement(_)));
+    let [first, second, missing, invalidated, last] = <[_; 5]>::try_from(outcomes).unwrap();
+    for complete in [first, second, last] {
+        assert!(matches!(complete.unwrap().entry.payload, Payload::Statement(_)));
     }
     assert!(matches!(missing, Err(PortError::Partly(_))), "{missing:?}");
-    assert!(matches!(dropped.unwrap().entry.payload, Payload::Bare(_)));
+    assert!(matches!(invalidated.unwrap().entry.payload, Payload::Bare(_)));
     assert_eq!(table(&adapter).await, kept);
     cluster.end_move(SLOT, from, to).await;
     eventually("the revocation is in the table", async || {
-        adapter.commit(marking(&late)).await.is_ok()
+        adapter.commit(revocation_commit(&late)).await.is_ok()
     })
     .await;
     assert_eq!(table(&adapter).await.len(), 5);

@@ -9,7 +9,7 @@ use authmesh_redis::RedisAdapter;
 use authmesh_tests::redis_cluster::{NODES, RedisCluster};
 
 use super::{adapter, config, shared};
-use crate::fixture::{LONG, SLOT, commits, dropping, entry, eventually, nonce, soon};
+use crate::fixture::{LONG, SLOT, commits, entry, eventually, invalidation, nonce, soon};
 
 /// An entry that has another primary than those of [`entry`], wherever earlier tests have moved them.
 async fn elsewhere(cluster: &RedisCluster) -> EntryName {
@@ -48,7 +48,7 @@ async fn a_connection_that_is_cut_is_replaced_and_delays_no_proof() {
     let cluster = shared().await;
     let other = elsewhere(&cluster).await;
     let adapter = adapter(config(&cluster)).await;
-    commits(&adapter, dropping(1)).await;
+    commits(&adapter, invalidation(1)).await;
     assert!(reads(&adapter, other).await);
     for _ in 0..3 {
         assert_eq!(cut(&cluster).await, 2, "one to each primary in use");

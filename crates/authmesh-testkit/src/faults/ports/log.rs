@@ -69,16 +69,16 @@ impl<T: Log + ?Sized> Log for Faulty<T> {
         &self,
         channel: ChannelId,
         expected: Option<Epoch>,
-        incarnation: Epoch,
+        epoch: Epoch,
         nonce: Nonce,
     ) -> BoxFuture<'_, Result<bool, PortError>> {
         let call = Call::Mint {
             channel,
             expected,
-            incarnation,
+            incarnation: epoch,
             nonce,
         };
-        let forward = move || self.inner.mint(channel, expected, incarnation, nonce);
+        let forward = move || self.inner.mint(channel, expected, epoch, nonce);
         Box::pin(self.faults.request(call, forward))
     }
 

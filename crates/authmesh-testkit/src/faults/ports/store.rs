@@ -18,16 +18,16 @@ impl<T: Store + ?Sized> Store for Faulty<T> {
         &self,
         name: EntryName,
         nonce: Nonce,
-        over: Option<Vec<u8>>,
+        replaced_value: Option<Vec<u8>>,
         ttl: Duration,
     ) -> BoxFuture<'_, Result<LeaseOutcome, PortError>> {
         let call = Call::Lease {
             name,
             nonce,
-            over: over.clone(),
+            over: replaced_value.clone(),
             ttl,
         };
-        let forward = move || self.inner.lease(name, nonce, over.clone(), ttl);
+        let forward = move || self.inner.lease(name, nonce, replaced_value.clone(), ttl);
         Box::pin(self.faults.request(call, forward))
     }
 
@@ -82,16 +82,19 @@ impl<T: Store + ?Sized> Store for Faulty<T> {
         &self,
         name: EntryName,
         value: Vec<u8>,
-        over: Option<Vec<u8>>,
+        replaced_value: Option<Vec<u8>>,
         ttl: Duration,
     ) -> BoxFuture<'_, Result<bool, PortError>> {
         let call = Call::InsertIfAbsent {
             name,
             value: value.clone(),
-            over: over.clone(),
+            over: replaced_value.clone(),
             ttl,
         };
-        let forward = move || self.inner.insert_if_absent(name, value.clone(), over.clone(), ttl);
+        let forward = move || {
+            self.inner
+                .insert_if_absent(name, value.clone(), replaced_value.clone(), ttl)
+        };
         Box::pin(self.faults.request(call, forward))
     }
 
