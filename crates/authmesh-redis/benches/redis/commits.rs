@@ -6,35 +6,35 @@ use authmesh_core::AuthMesh;
 use authmesh_tests::bench::{Figure, median};
 
 use crate::server::Server;
-use crate::{node, revoke, spread};
+use crate::{node, revoke, run_concurrently};
 
 const CONCURRENCY: usize = 64;
 /// Less than may wait for their commit.
-const STORM: usize = 4096;
+const BURST: usize = 4096;
 const ROUNDS: usize = 20;
 /// The approximate bytes of a log entry that revokes a subject, with author and reason.
-const ENTRY: usize = 360;
+const ENTRY_BYTES: usize = 360;
 /// The cap of the logs.
 const CAP: usize = 4096;
 
 pub(crate) async fn measure(server: &Server, commits: usize) -> Vec<Figure> {
     let mesh = node(server).await;
     let connection = server.raw().await;
-    let entry = vec![7_u8; ENTRY];
+    let entry = vec![7_u8; ENTRY_BYTES];
     let each = commits / ROUNDS;
-    let (mut alone, mut made, mut stormed, mut added) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let (mut alone, mut made, mut in_burst, mut added) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for round in 0..ROUNDS {
         let first = 3 * round * each;
         for (part, at_once, rates) in [
             (0, 1, &mut alone),
             (1, CONCURRENCY, &mut made),
-            (2, STORM, &mut stormed),
+            (2, BURST, &mut in_burst),
         ] {
             let first = first + part * each;
             rates.push(rate(&mesh, first..first + each, at_once).await);
         }
         let begin = Instant::now();
-        spread(0..each, CONCURRENCY, |n| {
+        run_concurrently(0..each, CONCURRENCY, |n| {
             let (mut connection, entry) = (connection.clone(), entry.clone());
             async move {
                 let mut add = redis::cmd("XADD");
@@ -51,14 +51,14 @@ pub(crate) async fn measure(server: &Server, commits: usize) -> Vec<Figure> {
     mesh.shutdown().await;
     vec![
         Figure::new("commits of one node, 64 at once", median(&made), "/s").beside("plain XADD", median(&added)),
-        Figure::new("commits of one node in a storm", median(&stormed), "/s").beside("one by one", median(&alone)),
+        Figure::new("commits of one node in a storm", median(&in_burst), "/s").beside("one by one", median(&alone)),
     ]
 }
 
 /// Revocations per second.
 async fn rate(mesh: &AuthMesh, numbers: std::ops::Range<usize>, at_once: usize) -> f64 {
     let (count, begin) = (numbers.len(), Instant::now());
-    spread(numbers, at_once, |n| {
+    run_concurrently(numbers, at_once, |n| {
         let mesh = mesh.clone();
         async move { revoke(&mesh, n).await }
     })

@@ -6,13 +6,13 @@ use std::time::Instant;
 use authmesh_tests::bench::{Figure, median};
 
 use crate::server::Server;
-use crate::{coherent, node, revoke, spread, start};
+use crate::{coherent, node, revoke, run_concurrently, start};
 
 const CONCURRENCY: usize = 512;
 
 pub(crate) async fn measure(server: &Server, revocations: usize, joins: usize) -> Vec<Figure> {
     let first = node(server).await;
-    spread(0..revocations, CONCURRENCY, |n| {
+    run_concurrently(0..revocations, CONCURRENCY, |n| {
         let mesh = first.clone();
         async move { revoke(&mesh, n).await }
     })
@@ -24,7 +24,10 @@ pub(crate) async fn measure(server: &Server, revocations: usize, joins: usize) -
         let begin = Instant::now();
         let joined = start(Arc::clone(&adapter), adapter).await;
         while !joined.is_ready() {
-            assert!(begin.elapsed() < crate::SOON, "the node does not load the revocations");
+            assert!(
+                begin.elapsed() < crate::STARTUP_TIMEOUT,
+                "the node does not load the revocations"
+            );
             tokio::time::sleep(std::time::Duration::from_millis(1)).await;
         }
         loaded.push(begin.elapsed().as_secs_f64());

@@ -9,7 +9,7 @@ use authmesh_redis::{RedisAdapter, RedisConfig};
 use authmesh_tests::bench::{Figure, median, quantile};
 use redis::aio::MultiplexedConnection;
 
-use crate::{node_on, spread};
+use crate::{node_on, run_concurrently};
 
 /// A typical user record: about 900 bytes of JSON.
 type Value = BTreeMap<String, String>;
@@ -32,7 +32,7 @@ pub(crate) async fn measure(what: &str, config: RedisConfig, primaries: &[String
     };
     let (filler, reader) = (node().await, node().await);
     let [fill, read] = [&filler, &reader].map(|mesh| mesh.cache::<Value>(Namespace::new("sessions")).unwrap());
-    spread(0..reads, 64, |n| {
+    run_concurrently(0..reads, 64, |n| {
         let fill = fill.clone();
         async move { fill.insert(key(n), value(n)).await.expect("the value is stored") }
     })
@@ -49,7 +49,7 @@ pub(crate) async fn measure(what: &str, config: RedisConfig, primaries: &[String
     }
     assert_eq!(names.len(), reads);
     // In a task, as in a service: a future under `block_on` is woken across threads.
-    let (hits, gets) = tokio::spawn(take_turns(read, names)).await.unwrap();
+    let (hits, gets) = tokio::spawn(measure_interleaved(read, names)).await.unwrap();
     let from_l2 = reader.stats().counts.cache_l2;
     assert_eq!(from_l2, reads as u64, "every read was a hit in L2");
     reader.shutdown().await;
@@ -62,7 +62,7 @@ pub(crate) async fn measure(what: &str, config: RedisConfig, primaries: &[String
     ]
 }
 
-async fn take_turns(read: Cache<Value>, names: Vec<(MultiplexedConnection, String)>) -> (Vec<f64>, Vec<f64>) {
+async fn measure_interleaved(read: Cache<Value>, names: Vec<(MultiplexedConnection, String)>) -> (Vec<f64>, Vec<f64>) {
     let (mut hits, mut gets) = (Vec::new(), Vec::new());
     for (n, (mut connection, name)) in names.into_iter().enumerate() {
         let begin = Instant::now();

@@ -34,10 +34,10 @@ use server::Server;
 /// More than any part of this benchmark creates.
 const REVOCATION_CAP: usize = 4_000_000;
 /// How long a node may take to become coherent.
-const SOON: Duration = Duration::from_secs(120);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How much each part does.
-struct Effort {
+struct Workload {
     reads: usize,
     statements: usize,
     commits: usize,
@@ -45,14 +45,14 @@ struct Effort {
     joins: usize,
 }
 
-const FULL: Effort = Effort {
+const FULL: Workload = Workload {
     reads: 20_000,
     statements: 3_000,
     commits: 50_000,
     revocations: 1_000_000,
     joins: 5,
 };
-const QUICK: Effort = Effort {
+const QUICK: Workload = Workload {
     reads: 1_000,
     statements: 200,
     commits: 4_000,
@@ -62,26 +62,26 @@ const QUICK: Effort = Effort {
 
 fn main() -> ExitCode {
     bench::run("redis", |options| {
-        let effort = if options.quick { &QUICK } else { &FULL };
+        let workload = if options.quick { &QUICK } else { &FULL };
         runtime(2).block_on(async {
             // Each part has its own server, so that leftovers of one do not slow down the next.
             let mut figures = Vec::new();
             if options.wants("l2") {
                 let server = Server::start().await;
-                figures.extend(l2::measure("L2 hit", server.config(), &[server.url()], effort.reads).await);
+                figures.extend(l2::measure("L2 hit", server.config(), &[server.url()], workload.reads).await);
                 let cluster = RedisCluster::start().await;
                 let (urls, what) = (cluster.urls(), "L2 hit on a Redis Cluster");
                 let config = RedisConfig::new(&urls[0]).unwrap();
-                figures.extend(l2::measure(what, config, &urls[..urls.len() / 2], effort.reads).await);
+                figures.extend(l2::measure(what, config, &urls[..urls.len() / 2], workload.reads).await);
             }
             if options.wants("notifications") {
-                figures.extend(notifications::measure(&Server::start().await, effort.statements).await);
+                figures.extend(notifications::measure(&Server::start().await, workload.statements).await);
             }
             if options.wants("commits") {
-                figures.extend(commits::measure(&Server::start().await, effort.commits).await);
+                figures.extend(commits::measure(&Server::start().await, workload.commits).await);
             }
             if options.wants("join") {
-                figures.extend(join::measure(&Server::start().await, effort.revocations, effort.joins).await);
+                figures.extend(join::measure(&Server::start().await, workload.revocations, workload.joins).await);
             }
             figures
         })
@@ -114,7 +114,7 @@ async fn start(adapter: Arc<RedisAdapter>, bus: Arc<dyn Bus>) -> AuthMesh {
 async fn coherent(mesh: &AuthMesh) {
     let begin = Instant::now();
     while !mesh.health().coherent {
-        assert!(begin.elapsed() < SOON, "the node does not become coherent");
+        assert!(begin.elapsed() < STARTUP_TIMEOUT, "the node does not become coherent");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
@@ -127,7 +127,7 @@ async fn revoke(mesh: &AuthMesh, n: usize) {
 }
 
 /// Runs `work` for each number, `at_once` at a time.
-async fn spread<F: Future<Output = ()> + Send + 'static>(
+async fn run_concurrently<F: Future<Output = ()> + Send + 'static>(
     numbers: std::ops::Range<usize>,
     at_once: usize,
     work: impl Fn(usize) -> F,

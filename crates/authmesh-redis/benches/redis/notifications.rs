@@ -22,23 +22,23 @@ const NODES: usize = 16;
 const TOPIC: &str = "bench:{0}:notifications";
 
 pub(crate) async fn measure(server: &Server, statements: usize) -> Vec<Figure> {
-    let heard = Arc::new(Heard::new());
+    let timer = Arc::new(DeliveryTimer::new());
     let mut nodes = Vec::new();
     for _ in 0..NODES {
         let adapter = server.adapter(server.config()).await;
-        let bus = Arc::new(Watched {
+        let bus = Arc::new(TimedBus {
             bus: Arc::clone(&adapter),
-            heard: Arc::clone(&heard),
+            timer: Arc::clone(&timer),
         });
         nodes.push(node_on(adapter, bus).await);
     }
-    let plain = Arc::new(Heard::new());
+    let plain = Arc::new(DeliveryTimer::new());
     for _ in 0..NODES {
         subscribe(server, Arc::clone(&plain)).await;
     }
     let publisher = server.raw().await;
     let before: Vec<u64> = nodes.iter().map(applied).collect();
-    let turns = take_turns(nodes[0].clone(), publisher, Arc::clone(&heard), plain, statements);
+    let turns = measure_interleaved(nodes[0].clone(), publisher, Arc::clone(&timer), plain, statements);
     let [revocations, invalidations, messages] = tokio::spawn(turns).await.unwrap();
     for (node, before) in nodes.iter().zip(before) {
         // Otherwise the benchmark timed something else.
@@ -62,7 +62,7 @@ pub(crate) async fn measure(server: &Server, statements: usize) -> Vec<Figure> {
         beside("drop to the last of 16 nodes, median", 0.5, &invalidations).at_most_times(2.0),
         Figure::new(
             "bytes of the notification of a revocation",
-            heard.bytes.load(Ordering::Relaxed) as f64,
+            timer.bytes.load(Ordering::Relaxed) as f64,
             "bytes",
         ),
     ]
@@ -72,21 +72,21 @@ fn applied(node: &AuthMesh) -> u64 {
     node.stats().counts.statements_applied
 }
 
-async fn take_turns(
-    origin: AuthMesh,
+async fn measure_interleaved(
+    sender: AuthMesh,
     mut publisher: MultiplexedConnection,
-    heard: Arc<Heard>,
-    plain: Arc<Heard>,
+    timer: Arc<DeliveryTimer>,
+    plain: Arc<DeliveryTimer>,
     statements: usize,
 ) -> [Vec<f64>; 3] {
-    let cache = origin.cache::<String>(Namespace::new("sessions")).unwrap();
+    let cache = sender.cache::<String>(Namespace::new("sessions")).unwrap();
     let mut times = [const { Vec::new() }; 3];
     // The first round is a warm-up, and shows how long a notification is.
     for n in 0..=statements {
-        let revocation = heard.time(revoke(&origin, n)).await;
+        let revocation = timer.time(revoke(&sender, n)).await;
         // The notification of a revocation is the longest.
-        let message = vec![7_u8; heard.bytes.load(Ordering::Relaxed)];
-        let invalidation = heard
+        let message = vec![7_u8; timer.bytes.load(Ordering::Relaxed)];
+        let invalidation = timer
             .time(async {
                 assert!(
                     cache
@@ -113,7 +113,7 @@ async fn take_turns(
 }
 
 /// Counts the receivers, and records when the last one was done.
-struct Heard {
+struct DeliveryTimer {
     began: Instant,
     missing: AtomicUsize,
     /// Nanoseconds since `began`.
@@ -122,7 +122,7 @@ struct Heard {
     bytes: AtomicUsize,
 }
 
-impl Heard {
+impl DeliveryTimer {
     fn new() -> Self {
         Self {
             began: Instant::now(),
@@ -141,7 +141,7 @@ impl Heard {
         (self.last.load(Ordering::Acquire) as f64 - begin.as_nanos() as f64) / 1e3
     }
 
-    fn by_one(&self) {
+    fn record_delivery(&self) {
         let now = self.began.elapsed().as_nanos() as u64;
         self.last.fetch_max(now, Ordering::AcqRel);
         let before = self
@@ -154,23 +154,23 @@ impl Heard {
 }
 
 /// A bus that records when a node has handled a notification, which is when the node asks for the next one.
-struct Watched {
+struct TimedBus {
     bus: Arc<RedisAdapter>,
-    heard: Arc<Heard>,
+    timer: Arc<DeliveryTimer>,
 }
 
-impl std::fmt::Debug for Watched {
+impl std::fmt::Debug for TimedBus {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Watched(..)")
+        f.write_str("TimedBus(..)")
     }
 }
 
-impl Bus for Watched {
+impl Bus for TimedBus {
     fn subscribe(&self) -> BoxFuture<'_, Result<BusStream, PortError>> {
         Box::pin(async move {
-            let notifications = WatchedNotifications {
+            let notifications = TimedNotifications {
                 notifications: self.bus.subscribe().await?,
-                heard: Arc::clone(&self.heard),
+                timer: Arc::clone(&self.timer),
                 handed_out: false,
             };
             Ok(Box::pin(notifications) as BusStream)
@@ -178,22 +178,22 @@ impl Bus for Watched {
     }
 }
 
-struct WatchedNotifications {
+struct TimedNotifications {
     notifications: BusStream,
-    heard: Arc<Heard>,
+    timer: Arc<DeliveryTimer>,
     handed_out: bool,
 }
 
-impl Stream for WatchedNotifications {
+impl Stream for TimedNotifications {
     type Item = BusEvent;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<BusEvent>> {
         if std::mem::take(&mut self.handed_out) {
-            self.heard.by_one();
+            self.timer.record_delivery();
         }
         let next = self.notifications.as_mut().poll_next(context);
         if let Poll::Ready(Some(BusEvent::Bell(notification))) = &next {
-            self.heard.bytes.fetch_max(notification.len(), Ordering::Relaxed);
+            self.timer.bytes.fetch_max(notification.len(), Ordering::Relaxed);
             self.handed_out = true;
         }
         next
@@ -201,8 +201,8 @@ impl Stream for WatchedNotifications {
 }
 
 /// A plain subscriber of the client library: a connection, and a task that reads the messages.
-async fn subscribe(server: &Server, heard: Arc<Heard>) {
-    let (messages, mut come) = mpsc::unbounded_channel();
+async fn subscribe(server: &Server, timer: Arc<DeliveryTimer>) {
+    let (messages, mut receiver) = mpsc::unbounded_channel();
     let info = redis::IntoConnectionInfo::into_connection_info(server.url()).unwrap();
     let settings = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP3);
     let client = redis::Client::open(info.set_redis_settings(settings)).unwrap();
@@ -214,9 +214,9 @@ async fn subscribe(server: &Server, heard: Arc<Heard>) {
     tokio::spawn(async move {
         // Dropping the connection would end the subscription.
         let _connection = connection;
-        while let Some(message) = come.recv().await {
+        while let Some(message) = receiver.recv().await {
             if message.kind == PushKind::SMessage {
-                heard.by_one();
+                timer.record_delivery();
             }
         }
     });

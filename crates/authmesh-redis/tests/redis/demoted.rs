@@ -6,8 +6,8 @@ use authmesh_core::ports::{Log, PortError};
 use authmesh_redis::RedisAdapter;
 
 use crate::fixture::{
-    broken, channel, commits, eventually, head, invalidation, notifies_again, revocation, revocation_commit, subscribe,
-    table,
+    channel, commit_ok, eventually, head, invalidation, revocation, revocation_commit, subscribe, table,
+    wait_until_broken, wait_until_notified,
 };
 use crate::proxy::Proxy;
 use crate::server::Server;
@@ -25,7 +25,7 @@ pub(crate) async fn pair() -> (Server, Server) {
 }
 
 /// Checks that all reads that could renew the lease fail, and that the reason contains this word.
-async fn proves_nothing(adapter: &RedisAdapter, word: &str) {
+async fn assert_proofs_fail(adapter: &RedisAdapter, word: &str) {
     let contains_word = |error: PortError| assert!(format!("{error}").contains(word), "{error}");
     let from = authmesh_proto::ident::Position {
         id: Default::default(),
@@ -42,7 +42,7 @@ async fn after_a_demotion_the_address_is_followed() {
     let proxy = Proxy::to(&old).await;
     let adapter = old.adapter(proxy.config()).await;
     let mut notifications = subscribe(&adapter).await;
-    commits(&adapter, invalidation(1)).await;
+    commit_ok(&adapter, invalidation(1)).await;
     let direct = new.config();
 
     new.cli(&["REPLICAOF", "NO", "ONE"]);
@@ -52,12 +52,12 @@ async fn after_a_demotion_the_address_is_followed() {
     // The address still leads to the old one.
     assert!(adapter.heads().await.is_err() && adapter.commit(invalidation(2)).await.is_err());
 
-    let newest = commits(&*new.adapter(direct).await, invalidation(3)).await;
-    proxy.leads_to(&new);
+    let newest = commit_ok(&*new.adapter(direct).await, invalidation(3)).await;
+    proxy.route_to(&new);
     eventually("the new primary is read", async || adapter.heads().await.is_ok()).await;
     assert_eq!(head(&adapter).await, Some(newest.head));
-    broken(&mut notifications).await;
-    notifies_again(&adapter, &mut notifications).await;
+    wait_until_broken(&mut notifications).await;
+    wait_until_notified(&adapter, &mut notifications).await;
 }
 
 #[tokio::test]
@@ -65,15 +65,15 @@ async fn a_planned_failover_is_noticed() {
     let (old, new) = pair().await;
     let proxy = Proxy::to(&old).await;
     let adapter = old.adapter(proxy.config()).await;
-    commits(&adapter, invalidation(1)).await;
-    proxy.leads_to(&new);
+    commit_ok(&adapter, invalidation(1)).await;
+    proxy.route_to(&new);
     old.cli(&["FAILOVER"]);
     eventually("the roles have changed", async || {
         old.cli(&["INFO", "replication"]).contains("role:slave")
             && new.cli(&["INFO", "replication"]).contains("role:master")
     })
     .await;
-    let newest = commits(&*new.adapter(new.config()).await, invalidation(2)).await;
+    let newest = commit_ok(&*new.adapter(new.config()).await, invalidation(2)).await;
     eventually("reads succeed", async || adapter.heads().await.is_ok()).await;
     assert_eq!(head(&adapter).await, Some(newest.head), "the head of the new primary");
 }
@@ -86,7 +86,7 @@ async fn a_primary_without_replicas_is_left_for_the_new_primary() {
         let proxy = Proxy::to(&old).await;
         let adapter = old.adapter(proxy.config()).await;
         old.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
-        proxy.leads_to(&new);
+        proxy.route_to(&new);
         // Counts attempts instead of time. They end long before the routine renewal after 25 s.
         let mut attempts = 0;
         while match is_committing {
@@ -123,11 +123,11 @@ async fn rejected_writes_do_not_cause_a_connection_each() {
 async fn a_writable_replica_proves_nothing() {
     let (primary, other) = pair().await;
     let adapter = other.adapter(Proxy::to(&primary).await.config()).await;
-    commits(&adapter, invalidation(1)).await;
+    commit_ok(&adapter, invalidation(1)).await;
     primary.cli(&["CONFIG", "SET", "replica-read-only", "no"]);
     other.cli(&["REPLICAOF", "NO", "ONE"]);
     primary.follow(&other);
-    proves_nothing(&adapter, "replica").await;
+    assert_proofs_fail(&adapter, "replica").await;
 }
 
 /// The address leads to another server, while the old one still believes that it is the primary.
@@ -139,24 +139,24 @@ async fn an_address_that_moved_is_followed_in_time() {
         .adapter(proxy.config().reconnect_after(Duration::from_secs(1)))
         .await;
     let mut notifications = subscribe(&adapter).await;
-    commits(&adapter, invalidation(1)).await;
-    let there = commits(&*new.adapter(new.config()).await, invalidation(2)).await;
-    proxy.leads_to(&new);
+    commit_ok(&adapter, invalidation(1)).await;
+    let there = commit_ok(&*new.adapter(new.config()).await, invalidation(2)).await;
+    proxy.route_to(&new);
     eventually("the adapter uses the other server", async || {
         let heads = adapter.heads().await;
         heads.is_ok_and(|heads| heads[channel().index()] == Some(there.head))
     })
     .await;
-    notifies_again(&adapter, &mut notifications).await;
+    wait_until_notified(&adapter, &mut notifications).await;
 }
 
 #[tokio::test]
 async fn without_enough_replicas_a_primary_proves_nothing() {
     let (server, adapter) = Server::connected().await;
     let kept = revocation(1);
-    commits(&adapter, revocation_commit(&kept)).await;
+    commit_ok(&adapter, revocation_commit(&kept)).await;
     server.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
-    proves_nothing(&adapter, "min-replicas-to-write").await;
+    assert_proofs_fail(&adapter, "min-replicas-to-write").await;
     assert!(matches!(
         adapter.commit(invalidation(1)).await,
         Err(PortError::Unavailable(_))
@@ -176,7 +176,7 @@ async fn a_server_that_cannot_save_proves_nothing() {
     std::fs::create_dir(&gone).unwrap();
     let server = Server::with(&["--dir", gone.to_str().unwrap()]).await;
     let adapter = server.adapter(server.config()).await;
-    commits(&adapter, invalidation(1)).await;
+    commit_ok(&adapter, invalidation(1)).await;
     server.cli(&["CONFIG", "SET", "save", "3600 1"]);
     std::fs::remove_dir(&gone).unwrap();
     server.cli(&["BGSAVE"]);
@@ -186,7 +186,7 @@ async fn a_server_that_cannot_save_proves_nothing() {
             .contains("rdb_last_bgsave_status:err")
     })
     .await;
-    proves_nothing(&adapter, "MISCONF").await;
+    assert_proofs_fail(&adapter, "MISCONF").await;
     assert!(
         adapter
             .load_unproven(channel(), None)
@@ -200,7 +200,7 @@ async fn a_server_that_cannot_save_proves_nothing() {
 async fn an_idle_commit_connection_that_was_closed_is_replaced() {
     let (primary, _replica) = pair().await;
     let adapter = primary.adapter(primary.config()).await;
-    commits(&adapter, invalidation(1)).await;
+    commit_ok(&adapter, invalidation(1)).await;
     let mut raw = primary.raw().await;
     let killed: i64 = redis::cmd("CLIENT")
         .arg(&["KILL", "TYPE", "normal", "SKIPME", "yes"])

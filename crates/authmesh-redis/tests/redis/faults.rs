@@ -6,25 +6,27 @@ use authmesh_core::ports::{Log, PortError};
 use authmesh_redis::{ConnectError, RedisAdapter, RedisConfig};
 use authmesh_tests::ports::Port;
 
-use crate::fixture::{broken, commits, eventually, head, invalidation, notifies_again, soon, subscribe};
+use crate::fixture::{
+    commit_ok, eventually, head, invalidation, soon, subscribe, wait_until_broken, wait_until_notified,
+};
 use crate::proxy::Proxy;
 use crate::server::Server;
 
 #[tokio::test]
 async fn the_outcome_of_a_commit_to_a_frozen_server_is_unknown() {
     let (server, adapter) = Server::connected().await;
-    commits(&adapter, invalidation(1)).await;
+    commit_ok(&adapter, invalidation(1)).await;
     server.freeze();
     let since = Instant::now();
-    let answer = soon("a timeout", adapter.commit(invalidation(2))).await;
-    assert!(matches!(answer, Err(PortError::Unknown(_))), "{answer:?}");
+    let result = soon("a timeout", adapter.commit(invalidation(2))).await;
+    assert!(matches!(result, Err(PortError::Unknown(_))), "{result:?}");
     assert!(
         since.elapsed() >= Duration::from_millis(900),
         "the commit waits for the timeout"
     );
     // There is no connection, so the next commit is not sent.
-    let answer = soon("an answer", adapter.commit(invalidation(3))).await;
-    assert!(matches!(answer, Err(PortError::Unavailable(_))), "{answer:?}");
+    let result = soon("an answer", adapter.commit(invalidation(3))).await;
+    assert!(matches!(result, Err(PortError::Unavailable(_))), "{result:?}");
     server.thaw();
     eventually("commits succeed", async || {
         adapter.commit(invalidation(4)).await.is_ok()
@@ -35,7 +37,7 @@ async fn the_outcome_of_a_commit_to_a_frozen_server_is_unknown() {
 #[tokio::test]
 async fn a_dead_server_is_unavailable_until_it_restarts() {
     let (mut server, adapter) = Server::connected().await;
-    commits(&adapter, invalidation(1)).await;
+    commit_ok(&adapter, invalidation(1)).await;
     server.kill();
     eventually("the loss is noticed", async || {
         matches!(adapter.heads().await, Err(PortError::Unavailable(_)))
@@ -56,10 +58,10 @@ async fn a_caller_that_gives_up_does_not_cancel_connecting() {
     let server = Server::start().await;
     let proxy = Proxy::slow(&server, Duration::from_millis(300)).await;
     let adapter = RedisAdapter::lazy(proxy.config()).unwrap();
-    let impatient = async || tokio::time::timeout(Duration::from_millis(200), adapter.heads()).await;
-    assert!(impatient().await.is_err(), "connecting takes longer");
+    let read_with_timeout = async || tokio::time::timeout(Duration::from_millis(200), adapter.heads()).await;
+    assert!(read_with_timeout().await.is_err(), "connecting takes longer");
     eventually("an impatient caller is answered", async || {
-        matches!(impatient().await, Ok(Ok(_)))
+        matches!(read_with_timeout().await, Ok(Ok(_)))
     })
     .await;
 }
@@ -70,8 +72,8 @@ async fn a_node_can_start_while_the_server_is_unavailable() {
     let config = RedisConfig::new(&format!("redis://{}", port.address())).unwrap();
     let adapter = RedisAdapter::lazy(config).unwrap();
     for _ in 0..3 {
-        let answer = soon("an answer", adapter.heads()).await;
-        assert!(matches!(answer, Err(PortError::Unavailable(_))), "{answer:?}");
+        let result = soon("an answer", adapter.heads()).await;
+        assert!(matches!(result, Err(PortError::Unavailable(_))), "{result:?}");
     }
 }
 
@@ -79,13 +81,13 @@ async fn a_node_can_start_while_the_server_is_unavailable() {
 async fn the_bus_notices_a_frozen_server_and_recovers() {
     let (server, adapter) = Server::connected().await;
     let mut notifications = subscribe(&adapter).await;
-    notifies_again(&adapter, &mut notifications).await;
+    wait_until_notified(&adapter, &mut notifications).await;
     server.freeze();
-    broken(&mut notifications).await;
+    wait_until_broken(&mut notifications).await;
     server.thaw();
     // Notifications in between were missed.
-    broken(&mut notifications).await;
-    notifies_again(&adapter, &mut notifications).await;
+    wait_until_broken(&mut notifications).await;
+    wait_until_notified(&adapter, &mut notifications).await;
 }
 
 #[tokio::test]
@@ -93,19 +95,19 @@ async fn the_bus_survives_a_dead_server_and_a_killed_connection() {
     let (mut server, adapter) = Server::connected().await;
     let mut notifications = subscribe(&adapter).await;
     server.kill();
-    broken(&mut notifications).await;
+    wait_until_broken(&mut notifications).await;
     server.restart().await;
-    broken(&mut notifications).await;
-    notifies_again(&adapter, &mut notifications).await;
+    wait_until_broken(&mut notifications).await;
+    wait_until_notified(&adapter, &mut notifications).await;
 
     eventually("the bus has one connection of its own", async || {
         server.cli(&["CLIENT", "LIST", "TYPE", "pubsub"]).lines().count() == 1
     })
     .await;
     assert_eq!(server.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]), "1");
-    broken(&mut notifications).await;
-    broken(&mut notifications).await;
-    notifies_again(&adapter, &mut notifications).await;
+    wait_until_broken(&mut notifications).await;
+    wait_until_broken(&mut notifications).await;
+    wait_until_notified(&adapter, &mut notifications).await;
 
     drop(notifications);
     eventually("the connection closes with the stream", async || {

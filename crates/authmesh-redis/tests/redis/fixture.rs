@@ -13,7 +13,7 @@ use tokio_stream::StreamExt;
 /// Far more than any step needs, even on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(30);
 /// Longer than any test.
-pub(crate) const LONG: Duration = Duration::from_secs(600);
+pub(crate) const LONG_TTL: Duration = Duration::from_secs(600);
 
 /// Waits, at most [`DEADLINE`].
 pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
@@ -83,7 +83,7 @@ pub(crate) fn revocation_commit(revocation: &StoredMark) -> Commit {
 }
 
 /// Commits, and expects success.
-pub(crate) async fn commits(adapter: &RedisAdapter, commit: Commit) -> LogEntry {
+pub(crate) async fn commit_ok(adapter: &RedisAdapter, commit: Commit) -> LogEntry {
     adapter.commit(commit).await.expect("the commit succeeds").entry
 }
 
@@ -123,12 +123,12 @@ pub(crate) async fn next(notifications: &mut BusStream) -> BusEvent {
 }
 
 /// Skips notifications until the bus reports that some may be missing.
-pub(crate) async fn broken(notifications: &mut BusStream) {
+pub(crate) async fn wait_until_broken(notifications: &mut BusStream) {
     while next(notifications).await != BusEvent::Broken {}
 }
 
 /// Commits until the notification of a commit arrives.
-pub(crate) async fn notifies_again(adapter: &RedisAdapter, notifications: &mut BusStream) {
+pub(crate) async fn wait_until_notified(adapter: &RedisAdapter, notifications: &mut BusStream) {
     let notified = async {
         loop {
             let Ok(done) = adapter.commit(invalidation(9)).await else {

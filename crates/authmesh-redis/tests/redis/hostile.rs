@@ -8,8 +8,8 @@ use authmesh_redis::{ConnectError, RedisAdapter, RedisConfig, Secret};
 use redis::aio::MultiplexedConnection;
 
 use crate::fixture::{
-    LONG, channel, commits, entry, eventually, head, invalidation, nonce, notifies_again, revocation,
-    revocation_commit, start_epoch, subscribe, table,
+    LONG_TTL, channel, commit_ok, entry, eventually, head, invalidation, nonce, revocation, revocation_commit,
+    start_epoch, subscribe, table, wait_until_notified,
 };
 use crate::server::{Server, listed_permissions};
 
@@ -18,8 +18,8 @@ const LOG: &str = "authmesh:1:authmesh:{14}:log";
 const BUCKET: &str = "authmesh:1:authmesh:{14}:marks:8";
 const ENTRY: &str = "authmesh:1:authmesh:{14}:e:";
 
-fn is_refused<T: std::fmt::Debug>(answer: &Result<T, PortError>) {
-    assert!(matches!(answer, Err(PortError::Refused(_))), "{answer:?}");
+fn assert_refused<T: std::fmt::Debug>(result: &Result<T, PortError>) {
+    assert!(matches!(result, Err(PortError::Refused(_))), "{result:?}");
 }
 
 /// Appends to the log, as anyone with write access to Redis could.
@@ -33,30 +33,30 @@ async fn forge(raw: &mut MultiplexedConnection, field: &str, content: &[u8]) {
 async fn a_log_of_another_type_is_refused_until_it_is_deleted() {
     let (server, adapter) = Server::connected().await;
     let kept = revocation(1);
-    commits(&adapter, revocation_commit(&kept)).await;
+    commit_ok(&adapter, revocation_commit(&kept)).await;
     server.cli(&["SET", LOG, "foreign"]);
-    is_refused(&adapter.commit(invalidation(1)).await);
-    is_refused(&adapter.commit(revocation_commit(&revocation(2))).await);
-    is_refused(&start_epoch(&adapter, None).await);
-    is_refused(&adapter.heads().await);
-    is_refused(&adapter.load(channel(), None).await);
+    assert_refused(&adapter.commit(invalidation(1)).await);
+    assert_refused(&adapter.commit(revocation_commit(&revocation(2))).await);
+    assert_refused(&start_epoch(&adapter, None).await);
+    assert_refused(&adapter.heads().await);
+    assert_refused(&adapter.load(channel(), None).await);
     server.cli(&["DEL", LOG]);
-    commits(&adapter, invalidation(1)).await;
+    commit_ok(&adapter, invalidation(1)).await;
     assert_eq!(table(&adapter).await, [kept], "the refused revocation was not merged");
 }
 
 #[tokio::test]
 async fn a_bucket_of_another_type_only_refuses_its_revocations() {
     let (server, adapter) = Server::connected().await;
-    let before = commits(&adapter, invalidation(1)).await;
+    let before = commit_ok(&adapter, invalidation(1)).await;
     server.cli(&["SET", BUCKET, "foreign"]);
-    is_refused(&adapter.commit(revocation_commit(&revocation(1))).await);
+    assert_refused(&adapter.commit(revocation_commit(&revocation(1))).await);
     assert_eq!(head(&adapter).await, Some(before.head), "nothing was appended");
-    is_refused(&adapter.load(channel(), None).await);
-    commits(&adapter, invalidation(1)).await;
+    assert_refused(&adapter.load(channel(), None).await);
+    commit_ok(&adapter, invalidation(1)).await;
     server.cli(&["DEL", BUCKET]);
     let revocation = revocation(1);
-    commits(&adapter, revocation_commit(&revocation)).await;
+    commit_ok(&adapter, revocation_commit(&revocation)).await;
     assert_eq!(table(&adapter).await, [revocation]);
 }
 
@@ -66,7 +66,7 @@ async fn garbage_at_the_end_of_a_log_never_blocks_the_channel() {
     let (server, adapter) = Server::connected().await;
     let mut raw = server.raw().await;
     let kept = revocation(1);
-    let genuine = commits(&adapter, revocation_commit(&kept)).await.encode();
+    let genuine = commit_ok(&adapter, revocation_commit(&kept)).await.encode();
     let mut other_channel = genuine.clone();
     other_channel[1] = 1;
     let mut no_kind = genuine.clone();
@@ -88,12 +88,12 @@ async fn garbage_at_the_end_of_a_log_never_blocks_the_channel() {
         forge(&mut raw, "e", garbage).await;
         assert_eq!(head(&adapter).await, None);
         assert_eq!(
-            adapter.lease(entry(1), nonce(), None, LONG).await.unwrap(),
+            adapter.lease(entry(1), nonce(), None, LONG_TTL).await.unwrap(),
             LeaseOutcome::Unborn
         );
         let late = start_epoch(&adapter, Some(epoch)).await;
         assert_eq!(late, Ok(false), "the scripts agree with the nodes");
-        let first_commit = commits(&adapter, invalidation(1)).await;
+        let first_commit = commit_ok(&adapter, invalidation(1)).await;
         assert_eq!(first_commit.head.previous, None);
         assert_ne!(first_commit.head.incarnation, epoch, "nodes notice the new log");
         assert_eq!(table(&adapter).await, std::slice::from_ref(&kept));
@@ -108,30 +108,30 @@ async fn after_a_log_is_deleted_the_new_one_has_the_tables_digest() {
     let (server, adapter) = Server::connected().await;
     let revocations = [revocation(1), revocation(2), revocation(3)];
     for revocation in &revocations[..2] {
-        commits(&adapter, revocation_commit(revocation)).await;
+        commit_ok(&adapter, revocation_commit(revocation)).await;
     }
     server.cli(&["DEL", LOG]);
     server.cli(&["HSET", BUCKET, "garbage", "garbage"]);
-    commits(&adapter, revocation_commit(&revocations[2])).await;
+    commit_ok(&adapter, revocation_commit(&revocations[2])).await;
     assert_eq!(table(&adapter).await, revocations);
     // A revocation that is committed again into a new log counts once.
     server.cli(&["DEL", LOG]);
-    commits(&adapter, revocation_commit(&revocations[0])).await;
+    commit_ok(&adapter, revocation_commit(&revocations[0])).await;
     assert_eq!(table(&adapter).await.len(), 3);
 }
 
 #[tokio::test]
 async fn entry_ids_never_go_back() {
     let (server, adapter) = Server::connected().await;
-    let first = commits(&adapter, invalidation(1)).await.head.position.id;
+    let first = commit_ok(&adapter, invalidation(1)).await.head.position.id;
     let ahead = first.millis + 3_600_000;
     server.cli(&["XSETID", LOG, &format!("{ahead}-5")]);
     for sequence in 6..9 {
-        let id = commits(&adapter, invalidation(1)).await.head.position.id;
+        let id = commit_ok(&adapter, invalidation(1)).await.head.position.id;
         assert_eq!((id.millis, id.sequence), (ahead, sequence));
     }
     assert_eq!(server.cli(&["XDEL", LOG, &format!("{ahead}-8")]), "1");
-    let next = commits(&adapter, invalidation(1)).await.head;
+    let next = commit_ok(&adapter, invalidation(1)).await.head;
     assert_eq!((next.position.id.millis, next.position.id.sequence), (ahead, 9));
     assert_eq!(
         next.previous.unwrap().id.sequence,
@@ -140,20 +140,20 @@ async fn entry_ids_never_go_back() {
     );
     // The largest stream ID.
     server.cli(&["XSETID", LOG, &format!("{}-0", u64::MAX)]);
-    is_refused(&adapter.commit(invalidation(1)).await);
-    is_refused(&start_epoch(&adapter, Some(next.incarnation)).await);
+    assert_refused(&adapter.commit(invalidation(1)).await);
+    assert_refused(&start_epoch(&adapter, Some(next.incarnation)).await);
 }
 
 #[tokio::test]
 async fn a_foreign_key_in_place_of_an_entry_is_overwritten() {
     let (server, adapter) = Server::connected().await;
-    commits(&adapter, invalidation(1)).await;
+    commit_ok(&adapter, invalidation(1)).await;
     let name = entry(2);
     let hex = hex::encode(name.as_bytes());
     server.cli(&["LPUSH", &format!("{ENTRY}{hex}"), "foreign"]);
     assert_eq!(Store::read(&*adapter, name).await.unwrap().value, None);
-    assert!(!adapter.store(name, nonce(), b"v".to_vec(), LONG).await.unwrap());
-    let taken = adapter.lease(name, nonce(), None, LONG).await.unwrap();
+    assert!(!adapter.store(name, nonce(), b"v".to_vec(), LONG_TTL).await.unwrap());
+    let taken = adapter.lease(name, nonce(), None, LONG_TTL).await.unwrap();
     assert!(matches!(taken, LeaseOutcome::Taken(..)), "{taken:?}");
 }
 
@@ -161,21 +161,21 @@ async fn a_foreign_key_in_place_of_an_entry_is_overwritten() {
 #[tokio::test]
 async fn a_full_server_refuses_values_and_still_takes_revocations() {
     let (server, adapter) = Server::connected().await;
-    let first_commit = commits(&adapter, invalidation(1)).await.head;
+    let first_commit = commit_ok(&adapter, invalidation(1)).await.head;
     server.cli(&["CONFIG", "SET", "maxmemory", "1"]);
-    let is_full = |answer: Result<(), PortError>| assert!(matches!(answer, Err(PortError::Full(_))), "{answer:?}");
-    is_full(adapter.lease(entry(1), nonce(), None, LONG).await.map(drop));
+    let is_full = |result: Result<(), PortError>| assert!(matches!(result, Err(PortError::Full(_))), "{result:?}");
+    is_full(adapter.lease(entry(1), nonce(), None, LONG_TTL).await.map(drop));
     is_full(
         adapter
-            .insert_if_absent(entry(1), b"v".to_vec(), None, LONG)
+            .insert_if_absent(entry(1), b"v".to_vec(), None, LONG_TTL)
             .await
             .map(drop),
     );
-    is_full(adapter.increment(entry(1), 1, LONG).await.map(drop));
+    is_full(adapter.increment(entry(1), 1, LONG_TTL).await.map(drop));
     // Without its registration a node would be blind.
     adapter.announce(b"m".to_vec(), b"r".to_vec()).await.unwrap();
     let revocation = revocation(1);
-    commits(&adapter, revocation_commit(&revocation)).await;
+    commit_ok(&adapter, revocation_commit(&revocation)).await;
     assert_eq!(start_epoch(&adapter, Some(first_commit.incarnation)).await, Ok(true));
     assert_eq!(table(&adapter).await, [revocation], "reads still succeed");
     assert_eq!(Store::read(&*adapter, entry(1)).await.unwrap().value, None);
@@ -185,10 +185,10 @@ async fn a_full_server_refuses_values_and_still_takes_revocations() {
 async fn a_server_that_forgot_the_scripts_gets_them_again() {
     let (server, adapter) = Server::connected().await;
     for _ in 0..3 {
-        commits(&adapter, invalidation(1)).await;
+        commit_ok(&adapter, invalidation(1)).await;
         server.cli(&["SCRIPT", "FLUSH"]);
     }
-    let from = commits(&adapter, invalidation(1)).await.head.previous.unwrap();
+    let from = commit_ok(&adapter, invalidation(1)).await.head.previous.unwrap();
     assert_eq!(
         Log::read(&*adapter, channel(), from, 10).await.unwrap().entries.len(),
         2
@@ -204,9 +204,9 @@ async fn an_eviction_policy_that_removes_revocations_is_refused() {
     };
     assert!(text.contains("allkeys-lru") && text.contains("volatile-lru"), "{text}");
     let lazy = RedisAdapter::lazy(server.config()).unwrap();
-    is_refused(&lazy.commit(invalidation(1)).await);
+    assert_refused(&lazy.commit(invalidation(1)).await);
     let danger = server.adapter(server.config().danger_any_eviction_policy(true)).await;
-    commits(&danger, invalidation(1)).await;
+    commit_ok(&danger, invalidation(1)).await;
 }
 
 #[tokio::test]
@@ -225,8 +225,8 @@ async fn credentials_are_checked_and_never_shown() {
         .adapter(server.config().password(Secret::new("right-s3cret")))
         .await;
     assert!(!format!("{adapter:?}").contains("s3cret"));
-    commits(&adapter, invalidation(1)).await;
-    notifies_again(&adapter, &mut subscribe(&adapter).await).await;
+    commit_ok(&adapter, invalidation(1)).await;
+    wait_until_notified(&adapter, &mut subscribe(&adapter).await).await;
 }
 
 #[tokio::test]
@@ -238,7 +238,7 @@ async fn a_rotated_password_is_read_again_from_its_file() {
     // The file takes precedence.
     let config = server.config().password(Secret::new("wrong")).password_file(&file);
     let adapter = server.adapter(config).await;
-    commits(&adapter, invalidation(1)).await;
+    commit_ok(&adapter, invalidation(1)).await;
     let first = server.config().password(Secret::new("first-s3cret"));
     server.cli(&["-a", "first-s3cret", "CONFIG", "SET", "requirepass", "second-s3cret"]);
     let refused = RedisAdapter::connect(first).await.unwrap_err();
@@ -249,7 +249,7 @@ async fn a_rotated_password_is_read_again_from_its_file() {
         adapter.commit(invalidation(2)).await.is_ok()
     })
     .await;
-    notifies_again(&adapter, &mut subscribe(&adapter).await).await;
+    wait_until_notified(&adapter, &mut subscribe(&adapter).await).await;
 }
 
 /// Redis does not undo the writes of a script that fails halfway, so the script must undo them itself.
@@ -264,39 +264,39 @@ async fn a_missing_permission_is_named_and_half_a_commit_undone() {
     };
     let user = async |name: &str, rules: &[&str]| server.adapter(settings(name, rules)).await;
     let (old, new) = (revocation(1), revocation(2));
-    let before = commits(&full, revocation_commit(&old)).await;
+    let before = commit_ok(&full, revocation_commit(&old)).await;
 
     let no_append = user("no-append", &["-xadd"]).await;
     let mut higher = old.clone();
     higher.rank = 7;
     for revocation in [&new, &higher] {
-        let answer = no_append.commit(revocation_commit(revocation)).await;
+        let result = no_append.commit(revocation_commit(revocation)).await;
         assert!(
-            matches!(&answer, Err(PortError::Unknown(text)) if text.contains("permission")),
-            "{answer:?}"
+            matches!(&result, Err(PortError::Unknown(text)) if text.contains("permission")),
+            "{result:?}"
         );
     }
     assert_eq!(head(&full).await, Some(before.head));
     assert_eq!(table(&full).await, std::slice::from_ref(&old));
 
     let no_revocations = user("no-marks", &["-hset"]).await;
-    let answer = no_revocations.commit(revocation_commit(&new)).await;
+    let result = no_revocations.commit(revocation_commit(&new)).await;
     assert!(
-        matches!(&answer, Err(PortError::Refused(text)) if text.contains("permission")),
-        "{answer:?}"
+        matches!(&result, Err(PortError::Refused(text)) if text.contains("permission")),
+        "{result:?}"
     );
     assert_eq!(head(&full).await, Some(before.head));
 
     let mut notifications = subscribe(&full).await;
     let no_notification = user("no-notification", &["-spublish"]).await;
-    let silent = commits(&no_notification, revocation_commit(&new)).await;
+    let silent = commit_ok(&no_notification, revocation_commit(&new)).await;
     assert_eq!(silent.payload, Payload::Statement(b"a sealed statement".to_vec()));
     assert_eq!(
         head(&full).await,
         Some(silent.head),
         "a commit without a notification counts"
     );
-    notifies_again(&full, &mut notifications).await;
+    wait_until_notified(&full, &mut notifications).await;
 
     for command in ["eval", "evalsha"] {
         let no_scripts = settings("no-scripts", &["+@all", &format!("-{command}")]);
@@ -317,23 +317,23 @@ async fn the_permissions_that_are_listed_are_enough() {
     let config = server.config().username("least").password(Secret::new("s3cret"));
     let adapter = server.adapter(config).await;
     let kept = revocation(1);
-    commits(&adapter, revocation_commit(&kept)).await;
+    commit_ok(&adapter, revocation_commit(&kept)).await;
     let mut notifications = subscribe(&adapter).await;
-    notifies_again(&adapter, &mut notifications).await;
+    wait_until_notified(&adapter, &mut notifications).await;
     assert_eq!(table(&adapter).await, [kept]);
     let holder = nonce();
-    let taken = adapter.lease(entry(1), holder, None, LONG).await.unwrap();
+    let taken = adapter.lease(entry(1), holder, None, LONG_TTL).await.unwrap();
     assert!(matches!(taken, LeaseOutcome::Taken(..)));
-    assert!(adapter.renew(entry(1), holder, LONG).await.unwrap());
-    assert!(adapter.store(entry(1), holder, b"v".to_vec(), LONG).await.unwrap());
+    assert!(adapter.renew(entry(1), holder, LONG_TTL).await.unwrap());
+    assert!(adapter.store(entry(1), holder, b"v".to_vec(), LONG_TTL).await.unwrap());
     adapter.release(entry(1), holder).await.unwrap();
     assert!(Store::read(&*adapter, entry(1)).await.unwrap().value.is_some());
     adapter
-        .insert_if_absent(entry(2), b"v".to_vec(), None, LONG)
+        .insert_if_absent(entry(2), b"v".to_vec(), None, LONG_TTL)
         .await
         .unwrap();
     for _ in 0..2 {
-        adapter.increment(entry(1), 1, LONG).await.unwrap();
+        adapter.increment(entry(1), 1, LONG_TTL).await.unwrap();
     }
     adapter.announce(b"m".to_vec(), b"r".to_vec()).await.unwrap();
     assert_eq!(adapter.list().await.unwrap().len(), 1);
@@ -356,21 +356,21 @@ async fn a_server_without_tls_is_never_used_in_plain_text() {
 #[tokio::test]
 async fn oversized_and_misplaced_values_are_never_sent() {
     let (_server, adapter) = Server::connected().await;
-    let before = commits(&adapter, invalidation(1)).await;
+    let before = commit_ok(&adapter, invalidation(1)).await;
     let mut elsewhere = invalidation(1);
     let mut name = *entry(1).as_bytes();
     name[0] = 0xff;
     elsewhere.effect = Effect::Drop(authmesh_proto::ident::EntryName(name));
-    is_refused(&adapter.commit(elsewhere).await);
+    assert_refused(&adapter.commit(elsewhere).await);
     let mut long = revocation(1);
     long.sealed = vec![0; 5000];
-    is_refused(&adapter.commit(revocation_commit(&long)).await);
-    is_refused(
+    assert_refused(&adapter.commit(revocation_commit(&long)).await);
+    assert_refused(
         &adapter
-            .insert_if_absent(entry(1), vec![0; (1 << 20) + 1], None, LONG)
+            .insert_if_absent(entry(1), vec![0; (1 << 20) + 1], None, LONG_TTL)
             .await,
     );
-    is_refused(&adapter.announce(b"m".to_vec(), vec![0; 16 * 1024 + 1]).await);
+    assert_refused(&adapter.announce(b"m".to_vec(), vec![0; 16 * 1024 + 1]).await);
     assert_eq!(head(&adapter).await, Some(before.head));
 }
 
@@ -381,7 +381,7 @@ async fn redis_shows_how_many_revocations_there_are_and_when() {
     let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
     let before = now();
     for field in 1..=3 {
-        let entry = commits(&adapter, revocation_commit(&revocation(field))).await;
+        let entry = commit_ok(&adapter, revocation_commit(&revocation(field))).await;
         assert!((before..=now()).contains(&u128::from(entry.head.position.id.millis)));
     }
     let fields = server.cli(&["HLEN", BUCKET]);

@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod batches;
 mod builder;
 mod cluster;
 mod conformance;
@@ -21,5 +22,4 @@ mod rotation;
 mod server;
 mod several_primaries;
 mod survey;
-mod together;
 mod tracking;

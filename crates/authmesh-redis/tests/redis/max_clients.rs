@@ -5,7 +5,7 @@ use std::time::Duration;
 use authmesh_core::ports::{Log, Members};
 
 use crate::demoted::pair;
-use crate::fixture::{channel, commits, eventually, head, invalidation, notifies_again, subscribe};
+use crate::fixture::{channel, commit_ok, eventually, head, invalidation, subscribe, wait_until_notified};
 use crate::proxy::Proxy;
 use crate::server::Server;
 
@@ -23,10 +23,10 @@ async fn open_connections_outlast_their_maximum_age() {
     reject_new_clients(&server);
     for n in 0..2 {
         tokio::time::sleep(MAX_AGE).await;
-        let newest = commits(&adapter, invalidation(n)).await;
+        let newest = commit_ok(&adapter, invalidation(n)).await;
         assert_eq!(head(&adapter).await, Some(newest.head));
     }
-    notifies_again(&adapter, &mut notifications).await;
+    wait_until_notified(&adapter, &mut notifications).await;
 }
 
 /// With a replica, a commit normally takes a connection of its own.
@@ -43,12 +43,12 @@ async fn a_commit_needs_no_new_connection() {
 #[tokio::test]
 async fn the_old_server_is_left_if_the_address_leads_to_another_that_is_full() {
     let (old, new) = (Server::start().await, Server::start().await);
-    let there = commits(&*new.adapter(new.config()).await, invalidation(1)).await;
+    let there = commit_ok(&*new.adapter(new.config()).await, invalidation(1)).await;
     let mut admin = new.raw().await;
     reject_new_clients(&new);
     let proxy = Proxy::to(&old).await;
     let adapter = old.adapter(proxy.config().reconnect_after(MAX_AGE)).await;
-    proxy.leads_to(&new);
+    proxy.route_to(&new);
     tokio::time::sleep(MAX_AGE).await;
     assert!(adapter.is_registered(vec![1]).await.is_err());
     eventually("the old connection is closed", async || {

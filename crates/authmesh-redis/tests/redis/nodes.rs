@@ -70,7 +70,7 @@ async fn revoke(by: &AuthMesh, on: &AuthMesh, subject: &str, token: &str) {
     eventually("the other node refuses", async || refuses(on, token).await).await;
 }
 
-async fn blind(mesh: &AuthMesh, good: &str, revoked: &str) {
+async fn assert_blind(mesh: &AuthMesh, good: &str, revoked: &str) {
     eventually("the node knows that it is blind", async || !mesh.health().coherent).await;
     let sensitive = mesh.verifier().sensitive().verify(good).await.unwrap_err();
     assert!(
@@ -109,7 +109,7 @@ async fn nodes_are_blind_while_the_server_is_frozen() {
     revoke(&a, &b, "alice", alice).await;
     server.freeze();
     for mesh in [&a, &b] {
-        blind(mesh, carol, alice).await;
+        assert_blind(mesh, carol, alice).await;
     }
     let receipt = a.revoke(Subject::new(ISSUER, "bob")).await.unwrap();
     assert_eq!(receipt.state, CommitState::Unconfirmed);
@@ -133,7 +133,7 @@ async fn an_emptied_server_gets_every_revocation_again() {
     revoke(&a, &b, "alice", alice).await;
     server.kill();
     for mesh in [&a, &b] {
-        blind(mesh, carol, alice).await;
+        assert_blind(mesh, carol, alice).await;
     }
     // A new node that cannot load revocations answers nothing.
     let [late, _] = nodes(&server, &issuer).await;

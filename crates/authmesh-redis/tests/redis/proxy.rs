@@ -47,7 +47,7 @@ impl Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, state) = (listener.local_addr().unwrap(), Arc::default());
         let proxy = Self { address, state };
-        proxy.leads_to(server);
+        proxy.route_to(server);
         let state = Arc::clone(&proxy.state);
         tokio::spawn(async move {
             for number in 0.. {
@@ -68,11 +68,11 @@ impl Proxy {
         proxy
     }
 
-    pub(crate) fn leads_to(&self, server: &Server) {
-        self.balances(&[server]);
+    pub(crate) fn route_to(&self, server: &Server) {
+        self.balance_over(&[server]);
     }
 
-    pub(crate) fn balances(&self, servers: &[&Server]) {
+    pub(crate) fn balance_over(&self, servers: &[&Server]) {
         self.state.lock().unwrap().targets = servers.iter().map(|server| server.address()).collect();
     }
 

@@ -19,7 +19,7 @@ async fn revoke(by: &AuthMesh, subject: &str) -> Receipt {
 }
 
 /// A node that has just started cannot tell who else there is.
-async fn knows_all(mesh: &AuthMesh) {
+async fn wait_for_membership(mesh: &AuthMesh) {
     eventually("the receipt names no missing node", async || {
         revoke(mesh, "nobody").await.missing.is_empty()
     })
@@ -38,7 +38,7 @@ async fn no_node_accepts_a_token_after_its_receipt() {
         node("c", adapter(), &issuer).await,
     ];
     for mesh in &nodes {
-        knows_all(mesh).await;
+        wait_for_membership(mesh).await;
     }
     let is_full_size = std::env::var("AUTHMESH_SIZE").as_deref() == Ok("full");
     for n in 0..if is_full_size { 1500 } else { 300 } {
@@ -77,7 +77,7 @@ async fn a_receipt_names_the_node_that_did_not_confirm() {
         .unwrap();
     let token = issuer.token("alice");
     eventually("b is coherent", async || accepts(&b, &token).await).await;
-    knows_all(&a).await;
+    wait_for_membership(&a).await;
 
     cut_off.faults().cut();
     let receipt = revoke(&a, "alice").await;

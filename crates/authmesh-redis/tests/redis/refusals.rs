@@ -11,11 +11,11 @@ use authmesh_tests::ports::Port;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
-use crate::fixture::{commits, eventually, invalidation, notifies_again, subscribe};
+use crate::fixture::{commit_ok, eventually, invalidation, subscribe, wait_until_notified};
 use crate::server::Server;
 
 /// Checks that connecting fails with these words, and not as in an outage, during which a new node would serve.
-async fn fails_with(config: RedisConfig, words: &[&str]) {
+async fn assert_connect_fails(config: RedisConfig, words: &[&str]) {
     let error = RedisAdapter::connect(config).await.unwrap_err();
     let text = error.to_string();
     assert!(words.iter().all(|word| text.contains(word)), "{words:?}: {error:?}");
@@ -26,7 +26,7 @@ async fn fails_with(config: RedisConfig, words: &[&str]) {
 async fn a_disabled_command_is_named() {
     for command in ["EVAL", "EVALSHA", "INFO"] {
         let server = Server::with(&["--rename-command", command, ""]).await;
-        fails_with(server.config(), &[&format!("no command {command}"), "rename-command"]).await;
+        assert_connect_fails(server.config(), &[&format!("no command {command}"), "rename-command"]).await;
     }
     let server = Server::with(&["--rename-command", "EVAL", "", "--rename-command", "XADD", ""]).await;
     let found = survey(&server.config()).await.unwrap();
@@ -38,25 +38,25 @@ async fn a_disabled_command_is_named() {
 async fn a_server_with_too_many_clients_is_used_later() {
     let server = Server::start().await;
     let mut raw = server.raw().await;
-    let mut most = async |clients: &str| {
+    let mut set_max_clients = async |clients: &str| {
         let mut set = redis::cmd("CONFIG");
         set.arg(&["SET", "maxclients", clients])
             .exec_async(&mut raw)
             .await
             .unwrap();
     };
-    most("1").await;
-    fails_with(server.config(), &["too many clients", "maxclients"]).await;
+    set_max_clients("1").await;
+    assert_connect_fails(server.config(), &["too many clients", "maxclients"]).await;
     let adapter = RedisAdapter::lazy(server.config()).unwrap();
     // `Refused`, not `Unavailable`: in an outage a new node would serve without the revocations.
     let refused = adapter.heads().await;
     assert!(matches!(refused, Err(PortError::Refused(_))), "{refused:?}");
-    most("100").await;
+    set_max_clients("100").await;
     eventually("the server accepts the client", async || adapter.heads().await.is_ok()).await;
 }
 
 /// A server that sends this text to every client, and closes the connection.
-async fn greeter(text: &'static str) -> SocketAddr {
+async fn banner_server(text: &'static str) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
@@ -67,16 +67,16 @@ async fn greeter(text: &'static str) -> SocketAddr {
     address
 }
 
-async fn greeting(text: &'static str) -> RedisConfig {
-    RedisConfig::new(&format!("redis://{}", greeter(text).await)).unwrap()
+async fn banner_config(text: &'static str) -> RedisConfig {
+    RedisConfig::new(&format!("redis://{}", banner_server(text).await)).unwrap()
 }
 
 #[tokio::test]
 async fn the_reason_for_a_closed_connection_is_reported() {
     let protected =
         "-DENIED Redis is running in protected mode because protected mode is enabled and no password is set.\r\n";
-    fails_with(greeting(protected).await, &["protected mode", "password"]).await;
-    fails_with(greeting("HTTP/1.1 400 Bad Request\r\n\r\n").await, &["not Redis"]).await;
+    assert_connect_fails(banner_config(protected).await, &["protected mode", "password"]).await;
+    assert_connect_fails(banner_config("HTTP/1.1 400 Bad Request\r\n\r\n").await, &["not Redis"]).await;
 }
 
 /// A proxy that answers `PING`. To anything else it sends `reply`, and closes the connection.
@@ -107,7 +107,7 @@ async fn a_proxy_without_resp3_is_named() {
         "-NOPROTO unsupported protocol version\r\n",
         "-ERR unknown command 'HELLO', with args beginning with: '3'\r\n",
     ] {
-        fails_with(resp2_proxy(reply).await, &["does not support RESP3"]).await;
+        assert_connect_fails(resp2_proxy(reply).await, &["does not support RESP3"]).await;
     }
 }
 
@@ -115,7 +115,7 @@ async fn a_proxy_without_resp3_is_named() {
 #[tokio::test]
 async fn a_proxy_without_redis_behind_it_is_an_outage() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    for address in [greeter("").await, silent.local_addr().unwrap()] {
+    for address in [banner_server("").await, silent.local_addr().unwrap()] {
         for scheme in ["redis", "rediss"] {
             let config = RedisConfig::new(&format!("{scheme}://{address}")).unwrap();
             let error = RedisAdapter::connect(config).await.unwrap_err();
@@ -125,7 +125,7 @@ async fn a_proxy_without_redis_behind_it_is_an_outage() {
 }
 
 /// A cluster of one server, which announces its IP address, but has a certificate for a name.
-async fn cluster_of_names(authority: &Authority, folder: &std::path::Path) -> (Server, Port) {
+async fn cluster_with_named_certificate(authority: &Authority, folder: &std::path::Path) -> (Server, Port) {
     let signed = authority.sign_for("node", &["localhost"]);
     let (tls, bus) = (Port::reserve(), Port::reserve());
     let (tls_port, bus_port) = (tls.number().to_string(), bus.number().to_string());
@@ -173,23 +173,23 @@ async fn cluster_of_names(authority: &Authority, folder: &std::path::Path) -> (S
 #[tokio::test]
 async fn a_cluster_that_announces_ip_addresses_is_verified_by_name() {
     let (authority, folder) = (Authority::new(), tempfile::TempDir::new().unwrap());
-    let (server, tls) = cluster_of_names(&authority, folder.path()).await;
+    let (server, tls) = cluster_with_named_certificate(&authority, folder.path()).await;
     let port = tls.number();
     // A handshake can take long on a busy machine.
-    let patient = |url: &str| RedisConfig::new(url).unwrap().connect_timeout(Duration::from_secs(20));
-    let by_name = || patient(&format!("rediss://localhost:{port}"));
+    let long_timeout = |url: &str| RedisConfig::new(url).unwrap().connect_timeout(Duration::from_secs(20));
+    let by_name = || long_timeout(&format!("rediss://localhost:{port}"));
     let adapter = server.adapter(by_name().ca_file(authority.certificate())).await;
-    commits(&adapter, invalidation(1)).await;
-    notifies_again(&adapter, &mut subscribe(&adapter).await).await;
+    commit_ok(&adapter, invalidation(1)).await;
+    wait_until_notified(&adapter, &mut subscribe(&adapter).await).await;
     let found = survey(&by_name().ca_file(authority.certificate())).await.unwrap();
     assert!(found.silent.is_empty() && found.servers.len() == 1, "{found:?}");
 
     // Neither redis.url nor the cluster names the host of the certificate.
-    let by_ip = || patient(&format!("rediss://127.0.0.1:{port}"));
-    fails_with(by_ip().ca_file(authority.certificate()), &["TLS failed", "redis.url"]).await;
-    fails_with(by_name(), &["redis.ca_file"]).await;
+    let by_ip = || long_timeout(&format!("rediss://127.0.0.1:{port}"));
+    assert_connect_fails(by_ip().ca_file(authority.certificate()), &["TLS failed", "redis.url"]).await;
+    assert_connect_fails(by_name(), &["redis.ca_file"]).await;
     // A server without TLS replies to the handshake, or waits for the rest of it.
     let plain = server.url().replace("redis://", "rediss://");
-    fails_with(patient(&plain), &["write redis://"]).await;
-    fails_with(patient(&format!("redis://127.0.0.1:{port}")), &["rediss://"]).await;
+    assert_connect_fails(long_timeout(&plain), &["write redis://"]).await;
+    assert_connect_fails(long_timeout(&format!("redis://127.0.0.1:{port}")), &["rediss://"]).await;
 }

@@ -4,7 +4,7 @@ use authmesh_core::ports::{Log, Members};
 use authmesh_redis::RedisConfig;
 
 use crate::demoted::pair;
-use crate::fixture::{commits, eventually, head, invalidation};
+use crate::fixture::{commit_ok, eventually, head, invalidation};
 use crate::proxy::Proxy;
 use crate::server::Server;
 use crate::tracking::{create_logs, wait_until_cached};
@@ -31,7 +31,7 @@ async fn a_commit_is_read_after_the_tracking_was_lost() {
         wait_until_cached(&server, &reader).await;
         let tracker = find_client(&server, " name=authmesh-heads ").await;
         proxy.replace_upstream(&tracker, &server, setup).await;
-        let newest = commits(&writer, invalidation(1)).await;
+        let newest = commit_ok(&writer, invalidation(1)).await;
         assert_eq!(head(&reader).await, Some(newest.head), "{setup:?}");
     }
 }
@@ -48,9 +48,9 @@ async fn a_failover_of_only_the_shared_connection_is_followed() {
     let shared = find_client(&old, " cmd=hexists ").await;
 
     new.cli(&["REPLICAOF", "NO", "ONE"]);
-    proxy.leads_to(&new);
+    proxy.route_to(&new);
     proxy.replace_upstream(&shared, &new, &[]).await;
-    let newest = commits(&*new.adapter(new.config()).await, invalidation(1)).await;
+    let newest = commit_ok(&*new.adapter(new.config()).await, invalidation(1)).await;
     let registration = reader.is_registered(vec![1]).await;
     assert!(registration.is_err(), "this server has passed no checks");
     assert_eq!(head(&reader).await, Some(newest.head));
@@ -75,6 +75,6 @@ async fn the_heads_come_from_the_configured_database() {
     reader.is_registered(vec![1]).await.unwrap();
     let shared = find_client(&server, " cmd=hexists ").await;
     proxy.replace_upstream(&shared, &server, &[]).await;
-    let newest = commits(&*server.adapter(config(server.url())).await, invalidation(1)).await;
+    let newest = commit_ok(&*server.adapter(config(server.url())).await, invalidation(1)).await;
     assert_eq!(head(&reader).await, Some(newest.head));
 }

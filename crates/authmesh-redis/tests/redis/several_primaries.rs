@@ -7,14 +7,14 @@ use authmesh_redis::survey::survey;
 use authmesh_redis::{RedisAdapter, Secret};
 
 use crate::demoted::pair;
-use crate::fixture::{commits, eventually, head, invalidation, notifies_again, subscribe};
+use crate::fixture::{commit_ok, eventually, head, invalidation, subscribe, wait_until_notified};
 use crate::proxy::{Proxy, find};
 use crate::server::{Server, listed_permissions};
 use crate::tracking::count_calls;
 
 const REASON: &str = "leads to several primaries";
 
-fn names_the_reason<T>(result: &Result<T, PortError>) -> bool {
+fn reports_several_primaries<T>(result: &Result<T, PortError>) -> bool {
     matches!(result, Err(PortError::Refused(text)) if text.contains(REASON))
 }
 
@@ -27,17 +27,17 @@ async fn unrelated_primaries_are_rejected_until_one_is_left() {
         server.cli(&[&user[..], &listed_permissions(), &["-set", "-pexpire"]].concat());
     }
     let proxy = Proxy::to(&a).await;
-    proxy.balances(&[&a, &a, &a, &b]);
+    proxy.balance_over(&[&a, &a, &a, &b]);
     let config = proxy.config().username("node").password(Secret::new("s3cret"));
     let adapter = RedisAdapter::lazy(config.clone()).unwrap();
-    assert!(names_the_reason(&adapter.heads().await));
-    assert!(names_the_reason(&adapter.commit(invalidation(1)).await));
+    assert!(reports_several_primaries(&adapter.heads().await));
+    assert!(reports_several_primaries(&adapter.commit(invalidation(1)).await));
     let report = survey(&config).await.unwrap();
     let refusal = report.servers[0].refusal.as_ref();
     assert!(refusal.is_some_and(|text| text.contains(REASON)), "{report:?}");
     assert_eq!([a.cli(&["DBSIZE"]), b.cli(&["DBSIZE"])], ["0", "0"]);
 
-    proxy.leads_to(&b);
+    proxy.route_to(&b);
     eventually("the remaining primary is used", async || adapter.heads().await.is_ok()).await;
 }
 
@@ -48,7 +48,7 @@ async fn a_short_run_of_connections_to_one_primary_does_not_end_the_rejection() 
     let proxy = Proxy::to(&a).await;
     let mut targets = [&a; 16];
     targets[1] = &b;
-    proxy.balances(&targets);
+    proxy.balance_over(&targets);
     let adapter = RedisAdapter::lazy(proxy.config()).unwrap();
     eventually("the adapter has connected three times", async || {
         assert!(adapter.heads().await.is_err());
@@ -64,7 +64,7 @@ async fn a_primary_that_is_added_later_is_noticed_by_each_kind_of_connection() {
         let proxy = Proxy::to(&a).await;
         let max_age = Duration::from_secs(if kind == "shared" { 1 } else { 30 });
         let adapter = a.adapter(proxy.config().reconnect_after(max_age)).await;
-        proxy.leads_to(&b);
+        proxy.route_to(&b);
         match kind {
             "pub/sub" => drop(adapter.subscribe().await),
             "commit" => assert!(adapter.commit(invalidation(1)).await.is_err()),
@@ -77,9 +77,12 @@ async fn a_primary_that_is_added_later_is_noticed_by_each_kind_of_connection() {
             _ => {}
         }
         // Of any two connections in a row, at least one now leads to the new primary.
-        proxy.balances(&[&a, &b, &b]);
+        proxy.balance_over(&[&a, &b, &b]);
         let since = std::time::Instant::now();
-        eventually(kind, async || names_the_reason(&adapter.is_registered(vec![1]).await)).await;
+        eventually(kind, async || {
+            reports_several_primaries(&adapter.is_registered(vec![1]).await)
+        })
+        .await;
         assert!(
             since.elapsed() < Duration::from_secs(25),
             "{kind}: only the renewal noticed"
@@ -91,7 +94,7 @@ async fn a_primary_that_is_added_later_is_noticed_by_each_kind_of_connection() {
 async fn a_replica_behind_the_address_is_not_a_second_primary() {
     let (primary, replica) = pair().await;
     let proxy = Proxy::to(&primary).await;
-    proxy.balances(&[&primary, &replica]);
+    proxy.balance_over(&[&primary, &replica]);
     let adapter = primary.adapter(proxy.config()).await;
     let _notifications = subscribe(&adapter).await;
     adapter.heads().await.unwrap();
@@ -110,9 +113,9 @@ async fn processes_that_share_their_data_count_as_one_primary() {
     })
     .await;
     let adapter = server.adapter(proxy.config()).await;
-    notifies_again(&adapter, &mut subscribe(&adapter).await).await;
+    wait_until_notified(&adapter, &mut subscribe(&adapter).await).await;
     for n in 0..3 {
-        let newest = commits(&adapter, invalidation(n)).await;
+        let newest = commit_ok(&adapter, invalidation(n)).await;
         assert_eq!(head(&adapter).await, Some(newest.head));
     }
 }

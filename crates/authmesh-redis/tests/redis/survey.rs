@@ -7,21 +7,21 @@ use authmesh_redis::{RedisConfig, Secret};
 
 use crate::server::{Server, listed_permissions};
 
-async fn surveyed(config: RedisConfig) -> Survey {
+async fn run_survey(config: RedisConfig) -> Survey {
     survey(&config).await.expect("the settings are right")
 }
 
 /// Surveys the server as a user with these ACL rules.
-async fn as_user(server: &Server, rules: &[&str]) -> Survey {
+async fn survey_as_user(server: &Server, rules: &[&str]) -> Survey {
     let user = ["ACL", "SETUSER", "node", "reset", "on", ">s3cret"];
     assert_eq!(server.cli(&[&user, rules].concat()), "OK");
-    surveyed(server.config().username("node").password(Secret::new("s3cret"))).await
+    run_survey(server.config().username("node").password(Secret::new("s3cret"))).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_is_described_and_nothing_is_left_in_it() {
     let server = Server::with(&["--maxmemory-policy", "allkeys-lru", "--maxmemory", "100mb"]).await;
-    let found = surveyed(server.config()).await;
+    let found = run_survey(server.config()).await;
     assert!(
         found.silent.is_empty() && found.slots.is_none() && found.topology.is_none(),
         "{found:?}"
@@ -59,7 +59,7 @@ async fn every_method_finds_the_missing_permissions() {
         (&["+@all", "-acl", "-multi"], Tested::Executed),
     ] {
         let rules = |rules: &[&'static str]| [more, rules].concat();
-        let found = as_user(&server, &rules(&["~authmesh:*", "&authmesh:*"])).await;
+        let found = survey_as_user(&server, &rules(&["~authmesh:*", "&authmesh:*"])).await;
         let permissions = &found.servers[0].permissions;
         assert_eq!(
             (permissions.tested, &permissions.missing[..]),
@@ -68,11 +68,11 @@ async fn every_method_finds_the_missing_permissions() {
         );
         assert_eq!(permissions.user.as_deref(), Some("node"));
 
-        let found = as_user(&server, &rules(&["~authmesh:*", "&authmesh:*", "-xadd", "-hgetall"])).await;
+        let found = survey_as_user(&server, &rules(&["~authmesh:*", "&authmesh:*", "-xadd", "-hgetall"])).await;
         let missing = [Missing::Command("xadd".into()), Missing::Command("hgetall".into())];
         assert_eq!(found.servers[0].permissions.missing, missing, "{more:?}");
 
-        let found = as_user(&server, &rules(&["~other:*", "&other:*"])).await;
+        let found = survey_as_user(&server, &rules(&["~other:*", "&other:*"])).await;
         let root = || "authmesh:1:authmesh".to_owned();
         let missing = [Missing::Keys(root()), Missing::Channels(root())];
         assert_eq!(found.servers[0].permissions.missing, missing, "{more:?}");
@@ -86,7 +86,7 @@ async fn every_method_finds_the_missing_permissions() {
 async fn the_survey_asks_for_the_documented_permissions() {
     let rules = listed_permissions();
     let server = Server::start().await;
-    let least = as_user(&server, &rules).await;
+    let least = survey_as_user(&server, &rules).await;
     assert_eq!(least.servers[0].permissions.tested, Tested::Executed);
     assert_eq!(least.servers[0].permissions.missing, [], "{least:?}");
     // The survey itself needs these, only a cluster does, or another rule of the list also allows them.
@@ -104,7 +104,7 @@ async fn the_survey_asks_for_the_documented_permissions() {
         .filter(|rule| rule.starts_with('+') && !spared.contains(rule))
     {
         let rest: Vec<&str> = rules.iter().copied().filter(|other| other != rule).collect();
-        let found = as_user(&server, &rest).await;
+        let found = survey_as_user(&server, &rest).await;
         let missing = [Missing::Command(rule[1..].to_owned())];
         assert_eq!(found.servers[0].permissions.missing, missing, "without {rule}");
     }
@@ -114,7 +114,7 @@ async fn the_survey_asks_for_the_documented_permissions() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn settings_that_the_user_may_not_read_are_absent() {
     let server = Server::start().await;
-    let found = as_user(
+    let found = survey_as_user(
         &server,
         &["~authmesh:*", "&authmesh:*", "+@all", "-@admin", "-@dangerous", "+info"],
     )
@@ -133,7 +133,7 @@ async fn settings_that_the_user_may_not_read_are_absent() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_silent_server_is_listed_with_the_reason() {
     let mut server = Server::start().await;
-    let wrong = surveyed(server.config().username("unknown").password(Secret::new("s3cret"))).await;
+    let wrong = run_survey(server.config().username("unknown").password(Secret::new("s3cret"))).await;
     assert!(wrong.servers.is_empty());
     assert!(
         wrong.silent[0].refused && wrong.silent[0].why.contains("redis.username"),
@@ -142,12 +142,12 @@ async fn a_silent_server_is_listed_with_the_reason() {
     assert!(!format!("{wrong:?}").contains("s3cret"));
 
     server.freeze();
-    let frozen = surveyed(server.config().connect_timeout(Duration::from_millis(200))).await;
+    let frozen = run_survey(server.config().connect_timeout(Duration::from_millis(200))).await;
     assert!(frozen.servers.is_empty() && !frozen.silent[0].refused, "{frozen:?}");
     server.thaw();
 
     server.kill();
-    let gone = surveyed(server.config()).await;
+    let gone = run_survey(server.config()).await;
     assert_eq!(gone.silent[0].address, server.address().to_string());
     assert!(gone.silent[0].why.contains("refused"), "{gone:?}");
 }

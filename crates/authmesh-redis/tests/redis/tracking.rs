@@ -8,7 +8,7 @@ use authmesh_proto::ident::{CHANNELS, ChannelId, Digest, Epoch};
 use authmesh_redis::{RedisAdapter, Secret};
 
 use crate::fixture::{
-    channel, commits, eventually, head, invalidation, nonce, revocation, revocation_commit, subscribe, unique,
+    channel, commit_ok, eventually, head, invalidation, nonce, revocation, revocation_commit, subscribe, unique,
 };
 use crate::proxy::{Proxy, find};
 use crate::server::{Server, listed_permissions};
@@ -71,7 +71,7 @@ async fn the_periodic_calls_take_few_commands() {
         6
     );
     let kept = revocation(1);
-    commits(&writer, revocation_commit(&kept)).await;
+    commit_ok(&writer, revocation_commit(&kept)).await;
     let loaded = reader.load(channel(), Some(digests)).await.unwrap();
     assert_eq!(loaded.marks, std::slice::from_ref(&kept));
     digests[8] = kept.digest;
@@ -89,10 +89,10 @@ async fn the_periodic_calls_take_few_commands() {
 async fn the_next_read_has_every_commit_and_reads_only_that_head() {
     let (server, reader, writer) = cached().await;
     for n in 0..100 {
-        let newest = commits(&writer, invalidation(n)).await;
+        let newest = commit_ok(&writer, invalidation(n)).await;
         assert_eq!(head(&reader).await, Some(newest.head));
     }
-    commits(&writer, invalidation(1)).await;
+    commit_ok(&writer, invalidation(1)).await;
     assert_eq!(count_head_reads(&server, &reader).await, 1);
 }
 
@@ -100,7 +100,7 @@ async fn the_next_read_has_every_commit_and_reads_only_that_head() {
 async fn the_next_read_shows_every_kind_of_lost_write() {
     let (server, reader, writer) = cached().await;
     let mut raw = server.raw().await;
-    let old = commits(&writer, invalidation(1)).await.head;
+    let old = commit_ok(&writer, invalidation(1)).await.head;
     let dump: Vec<u8> = redis::cmd("DUMP").arg(LOG).query_async(&mut raw).await.unwrap();
     server.cli(&["SAVE"]);
 
@@ -110,7 +110,7 @@ async fn the_next_read_shows_every_kind_of_lost_write() {
                 server.cli(&["COPY", key, key, "DB", "1"]);
             }
         }
-        let id = commits(&writer, invalidation(2)).await.head.position.id;
+        let id = commit_ok(&writer, invalidation(2)).await.head.position.id;
         match loss {
             // This read would cache the head, if the node ignored the other database.
             "swap" => assert_ne!(head(&reader).await, Some(old)),
@@ -163,7 +163,7 @@ async fn a_commit_during_a_lost_connection_is_read() {
     let reader = server.adapter(config).await;
     wait_until_cached(&server, &reader).await;
     server.cli(&["CLIENT", "KILL", "ID", &tracking_client(&server).unwrap()]);
-    let newest = commits(&writer, invalidation(1)).await;
+    let newest = commit_ok(&writer, invalidation(1)).await;
     eventually("the heads are read", async || {
         let heads = reader.heads().await;
         let check = |heads: &Vec<_>| assert_eq!(heads[channel().index()], Some(newest.head));
@@ -202,8 +202,8 @@ async fn tracking_outlives_renewals_until_the_address_leads_elsewhere() {
     assert_eq!(tracking_client(&old), Some(client));
     assert!(old.cli(&["INFO", "stats"]).contains("tracking_total_items:64\r"));
 
-    let there = commits(&new_writer, invalidation(1)).await;
-    proxy.leads_to(&new);
+    let there = commit_ok(&new_writer, invalidation(1)).await;
+    proxy.route_to(&new);
     eventually("the other server is read", async || {
         head(&reader).await == Some(there.head)
     })
@@ -229,7 +229,7 @@ async fn the_listed_permissions_suffice_and_without_them_all_heads_are_read() {
             server.cli(&["ACL", "LOG"]).contains(denied) && tracking_client(&server).is_none()
         })
         .await;
-        let newest = commits(&writer, invalidation(1)).await;
+        let newest = commit_ok(&writer, invalidation(1)).await;
         assert_eq!(head(&reader).await, Some(newest.head), "{denied}");
         assert_eq!(count_head_reads(&server, &reader).await, CHANNELS, "{denied}");
     }

@@ -10,8 +10,8 @@ use tokio_stream::StreamExt;
 
 use super::{adapter, config, shared};
 use crate::fixture::{
-    LONG, SLOT, broken, channel, commits, entry, eventually, head, invalidation, nonce, notifies_again, revocation,
-    revocation_commit, soon, start_epoch, subscribe, table, unique,
+    LONG_TTL, SLOT, channel, commit_ok, entry, eventually, head, invalidation, nonce, revocation, revocation_commit,
+    soon, start_epoch, subscribe, table, unique, wait_until_broken, wait_until_notified,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -83,13 +83,13 @@ async fn a_missing_second_copy_is_reported_in_time() {
 async fn a_frozen_primary_fails_the_heads_and_is_replaced() {
     let cluster = shared().await;
     let adapter = adapter(config(&cluster)).await;
-    commits(&adapter, invalidation(1)).await;
+    commit_ok(&adapter, invalidation(1)).await;
     let primary = cluster.primary_of(SLOT).await;
     cluster.pause(primary);
-    let answer = soon("an answer", adapter.heads()).await;
+    let result = soon("an answer", adapter.heads()).await;
     assert!(
-        matches!(answer, Err(PortError::Unavailable(_) | PortError::Unknown(_))),
-        "{answer:?}"
+        matches!(result, Err(PortError::Unavailable(_) | PortError::Unknown(_))),
+        "{result:?}"
     );
     eventually("the replica has taken over", async || adapter.heads().await.is_ok()).await;
     eventually("commits succeed", async || {
@@ -111,26 +111,26 @@ async fn a_frozen_primary_fails_the_heads_and_is_replaced() {
 async fn a_promotion_under_load_appends_every_commit_once() {
     let cluster = shared().await;
     let adapter = adapter(config(&cluster).log_entries(100_000)).await;
-    commits(&adapter, invalidation(1)).await;
+    commit_ok(&adapter, invalidation(1)).await;
     let replica = cluster.replica_of(cluster.primary_of(SLOT).await).await;
     let load = {
         let adapter = adapter.clone();
         tokio::spawn(async move {
             let (mut done, until) = (Vec::new(), Instant::now() + Duration::from_secs(3));
-            let mut unsure = 0;
+            let mut unknown_outcomes = 0;
             while Instant::now() < until {
                 match adapter.commit(invalidation(3)).await {
                     Ok(committed) => done.push(committed.entry.head.position),
-                    Err(PortError::Unknown(_)) => unsure += 1,
+                    Err(PortError::Unknown(_)) => unknown_outcomes += 1,
                     Err(_) => {}
                 }
             }
-            (done, unsure)
+            (done, unknown_outcomes)
         })
     };
     tokio::time::sleep(Duration::from_millis(500)).await;
     cluster.failover(replica, false).await;
-    let (done, unsure) = load.await.unwrap();
+    let (done, unknown_outcomes) = load.await.unwrap();
     // On a busy machine, the load can end before the adapter has found the new primary.
     eventually("the adapter finds the new primary", async || {
         adapter.heads().await.is_ok()
@@ -157,11 +157,18 @@ async fn a_promotion_under_load_appends_every_commit_once() {
         assert!(found.contains(position), "an acknowledged commit was lost");
     }
     assert!(done.len() > 50, "{} commits", done.len());
-    println!("{} commits, {unsure} unsure, {} in the log", done.len(), found.len());
-    assert!(found.len() <= done.len() + 1 + unsure, "a commit was sent twice");
+    println!(
+        "{} commits, {unknown_outcomes} unsure, {} in the log",
+        done.len(),
+        found.len()
+    );
+    assert!(
+        found.len() <= done.len() + 1 + unknown_outcomes,
+        "a commit was sent twice"
+    );
 }
 
-async fn statement_of(adapter: &RedisAdapter, commit: &Commit) -> Option<Payload> {
+async fn logged_payload(adapter: &RedisAdapter, commit: &Commit) -> Option<Payload> {
     let from = head(adapter).await?.position;
     let slice = Log::read(adapter, channel(), from, 10).await.ok()?;
     let entry = slice
@@ -180,8 +187,8 @@ async fn a_moving_slot_takes_revocations_and_loses_none() {
     let adapter = adapter(config(&cluster).cluster(name.clone())).await;
     let key = |what: &str| format!("authmesh:1:{name}:{{14}}:{what}");
     let kept = revocation(1);
-    let first_commit = commits(&adapter, revocation_commit(&kept)).await.head;
-    let taken = adapter.lease(entry(1), nonce(), None, LONG).await.unwrap();
+    let first_commit = commit_ok(&adapter, revocation_commit(&kept)).await.head;
+    let taken = adapter.lease(entry(1), nonce(), None, LONG_TTL).await.unwrap();
     assert!(matches!(taken, LeaseOutcome::Taken(..)));
     let mut notifications = subscribe(&adapter).await;
     let from = cluster.primary_of(SLOT).await;
@@ -218,24 +225,24 @@ async fn a_moving_slot_takes_revocations_and_loses_none() {
             "the channel's L2 entries are invalid"
         );
         assert_eq!(committed.entry.head.root, before.root);
-        notification_of(&mut notifications, &committed.entry.encode(), step).await;
+        wait_for_notification(&mut notifications, &committed.entry.encode(), step).await;
 
         // The revocation's bucket does not exist on either server.
         let mut other = revocation(u8::try_from(at + 2).unwrap());
         other.hour = 41;
         let attempted = revocation_commit(&other);
-        let answer = adapter.commit(attempted.clone()).await;
-        assert!(matches!(answer, Err(PortError::Partly(_))), "{step}: {answer:?}");
+        let result = adapter.commit(attempted.clone()).await;
+        assert!(matches!(result, Err(PortError::Partly(_))), "{step}: {result:?}");
         let log_only = head(&adapter).await.unwrap();
         assert_eq!(log_only.position.nonce, attempted.nonce, "{step}: the log has it");
         assert_eq!(
-            statement_of(&adapter, &attempted).await,
+            logged_payload(&adapter, &attempted).await,
             Some(Payload::Bare(attempted.statement.clone()))
         );
         let mut again = attempted.clone();
         again.bare_done = true;
-        let answer = adapter.commit(again).await;
-        assert!(matches!(answer, Err(PortError::Unavailable(_))), "{step}: {answer:?}");
+        let result = adapter.commit(again).await;
+        assert!(matches!(result, Err(PortError::Unavailable(_))), "{step}: {result:?}");
         assert_eq!(head(&adapter).await, Some(log_only), "{step}: it is not appended twice");
 
         // A node that joins now finds it beside the table.
@@ -247,14 +254,14 @@ async fn a_moving_slot_takes_revocations_and_loses_none() {
         // Earlier L2 entries are invalid, and L2 still works.
         let read = Store::read(&*adapter, entry(1)).await.unwrap();
         assert_eq!(read.head, Some(log_only), "{step}");
-        match adapter.lease(entry(2), nonce(), None, LONG).await {
+        match adapter.lease(entry(2), nonce(), None, LONG_TTL).await {
             Ok(LeaseOutcome::Taken(epoch, generation)) => {
                 assert_eq!((epoch, generation), (log_only.incarnation, log_only.generation));
             }
             Err(PortError::Unavailable(_)) => {}
             other => panic!("{step}: {other:?}"),
         }
-        adapter.increment(entry(3), 1, LONG).await.unwrap();
+        adapter.increment(entry(3), 1, LONG_TTL).await.unwrap();
         let started = start_epoch(&adapter, Some(Epoch(unique()))).await;
         assert_eq!(started, Ok(false), "{step}");
     }
@@ -276,11 +283,11 @@ async fn a_moving_slot_takes_revocations_and_loses_none() {
     .await;
     assert_eq!(table(&adapter).await, [kept, late]);
     assert_eq!(head(&adapter).await.unwrap().generation, first_commit.generation + 7);
-    notifies_again(&adapter, &mut notifications).await;
+    wait_until_notified(&adapter, &mut notifications).await;
 }
 
 /// Waits for this notification, and ignores all other events.
-async fn notification_of(notifications: &mut authmesh_core::ports::BusStream, notification: &[u8], step: &str) {
+async fn wait_for_notification(notifications: &mut authmesh_core::ports::BusStream, notification: &[u8], step: &str) {
     let heard = async {
         while let Some(event) = notifications.next().await {
             if event == BusEvent::Bell(notification.to_vec()) {
@@ -300,8 +307,8 @@ async fn a_channel_without_a_log_waits_for_its_moving_slot() {
     let to = cluster.primaries().await.into_iter().find(|n| *n != from).unwrap();
     cluster.begin_move(SLOT, from, to).await;
     for commit in [invalidation(1), revocation_commit(&revocation(1))] {
-        let answer = soon("an answer", adapter.commit(commit)).await;
-        assert!(matches!(answer, Err(PortError::Unavailable(_))), "{answer:?}");
+        let result = soon("an answer", adapter.commit(commit)).await;
+        assert!(matches!(result, Err(PortError::Unavailable(_))), "{result:?}");
     }
     assert_eq!(head(&adapter).await, None);
     cluster.end_move(SLOT, from, to).await;
@@ -312,12 +319,12 @@ async fn a_channel_without_a_log_waits_for_its_moving_slot() {
 async fn members_and_notifications_survive_a_dead_primary() {
     let cluster = shared().await;
     let adapter = adapter(config(&cluster)).await;
-    commits(&adapter, invalidation(1)).await;
+    commit_ok(&adapter, invalidation(1)).await;
     let mut notifications = adapter.subscribe().await.unwrap();
     adapter.announce(b"m".to_vec(), b"r".to_vec()).await.unwrap();
     cluster.kill(cluster.primary_of(SLOT).await);
-    broken(&mut notifications).await;
-    notifies_again(&adapter, &mut notifications).await;
+    wait_until_broken(&mut notifications).await;
+    wait_until_notified(&adapter, &mut notifications).await;
     eventually("members can be listed", async || {
         adapter.list().await.is_ok_and(|members| members.len() == 1)
     })

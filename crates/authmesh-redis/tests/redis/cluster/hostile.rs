@@ -17,7 +17,7 @@ const INFO: &str =
 type Replies = Arc<dyn Fn(&[String]) -> String + Send + Sync>;
 
 /// Serves the Redis protocol, with replies from `reply`.
-async fn fake(listener: TcpListener, reply: impl Fn(&[String]) -> String + Send + Sync + 'static) {
+async fn serve_fake(listener: TcpListener, reply: impl Fn(&[String]) -> String + Send + Sync + 'static) {
     let reply: Replies = Arc::new(reply);
     while let Ok((client, _)) = listener.accept().await {
         tokio::spawn(serve(client, Arc::clone(&reply)));
@@ -27,25 +27,25 @@ async fn fake(listener: TcpListener, reply: impl Fn(&[String]) -> String + Send 
 async fn serve(client: TcpStream, reply: Replies) -> std::io::Result<()> {
     let mut client = BufReader::new(client);
     loop {
-        let count = length(&mut client).await?;
+        let count = read_length(&mut client).await?;
         let mut words = Vec::new();
         for _ in 0..count {
-            let mut word = vec![0; length(&mut client).await? + 2];
+            let mut word = vec![0; read_length(&mut client).await? + 2];
             client.read_exact(&mut word).await?;
             word.truncate(word.len() - 2);
             words.push(String::from_utf8_lossy(&word).into_owned());
         }
-        let answer = match (words[0].as_str(), words.get(1).map(String::as_str)) {
+        let response = match (words[0].as_str(), words.get(1).map(String::as_str)) {
             ("HELLO", _) => "%1\r\n$5\r\nproto\r\n:3\r\n".to_owned(),
             ("CLIENT", _) => "+OK\r\n".to_owned(),
-            ("INFO", _) => text(INFO),
+            ("INFO", _) => bulk_string(INFO),
             ("EVAL" | "EVALSHA", _) if words[3].ends_with(":m") => ":1\r\n".to_owned(),
             _ => reply(&words),
         };
-        match answer.as_str() {
+        match response.as_str() {
             HANG_UP => return Ok(()),
             SILENCE => return std::future::pending().await,
-            answer => client.get_mut().write_all(answer.as_bytes()).await?,
+            response => client.get_mut().write_all(response.as_bytes()).await?,
         }
     }
 }
@@ -56,20 +56,20 @@ pub(super) const HANG_UP: &str = "hang up";
 pub(super) const SILENCE: &str = "silence";
 
 /// The only node of a cluster. It counts the commands.
-pub(super) struct Fake {
+pub(super) struct FakeNode {
     address: SocketAddr,
-    asked: Arc<Mutex<Vec<String>>>,
+    received: Arc<Mutex<Vec<String>>>,
 }
 
-impl Fake {
+impl FakeNode {
     /// `reply` also gets how often the command was sent before.
     pub(super) async fn start(reply: impl Fn(&[String], usize) -> String + Send + Sync + 'static) -> Self {
         let (listener, address) = listener().await;
-        let asked: Arc<Mutex<Vec<String>>> = Arc::default();
-        let all = Arc::clone(&asked);
-        tokio::spawn(fake(listener, move |words| match words[1].as_str() {
+        let received: Arc<Mutex<Vec<String>>> = Arc::default();
+        let all = Arc::clone(&received);
+        tokio::spawn(serve_fake(listener, move |words| match words[1].as_str() {
             "SLOTS" => slots(address),
-            "INFO" => text("cluster_state:ok\r\n"),
+            "INFO" => bulk_string("cluster_state:ok\r\n"),
             _ => {
                 let mut all = all.lock().unwrap();
                 let before = all.iter().filter(|name| **name == words[0]).count();
@@ -77,15 +77,15 @@ impl Fake {
                 reply(words, before)
             }
         }));
-        Self { address, asked }
+        Self { address, received }
     }
 
     pub(super) fn config(&self) -> RedisConfig {
         RedisConfig::new(&format!("redis://{}", self.address)).unwrap()
     }
 
-    pub(super) fn asked(&self, command: &str) -> usize {
-        self.asked
+    pub(super) fn command_count(&self, command: &str) -> usize {
+        self.received
             .lock()
             .unwrap()
             .iter()
@@ -95,7 +95,7 @@ impl Fake {
 }
 
 /// Reads a length: `*3` or `$5`, and the end of the line.
-async fn length(client: &mut BufReader<TcpStream>) -> std::io::Result<usize> {
+async fn read_length(client: &mut BufReader<TcpStream>) -> std::io::Result<usize> {
     let mut line = String::new();
     if client.read_line(&mut line).await? == 0 {
         return Err(std::io::ErrorKind::UnexpectedEof.into());
@@ -103,16 +103,16 @@ async fn length(client: &mut BufReader<TcpStream>) -> std::io::Result<usize> {
     Ok(line[1..].trim_end().parse().expect("a length"))
 }
 
-fn text(text: &str) -> String {
+fn bulk_string(text: &str) -> String {
     format!("${}\r\n{text}\r\n", text.len())
 }
 
 fn slots(at: SocketAddr) -> String {
-    let host = text(&at.ip().to_string());
+    let host = bulk_string(&at.ip().to_string());
     format!(
         "*1\r\n*3\r\n:0\r\n:16383\r\n*3\r\n{host}:{}\r\n{}",
         at.port(),
-        text("id")
+        bulk_string("id")
     )
 }
 
@@ -131,19 +131,19 @@ fn adapter(seeds: &[SocketAddr]) -> RedisAdapter {
 /// A primary that was replaced while it was cut off still claims its slots, and answers fastest.
 #[tokio::test]
 async fn the_slot_map_of_a_node_that_is_cut_off_is_not_used() {
-    let ((cut, cut_at), (sound, sound_at)) = (listener().await, listener().await);
-    tokio::spawn(fake(cut, move |words| match words[1].as_str() {
+    let ((cut, cut_at), (healthy, healthy_at)) = (listener().await, listener().await);
+    tokio::spawn(serve_fake(cut, move |words| match words[1].as_str() {
         "SLOTS" => slots(cut_at),
-        "INFO" => text("cluster_state:fail\r\n"),
+        "INFO" => bulk_string("cluster_state:fail\r\n"),
         _ => "-CLUSTERDOWN The cluster is down\r\n".to_owned(),
     }));
-    tokio::spawn(fake(sound, move |words| match words[1].as_str() {
-        "SLOTS" => slots(sound_at),
-        "INFO" => text("cluster_state:ok\r\n"),
+    tokio::spawn(serve_fake(healthy, move |words| match words[1].as_str() {
+        "SLOTS" => slots(healthy_at),
+        "INFO" => bulk_string("cluster_state:ok\r\n"),
         _ if words[0] == "EVAL" => ":1\r\n".to_owned(),
         _ => "*0\r\n".to_owned(),
     }));
-    for seeds in [[cut_at, sound_at], [sound_at, cut_at]] {
+    for seeds in [[cut_at, healthy_at], [healthy_at, cut_at]] {
         let adapter = adapter(&seeds);
         let heads = soon("heads", adapter.heads()).await;
         assert!(heads.is_ok(), "{heads:?}");
@@ -161,12 +161,12 @@ async fn the_slot_map_of_a_node_that_is_cut_off_is_not_used() {
 #[tokio::test]
 async fn bounded_everything_redirections_end() {
     let (listener, at) = listener().await;
-    let asked = Arc::new(AtomicUsize::new(0));
-    let count = Arc::clone(&asked);
-    tokio::spawn(fake(listener, move |words| {
+    let received = Arc::new(AtomicUsize::new(0));
+    let count = Arc::clone(&received);
+    tokio::spawn(serve_fake(listener, move |words| {
         match (words[0].as_str(), words[1].as_str()) {
             ("CLUSTER", "SLOTS") => slots(at),
-            ("CLUSTER", _) => text("cluster_state:ok\r\n"),
+            ("CLUSTER", _) => bulk_string("cluster_state:ok\r\n"),
             ("EVAL", _) => format!("-MOVED 115 {at}\r\n"),
             ("XREVRANGE", _) => {
                 count.fetch_add(1, Ordering::Relaxed);
@@ -178,7 +178,7 @@ async fn bounded_everything_redirections_end() {
     let adapter = adapter(&[at]);
     let heads = soon("an answer", adapter.heads()).await;
     assert!(matches!(heads, Err(PortError::Unavailable(_))), "{heads:?}");
-    let sent = asked.load(Ordering::Relaxed);
+    let sent = received.load(Ordering::Relaxed);
     assert!(sent <= 64 * 5, "{sent} requests for 64 heads");
     let committed = soon("an answer", adapter.commit(invalidation(1))).await;
     assert!(matches!(committed, Err(PortError::Unavailable(_))), "{committed:?}");

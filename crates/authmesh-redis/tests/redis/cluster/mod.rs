@@ -1,12 +1,12 @@
 //! The adapter on a real Redis Cluster.
 
+mod batches;
 mod conformance;
 mod faults;
 mod hostile;
 mod nodes;
 mod notifications;
 mod tls;
-mod together;
 mod tracking;
 mod values;
 

@@ -21,23 +21,23 @@ use crate::nodes::{accepts, node, refuses};
 
 /// The coherence lease (3 s), the time until this cluster replaces a primary (2.6 s at a node timeout of 1 s), one
 /// watermark period, one repair, and a margin for a busy machine.
-const BOUND: Duration = Duration::from_secs(8);
+const MAX_REVOCATION_DELAY: Duration = Duration::from_secs(8);
 /// Longer than the lease, which ends if a channel cannot be confirmed for so long.
-const STABLE: Duration = Duration::from_secs(4);
+const STABLE_PERIOD: Duration = Duration::from_secs(4);
 /// The time between revocations. The nodes take turns.
-const EVERY: Duration = Duration::from_millis(25);
+const REVOCATION_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The hash tags of some channels, spread over all primaries.
 const TAGS: [&str; 16] = [
     "14", "6h", "29", "5e", "7f", "7w", "4k", "6", "7a", "7p", "4l", "1", "13", "6o", "5s", "5b",
 ];
 
-const BEGINNING: Position = Position {
+const LOG_START: Position = Position {
     id: StreamId { millis: 0, sequence: 0 },
     nonce: Nonce([0; 16]),
 };
 
-struct Scene {
+struct Fixture {
     cluster: ClusterLoan,
     config: RedisConfig,
     issuer: TestIssuer,
@@ -54,7 +54,7 @@ struct Receipts {
     failed: usize,
 }
 
-impl Scene {
+impl Fixture {
     async fn new() -> Self {
         let cluster = shared().await;
         let config = config(&cluster);
@@ -63,22 +63,22 @@ impl Scene {
         for name in ["a", "b", "c"] {
             nodes.push(node(name, RedisAdapter::lazy(config.clone()).unwrap(), &issuer).await);
         }
-        let scene = Self {
+        let fixture = Self {
             cluster,
             config,
             issuer,
             nodes,
             revoked: Arc::default(),
         };
-        let token = scene.issuer.token("unaffected");
-        for mesh in &scene.nodes {
+        let token = fixture.issuer.token("unaffected");
+        for mesh in &fixture.nodes {
             eventually("the node is coherent", async || accepts(mesh, &token).await).await;
         }
-        scene
+        fixture
     }
 
     /// A new node, which knows only what Redis contains.
-    async fn newcomer(&self) -> AuthMesh {
+    async fn start_new_node(&self) -> AuthMesh {
         node("late", RedisAdapter::lazy(self.config.clone()).unwrap(), &self.issuer).await
     }
 
@@ -87,7 +87,7 @@ impl Scene {
         let adapter = RedisAdapter::lazy(self.config.clone()).unwrap();
         let mut log_only = 0;
         for channel in ChannelId::all() {
-            let slice = adapter.read(channel, BEGINNING, 4096).await.unwrap();
+            let slice = adapter.read(channel, LOG_START, 4096).await.unwrap();
             let is_log_only =
                 |entry: &&LogEntry| matches!(&entry.payload, Payload::Bare(statement) if !statement.is_empty());
             log_only += slice.entries.iter().filter(is_log_only).count();
@@ -111,7 +111,7 @@ impl Scene {
             stop.store(true, Ordering::Release);
         };
         let (receipts, worst, ()) = tokio::join!(self.revoke_until(&stop), self.observe_until(&stop), act);
-        let (recovered, late) = self.recovered(worst).await;
+        let (recovered, late) = self.wait_for_recovery(worst).await;
         println!(
             "{what}: {} revoked ({receipts:?}), served for at most {late:?}, coherent {recovered:?} after the load; \
              {:?} in all",
@@ -140,7 +140,7 @@ impl Scene {
                 receipt
             });
             n += 1;
-            tokio::time::sleep(EVERY).await;
+            tokio::time::sleep(REVOCATION_INTERVAL).await;
         }
         let mut receipts = Receipts::default();
         while let Some(receipt) = waiting.join_next().await {
@@ -171,10 +171,10 @@ impl Scene {
         for (mesh, refused) in self.nodes.iter().zip(refused) {
             refused.resize(revoked.len(), false);
             for ((at, token), refused) in revoked.iter().zip(refused) {
-                let asked = Instant::now();
+                let requested_at = Instant::now();
                 // On a sensitive route, so that a blind node accepts nothing.
                 if accepts(mesh, token).await {
-                    worst = worst.max(asked.saturating_duration_since(*at));
+                    worst = worst.max(requested_at.saturating_duration_since(*at));
                     assert!(!*refused, "a token that was refused is served again");
                 } else {
                     *refused = refuses(mesh, token).await;
@@ -186,11 +186,11 @@ impl Scene {
 
     /// Waits until all nodes are coherent for a while and refuse all revoked tokens, and checks that a new node refuses
     /// them too. Returns how long recovery took, and the longest time for which a revoked token was served.
-    async fn recovered(&self, mut worst: Duration) -> (Duration, Duration) {
+    async fn wait_for_recovery(&self, mut worst: Duration) -> (Duration, Duration) {
         let began = Instant::now();
         let mut refused = vec![Vec::new(); self.nodes.len()];
         let (mut since, mut first) = (None, Duration::ZERO);
-        while since.is_none_or(|since: Instant| since.elapsed() < STABLE) {
+        while since.is_none_or(|since: Instant| since.elapsed() < STABLE_PERIOD) {
             worst = worst.max(self.observe(&mut refused).await);
             let healthy = self.nodes.iter().all(|mesh| mesh.health().coherent);
             let all_refused = refused.iter().flatten().all(|refused| *refused);
@@ -212,7 +212,7 @@ impl Scene {
         // Nodes also store how long revocations live.
         let guarantees = lifetimes::scope(&Namer::new(&key_ring(), "authmesh"));
         eventually("the tables contain all revocations", async || {
-            let mut held = 0;
+            let mut stored = 0;
             for channel in ChannelId::all() {
                 let elements = adapter
                     .load(channel, None)
@@ -221,12 +221,12 @@ impl Scene {
                 let revocations = elements
                     .iter()
                     .filter(|revocation| !revocation.field.starts_with(guarantees.as_bytes()));
-                held += revocations.count();
+                stored += revocations.count();
             }
-            held == self.revoked().len()
+            stored == self.revoked().len()
         })
         .await;
-        let late = self.newcomer().await;
+        let late = self.start_new_node().await;
         for (_, token) in self.revoked() {
             eventually("the new node refuses", async || refuses(&late, &token).await).await;
         }
@@ -236,22 +236,25 @@ impl Scene {
 
 /// Checks that no revoked token is served for longer than the bound. Needs an idle machine, because it measures
 /// real time.
-async fn bounded_under_load(what: &str, fault: impl AsyncFnOnce(&Scene)) -> Scene {
-    let scene = Scene::new().await;
-    let late = scene.under_load(what, fault).await;
-    assert!(late < BOUND, "{what}: a token was served {late:?} after it was revoked");
-    scene
+async fn bounded_under_load(what: &str, fault: impl AsyncFnOnce(&Fixture)) -> Fixture {
+    let fixture = Fixture::new().await;
+    let late = fixture.under_load(what, fault).await;
+    assert!(
+        late < MAX_REVOCATION_DELAY,
+        "{what}: a token was served {late:?} after it was revoked"
+    );
+    fixture
 }
 
-async fn serving(cluster: &RedisCluster) -> usize {
+async fn test_slot_primary(cluster: &RedisCluster) -> usize {
     cluster.primary_of(SLOT).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures time, on an idle machine: cargo xtask soak"]
 async fn bounded_blindness_a_primary_is_killed_under_load() {
-    bounded_under_load("primary killed", async |scene| {
-        scene.cluster.kill(serving(&scene.cluster).await);
+    bounded_under_load("primary killed", async |fixture| {
+        fixture.cluster.kill(test_slot_primary(&fixture.cluster).await);
         tokio::time::sleep(Duration::from_secs(3)).await;
     })
     .await;
@@ -259,11 +262,14 @@ async fn bounded_blindness_a_primary_is_killed_under_load() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revocations_during_a_takeover_are_refused_everywhere() {
-    let scene = Scene::new().await;
-    scene
-        .under_load("CLUSTER FAILOVER TAKEOVER", async |scene| {
-            let replica = scene.cluster.replica_of(serving(&scene.cluster).await).await;
-            scene.cluster.failover(replica, true).await;
+    let fixture = Fixture::new().await;
+    fixture
+        .under_load("CLUSTER FAILOVER TAKEOVER", async |fixture| {
+            let replica = fixture
+                .cluster
+                .replica_of(test_slot_primary(&fixture.cluster).await)
+                .await;
+            fixture.cluster.failover(replica, true).await;
         })
         .await;
 }
@@ -271,8 +277,8 @@ async fn revocations_during_a_takeover_are_refused_everywhere() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures time, on an idle machine: cargo xtask soak"]
 async fn no_lost_statement_is_silent_slots_move_under_load() {
-    let scene = bounded_under_load("slot migration", async |scene| {
-        let cluster = &scene.cluster;
+    let fixture = bounded_under_load("slot migration", async |fixture| {
+        let cluster = &fixture.cluster;
         let mut moves = Vec::new();
         for tag in TAGS {
             let slot = cluster.slot_of(tag).await;
@@ -287,8 +293,8 @@ async fn no_lost_statement_is_silent_slots_move_under_load() {
             }
             tokio::time::sleep(Duration::from_millis(500)).await;
             // A new node gets from the log what the table lacks.
-            let known = scene.revoked();
-            let (late, good) = (scene.newcomer().await, scene.issuer.token("unaffected"));
+            let known = fixture.revoked();
+            let (late, good) = (fixture.start_new_node().await, fixture.issuer.token("unaffected"));
             eventually("the new node is coherent", async || accepts(&late, &good).await).await;
             for (at, token) in known {
                 // The latest revocations may not have reached the log yet.
@@ -307,7 +313,7 @@ async fn no_lost_statement_is_silent_slots_move_under_load() {
     })
     .await;
     // All nodes notice again and again that the table lacks revocations, but must not fill the log with them.
-    let (log_only, revoked) = (scene.log_only_entries().await, scene.revoked().len());
+    let (log_only, revoked) = (fixture.log_only_entries().await, fixture.revoked().len());
     println!("{log_only} log-only entries for {revoked} revocations");
     // A quarter of the channels moves, for less than half of the time.
     assert!(
@@ -319,9 +325,9 @@ async fn no_lost_statement_is_silent_slots_move_under_load() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures time, on an idle machine: cargo xtask soak"]
 async fn no_lost_statement_is_silent_subscribers_killed_under_load() {
-    bounded_under_load("CLIENT KILL TYPE pubsub", async |scene| {
+    bounded_under_load("CLIENT KILL TYPE pubsub", async |fixture| {
         for _ in 0..3 {
-            scene.cluster.client_kill_pubsub().await;
+            fixture.cluster.client_kill_pubsub().await;
             tokio::time::sleep(Duration::from_millis(300)).await;
         }
     })
@@ -331,9 +337,9 @@ async fn no_lost_statement_is_silent_subscribers_killed_under_load() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures time, on an idle machine: cargo xtask soak"]
 async fn bounded_blindness_a_primary_sleeps_under_load() {
-    bounded_under_load("DEBUG SLEEP 2", async |scene| {
-        let primary = serving(&scene.cluster).await;
-        let _ = scene.cluster.cli(primary, &["DEBUG", "SLEEP", "2"]).await;
+    bounded_under_load("DEBUG SLEEP 2", async |fixture| {
+        let primary = test_slot_primary(&fixture.cluster).await;
+        let _ = fixture.cluster.cli(primary, &["DEBUG", "SLEEP", "2"]).await;
     })
     .await;
 }
@@ -341,16 +347,16 @@ async fn bounded_blindness_a_primary_sleeps_under_load() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures time, on an idle machine: cargo xtask soak"]
 async fn revocations_survive_redis_every_primary_is_emptied_under_load() {
-    bounded_under_load("FLUSHALL", async |scene| scene.cluster.flushall().await).await;
+    bounded_under_load("FLUSHALL", async |fixture| fixture.cluster.flushall().await).await;
 }
 
 /// A failover loses acknowledged writes. The nodes commit them again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures time, on an idle machine: cargo xtask soak"]
 async fn revocations_survive_redis_a_lagging_replica_takes_over() {
-    bounded_under_load("promoted without the last writes", async |scene| {
-        let cluster = &scene.cluster;
-        let primary = serving(cluster).await;
+    bounded_under_load("promoted without the last writes", async |fixture| {
+        let cluster = &fixture.cluster;
+        let primary = test_slot_primary(cluster).await;
         let replica = cluster.replica_of(primary).await;
         // The frozen replica never gets the last writes: the link is cut, and the primary dies.
         cluster.pause(replica);

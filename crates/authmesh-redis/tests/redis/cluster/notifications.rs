@@ -10,15 +10,15 @@ use authmesh_tests::redis_cluster::RedisCluster;
 use tokio_stream::StreamExt;
 
 use super::{adapter, config, shared};
-use crate::fixture::{SLOT, commits, invalidation, subscribe};
+use crate::fixture::{SLOT, commit_ok, invalidation, subscribe};
 
 /// How long to watch after a fault. The cluster replaces a dead or frozen node within 2.6 s.
 const OUTAGE: Duration = Duration::from_secs(7);
 const NO_OUTAGE: Duration = Duration::from_secs(3);
-const EVERY: Duration = Duration::from_millis(10);
+const COMMIT_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Default)]
-struct Seen {
+struct NotificationStats {
     published: usize,
     lost: usize,
     /// Lost without a later report that some may be missing.
@@ -30,60 +30,60 @@ struct Seen {
 }
 
 /// Commits all the time, and compares the commits with the notifications.
-async fn watch(cluster: &RedisCluster, watched: Duration, fault: impl AsyncFnOnce(&RedisCluster)) -> Seen {
+async fn watch(cluster: &RedisCluster, watched: Duration, fault: impl AsyncFnOnce(&RedisCluster)) -> NotificationStats {
     let (writer, reader) = {
         let config = config(cluster).log_entries(100_000);
         (adapter(config.clone()).await, adapter(config).await)
     };
-    commits(&writer, invalidation(1)).await;
+    commit_ok(&writer, invalidation(1)).await;
     let mut notifications = subscribe(&reader).await;
     let began = Instant::now();
     let until = began + Duration::from_millis(500) + watched;
     let listening = tokio::spawn(async move {
-        let (mut heard, mut reports) = (BTreeMap::new(), Vec::new());
+        let (mut received, mut reports) = (BTreeMap::new(), Vec::new());
         let end = tokio::time::Instant::from_std(until + Duration::from_millis(500));
         while let Ok(Some(event)) = tokio::time::timeout_at(end, notifications.next()).await {
             match event {
                 BusEvent::Bell(notification) => {
-                    heard.entry(notification).or_insert_with(Instant::now);
+                    received.entry(notification).or_insert_with(Instant::now);
                 }
                 BusEvent::Broken => reports.push(Instant::now()),
             }
         }
-        (heard, reports)
+        (received, reports)
     });
     let writing = tokio::spawn(write(writer, until));
     tokio::time::sleep(Duration::from_millis(500)).await;
     fault(cluster).await;
     let done = writing.await.unwrap();
-    let (heard, reports) = listening.await.unwrap();
-    let mut seen = Seen {
+    let (received, reports) = listening.await.unwrap();
+    let mut stats = NotificationStats {
         published: done.len(),
-        ..Seen::default()
+        ..NotificationStats::default()
     };
     let mut last: Option<Instant> = None;
     let mut missed: Option<Instant> = None;
     for (at, notification) in &done {
         if let Some(last) = last.replace(*at) {
-            seen.outage = seen.outage.max(*at - last);
+            stats.outage = stats.outage.max(*at - last);
         }
-        if heard.contains_key(notification) {
+        if received.contains_key(notification) {
             if let Some(since) = missed.take() {
-                seen.gap = seen.gap.max(*at - since);
+                stats.gap = stats.gap.max(*at - since);
             }
         } else {
-            seen.lost += 1;
+            stats.lost += 1;
             missed.get_or_insert(*at);
             // The report may come late, but it must come.
             if !reports.iter().any(|report| report >= at) {
-                seen.unreported += 1;
+                stats.unreported += 1;
             }
         }
     }
     if let Some(since) = missed {
-        seen.gap = seen.gap.max(until - since);
+        stats.gap = stats.gap.max(until - since);
     }
-    seen
+    stats
 }
 
 async fn write(writer: Arc<RedisAdapter>, until: Instant) -> Vec<(Instant, Vec<u8>)> {
@@ -93,7 +93,7 @@ async fn write(writer: Arc<RedisAdapter>, until: Instant) -> Vec<(Instant, Vec<u
         if let Ok(committed) = writer.commit(invalidation(3)).await {
             done.push((at, committed.entry.encode()));
         }
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(COMMIT_INTERVAL).await;
     }
     done
 }
@@ -149,16 +149,16 @@ async fn no_fault_loses_a_notification_silently() {
     ));
     println!("| fault | notifications | lost | unreported | longest gap | no commit for |");
     println!("| --- | --- | --- | --- | --- | --- |");
-    for (fault, seen) in &rows {
+    for (fault, stats) in &rows {
         println!(
             "| {fault} | {} | {} | {} | {:?} | {:?} |",
-            seen.published, seen.lost, seen.unreported, seen.gap, seen.outage
+            stats.published, stats.lost, stats.unreported, stats.gap, stats.outage
         );
     }
-    for (fault, seen) in rows {
-        assert_eq!(seen.unreported, 0, "{fault}");
-        assert!(seen.published > 100, "{fault}: only {} commits", seen.published);
-        assert!(seen.gap < Duration::from_secs(5), "{fault}: a gap of {:?}", seen.gap);
+    for (fault, stats) in rows {
+        assert_eq!(stats.unreported, 0, "{fault}");
+        assert!(stats.published > 100, "{fault}: only {} commits", stats.published);
+        assert!(stats.gap < Duration::from_secs(5), "{fault}: a gap of {:?}", stats.gap);
     }
 }
 
@@ -169,15 +169,15 @@ async fn no_fault_loses_a_notification_silently() {
 async fn no_change_of_roles_loses_a_notification_silently() {
     let cluster = shared().await;
     for round in 0..6 {
-        let seen = watch(&cluster, Duration::from_millis(1200), async |cluster| {
+        let stats = watch(&cluster, Duration::from_millis(1200), async |cluster| {
             let replica = cluster.replica_of(cluster.primary_of(SLOT).await).await;
             cluster.failover(replica, false).await;
         })
         .await;
         assert_eq!(
-            seen.unreported, 0,
+            stats.unreported, 0,
             "round {round}: {} of {} lost",
-            seen.lost, seen.published
+            stats.lost, stats.published
         );
         cluster.heal().await;
     }

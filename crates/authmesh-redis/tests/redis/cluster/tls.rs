@@ -6,13 +6,13 @@ use authmesh_tests::certificates::Authority;
 use authmesh_tests::redis_cluster::RedisCluster;
 
 use super::adapter;
-use crate::fixture::{commits, entry, invalidation, notifies_again, subscribe};
+use crate::fixture::{commit_ok, entry, invalidation, subscribe, wait_until_notified};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_connection_reads_and_checks_the_certificates() {
     let authority = Authority::new();
     let cluster = RedisCluster::start_tls(&authority).await;
-    let (own, strange) = (authority.sign("client"), Authority::new());
+    let (own, untrusted) = (authority.sign("client"), Authority::new());
     let urls = cluster.urls();
     let config = || RedisConfig::new(&urls[0]).unwrap().seeds(&urls[1..]).unwrap();
     let trusting = || config().ca_file(authority.certificate());
@@ -22,7 +22,7 @@ async fn each_connection_reads_and_checks_the_certificates() {
         (
             "another authority is configured",
             config()
-                .ca_file(strange.certificate())
+                .ca_file(untrusted.certificate())
                 .client_certificate(&own.certificate, &own.key),
         ),
         ("the client certificate is missing", trusting()),
@@ -36,25 +36,25 @@ async fn each_connection_reads_and_checks_the_certificates() {
     std::fs::copy(&own.certificate, &certificate).unwrap();
     std::fs::copy(&own.key, &key).unwrap();
     let adapter = adapter(trusting().client_certificate(&certificate, &key)).await;
-    let done = commits(&adapter, invalidation(1)).await;
+    let done = commit_ok(&adapter, invalidation(1)).await;
     assert_eq!(done.head.previous, None);
     let mut notifications = subscribe(&adapter).await;
-    notifies_again(&adapter, &mut notifications).await;
+    wait_until_notified(&adapter, &mut notifications).await;
 
     // The next connection reads the new files.
-    let strange = strange.sign("stranger");
-    std::fs::copy(&strange.certificate, &certificate).unwrap();
-    std::fs::copy(&strange.key, &key).unwrap();
-    cannot_subscribe(&adapter).await;
+    let untrusted = untrusted.sign("stranger");
+    std::fs::copy(&untrusted.certificate, &certificate).unwrap();
+    std::fs::copy(&untrusted.key, &key).unwrap();
+    assert_subscribe_fails(&adapter).await;
     let read = Store::read(&*adapter, entry(1)).await;
     assert!(read.is_err(), "so does that for cached values: {read:?}");
     std::fs::copy(&own.certificate, &certificate).unwrap();
     std::fs::copy(&own.key, &key).unwrap();
     Store::read(&*adapter, entry(1)).await.unwrap();
-    notifies_again(&adapter, &mut subscribe(&adapter).await).await;
+    wait_until_notified(&adapter, &mut subscribe(&adapter).await).await;
 }
 
-async fn cannot_subscribe(adapter: &RedisAdapter) {
+async fn assert_subscribe_fails(adapter: &RedisAdapter) {
     let refused = authmesh_core::ports::Bus::subscribe(adapter).await;
     assert!(refused.is_err(), "a new connection uses the current certificate");
 }

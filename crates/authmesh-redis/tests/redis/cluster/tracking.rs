@@ -7,7 +7,7 @@ use authmesh_redis::RedisAdapter;
 use authmesh_tests::redis_cluster::RedisCluster;
 
 use super::{adapter, config, shared};
-use crate::fixture::{SLOT, channel, commits, eventually, head, invalidation};
+use crate::fixture::{SLOT, channel, commit_ok, eventually, head, invalidation};
 use crate::tracking::{count_calls, create_logs};
 
 /// An adapter that has cached the heads of the primary of [`SLOT`], and another one that writes.
@@ -33,7 +33,7 @@ async fn the_next_read_has_each_commit_while_a_slot_moves() {
     let from = cluster.primary_of(SLOT).await;
     let to = cluster.primaries().await.into_iter().find(|n| *n != from).unwrap();
     let commit_is_read = async || {
-        let newest = commits(&writer, invalidation(1)).await;
+        let newest = commit_ok(&writer, invalidation(1)).await;
         assert_eq!(head(&reader).await, Some(newest.head));
     };
     cluster.begin_move(SLOT, from, to).await;
@@ -77,7 +77,7 @@ async fn no_cached_head_counts_after_a_failover() {
     let replica = cluster.replica_of(cluster.primary_of(SLOT).await).await;
     cluster.failover(replica, false).await;
     cluster.healthy().await;
-    let newest = commits(&writer, invalidation(1)).await;
+    let newest = commit_ok(&writer, invalidation(1)).await;
     eventually("the heads are read", async || {
         let heads = reader.heads().await;
         let check = |heads: &Vec<_>| assert_eq!(heads[channel().index()], Some(newest.head));

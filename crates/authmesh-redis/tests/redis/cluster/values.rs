@@ -9,10 +9,10 @@ use authmesh_redis::RedisAdapter;
 use authmesh_tests::redis_cluster::{NODES, RedisCluster};
 
 use super::{adapter, config, shared};
-use crate::fixture::{LONG, SLOT, commits, entry, eventually, invalidation, nonce, soon};
+use crate::fixture::{LONG_TTL, SLOT, commit_ok, entry, eventually, invalidation, nonce, soon};
 
 /// An entry that has another primary than those of [`entry`], wherever earlier tests have moved them.
-async fn elsewhere(cluster: &RedisCluster) -> EntryName {
+async fn entry_on_other_primary(cluster: &RedisCluster) -> EntryName {
     let primary = cluster.primary_of(SLOT).await;
     for channel in 1..64 {
         if cluster.primary_of(u16::from(channel) * 256 + 128).await != primary {
@@ -23,7 +23,7 @@ async fn elsewhere(cluster: &RedisCluster) -> EntryName {
 }
 
 /// Closes the connections for cached values to all nodes. Returns how many there were.
-async fn cut(cluster: &RedisCluster) -> usize {
+async fn kill_value_connections(cluster: &RedisCluster) -> usize {
     let mut cut = 0;
     for n in 0..NODES {
         let clients = cluster.cli(n, &["CLIENT", "LIST"]).await.unwrap();
@@ -39,23 +39,23 @@ async fn cut(cluster: &RedisCluster) -> usize {
     cut
 }
 
-async fn reads(adapter: &RedisAdapter, other: EntryName) -> bool {
+async fn can_read(adapter: &RedisAdapter, other: EntryName) -> bool {
     Store::read(adapter, entry(1)).await.is_ok() && Store::read(adapter, other).await.is_ok()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connection_that_is_cut_is_replaced_and_delays_no_proof() {
     let cluster = shared().await;
-    let other = elsewhere(&cluster).await;
+    let other = entry_on_other_primary(&cluster).await;
     let adapter = adapter(config(&cluster)).await;
-    commits(&adapter, invalidation(1)).await;
-    assert!(reads(&adapter, other).await);
+    commit_ok(&adapter, invalidation(1)).await;
+    assert!(can_read(&adapter, other).await);
     for _ in 0..3 {
-        assert_eq!(cut(&cluster).await, 2, "one to each primary in use");
+        assert_eq!(kill_value_connections(&cluster).await, 2, "one to each primary in use");
         adapter.heads().await.expect("heads have a connection of their own");
-        eventually("values are read", async || reads(&adapter, other).await).await;
+        eventually("values are read", async || can_read(&adapter, other).await).await;
     }
-    let taken = adapter.lease(entry(1), nonce(), None, LONG).await.unwrap();
+    let taken = adapter.lease(entry(1), nonce(), None, LONG_TTL).await.unwrap();
     assert!(matches!(taken, LeaseOutcome::Taken(..)), "{taken:?}");
 }
 
@@ -63,9 +63,9 @@ async fn a_connection_that_is_cut_is_replaced_and_delays_no_proof() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_frozen_primary_holds_up_only_its_own_values_until_it_is_replaced() {
     let cluster = shared().await;
-    let other = elsewhere(&cluster).await;
+    let other = entry_on_other_primary(&cluster).await;
     let adapter = adapter(config(&cluster)).await;
-    assert!(reads(&adapter, other).await);
+    assert!(can_read(&adapter, other).await);
     let primary = cluster.primary_of(SLOT).await;
     cluster.pause(primary);
     let held_up = {
@@ -76,12 +76,12 @@ async fn a_frozen_primary_holds_up_only_its_own_values_until_it_is_replaced() {
         Store::read(&*adapter, other).await.expect("another server has it");
     }
     assert!(!held_up.is_finished(), "the frozen server does not answer");
-    let answer = soon("an answer", held_up).await.unwrap();
-    assert!(matches!(answer, Err(PortError::Unknown(_))), "{answer:?}");
+    let result = soon("an answer", held_up).await.unwrap();
+    assert!(matches!(result, Err(PortError::Unknown(_))), "{result:?}");
     // The node notices by the heads, which it reads every second.
     eventually("the replica has the values", async || {
         let _ = adapter.heads().await;
-        reads(&adapter, other).await
+        can_read(&adapter, other).await
     })
     .await;
     assert!(!cluster.runs(primary));
@@ -91,7 +91,7 @@ async fn a_frozen_primary_holds_up_only_its_own_values_until_it_is_replaced() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_password_that_is_replaced_is_taken_up() {
     let cluster = shared().await;
-    let other = elsewhere(&cluster).await;
+    let other = entry_on_other_primary(&cluster).await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("password");
     let replace = async |password: &str| {
@@ -106,12 +106,12 @@ async fn a_password_that_is_replaced_is_taken_up() {
     };
     replace("one").await;
     let adapter = adapter(config(&cluster).username("rotated").password_file(&file)).await;
-    assert!(reads(&adapter, other).await);
+    assert!(can_read(&adapter, other).await);
     replace("two").await;
-    assert!(reads(&adapter, other).await, "open connections stay in use");
-    cut(&cluster).await;
+    assert!(can_read(&adapter, other).await, "open connections stay in use");
+    kill_value_connections(&cluster).await;
     eventually("new connections have the new password", async || {
-        reads(&adapter, other).await
+        can_read(&adapter, other).await
     })
     .await;
     drop(adapter);
@@ -123,18 +123,19 @@ async fn a_password_that_is_replaced_is_taken_up() {
 /// A caller that waits less than the limit of a reply must not keep a dead connection in use.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_silent_connection_is_replaced_although_its_callers_give_up() {
-    let server = super::hostile::Fake::start(|words, asked| match words[0].as_str() {
-        "MGET" if asked == 0 => super::hostile::SILENCE.to_owned(),
+    let server = super::hostile::FakeNode::start(|words, earlier_calls| match words[0].as_str() {
+        "MGET" if earlier_calls == 0 => super::hostile::SILENCE.to_owned(),
         "MGET" => "*1\r\n$-1\r\n".to_owned(),
         _ => "*0\r\n".to_owned(),
     })
     .await;
     let config = server.config().response_timeout(Duration::from_millis(300));
     let adapter = RedisAdapter::lazy(config.replica_wait(Duration::from_millis(1))).unwrap();
-    let impatient = async || tokio::time::timeout(Duration::from_millis(100), Store::read(&adapter, entry(1))).await;
-    assert!(impatient().await.is_err(), "the server is silent");
+    let read_with_timeout =
+        async || tokio::time::timeout(Duration::from_millis(100), Store::read(&adapter, entry(1))).await;
+    assert!(read_with_timeout().await.is_err(), "the server is silent");
     eventually("a new connection is answered", async || {
-        matches!(impatient().await, Ok(Ok(_)))
+        matches!(read_with_timeout().await, Ok(Ok(_)))
     })
     .await;
 }
@@ -142,15 +143,15 @@ async fn a_silent_connection_is_replaced_although_its_callers_give_up() {
 /// It may have been carried out: a counter would count twice.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_library_repeats_no_request_that_was_sent() {
-    let server = super::hostile::Fake::start(|words, _| match words[0].as_str() {
+    let server = super::hostile::FakeNode::start(|words, _| match words[0].as_str() {
         "EVALSHA" => super::hostile::HANG_UP.to_owned(),
         _ => "*0\r\n".to_owned(),
     })
     .await;
     let adapter = RedisAdapter::lazy(server.config()).unwrap();
-    let answer = soon("an answer", adapter.increment(entry(1), 1, LONG)).await;
-    assert!(matches!(answer, Err(PortError::Unknown(_))), "{answer:?}");
-    assert_eq!(server.asked("EVALSHA"), 1);
+    let result = soon("an answer", adapter.increment(entry(1), 1, LONG_TTL)).await;
+    assert!(matches!(result, Err(PortError::Unknown(_))), "{result:?}");
+    assert_eq!(server.command_count("EVALSHA"), 1);
 }
 
 /// The task of the cluster client ends with the runtime that it was started on.
@@ -158,7 +159,7 @@ async fn the_library_repeats_no_request_that_was_sent() {
 fn an_adapter_outlives_its_first_runtime() {
     let runtime = || tokio::runtime::Runtime::new().unwrap();
     let servers = runtime();
-    let server = servers.block_on(super::hostile::Fake::start(|words, _| match words[0].as_str() {
+    let server = servers.block_on(super::hostile::FakeNode::start(|words, _| match words[0].as_str() {
         "MGET" => "*1\r\n$-1\r\n".to_owned(),
         _ => "*0\r\n".to_owned(),
     }));

@@ -8,7 +8,7 @@ use authmesh_proto::statement::{Note, Revocation, Statement, StatementBody};
 use authmesh_sim::redis::{Element, Op, State};
 use authmesh_sim::rng::Rng;
 
-use crate::fixture::{LONG, channel, entry};
+use crate::fixture::{LONG_TTL, channel, entry};
 
 /// A TTL in nanoseconds that ends before the next command.
 pub(super) const SHORT_TTL: u64 = 1_000_000;
@@ -44,7 +44,7 @@ impl Commands {
     }
 
     /// Draws a command. It reads `model` for what a node would know, such as the current epoch.
-    pub(super) fn draw(&mut self, model: &State, now: u64) -> Op {
+    pub(super) fn sample(&mut self, model: &State, now: u64) -> Op {
         if self.rng.per_mille(30) {
             self.position = model.head().map_or(self.position, |head| head.position);
         }
@@ -114,7 +114,7 @@ impl Commands {
         if self.rng.per_mille(100) {
             SHORT_TTL
         } else {
-            LONG.as_nanos() as u64
+            LONG_TTL.as_nanos() as u64
         }
     }
 

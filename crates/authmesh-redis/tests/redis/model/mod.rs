@@ -60,7 +60,7 @@ impl Comparison {
 
     async fn run(&mut self, count: usize) {
         for _ in 0..count {
-            let op = self.commands.draw(&self.model, self.elapsed);
+            let op = self.commands.sample(&self.model, self.elapsed);
             self.compare(&op).await;
         }
         self.compare(&Op::Load(channel())).await;

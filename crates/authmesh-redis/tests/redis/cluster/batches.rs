@@ -4,17 +4,17 @@ use authmesh_core::ports::{Log, PortError};
 use authmesh_proto::log::Payload;
 
 use super::{adapter, config, shared};
-use crate::fixture::{SLOT, commits, eventually, invalidation, revocation, revocation_commit, table};
-use crate::together::together;
+use crate::batches::commit_batch;
+use crate::fixture::{SLOT, commit_ok, eventually, invalidation, revocation, revocation_commit, table};
 
 #[tokio::test]
 async fn commits_in_one_call_wait_for_one_replica_together() {
     let cluster = shared().await;
     let adapter = adapter(config(&cluster)).await;
-    let first = commits(&adapter, invalidation(0)).await;
+    let first = commit_ok(&adapter, invalidation(0)).await;
     let primary = cluster.primary_of(SLOT).await;
-    let orders = (1..20).map(invalidation).collect();
-    let outcomes = together(|| cluster.pause(primary), || cluster.resume(primary), &adapter, orders).await;
+    let batch = (1..20).map(invalidation).collect();
+    let outcomes = commit_batch(|| cluster.pause(primary), || cluster.resume(primary), &adapter, batch).await;
     let mut previous = first.head.position;
     for outcome in outcomes {
         let done = outcome.unwrap();
@@ -29,21 +29,21 @@ async fn while_a_slot_moves_each_statement_has_its_own_result() {
     let cluster = shared().await;
     let adapter = adapter(config(&cluster)).await;
     let kept: Vec<_> = [1, 2, 3, 4].map(revocation).to_vec();
-    commits(&adapter, revocation_commit(&kept[0])).await;
+    commit_ok(&adapter, revocation_commit(&kept[0])).await;
     let from = cluster.primary_of(SLOT).await;
     let to = cluster.primaries().await.into_iter().find(|n| *n != from).unwrap();
     cluster.begin_move(SLOT, from, to).await;
     // Its bucket is on neither server.
     let mut late = revocation(5);
     late.hour = 41;
-    let orders = vec![
+    let batch = vec![
         revocation_commit(&kept[1]),
         revocation_commit(&kept[2]),
         revocation_commit(&late),
         invalidation(9),
         revocation_commit(&kept[3]),
     ];
-    let outcomes = together(|| cluster.pause(from), || cluster.resume(from), &adapter, orders).await;
+    let outcomes = commit_batch(|| cluster.pause(from), || cluster.resume(from), &adapter, batch).await;
     let [first, second, missing, invalidated, last] = <[_; 5]>::try_from(outcomes).unwrap();
     for complete in [first, second, last] {
         assert!(matches!(complete.unwrap().entry.payload, Payload::Statement(_)));

@@ -5,18 +5,18 @@ use std::sync::Arc;
 use authmesh_core::ports::{BusEvent, Commit, Committed, Log, PortError};
 use authmesh_redis::{RedisAdapter, Secret};
 
-use crate::fixture::{commits, head, invalidation, next, revocation, revocation_commit, soon, subscribe, table};
+use crate::fixture::{commit_ok, head, invalidation, next, revocation, revocation_commit, soon, subscribe, table};
 use crate::server::Server;
 use crate::tracking::count_calls;
 
 const BUCKET: &str = "authmesh:1:authmesh:{14}:marks:8";
 /// The most statements in one call.
-const LIMIT: usize = 64;
+const MAX_BATCH: usize = 64;
 
 pub(crate) type Outcome = Result<Committed, PortError>;
 
 /// Makes commits in this order, so that all but the first have to wait. Needs a runtime with one thread.
-pub(crate) async fn together(
+pub(crate) async fn commit_batch(
     freeze: impl FnOnce(),
     thaw: impl FnOnce(),
     adapter: &Arc<RedisAdapter>,
@@ -38,12 +38,12 @@ pub(crate) async fn together(
     outcomes
 }
 
-async fn on(server: &Server, adapter: &Arc<RedisAdapter>, commits: Vec<Commit>) -> Vec<Outcome> {
-    together(|| server.freeze(), || server.thaw(), adapter, commits).await
+async fn commit_batch_on(server: &Server, adapter: &Arc<RedisAdapter>, commits: Vec<Commit>) -> Vec<Outcome> {
+    commit_batch(|| server.freeze(), || server.thaw(), adapter, commits).await
 }
 
 /// How many scripts the server has run.
-fn calls(server: &Server) -> usize {
+fn script_calls(server: &Server) -> usize {
     count_calls(&server.cli(&["INFO", "commandstats"]), "eval")
 }
 
@@ -51,22 +51,25 @@ fn calls(server: &Server) -> usize {
 async fn waiting_commits_go_in_one_call_and_in_their_order() {
     let (server, adapter) = Server::connected().await;
     let mut notifications = subscribe(&adapter).await;
-    let first = commits(&adapter, invalidation(1)).await;
+    let first = commit_ok(&adapter, invalidation(1)).await;
     assert_eq!(next(&mut notifications).await, BusEvent::Bell(first.encode()));
-    let revocations: Vec<_> = (0..LIMIT).map(|n| revocation(u8::try_from(n).unwrap())).collect();
-    let orders: Vec<Commit> = revocations
+    let revocations: Vec<_> = (0..MAX_BATCH).map(|n| revocation(u8::try_from(n).unwrap())).collect();
+    let batch: Vec<Commit> = revocations
         .iter()
         .map(revocation_commit)
         .chain([invalidation(2), invalidation(3)])
         .collect();
-    let before = calls(&server);
-    let outcomes = on(&server, &adapter, orders.clone()).await;
-    assert_eq!(calls(&server) - before, 3, "the first, as many as fit, the rest");
+    let before = script_calls(&server);
+    let outcomes = commit_batch_on(&server, &adapter, batch.clone()).await;
+    assert_eq!(script_calls(&server) - before, 3, "the first, as many as fit, the rest");
 
     let mut previous = first.head;
-    for (order, outcome) in orders.iter().zip(outcomes) {
+    for (commit, outcome) in batch.iter().zip(outcomes) {
         let entry = outcome.unwrap().entry;
-        assert_eq!(entry.head.position.nonce, order.nonce, "each caller has its own result");
+        assert_eq!(
+            entry.head.position.nonce, commit.nonce,
+            "each caller has its own result"
+        );
         assert_eq!(entry.head.previous, Some(previous.position), "in their order");
         assert_eq!(next(&mut notifications).await, BusEvent::Bell(entry.encode()));
         previous = entry.head;
@@ -79,7 +82,7 @@ async fn waiting_commits_go_in_one_call_and_in_their_order() {
 async fn commits_that_wait_for_the_first_of_a_channel_share_its_epoch() {
     let (server, adapter) = Server::connected().await;
     // They go together, and find that the log is gone.
-    let outcomes = on(
+    let outcomes = commit_batch_on(
         &server,
         &adapter,
         vec![
@@ -100,7 +103,7 @@ async fn commits_that_wait_for_the_first_of_a_channel_share_its_epoch() {
 #[tokio::test]
 async fn a_refused_statement_does_not_affect_those_beside_it() {
     let (server, adapter) = Server::connected().await;
-    commits(&adapter, invalidation(1)).await;
+    commit_ok(&adapter, invalidation(1)).await;
     server.cli(&["SET", BUCKET, "foreign"]);
     let in_bucket = |field, hour| {
         let mut revocation = revocation(field);
@@ -108,14 +111,14 @@ async fn a_refused_statement_does_not_affect_those_beside_it() {
         revocation
     };
     let (bad, good) = (in_bucket(1, 40), [in_bucket(2, 41), in_bucket(3, 41)]);
-    let orders = vec![
+    let batch = vec![
         invalidation(1),
         revocation_commit(&good[0]),
         revocation_commit(&bad),
         revocation_commit(&good[1]),
         invalidation(2),
     ];
-    let outcomes = on(&server, &adapter, orders).await;
+    let outcomes = commit_batch_on(&server, &adapter, batch).await;
     let refused: Vec<bool> = outcomes.iter().map(Result::is_err).collect();
     assert_eq!(refused, [false, false, true, false, false], "{outcomes:?}");
     assert!(matches!(&outcomes[2], Err(PortError::Refused(text)) if text.contains("delete the key")));
@@ -127,17 +130,17 @@ async fn a_refused_statement_does_not_affect_those_beside_it() {
 async fn each_statement_that_stops_halfway_is_undone() {
     let (server, full) = Server::connected().await;
     let kept = revocation(1);
-    let before = commits(&full, revocation_commit(&kept)).await;
+    let before = commit_ok(&full, revocation_commit(&kept)).await;
     let user = "ACL SETUSER no-append on >s3cret ~authmesh:* &authmesh:* +@all -xadd";
     assert_eq!(server.cli(&user.split(' ').collect::<Vec<_>>()), "OK");
     let config = server.config().username("no-append").password(Secret::new("s3cret"));
     let adapter = server.adapter(config).await;
     let mut higher = kept.clone();
     higher.rank = 7;
-    let orders = [&revocation(2), &higher, &revocation(3), &revocation(3)]
+    let batch = [&revocation(2), &higher, &revocation(3), &revocation(3)]
         .map(revocation_commit)
         .to_vec();
-    for outcome in on(&server, &adapter, orders).await {
+    for outcome in commit_batch_on(&server, &adapter, batch).await {
         assert!(
             matches!(&outcome, Err(PortError::Unknown(text)) if text.contains("permission")),
             "{outcome:?}"
@@ -150,7 +153,7 @@ async fn each_statement_that_stops_halfway_is_undone() {
 #[tokio::test]
 async fn a_caller_that_gives_up_holds_up_no_one() {
     let (server, adapter) = Server::connected().await;
-    let first = commits(&adapter, invalidation(1)).await;
+    let first = commit_ok(&adapter, invalidation(1)).await;
     server.freeze();
     let begin = |n| {
         let adapter = Arc::clone(&adapter);
