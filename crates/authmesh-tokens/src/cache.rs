@@ -164,7 +164,7 @@ impl RecordCache {
     ///
     /// Returns as soon as the database has responded. The invalidation continues in the background. Until it completes,
     /// the owner's records are not cached, and reads go to the table.
-    pub(crate) async fn write<T, F>(&self, owner: &str, change: F) -> Result<T, Error>
+    pub(crate) async fn write_and_invalidate<T, F>(&self, owner: &str, change: F) -> Result<T, Error>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, StoreError>> + Send + 'static,

@@ -206,12 +206,12 @@ impl SignOut {
     /// [`UpstreamError`] if the provider did not confirm the sign-out.
     pub async fn end_subject(&self, subject: &str) -> Result<SignedOut, UpstreamError> {
         if self.subject_requests.is_empty() && self.lists_sessions() {
-            return self.end_listed_sessions(subject, None).await;
+            return self.terminate_listed_sessions(subject, None).await;
         }
         let body = self.subject_body.as_ref();
         let result = self.send_all(&self.subject_requests, "subject", subject, body).await?;
         if result == SignedOut::Ended && self.lists_sessions() {
-            self.end_listed_sessions(subject, None).await?;
+            self.terminate_listed_sessions(subject, None).await?;
         }
         Ok(result)
     }
@@ -225,7 +225,7 @@ impl SignOut {
         if !self.lists_sessions() {
             return Err(config_error("no request lists a user's sessions".to_owned()));
         }
-        self.end_listed_sessions(subject, Some(kept_session)).await
+        self.terminate_listed_sessions(subject, Some(kept_session)).await
     }
 
     /// Ends one session.
@@ -239,7 +239,11 @@ impl SignOut {
 
     /// Lists the sessions and ends each, until the list has no new ones. If the request to end a session failed, that
     /// counts as an error only if the next list still has the session.
-    async fn end_listed_sessions(&self, subject: &str, kept_session: Option<&str>) -> Result<SignedOut, UpstreamError> {
+    async fn terminate_listed_sessions(
+        &self,
+        subject: &str,
+        kept_session: Option<&str>,
+    ) -> Result<SignedOut, UpstreamError> {
         let mut results: BTreeMap<String, Result<SignedOut, UpstreamError>> = BTreeMap::new();
         for _ in 0..MAX_ROUNDS {
             let listing = Listing::fetch(&self.api, &self.lists, subject).await?;

@@ -101,7 +101,7 @@ impl Tokens {
         let (store, new_row) = (Arc::clone(self.store()), row.clone());
         let insert = async move { store.insert(&new_row).await };
         // `false`: the row already exists.
-        if self.0.cache.write(&row.owner, insert).await? {
+        if self.0.cache.write_and_invalidate(&row.owner, insert).await? {
             let is_expired = !row.is_live(now);
             return Ok(ImportOutcome::New { is_expired });
         }

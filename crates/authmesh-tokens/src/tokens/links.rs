@@ -7,7 +7,7 @@ use std::sync::Arc;
 use authmesh_proto::crypto::SealKeyId;
 use authmesh_proto::time::Unix;
 
-use super::ends::audit_key_end;
+use super::revoke::audit_key_revocation;
 use super::{MAX_SWAP_ATTEMPTS, Tokens};
 use crate::cache::MAX_ROWS;
 use crate::error::{Error, Refusal};
@@ -115,7 +115,7 @@ impl Tokens {
         let row = connection.row(id).await.map_err(|error| to_store_error(&error))?;
         let row = validate_link(row, purpose, &digest, now)?;
         self.0.cache.suspend_caching(&row.owner).await?;
-        let kinds = kinds_to_end(&row);
+        let kinds = kinds_to_revoke(&row);
         let ended_ids = connection.end_rows(&row.owner, [&kinds[0], &kinds[1]], now).await;
         let ended_ids = ended_ids.map_err(|error| to_store_error(&error))?;
         confirm_consumed(row, &ended_ids, now)
@@ -167,7 +167,7 @@ impl Tokens {
 
     /// Sets `ended_at` on a link or code, on all others with its owner and purpose, and on the tokens that it revokes.
     async fn consume_row(&self, row: Row, now: Unix) -> Result<Record, Error> {
-        let (store, owner, kinds) = (Arc::clone(self.store()), row.owner.clone(), kinds_to_end(&row));
+        let (store, owner, kinds) = (Arc::clone(self.store()), row.owner.clone(), kinds_to_revoke(&row));
         let revoked_kind = kinds[1].clone();
         // `store.end` returns the IDs of links and API keys together. List the links, to audit only the API keys.
         let links = match revoked_kind == API_KEY {
@@ -175,10 +175,10 @@ impl Tokens {
             false => Vec::new(),
         };
         let end = async move { store.end(&owner, [&kinds[0], &kinds[1]], now).await };
-        let ended_ids: Vec<TokenId> = self.0.cache.write(&row.owner, end).await?;
+        let ended_ids: Vec<TokenId> = self.0.cache.write_and_invalidate(&row.owner, end).await?;
         let is_api_key = |id: &&TokenId| revoked_kind == API_KEY && links.iter().all(|link| link.id != **id);
         for id in ended_ids.iter().filter(is_api_key) {
-            audit_key_end(*id, "its owner used a link or code");
+            audit_key_revocation(*id, "its owner used a link or code");
         }
         let record = confirm_consumed(row, &ended_ids, now)?;
         if [API_KEY, SESSION].contains(&&*revoked_kind) {
@@ -206,7 +206,7 @@ fn normalize_code(code: &str) -> String {
 }
 
 /// The link's own purpose, and the kind of tokens that it revokes. Without such a kind, the purpose is repeated.
-fn kinds_to_end(row: &Row) -> [String; 2] {
+fn kinds_to_revoke(row: &Row) -> [String; 2] {
     let ends = RowData::from_row(row).ends;
     [row.kind.clone(), ends.unwrap_or_else(|| row.kind.clone())]
 }

@@ -2,11 +2,11 @@
 //! single-use links and one-time codes.
 
 mod background;
-mod ends;
 mod import;
 mod keys;
 mod links;
 mod restored;
+mod revoke;
 mod revoked;
 mod sessions;
 mod unused;
@@ -34,10 +34,10 @@ use crate::table::{self, Table};
 use crate::uses::{MAC_KEYS_FIELD, MacKeys};
 use crate::value::{TokenId, Value, ValueKind, digest, random};
 
-pub use ends::Ended;
 pub use import::{ImportOutcome, Imported};
 pub use keys::Rotated;
 pub use restored::{EndedEarlier, Restored};
+pub use revoke::Ended;
 pub use revoked::{Revoked, ScanReport};
 pub use unused::Unused;
 
@@ -233,7 +233,7 @@ impl Tokens {
         let (id, record) = (row.id, Record::from(row.clone()));
         let (writer, new_row) = (Arc::clone(store), row.clone());
         let insert = async move { writer.insert(&new_row).await };
-        if !self.0.cache.write(&row.owner, insert).await? {
+        if !self.0.cache.write_and_invalidate(&row.owner, insert).await? {
             return Err(Error::unavailable(
                 "the random ID of the token already exists; try again",
             ));

@@ -88,7 +88,7 @@ impl Tokens {
                 after = row.id;
                 if row.is_live(now) && ![API_KEY, SIGNING_KEY].contains(&&*row.kind) {
                     let is_link_or_code = row.kind != SESSION;
-                    links += u64::from(self.mark_row_ended(row).await? && is_link_or_code);
+                    links += u64::from(self.set_ended_at(row).await? && is_link_or_code);
                 }
                 if started_at.elapsed() >= SCAN_TIME_LIMIT {
                     let next = Some(after);
@@ -114,14 +114,14 @@ impl Tokens {
                 let rows = self.list_all_api_keys(owner).await?;
                 // If the owner has no newer key, one revocation covers all keys. `.rows` counts the revoked ones.
                 if rows.iter().all(|row| row.created_at <= *at) {
-                    return Ok(self.end_kind(owner, API_KEY).await?.rows);
+                    return Ok(self.revoke_kind(owner, API_KEY).await?.rows);
                 }
                 rows.into_iter().filter(|row| row.created_at <= *at).collect::<Vec<_>>()
             }
         };
         let mut count = 0;
         for row in rows.into_iter().filter(|row| row.kind == API_KEY && row.is_live(now)) {
-            count += self.end_one(row.id).await?.rows;
+            count += self.revoke_by_id(row.id).await?.rows;
         }
         Ok(count)
     }

@@ -111,7 +111,7 @@ impl Tokens {
             }
             Revoked::All => return self.scan_table(None).await,
         };
-        self.end_covered(rows).await
+        self.revoke_covered(rows).await
     }
 
     /// Returns the session ID of a refresh token from this table, even if the session has ended.
@@ -171,7 +171,7 @@ impl Tokens {
     }
 
     /// Ends those of `rows` that an active revocation covers.
-    async fn end_covered(&self, rows: Vec<Row>) -> Result<ScanReport, Error> {
+    async fn revoke_covered(&self, rows: Vec<Row>) -> Result<ScanReport, Error> {
         let (now, mut report, mut covered_rows) = (self.now(), ScanReport::default(), Vec::new());
         for row in rows {
             match self.covering_revocation(&row) {
@@ -196,7 +196,7 @@ impl Tokens {
         let mut sessions = 0;
         for (kind, row) in covered_rows {
             let (id, row_kind) = (row.id, row.kind.clone());
-            if self.mark_row_ended(row).await? {
+            if self.set_ended_at(row).await? {
                 report.ended += 1;
                 // Revoking a whole issuer can end millions of sessions, so they share one log line.
                 if kind == ScopeKind::Issuer && row_kind == SESSION {
@@ -246,7 +246,7 @@ impl Tokens {
             let mut rows = self.store().page(after, MAX_ROWS as u32).await?;
             let next = rows.last().filter(|_| rows.len() >= MAX_ROWS).map(|row| row.id);
             rows.retain(|row| owner.is_none_or(|owner| row.owner == owner));
-            let report = self.end_covered(rows).await?;
+            let report = self.revoke_covered(rows).await?;
             total.ended += report.ended;
             total.unknown_sessions += report.unknown_sessions;
             let Some(next) = next else { return Ok(total) };

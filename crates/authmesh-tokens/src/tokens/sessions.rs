@@ -89,7 +89,7 @@ impl Tokens {
             // A revocation of the access tokens, such as a back-channel logout, ends the session too.
             let is_revoked = |access: &Option<Access>| self.session_revocation(&row, access.as_ref()).is_some();
             if is_revoked(&old_access) || (access != old_access && is_revoked(&access)) {
-                self.mark_row_ended(row).await?;
+                self.set_ended_at(row).await?;
                 return Err(Error::Refused(Refusal::Ended));
             }
             let Some(Secret::Session(chain)) = Secret::from_row(&row) else {
@@ -103,7 +103,7 @@ impl Tokens {
                     "a refresh token was reused after its successor, so someone has a copy: the session was revoked"
                 );
                 self.0.table.metrics.record_reuse();
-                self.end_one(id).await?;
+                self.revoke_by_id(id).await?;
                 return Err(Error::Refused(Refusal::Copied));
             };
             let (value, next_mac_key) = self.build_refresh_token(id, new_chain.successor())?;

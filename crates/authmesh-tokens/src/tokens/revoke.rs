@@ -32,7 +32,7 @@ pub struct Ended {
 
 /// Writes the revocation to the audit log. After the database is restored from a backup, `authmesh tokens restored`
 /// repeats the logged revocations.
-pub(super) fn audit_key_end(id: TokenId, cause: &'static str) {
+pub(super) fn audit_key_revocation(id: TokenId, cause: &'static str) {
     tracing::info!(target: "authmesh::audit", %id, of = API_KEY, cause, "revoked an API key");
 }
 
@@ -47,11 +47,11 @@ impl Tokens {
     /// [`Refusal::Unknown`] if there is no such token. [`Error::Unavailable`] says whether the token is already
     /// rejected.
     pub async fn end(&self, id: TokenId) -> Result<Ended, Error> {
-        self.count_call("end", "one", self.end_one(id).await)
+        self.count_call("end", "one", self.revoke_by_id(id).await)
     }
 
     /// [`Tokens::end`] without the metric.
-    pub(super) async fn end_one(&self, id: TokenId) -> Result<Ended, Error> {
+    pub(super) async fn revoke_by_id(&self, id: TokenId) -> Result<Ended, Error> {
         let kind = self.0.cache.cached_by_id(id).map(|cached| cached.record.kind);
         let (started_at, was_revoked) = (self.now(), self.is_revoked_in_mesh(id));
         // Revoke in the mesh first, so that a stolen token is rejected even while the database is down.
@@ -65,9 +65,9 @@ impl Tokens {
         // token still counts as revoked by this call.
         let is_ended_by_this_call = !was_revoked && row.ended_at.is_none_or(|at| at >= started_at);
         if row.kind == API_KEY && (row.ended_at.is_none() || is_ended_by_this_call) {
-            audit_key_end(id, "its ID was revoked");
+            audit_key_revocation(id, "its ID was revoked");
         }
-        let has_changed = self.mark_row_ended(row).await.map_err(Error::after_revocation)?;
+        let has_changed = self.set_ended_at(row).await.map_err(Error::after_revocation)?;
         Ok(Ended {
             rows: (has_changed || is_ended_by_this_call).into(),
             confirmed,
@@ -84,7 +84,7 @@ impl Tokens {
     }
 
     /// Sets `ended_at` in the table. Returns `false` if the row had already ended, or is gone.
-    pub(super) async fn mark_row_ended(&self, row: Row) -> Result<bool, Error> {
+    pub(super) async fn set_ended_at(&self, row: Row) -> Result<bool, Error> {
         let (store, now, owner) = (Arc::clone(self.store()), self.now(), row.owner.clone());
         let end_row = async move {
             let mut row = row;
@@ -106,7 +106,7 @@ impl Tokens {
             }
             Err(StoreError::Unavailable("too many concurrent changes to the row".into()))
         };
-        self.0.cache.write(&owner, end_row).await
+        self.0.cache.write_and_invalidate(&owner, end_row).await
     }
 
     /// Revokes an owner's tokens of one kind: `session`, `api-key`, or the purpose of single-use links and codes, such
@@ -116,11 +116,11 @@ impl Tokens {
     /// # Errors
     /// As [`Tokens::end`].
     pub async fn end_all(&self, owner: &str, kind: &str) -> Result<Ended, Error> {
-        self.count_call("end", "all", self.end_kind(owner, kind).await)
+        self.count_call("end", "all", self.revoke_kind(owner, kind).await)
     }
 
     /// [`Tokens::end_all`] without the metric.
-    pub(super) async fn end_kind(&self, owner: &str, kind: &str) -> Result<Ended, Error> {
+    pub(super) async fn revoke_kind(&self, owner: &str, kind: &str) -> Result<Ended, Error> {
         check_owner(owner)?;
         check_kind(kind)?;
         let now = self.now();
@@ -153,13 +153,13 @@ impl Tokens {
         let (store, owner_id, kind_name) = (Arc::clone(self.store()), owner.to_owned(), kind.to_owned());
         // `end` takes two kinds. Only one is needed here, so it is passed twice.
         let end = async move { store.end(&owner_id, [&kind_name, &kind_name], now).await };
-        let ended_ids = self.0.cache.write(owner, end).await;
+        let ended_ids = self.0.cache.write_and_invalidate(owner, end).await;
         let ended_ids = ended_ids.map_err(Error::after_revocation)?;
         // Tokens that were created meanwhile, or that were beyond the `MAX_ROWS` limit of the cached list.
         let missed_ids = ended_ids.iter().filter(|id| !revoked_ids.contains(id));
         if kind == API_KEY {
             for id in revoked_ids.iter().chain(missed_ids.clone()) {
-                audit_key_end(*id, "all keys of its owner were revoked");
+                audit_key_revocation(*id, "all keys of its owner were revoked");
             }
         }
         confirmed &= self.revoke_in_mesh(missed_ids.map(|id| (*id, Some(kind)))).await?;
@@ -183,7 +183,7 @@ impl Tokens {
         }
         let mut confirmed = true;
         for kind in [API_KEY, SESSION] {
-            confirmed &= self.end_kind(owner, kind).await?.confirmed;
+            confirmed &= self.revoke_kind(owner, kind).await?.confirmed;
         }
         // Imported keys leave anonymous rows (tombstones) behind, so that a repeated import does not revive them.
         let tombstones = self.import_tombstones(owner).await.map_err(Error::after_revocation)?;
@@ -202,7 +202,7 @@ impl Tokens {
             }
             Ok(rows)
         };
-        let rows = self.0.cache.write(owner, delete).await;
+        let rows = self.0.cache.write_and_invalidate(owner, delete).await;
         let rows = rows.map_err(Error::after_revocation)?;
         Ok(Ended { rows, confirmed })
     }
