@@ -7,13 +7,13 @@ use authmesh_tokens::{Imported, MemoryStore, NEVER, New, Refusal, Row, Store as 
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
-use crate::deaths::Mortal;
+use crate::crashes::CrashingStore;
 use crate::links::refused;
 use crate::world::{AUDIENCE, ISSUER, World};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_ended_key_is_refused_by_every_node() {
-    let world = World::of(4).await;
+    let world = World::in_memory(4).await;
     let new = New::api_key("alice")
         .scopes(["read", "write"])
         .label("CI")
@@ -93,7 +93,7 @@ async fn keys_of_another_system_go_on() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deleted_user_leaves_nothing() {
-    let world = World::of(2).await;
+    let world = World::in_memory(2).await;
     let tokens = &world.tokens[0];
     let key = tokens.create(New::api_key("carol")).await.unwrap();
     let session = tokens.create(New::session("carol")).await.unwrap();
@@ -163,7 +163,7 @@ async fn a_table_has_one_issuer() {
 /// People keep their keys and sessions when the product is renamed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn values_with_a_former_prefix_go_on_working() {
-    let store = Mortal::default();
+    let store = CrashingStore::default();
     let before = World::on(1, store.clone()).await;
     let tokens = &before.tokens[0];
     let key = tokens.create(New::api_key("alice")).await.unwrap();

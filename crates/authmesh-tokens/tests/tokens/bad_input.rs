@@ -9,7 +9,7 @@ use crate::world::{AUDIENCE, World};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn foreign_values_are_refused_alike() {
-    let world = World::of(1).await;
+    let world = World::in_memory(1).await;
     let tokens = &world.tokens[0];
     let link = tokens.create(New::link("reset", "alice")).await.unwrap();
     let session = tokens.create(New::session("alice")).await.unwrap();
@@ -42,7 +42,7 @@ async fn foreign_values_are_refused_alike() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_tokens_have_limits() {
-    let world = World::of(1).await;
+    let world = World::in_memory(1).await;
     let tokens = &world.tokens[0];
     let day = Duration::from_secs(86_400);
     let long = "x".repeat(5000);
@@ -120,7 +120,7 @@ async fn a_process_without_the_ring_says_so() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_clock_that_jumps_signs_no_one_out() {
-    let world = World::of(2).await;
+    let world = World::in_memory(2).await;
     let (tokens, clock) = (&world.tokens[0], world.mesh.clock());
     let key = tokens.create(New::api_key("alice")).await.unwrap();
     let mut session = tokens.create(New::session("alice")).await.unwrap();

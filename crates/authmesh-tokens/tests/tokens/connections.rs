@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use crate::world::row;
 
 /// The machine may be busy.
-const PATIENT: Duration = Duration::from_secs(60);
+const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An address that can move to another server without a word.
 struct Relay {
@@ -47,7 +47,7 @@ impl Relay {
         Self { address, target }
     }
 
-    fn fall_silent(&self) {
+    fn black_hole(&self) {
         self.target.send_modify(|_| {});
     }
 
@@ -70,13 +70,13 @@ async fn count(server: &Postgres, condition: &str) -> i64 {
 }
 
 /// The answers to as many calls at once.
-async fn ask(stores: &[&SqlStore], calls: usize) -> Vec<Result<(), StoreError>> {
-    let mut answers = JoinSet::new();
+async fn query_concurrently(stores: &[&SqlStore], calls: usize) -> Vec<Result<(), StoreError>> {
+    let mut results = JoinSet::new();
     for store in (0..calls).flat_map(|_| stores) {
         let store = (*store).clone();
-        answers.spawn(async move { store.page(row(0).id, 1).await.map(drop) });
+        results.spawn(async move { store.page(row(0).id, 1).await.map(drop) });
     }
-    answers.join_all().await
+    results.join_all().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -85,14 +85,14 @@ async fn a_server_that_falls_silent_is_left_at_once() {
     let relay = Relay::to(server.address()).await;
     Table::migrate(&relay.url()).await.unwrap();
     let store = SqlStore::new(&relay.url()).unwrap();
-    let patient = store.clone().patience(PATIENT);
+    let with_long_timeout = store.clone().patience(LONG_TIMEOUT);
     for _ in 0..3 {
-        assert_eq!(ask(&[&patient], 32).await, vec![Ok(()); 32]);
-        relay.fall_silent();
+        assert_eq!(query_concurrently(&[&with_long_timeout], 32).await, vec![Ok(()); 32]);
+        relay.black_hole();
         // They may have been sent to the old server, and keep no place after their time.
-        ask(&[&store.clone().patience(Duration::from_secs(2))], 32).await;
+        query_concurrently(&[&store.clone().patience(Duration::from_secs(2))], 32).await;
     }
-    assert_eq!(ask(&[&patient], 32).await, vec![Ok(()); 32]);
+    assert_eq!(query_concurrently(&[&with_long_timeout], 32).await, vec![Ok(()); 32]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -105,7 +105,7 @@ async fn of_several_hosts_the_one_that_accepts_changes_is_used() {
     new.restart_as_standby().await;
     let hosts = format!("{},{}", new.address(), old.address());
     let url = format!("postgres://postgres@{hosts}/postgres?target_session_attrs=read-write");
-    let store = SqlStore::new(&url).unwrap().patience(PATIENT);
+    let store = SqlStore::new(&url).unwrap().patience(LONG_TIMEOUT);
     assert_eq!(store.insert(&row(1)).await, Ok(true));
     // One that takes no changes for the moment.
     run(&old, "ALTER SYSTEM SET default_transaction_read_only = on").await;
@@ -129,7 +129,7 @@ async fn each_connection_reads_the_password_again() {
     let file = folder.path().join("password");
     std::fs::write(&file, "first\n").unwrap();
     let url = format!("postgres://auth@{}/postgres", server.address());
-    let store = SqlStore::new(&url).unwrap().password_file(&file).patience(PATIENT);
+    let store = SqlStore::new(&url).unwrap().password_file(&file).patience(LONG_TIMEOUT);
     store.migrate().await.unwrap();
     store.check().await.unwrap();
 
@@ -153,10 +153,10 @@ async fn nodes_take_turns_at_the_connections_that_the_server_grants() {
     run(&server, "CREATE ROLE auth SUPERUSER LOGIN CONNECTION LIMIT 3").await;
     run(&server, "ALTER ROLE auth NOSUPERUSER; GRANT pg_read_all_data TO auth").await;
     let url = format!("postgres://auth@{}/postgres", server.address());
-    let stores = [(); 5].map(|()| SqlStore::new(&url).unwrap().patience(PATIENT));
+    let stores = [(); 5].map(|()| SqlStore::new(&url).unwrap().patience(LONG_TIMEOUT));
     let stores: Vec<&SqlStore> = stores.iter().collect();
     for _ in 0..3 {
-        assert_eq!(ask(&stores, 40).await, vec![Ok(()); 200]);
+        assert_eq!(query_concurrently(&stores, 40).await, vec![Ok(()); 200]);
     }
 }
 
@@ -164,7 +164,10 @@ async fn nodes_take_turns_at_the_connections_that_the_server_grants() {
 async fn a_node_opens_no_more_connections_than_it_may() {
     let server = Postgres::start().await;
     Table::migrate(&server.url()).await.unwrap();
-    let store = SqlStore::new(&server.url()).unwrap().connections(2).patience(PATIENT);
+    let store = SqlStore::new(&server.url())
+        .unwrap()
+        .connections(2)
+        .patience(LONG_TIMEOUT);
     let mut busy = PgConnection::connect(&server.url()).await.unwrap();
     let mut lock = busy.begin().await.unwrap();
     sqlx::raw_sql("LOCK TABLE authmesh_tokens")
@@ -172,7 +175,7 @@ async fn a_node_opens_no_more_connections_than_it_may() {
         .await
         .unwrap();
     let calls = store.clone();
-    let calls = tokio::spawn(async move { ask(&[&calls], 20).await });
+    let calls = tokio::spawn(async move { query_concurrently(&[&calls], 20).await });
     eventually("two calls wait for the lock", async || {
         count(&server, "wait_event_type = 'Lock'").await == 2
     })

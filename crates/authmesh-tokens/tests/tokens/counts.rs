@@ -7,9 +7,9 @@ use crate::world::World;
 
 /// A table to which another node always writes the same end a little earlier.
 #[derive(Debug, Default)]
-struct Late(MemoryStore);
+struct RacingStore(MemoryStore);
 
-impl Store for Late {
+impl Store for RacingStore {
     fn insert<'a>(&'a self, row: &'a Row) -> BoxFuture<'a, Result<bool, StoreError>> {
         self.0.insert(row)
     }
@@ -22,13 +22,13 @@ impl Store for Late {
         &'a self,
         owner: &'a str,
         kind: Option<&'a str>,
-        most: u32,
+        limit: u32,
     ) -> BoxFuture<'a, Result<Vec<Row>, StoreError>> {
-        self.0.list(owner, kind, most)
+        self.0.list(owner, kind, limit)
     }
 
-    fn page(&self, after: TokenId, most: u32) -> BoxFuture<'_, Result<Vec<Row>, StoreError>> {
-        self.0.page(after, most)
+    fn page(&self, after: TokenId, limit: u32) -> BoxFuture<'_, Result<Vec<Row>, StoreError>> {
+        self.0.page(after, limit)
     }
 
     fn swap<'a>(&'a self, row: &'a Row) -> BoxFuture<'a, Result<bool, StoreError>> {
@@ -54,14 +54,14 @@ impl Store for Late {
         self.0.touch(id, used_at)
     }
 
-    fn sweep<'a>(&'a self, what: Sweep<'a>, most: u32) -> BoxFuture<'a, Result<u64, StoreError>> {
-        self.0.sweep(what, most)
+    fn sweep<'a>(&'a self, what: Sweep<'a>, limit: u32) -> BoxFuture<'a, Result<u64, StoreError>> {
+        self.0.sweep(what, limit)
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_end_counts_once_whichever_node_writes_it() {
-    let world = World::on(1, Late::default()).await;
+    let world = World::on(1, RacingStore::default()).await;
     let tokens = &world.tokens[0];
     let create = async || tokens.create(New::api_key("alice")).await.unwrap().id;
     let (one, _other, _third) = (create().await, create().await, create().await);

@@ -13,16 +13,16 @@ use tokio::time::Instant;
 
 use crate::world::{AUDIENCE, World, row};
 
-async fn store_of(server: &Postgres, patience: Duration) -> SqlStore {
+async fn store_of(server: &Postgres, timeout: Duration) -> SqlStore {
     Table::migrate(&server.url()).await.unwrap();
-    SqlStore::new(&server.url()).unwrap().patience(patience)
+    SqlStore::new(&server.url()).unwrap().patience(timeout)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_wait_for_a_failover_but_not_for_a_database_that_is_down() {
-    let patience = Duration::from_secs(4);
+    let timeout = Duration::from_secs(4);
     let mut server = Postgres::start().await;
-    let store = store_of(&server, patience).await;
+    let store = store_of(&server, timeout).await;
     let first = row(1);
     store.insert(&first).await.unwrap();
 
@@ -35,14 +35,14 @@ async fn calls_wait_for_a_failover_but_not_for_a_database_that_is_down() {
     server.stop().await;
     let began = Instant::now();
     store.get(first.id).await.unwrap_err();
-    assert!(began.elapsed() >= patience);
+    assert!(began.elapsed() >= timeout);
     let began = Instant::now();
     eventually("the error gives the reason", async || {
         let refused = store.get(first.id).await;
         matches!(refused, Err(StoreError::Unavailable(why)) if why.contains("refused"))
     })
     .await;
-    assert!(began.elapsed() < patience, "a call waited for a database that is down");
+    assert!(began.elapsed() < timeout, "a call waited for a database that is down");
     server.restart().await;
     eventually("the database is used again", async || store.get(first.id).await.is_ok()).await;
 }

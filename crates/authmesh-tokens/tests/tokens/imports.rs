@@ -15,13 +15,13 @@ use crate::world::World;
 
 const DAY: u64 = 86_400;
 
-fn line(key: &str, owner: &str) -> Value {
+fn import_json(key: &str, owner: &str) -> Value {
     let digest = hex::encode(Sha256::digest(key));
     json!({ "sha256": digest, "owner": owner, "scopes": ["read"] })
 }
 
 /// Plays that a row was ended 36 days ago.
-async fn age(store: &SqlStore, id: TokenId) {
+async fn backdate(store: &SqlStore, id: TokenId) {
     let row = store.get(id).await.unwrap().unwrap();
     let aged = Row {
         version: row.version + 1,
@@ -31,13 +31,13 @@ async fn age(store: &SqlStore, id: TokenId) {
     assert!(store.swap(&aged).await.unwrap());
 }
 
-async fn ended_keys_stay_ended(store: SqlStore) {
+async fn assert_keys_stay_revoked(store: SqlStore) {
     store.migrate().await.unwrap();
     let table = Table::new(store.clone()).with_imported();
     let world = World::on_table(1, table.clone()).await;
     let tokens = &world.tokens[0];
     let import = async |tokens: &authmesh_tokens::Tokens, key: &str, owner: &str| {
-        let key = Imported::from_json(line(key, owner)).unwrap();
+        let key = Imported::from_json(import_json(key, owner)).unwrap();
         tokens.import(key).await.unwrap()
     };
     for (key, owner) in [
@@ -53,7 +53,7 @@ async fn ended_keys_stay_ended(store: SqlStore) {
     let of_alice = tokens.list("alice").await.unwrap();
     world.mesh.shutdown().await;
     for record in &of_alice {
-        age(&store, record.id).await;
+        backdate(&store, record.id).await;
     }
 
     let world = World::on_table(1, table).await;
@@ -82,7 +82,7 @@ async fn the_oldest_key_of_an_owner_with_more_than_a_page_stays_ended() {
     let world = World::on_table(1, Table::new(MemoryStore::default()).with_imported()).await;
     let tokens = &world.tokens[0];
     let import = async || {
-        let key = Imported::from_json(line("old-key-of-alice", "alice")).unwrap();
+        let key = Imported::from_json(import_json("old-key-of-alice", "alice")).unwrap();
         tokens.import(key).await.unwrap()
     };
     assert!(import().await);
@@ -101,13 +101,13 @@ async fn the_oldest_key_of_an_owner_with_more_than_a_page_stays_ended() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ended_keys_stay_ended_in_sqlite() {
     let folder = tempfile::tempdir().unwrap();
-    ended_keys_stay_ended(SqlStore::new(&format!("sqlite://{}/t.db", folder.path().display())).unwrap()).await;
+    assert_keys_stay_revoked(SqlStore::new(&format!("sqlite://{}/t.db", folder.path().display())).unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ended_keys_stay_ended_in_postgresql() {
     let server = Postgres::start().await;
-    ended_keys_stay_ended(SqlStore::new(&server.url()).unwrap()).await;
+    assert_keys_stay_revoked(SqlStore::new(&server.url()).unwrap()).await;
 }
 
 #[tokio::test]
@@ -121,10 +121,10 @@ async fn times_in_milliseconds_are_refused() {
         ("created_at", 1_700_000_000, true),
         ("expires_at", NEVER, true),
     ] {
-        let mut key = line(&format!("{name} {at}"), "alice");
+        let mut key = import_json(&format!("{name} {at}"), "alice");
         key[name] = at.into();
-        let answer = world.tokens[0].import(Imported::from_json(key).unwrap()).await;
-        match answer {
+        let result = world.tokens[0].import(Imported::from_json(key).unwrap()).await;
+        match result {
             Ok(_) => assert!(is_right, "{name} {at}"),
             Err(Error::Invalid(why)) => {
                 assert!(!is_right && why.contains(name) && why.contains("milliseconds"), "{why}")
@@ -139,7 +139,7 @@ async fn times_in_milliseconds_are_refused() {
 async fn an_owner_that_a_revocation_would_miss_is_refused() {
     let world = World::on_table(1, Table::new(MemoryStore::default()).with_imported()).await;
     let import = async |owner| {
-        let key = Imported::from_json(line(owner, owner)).unwrap();
+        let key = Imported::from_json(import_json(owner, owner)).unwrap();
         world.tokens[0].import(key).await
     };
     for owner in ["ben     ", "\tben", "ben\r", "ben\u{a0}", "b\u{200b}en", "\"ben\""] {
@@ -164,7 +164,7 @@ fn an_invalid_key_names_its_member_and_no_value() {
         ("label", json!(7)),
         ("expiry", json!("s3cret")),
     ] {
-        let mut key = line("a key", "alice");
+        let mut key = import_json("a key", "alice");
         key[name] = value;
         let why = Imported::from_json(key).unwrap_err().to_string();
         assert!(why.contains(&format!("`{name}`")) && !why.contains("s3cret"), "{why}");

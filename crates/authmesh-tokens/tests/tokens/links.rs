@@ -16,7 +16,7 @@ pub(crate) fn refused<T: std::fmt::Debug>(answer: Result<T, Error>) -> Refusal {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_link_is_for_one_purpose_and_a_time() {
-    let world = World::of(1).await;
+    let world = World::in_memory(1).await;
     let tokens = &world.tokens[0];
     let link = tokens.create(New::link("reset", "alice")).await.unwrap();
     assert_eq!(
@@ -31,7 +31,7 @@ async fn a_link_is_for_one_purpose_and_a_time() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_code_has_five_guesses_and_an_hour_five_codes() {
-    let world = World::of(4).await;
+    let world = World::in_memory(4).await;
     for n in 0..5 {
         let code = world.tokens[n % 4].create(New::code("phone", "alice")).await.unwrap();
         assert!(code.value.len() == 6 && code.value.parse::<u32>().is_ok());
@@ -72,7 +72,7 @@ async fn a_code_has_five_guesses_and_an_hour_five_codes() {
 
 #[tokio::test]
 async fn the_digits_of_a_pasted_code_count() {
-    let world = World::of(1).await;
+    let world = World::in_memory(1).await;
     let tokens = &world.tokens[0];
     let digits = |code: &str, zero: u32| -> String {
         let digit = |c: char| char::from_u32(zero + c.to_digit(10).unwrap()).unwrap();

@@ -9,7 +9,7 @@ mod clocks;
 #[cfg(feature = "sql")]
 mod connections;
 mod counts;
-mod deaths;
+mod crashes;
 #[cfg(feature = "sql")]
 mod faults;
 #[cfg(feature = "sql")]

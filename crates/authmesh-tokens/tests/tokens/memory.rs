@@ -15,7 +15,7 @@ async fn the_table_in_memory_conforms() {
 /// Nodes of other releases look for the entries there, and the core keeps users away from these names.
 #[tokio::test]
 async fn cached_records_keep_their_namespaces() {
-    let world = World::of(1).await;
+    let world = World::in_memory(1).await;
     let is_declared = |name: &str| world.node(0).own_cache::<u8>(Namespace::new(name)).is_err();
     for name in ["owners", "ids", "turns"] {
         let name = format!("authmesh-tokens/{name}");

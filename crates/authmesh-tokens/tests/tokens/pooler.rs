@@ -15,7 +15,7 @@ use crate::world::World;
 
 const TRANSACTION: &str = "pool_mode = transaction";
 /// Fewer than one node opens.
-const FEW: &str = "default_pool_size = 3";
+const SMALL_POOL: &str = "default_pool_size = 3";
 /// What sqlx sends. PgBouncer refuses it otherwise.
 const IGNORE: &str = "ignore_startup_parameters = extra_float_digits";
 
@@ -25,18 +25,18 @@ fn store(url: &str) -> SqlStore {
 }
 
 /// Both ways to keep prepared statements apart: none, and that of PgBouncer 1.21.
-fn ways() -> Vec<Vec<&'static str>> {
-    let mut ways = vec![vec![TRANSACTION, FEW, IGNORE]];
+fn pooler_configs() -> Vec<Vec<&'static str>> {
+    let mut configs = vec![vec![TRANSACTION, SMALL_POOL, IGNORE]];
     if PgBouncer::supports_prepared_statements() {
-        ways[0].push("max_prepared_statements = 0");
-        ways.push(vec![TRANSACTION, FEW, IGNORE, "max_prepared_statements = 100"]);
+        configs[0].push("max_prepared_statements = 0");
+        configs.push(vec![TRANSACTION, SMALL_POOL, IGNORE, "max_prepared_statements = 100"]);
     }
-    ways
+    configs
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_table_behind_a_pooler_conforms() {
-    for settings in ways() {
+    for settings in pooler_configs() {
         let server = Postgres::start().await;
         let pooler = PgBouncer::start(&server, &settings).await;
         let stores = [store(&pooler.url()), store(&pooler.url()), store(&pooler.url())];
@@ -54,7 +54,7 @@ async fn the_table_behind_a_pooler_conforms() {
 }
 
 /// On each connection to the server, the names that sqlx gives to statements belong to one that deletes everything.
-async fn take_names(pooler: &PgBouncer) {
+async fn occupy_statement_names(pooler: &PgBouncer) {
     let mut others = Vec::new();
     for _ in 0..3 {
         let mut other = PgConnection::connect(&pooler.url()).await.unwrap();
@@ -77,7 +77,7 @@ async fn take_names(pooler: &PgBouncer) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_statement_of_another_client_runs_in_place_of_ours() {
     const KEYS: usize = 40;
-    for settings in ways() {
+    for settings in pooler_configs() {
         let server = Postgres::start().await;
         let pooler = PgBouncer::start(&server, &settings).await;
         Table::migrate(&pooler.url()).await.unwrap();
@@ -88,17 +88,17 @@ async fn no_statement_of_another_client_runs_in_place_of_ours() {
             let new = New::api_key(format!("user-{n}"));
             keys.push(world.tokens[n % 3].create(new).await.unwrap());
         }
-        take_names(&pooler).await;
+        occupy_statement_names(&pooler).await;
 
-        let mut answers = JoinSet::new();
+        let mut results = JoinSet::new();
         for (n, key) in keys.iter().enumerate() {
             for node in 0..3 {
                 let (verifier, value) = (world.node(node).verifier().clone(), key.value.clone());
                 let owner = format!("user-{n}");
-                answers.spawn(async move { verifier.verify(&value).await.unwrap().subject() == Some(&*owner) });
+                results.spawn(async move { verifier.verify(&value).await.unwrap().subject() == Some(&*owner) });
             }
         }
-        assert_eq!(answers.join_all().await, [true; KEYS * 3]);
+        assert_eq!(results.join_all().await, [true; KEYS * 3]);
         for key in &keys {
             eventually("the time of use is noted", async || {
                 let found = world.tokens[0].get(key.id).await.unwrap();
@@ -117,14 +117,14 @@ async fn no_statement_of_another_client_runs_in_place_of_ours() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_link_is_used_in_a_transaction_through_a_pooler() {
     let server = Postgres::start().await;
-    let pooler = PgBouncer::start(&server, &[TRANSACTION, FEW, IGNORE]).await;
+    let pooler = PgBouncer::start(&server, &[TRANSACTION, SMALL_POOL, IGNORE]).await;
     Table::migrate(&pooler.url()).await.unwrap();
     // A pool of the caller.
     let pool = PgPool::connect(&pooler.url()).await.unwrap();
     let world = World::on(1, SqlStore::from(pool.clone())).await;
     let tokens = &world.tokens[0];
     let link = tokens.create(New::link("reset", "alice")).await.unwrap();
-    take_names(&pooler).await;
+    occupy_statement_names(&pooler).await;
 
     let mut transaction = pool.begin().await.unwrap();
     let used = tokens.consume_in(&mut *transaction, "reset", &link.value).await;

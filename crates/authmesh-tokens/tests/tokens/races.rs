@@ -162,8 +162,8 @@ async fn without_the_database_known_keys_work_and_can_be_refused() {
     let mut server = Postgres::start().await;
     Table::migrate(&server.url()).await.unwrap();
     let url = server.url();
-    let patience = Duration::from_secs(3);
-    let world = World::with(2, move |_| Table::new(SqlStore::new(&url).unwrap().patience(patience))).await;
+    let timeout = Duration::from_secs(3);
+    let world = World::with(2, move |_| Table::new(SqlStore::new(&url).unwrap().patience(timeout))).await;
     let tokens = &world.tokens[0];
     let key = tokens.create(New::api_key("alice")).await.unwrap();
     let other = tokens.create(New::api_key("alice")).await.unwrap();
@@ -202,7 +202,7 @@ async fn without_the_database_known_keys_work_and_can_be_refused() {
         .await;
     }
     // After a scan for revoked records has timed out, the nodes pause for 20 times as long.
-    world.mesh.clock().skip(40 * patience);
+    world.mesh.clock().skip(40 * timeout);
     eventually("the end is written without another call", async || {
         let read = world.tokens[1].get(key.id).await;
         read.is_ok_and(|key| key.unwrap().ended_at.is_some())
@@ -240,8 +240,8 @@ async fn a_database_that_refuses_or_is_slow_is_named() {
     let mut busy = pool.begin().await.unwrap();
     let lock = "LOCK TABLE authmesh_tokens IN SHARE MODE";
     sqlx::query(lock).execute(&mut *busy).await.unwrap();
-    let patience = Duration::from_millis(300);
-    let failed = failure(SqlStore::new(&server.url()).unwrap().patience(patience)).await;
+    let timeout = Duration::from_millis(300);
+    let failed = failure(SqlStore::new(&server.url()).unwrap().patience(timeout)).await;
     assert!(failed.contains("no response within 300ms"), "{failed}");
     busy.rollback().await.unwrap();
     world.tokens[0].create(New::api_key("alice")).await.unwrap();

@@ -30,7 +30,7 @@ async fn refreshed(tokens: &Tokens, mut session: Issued) -> Issued {
     session
 }
 
-async fn nothing_comes_back(url: &str) {
+async fn assert_tokens_stay_revoked(url: &str) {
     Table::migrate(url).await.unwrap();
     let world = World::on_url(1, url).await;
     let tokens = &world.tokens[0];
@@ -111,11 +111,11 @@ async fn nothing_comes_back(url: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_comes_back_with_a_backup_of_sqlite() {
     let folder = tempfile::tempdir().unwrap();
-    nothing_comes_back(&format!("sqlite://{}/t.db", folder.path().display())).await;
+    assert_tokens_stay_revoked(&format!("sqlite://{}/t.db", folder.path().display())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_comes_back_with_a_backup_of_postgresql() {
     let server = Postgres::start().await;
-    nothing_comes_back(&server.url()).await;
+    assert_tokens_stay_revoked(&server.url()).await;
 }

@@ -15,7 +15,7 @@ use crate::world::{AUDIENCE, ISSUER, World};
 
 const API_KEYS: &str = "https://auth.example.com/api-keys";
 
-async fn ends(world: &World, id: TokenId) {
+async fn wait_until_ended(world: &World, id: TokenId) {
     eventually("the record ends", async || {
         let record = world.tokens[1].get(id).await.unwrap().unwrap();
         record.ended_at.is_some()
@@ -24,7 +24,7 @@ async fn ends(world: &World, id: TokenId) {
 }
 
 /// Revokes in every way, and forgets the revocations, as a cluster does after a day.
-async fn nothing_comes_back(store: impl Store + 'static) {
+async fn assert_tokens_stay_revoked(store: impl Store + 'static) {
     let table = Table::new(store);
     let world = World::on_table(2, table.clone()).await;
     let tokens = &world.tokens[0];
@@ -55,7 +55,7 @@ async fn nothing_comes_back(store: impl Store + 'static) {
         [&by_sid, &of_carol[0], &of_carol[1]],
     );
     for ended in keys.into_iter().chain(sessions) {
-        ends(&world, ended.id).await;
+        wait_until_ended(&world, ended.id).await;
     }
     world.mesh.shutdown().await;
 
@@ -74,7 +74,7 @@ async fn nothing_comes_back(store: impl Store + 'static) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_revoked_comes_back_in_memory() {
-    nothing_comes_back(MemoryStore::default()).await;
+    assert_tokens_stay_revoked(MemoryStore::default()).await;
 }
 
 #[cfg(feature = "sql")]
@@ -83,7 +83,7 @@ async fn nothing_revoked_comes_back_in_sqlite() {
     let folder = tempfile::tempdir().unwrap();
     let store = authmesh_tokens::SqlStore::new(&format!("sqlite://{}/t.db", folder.path().display())).unwrap();
     store.migrate().await.unwrap();
-    nothing_comes_back(store).await;
+    assert_tokens_stay_revoked(store).await;
 }
 
 #[cfg(feature = "sql")]
@@ -92,7 +92,7 @@ async fn nothing_revoked_comes_back_in_postgresql() {
     let server = authmesh_tests::postgres::Postgres::start().await;
     let store = authmesh_tokens::SqlStore::new(&server.url()).unwrap();
     store.migrate().await.unwrap();
-    nothing_comes_back(store).await;
+    assert_tokens_stay_revoked(store).await;
 }
 
 /// Such a node knows neither the table nor its key ring.
@@ -133,7 +133,7 @@ async fn a_revocation_by_a_node_without_the_table_ends_records() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_caller_can_wait_for_the_end_of_records() {
-    let world = World::of(1).await;
+    let world = World::in_memory(1).await;
     let tokens = &world.tokens[0];
     let key = tokens.create(New::api_key("alice")).await.unwrap();
     let session = tokens.create(New::session("alice")).await.unwrap();
@@ -158,7 +158,7 @@ async fn a_caller_can_wait_for_the_end_of_records() {
 /// Without Redis only the form of its sessions tells an issuer with token records from others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_alone_knows_token_records_by_their_sessions() {
-    let world = World::of(1).await;
+    let world = World::in_memory(1).await;
     let tokens = &world.tokens[0];
     let keys = Arc::new(FixedKeys::new(tokens.jwks().as_bytes()));
     let rules = Rules::for_audiences([AUDIENCE.to_owned()]);
@@ -180,7 +180,7 @@ const MANY: usize = 70;
 
 #[tokio::test]
 async fn many_revoked_keys_leave_the_owners_other_keys_alone() {
-    let world = World::of(1).await;
+    let world = World::in_memory(1).await;
     let (mesh, tokens) = (world.node(0), &world.tokens[0]);
     let production = tokens.create(New::api_key("ci-bot")).await.unwrap();
     for _ in 0..MANY {
@@ -195,7 +195,7 @@ async fn many_revoked_keys_leave_the_owners_other_keys_alone() {
 
 #[tokio::test]
 async fn many_revoked_access_tokens_leave_the_owners_sessions_alone() {
-    let world = World::of(1).await;
+    let world = World::in_memory(1).await;
     let (mesh, tokens) = (world.node(0), &world.tokens[0]);
     let session = tokens.create(New::session("alice")).await.unwrap();
     for n in 0..MANY {
@@ -214,7 +214,7 @@ const MORE_THAN_A_PAGE: usize = 1001;
 #[tokio::test(start_paused = true)]
 async fn records_beyond_the_first_page_have_ended_when_the_call_returns() {
     for is_restored in [false, true] {
-        let world = World::of(1).await;
+        let world = World::in_memory(1).await;
         let tokens = &world.tokens[0];
         for _ in 0..MORE_THAN_A_PAGE {
             tokens.create(New::session("alice")).await.unwrap();

@@ -15,7 +15,7 @@ pub(crate) fn access(tokens: &Tokens, session: &Issued) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copied_refresh_token_ends_the_session_on_every_node() {
-    let world = World::of(3).await;
+    let world = World::in_memory(3).await;
     let session = world.tokens[0]
         .create(New::session("alice").scopes(["read"]))
         .await
@@ -48,7 +48,7 @@ async fn a_copied_refresh_token_ends_the_session_on_every_node() {
 /// A browser restores its tabs: one sends the cookie that it read before the others had refreshed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_tab_gets_the_present_successor() {
-    let world = World::of(2).await;
+    let world = World::in_memory(2).await;
     let first = world.tokens[0].create(New::session("alice")).await.unwrap();
     let second = world.tokens[0].refresh(&first.value).await.unwrap();
     let third = world.tokens[1].refresh(&second.value).await.unwrap();
@@ -62,7 +62,7 @@ async fn a_late_tab_gets_the_present_successor() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_revokes_access_tokens_ends_the_session() {
-    let world = World::of(2).await;
+    let world = World::in_memory(2).await;
     let session = world.tokens[0].create(New::session("alice")).await.unwrap();
     world
         .node(0)
@@ -85,7 +85,7 @@ async fn what_revokes_access_tokens_ends_the_session() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_session_ends_when_it_is_idle_and_after_ninety_days() {
-    let world = World::of(1).await;
+    let world = World::in_memory(1).await;
     let tokens = &world.tokens[0];
     let (clock, day) = (world.mesh.clock(), Duration::from_secs(86_400));
     let idle = tokens.create(New::session("alice")).await.unwrap();

@@ -7,7 +7,7 @@ use authmesh_tests::eventually;
 use authmesh_tokens::{Claims, MemoryStore, Signature, Table, Tokens};
 use serde_json::Value;
 
-use crate::deaths::Mortal;
+use crate::crashes::CrashingStore;
 use crate::world::{AUDIENCE, ISSUER, World};
 
 pub(crate) fn kids(tokens: &Tokens) -> Vec<String> {
@@ -49,7 +49,7 @@ fn signer(tokens: &Tokens) -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_node_signs_with_a_withdrawn_key() {
-    let store = Mortal::default();
+    let store = CrashingStore::default();
     let world = World::with(3, |_| Table::new(store.clone())).await;
     let old = sign(&world.tokens[1]);
     for node in 0..3 {
@@ -78,8 +78,8 @@ async fn no_node_signs_with_a_withdrawn_key() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rotation_names_nodes_that_may_still_sign_with_the_withdrawn_key() {
-    let store = Mortal::default();
-    let cut_off = store.of_another();
+    let store = CrashingStore::default();
+    let cut_off = store.for_another_node();
     let world = World::with(2, |node| Table::new([&store, &cut_off][node].clone())).await;
     let old = kid(&sign(&world.tokens[1]));
     world.mesh.cut_from_redis(&[1]);
@@ -104,7 +104,7 @@ async fn a_rotation_names_nodes_that_may_still_sign_with_the_withdrawn_key() {
 /// RFC 9068 section 2.2.
 #[tokio::test]
 async fn a_signed_token_names_its_client() {
-    let world = World::of(1).await;
+    let world = World::in_memory(1).await;
     for (claims, client) in [
         (Claims::new("robot", AUDIENCE), ISSUER),
         (Claims::new("robot", AUDIENCE).client("sign-up"), "sign-up"),

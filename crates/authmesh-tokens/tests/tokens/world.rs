@@ -50,7 +50,7 @@ pub(crate) struct World {
 
 impl World {
     /// Nodes with a table in memory.
-    pub(crate) async fn of(nodes: usize) -> Self {
+    pub(crate) async fn in_memory(nodes: usize) -> Self {
         Self::on(nodes, MemoryStore::default()).await
     }
 
@@ -65,8 +65,8 @@ impl World {
     #[cfg(feature = "sql")]
     pub(crate) async fn on_url(nodes: usize, url: &str) -> Self {
         // The machine may be busy.
-        let patience = std::time::Duration::from_secs(120);
-        Self::with(nodes, |_| Table::new(SqlStore::new(url).unwrap().patience(patience))).await
+        let timeout = std::time::Duration::from_secs(120);
+        Self::with(nodes, |_| Table::new(SqlStore::new(url).unwrap().patience(timeout))).await
     }
 
     pub(crate) async fn on(nodes: usize, store: impl Store + 'static) -> Self {

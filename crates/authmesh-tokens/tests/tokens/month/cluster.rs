@@ -10,11 +10,11 @@ use authmesh_testkit::{TestClock, TestMesh, key_ring};
 use authmesh_tokens::{Table, Tokens, WithTokens as _};
 use tokio::time::{advance, sleep};
 
-use super::Control;
+use super::Safeguard;
 use super::database::{Database, Link};
 use crate::world::{AUDIENCE, ISSUER};
 
-const BEGIN: u64 = 1_800_000_000;
+const START_TIME: u64 = 1_800_000_000;
 /// How long nodes need after a sleep, until all are coherent and have read the signing keys.
 const WAKES_WITHIN: u64 = 2;
 
@@ -31,7 +31,7 @@ pub(crate) struct Cluster {
     pub(crate) links: Vec<Link>,
     clocks: Vec<Arc<TestClock>>,
     /// By how many seconds the clocks are wrong.
-    pub(crate) wrong: Vec<i64>,
+    pub(crate) skew: Vec<i64>,
     settings: Arc<Mutex<Settings>>,
     /// The table of each node that was built last.
     tables: Arc<Mutex<Vec<Option<Table>>>>,
@@ -40,8 +40,8 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) async fn new(nodes: usize, without: Option<Control>) -> Self {
-        let clock = || TestClock::at(BEGIN);
+    pub(crate) async fn new(nodes: usize, without: Option<Safeguard>) -> Self {
+        let clock = || TestClock::at(START_TIME);
         let database = Arc::new(Database::new(clock(), without));
         let link = |_| Link {
             database: Arc::clone(&database),
@@ -79,7 +79,7 @@ impl Cluster {
             database,
             links,
             clocks,
-            wrong: vec![0; nodes],
+            skew: vec![0; nodes],
             settings,
             tables,
             tokens: vec![None; nodes],
@@ -102,7 +102,7 @@ impl Cluster {
 
     /// Seconds since the month began.
     pub(crate) fn age(&self) -> u64 {
-        self.now() - BEGIN
+        self.now() - START_TIME
     }
 
     /// Sleeps, if there is time for it, and wakes up shortly before this second of the month.
@@ -162,9 +162,9 @@ impl Cluster {
         self.mesh.cluster().wipe();
     }
 
-    pub(crate) fn set_clock(&mut self, node: usize, wrong: i64) {
-        self.clocks[node].jump_to(self.now().saturating_add_signed(wrong));
-        self.wrong[node] = wrong;
+    pub(crate) fn set_clock(&mut self, node: usize, skew: i64) {
+        self.clocks[node].jump_to(self.now().saturating_add_signed(skew));
+        self.skew[node] = skew;
     }
 
     pub(crate) fn cut(&self, node: usize, is_cut: bool) {

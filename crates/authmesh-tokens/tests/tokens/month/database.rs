@@ -9,10 +9,10 @@ use authmesh_testkit::TestClock;
 use authmesh_tokens::{MemoryStore, Row, Store, StoreError, Sweep, TokenId};
 use tokio::time::sleep;
 
-use super::Control;
+use super::Safeguard;
 
 /// How long a statement takes, so that others come between.
-const STATEMENT: Duration = Duration::from_millis(1);
+const QUERY_LATENCY: Duration = Duration::from_millis(1);
 
 /// The table of all nodes.
 #[derive(Debug)]
@@ -21,11 +21,11 @@ pub(crate) struct Database {
     backup: Mutex<Vec<Row>>,
     pub(crate) clock: TestClock,
     pub(crate) is_down: AtomicBool,
-    without: Option<Control>,
+    without: Option<Safeguard>,
 }
 
 impl Database {
-    pub(crate) fn new(clock: TestClock, without: Option<Control>) -> Self {
+    pub(crate) fn new(clock: TestClock, without: Option<Safeguard>) -> Self {
         Self {
             rows: Mutex::default(),
             backup: Mutex::default(),
@@ -72,12 +72,12 @@ impl Link {
     }
 
     /// Whether the run leaves a rule out.
-    fn is_without(&self, control: Control) -> bool {
-        self.database.without == Some(control)
+    fn is_without(&self, safeguard: Safeguard) -> bool {
+        self.database.without == Some(safeguard)
     }
 
     async fn table(&self) -> Result<Arc<MemoryStore>, StoreError> {
-        sleep(STATEMENT).await;
+        sleep(QUERY_LATENCY).await;
         match self.is_up() {
             true => Ok(self.database.table()),
             false => Err(StoreError::Unavailable("it is down".into())),
@@ -98,13 +98,13 @@ impl Store for Link {
         &'a self,
         owner: &'a str,
         kind: Option<&'a str>,
-        most: u32,
+        limit: u32,
     ) -> BoxFuture<'a, Result<Vec<Row>, StoreError>> {
-        Box::pin(async move { self.table().await?.list(owner, kind, most).await })
+        Box::pin(async move { self.table().await?.list(owner, kind, limit).await })
     }
 
-    fn page(&self, after: TokenId, most: u32) -> BoxFuture<'_, Result<Vec<Row>, StoreError>> {
-        Box::pin(async move { self.table().await?.page(after, most).await })
+    fn page(&self, after: TokenId, limit: u32) -> BoxFuture<'_, Result<Vec<Row>, StoreError>> {
+        Box::pin(async move { self.table().await?.page(after, limit).await })
     }
 
     fn swap<'a>(&'a self, row: &'a Row) -> BoxFuture<'a, Result<bool, StoreError>> {
@@ -119,14 +119,14 @@ impl Store for Link {
     ) -> BoxFuture<'a, Result<Vec<TokenId>, StoreError>> {
         Box::pin(async move {
             let table = self.table().await?;
-            if !self.is_without(Control::OneWinner) {
+            if !self.is_without(Safeguard::OneWinner) {
                 return table.end(owner, kinds, now).await;
             }
             let rows = table.list(owner, None, u32::MAX).await?;
             let live = rows
                 .iter()
                 .filter(|row| kinds.contains(&&*row.kind) && row.is_live(now));
-            sleep(STATEMENT).await;
+            sleep(QUERY_LATENCY).await;
             table.end(owner, kinds, now).await?;
             Ok(live.map(|row| row.id).collect())
         })
@@ -136,12 +136,12 @@ impl Store for Link {
         Box::pin(async move { self.table().await?.touch(id, used_at).await })
     }
 
-    fn sweep<'a>(&'a self, what: Sweep<'a>, most: u32) -> BoxFuture<'a, Result<u64, StoreError>> {
+    fn sweep<'a>(&'a self, what: Sweep<'a>, limit: u32) -> BoxFuture<'a, Result<u64, StoreError>> {
         Box::pin(async move {
             let table = self.table().await?;
-            match self.is_without(Control::Purge) {
+            match self.is_without(Safeguard::Purge) {
                 true => Ok(0),
-                false => table.sweep(what, most).await,
+                false => table.sweep(what, limit).await,
             }
         })
     }
@@ -149,8 +149,8 @@ impl Store for Link {
     fn now(&self) -> BoxFuture<'_, Result<Option<u64>, StoreError>> {
         Box::pin(async move {
             self.table().await?;
-            let is_asked = !self.is_without(Control::ClockOfTheDatabase);
-            Ok(is_asked.then(|| self.database.clock.unix()))
+            let has_clock = !self.is_without(Safeguard::DatabaseClock);
+            Ok(has_clock.then(|| self.database.clock.unix()))
         })
     }
 }

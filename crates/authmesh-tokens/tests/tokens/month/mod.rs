@@ -13,42 +13,42 @@ mod users;
 use std::fmt::Debug;
 
 use plan::Month;
-use users::{Tally, Users};
+use users::{Counters, Users};
 
 /// Within how many months a missing rule must be noticed.
 const NOTICED_WITHIN: u64 = 30;
 
 /// A rule that a run leaves out, to show that the checks notice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Control {
+pub(crate) enum Safeguard {
     /// Of several uses of a link, one ends it.
     OneWinner,
     /// What is over is deleted.
     Purge,
     /// The database tells its time.
-    ClockOfTheDatabase,
+    DatabaseClock,
     /// Operators treat a restored table as docs/token-records.md says.
     RestoredTable,
 }
 
 /// A broken promise.
 #[derive(Debug)]
-struct Broken(String);
+struct Violation(String);
 
 /// Plays the month of a seed.
-fn play(seed: u64, without: Option<Control>) -> Result<Tally, Broken> {
+fn play(seed: u64, without: Option<Safeguard>) -> Result<Counters, Violation> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
         .build()
         .unwrap();
     runtime.block_on(async {
-        let month = Month::of(seed);
+        let month = Month::generate(seed);
         let mut users = Users::new(seed, &month, without).await;
-        let done = users.live(&month).await;
+        let done = users.run(&month).await;
         match done {
-            Ok(()) => Ok(users.tally),
-            Err(Broken(what)) => Err(Broken(format!("seed {seed}: {what}\n{}", users.trace()))),
+            Ok(()) => Ok(users.counters),
+            Err(Violation(what)) => Err(Violation(format!("seed {seed}: {what}\n{}", users.trace()))),
         }
     })
 }
@@ -75,37 +75,37 @@ fn every_promise_about_records_holds_for_a_month() {
             .flat_map(|thread| thread.join().unwrap())
             .collect::<Vec<_>>()
     });
-    let (mut tally, mut broken) = (Tally::default(), Vec::new());
+    let (mut counters, mut violations) = (Counters::default(), Vec::new());
     for month in played {
         match month {
-            Ok(month) => tally.add(&month),
-            Err(Broken(what)) => broken.push(what),
+            Ok(month) => counters.add(&month),
+            Err(Violation(what)) => violations.push(what),
         }
     }
-    println!("{tally:?}");
+    println!("{counters:?}");
     assert!(
-        broken.is_empty(),
+        violations.is_empty(),
         "{} of {seeds} months: {}",
-        broken.len(),
-        broken.join("\n\n")
+        violations.len(),
+        violations.join("\n\n")
     );
 }
 
 #[test]
 #[ignore = "needs an optimized build: cargo xtask soak"]
 fn the_checks_notice_every_missing_rule_about_records() {
-    for control in [
-        Control::OneWinner,
-        Control::Purge,
-        Control::ClockOfTheDatabase,
-        Control::RestoredTable,
+    for safeguard in [
+        Safeguard::OneWinner,
+        Safeguard::Purge,
+        Safeguard::DatabaseClock,
+        Safeguard::RestoredTable,
     ] {
-        let noticed = (0..NOTICED_WITHIN).find_map(|seed| play(seed, Some(control)).err());
-        let what = noticed.as_ref().and_then(|Broken(what)| what.lines().next());
-        println!("{control:?}: {what:?}");
+        let noticed = (0..NOTICED_WITHIN).find_map(|seed| play(seed, Some(safeguard)).err());
+        let what = noticed.as_ref().and_then(|Violation(what)| what.lines().next());
+        println!("{safeguard:?}: {what:?}");
         assert!(
             noticed.is_some(),
-            "no month within {NOTICED_WITHIN} shows that {control:?} is missing"
+            "no month within {NOTICED_WITHIN} shows that {safeguard:?} is missing"
         );
     }
 }

@@ -10,7 +10,7 @@ pub(super) const DAYS: u64 = 30;
 
 /// Something that happens. Nodes are numbers, times are seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Happening {
+pub(super) enum Event {
     /// Users and services come.
     Visit,
     /// A node stops, with or without notice to the others.
@@ -28,7 +28,7 @@ pub(super) enum Happening {
     /// The database is down, or up again.
     Database(bool),
     /// A node reaches the database no more, or again.
-    Reaches(usize, bool),
+    Reachable(usize, bool),
     /// The database is backed up.
     Backup,
     /// It returns with the last backup, and an operator does what docs/token-records.md says.
@@ -43,46 +43,41 @@ pub(super) enum Happening {
 #[derive(Debug)]
 pub(super) struct Month {
     pub(super) nodes: usize,
-    pub(super) happenings: Vec<(u64, Happening)>,
+    pub(super) events: Vec<(u64, Event)>,
 }
 
 impl Month {
     /// The month of a seed.
-    pub(super) fn of(seed: u64) -> Self {
+    pub(super) fn generate(seed: u64) -> Self {
         let mut rng = Rng::new(seed ^ 0x70c3_9500);
         let mut month = Self {
             nodes: rng.between(2, 4) as usize,
-            happenings: Vec::new(),
+            events: Vec::new(),
         };
         // Of the clocks of a node, the database and Redis, one at a time is wrong: with two, no one can tell which.
         let has_wrong_database = rng.per_mille(200);
         for day in 0..DAYS {
             month.day(day * DAY, has_wrong_database, &mut rng);
         }
-        month.happenings.sort_by_key(|(at, _)| *at);
+        month.events.sort_by_key(|(at, _)| *at);
         month
     }
 
     fn day(&mut self, day: u64, has_wrong_database: bool, rng: &mut Rng) {
-        self.add(day + 3 * HOUR, Happening::Backup);
+        self.add(day + 3 * HOUR, Event::Backup);
         for _ in 0..4 {
-            self.add(day + rng.below(DAY), Happening::Visit);
+            self.add(day + rng.below(DAY), Event::Visit);
         }
         if rng.per_mille(200) {
-            self.add(day + 11 * HOUR, Happening::Deployment(rng.per_mille(300)));
+            self.add(day + 11 * HOUR, Event::Deployment(rng.per_mille(300)));
         }
         let at = day + rng.between(4 * HOUR, 20 * HOUR);
         let (node, brief) = (rng.index(self.nodes), rng.between(1, 20 * MINUTE));
         let long = rng.between(HOUR, 3 * DAY);
         match rng.below(16) {
-            0 | 1 => self.for_a_while(
-                at,
-                brief,
-                Happening::Stop(node, rng.per_mille(500)),
-                Happening::Start(node),
-            ),
+            0 | 1 => self.add_fault(at, brief, Event::Stop(node, rng.per_mille(500)), Event::Start(node)),
             2..=5 if !has_wrong_database => {
-                let wrong = [
+                let skew = [
                     -3 * DAY as i64,
                     -7200,
                     -400,
@@ -93,42 +88,37 @@ impl Month {
                     3 * DAY as i64,
                     100 * DAY as i64,
                 ];
-                let wrong = Happening::Clock(node, wrong[rng.index(wrong.len())]);
-                self.for_a_while(at, [brief, long][rng.index(2)], wrong, Happening::Clock(node, 0));
+                let skew = Event::Clock(node, skew[rng.index(skew.len())]);
+                self.add_fault(at, [brief, long][rng.index(2)], skew, Event::Clock(node, 0));
             }
             2..=5 => {
-                let wrong = [-3 * DAY as i64, -7200, -40, 40, 7200, 3 * DAY as i64];
-                let wrong = Happening::DatabaseClock(wrong[rng.index(wrong.len())]);
-                self.for_a_while(at, [brief, long][rng.index(2)], wrong, Happening::DatabaseClock(0));
+                let skew = [-3 * DAY as i64, -7200, -40, 40, 7200, 3 * DAY as i64];
+                let skew = Event::DatabaseClock(skew[rng.index(skew.len())]);
+                self.add_fault(at, [brief, long][rng.index(2)], skew, Event::DatabaseClock(0));
             }
             7 | 8 => {
                 let lasts = [brief, 5 * HOUR][rng.index(2)];
-                self.for_a_while(at, lasts, Happening::Database(false), Happening::Database(true));
+                self.add_fault(at, lasts, Event::Database(false), Event::Database(true));
             }
-            9 => self.for_a_while(
-                at,
-                brief,
-                Happening::Reaches(node, false),
-                Happening::Reaches(node, true),
-            ),
-            10 => self.add(at, Happening::CacheLost),
-            11 => self.add(at, Happening::Rotation),
-            12 => self.add(at, Happening::StolenKey),
-            13 if rng.per_mille(500) => self.add(at, Happening::Restored),
+            9 => self.add_fault(at, brief, Event::Reachable(node, false), Event::Reachable(node, true)),
+            10 => self.add(at, Event::CacheLost),
+            11 => self.add(at, Event::Rotation),
+            12 => self.add(at, Event::StolenKey),
+            13 if rng.per_mille(500) => self.add(at, Event::Restored),
             _ => {}
         }
     }
 
     /// Something that ends. Users come shortly after both.
-    fn for_a_while(&mut self, at: u64, lasts: u64, begins: Happening, ends: Happening) {
+    fn add_fault(&mut self, at: u64, lasts: u64, begins: Event, ends: Event) {
         self.add(at, begins);
-        self.add(at + 5, Happening::Visit);
-        self.add(at + lasts / 2, Happening::Visit);
+        self.add(at + 5, Event::Visit);
+        self.add(at + lasts / 2, Event::Visit);
         self.add(at + lasts, ends);
-        self.add(at + lasts + 5, Happening::Visit);
+        self.add(at + lasts + 5, Event::Visit);
     }
 
-    fn add(&mut self, at: u64, happening: Happening) {
-        self.happenings.push((at, happening));
+    fn add(&mut self, at: u64, event: Event) {
+        self.events.push((at, event));
     }
 }

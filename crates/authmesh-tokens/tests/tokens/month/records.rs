@@ -6,111 +6,121 @@ use authmesh_core::{JwtId, Subject, Token};
 use authmesh_tokens::{Done, Error, Issued, New, Refusal};
 use tokio::time::sleep;
 
-use super::Broken;
+use super::Violation;
 use super::plan::DAY;
-use super::users::{Known, Said, Session, Users, refusal};
+use super::users::{ExpectedToken, Outcome, Session, Users, refusal};
 use crate::world::ISSUER;
 
 const API_KEYS: &str = "https://auth.example.com/api-keys";
 /// How long a revoked token may still be accepted: the lease of a node, and the way there.
 const REVOKED_WITHIN: Duration = Duration::from_secs(4);
 /// For this long a spent refresh token gets the present one.
-const TOGETHER: u64 = 120;
+const GRACE_SECS: u64 = 120;
 const HOUR: u64 = 3600;
 
 impl Users {
     /// Makes a record. `None`: the node cannot do so now.
-    async fn make(&mut self, new: New) -> Result<Option<Issued>, Broken> {
+    async fn create(&mut self, new: New) -> Result<Option<Issued>, Violation> {
         let Some(node) = self.some_node() else { return Ok(None) };
-        let made = self.tokens(node).create(new).await;
+        let created = self.tokens(node).create(new).await;
         self.note(|| {
             format!(
                 "node {node} makes {:?}",
-                made.as_ref().map(|made| (&made.record.kind, made.id))
+                created.as_ref().map(|created| (&created.record.kind, created.id))
             )
         });
-        self.judge(node, Said::from(&made), Some(true), "a new record")?;
-        Ok(made.ok())
+        self.check_outcome(node, Outcome::from(&created), Some(true), "a new record")?;
+        Ok(created.ok())
     }
 
-    fn known(&self, issued: Issued, lifetime: u64) -> Known {
-        let made_at = self.cluster.now();
-        Known {
+    fn track(&self, issued: Issued, lifetime: u64) -> ExpectedToken {
+        let created_at = self.cluster.now();
+        ExpectedToken {
             issued,
-            made_at,
-            expires_at: made_at.saturating_add(lifetime),
+            created_at,
+            expires_at: created_at.saturating_add(lifetime),
             ended_at: None,
             accepted_at: vec![0; self.is_new.len()],
         }
     }
 
-    pub(super) async fn visit_keys(&mut self) -> Result<(), Broken> {
+    pub(super) async fn visit_keys(&mut self) -> Result<(), Violation> {
         if self.rng.per_mille(300) {
             let lifetime = [u64::MAX, 2 * HOUR, 3 * DAY][self.rng.index(3)];
             let mut new = New::api_key(self.owner());
             if lifetime != u64::MAX {
                 new = new.lifetime(Duration::from_secs(lifetime));
             }
-            if let Some(issued) = self.make(new).await? {
-                let key = self.known(issued, lifetime);
+            if let Some(issued) = self.create(new).await? {
+                let key = self.track(issued, lifetime);
                 self.keys.push(key);
             }
         }
         for _ in 0..4.min(self.keys.len()) {
             let key = self.rng.index(self.keys.len());
             let Some(node) = self.some_node() else { break };
-            self.ask(node, key).await?;
+            self.check_api_key(node, key).await?;
         }
         if !self.keys.is_empty() && self.rng.per_mille(150) {
             let key = self.rng.index(self.keys.len());
-            self.end_key(key).await?;
+            self.revoke_key(key).await?;
         }
         Ok(())
     }
 
     /// Shows an API key to a node.
-    async fn ask(&mut self, node: usize, key: usize) -> Result<(), Broken> {
+    async fn check_api_key(&mut self, node: usize, key: usize) -> Result<(), Violation> {
         let value = self.keys[key].issued.value.clone();
-        let answer = self.cluster.node(node).0.verifier().verify(&value).await;
+        let result = self.cluster.node(node).0.verifier().verify(&value).await;
         let known = &self.keys[key];
-        let (id, mut counts) = (known.issued.id, self.counts(known.expires_at, known.ended_at));
+        let (id, mut expected_validity) = (
+            known.issued.id,
+            self.expected_validity(known.expires_at, known.ended_at),
+        );
         // An answer is kept for an hour, and expires by the clock that it was given by.
         let clock_changed = self.clock_changed[node] + HOUR > self.cluster.now();
-        if counts == Some(false) && known.ended_at.is_none() && clock_changed {
-            counts = None;
+        if expected_validity == Some(false) && known.ended_at.is_none() && clock_changed {
+            expected_validity = None;
         }
-        let why = answer.as_ref().err().map(ToString::to_string).unwrap_or_default();
+        let why = result.as_ref().err().map(ToString::to_string).unwrap_or_default();
         let now = self.cluster.now();
         let accepted_at = &mut self.keys[key].accepted_at[node];
-        match Said::from(&answer) {
+        match Outcome::from(&result) {
             // Later answers may come from memory.
-            Said::Yes if *accepted_at + 2 * HOUR < now => *accepted_at = now,
+            Outcome::Accepted if *accepted_at + 2 * HOUR < now => *accepted_at = now,
             // "API keys that were seen within the hour" go on working without the database.
-            Said::CouldNotAsk if *accepted_at + HOUR - 60 > now && counts == Some(true) && !clock_changed => {
-                return Err(Broken(format!("node {node} has forgotten the API key {id}: {why}")));
+            Outcome::Unavailable
+                if *accepted_at + HOUR - 60 > now && expected_validity == Some(true) && !clock_changed =>
+            {
+                return Err(Violation(format!("node {node} has forgotten the API key {id}: {why}")));
             }
             _ => {}
         }
-        self.judge(node, Said::from(&answer), counts, &format!("the API key {id}: {why}"))
+        self.check_outcome(
+            node,
+            Outcome::from(&result),
+            expected_validity,
+            &format!("the API key {id}: {why}"),
+        )
     }
 
     /// Ends an API key in any way. No node accepts it any more, for ever.
-    async fn end_key(&mut self, key: usize) -> Result<(), Broken> {
+    async fn revoke_key(&mut self, key: usize) -> Result<(), Violation> {
         let Some(node) = self.some_node() else { return Ok(()) };
         let (mesh, tokens) = self.cluster.node(node);
-        let Known { issued, .. } = &self.keys[key];
+        let ExpectedToken { issued, .. } = &self.keys[key];
         let (id, way) = (issued.id, self.rng.below(4));
         let revoked = match way {
             0 => Ok(mesh.revoke(Token::new(issued.value.as_bytes())).await.map(drop)),
             1 => Ok(mesh.revoke(JwtId::new(API_KEYS, id.to_string())).await.map(drop)),
             // Such a revocation compares times, so that of a node whose clock is wrong reaches less far.
-            2 if self.cluster.wrong[node] == 0 => {
+            2 if self.cluster.skew[node] == 0 => {
                 let owner = Subject::new(API_KEYS, &issued.record.owner);
                 Ok(mesh.revoke(owner).await.map(drop))
             }
             _ => Err(tokens.end(id).await),
         };
-        let is_over = self.counts(self.keys[key].expires_at, self.keys[key].ended_at) != Some(true);
+        let is_over = self.expected_validity(self.keys[key].expires_at, self.keys[key].ended_at) != Some(true);
         let is_refused = match &revoked {
             Ok(revoked) => revoked.is_ok() || is_over,
             Err(Ok(_)) => true,
@@ -120,9 +130,9 @@ impl Users {
         };
         self.note(|| format!("node {node} ends {id} in way {way}: {is_refused}"));
         if !is_refused {
-            return match self.is_troubled(node) {
+            return match self.may_be_unavailable(node) {
                 true => Ok(()),
-                false => Err(Broken(format!(
+                false => Err(Violation(format!(
                     "node {node} does not end the API key {id}: {revoked:?}"
                 ))),
             };
@@ -131,17 +141,17 @@ impl Users {
         self.keys[key].ended_at.get_or_insert(now);
         sleep(REVOKED_WITHIN).await;
         for node in self.cluster.up() {
-            self.ask(node, key).await?;
+            self.check_api_key(node, key).await?;
         }
         Ok(())
     }
 
-    pub(super) async fn visit_links(&mut self) -> Result<(), Broken> {
+    pub(super) async fn visit_links(&mut self) -> Result<(), Violation> {
         if self.rng.per_mille(400) {
             let lifetime = [HOUR, 2 * DAY][self.rng.index(2)];
             let new = New::link("reset", self.owner()).lifetime(Duration::from_secs(lifetime));
-            if let Some(issued) = self.make(new).await? {
-                let link = self.known(issued, lifetime);
+            if let Some(issued) = self.create(new).await? {
+                let link = self.track(issued, lifetime);
                 self.links.push(link);
             }
         }
@@ -153,43 +163,47 @@ impl Users {
         let (Some(one), Some(other)) = (self.some_node(), self.some_node()) else {
             return Ok(());
         };
-        let Known {
+        let ExpectedToken {
             issued,
             expires_at,
             ended_at,
             ..
         } = &self.links[link];
-        let (id, value, counts) = (issued.id, issued.value.clone(), self.counts(*expires_at, *ended_at));
+        let (id, value, expected_validity) = (
+            issued.id,
+            issued.value.clone(),
+            self.expected_validity(*expires_at, *ended_at),
+        );
         let (tokens, others) = (self.tokens(one), self.tokens(other));
         let uses = tokio::join!(tokens.consume("reset", &value), others.consume("reset", &value));
         self.note(|| {
             format!(
                 "nodes {one} and {other} use {id}: {:?}",
-                (Said::from(&uses.0), Said::from(&uses.1))
+                (Outcome::from(&uses.0), Outcome::from(&uses.1))
             )
         });
-        let said = [Said::from(&uses.0), Said::from(&uses.1)];
-        let won = said.iter().filter(|said| **said == Said::Yes).count();
+        let outcome = [Outcome::from(&uses.0), Outcome::from(&uses.1)];
+        let won = outcome.iter().filter(|outcome| **outcome == Outcome::Accepted).count();
         if won > 1 {
-            return Err(Broken(format!(
+            return Err(Violation(format!(
                 "the link {id} was used twice, on the nodes {one} and {other}"
             )));
         }
         let now = self.cluster.now();
-        self.tally.links_used += won as u64;
-        if said.contains(&Said::CouldNotAsk) {
+        self.counters.links_used += won as u64;
+        if outcome.contains(&Outcome::Unavailable) {
             // Perhaps it was used.
             self.links.remove(link);
-            return match self.is_troubled(one) || self.is_troubled(other) {
+            return match self.may_be_unavailable(one) || self.may_be_unavailable(other) {
                 true => Ok(()),
-                false => Err(Broken(format!("the link {id} cannot be used: {uses:?}"))),
+                false => Err(Violation(format!("the link {id} cannot be used: {uses:?}"))),
             };
         }
-        let said = if won == 1 { Said::Yes } else { Said::No };
-        self.judge(
+        let outcome = if won == 1 { Outcome::Accepted } else { Outcome::Rejected };
+        self.check_outcome(
             one,
-            said,
-            counts,
+            outcome,
+            expected_validity,
             &format!("the link {id} (as does node {other}): {uses:?}"),
         )?;
         self.links[link].ended_at.get_or_insert(now);
@@ -197,17 +211,17 @@ impl Users {
     }
 
     /// Someone who has got fewer than 5 links within an hour gets another one.
-    async fn may_have_link(&mut self) -> Result<(), Broken> {
+    async fn check_link_rate_limit(&mut self) -> Result<(), Violation> {
         let Some(node) = self.some_node() else { return Ok(()) };
         let now = self.cluster.now();
         self.sent.retain(|at| now <= at + HOUR + 5);
-        let made = self.tokens(node).create(New::link("reset", "eve")).await;
-        match made {
+        let created = self.tokens(node).create(New::link("reset", "eve")).await;
+        match created {
             Ok(_) => self.sent.push(now),
             Err(Error::TooMany { .. }) if self.sent.len() < 5 => {
                 let already = self.sent.len();
-                return Err(Broken(format!(
-                    "node {node} refuses another link after {already}: {made:?}"
+                return Err(Violation(format!(
+                    "node {node} refuses another link after {already}: {created:?}"
                 )));
             }
             // Perhaps it was made.
@@ -217,40 +231,40 @@ impl Users {
         Ok(())
     }
 
-    pub(super) async fn visit_limit(&mut self) -> Result<(), Broken> {
+    pub(super) async fn visit_limit(&mut self) -> Result<(), Violation> {
         for _ in 0..self.rng.below(3) {
-            self.may_have_link().await?;
+            self.check_link_rate_limit().await?;
         }
         Ok(())
     }
 
     /// Of two codes the newest counts.
-    pub(super) async fn visit_codes(&mut self) -> Result<(), Broken> {
+    pub(super) async fn visit_codes(&mut self) -> Result<(), Violation> {
         if self.rng.per_mille(600) {
             return Ok(());
         }
         let owner = self.owner();
-        let Some(_) = self.make(New::code("login", &owner)).await? else {
+        let Some(_) = self.create(New::code("login", &owner)).await? else {
             return Ok(());
         };
         sleep(Duration::from_secs(2)).await;
-        let Some(newest) = self.make(New::code("login", &owner)).await? else {
+        let Some(newest) = self.create(New::code("login", &owner)).await? else {
             return Ok(());
         };
         let Some(node) = self.some_node() else { return Ok(()) };
         let used = self.tokens(node).consume_code("login", &owner, &newest.value).await;
-        self.judge(
+        self.check_outcome(
             node,
-            Said::from(&used),
+            Outcome::from(&used),
             Some(true),
             &format!("the newest code of {owner}: {used:?}"),
         )
     }
 
-    pub(super) async fn visit_sessions(&mut self) -> Result<(), Broken> {
+    pub(super) async fn visit_sessions(&mut self) -> Result<(), Violation> {
         if self.rng.per_mille(300) {
             let new = New::session(self.owner());
-            if let Some(issued) = self.make(new).await? {
+            if let Some(issued) = self.create(new).await? {
                 let values = vec![(issued.value.clone(), 0)];
                 self.sessions.push(Session {
                     issued,
@@ -265,42 +279,42 @@ impl Users {
         let session = self.rng.index(self.sessions.len());
         match self.rng.below(20) {
             0 => self.sign_out(session).await,
-            1 | 2 => self.copied(session).await,
-            3..=9 => self.lose_answer(session).await,
+            1 | 2 => self.reuse_token(session).await,
+            3..=9 => self.lose_response(session).await,
             _ => self.two_tabs(session).await,
         }
     }
 
     /// Refreshes on a node. `None`: it is unable to.
-    async fn refresh(&mut self, session: usize, value: usize) -> Result<Option<(usize, Issued)>, Broken> {
+    async fn refresh(&mut self, session: usize, value: usize) -> Result<Option<(usize, Issued)>, Violation> {
         let Some(node) = self.some_node() else { return Ok(None) };
         let (id, shown) = (
             self.sessions[session].issued.id,
             self.sessions[session].values[value].0.clone(),
         );
-        let answer = self.tokens(node).refresh(&shown).await;
-        self.note(|| format!("node {node} refreshes {id} by value {value}: {:?}", refusal(&answer)));
-        let what = format!("value {value} of the session {id}: {answer:?}");
-        self.judge(node, Said::from(&answer), Some(true), &what)?;
+        let result = self.tokens(node).refresh(&shown).await;
+        self.note(|| format!("node {node} refreshes {id} by value {value}: {:?}", refusal(&result)));
+        let what = format!("value {value} of the session {id}: {result:?}");
+        self.check_outcome(node, Outcome::from(&result), Some(true), &what)?;
         let now = self.cluster.now();
         self.sessions[session].used_at = now;
         let used = &mut self.sessions[session].values[value].1;
-        if answer.is_ok() && *used == 0 {
+        if result.is_ok() && *used == 0 {
             *used = now;
         }
-        self.tally.refreshed += 1;
-        Ok(answer.ok().map(|next| (node, next)))
+        self.counters.refreshed += 1;
+        Ok(result.ok().map(|next| (node, next)))
     }
 
-    async fn lose_answer(&mut self, session: usize) -> Result<(), Broken> {
+    async fn lose_response(&mut self, session: usize) -> Result<(), Violation> {
         let last = self.sessions[session].values.len() - 1;
         self.refresh(session, last).await.map(drop)
     }
 
     /// Two tabs send the same token, and a third one is late.
-    async fn two_tabs(&mut self, session: usize) -> Result<(), Broken> {
+    async fn two_tabs(&mut self, session: usize) -> Result<(), Violation> {
         // A successor is the same for two minutes after it was made.
-        if self.sessions[session].used_at + TOGETHER + 5 > self.cluster.now() {
+        if self.sessions[session].used_at + GRACE_SECS + 5 > self.cluster.now() {
             return Ok(());
         }
         let last = self.sessions[session].values.len() - 1;
@@ -314,7 +328,7 @@ impl Users {
         };
         if first.value != second.value {
             let id = first.id;
-            return Err(Broken(format!(
+            return Err(Violation(format!(
                 "two tabs get different tokens of {id} from the nodes {one} and {other}"
             )));
         }
@@ -333,7 +347,7 @@ impl Users {
         };
         match late.value == next.value {
             true => Ok(()),
-            false => Err(Broken(format!(
+            false => Err(Violation(format!(
                 "a late tab gets another token of {} from node {other} than from {one}",
                 late.id
             ))),
@@ -341,68 +355,68 @@ impl Users {
     }
 
     /// Someone has copied a token whose successor was used.
-    async fn copied(&mut self, session: usize) -> Result<(), Broken> {
+    async fn reuse_token(&mut self, session: usize) -> Result<(), Violation> {
         let (values, now) = (&self.sessions[session].values, self.cluster.now());
         let is_spent = |value: usize| {
             values
                 .get(value + 1)
-                .is_some_and(|(_, used)| *used != 0 && used + TOGETHER + 5 < now)
+                .is_some_and(|(_, used)| *used != 0 && used + GRACE_SECS + 5 < now)
         };
         let Some(stolen) = (0..values.len()).rfind(|value| is_spent(*value)) else {
             return Ok(());
         };
         let (id, value) = (self.sessions[session].issued.id, values[stolen].0.clone());
         let Some(node) = self.some_node() else { return Ok(()) };
-        let answer = self.tokens(node).refresh(&value).await;
+        let result = self.tokens(node).refresh(&value).await;
         self.note(|| {
             format!(
                 "node {node} gets a copy of value {stolen} of {id}: {:?}",
-                refusal(&answer)
+                refusal(&result)
             )
         });
-        if Said::from(&answer) == Said::CouldNotAsk && self.is_troubled(node) {
+        if Outcome::from(&result) == Outcome::Unavailable && self.may_be_unavailable(node) {
             self.sessions.remove(session);
             return Ok(());
         }
-        if refusal(&answer) != Some(Refusal::Copied) {
-            return Err(Broken(format!(
-                "node {node} does not notice a copied token of {id}: {answer:?}"
+        if refusal(&result) != Some(Refusal::Copied) {
+            return Err(Violation(format!(
+                "node {node} does not notice a copied token of {id}: {result:?}"
             )));
         }
-        self.tally.copied += 1;
-        self.is_over(session).await
+        self.counters.copied += 1;
+        self.check_session_revoked(session).await
     }
 
     /// A user signs out everywhere.
-    async fn sign_out(&mut self, session: usize) -> Result<(), Broken> {
+    async fn sign_out(&mut self, session: usize) -> Result<(), Violation> {
         let Some(node) = self.some_node() else { return Ok(()) };
         let owner = self.sessions[session].issued.record.owner.clone();
         let (mesh, tokens) = self.cluster.node(node);
         // Such a revocation compares times, so that of a node whose clock is wrong reaches less far.
-        let is_done = match self.cluster.wrong[node] == 0 && self.rng.per_mille(500) {
+        let is_done = match self.cluster.skew[node] == 0 && self.rng.per_mille(500) {
             true => mesh.revoke(Subject::new(ISSUER, &owner)).await.is_ok(),
             false => tokens.end_all(&owner, "session").await.is_ok(),
         };
         self.note(|| format!("node {node} signs {owner} out: {is_done}"));
         if is_done {
-            return self.is_over(session).await;
+            return self.check_session_revoked(session).await;
         }
         self.sessions.remove(session);
-        match self.is_troubled(node) {
+        match self.may_be_unavailable(node) {
             true => Ok(()),
-            false => Err(Broken(format!("node {node} cannot sign {owner} out"))),
+            false => Err(Violation(format!("node {node} cannot sign {owner} out"))),
         }
     }
 
     /// No node exchanges a token of a session that has ended.
-    async fn is_over(&mut self, session: usize) -> Result<(), Broken> {
+    async fn check_session_revoked(&mut self, session: usize) -> Result<(), Violation> {
         sleep(REVOKED_WITHIN).await;
         let session = self.sessions.remove(session);
         let (value, _) = &session.values[session.values.len() - 1];
         for node in self.cluster.up() {
-            let answer = self.tokens(node).refresh(value).await;
+            let result = self.tokens(node).refresh(value).await;
             let what = format!("a token of the ended session {}", session.issued.id);
-            self.judge(node, Said::from(&answer), Some(false), &what)?;
+            self.check_outcome(node, Outcome::from(&result), Some(false), &what)?;
         }
         Ok(())
     }

@@ -9,22 +9,22 @@ use authmesh_tokens::{EndedEarlier, Error, Issued, Refusal, Tokens, Value};
 use tokio::time::sleep;
 
 use super::cluster::Cluster;
-use super::plan::{DAY, DAYS, Happening, Month};
-use super::{Broken, Control};
+use super::plan::{DAY, DAYS, Event, Month};
+use super::{Safeguard, Violation};
 
 /// How late or early a record may expire: the tolerance for wrong clocks (`leeway`).
 const TOLERANCE: u64 = 30;
 /// How long a node may need until it is coherent, or uses a database that is back.
 const RECOVERED_WITHIN: u64 = 10;
 /// How long rows stay that have ended: "as long as the keys of the ring", and a day of sleep.
-const STAYS: u64 = 36 * DAY;
+const ROW_RETENTION: u64 = 36 * DAY;
 
 /// How often things happened. A month in which nothing happens proves nothing.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Tally {
+pub(super) struct Counters {
     pub(super) accepted: u64,
     pub(super) refused: u64,
-    pub(super) could_not_ask: u64,
+    pub(super) unavailable: u64,
     pub(super) refreshed: u64,
     pub(super) copied: u64,
     pub(super) links_used: u64,
@@ -32,11 +32,11 @@ pub(super) struct Tally {
     pub(super) purged: u64,
 }
 
-impl Tally {
+impl Counters {
     pub(super) const fn add(&mut self, other: &Self) {
         self.accepted += other.accepted;
         self.refused += other.refused;
-        self.could_not_ask += other.could_not_ask;
+        self.unavailable += other.unavailable;
         self.refreshed += other.refreshed;
         self.copied += other.copied;
         self.links_used += other.links_used;
@@ -47,9 +47,9 @@ impl Tally {
 
 /// What is true of an API key or a link, whatever any clock says.
 #[derive(Debug)]
-pub(super) struct Known {
+pub(super) struct ExpectedToken {
     pub(super) issued: Issued,
-    pub(super) made_at: u64,
+    pub(super) created_at: u64,
     pub(super) expires_at: u64,
     pub(super) ended_at: Option<u64>,
     /// When each node began to accept it, if that still has the answer.
@@ -76,28 +76,28 @@ pub(super) struct Signed {
 
 /// What a node says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Said {
-    Yes,
-    No,
-    CouldNotAsk,
+pub(super) enum Outcome {
+    Accepted,
+    Rejected,
+    Unavailable,
 }
 
-impl<T> From<&Result<T, Error>> for Said {
-    fn from(answer: &Result<T, Error>) -> Self {
-        match answer {
-            Ok(_) => Self::Yes,
-            Err(Error::Refused(_)) => Self::No,
-            Err(_) => Self::CouldNotAsk,
+impl<T> From<&Result<T, Error>> for Outcome {
+    fn from(result: &Result<T, Error>) -> Self {
+        match result {
+            Ok(_) => Self::Accepted,
+            Err(Error::Refused(_)) => Self::Rejected,
+            Err(_) => Self::Unavailable,
         }
     }
 }
 
-impl<T> From<&Result<T, VerifyError>> for Said {
-    fn from(answer: &Result<T, VerifyError>) -> Self {
-        match answer {
-            Ok(_) => Self::Yes,
-            Err(error) if error.fault() == authmesh_core::Fault::Service => Self::CouldNotAsk,
-            Err(_) => Self::No,
+impl<T> From<&Result<T, VerifyError>> for Outcome {
+    fn from(result: &Result<T, VerifyError>) -> Self {
+        match result {
+            Ok(_) => Self::Accepted,
+            Err(error) if error.fault() == authmesh_core::Fault::Service => Self::Unavailable,
+            Err(_) => Self::Rejected,
         }
     }
 }
@@ -105,13 +105,13 @@ impl<T> From<&Result<T, VerifyError>> for Said {
 pub(super) struct Users {
     pub(super) cluster: Cluster,
     pub(super) rng: Rng,
-    pub(super) tally: Tally,
-    pub(super) keys: Vec<Known>,
-    pub(super) links: Vec<Known>,
+    pub(super) counters: Counters,
+    pub(super) keys: Vec<ExpectedToken>,
+    pub(super) links: Vec<ExpectedToken>,
     pub(super) sessions: Vec<Session>,
     pub(super) signed: Vec<Signed>,
     /// What another program has of the key set, and since when.
-    pub(super) copy: (u64, String),
+    pub(super) cached_jwks: (u64, String),
     /// When a user who asks for links again and again got one.
     pub(super) sent: Vec<u64>,
     /// Nodes that have not reached the database since they started.
@@ -120,28 +120,28 @@ pub(super) struct Users {
     owners: u64,
     backup_at: u64,
     /// Until when nodes may be unable to answer, and when their clocks last changed.
-    troubled_until: Vec<u64>,
+    unavailable_until: Vec<u64>,
     pub(super) clock_changed: Vec<u64>,
-    without: Option<Control>,
+    without: Option<Safeguard>,
     lines: Vec<String>,
 }
 
 impl Users {
-    pub(super) async fn new(seed: u64, month: &Month, without: Option<Control>) -> Self {
+    pub(super) async fn new(seed: u64, month: &Month, without: Option<Safeguard>) -> Self {
         Self {
             cluster: Cluster::new(month.nodes, without).await,
             rng: Rng::new(seed),
-            tally: Tally::default(),
+            counters: Counters::default(),
             keys: Vec::new(),
             links: Vec::new(),
             sessions: Vec::new(),
             signed: Vec::new(),
-            copy: (0, String::new()),
+            cached_jwks: (0, String::new()),
             sent: Vec::new(),
             is_new: vec![false; month.nodes],
             owners: 0,
             backup_at: 0,
-            troubled_until: vec![0; month.nodes],
+            unavailable_until: vec![0; month.nodes],
             clock_changed: vec![0; month.nodes],
             without,
             lines: Vec::new(),
@@ -161,18 +161,18 @@ impl Users {
     }
 
     /// Plays the month, and then weeks without news.
-    pub(super) async fn live(&mut self, month: &Month) -> Result<(), Broken> {
+    pub(super) async fn run(&mut self, month: &Month) -> Result<(), Violation> {
         self.cluster.database.back_up().await;
-        for (at, happening) in &month.happenings {
+        for (at, event) in &month.events {
             self.cluster.sleep_until(*at).await;
-            self.happen(*happening).await?;
+            self.apply(*event).await?;
         }
-        self.mend().await;
-        self.without_news().await
+        self.heal().await;
+        self.check_cleanup().await
     }
 
-    async fn mend(&mut self) {
-        for node in 0..self.troubled_until.len() {
+    async fn heal(&mut self) {
+        for node in 0..self.unavailable_until.len() {
             self.cluster.set_clock(node, 0);
             self.cluster.cut(node, false);
             self.cluster.start(node).await;
@@ -182,15 +182,15 @@ impl Users {
     }
 
     /// Nothing happens any more, so what is over is deleted in the end.
-    async fn without_news(&mut self) -> Result<(), Broken> {
+    async fn check_cleanup(&mut self) -> Result<(), Violation> {
         let before = self.cluster.database.rows().await.len();
-        for day in 0..STAYS / DAY + 2 {
+        for day in 0..ROW_RETENTION / DAY + 2 {
             self.cluster.sleep_until((DAYS + 4 + day) * DAY).await;
         }
         let (now, rows) = (self.cluster.now(), self.cluster.database.rows().await);
-        self.tally.purged += (before - rows.len().min(before)) as u64;
+        self.counters.purged += (before - rows.len().min(before)) as u64;
         for row in &rows {
-            let ended = row.ended_at.is_some_and(|at| at + STAYS < now);
+            let ended = row.ended_at.is_some_and(|at| at + ROW_RETENTION < now);
             let longest = if row.kind == "session" { 92 * DAY } else { 2 * DAY };
             let from = if row.kind == "session" {
                 row.created_at
@@ -198,7 +198,7 @@ impl Users {
                 row.expires_at
             };
             if ended || from.saturating_add(longest) < now {
-                return Err(Broken(format!("a {} of {} is never deleted", row.kind, row.owner)));
+                return Err(Violation(format!("a {} of {} is never deleted", row.kind, row.owner)));
             }
         }
         let keys = rows
@@ -206,20 +206,20 @@ impl Users {
             .filter(|row| row.kind == "signing-key" && row.ended_at.is_none());
         match keys.count() {
             1 | 2 => Ok(()),
-            other => Err(Broken(format!("{other} signing keys are published without need"))),
+            other => Err(Violation(format!("{other} signing keys are published without need"))),
         }
     }
 
-    async fn happen(&mut self, happening: Happening) -> Result<(), Broken> {
-        if happening != Happening::Visit {
-            self.note(|| format!("== {happening:?}"));
+    async fn apply(&mut self, event: Event) -> Result<(), Violation> {
+        if event != Event::Visit {
+            self.note(|| format!("== {event:?}"));
         }
         let soon = self.cluster.now() + RECOVERED_WITHIN;
-        match happening {
-            Happening::Visit => return self.visit().await,
-            Happening::Stop(node, has_notice) => self.cluster.stop(node, has_notice).await,
-            Happening::Start(node) => self.start(node).await,
-            Happening::Deployment(changes) => {
+        match event {
+            Event::Visit => return self.visit().await,
+            Event::Stop(node, has_notice) => self.cluster.stop(node, has_notice).await,
+            Event::Start(node) => self.start(node).await,
+            Event::Deployment(changes) => {
                 if changes {
                     self.cluster.change_settings();
                 }
@@ -229,47 +229,47 @@ impl Users {
                     sleep(Duration::from_secs(5)).await;
                 }
             }
-            Happening::CacheLost => {
+            Event::CacheLost => {
                 self.cluster.lose_cache();
                 self.keys.iter_mut().for_each(|key| key.accepted_at.fill(0));
-                self.troubled_until.fill(soon);
+                self.unavailable_until.fill(soon);
             }
-            Happening::Clock(node, wrong) => {
-                self.cluster.set_clock(node, wrong);
+            Event::Clock(node, skew) => {
+                self.cluster.set_clock(node, skew);
                 self.clock_changed[node] = self.cluster.now();
             }
-            Happening::DatabaseClock(wrong) => {
-                let now = self.cluster.now().saturating_add_signed(wrong);
+            Event::DatabaseClock(skew) => {
+                let now = self.cluster.now().saturating_add_signed(skew);
                 self.cluster.database.clock.jump_to(now);
             }
-            Happening::Database(is_up) => {
+            Event::Database(is_up) => {
                 self.cluster.database.is_down.store(!is_up, Ordering::SeqCst);
-                self.troubled_until.fill(soon);
+                self.unavailable_until.fill(soon);
             }
-            Happening::Reaches(node, reaches) => {
+            Event::Reachable(node, reaches) => {
                 self.cluster.cut(node, !reaches);
-                self.troubled_until[node] = soon;
+                self.unavailable_until[node] = soon;
             }
-            Happening::Backup => {
+            Event::Backup => {
                 self.backup_at = self.cluster.now();
                 self.cluster.database.back_up().await;
             }
-            Happening::Restored => self.restored().await?,
-            Happening::Rotation => self.rotate(false).await?,
-            Happening::StolenKey => self.rotate(true).await?,
+            Event::Restored => self.restored().await?,
+            Event::Rotation => self.rotate(false).await?,
+            Event::StolenKey => self.rotate(true).await?,
         }
         Ok(())
     }
 
     async fn start(&mut self, node: usize) {
         self.cluster.start(node).await;
-        self.troubled_until[node] = self.cluster.now() + RECOVERED_WITHIN;
+        self.unavailable_until[node] = self.cluster.now() + RECOVERED_WITHIN;
         self.is_new[node] = true;
         self.keys.iter_mut().for_each(|key| key.accepted_at[node] = 0);
     }
 
     /// The database returns with its last backup. One node that no user can reach makes it safe, then the others start.
-    async fn restored(&mut self) -> Result<(), Broken> {
+    async fn restored(&mut self) -> Result<(), Violation> {
         if !self.cluster.links[0].is_up() {
             return Ok(());
         }
@@ -279,18 +279,18 @@ impl Users {
         }
         self.cluster.database.restore().await;
         // A node refuses to make the table safe by a clock that is behind, and says so.
-        if self.cluster.wrong[0] < 0 {
+        if self.cluster.skew[0] < 0 {
             self.cluster.set_clock(0, 0);
         }
         self.start(0).await;
         let backup_at = self.backup_at;
-        if self.without != Some(Control::RestoredTable) {
+        if self.without != Some(Safeguard::RestoredTable) {
             sleep(Duration::from_secs(5)).await;
             let tokens = self.cluster.node(0).1.clone();
             let mut next = None;
             loop {
                 let done = tokens.restored(next).await;
-                next = done.map_err(|error| Broken(format!("restored: {error}")))?.next;
+                next = done.map_err(|error| Violation(format!("restored: {error}")))?.next;
                 if next.is_none() {
                     break;
                 }
@@ -301,7 +301,7 @@ impl Users {
                 .filter(|key| key.ended_at.is_some_and(|at| at >= backup_at));
             for key in since {
                 let again = tokens.end_again(&EndedEarlier::Key(key.issued.id)).await;
-                again.map_err(|error| Broken(format!("end_again: {error}")))?;
+                again.map_err(|error| Violation(format!("end_again: {error}")))?;
             }
         }
         for node in up {
@@ -309,7 +309,7 @@ impl Users {
         }
         let now = self.cluster.now();
         for key in &mut self.keys {
-            if key.made_at >= backup_at {
+            if key.created_at >= backup_at {
                 key.ended_at.get_or_insert(now);
             }
         }
@@ -318,7 +318,7 @@ impl Users {
         }
         self.sessions.clear();
         self.signed.clear();
-        self.copy.0 = 0;
+        self.cached_jwks.0 = 0;
         sleep(Duration::from_secs(5)).await;
         Ok(())
     }
@@ -340,12 +340,12 @@ impl Users {
     }
 
     /// Whether a node may be unable to answer.
-    pub(super) fn is_troubled(&self, node: usize) -> bool {
-        !self.cluster.links[node].is_up() || self.cluster.now() < self.troubled_until[node]
+    pub(super) fn may_be_unavailable(&self, node: usize) -> bool {
+        !self.cluster.links[node].is_up() || self.cluster.now() < self.unavailable_until[node]
     }
 
     /// Whether something that expires then counts now. `None`: it may.
-    pub(super) fn counts(&self, expires_at: u64, ended_at: Option<u64>) -> Option<bool> {
+    pub(super) fn expected_validity(&self, expires_at: u64, ended_at: Option<u64>) -> Option<bool> {
         let now = self.cluster.now();
         match ended_at {
             Some(_) => Some(false),
@@ -356,30 +356,36 @@ impl Users {
     }
 
     /// Compares an answer with what is true.
-    pub(super) fn judge(&mut self, node: usize, said: Said, counts: Option<bool>, what: &str) -> Result<(), Broken> {
-        match said {
-            Said::Yes => self.tally.accepted += 1,
-            Said::No => self.tally.refused += 1,
-            Said::CouldNotAsk => self.tally.could_not_ask += 1,
+    pub(super) fn check_outcome(
+        &mut self,
+        node: usize,
+        outcome: Outcome,
+        expected_validity: Option<bool>,
+        what: &str,
+    ) -> Result<(), Violation> {
+        match outcome {
+            Outcome::Accepted => self.counters.accepted += 1,
+            Outcome::Rejected => self.counters.refused += 1,
+            Outcome::Unavailable => self.counters.unavailable += 1,
         }
-        let problem = match (said, counts) {
-            (Said::Yes, Some(false)) => "accepts",
-            (Said::No, Some(true)) => "refuses",
-            (Said::CouldNotAsk, _) if !self.is_troubled(node) => "cannot judge",
+        let problem = match (outcome, expected_validity) {
+            (Outcome::Accepted, Some(false)) => "accepts",
+            (Outcome::Rejected, Some(true)) => "refuses",
+            (Outcome::Unavailable, _) if !self.may_be_unavailable(node) => "cannot judge",
             _ => return Ok(()),
         };
-        let wrong = self.cluster.wrong[node];
-        Err(Broken(format!(
-            "node {node}, whose clock is wrong by {wrong} s, {problem} {what}"
+        let skew = self.cluster.skew[node];
+        Err(Violation(format!(
+            "node {node}, whose clock is wrong by {skew} s, {problem} {what}"
         )))
     }
 
-    async fn visit(&mut self) -> Result<(), Broken> {
+    async fn visit(&mut self) -> Result<(), Violation> {
         if self.cluster.up().is_empty() {
             return Ok(());
         }
         for node in self.cluster.up() {
-            self.is_new[node] &= self.is_troubled(node);
+            self.is_new[node] &= self.may_be_unavailable(node);
         }
         self.visit_keys().await?;
         self.visit_links().await?;
@@ -391,8 +397,8 @@ impl Users {
 }
 
 /// Why a call was refused.
-pub(super) fn refusal<T>(answer: &Result<T, Error>) -> Option<Refusal> {
-    match answer {
+pub(super) fn refusal<T>(result: &Result<T, Error>) -> Option<Refusal> {
+    match result {
         Err(Error::Refused(why)) => Some(*why),
         _ => None,
     }

@@ -13,44 +13,46 @@ use crate::links::refused;
 use crate::signing::{kid, sign};
 use crate::world::{ISSUER, World};
 
-/// When a node dies, counted in halves of calls of the table: before and after each.
+/// When a node crashes. Each call to the table is two steps: one before it, and one after.
 #[derive(Debug, Default)]
-struct Death {
-    /// 0: it lives on.
-    left: AtomicUsize,
-    has_come: AtomicBool,
-    came: Notify,
+struct CrashPoint {
+    /// 0 if the node does not crash.
+    steps_left: AtomicUsize,
+    has_crashed: AtomicBool,
+    crashed: Notify,
 }
 
-impl Death {
-    /// Goes on while the node lives.
-    async fn passed(&self) {
-        let left = self
-            .left
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
-        if left == Ok(1) {
-            self.has_come.store(true, Ordering::SeqCst);
-            self.came.notify_one();
+impl CrashPoint {
+    /// Never returns once the node has crashed.
+    async fn step(&self) {
+        let steps_left = self
+            .steps_left
+            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |steps_left| {
+                steps_left.checked_sub(1)
+            });
+        if steps_left == Ok(1) {
+            self.has_crashed.store(true, Ordering::SeqCst);
+            self.crashed.notify_one();
         }
         // A dead process does nothing more.
-        if self.has_come.load(Ordering::SeqCst) {
+        if self.has_crashed.load(Ordering::SeqCst) {
             pending::<()>().await;
         }
     }
 }
 
-/// The table, as a node uses it that may die.
+/// The table, as seen by a node that may crash.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Mortal {
+pub(crate) struct CrashingStore {
     table: Arc<MemoryStore>,
-    death: Arc<Death>,
+    crash_point: Arc<CrashPoint>,
     /// Whether the database is down for this node.
     pub(crate) is_down: Arc<AtomicBool>,
 }
 
-impl Mortal {
+impl CrashingStore {
     /// The same table, as another node uses it.
-    pub(crate) fn of_another(&self) -> Self {
+    pub(crate) fn for_another_node(&self) -> Self {
         Self {
             table: Arc::clone(&self.table),
             ..Self::default()
@@ -69,15 +71,15 @@ impl Mortal {
             if is_background {
                 return call(&self.table).await;
             }
-            self.death.passed().await;
-            let answer = call(&self.table).await;
-            self.death.passed().await;
-            answer
+            self.crash_point.step().await;
+            let result = call(&self.table).await;
+            self.crash_point.step().await;
+            result
         })
     }
 }
 
-impl Store for Mortal {
+impl Store for CrashingStore {
     fn insert<'a>(&'a self, row: &'a Row) -> BoxFuture<'a, Result<bool, StoreError>> {
         self.call(false, |table| table.insert(row))
     }
@@ -90,13 +92,13 @@ impl Store for Mortal {
         &'a self,
         owner: &'a str,
         kind: Option<&'a str>,
-        most: u32,
+        limit: u32,
     ) -> BoxFuture<'a, Result<Vec<Row>, StoreError>> {
-        self.call(owner == ISSUER, move |table| table.list(owner, kind, most))
+        self.call(owner == ISSUER, move |table| table.list(owner, kind, limit))
     }
 
-    fn page(&self, after: TokenId, most: u32) -> BoxFuture<'_, Result<Vec<Row>, StoreError>> {
-        self.call(true, move |table| table.page(after, most))
+    fn page(&self, after: TokenId, limit: u32) -> BoxFuture<'_, Result<Vec<Row>, StoreError>> {
+        self.call(true, move |table| table.page(after, limit))
     }
 
     fn swap<'a>(&'a self, row: &'a Row) -> BoxFuture<'a, Result<bool, StoreError>> {
@@ -116,32 +118,32 @@ impl Store for Mortal {
         self.call(true, move |table| table.touch(id, used_at))
     }
 
-    fn sweep<'a>(&'a self, what: Sweep<'a>, most: u32) -> BoxFuture<'a, Result<u64, StoreError>> {
-        self.call(matches!(what, Sweep::Old { .. }), move |table| table.sweep(what, most))
+    fn sweep<'a>(&'a self, what: Sweep<'a>, limit: u32) -> BoxFuture<'a, Result<u64, StoreError>> {
+        self.call(matches!(what, Sweep::Old { .. }), move |table| table.sweep(what, limit))
     }
 }
 
-/// What alice has before the node dies.
-struct Hers {
+/// What alice has before the node crashes.
+struct AliceTokens {
     key: Issued,
     session: Issued,
     link: Issued,
     signed: String,
 }
 
-/// Runs a flow on node 0, which dies after one more step each time, until the flow is complete. After each death,
-/// `judge` asks node 1.
-async fn dies_in<F: Future<Output = ()> + Send + 'static>(
-    flow: impl Fn(Tokens, &Hers) -> F,
-    judge: impl AsyncFn(&World, &Hers),
+/// Runs a flow on node 0, which crashes after one more step each time, until the flow is complete. After each crash,
+/// `check` asks node 1.
+async fn crash_at_each_step<F: Future<Output = ()> + Send + 'static>(
+    flow: impl Fn(Tokens, &AliceTokens) -> F,
+    check: impl AsyncFn(&World, &AliceTokens),
 ) {
     for step in 1.. {
-        let first = Mortal::default();
-        let death = Arc::clone(&first.death);
-        let second = first.of_another();
+        let first = CrashingStore::default();
+        let crash_point = Arc::clone(&first.crash_point);
+        let second = first.for_another_node();
         let mut world = World::with(2, |node| Table::new([&first, &second][node].clone())).await;
         let tokens = &world.tokens[1];
-        let hers = Hers {
+        let alice = AliceTokens {
             key: tokens.create(New::api_key("alice")).await.unwrap(),
             session: tokens.create(New::session("alice")).await.unwrap(),
             link: tokens
@@ -151,84 +153,84 @@ async fn dies_in<F: Future<Output = ()> + Send + 'static>(
             signed: sign(tokens),
         };
         for node in 0..2 {
-            world.node(node).verifier().verify(&hers.key.value).await.unwrap();
-            world.tokens[node].peek("reset", &hers.link.value).await.unwrap();
+            world.node(node).verifier().verify(&alice.key.value).await.unwrap();
+            world.tokens[node].peek("reset", &alice.link.value).await.unwrap();
         }
-        death.left.store(step, Ordering::SeqCst);
-        let running = tokio::spawn(flow(world.tokens[0].clone(), &hers));
+        crash_point.steps_left.store(step, Ordering::SeqCst);
+        let running = tokio::spawn(flow(world.tokens[0].clone(), &alice));
         let is_complete = tokio::select! {
             done = running => { done.unwrap(); true }
-            () = death.came.notified() => false,
+            () = crash_point.crashed.notified() => false,
         };
         if is_complete {
             assert!(step > 2, "the flow uses the table");
             return world.mesh.shutdown().await;
         }
         world.mesh.crash(0).await;
-        judge(&world, &hers).await;
+        check(&world, &alice).await;
         world.mesh.shutdown().await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_link_is_used_with_what_it_ends_or_still_works() {
-    let flow = |tokens: Tokens, hers: &Hers| {
-        let link = hers.link.value.clone();
+    let flow = |tokens: Tokens, alice: &AliceTokens| {
+        let link = alice.link.value.clone();
         async move { drop(tokens.consume("reset", &link).await) }
     };
-    dies_in(flow, async |world, hers| {
+    crash_at_each_step(flow, async |world, alice| {
         let tokens = &world.tokens[1];
-        let is_signed_in = tokens.refresh(&hers.session.value).await.is_ok();
+        let is_signed_in = tokens.refresh(&alice.session.value).await.is_ok();
         eventually("the page shows what is true", async || {
-            tokens.peek("reset", &hers.link.value).await.is_ok() == is_signed_in
+            tokens.peek("reset", &alice.link.value).await.is_ok() == is_signed_in
         })
         .await;
-        assert_eq!(tokens.consume("reset", &hers.link.value).await.is_ok(), is_signed_in);
-        assert_eq!(refused(tokens.refresh(&hers.session.value).await), Refusal::Ended);
+        assert_eq!(tokens.consume("reset", &alice.link.value).await.is_ok(), is_signed_in);
+        assert_eq!(refused(tokens.refresh(&alice.session.value).await), Refusal::Ended);
     })
     .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_refresh_can_be_repeated() {
-    let flow = |tokens: Tokens, hers: &Hers| {
-        let value = hers.session.value.clone();
+    let flow = |tokens: Tokens, alice: &AliceTokens| {
+        let value = alice.session.value.clone();
         async move { drop(tokens.refresh(&value).await) }
     };
-    dies_in(flow, async |world, hers| {
-        let next = world.tokens[1].refresh(&hers.session.value).await.unwrap();
+    crash_at_each_step(flow, async |world, alice| {
+        let next = world.tokens[1].refresh(&alice.session.value).await.unwrap();
         world.tokens[1].refresh(&next.value).await.unwrap();
     })
     .await;
 }
 
-/// The revocation comes first, so no death leaves a key that works.
+/// The revocation comes first, so no crash leaves a key that works.
 #[tokio::test(start_paused = true)]
 async fn a_key_is_refused_from_the_first_step_of_its_end() {
-    let has_ended = async |world: &World, hers: &Hers| {
-        let record = world.tokens[1].get(hers.key.id).await.unwrap().unwrap();
+    let has_ended = async |world: &World, alice: &AliceTokens| {
+        let record = world.tokens[1].get(alice.key.id).await.unwrap().unwrap();
         record.ended_at.is_some()
     };
-    let end = |tokens: Tokens, hers: &Hers| {
-        let id = hers.key.id;
+    let end = |tokens: Tokens, alice: &AliceTokens| {
+        let id = alice.key.id;
         async move { drop(tokens.end(id).await) }
     };
-    dies_in(end, async |world, hers| {
-        world.until_refused(1, &hers.key.value, "the key is refused").await;
-        world.tokens[1].end(hers.key.id).await.expect("it can be repeated");
-        assert!(has_ended(world, hers).await);
+    crash_at_each_step(end, async |world, alice| {
+        world.until_refused(1, &alice.key.value, "the key is refused").await;
+        world.tokens[1].end(alice.key.id).await.expect("it can be repeated");
+        assert!(has_ended(world, alice).await);
     })
     .await;
-    let end_all = |tokens: Tokens, _: &Hers| async move { drop(tokens.end_all("alice", "api-key").await) };
-    dies_in(end_all, async |world, hers| {
-        world.until_refused(1, &hers.key.value, "the key is refused").await;
+    let end_all = |tokens: Tokens, _: &AliceTokens| async move { drop(tokens.end_all("alice", "api-key").await) };
+    crash_at_each_step(end_all, async |world, alice| {
+        world.until_refused(1, &alice.key.value, "the key is refused").await;
         world.tokens[1].end_all("alice", "api-key").await.unwrap();
-        assert!(has_ended(world, hers).await);
+        assert!(has_ended(world, alice).await);
     })
     .await;
-    let delete = |tokens: Tokens, _: &Hers| async move { drop(tokens.delete_owner("alice").await) };
-    dies_in(delete, async |world, hers| {
-        world.until_refused(1, &hers.key.value, "the key is refused").await;
+    let delete = |tokens: Tokens, _: &AliceTokens| async move { drop(tokens.delete_owner("alice").await) };
+    crash_at_each_step(delete, async |world, alice| {
+        world.until_refused(1, &alice.key.value, "the key is refused").await;
         world.tokens[1].delete_owner("alice").await.unwrap();
         assert_eq!(world.tokens[1].list("alice").await.unwrap(), []);
     })
@@ -237,8 +239,8 @@ async fn a_key_is_refused_from_the_first_step_of_its_end() {
 
 #[tokio::test(start_paused = true)]
 async fn a_token_that_was_being_made_is_no_ones() {
-    let flow = |tokens: Tokens, _: &Hers| async move { drop(tokens.create(New::link("invite", "alice")).await) };
-    dies_in(flow, async |world, _| {
+    let flow = |tokens: Tokens, _: &AliceTokens| async move { drop(tokens.create(New::link("invite", "alice")).await) };
+    crash_at_each_step(flow, async |world, _| {
         let more = world.tokens[1].create(New::link("invite", "alice")).await.unwrap();
         world.tokens[1].consume("invite", &more.value).await.unwrap();
         let invitations = world.tokens[1].list_kind("alice", "invite").await.unwrap();
@@ -249,14 +251,14 @@ async fn a_token_that_was_being_made_is_no_ones() {
 
 #[tokio::test(start_paused = true)]
 async fn a_compromised_key_can_be_replaced_again() {
-    let flow = |tokens: Tokens, hers: &Hers| {
-        let kid = kid(&hers.signed);
+    let flow = |tokens: Tokens, alice: &AliceTokens| {
+        let kid = kid(&alice.signed);
         async move { drop(tokens.rotate(Some(&kid)).await) }
     };
-    dies_in(flow, async |world, hers| {
-        let (tokens, kid) = (&world.tokens[1], kid(&hers.signed));
+    crash_at_each_step(flow, async |world, alice| {
+        let (tokens, kid) = (&world.tokens[1], kid(&alice.signed));
         assert_eq!(tokens.rotate(Some(&kid)).await.unwrap(), Some(kid));
-        world.until_refused(1, &hers.signed, "what it signed is refused").await;
+        world.until_refused(1, &alice.signed, "what it signed is refused").await;
         world.node(1).verifier().verify(&sign(tokens)).await.unwrap();
     })
     .await;
