@@ -61,13 +61,14 @@ impl Server {
         Self(address, handle)
     }
 
-    async fn ask(&self, line: &str, headers: &[(&str, &str)]) -> Reply {
+    async fn request(&self, line: &str, headers: &[(&str, &str)]) -> Reply {
         guesses::ask(self.0, line, headers).await
     }
 
     async fn get(&self, path: &str, token: &str) -> Reply {
         let bearer = format!("Bearer {token}");
-        self.ask(&format!("GET {path}"), &[("authorization", &bearer)]).await
+        self.request(&format!("GET {path}"), &[("authorization", &bearer)])
+            .await
     }
 }
 
@@ -97,7 +98,7 @@ async fn another_header_can_carry_the_token() {
     let source = TokenSource::header().or_header("x-api-key".parse().unwrap());
     let server = guarded(mesh.guard().token_source(source));
     let token = issuer.token("alice");
-    assert_eq!(server.ask("GET /", &[("x-api-key", &token)]).await.body, "in");
+    assert_eq!(server.request("GET /", &[("x-api-key", &token)]).await.body, "in");
 }
 
 #[tokio::test]
@@ -204,11 +205,11 @@ async fn nested_middlewares_combine_their_policies_in_any_order() {
         assert_eq!(server.get(path, &writer).await.body, "in", "{path}");
         let unfit = server.get(path, &reader).await;
         assert_eq!(unfit.problem(), "insufficient-scope", "{path}");
-        let none = server.ask(&format!("GET {path}"), &[]).await;
+        let none = server.request(&format!("GET {path}"), &[]).await;
         assert_eq!(none.problem(), "no-credential", "{path}");
     }
     assert_eq!(server.get("/open", "garbage").await.body, "open");
-    assert_eq!(server.ask("GET /lax", &[]).await.body, "anonymous");
+    assert_eq!(server.request("GET /lax", &[]).await.body, "anonymous");
     assert_eq!(server.get("/lax", &reader).await.body, "known");
     // An invalid token does not count as a missing one.
     assert_eq!(server.get("/lax", "garbage").await.status, 401);
@@ -299,7 +300,7 @@ async fn a_certificate_bound_token_always_needs_its_certificate() {
             let certificate = certificate.map(|der| format!(":{}:", STANDARD.encode(der)));
             let mut headers = vec![("authorization", bearer.as_str())];
             headers.extend(certificate.as_deref().map(|value| ("client-cert", value)));
-            let reply = server.ask("GET /", &headers).await;
+            let reply = server.request("GET /", &headers).await;
             assert_eq!(reply.status, status, "{headers:?} {reply:?}");
         }
     }
@@ -329,7 +330,7 @@ async fn map_rejection_applies_to_middleware_and_extractors() {
             "insufficient-scope tea",
         ),
     ] {
-        let reply = server.ask("GET /", headers).await;
+        let reply = server.request("GET /", headers).await;
         assert_eq!((reply.status, reply.body.as_str()), (418, body));
         assert_eq!(reply.header("cache-control"), Some("no-store"));
     }

@@ -31,7 +31,7 @@ fn discovered(provider: &Provider) -> Introspection {
 }
 
 /// Asks about the token, and checks that an error contains no secret.
-async fn ask(source: &Introspection) -> Result<TokenState, UpstreamError> {
+async fn introspect(source: &Introspection) -> Result<TokenState, UpstreamError> {
     let answer = source.ask(TOKEN).await;
     if let Err(error) = &answer {
         for hidden in ["hidden", "hunter2", TOKEN, "secret"] {
@@ -46,18 +46,18 @@ async fn ask(source: &Introspection) -> Result<TokenState, UpstreamError> {
 }
 
 async fn active(source: &Introspection) -> ActiveToken {
-    match ask(source).await.unwrap() {
+    match introspect(source).await.unwrap() {
         TokenState::Active(token) => *token,
         TokenState::Inactive => panic!("inactive"),
     }
 }
 
 /// Asks about the token in so many concurrent tasks.
-async fn ask_at_once(source: &Arc<Introspection>, tasks: usize) -> Vec<Result<TokenState, UpstreamError>> {
+async fn introspect_concurrently(source: &Arc<Introspection>, tasks: usize) -> Vec<Result<TokenState, UpstreamError>> {
     let mut all = tokio::task::JoinSet::new();
     for _ in 0..tasks {
         let source = Arc::clone(source);
-        all.spawn(async move { ask(&source).await });
+        all.spawn(async move { introspect(&source).await });
     }
     all.join_all().await
 }
@@ -69,7 +69,7 @@ fn is_active(answer: &Result<TokenState, UpstreamError>) -> bool {
 /// The error for a provider that always sends this reply.
 async fn error(reply: impl Fn(&Request) -> Reply + Send + Sync + 'static) -> UpstreamError {
     let provider = Provider::start(reply).await;
-    ask(&at(&provider, basic(), local())).await.unwrap_err()
+    introspect(&at(&provider, basic(), local())).await.unwrap_err()
 }
 
 #[tokio::test]
@@ -114,9 +114,12 @@ async fn a_null_member_counts_as_absent() {
 async fn other_methods_send_the_credentials_in_body_or_header() {
     let provider = Provider::start(|_| json(r#"{"active":false}"#)).await;
     let post = ClientAuth::client_secret_post("orders", "h&nter=2").unwrap();
-    assert_eq!(ask(&at(&provider, post, local())).await.unwrap(), TokenState::Inactive);
+    assert_eq!(
+        introspect(&at(&provider, post, local())).await.unwrap(),
+        TokenState::Inactive
+    );
     let bearer = ClientAuth::bearer("orders", "our-token").unwrap();
-    ask(&at(&provider, bearer, local())).await.unwrap();
+    introspect(&at(&provider, bearer, local())).await.unwrap();
 
     let requests = provider.requests();
     assert_eq!(requests[0].field("client_id").as_deref(), Some("orders"));
@@ -158,10 +161,10 @@ async fn each_request_has_a_new_client_assertion() {
             .clock(clock())
     };
     let by_issuer = source(AssertionAudience::Issuer);
-    ask(&by_issuer).await.unwrap();
-    ask(&by_issuer).await.unwrap();
-    ask(&source(AssertionAudience::TokenEndpoint)).await.unwrap();
-    ask(&source(AssertionAudience::Exactly("https://other.example".to_owned())))
+    introspect(&by_issuer).await.unwrap();
+    introspect(&by_issuer).await.unwrap();
+    introspect(&source(AssertionAudience::TokenEndpoint)).await.unwrap();
+    introspect(&source(AssertionAudience::Exactly("https://other.example".to_owned())))
         .await
         .unwrap();
 
@@ -242,7 +245,7 @@ async fn a_token_expires_by_this_nodes_clock() {
     let source = at(&provider, basic(), local()).clock(Arc::clone(&clock) as _);
     assert_eq!(active(&source).await.expires_at, Some(NOW + 10));
     clock.advance(Duration::from_secs(10));
-    assert_eq!(ask(&source).await.unwrap(), TokenState::Inactive);
+    assert_eq!(introspect(&source).await.unwrap(), TokenState::Inactive);
 }
 
 #[tokio::test]
@@ -287,7 +290,7 @@ async fn client_secret_post_is_suggested_only_for_credentials_that_basic_encodes
         (ClientAuth::client_secret_basic("gateway", "0f3b"), false),
         (ClientAuth::client_secret_post("gateway@example.com", "0f3b"), false),
     ] {
-        let error = ask(&at(&provider, auth.unwrap(), local())).await.unwrap_err();
+        let error = introspect(&at(&provider, auth.unwrap(), local())).await.unwrap_err();
         let advice = "auth_method = \"client_secret_post\"";
         assert_eq!(error.what.contains(advice), is_suggested, "{error:?}");
     }
@@ -304,7 +307,7 @@ async fn an_unsupported_auth_method_explains_the_refusal() {
     })
     .await;
     let source = discovered(&provider);
-    let error = ask(&source).await.unwrap_err();
+    let error = introspect(&source).await.unwrap_err();
     assert_error(&error, Configuration, &["does not list"]);
     assert_eq!(
         provider.paths(),
@@ -326,14 +329,14 @@ async fn retry_after_is_passed_on() {
 async fn an_endless_response_is_abandoned() {
     let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n";
     let provider = Provider::start(move |_| Reply::ThenFlood(head.to_owned())).await;
-    let error = ask(&at(&provider, basic(), local())).await.unwrap_err();
+    let error = introspect(&at(&provider, basic(), local())).await.unwrap_err();
     assert_error(&error, Answer, &["HttpClientBuilder::token_answer_limit"]);
     assert!(matches!(provider.flood().await, Flood::Stopped(_)));
 
     let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 9999\r\n\r\n";
     let drip = Provider::start(move |_| Reply::ThenDrip(head.to_owned())).await;
-    let patient = local().request_timeout(Duration::from_millis(300));
-    let error = ask(&at(&drip, basic(), patient)).await.unwrap_err();
+    let short_timeout = local().request_timeout(Duration::from_millis(300));
+    let error = introspect(&at(&drip, basic(), short_timeout)).await.unwrap_err();
     assert_error(&error, Timeout, &["no complete response"]);
 }
 
@@ -361,8 +364,8 @@ async fn many_requests_share_one_discovery() {
     })
     .await;
     let source = Arc::new(discovered(&provider));
-    assert!(ask_at_once(&source, 16).await.iter().all(is_active));
-    let count = |path: &str| provider.paths().iter().filter(|asked| *asked == path).count();
+    assert!(introspect_concurrently(&source, 16).await.iter().all(is_active));
+    let count = |path: &str| provider.paths().iter().filter(|requested| *requested == path).count();
     assert_eq!((count(OPENID), count("/old")), (1, 16));
 
     moved.store(1, Ordering::SeqCst);
@@ -376,9 +379,9 @@ async fn many_requests_share_one_discovery() {
 async fn many_requests_share_a_failed_discovery() {
     let provider = Provider::start(|_| status("500 Internal Server Error", "")).await;
     let source = Arc::new(discovered(&provider));
-    assert!(ask_at_once(&source, 16).await.iter().all(Result::is_err));
+    assert!(introspect_concurrently(&source, 16).await.iter().all(Result::is_err));
     assert_eq!(provider.paths(), [OPENID]);
-    ask(&source).await.unwrap_err();
+    introspect(&source).await.unwrap_err();
     assert_eq!(provider.paths().len(), 2, "a later request tries again");
 }
 
@@ -404,7 +407,7 @@ async fn while_discovery_fails_the_known_endpoint_is_used() {
         "after its second connection, a failed discovery is not repeated at once"
     );
     // A source without an earlier discovery has no endpoint to use.
-    assert_eq!(ask(&source()).await.unwrap_err().fault, Unreachable);
+    assert_eq!(introspect(&source()).await.unwrap_err().fault, Unreachable);
 }
 
 #[tokio::test]
@@ -416,14 +419,14 @@ async fn a_request_whose_connection_closes_is_repeated_on_a_new_one() {
     .await;
     let source = Arc::new(at(&provider, basic(), local()));
     // Concurrent requests fill the pool, so that a repetition from the pool would meet another used connection.
-    assert!(ask_at_once(&source, 4).await.iter().all(is_active));
+    assert!(introspect_concurrently(&source, 4).await.iter().all(is_active));
     for _ in 0..4 {
         active(&source).await;
     }
     assert!(provider.requests().iter().any(|request| request.is_on_used_connection));
 
     let provider = Provider::start(|_| Reply::ThenClose(String::new())).await;
-    let error = ask(&at(&provider, basic(), local())).await.unwrap_err();
+    let error = introspect(&at(&provider, basic(), local())).await.unwrap_err();
     assert_eq!((error.fault, provider.requests().len()), (Unreachable, 2));
 }
 

@@ -49,7 +49,7 @@ impl World {
     }
 
     /// Asks about a token while the provider responds with `jws`.
-    async fn ask(&self, jws: impl Into<String>) -> Result<TokenState, UpstreamError> {
+    async fn introspect(&self, jws: impl Into<String>) -> Result<TokenState, UpstreamError> {
         *self.response.lock().unwrap() = jws.into();
         self.source.ask("opaque").await
     }
@@ -75,7 +75,7 @@ fn response(header: Value, claims: Value) -> String {
 async fn a_signed_response_is_accepted() {
     let world = World::new().await;
     let good = response(json!({}), json!({}));
-    let TokenState::Active(token) = world.ask(good.as_str()).await.unwrap() else {
+    let TokenState::Active(token) = world.introspect(good.as_str()).await.unwrap() else {
         panic!("inactive");
     };
     assert_eq!(token.subject.as_deref(), Some("alice"));
@@ -83,11 +83,11 @@ async fn a_signed_response_is_accepted() {
     assert_eq!(claims, json!({"active": true, "sub": "alice", "exp": NOW + 60}));
 
     let listed = json!({"aud": ["other", "orders"], "token_introspection": {"active": false}});
-    let state = world.ask(response(json!({}), listed)).await.unwrap();
+    let state = world.introspect(response(json!({}), listed)).await.unwrap();
     assert_eq!(state, TokenState::Inactive);
     let rs256 = json!({"alg": "RS256", "kid": "rsa", "typ": "application/token-introspection+jwt"});
-    world.ask(response(rs256, json!({}))).await.unwrap();
-    world.ask(format!("{good}\n")).await.unwrap();
+    world.introspect(response(rs256, json!({}))).await.unwrap();
+    world.introspect(format!("{good}\n")).await.unwrap();
     assert_eq!(world.keys.fetches(), 1);
 }
 
@@ -120,7 +120,7 @@ async fn type_issuer_audience_and_time_must_match() {
             "no member \"active\"",
         ),
     ] {
-        let error = world.ask(response(header, claims.clone())).await.unwrap_err();
+        let error = world.introspect(response(header, claims.clone())).await.unwrap_err();
         assert_eq!(error.fault, UpstreamFault::Answer, "{claims}: {}", error.what);
         assert!(error.what.contains(word), "{word}: {}", error.what);
     }
@@ -141,7 +141,7 @@ async fn a_response_with_an_invalid_signature_is_refused() {
         ("a.b.c.d.e".to_owned(), "encrypted"),
         (r#"{"active":true}"#.to_owned(), "rejected"),
     ] {
-        let error = world.ask(jws.as_str()).await.unwrap_err();
+        let error = world.introspect(jws.as_str()).await.unwrap_err();
         assert_eq!(error.fault, UpstreamFault::Answer, "{jws}");
         assert!(error.what.contains(word), "{jws}: {}", error.what);
     }
@@ -167,32 +167,32 @@ async fn a_plain_response_is_refused_if_signed_ones_are_required() {
 async fn key_fetches_are_limited_and_keys_trusted_for_a_day() {
     let world = World::new().await;
     let jws = |now: u64| response(json!({}), json!({"iat": now, "token_introspection": {"active": true}}));
-    world.ask(jws(NOW)).await.unwrap();
+    world.introspect(jws(NOW)).await.unwrap();
     assert_eq!(world.keys.fetches(), 1);
 
     // Signed with an unknown key.
     let unknown = response(json!({"kid": "other"}), json!({}));
     for _ in 0..5 {
-        assert!(world.ask(unknown.as_str()).await.is_err());
+        assert!(world.introspect(unknown.as_str()).await.is_err());
     }
     assert_eq!(world.keys.fetches(), 1, "the set was fetched a moment ago");
     world.clock.advance(Duration::from_secs(10));
     for _ in 0..5 {
-        assert!(world.ask(unknown.as_str()).await.is_err());
+        assert!(world.introspect(unknown.as_str()).await.is_err());
     }
     assert_eq!(world.keys.fetches(), 2);
 
     world.keys.take_down();
     world.clock.advance(Duration::from_secs(23 * 3_600));
     let later = NOW + 10 + 23 * 3_600;
-    world.ask(jws(later)).await.unwrap();
+    world.introspect(jws(later)).await.unwrap();
     assert_eq!(world.keys.fetches(), 3, "there was an attempt");
     world.clock.advance(Duration::from_secs(3_601));
-    let error = world.ask(jws(later + 3_601)).await.unwrap_err();
+    let error = world.introspect(jws(later + 3_601)).await.unwrap_err();
     assert_eq!(error.fault, UpstreamFault::Unreachable, "{}", error.what);
     world.keys.set(signer::PUBLIC);
     world.clock.advance(Duration::from_secs(10));
-    world.ask(jws(later + 3_611)).await.unwrap();
+    world.introspect(jws(later + 3_611)).await.unwrap();
 }
 
 #[tokio::test]
@@ -202,10 +202,10 @@ async fn a_key_that_is_replaced_under_its_kid_is_fetched() {
         let former = KeyPair::generate(algorithm).unwrap().jwk("p256");
         world.keys.set(json!({"keys": [former]}).to_string());
         let jws = response(json!({}), json!({}));
-        world.ask(jws.as_str()).await.unwrap_err();
+        world.introspect(jws.as_str()).await.unwrap_err();
         world.keys.set(signer::PUBLIC);
         world.clock.advance(Duration::from_secs(10));
-        world.ask(jws).await.unwrap();
+        world.introspect(jws).await.unwrap();
     }
 }
 

@@ -216,7 +216,7 @@ async fn the_body_matters_more_than_its_content_type() {
     assert!(fetch(&provider, KeyFetch::default()).await.is_ok());
 }
 
-fn packed(document: &[u8]) -> Vec<u8> {
+fn gzip(document: &[u8]) -> Vec<u8> {
     let mut packer = GzEncoder::new(Vec::new(), Compression::best());
     packer.write_all(document).unwrap();
     packer.finish().unwrap()
@@ -233,19 +233,19 @@ async fn a_gzip_document_is_unpacked_up_to_the_limit() {
     };
     // With Content-Encoding, and as a plain file.
     for headers in ["Content-Encoding: gzip\r\n", "Content-Type: application/gzip\r\n"] {
-        let fetched = ask(headers, packed(KEYS.as_bytes()), 1_000).await.unwrap();
+        let fetched = ask(headers, gzip(KEYS.as_bytes()), 1_000).await.unwrap();
         assert_eq!(fetched.body, FetchedBody::Document(KEYS.into()), "{headers}");
     }
     // 10 MiB, which gzip reduces to about 10 KiB.
-    let bomb = packed(&vec![b' '; 10 << 20]);
+    let bomb = gzip(&vec![b' '; 10 << 20]);
     assert!(bomb.len() < 100_000);
     let error = ask("Content-Encoding: gzip\r\n", bomb, 100_000).await.unwrap_err();
     assert_error(&error, Answer, &["HttpClientBuilder::key_set_limit"]);
-    let exact = packed(&[b'{'; 1_000]);
+    let exact = gzip(&[b'{'; 1_000]);
     assert!(ask("", exact.clone(), 1_000).await.is_ok());
     assert!(ask("", exact, 999).await.is_err());
 
-    let mut damaged = packed(KEYS.as_bytes());
+    let mut damaged = gzip(KEYS.as_bytes());
     damaged.truncate(damaged.len() - 9);
     let error = ask("", damaged, 1_000).await.unwrap_err();
     assert_error(&error, Answer, &["a damaged gzip file"]);

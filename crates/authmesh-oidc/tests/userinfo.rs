@@ -23,7 +23,9 @@ fn discovered(provider: &Provider) -> UserInfo {
     UserInfo::discover(&provider.url, &local().build().unwrap()).unwrap()
 }
 
-async fn ask(reply: impl Fn(&Request) -> Reply + Send + Sync + 'static) -> Result<TokenState, UpstreamError> {
+async fn fetch_userinfo(
+    reply: impl Fn(&Request) -> Reply + Send + Sync + 'static,
+) -> Result<TokenState, UpstreamError> {
     let provider = Provider::start(reply).await;
     let answer = source(&provider).ask(TOKEN).await;
     if let Err(error) = &answer {
@@ -141,9 +143,9 @@ async fn the_responses_of_each_provider_are_understood() {
 
 #[tokio::test]
 async fn a_failure_names_the_status_and_the_time_to_wait() {
-    let blocked = ask(|_| answer("403 Forbidden", "application/json", "", r#"{"error":"blocked"}"#)).await;
+    let blocked = fetch_userinfo(|_| answer("403 Forbidden", "application/json", "", r#"{"error":"blocked"}"#)).await;
     assert_error(&blocked.unwrap_err(), UpstreamFault::Answer, &["403", "blocked"]);
-    let slow = ask(|_| status("429 Too Many Requests", "Retry-After: 3\r\n"))
+    let slow = fetch_userinfo(|_| status("429 Too Many Requests", "Retry-After: 3\r\n"))
         .await
         .unwrap_err();
     assert_eq!(slow.retry_after, Some(Duration::from_secs(3)));
@@ -160,16 +162,18 @@ async fn a_response_without_a_subject_is_an_error() {
         ("[]", "not a JSON object"),
         ("", "not JSON"),
     ] {
-        let error = ask(move |_| json(body)).await.unwrap_err();
+        let error = fetch_userinfo(move |_| json(body)).await.unwrap_err();
         assert_error(&error, UpstreamFault::Answer, &[word]);
     }
-    let html = ask(|_| answer("200 OK", "text/html", "", "<form>")).await.unwrap_err();
+    let html = fetch_userinfo(|_| answer("200 OK", "text/html", "", "<form>"))
+        .await
+        .unwrap_err();
     assert!(html.what.contains("HTML page"), "{}", html.what);
-    let jwt = ask(|_| answer("200 OK", "application/jwt", "", "a.b.c"))
+    let jwt = fetch_userinfo(|_| answer("200 OK", "application/jwt", "", "a.b.c"))
         .await
         .unwrap_err();
     assert!(jwt.what.contains("application/jwt"), "{}", jwt.what);
-    let long = ask(|_| json(&" ".repeat(64 * 1024 + 1))).await.unwrap_err();
+    let long = fetch_userinfo(|_| json(&" ".repeat(64 * 1024 + 1))).await.unwrap_err();
     assert!(long.what.contains("token_answer_limit"), "{}", long.what);
 }
 

@@ -8,7 +8,7 @@ use crate::{Algorithm, AlgorithmSet, CompactJws, JwsError, KeySet, base64url, js
 
 const CLAIMS: &[u8] = br#"{"iss":"https://issuer.example","sub":"alice"}"#;
 
-fn everyone() -> KeySet {
+fn all_keys() -> KeySet {
     set(&[
         RSA.jwk(json!({"kid": "rsa"})),
         P256.jwk(json!({"kid": "p256"})),
@@ -36,7 +36,7 @@ fn signature(token: &str) -> Vec<u8> {
 
 #[test]
 fn every_algorithm_verifies() {
-    let keys = everyone();
+    let keys = all_keys();
     for algorithm in Algorithm::ALL {
         let token = token(algorithm);
         let verified = verify_jws(&token, &keys, AlgorithmSet::from(algorithm)).unwrap();
@@ -65,7 +65,7 @@ fn the_allow_list_comes_before_the_keys() {
             let not_allowed = JwsError::AlgorithmNotAllowed(algorithm);
             assert_eq!(verify_jws(&token, &keys, allowed).unwrap_err(), not_allowed);
             let jws = CompactJws::parse(&token).unwrap();
-            for key in everyone().iter() {
+            for key in all_keys().iter() {
                 assert_eq!(key.verify(&jws, allowed), Err(not_allowed));
             }
         }
@@ -75,7 +75,7 @@ fn the_allow_list_comes_before_the_keys() {
 
 #[test]
 fn a_key_refuses_what_it_was_not_picked_for() {
-    let all = everyone();
+    let all = all_keys();
     for algorithm in Algorithm::ALL {
         let named = token(algorithm);
         let unnamed = Pair::for_algorithm(algorithm).token(algorithm, json!({}), CLAIMS);
@@ -94,7 +94,7 @@ fn a_key_refuses_what_it_was_not_picked_for() {
 
 #[test]
 fn the_signature_of_another_key_or_token_does_not_fit() {
-    let keys = everyone();
+    let keys = all_keys();
     for algorithm in [
         Algorithm::EdDSA,
         Algorithm::ES256,
@@ -119,7 +119,7 @@ fn the_signature_of_another_key_or_token_does_not_fit() {
 
 #[test]
 fn signatures_have_exactly_their_length() {
-    let keys = everyone();
+    let keys = all_keys();
     for algorithm in Algorithm::ALL {
         let token = token(algorithm);
         let good = signature(&token);
@@ -153,7 +153,7 @@ fn signatures_have_exactly_their_length() {
 
 #[test]
 fn an_ecdsa_twin_is_the_same_token() {
-    let keys = everyone();
+    let keys = all_keys();
     let token = token(Algorithm::ES256);
     let mut twin = signature(&token);
     let mut borrow = 0;
@@ -173,10 +173,10 @@ fn keys_that_a_token_brings_along_are_never_used() {
     let own = Pair::fresh();
     let more = json!({"jwk": own.jwk(json!({})), "jku": "https://127.0.0.1/keys", "x5u": "https://127.0.0.1/x", "x5c": ["AA"]});
     let forged = own.token(Algorithm::EdDSA, more.clone(), CLAIMS);
-    assert_eq!(refusal(&forged, &everyone()), JwsError::BadSignature);
+    assert_eq!(refusal(&forged, &all_keys()), JwsError::BadSignature);
     // They do not affect a token that a key of the set signed.
     let good = ED.token(Algorithm::EdDSA, more, CLAIMS);
-    assert!(verify_jws(&good, &everyone(), AlgorithmSet::ALL).is_ok());
+    assert!(verify_jws(&good, &all_keys(), AlgorithmSet::ALL).is_ok());
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn tokens_without_a_real_signature_are_unsupported() {
         r#"{"alg":"ES512"}"#,
     ] {
         for signature in ["", "AAAA"] {
-            let refusal = refusal(&format!("{}.{signature}", input(header)), &everyone());
+            let refusal = refusal(&format!("{}.{signature}", input(header)), &all_keys());
             assert!(matches!(refusal, JwsError::Unsupported(_)), "{header}: {refusal:?}");
         }
     }
@@ -206,7 +206,7 @@ fn claims_must_be_a_strict_object() {
         ),
     ] {
         let token = ED.token(Algorithm::EdDSA, json!({"kid": "ed"}), payload);
-        let verified = verify_jws(&token, &everyone(), AlgorithmSet::ALL).unwrap();
+        let verified = verify_jws(&token, &all_keys(), AlgorithmSet::ALL).unwrap();
         assert_eq!(verified.payload(), payload);
         let refused = verified.claims().unwrap_err();
         assert!(error.is_none_or(|error| error == refused), "{refused:?}");
@@ -216,7 +216,7 @@ fn claims_must_be_a_strict_object() {
 #[test]
 fn debug_shows_no_part_of_a_token() {
     let token = ED.token(Algorithm::EdDSA, json!({"kid": "ed"}), br#"{"sub":"mallory"}"#);
-    let verified = verify_jws(&token, &everyone(), AlgorithmSet::ALL).unwrap();
+    let verified = verify_jws(&token, &all_keys(), AlgorithmSet::ALL).unwrap();
     let shown = format!("{verified:?} {:?}", CompactJws::parse(&token).unwrap());
     assert!(!shown.contains("mallory"), "{shown}");
     for part in token.split('.') {
@@ -227,7 +227,7 @@ fn debug_shows_no_part_of_a_token() {
 /// Every bit of every part, one at a time.
 #[test]
 fn no_flipped_bit_verifies() {
-    let keys = everyone();
+    let keys = all_keys();
     for algorithm in [Algorithm::EdDSA, Algorithm::ES256, Algorithm::RS256, Algorithm::PS256] {
         let token = token(algorithm);
         assert!(verify_jws(&token, &keys, AlgorithmSet::ALL).is_ok());
@@ -270,7 +270,7 @@ proptest! {
 
     #[test]
     fn text_of_the_right_alphabet_never_verifies(token in "[A-Za-z0-9_-]{0,60}\\.[A-Za-z0-9_-]{0,60}\\.[A-Za-z0-9_-]{0,90}") {
-        prop_assert!(verify_jws(&token, &everyone(), AlgorithmSet::ALL).is_err());
+        prop_assert!(verify_jws(&token, &all_keys(), AlgorithmSet::ALL).is_err());
     }
 
     /// Only a header that the key's holder signed is accepted.
@@ -279,7 +279,7 @@ proptest! {
         let good = signature(&token(Algorithm::EdDSA));
         let input = format!("{}.{}", base64url::encode(header.to_string().as_bytes()), base64url::encode(&payload));
         let token = format!("{input}.{}", base64url::encode(&good));
-        prop_assert!(verify_jws(&token, &everyone(), AlgorithmSet::ALL).is_err());
+        prop_assert!(verify_jws(&token, &all_keys(), AlgorithmSet::ALL).is_err());
     }
 
     /// Bytes overwritten, removed, inserted: it verifies only if nothing changed.
@@ -291,6 +291,6 @@ proptest! {
         let from = from.index(token.len());
         let mut mutated = token.clone();
         mutated.splice(from..(from + removed).min(token.len()), inserted);
-        prop_assert_eq!(verify_jws(&mutated, &everyone(), AlgorithmSet::ALL).is_ok(), mutated == token);
+        prop_assert_eq!(verify_jws(&mutated, &all_keys(), AlgorithmSet::ALL).is_ok(), mutated == token);
     }
 }

@@ -11,7 +11,7 @@ const OTHER_TENANT: &str = "72f988bf-86f1-41af-91ab-2d7cd011db47";
 
 /// Checks that good tokens are accepted, and that the first one is refused after each mistake: an error code, with the
 /// changed claims or the other type that cause it.
-async fn check(recorded: &str, preset: Preset, asked: &[impl AsRef<str>], good: &[Token], mistakes: Value) {
+async fn check(recorded: &str, preset: Preset, requested_urls: &[impl AsRef<str>], good: &[Token], mistakes: Value) {
     let world = World::of(recorded, preset.build().unwrap()).await;
     for token in good {
         assert_eq!(world.verify(token).await, "accepted", "{}", token.claims);
@@ -31,8 +31,8 @@ async fn check(recorded: &str, preset: Preset, asked: &[impl AsRef<str>], good: 
         };
         assert_eq!(world.verify(&token).await, mistake[0], "{mistake}");
     }
-    let asked: Vec<&str> = asked.iter().map(AsRef::as_ref).collect();
-    assert_eq!(world.end().await, asked, "each document is fetched once");
+    let requested_urls: Vec<&str> = requested_urls.iter().map(AsRef::as_ref).collect();
+    assert_eq!(world.end().await, requested_urls, "each document is fetched once");
 }
 
 pub(crate) fn token(typ: &str, claims: Value) -> Token {
@@ -43,7 +43,7 @@ pub(crate) fn token(typ: &str, claims: Value) -> Token {
 #[tokio::test]
 async fn oidc() {
     let preset = presets::oidc("https://login.example.com").unwrap().audience("orders");
-    let asked = [
+    let requested_urls = [
         "https://login.example.com/.well-known/openid-configuration",
         "https://login.example.com/keys",
     ];
@@ -55,14 +55,14 @@ async fn oidc() {
         ["missing_claim", {"aud": null}],
         ["wrong_issuer", {"iss": "https://login.example.com/"}],
     ]);
-    check("oidc", preset, &asked, &[good], mistakes).await;
+    check("oidc", preset, &requested_urls, &[good], mistakes).await;
 }
 
 #[tokio::test]
 async fn auth0() {
     let api = "https://orders.example.com";
     let preset = presets::auth0("acme.eu.auth0.com").unwrap().audience(api);
-    let asked = [
+    let requested_urls = [
         "https://acme.eu.auth0.com/.well-known/openid-configuration",
         "https://acme.eu.auth0.com/.well-known/jwks.json",
     ];
@@ -80,7 +80,7 @@ async fn auth0() {
         ["wrong_issuer", {"iss": "https://acme.eu.auth0.com"}],
         ["wrong_issuer", {"iss": "https://other.eu.auth0.com/"}],
     ]);
-    check("auth0", preset, &asked, &[good, rfc9068, machine], mistakes).await;
+    check("auth0", preset, &requested_urls, &[good, rfc9068, machine], mistakes).await;
 }
 
 #[tokio::test]
@@ -88,7 +88,7 @@ async fn okta() {
     let preset = presets::okta("acme.okta.com", "default")
         .unwrap()
         .audience("api://default");
-    let asked = [
+    let requested_urls = [
         "https://acme.okta.com/oauth2/default/.well-known/openid-configuration",
         "https://acme.okta.com/oauth2/default/v1/keys",
     ];
@@ -106,13 +106,13 @@ async fn okta() {
         ["wrong_type", "application/okta-internal-at+jwt"],
         ["wrong_issuer", {"iss": "https://acme.okta.com/oauth2/other"}],
     ]);
-    check("okta", preset, &asked, &[good], mistakes).await;
+    check("okta", preset, &requested_urls, &[good], mistakes).await;
 }
 
 #[tokio::test]
 async fn keycloak() {
     let preset = presets::keycloak("sso.example.com", "acme").unwrap().audience("orders");
-    let asked = [
+    let requested_urls = [
         "https://sso.example.com/realms/acme/.well-known/openid-configuration",
         "https://sso.example.com/realms/acme/protocol/openid-connect/certs",
     ];
@@ -136,7 +136,7 @@ async fn keycloak() {
         ["wrong_issuer", {"iss": "https://sso.example.com/realms/other"}],
     ]);
     let rfc9068 = good.of_type("at+jwt");
-    check("keycloak", preset, &asked, &[good, rfc9068, bound], mistakes).await;
+    check("keycloak", preset, &requested_urls, &[good, rfc9068, bound], mistakes).await;
 }
 
 #[tokio::test]
@@ -144,7 +144,7 @@ async fn entra() {
     let preset = presets::entra(TENANT)
         .unwrap()
         .audience("6e74172b-be56-4843-9ff4-e66a39bb12e3");
-    let asked = [
+    let requested_urls = [
         format!("https://login.microsoftonline.com/{TENANT}/v2.0/.well-known/openid-configuration"),
         format!("https://login.microsoftonline.com/{TENANT}/discovery/v2.0/keys"),
     ];
@@ -159,7 +159,7 @@ async fn entra() {
         ["wrong_issuer", {"iss": format!("https://sts.windows.net/{TENANT}/"), "ver": "1.0"}],
     ]);
     let long = good.but(json!({"exp": NOW + 28 * 3_600}));
-    check("entra", preset, &asked, &[good, long], mistakes).await;
+    check("entra", preset, &requested_urls, &[good, long], mistakes).await;
 }
 
 pub(crate) fn entra_v2() -> Value {
@@ -172,7 +172,7 @@ pub(crate) fn entra_v2() -> Value {
 #[tokio::test]
 async fn entra_v1() {
     let preset = presets::entra_v1(TENANT).unwrap().audience("api://orders");
-    let asked = [
+    let requested_urls = [
         format!("https://login.microsoftonline.com/{TENANT}/.well-known/openid-configuration"),
         format!("https://login.microsoftonline.com/{TENANT}/discovery/keys"),
     ];
@@ -189,14 +189,14 @@ async fn entra_v1() {
         ["wrong_issuer", {"iss": format!("https://sts.windows.net/{TENANT}")}],
         ["wrong_issuer", {"iss": format!("https://sts.windows.net/{OTHER_TENANT}/")}],
     ]);
-    check("entra-v1", preset, &asked, &[good], mistakes).await;
+    check("entra-v1", preset, &requested_urls, &[good], mistakes).await;
 }
 
 #[tokio::test]
 async fn google() {
     let app = "1008719970978-hb24n2dstb40o45d4feuo2ukqmcc6381.apps.googleusercontent.com";
     let preset = presets::google().unwrap().audience(app);
-    let asked = [
+    let requested_urls = [
         "https://accounts.google.com/.well-known/openid-configuration",
         "https://www.googleapis.com/oauth2/v3/certs",
     ];
@@ -208,7 +208,7 @@ async fn google() {
         ["wrong_issuer", {"iss": "accounts.google.com"}],
         ["wrong_type", "at+jwt"],
     ]);
-    check("google", preset, &asked, &[good], mistakes).await;
+    check("google", preset, &requested_urls, &[good], mistakes).await;
 }
 
 #[tokio::test]
@@ -218,7 +218,7 @@ async fn cognito() {
     let preset = presets::cognito("eu-central-1", pool)
         .unwrap()
         .audience("3n4b5urk1ft4fl3mg5e62d9ado");
-    let asked = [
+    let requested_urls = [
         format!("{issuer}/.well-known/openid-configuration"),
         format!("{issuer}/.well-known/jwks.json"),
     ];
@@ -237,7 +237,7 @@ async fn cognito() {
         ["wrong_audience", {"client_id": "1example23456789", "aud": "3n4b5urk1ft4fl3mg5e62d9ado"}],
         ["wrong_issuer", {"iss": "https://cognito-idp.eu-central-1.amazonaws.com/eu-central-1_Other1234"}],
     ]);
-    check("cognito", preset, &asked, &[good], mistakes).await;
+    check("cognito", preset, &requested_urls, &[good], mistakes).await;
 }
 
 #[tokio::test]
@@ -256,8 +256,8 @@ async fn clerk() {
         ["missing_claim", {"sid": null, "aud": "hasura", "exp": NOW + 600}],
         ["wrong_issuer", {"iss": "https://other.clerk.accounts.dev"}],
     ]);
-    let asked = ["https://clerk.example.com/.well-known/jwks.json"];
-    check("clerk", preset, &asked, &[good], mistakes).await;
+    let requested_urls = ["https://clerk.example.com/.well-known/jwks.json"];
+    check("clerk", preset, &requested_urls, &[good], mistakes).await;
 }
 
 #[tokio::test]
@@ -277,8 +277,8 @@ async fn frontegg() {
         ["wrong_audience", {"aud": "another-environment"}],
         ["wrong_issuer", {"iss": "https://other.frontegg.com"}],
     ]);
-    let asked = ["https://acme.frontegg.com/.well-known/jwks.json"];
-    check("frontegg", preset, &asked, &[good, machine], mistakes).await;
+    let requested_urls = ["https://acme.frontegg.com/.well-known/jwks.json"];
+    check("frontegg", preset, &requested_urls, &[good, machine], mistakes).await;
 }
 
 #[tokio::test]
@@ -286,7 +286,7 @@ async fn hydra() {
     let preset = presets::hydra("https://acme.projects.oryapis.com")
         .unwrap()
         .audience("https://orders.example.com");
-    let asked = [
+    let requested_urls = [
         "https://acme.projects.oryapis.com/.well-known/openid-configuration",
         "https://acme.projects.oryapis.com/.well-known/jwks.json",
     ];
@@ -300,5 +300,5 @@ async fn hydra() {
         ["wrong_audience", {"aud": ["4d1f9c2e"]}],
         ["wrong_issuer", {"iss": "https://acme.projects.oryapis.com/"}],
     ]);
-    check("hydra", preset, &asked, &[good], mistakes).await;
+    check("hydra", preset, &requested_urls, &[good], mistakes).await;
 }

@@ -7,22 +7,22 @@ use authmesh_core::{AuthMesh, UpstreamRules};
 use authmesh_oidc::ClientAuth;
 use authmesh_oidc::presets::{self, Preset};
 
-use super::stand_in::StandIn;
+use super::mock_providers::MockProviders;
 use crate::provider::recording::{HYDRA, KEYCLOAKS, KUBERNETES, Recording};
 use crate::provider::{Provider, clock_at, local};
 
 const ISSUER: &str = "https://login.example.com";
 
 /// Starts a node at the time of the recording. It accepts logout tokens for `client`.
-async fn start(recording: Recording, preset: Preset, client: &str) -> (AuthMesh, StandIn) {
+async fn start(recording: Recording, preset: Preset, client: &str) -> (AuthMesh, MockProviders) {
     let provider = preset.build().unwrap();
-    let stand_in = StandIn::start(&format!("real/{}", recording.0)).await;
-    let keys = Arc::new(provider.key_source(&stand_in.client(false)).unwrap());
+    let mock_providers = MockProviders::start(&format!("real/{}", recording.0)).await;
+    let keys = Arc::new(provider.key_source(&mock_providers.client(false)).unwrap());
     let builder = AuthMesh::builder()
         .clock(clock_at(recording.time()))
         .logout(&provider.issuer, provider.logout_rules([client]))
         .issuer(provider.issuer, keys, provider.rules);
-    (builder.start().await.unwrap(), stand_in)
+    (builder.start().await.unwrap(), mock_providers)
 }
 
 /// Those of the recorded tokens that the node accepts.
@@ -39,7 +39,7 @@ async fn accepted<'a>(mesh: &AuthMesh, recording: Recording, names: &[&'a str]) 
 
 /// Checks that only access tokens are accepted, and that the logout token revokes only its session.
 async fn check_sign_in_and_logout(recording: Recording, preset: Preset, client: &str) {
-    let (mesh, _stand_in) = start(recording, preset, client).await;
+    let (mesh, _mock_providers) = start(recording, preset, client).await;
     let names = [
         "access",
         "access_other_session",
@@ -65,7 +65,7 @@ async fn keycloak() {
 async fn hydra() {
     let preset = presets::hydra(ISSUER).unwrap().audience("orders-api");
     // The recording's client has a random ID.
-    let (mesh, _stand_in) = start(HYDRA, preset.clone(), "unused").await;
+    let (mesh, _mock_providers) = start(HYDRA, preset.clone(), "unused").await;
     let verdict = mesh.verifier().verify(HYDRA.token("access")).await.unwrap();
     let names = ["access_of_client", "access_without_session", "access_without_audience"];
     assert_eq!(accepted(&mesh, HYDRA, &names).await, names[..2]);
@@ -102,7 +102,7 @@ async fn hydra_introspects_at_its_admin_port_without_credentials() {
 #[tokio::test]
 async fn kubernetes() {
     let preset = presets::kubernetes(ISSUER).unwrap().audience("orders-api");
-    let (mesh, _stand_in) = start(KUBERNETES, preset, "unused").await;
+    let (mesh, _mock_providers) = start(KUBERNETES, preset, "unused").await;
     let names = ["access", "access_other_audience", "default_of_pod"];
     assert_eq!(accepted(&mesh, KUBERNETES, &names).await, names[..1]);
 }

@@ -259,11 +259,11 @@ fn a_realm_cannot_leave_its_quotes() {
 fn retry_after_is_whole_seconds_rounded_up() {
     let of = |retry_after| {
         let what = String::new();
-        let asked = Rejection::from(VerifyError::CouldNotAsk { what, retry_after })
+        let delay = Rejection::from(VerifyError::CouldNotAsk { what, retry_after })
             .retry_after()
             .unwrap();
-        assert_eq!(Rejection::unavailable(retry_after).retry_after(), Some(asked));
-        asked
+        assert_eq!(Rejection::unavailable(retry_after).retry_after(), Some(delay));
+        delay
     };
     assert_eq!(of(Duration::ZERO), 1);
     assert_eq!(of(Duration::from_nanos(1)), 1);

@@ -41,7 +41,7 @@ async fn a_valid_token_is_accepted_and_its_claims_are_read() {
         assert_eq!(reply.header("x-authmesh-outcome"), None, "off by default");
     }
 
-    let none = server.ask("GET /", &[]).await;
+    let none = server.request("GET /", &[]).await;
     assert_eq!((none.status, &*none.problem()), (401, "no-credential"));
     assert_eq!(none.header("www-authenticate"), Some("Bearer realm=\"authmesh\""));
     assert_eq!(none.header("cache-control"), Some("no-store"));
@@ -76,8 +76,8 @@ async fn an_optional_token_may_be_missing_but_not_invalid() {
     let server = Server::start(app).await;
     let token = world.token(json!({}));
     assert_eq!(server.get("/", &token).await.body, "alice");
-    assert_eq!(server.ask("GET /", &[]).await.body, "anonymous");
-    assert_eq!(server.ask("GET /option", &[]).await.body, "false");
+    assert_eq!(server.request("GET /", &[]).await.body, "anonymous");
+    assert_eq!(server.request("GET /option", &[]).await.body, "false");
     assert_eq!(server.get("/option", &token).await.body, "true");
     assert_eq!(server.get("/must", &token).await.body, "in");
     for (path, headers, problem) in [
@@ -87,7 +87,7 @@ async fn an_optional_token_may_be_missing_but_not_invalid() {
         ("GET /", &[("authorization", "DPoP x")], "malformed"),
         ("GET /", &[("authorization", "dpop x y")], "invalid-request"),
     ] {
-        assert_eq!(server.ask(path, headers).await.problem(), problem, "{headers:?}");
+        assert_eq!(server.request(path, headers).await.problem(), problem, "{headers:?}");
     }
 }
 
@@ -104,10 +104,10 @@ async fn a_public_route_verifies_only_for_an_extractor() {
         .layer(world.mesh.layer().policy(RoutePolicy::public()).unwrap());
     let server = Server::start(app).await;
     assert_eq!(server.get("/", "not even a token").await.body, "0");
-    assert_eq!(server.ask("GET /who", &[]).await.body, "anonymous");
+    assert_eq!(server.request("GET /who", &[]).await.body, "anonymous");
     assert_eq!(server.get("/who", &world.token(json!({}))).await.body, "alice");
     assert_eq!(server.get("/who", &world.forged()).await.problem(), "bad-signature");
-    assert_eq!(server.ask("GET /must", &[]).await.problem(), "no-credential");
+    assert_eq!(server.request("GET /must", &[]).await.problem(), "no-credential");
     assert_eq!(server.get("/must", &world.token(json!({}))).await.body, "in");
 }
 
@@ -261,11 +261,11 @@ async fn an_inner_layer_uses_the_token_that_the_outer_one_found() {
     let server = Server::behind(world.mesh.layer().token_source(by_cookie), get(who).layer(inner)).await;
     let cookie = |token: String| format!("session={token}");
     let reader = cookie(world.token(json!({"scope": "orders:read"})));
-    assert_eq!(server.ask("GET /", &[("cookie", &reader)]).await.body, "alice");
+    assert_eq!(server.request("GET /", &[("cookie", &reader)]).await.body, "alice");
     let other = cookie(world.token(json!({})));
-    let refused = server.ask("GET /", &[("cookie", &other)]).await;
+    let refused = server.request("GET /", &[("cookie", &other)]).await;
     assert_eq!(refused.problem(), "insufficient-scope");
-    assert_eq!(server.ask("GET /", &[]).await.problem(), "no-credential");
+    assert_eq!(server.request("GET /", &[]).await.problem(), "no-credential");
 }
 
 #[tokio::test]
@@ -277,9 +277,9 @@ async fn the_token_may_be_in_the_cookie_or_the_query() {
     let server = Server::behind(world.mesh.layer().token_source(source), get(who)).await;
     let token = world.token(json!({}));
     let (cookie, query) = (format!("a=b; session={token}"), format!("GET /?access_token={token}"));
-    let reply = server.ask("GET /", &[("cookie", &cookie)]).await;
+    let reply = server.request("GET /", &[("cookie", &cookie)]).await;
     assert_eq!((&*reply.body, reply.header("cache-control")), ("alice", None));
-    let reply = server.ask(&query, &[]).await;
+    let reply = server.request(&query, &[]).await;
     assert_eq!(reply.body, "alice");
     assert_eq!(reply.header("cache-control"), Some("no-store"));
 }
@@ -290,7 +290,7 @@ async fn explain_adds_headers_to_the_response() {
     let server = Server::behind(world.mesh.layer().explain(true), post(who)).await;
     let bearer = format!("Bearer {}", world.token(json!({})));
     for outcome in ["verified", "hit"] {
-        let reply = server.ask("POST /", &[("authorization", &bearer)]).await;
+        let reply = server.request("POST /", &[("authorization", &bearer)]).await;
         assert_eq!(reply.header("x-authmesh-outcome"), Some(outcome));
     }
 }
@@ -325,6 +325,6 @@ async fn guarded_uses_the_layer_in_the_state() {
     assert_eq!(server.get("/", &reader).await.body, "alice");
     let other = world.token(json!({}));
     assert_eq!(server.get("/", &other).await.problem(), "insufficient-scope");
-    assert_eq!(server.ask("GET /", &[]).await.problem(), "no-credential");
+    assert_eq!(server.request("GET /", &[]).await.problem(), "no-credential");
     assert_eq!(server.get("/", &world.forged()).await.problem(), "bad-signature");
 }

@@ -100,7 +100,7 @@ async fn the_order_of_nested_layers_does_not_matter() {
         assert_eq!(server.get(path, &writer).await.body, "in", "{path}");
         let unfit = server.get(path, &reader).await;
         assert_eq!(unfit.problem(), "insufficient-scope", "{path}");
-        let none = server.ask(&format!("GET {path}"), &[]).await;
+        let none = server.request(&format!("GET {path}"), &[]).await;
         assert_eq!(none.problem(), "no-credential", "{path}");
     }
 }

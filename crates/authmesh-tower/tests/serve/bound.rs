@@ -53,7 +53,7 @@ async fn dpop(server: &Server, line: &str, token: &str, proofs: &[&str]) -> Stri
     let scheme = format!("DPoP {token}");
     let mut headers = vec![("authorization", scheme.as_str())];
     headers.extend(proofs.iter().map(|proof| ("dpop", *proof)));
-    let reply = server.ask(line, &headers).await;
+    let reply = server.request(line, &headers).await;
     if reply.status == 200 {
         return reply.body;
     }
@@ -160,20 +160,20 @@ async fn a_required_nonce_is_issued_and_cannot_be_bypassed() {
     let server = Server::start(app).await;
     let client = Client::new();
     let token = world.token(json!({ "cnf": client.cnf() }));
-    let ask = async |more: Value| {
+    let request = async |more: Value| {
         let proof = client.proof(&token, "GET", &format!("{ORIGIN}/"), more);
         let scheme = format!("DPoP {token}");
         server
-            .ask("GET /", &[("authorization", &scheme), ("dpop", &proof)])
+            .request("GET /", &[("authorization", &scheme), ("dpop", &proof)])
             .await
     };
     for _ in 0..2 {
-        let reply = ask(json!({})).await;
+        let reply = request(json!({})).await;
         assert_eq!((reply.status, &*reply.problem()), (401, "use-dpop-nonce"));
         let challenge = reply.header("www-authenticate").unwrap();
         assert!(challenge.contains("error=\"use_dpop_nonce\""), "{challenge}");
         let nonce = reply.header("dpop-nonce").unwrap();
-        let reply = ask(json!({ "nonce": nonce })).await;
+        let reply = request(json!({ "nonce": nonce })).await;
         assert_eq!((reply.status, &*reply.body), (200, "in"));
         assert!(reply.header("dpop-nonce").is_some(), "a nonce for the next proof");
     }
@@ -195,21 +195,21 @@ async fn the_certificate_comes_from_tls_or_a_trusted_header() {
     let server = Server::start(route().layer(world.mesh.layer())).await;
     for _ in 0..2 {
         assert_eq!(server.get("/", &token).await.problem(), "certificate-mismatch");
-        let reply = server.ask("GET /", &with_header).await;
+        let reply = server.request("GET /", &with_header).await;
         assert_eq!(reply.problem(), "certificate-mismatch");
     }
     let trusting = world.mesh.layer().client_cert_header("client-cert".parse().unwrap());
     let server = Server::start(route().layer(trusting.clone())).await;
-    assert_eq!(server.ask("GET /", &with_header).await.body, "in");
+    assert_eq!(server.request("GET /", &with_header).await.body, "in");
     assert_eq!(server.get("/", &token).await.problem(), "certificate-mismatch");
     let twice = [with_header[0], with_header[1], with_header[1]];
-    assert_eq!(server.ask("GET /", &twice).await.problem(), "certificate-mismatch");
+    assert_eq!(server.request("GET /", &twice).await.problem(), "certificate-mismatch");
 
     // TLS takes precedence over the header.
     for (der, passes) in [(&der[..], true), (&[0x30; 90], false)] {
         let connection = Extension(CertificateThumbprint::of_der(der));
         let server = Server::start(route().layer(trusting.clone()).layer(connection)).await;
-        assert_eq!(server.ask("GET /", &with_header).await.status == 200, passes);
+        assert_eq!(server.request("GET /", &with_header).await.status == 200, passes);
         assert_eq!(server.get("/", &token).await.status == 200, passes);
     }
 }

@@ -140,7 +140,7 @@ async fn debug_output_behind_the_layer_hides_the_token() {
         ("cookie", format!("session={token}")),
         ("sec-websocket-protocol", format!("bearer, {token}")),
     ] {
-        let reply = server.ask("GET /", &[(name, &value)]).await;
+        let reply = server.request("GET /", &[(name, &value)]).await;
         assert_eq!(reply.status, 200);
         let shown = reply.body;
         assert!(shown.contains("Sensitive") && !shown.contains(&token), "{shown}");

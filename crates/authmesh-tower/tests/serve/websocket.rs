@@ -74,7 +74,7 @@ async fn the_token_is_never_the_chosen_protocol() {
     let server = serve(&world, any(careless)).await;
     let protocols = format!("bearer, {}", world.token(json!({})));
     for _ in 0..2 {
-        let reply = server.ask("GET /", &[("sec-websocket-protocol", &protocols)]).await;
+        let reply = server.request("GET /", &[("sec-websocket-protocol", &protocols)]).await;
         assert_eq!((reply.status, reply.header("sec-websocket-protocol")), (200, None));
     }
 }

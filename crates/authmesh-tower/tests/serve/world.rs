@@ -85,13 +85,14 @@ impl Server {
     }
 
     /// Sends a request with unchanged `headers`, and reads the complete response.
-    pub(crate) async fn ask(&self, line: &str, headers: &[(&str, &str)]) -> Reply {
+    pub(crate) async fn request(&self, line: &str, headers: &[(&str, &str)]) -> Reply {
         guesses::ask(self.address, line, headers).await
     }
 
     /// Gets a path with a bearer token.
     pub(crate) async fn get(&self, path: &str, token: &str) -> Reply {
         let bearer = format!("Bearer {token}");
-        self.ask(&format!("GET {path}"), &[("authorization", &bearer)]).await
+        self.request(&format!("GET {path}"), &[("authorization", &bearer)])
+            .await
     }
 }

@@ -31,13 +31,13 @@ pub(crate) fn recorded(name: &str, file: &str) -> Option<String> {
 }
 
 /// A running server, which stops when it is dropped.
-pub(crate) struct StandIn {
+pub(crate) struct MockProviders {
     address: std::net::SocketAddr,
-    asked: Arc<Mutex<Vec<String>>>,
+    requested_urls: Arc<Mutex<Vec<String>>>,
     accepting: JoinHandle<()>,
 }
 
-impl StandIn {
+impl MockProviders {
     /// Serves the recorded documents of `name` at the provider's own addresses.
     pub(crate) async fn start(name: &str) -> Self {
         let mut pages = BTreeMap::new();
@@ -62,8 +62,8 @@ impl StandIn {
         let pages = Arc::new(pages);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let asked = Arc::new(Mutex::new(Vec::new()));
-        let requested = Arc::clone(&asked);
+        let requested_urls = Arc::new(Mutex::new(Vec::new()));
+        let requested = Arc::clone(&requested_urls);
         let accepting = tokio::spawn(async move {
             let certificate = include_bytes!("../recorded/tls/server.pem");
             let acceptor = tls(certificate, include_bytes!("../recorded/tls/server.key"));
@@ -92,7 +92,7 @@ impl StandIn {
         });
         Self {
             address,
-            asked,
+            requested_urls,
             accepting,
         }
     }
@@ -110,12 +110,12 @@ impl StandIn {
             .unwrap()
     }
 
-    pub(crate) fn asked(&self) -> Vec<String> {
-        self.asked.lock().unwrap().clone()
+    pub(crate) fn requests(&self) -> Vec<String> {
+        self.requested_urls.lock().unwrap().clone()
     }
 }
 
-impl Drop for StandIn {
+impl Drop for MockProviders {
     fn drop(&mut self) {
         self.accepting.abort();
     }
