@@ -1,28 +1,28 @@
 -- Shared by the scripts that append to a log.
-local function is_a(key, kind)
+local function has_type(key, kind)
   local found = redis.call('TYPE', key).ok
   return found == kind or found == 'none'
 end
 
-local function failed(reply)
+local function is_error(reply)
   return type(reply) == 'table' and reply.err ~= nil
 end
 
 -- The XOR of the digests of a whole table, and for each bucket its digest and earliest hour, or false if it is empty.
-local function root_of(buckets)
-  local root, sums = ZEROS:sub(1, 16), {}
+local function compute_root(buckets)
+  local root, summaries = ZEROS:sub(1, 16), {}
   for i = 1, #buckets do
-    local flat = redis.call('HGETALL', buckets[i])
-    local sum, least = ZEROS:sub(1, 16), nil
-    for n = 1, #flat, 2 do
-      if #flat[n] == 41 and #flat[n + 1] >= 24 then
-        sum = xor(sum, flat[n + 1]:sub(9, 24))
-        if not least or less(flat[n]:sub(1, 8), least) then least = flat[n]:sub(1, 8) end
+    local fields = redis.call('HGETALL', buckets[i])
+    local digest, earliest = ZEROS:sub(1, 16), nil
+    for n = 1, #fields, 2 do
+      if #fields[n] == 41 and #fields[n + 1] >= 24 then
+        digest = xor(digest, fields[n + 1]:sub(9, 24))
+        if not earliest or bytes_less(fields[n]:sub(1, 8), earliest) then earliest = fields[n]:sub(1, 8) end
       end
     end
-    root, sums[i] = xor(root, sum), least and sum .. least or false
+    root, summaries[i] = xor(root, digest), earliest and digest .. earliest or false
   end
-  return root, sums
+  return root, summaries
 end
 
 -- Revocations from before this hour have expired: by the clocks of both the server and the caller (hour, decimal), and
@@ -32,7 +32,7 @@ local function expired_before(hour)
   return u64(math.max(math.min(now, tonumber(hour)) - 1, 0))
 end
 
-local function put_back(key, field, value)
+local function restore_field(key, field, value)
   if value then redis.pcall('HSET', key, field, value) else redis.pcall('HDEL', key, field) end
 end
 
@@ -55,15 +55,15 @@ local function next_id(log, head)
   return nil
 end
 
-local function entry_of(channel, kind, identity, millis, sequence, nonce, head, root, payload)
+local function encode_entry(channel, kind, place, millis, sequence, nonce, head, root, payload)
   local previous = '\0' .. ZEROS
   if head then previous = '\1' .. head:sub(28, 59) end
-  return '\1' .. channel .. string.char(kind) .. identity .. u64(millis) .. u64(sequence) .. nonce .. previous
+  return '\1' .. channel .. string.char(kind) .. place .. u64(millis) .. u64(sequence) .. nonce .. previous
     .. root .. struct.pack('>I4', #payload) .. payload
 end
 
 -- The generation plus one, saturating.
-local function raised(generation)
+local function next_generation(generation)
   for i = 8, 1, -1 do
     local byte = generation:byte(i)
     if byte < 255 then return generation:sub(1, i - 1) .. string.char(byte + 1) .. ZEROS:sub(1, 8 - i) end
@@ -78,7 +78,7 @@ end
 
 -- Returns 1 if the notification was published. If not, nodes still find the entry when they compare heads.
 local function publish(notification, bytes)
-  if failed(redis.pcall('SPUBLISH', notification, bytes)) then return 0 end
+  if is_error(redis.pcall('SPUBLISH', notification, bytes)) then return 0 end
   return 1
 end
 

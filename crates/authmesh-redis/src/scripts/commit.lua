@@ -7,109 +7,110 @@
 -- the statement, and a revocation's field and value (cutoff, digest, ciphertext), both empty for a key invalidation.
 -- Returns {'N'} if the log has no head and the caller did not name the buckets. Else for each statement
 -- {'A', entry, published} or {'E', error}.
-local FIRST, EACH = 5, 4
+local FIXED_ARGS, STATEMENT_ARGS = 5, 4
 local log = KEYS[1]
-local channel, cap, first_epoch, notification, hour = unpack(ARGV, 1, FIRST)
-local count = (#ARGV - FIRST) / EACH
-if not is_a(log, 'stream') then return redis.error_reply(BAD_LOG) end
+local channel, cap, first_epoch, notification, hour = unpack(ARGV, 1, FIXED_ARGS)
+local count = (#ARGV - FIXED_ARGS) / STATEMENT_ARGS
+if not has_type(log, 'stream') then return redis.error_reply(BAD_LOG) end
 
-local head = head_of(log, channel)
-local identity, root
+local head = read_head(log, channel)
+local place, root
 if head then
-  identity, root = head:sub(4, 27), head:sub(93, 108)
+  place, root = head:sub(4, 27), head:sub(93, 108)
 elseif #KEYS == 1 + count then
   return { 'N' }
 else
   local buckets = { unpack(KEYS, 2 + count) }
   for i = 1, #buckets do
-    if not is_a(buckets[i], 'hash') then return redis.error_reply(BAD_BUCKET) end
+    if not has_type(buckets[i], 'hash') then return redis.error_reply(BAD_BUCKET) end
   end
-  identity, root = first_epoch .. ZEROS:sub(1, 8), root_of(buckets)
+  place, root = first_epoch .. ZEROS:sub(1, 8), compute_root(buckets)
 end
 local millis, sequence = next_id(log, head)
 if not millis then return redis.error_reply(BAD_ID) end
 local limit = expired_before(hour)
 
 local function add(nonce, statement, new_root)
-  local bytes = entry_of(channel, 1, identity, millis, sequence, nonce, head, new_root, statement)
+  local bytes = encode_entry(channel, 1, place, millis, sequence, nonce, head, new_root, statement)
   local added = append(log, cap, millis, sequence, bytes)
-  if failed(added) then return { 'E', 'HALFWAY ' .. added.err } end
+  if is_error(added) then return { 'E', 'HALFWAY ' .. added.err } end
   head, root, sequence = bytes, new_root, sequence + 1
   return { 'A', bytes, publish(notification, bytes) }
 end
 
-local function drop(place, nonce, statement)
-  -- A hold must outlive the drops of its writer.
-  if not head or live(value_of(place), head) ~= 3 then redis.call('DEL', place) end
+local function invalidate_key(key, nonce, statement)
+  -- A hold must outlive the key invalidations of its writer.
+  if not head or valid_kind(read_value(key), head) ~= 3 then redis.call('DEL', key) end
   return add(nonce, statement, root)
 end
 
 -- By bucket: its digest and earliest hour, or false if it has none yet.
-local sums_of = {}
+local summaries = {}
 
-local function merge(place, nonce, statement, field, value)
-  if sums_of[place] == nil then
-    if not is_a(place, 'hash') then return { 'E', BAD_BUCKET } end
-    sums_of[place] = redis.call('HGET', place, 'd')
+local function merge(key, nonce, statement, field, value)
+  if summaries[key] == nil then
+    if not has_type(key, 'hash') then return { 'E', BAD_BUCKET } end
+    summaries[key] = redis.call('HGET', key, 'd')
   end
-  local sums, new_root = sums_of[place], root
-  local sum, least = ZEROS:sub(1, 16), field:sub(1, 8)
-  if sums and #sums == 24 then
-    sum = sums:sub(1, 16)
-    if less(sums:sub(17), least) then least = sums:sub(17) end
+  local summary, new_root = summaries[key], root
+  local digest, earliest = ZEROS:sub(1, 16), field:sub(1, 8)
+  if summary and #summary == 24 then
+    digest = summary:sub(1, 16)
+    if bytes_less(summary:sub(17), earliest) then earliest = summary:sub(17) end
   end
-  local held = redis.call('HGET', place, field)
-  local counts = held and #held >= 24
-  local merged = not counts or less(held:sub(1, 8), value:sub(1, 8))
-  if merged then
+  local stored = redis.call('HGET', key, field)
+  local is_stored = stored and #stored >= 24
+  local is_newer = not is_stored or bytes_less(stored:sub(1, 8), value:sub(1, 8))
+  if is_newer then
     local change = value:sub(9, 24)
-    if counts then change = xor(change, held:sub(9, 24)) end
-    new_root, sum = xor(new_root, change), xor(sum, change)
+    if is_stored then change = xor(change, stored:sub(9, 24)) end
+    new_root, digest = xor(new_root, change), xor(digest, change)
   end
   local expired = {}
-  if less(least, limit) then
-    if merged then redis.call('HSET', place, field, value) end
-    least = nil
-    local fields = redis.call('HKEYS', place)
+  if bytes_less(earliest, limit) then
+    if is_newer then redis.call('HSET', key, field, value) end
+    earliest = nil
+    local fields = redis.call('HKEYS', key)
     for n = 1, #fields do
-      local at = fields[n]:sub(1, 8)
+      local expiry = fields[n]:sub(1, 8)
       if #fields[n] ~= 41 then
         -- The digest and hour of the bucket, or a foreign field.
-      elseif less(at, limit) then
-        local old = redis.call('HGET', place, fields[n])
-        if #old >= 24 then new_root, sum = xor(new_root, old:sub(9, 24)), xor(sum, old:sub(9, 24)) end
+      elseif bytes_less(expiry, limit) then
+        local old = redis.call('HGET', key, fields[n])
+        if #old >= 24 then new_root, digest = xor(new_root, old:sub(9, 24)), xor(digest, old:sub(9, 24)) end
         expired[#expired + 1] = fields[n]
-      elseif not least or less(at, least) then
-        least = at
+      elseif not earliest or bytes_less(expiry, earliest) then
+        earliest = expiry
       end
     end
-    least = least or field:sub(1, 8)
+    earliest = earliest or field:sub(1, 8)
   end
-  local new_sums = sum .. least
-  if merged then
-    redis.call('HSET', place, field, value, 'd', new_sums)
-  elseif new_sums ~= sums then
-    redis.call('HSET', place, 'd', new_sums)
+  local new_summary = digest .. earliest
+  if is_newer then
+    redis.call('HSET', key, field, value, 'd', new_summary)
+  elseif new_summary ~= summary then
+    redis.call('HSET', key, 'd', new_summary)
   end
   local reply = add(nonce, statement, new_root)
   if reply[1] == 'E' then
     -- Undo the change: nodes refuse a table that does not match its head.
-    if merged then put_back(place, field, held) end
-    put_back(place, 'd', sums)
+    if is_newer then restore_field(key, field, stored) end
+    restore_field(key, 'd', summary)
     return reply
   end
-  sums_of[place] = new_sums
+  summaries[key] = new_summary
   -- Last, because it cannot be undone. The digest in the new head already excludes them.
-  for n = 1, #expired do redis.call('HDEL', place, expired[n]) end
+  for n = 1, #expired do redis.call('HDEL', key, expired[n]) end
   return reply
 end
 
 local replies = {}
 for n = 1, count do
-  local nonce, statement, field, value = unpack(ARGV, FIRST + 1 + (n - 1) * EACH, FIRST + n * EACH)
-  local commit = field == '' and drop or merge
+  local nonce, statement, field, value =
+    unpack(ARGV, FIXED_ARGS + 1 + (n - 1) * STATEMENT_ARGS, FIXED_ARGS + n * STATEMENT_ARGS)
+  local commit = field == '' and invalidate_key or merge
   -- An error, such as a missing permission, must not end the script: the statements before have been committed.
-  local done, reply = pcall(commit, KEYS[1 + n], nonce, statement, field, value)
-  replies[n] = done and reply or { 'E', type(reply) == 'table' and reply.err or tostring(reply) }
+  local ok, reply = pcall(commit, KEYS[1 + n], nonce, statement, field, value)
+  replies[n] = ok and reply or { 'E', type(reply) == 'table' and reply.err or tostring(reply) }
 end
 return replies

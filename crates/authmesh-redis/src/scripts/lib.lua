@@ -1,5 +1,5 @@
 -- Shared by most scripts. Offsets are those of `authmesh_proto::log` and `authmesh_proto::record`, counted from 1.
-local FIXED = 112
+local HEADER_BYTES = 112
 local ZEROS = string.rep('\0', 32)
 
 -- A whole number below 2^53 as 8 bytes, big-endian.
@@ -9,7 +9,7 @@ local function u64(n)
 end
 
 -- Compares byte by byte, because Lua compares strings by the server's locale.
-local function less(a, b)
+local function bytes_less(a, b)
   for i = 1, #a do
     local x, y = a:byte(i), b:byte(i)
     if x ~= y then return x < y end
@@ -36,19 +36,19 @@ end
 
 -- Whether these bytes are a log entry of this channel and ID. Must accept exactly what the nodes accept: a channel
 -- whose head only one side can read would never recover.
-local function is_entry(id, e, channel)
-  if #e < FIXED or e:sub(1, 2) ~= '\1' .. channel then return false end
-  local kind, length = e:byte(3), #e - FIXED
-  if length > 4096 or e:sub(109, 112) ~= struct.pack('>I4', length) then return false end
+local function is_entry(id, entry, channel)
+  if #entry < HEADER_BYTES or entry:sub(1, 2) ~= '\1' .. channel then return false end
+  local kind, length = entry:byte(3), #entry - HEADER_BYTES
+  if length > 4096 or entry:sub(109, 112) ~= struct.pack('>I4', length) then return false end
   if not ((kind == 1 and length > 0) or kind == 2 or (kind == 3 and length == 0)) then return false end
-  local linked = e:byte(60)
-  if linked ~= 1 and not (linked == 0 and e:sub(61, 92) == ZEROS) then return false end
+  local previous_flag = entry:byte(60)
+  if previous_flag ~= 1 and not (previous_flag == 0 and entry:sub(61, 92) == ZEROS) then return false end
   local millis, sequence = split_id(id)
-  return e:sub(28, 43) == u64(millis) .. u64(sequence)
+  return entry:sub(28, 43) == u64(millis) .. u64(sequence)
 end
 
 -- The bytes of a log's last entry, or nil if there is no log or its last entry is invalid.
-local function head_of(log, channel)
+local function read_head(log, channel)
   local last = redis.call('XREVRANGE', log, '+', '-', 'COUNT', 1)[1]
   if not last then return nil end
   local fields = last[2]
@@ -57,14 +57,14 @@ local function head_of(log, channel)
 end
 
 -- The value of a cache entry. A key of another type counts as absent, and may be overwritten.
-local function value_of(key)
+local function read_value(key)
   local value = redis.pcall('GET', key)
   if type(value) ~= 'string' then return nil end
   return value
 end
 
 -- 1: a valid lock, 2: a valid record, 3: a hold, 0: nothing valid.
-local function live(value, head)
+local function valid_kind(value, head)
   if not value or value:sub(1, 1) ~= '\1' or value:sub(3, 26) ~= head:sub(4, 27) then return 0 end
   local kind = value:byte(2)
   if kind == 1 and #value == 42 then return 1 end
@@ -73,9 +73,9 @@ local function live(value, head)
   return 0
 end
 
-local function holds(log, key, channel, nonce)
-  local head = head_of(log, channel)
+local function has_lock(log, key, channel, nonce)
+  local head = read_head(log, channel)
   if not head then return false end
-  local value = value_of(key)
-  return live(value, head) == 1 and value:sub(27, 42) == nonce
+  local value = read_value(key)
+  return valid_kind(value, head) == 1 and value:sub(27, 42) == nonce
 end

@@ -13,8 +13,8 @@ local all_absent = #expected_empty > 0 and redis.call('EXISTS', unpack(expected_
 
 local function has_digest(bucket, digest)
   if digest == EMPTY and all_absent then return true end
-  local sums = redis.call('HGET', bucket, 'd')
-  if sums then return sums:sub(1, 16) == digest end
+  local summary = redis.call('HGET', bucket, 'd')
+  if summary then return summary:sub(1, 16) == digest end
   return digest == EMPTY and redis.call('EXISTS', bucket) == 0
 end
 

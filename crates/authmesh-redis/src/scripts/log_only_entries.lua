@@ -1,20 +1,20 @@
 -- Shared by the scripts that look for log-only entries with a statement.
-local SCANNED, PAGE = 4096, 256
+local MAX_SCANNED, PAGE_SIZE = 4096, 256
 -- In ms, and longer than any revocation lives: a policy may accept tokens that live for a week.
 local MAX_AGE = 9 * 24 * 3600 * 1000
 -- Before a node starts an epoch, it adds missing revocations to the table that it last loaded, which is at most this
 -- many ms old. The table may still lack entries that were appended after that load.
 local SINCE_LOAD = 600 * 1000
 
--- The log-only entries back to shortly before the last new epoch. A log whose generation was never raised has none.
+-- The log-only entries back to shortly before the last new epoch. A log whose generation is still 0 has none.
 local function log_only_entries(log, channel)
   local found = {}
-  local head = head_of(log, channel)
+  local head = read_head(log, channel)
   if not head or head:sub(20, 27) == ZEROS:sub(1, 8) then return found end
   local from = math.max(0, tonumber(redis.call('TIME')[1]) * 1000 - MAX_AGE)
   local to = '+'
-  for _ = 1, SCANNED / PAGE do
-    local page = redis.call('XREVRANGE', log, to, string.format('%.0f', from), 'COUNT', PAGE)
+  for _ = 1, MAX_SCANNED / PAGE_SIZE do
+    local page = redis.call('XREVRANGE', log, to, string.format('%.0f', from), 'COUNT', PAGE_SIZE)
     for i = 1, #page do
       local fields = page[i][2]
       local millis = split_id(page[i][1])
@@ -22,12 +22,12 @@ local function log_only_entries(log, channel)
       if #fields == 2 and fields[1] == 'e' and is_entry(page[i][1], fields[2], channel) and fields[2]:byte(3) == 3 then
         from = math.max(from, millis - SINCE_LOAD)
       end
-      if #fields == 2 and fields[1] == 'e' and #fields[2] > FIXED and fields[2]:byte(3) == 2 then
+      if #fields == 2 and fields[1] == 'e' and #fields[2] > HEADER_BYTES and fields[2]:byte(3) == 2 then
         found[#found + 1] = page[i]
       end
     end
-    if #page < PAGE then break end
-    to = '(' .. page[PAGE][1]
+    if #page < PAGE_SIZE then break end
+    to = '(' .. page[PAGE_SIZE][1]
   end
   return found
 end
