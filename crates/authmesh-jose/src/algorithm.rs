@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_holds_what_was_put_in() {
+    fn algorithm_set_contains_its_elements() {
         let set = AlgorithmSet::of(&[Algorithm::EdDSA, Algorithm::RS256, Algorithm::EdDSA]);
         assert_eq!(set.len(), 2);
         assert_eq!(set.iter().collect::<Vec<_>>(), [Algorithm::RS256, Algorithm::EdDSA]);

@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_may_be_spelled_in_other_ways() {
+    fn lenient_decoding_accepts_other_encodings() {
         for spelling in [
             "-_-_-w",
             "-_-_-w==",
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn encoding_is_the_inverse() {
+    fn encoding_round_trips() {
         for length in 0..70_u8 {
             let bytes: Vec<u8> = (0..length).map(|byte| byte.wrapping_mul(37)).collect();
             assert_eq!(decode(encode(&bytes).as_bytes()), Some(bytes));

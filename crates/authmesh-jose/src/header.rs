@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn the_members_that_matter_are_kept() {
+    fn supported_header_parameters_are_parsed() {
         let header = Header::parse(br#"{"alg":"ES256","kid":"k","typ":"at+jwt","cty":"x"}"#).unwrap();
         assert_eq!(header.algorithm(), Algorithm::ES256);
         assert_eq!(header.kid().map(|kid| &**kid), Some("k"));
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn key_sources_of_the_header_are_no_error() {
+    fn key_parameters_in_the_header_are_ignored() {
         let header = br#"{"alg":"ES256","jwk":{"kty":"oct","k":"AA"},"jku":"https://a","x5u":1,"x5c":["AA"]}"#;
         assert_eq!(Header::parse(header), Header::parse(br#"{"alg":"ES256"}"#));
     }

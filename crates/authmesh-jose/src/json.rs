@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plain_documents_are_read_as_they_stand() {
+    fn valid_documents_are_parsed_unchanged() {
         let text = br#" {"a":[1,-2.5e3,{"b":"x:\"y\\"}],"c":{"a":null,"\u0062":true}} "#;
         let object = parse_object(text).unwrap();
         assert_eq!(Value::Object(object), serde_json::from_slice::<Value>(text).unwrap());
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_named_twice_is_refused_at_any_depth() {
+    fn duplicate_member_is_rejected_at_any_depth() {
         for text in [
             r#"{"a":1,"a":1}"#,
             r#"{"a":1,"b":2,"a":3}"#,
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn one_name_in_two_objects_is_no_repetition() {
+    fn same_name_in_two_objects_is_not_a_duplicate() {
         for text in [
             r#"[{"a":1},{"a":1}]"#,
             r#"{"a":{"a":{"a":1}}}"#,
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_not_utf8_are_refused_with_their_place() {
+    fn invalid_utf8_is_rejected_with_its_position() {
         assert_eq!(parse(b"{\"a\":\"\xff\"}"), Err(JsonError::NotUtf8 { at: 6 }));
         // An overlong slash, and a surrogate in UTF-8.
         assert!(matches!(parse(b"\"\xc0\xaf\""), Err(JsonError::NotUtf8 { .. })));
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_object_is_an_object() {
+    fn object_parser_rejects_other_json_values() {
         for text in ["[]", "null", "1", "\"{}\"", "true"] {
             assert_eq!(parse_object(text.as_bytes()), Err(JsonError::NotAnObject), "{text}");
         }
@@ -337,7 +337,7 @@ mod tests {
         }
 
         #[test]
-        fn a_repeated_member_never_hides(value in value(), name in "[a-c:\"\\\\]{0,3}", twin in value()) {
+        fn duplicate_member_is_always_detected(value in value(), name in "[a-c:\"\\\\]{0,3}", twin in value()) {
             let name = Value::from(name).to_string();
             let text = format!("[{{{name}:{value},{name}:{twin}}}]");
             prop_assert_eq!(parse(text.as_bytes()), Err(JsonError::RepeatedMember));

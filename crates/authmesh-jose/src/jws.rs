@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn an_encrypted_token_is_called_so() {
+    fn jwe_is_reported_as_encrypted() {
         let header = base64url::encode(br#"{"alg":"dir","enc":"A256GCM"}"#);
         for token in [format!("{header}..a.b.c"), format!("{header}.x.a.b.c")] {
             let Err(JwsError::Unsupported(why)) = CompactJws::parse(&token) else {
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_cut_and_decoded() {
+    fn token_is_split_and_decoded() {
         let header = base64url::encode(br#"{"alg":"ES256"}"#);
         let token = format!("{header}.Zm9v.AAEC");
         let jws = CompactJws::parse(&token).unwrap();
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn all_but_three_parts_is_malformed() {
+    fn token_must_have_exactly_three_parts() {
         let header = base64url::encode(br#"{"alg":"ES256"}"#);
         for token in [
             String::new(),
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_million_dots_stop_at_the_third() {
+    fn splitting_stops_at_the_third_dot() {
         let dots = vec![b'.'; 1_000_000];
         assert!(super::find_dots(&dots).is_err());
         assert!(malformed(&dots[..CompactJws::MAX_BYTES]).contains("three dot-separated parts"));

@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn foreign_text_stays_on_one_bounded_line() {
+    fn untrusted_text_is_quoted_on_one_bounded_line() {
         assert_eq!(quoted("a\nb"), "\"a\\nb\"");
         assert!(quoted(&"x".repeat(10_000)).len() < MAX_QUOTED_CHARS + 20);
         assert_eq!(one_line("a\r\nb"), "a  b");

@@ -73,7 +73,7 @@ async fn the_address_of_the_keys_is_remembered_for_an_hour() {
 
 /// The old address may still answer, with the old keys.
 #[tokio::test]
-async fn a_fetch_past_caches_looks_for_a_new_address() {
+async fn cache_bypassing_fetch_runs_discovery_again() {
     let moved = Arc::new(AtomicUsize::new(0));
     let state = Arc::clone(&moved);
     let provider = Provider::start(
@@ -105,7 +105,7 @@ async fn a_fetch_past_caches_looks_for_a_new_address() {
 }
 
 #[tokio::test]
-async fn with_zero_every_fetch_runs_discovery() {
+async fn zero_rediscovery_interval_runs_discovery_for_every_fetch() {
     let provider = Provider::start(good).await;
     let source = source(&provider.url).rediscover_after(Duration::ZERO);
     fetch_keys(&source).await.unwrap();
@@ -208,7 +208,7 @@ async fn moving(gone: &'static str) -> (Provider, Arc<AtomicUsize>) {
 }
 
 #[tokio::test]
-async fn a_moved_key_set_is_found_at_once() {
+async fn moved_jwks_is_found_immediately() {
     let (provider, moved) = moving("410 Gone").await;
     let source = source(&provider.url);
     fetch_keys(&source).await.unwrap();

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fit_server_passes() {
+    fn suitable_server_is_accepted() {
         let fit = |cluster| {
             Ok(ServerFacts {
                 is_cluster: cluster,
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unfit_server_is_refused_with_the_reason() {
+    fn unsuitable_server_is_rejected_with_the_reason() {
         let cases = [
             (info("6.2.7", "master", "noeviction", "0"), "6.2.7"),
             (info("", "master", "noeviction", "0"), "unknown"),

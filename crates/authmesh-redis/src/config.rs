@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_url_is_refused_and_not_repeated() {
+    fn invalid_url_is_rejected_and_not_echoed() {
         for url in [
             "",
             "localhost",

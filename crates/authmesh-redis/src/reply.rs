@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_counts_only_in_its_own_place() {
+    fn head_must_match_its_channel_and_stream_id() {
         let (own, other) = (ChannelId::new(3).unwrap(), ChannelId::new(4).unwrap());
         let bytes = entry(7).encode();
         let at = |id| last(id, vec![text("e"), text(&bytes)]);

@@ -113,7 +113,7 @@ async fn a_fault_affects_only_its_method() {
 }
 
 #[tokio::test]
-async fn only_lose_answer_carries_out_the_call() {
+async fn only_lose_answer_executes_the_call() {
     let port = cluster();
     let head = || async { port.inner().heads().await.unwrap()[NAME.slot().channel.index()] };
 
@@ -133,7 +133,7 @@ async fn only_lose_answer_carries_out_the_call() {
 }
 
 #[tokio::test]
-async fn double_carries_out_the_call_twice() {
+async fn double_executes_the_call_twice() {
     let port = cluster();
     port.faults().on(Op::Increment).double();
     assert_eq!(port.increment(NAME, 1, TTL).await, Ok(2));
@@ -217,7 +217,7 @@ async fn once_times_after_and_every_limit_a_fault() {
 }
 
 #[tokio::test]
-async fn alter_changes_the_answer() {
+async fn alter_changes_the_response() {
     let port = cluster();
     port.faults().on(Op::ReadValue).alter(|call, reply| {
         assert!(matches!(call, Call::ReadValue { name } if *name == NAME));
@@ -388,7 +388,7 @@ async fn received_broadcasts_are_lost_doubled_and_swapped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_fail_and_hang_and_answers_are_altered() {
+async fn requests_fail_and_hang_and_responses_are_altered() {
     let (faulty, _events, plain, mut heard) = pair().await;
     let answering = tokio::spawn(async move {
         while let Some(event) = heard.next().await {

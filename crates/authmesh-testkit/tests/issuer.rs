@@ -107,7 +107,7 @@ async fn verification_waits_for_a_hanging_issuer() {
 }
 
 #[tokio::test]
-async fn opaque_tokens_are_introspected_and_can_be_ended() {
+async fn opaque_tokens_are_introspected_and_can_be_revoked() {
     let issuer = TestIssuer::new();
     let rules = UpstreamRules::new(Rules::for_audiences([issuer.audience()]).opaque(true));
     let node = AuthMesh::builder().upstream(issuer.url(), issuer.introspection(), rules);

@@ -116,7 +116,7 @@ mod tests {
 
     /// A token that is signed in the second after a revocation must not carry the second before.
     #[test]
-    fn records_go_by_the_exact_clock() {
+    fn records_use_the_exact_clock() {
         #[derive(Debug)]
         struct LaggingClock;
 
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn no_single_wrong_clock_counts() {
+    fn one_wrong_clock_is_outvoted() {
         let right: Unix = 1_800_000_000;
         for wrong in [-100_000_i64, -60, 60, 100_000] {
             let off = right.saturating_add_signed(wrong);

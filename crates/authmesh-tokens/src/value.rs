@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_ordered_by_their_end() {
+    fn ids_are_ordered_by_deletion_time() {
         let id = |end, byte| TokenId::new(end, [byte; 10]);
         assert!(id(Some(1000), 0xff) < TokenId::lower_bound(1001));
         assert!(TokenId::lower_bound(1001) <= id(Some(1001), 0));

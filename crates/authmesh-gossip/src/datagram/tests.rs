@@ -183,7 +183,7 @@ fn a_challenge_expires_after_five_seconds() {
 }
 
 #[test]
-fn any_number_of_strangers_uses_bounded_memory() {
+fn unproven_sources_use_bounded_memory() {
     let (mut b, mut random) = (Links::new(B), numbers());
     let mut limited = 0;
     for n in 0..10_000_u32 {
@@ -215,7 +215,7 @@ fn each_source_is_limited_to_its_rate() {
 proptest! {
     /// Compares the window with a complete set.
     #[test]
-    fn a_window_takes_each_sequence_once(steps in proptest::collection::vec((0_u64..3000, any::<bool>()), 1..400)) {
+    fn replay_window_accepts_each_sequence_number_once(steps in proptest::collection::vec((0_u64..3000, any::<bool>()), 1..400)) {
         let mut window = Window::starting_at(5000);
         let (mut taken, mut highest) = (BTreeSet::from([5000_u64]), 5000_u64);
         for (by, ahead) in steps {

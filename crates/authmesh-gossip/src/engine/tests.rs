@@ -132,7 +132,7 @@ fn the_longest_item_arrives_and_a_longer_one_is_refused() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
-fn every_item_of_a_storm_arrives() {
+fn every_item_of_a_burst_arrives() {
     let mut mesh = Mesh::joined(4, 8);
     for n in 0..1000_u32 {
         mesh.at(0, |engine, now| engine.broadcast(&n.to_be_bytes().repeat(20), now));
@@ -194,7 +194,7 @@ fn a_node_rejoins_although_its_clock_went_back_a_day() {
 }
 
 #[test]
-fn a_leaving_node_is_gone_at_once_and_for_good() {
+fn leaving_node_is_removed_immediately_and_permanently() {
     let mut mesh = Mesh::joined(8, 5);
     mesh.clear_events();
     let left_at = mesh.now;
@@ -220,7 +220,7 @@ fn node_origin(n: usize) -> Origin {
 }
 
 #[test]
-fn a_node_that_leaves_unheard_is_gone_for_good() {
+fn node_is_removed_permanently_if_its_leave_message_is_lost() {
     let mut mesh = Mesh::joined(22, 5);
     mesh.clear_events();
     for other in [0, 1, 3, 4] {
@@ -304,7 +304,7 @@ fn the_halves_of_a_split_cluster_find_each_other() {
 }
 
 #[test]
-fn only_the_recipient_can_answer_a_request() {
+fn only_the_recipient_can_respond_to_a_request() {
     let mut mesh = Mesh::joined(10, 3);
     let (response, mut answered) = oneshot::channel();
     let to = identity(2, 0).to_member();
@@ -326,7 +326,7 @@ fn only_the_recipient_can_answer_a_request() {
 }
 
 #[test]
-fn an_unanswered_request_ends_after_a_second() {
+fn request_without_response_times_out_after_a_second() {
     let mut mesh = Mesh::joined(11, 2);
     let (response, mut answered) = oneshot::channel();
     let to = identity(1, 0).to_member();
@@ -509,7 +509,7 @@ fn nodes_that_often_stall_remove_a_dead_one_and_no_other() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_run() {
+fn simulation_is_deterministic_for_a_random_seed() {
     let run = |seed| {
         let mut mesh = Mesh::joined(seed, 6);
         mesh.loss_percent = 20;

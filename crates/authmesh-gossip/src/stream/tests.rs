@@ -61,7 +61,7 @@ async fn request_over_tcp(stream: impl AsyncRead + AsyncWrite + Unpin, request: 
 }
 
 #[tokio::test]
-async fn requests_and_answers_of_every_size_arrive() {
+async fn requests_and_responses_of_every_size_arrive() {
     for length in [
         0,
         1,
@@ -92,7 +92,7 @@ async fn a_request_beyond_the_limit_is_refused() {
 }
 
 #[tokio::test]
-async fn another_cluster_gets_no_answer() {
+async fn another_cluster_gets_no_response() {
     let (a, b) = duplex(100_000);
     let served = spawn_server(b, TestSeal::new("other", 9, 2));
     assert!(request_over_tcp(a, b"hello").await.is_err());
@@ -198,7 +198,7 @@ async fn a_length_beyond_the_limit_is_refused_before_it_is_read() {
 }
 
 #[test]
-fn streams_are_limited_by_address_and_in_all() {
+fn streams_are_limited_per_address_and_in_total() {
     let limits = StreamLimits::default();
     let ip = |n: u8| IpAddr::from([10, 0, 0, n]);
     let mut of_one: Vec<_> = (0..20).filter_map(|_| limits.admit(ip(1))).collect();

@@ -119,7 +119,7 @@ fn a_later_start_wins_and_renewals_overcome_a_wrong_clock() {
 }
 
 #[test]
-fn a_member_can_send_only_in_its_own_name() {
+fn member_cannot_impersonate_another() {
     let mut swim = Swim::new(identity(0, 0), TIMINGS, [1; 32]);
     let mut bytes = Vec::new();
     codec().encode_header(&header(Message::Announce), &mut bytes).unwrap();

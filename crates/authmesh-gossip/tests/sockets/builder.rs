@@ -29,7 +29,7 @@ async fn an_invalid_address_or_seed_fails_the_start() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_nodes_that_name_each_other_are_coherent_without_redis() {
+async fn two_nodes_that_seed_each_other_are_coherent_without_redis() {
     let (first, second) = (address(), address());
     let two = GossipConfig {
         expect: 2,

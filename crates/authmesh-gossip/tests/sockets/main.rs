@@ -51,6 +51,6 @@ impl gossip::GossipFactory for Sockets {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn gossip_over_sockets_keeps_its_promises() {
+async fn gossip_over_sockets_conforms() {
     conformance::gossip::suite(&Sockets).await;
 }

@@ -25,7 +25,7 @@ async fn two() -> (GossipMember, GossipMember) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flood_gets_no_answer_and_disturbs_no_member() {
+async fn flood_gets_no_response_and_disturbs_no_member() {
     let (a, mut b) = two().await;
     let to = b.gossip.address().unwrap();
     let stranger = UdpSocket::bind(address()).await.unwrap();

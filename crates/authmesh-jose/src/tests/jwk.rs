@@ -43,7 +43,7 @@ fn modulus(bits: usize) -> Vec<u8> {
 }
 
 #[test]
-fn good_keys_are_read_with_all_that_names_them() {
+fn valid_keys_are_parsed_with_their_metadata() {
     let kinds = [
         (&RSA, KeyType::Rsa, 6),
         (&P256, KeyType::P256, 1),
@@ -72,7 +72,7 @@ fn good_keys_are_read_with_all_that_names_them() {
 }
 
 #[test]
-fn thumbprints_are_those_of_the_standards() {
+fn thumbprints_match_the_rfc_examples() {
     // RFC 7638 section 3.1 and RFC 8037 appendix A.3.
     let rsa = json!({
         "kty": "RSA", "alg": "RS256", "kid": "2011-04-29", "e": "AQAB",
@@ -232,7 +232,7 @@ fn a_key_for_anything_but_signatures_is_refused() {
 }
 
 #[test]
-fn alg_must_be_known_and_go_with_the_key() {
+fn alg_must_be_known_and_match_the_key_type() {
     for alg in [
         "none", "HS256", "ES512", "ES256K", "RSA-OAEP", "ECDH-ES", "Ed448", "rs256",
     ] {

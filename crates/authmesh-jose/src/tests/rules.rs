@@ -18,7 +18,7 @@ fn signed(pair: &Pair, algorithm: Algorithm, header: &str, payload: &str) -> Str
 /// RFC 8725 section 3.1: the key's own `alg` decides. One RSA key can check six algorithms, so a token for PS384 under
 /// a key for PS256 has a good signature, and is rejected.
 #[test]
-fn a_key_with_an_alg_is_for_no_other() {
+fn key_with_alg_rejects_other_algorithms() {
     let rsa = Algorithm::ALL.into_iter().filter(|alg| alg.signature_bytes().is_none());
     for algorithm in rsa.clone() {
         let named = RSA.token(algorithm, json!({"kid": "a"}), CLAIMS);
@@ -41,7 +41,7 @@ fn a_key_with_an_alg_is_for_no_other() {
 
 /// RFC 7517 sections 4.2 and 4.3: a key for encryption signs nothing, though it could.
 #[test]
-fn a_key_for_something_else_signs_nothing() {
+fn key_for_another_use_verifies_nothing() {
     for (pair, algorithm) in [(&RSA, Algorithm::PS256), (&P256, Algorithm::ES256)] {
         assert_skipped(pair, json!({"use": "enc"}), SkipReason::UseNotSig);
         let encrypts = json!({"key_ops": ["encrypt", "wrapKey"]});
@@ -103,7 +103,7 @@ fn only_the_compact_form_with_its_payload_is_a_token() {
 /// RFC 8017 section 8 and FIPS 186-5 section 6.4.2: values that no signer produces. Some of them match any message if a
 /// verifier omits the range check.
 #[test]
-fn numbers_out_of_range_are_no_signature() {
+fn out_of_range_signature_values_are_rejected() {
     let number = |last: u8, of: &[u8]| [&of[..of.len() - 1], &[last]].concat();
     let keys = set(&[P256.jwk(json!({}))]);
     let token = P256.token(Algorithm::ES256, json!({}), CLAIMS);
@@ -159,7 +159,7 @@ proptest! {
     /// RFC 7515 section 2: no padding, no white space, no character that base64url lacks; in no part, even if it was
     /// signed so.
     #[test]
-    fn a_character_that_base64url_lacks_is_refused(
+    fn non_base64url_character_is_rejected(
         part in 0..3_usize, at in any::<prop::sample::Index>(), c in "[^A-Za-z0-9_.-]"
     ) {
         let keys = set(&[ED.jwk(json!({}))]);

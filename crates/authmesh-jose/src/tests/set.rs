@@ -30,7 +30,7 @@ fn candidates(set: &KeySet, algorithm: Algorithm, kid: Option<&str>) -> Result<V
 }
 
 #[test]
-fn a_document_that_is_no_key_set_is_refused() {
+fn document_that_is_not_a_jwks_is_rejected() {
     assert_eq!(parse(b"7"), Err(KeySetError::Json(JsonError::NotAnObject)));
     for text in ["", "<html>"] {
         let error = parse(text.as_bytes()).unwrap_err();
@@ -54,7 +54,7 @@ fn a_document_that_is_no_key_set_is_refused() {
 }
 
 #[test]
-fn a_key_that_names_a_member_twice_is_left_out_alone() {
+fn only_the_key_with_a_duplicate_member_is_skipped() {
     let twice = r#"{"kty":"EC","kty":"OKP","x":"]}\\\"{"}"#;
     let nested = r#"{"kty":"OKP","x5c":[{"a":1,"a":2}]}"#;
     let good = ED.jwk(json!({"kid": "a\"}", "other": [{}]}));
@@ -77,7 +77,7 @@ fn a_key_that_names_a_member_twice_is_left_out_alone() {
 }
 
 #[test]
-fn a_set_may_be_a_single_key_or_a_plain_array() {
+fn jwks_may_be_a_single_key_or_a_plain_array() {
     let key = ED.jwk(json!({"kid": "a"}));
     let expected = set(std::slice::from_ref(&key));
     for document in [
@@ -93,7 +93,7 @@ fn a_set_may_be_a_single_key_or_a_plain_array() {
 }
 
 #[test]
-fn unknown_members_of_the_set_are_ignored() {
+fn unknown_jwks_members_are_ignored() {
     let mut whole = json!({"keys": [ED.jwk(json!({}))]});
     whole["issuer"] = json!({"any": ["thing"]});
     assert_eq!(parse(whole.to_string().as_bytes()).unwrap().len(), 1);
@@ -141,7 +141,7 @@ fn more_entries_than_the_limit_are_refused_usable_or_not() {
 }
 
 #[test]
-fn bad_keys_do_not_spoil_the_set() {
+fn invalid_keys_do_not_invalidate_the_jwks() {
     let set = set(&[
         json!(7),
         RSA.jwk(json!({"kid": "r"})),
@@ -207,7 +207,7 @@ fn keys_of_one_kid_are_all_tried() {
 }
 
 #[test]
-fn a_key_with_many_names_is_tried_once() {
+fn key_with_several_kids_is_tried_once() {
     let names = |at: usize| json!({"kid": format!("k{at}")});
     let keys: Vec<Value> = (0..9).map(|at| ED.jwk(names(at))).collect();
     let set = set(&keys);
@@ -217,7 +217,7 @@ fn a_key_with_many_names_is_tried_once() {
 }
 
 #[test]
-fn one_kid_for_two_algorithms_is_clear() {
+fn one_kid_for_two_algorithms_is_unambiguous() {
     let set = set(&[
         RSA.jwk(json!({"kid": "a", "alg": "RS256"})),
         RSA.jwk(json!({"kid": "a", "alg": "PS256"})),

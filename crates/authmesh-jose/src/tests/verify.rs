@@ -74,7 +74,7 @@ fn the_allow_list_comes_before_the_keys() {
 }
 
 #[test]
-fn a_key_refuses_what_it_was_not_picked_for() {
+fn key_rejects_a_token_that_it_does_not_match() {
     let all = all_keys();
     for algorithm in Algorithm::ALL {
         let named = token(algorithm);
@@ -93,7 +93,7 @@ fn a_key_refuses_what_it_was_not_picked_for() {
 }
 
 #[test]
-fn the_signature_of_another_key_or_token_does_not_fit() {
+fn signature_of_another_key_or_token_is_rejected() {
     let keys = all_keys();
     for algorithm in [
         Algorithm::EdDSA,
@@ -152,7 +152,7 @@ fn signatures_have_exactly_their_length() {
 }
 
 #[test]
-fn an_ecdsa_twin_is_the_same_token() {
+fn malleated_ecdsa_signature_is_the_same_token() {
     let keys = all_keys();
     let token = token(Algorithm::ES256);
     let mut twin = signature(&token);
@@ -169,7 +169,7 @@ fn an_ecdsa_twin_is_the_same_token() {
 }
 
 #[test]
-fn keys_that_a_token_brings_along_are_never_used() {
+fn keys_embedded_in_a_token_are_never_used() {
     let own = Pair::fresh();
     let more = json!({"jwk": own.jwk(json!({})), "jku": "https://127.0.0.1/keys", "x5u": "https://127.0.0.1/x", "x5c": ["AA"]});
     let forged = own.token(Algorithm::EdDSA, more.clone(), CLAIMS);
@@ -275,7 +275,7 @@ proptest! {
 
     /// Only a header that the key's holder signed is accepted.
     #[test]
-    fn invented_headers_never_verify(header in header(), payload in proptest::collection::vec(any::<u8>(), 0..40)) {
+    fn arbitrary_headers_never_verify(header in header(), payload in proptest::collection::vec(any::<u8>(), 0..40)) {
         let good = signature(&token(Algorithm::EdDSA));
         let input = format!("{}.{}", base64url::encode(header.to_string().as_bytes()), base64url::encode(&payload));
         let token = format!("{input}.{}", base64url::encode(&good));

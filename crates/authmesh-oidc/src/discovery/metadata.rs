@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_document_is_refused_and_not_repeated() {
+    fn invalid_document_is_rejected_and_not_echoed() {
         for (body, word) in [
             ("", "not a discovery document"),
             ("[]", "not a discovery document"),

@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn reading_reverses_filling() {
+    fn extract_is_the_inverse_of_fill() {
         for (template, pairs, text) in [
             ("https://x/{a}/v2", &[("a", "1")][..], "https://x/1/v2"),
             ("https://x/{a}", &[("a", "1")], "https://x/1"),

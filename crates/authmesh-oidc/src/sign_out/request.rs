@@ -125,7 +125,7 @@ mod tests {
     };
 
     #[test]
-    fn a_name_stays_text_in_a_url() {
+    fn id_is_escaped_in_a_url() {
         let request = Request::parse("post https://a.example/users/{subject}/logout?all=true", "subject", ANY).unwrap();
         for (id, path) in [
             ("auth0|7", "/users/auth0%7C7/logout"),
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_stays_text_in_a_body() {
+    fn id_is_escaped_in_a_body() {
         let body = json!({"sub_id": {"format": "opaque", "id": "{subject}"}, "all": [true, "u:{subject}"]});
         assert_eq!(
             fill_body(&body, "subject", "\"}, {\"x\": 1"),

@@ -76,7 +76,7 @@ async fn keycloak(recording: Recording, online: &Sessions, offline: &Sessions) -
 }
 
 #[tokio::test]
-async fn keycloak_ends_online_and_offline_sessions() {
+async fn keycloak_terminates_online_and_offline_sessions() {
     for recording in KEYCLOAKS {
         let online = Sessions::new(["both", "kept", "laptop", "tablet"]);
         let offline = Sessions::new(["both", "kept", "phone", "watch"]);
@@ -121,7 +121,7 @@ fn clerk_revocation(request: &Request) -> Option<&str> {
 }
 
 #[tokio::test]
-async fn clerk_ends_the_sessions_of_all_pages() {
+async fn clerk_terminates_the_sessions_of_all_pages() {
     // More pages than there are listings, so listing again cannot make up for missing pages.
     let sessions = Sessions::numbered(520);
     let state = sessions.clone();
@@ -141,7 +141,7 @@ async fn clerk_ends_the_sessions_of_all_pages() {
 
 /// Source: `Sessions.list`, which has no 404, and `Users.get` in clerk/clerk-sdk-python.
 #[tokio::test]
-async fn clerk_tells_an_unknown_user_from_one_without_sessions() {
+async fn clerk_distinguishes_an_unknown_user_from_one_without_sessions() {
     let provider = Provider::start(|request| match request.path.strip_prefix("/v1/users/") {
         Some("ann") => json(r#"{"object":"user","id":"ann"}"#),
         Some("unlucky") => code(500),
@@ -157,7 +157,7 @@ async fn clerk_tells_an_unknown_user_from_one_without_sessions() {
 
 /// Source: src/user-management/fixtures/list-sessions.json in workos/workos-node.
 #[tokio::test]
-async fn workos_ends_the_live_sessions_of_all_pages() {
+async fn workos_terminates_the_active_sessions_of_all_pages() {
     let (all, live) = (Sessions::numbered(250), Sessions::new(["s0000", "s0150", "s0249"]));
     let state = live.clone();
     let provider = Provider::start(move |request| {

@@ -58,7 +58,7 @@ fn client(provider: &Provider) -> SignOut {
 }
 
 #[tokio::test]
-async fn a_user_is_ended_with_an_access_token_that_is_used_again() {
+async fn sign_out_reuses_its_access_token() {
     let provider = provider(|request| match request.path.contains("nobody") {
         true => KEYCLOAKS[0].reply("end_user_unknown"),
         false => code(204),
@@ -152,7 +152,7 @@ async fn a_404_means_unknown_only_if_it_is_about_the_user() {
 }
 
 #[tokio::test]
-async fn hydra_ends_logins_and_consents_at_its_admin_port() {
+async fn hydra_revokes_logins_and_consents_at_its_admin_port() {
     let preset = || presets::hydra("https://login.example.com").unwrap();
     let admin = Provider::start(|_| HYDRA.reply("end_logins")).await;
     let sign_out = for_preset(preset(), &admin);
@@ -211,7 +211,7 @@ async fn a_retry_waits_for_the_reset_of_the_rate_limit_if_that_is_near() {
 
 /// Source: <https://github.com/okta/okta-sdk-dotnet/issues/697>.
 #[tokio::test]
-async fn a_rejected_client_is_told_what_to_change() {
+async fn error_for_a_rejected_client_says_what_to_change() {
     let provider = Provider::start(|request| match request.path.as_str() {
         "/okta" => json_error(
             400,

@@ -157,7 +157,7 @@ async fn the_limit_of_values_does_not_affect_logs() {
 }
 
 #[tokio::test]
-async fn the_values_of_one_node_have_a_size() {
+async fn values_of_a_single_node_are_limited_in_bytes() {
     let cluster = Cluster::of_one_node(Arc::new(SystemClock), || 10_000);
     cluster.commit(invalidation(name(0), 1)).await.unwrap();
     let bytes = || {

@@ -312,7 +312,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tls_leaves_the_choice_of_cryptography_to_the_program() {
+    fn tls_installs_no_global_crypto_provider() {
         let config = RedisConfig::new("rediss://127.0.0.1:1").unwrap();
         assert!(Connector::new(&config).unwrap().tls.is_some());
         assert!(CryptoProvider::get_default().is_none());

@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn the_request_is_never_repeated() {
+    fn error_message_never_echoes_the_request() {
         for details in [
             "unknown command with args beginning with: 's3cret'",
             "unknown command 'HELLO', with args beginning with: '3' 'AUTH' 's3cret'",

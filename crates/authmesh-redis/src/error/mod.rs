@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_request_that_was_sent_may_have_been_carried_out() {
+    fn only_a_sent_request_has_an_unknown_outcome() {
         let refused = RedisError::from(io::Error::from(io::ErrorKind::ConnectionRefused));
         assert!(matches!(from_connect("r", &refused), PortError::Unavailable(_)));
         for kind in [

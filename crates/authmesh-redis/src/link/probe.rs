@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_primary_that_takes_commits_gives_proof() {
+    fn probe_passes_only_on_a_writable_primary() {
         let one = || Ok(Value::Int(1));
         assert!(matches!(
             probe(false, one(), "master"),

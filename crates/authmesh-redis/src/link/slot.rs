@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_place_has_its_own_slot() {
+    fn every_slot_id_has_its_own_hash_slot() {
         let mut slots: Vec<u16> = SlotId::all().map(SlotId::number).collect();
         slots.sort_unstable();
         slots.dedup();

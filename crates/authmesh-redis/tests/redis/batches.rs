@@ -48,7 +48,7 @@ fn script_calls(server: &Server) -> usize {
 }
 
 #[tokio::test]
-async fn waiting_commits_go_in_one_call_and_in_their_order() {
+async fn queued_commits_are_batched_in_order() {
     let (server, adapter) = Server::connected().await;
     let mut notifications = subscribe(&adapter).await;
     let first = commit_ok(&adapter, invalidation(1)).await;
@@ -101,7 +101,7 @@ async fn commits_that_wait_for_the_first_of_a_channel_share_its_epoch() {
 }
 
 #[tokio::test]
-async fn a_refused_statement_does_not_affect_those_beside_it() {
+async fn rejected_statement_does_not_affect_its_batch() {
     let (server, adapter) = Server::connected().await;
     commit_ok(&adapter, invalidation(1)).await;
     server.cli(&["SET", BUCKET, "foreign"]);
@@ -151,7 +151,7 @@ async fn each_statement_that_stops_halfway_is_undone() {
 }
 
 #[tokio::test]
-async fn a_caller_that_gives_up_holds_up_no_one() {
+async fn cancelled_commit_does_not_block_others() {
     let (server, adapter) = Server::connected().await;
     let first = commit_ok(&adapter, invalidation(1)).await;
     server.freeze();

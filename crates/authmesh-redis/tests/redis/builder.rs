@@ -14,7 +14,7 @@ fn builder(issuer: &TestIssuer) -> Builder {
 }
 
 #[tokio::test]
-async fn an_invalid_url_fails_the_start_and_is_not_repeated() {
+async fn invalid_url_fails_the_start_and_is_not_echoed() {
     let start = builder(&TestIssuer::new())
         .redis("http://user:s3cret@redis.test")
         .start();

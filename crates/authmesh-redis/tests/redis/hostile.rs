@@ -159,7 +159,7 @@ async fn a_foreign_key_in_place_of_an_entry_is_overwritten() {
 
 /// Cache entries must not crowd out revocations: above `maxmemory` Redis still takes commits and new epochs.
 #[tokio::test]
-async fn a_full_server_refuses_values_and_still_takes_revocations() {
+async fn full_server_rejects_values_but_accepts_revocations() {
     let (server, adapter) = Server::connected().await;
     let first_commit = commit_ok(&adapter, invalidation(1)).await.head;
     server.cli(&["CONFIG", "SET", "maxmemory", "1"]);

@@ -99,7 +99,7 @@ async fn a_receipt_names_the_node_that_did_not_confirm() {
 const USERS: usize = 600;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_emptied_redis_sends_no_one_to_the_provider() {
+async fn flushing_redis_causes_no_provider_calls() {
     let (server, issuer) = (Server::start().await, TestIssuer::new());
     let adapter = Arc::new(RedisAdapter::lazy(server.config()).unwrap());
     let mesh = AuthMesh::builder().name("a").key_ring(key_ring()).join(adapter);

@@ -62,7 +62,7 @@ async fn encrypted_with(adapter: &RedisAdapter, key: [u8; 32]) -> usize {
 }
 
 #[tokio::test]
-async fn a_rotation_leaves_nothing_to_the_old_key() {
+async fn rotation_reencrypts_all_revocations() {
     let (server, adapter) = Server::connected().await;
     let issuer = TestIssuer::new();
     let a = node("a", &server, &issuer, &[OLD]).await;

@@ -83,7 +83,7 @@ async fn every_method_finds_the_missing_permissions() {
 
 /// The survey asks for exactly the permissions that the crate's documentation lists.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_survey_asks_for_the_documented_permissions() {
+async fn survey_requires_the_documented_permissions() {
     let rules = listed_permissions();
     let server = Server::start().await;
     let least = survey_as_user(&server, &rules).await;

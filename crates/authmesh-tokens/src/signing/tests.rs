@@ -200,7 +200,7 @@ async fn keys_stay_in_use_if_the_next_one_cannot_be_added() {
 
 /// The ring has lost the key that sealed the present signing key.
 #[tokio::test]
-async fn a_signing_key_that_does_not_open_is_published_and_replaced() {
+async fn undecryptable_signing_key_is_published_and_replaced() {
     let store: Arc<dyn Store> = Arc::new(MemoryStore::default());
     let clock = clock(START);
     let before = node(&store, &clock, &[2]);

@@ -162,7 +162,7 @@ mod tests {
 
     /// Releases that use sqlx's migrator accept the table, and theirs is accepted.
     #[tokio::test]
-    async fn the_records_are_those_of_sqlx() {
+    async fn migration_records_match_those_of_sqlx() {
         let server = Postgres::start().await;
         let mut connection = PgConnection::connect(&server.url()).await.unwrap();
         run_on_postgres(&mut connection).await.unwrap();
@@ -177,7 +177,7 @@ mod tests {
 
     /// Changing a migration's SQL would make existing tables fail the checksum.
     #[test]
-    fn a_released_migration_stays_as_it_is() {
+    fn released_migrations_never_change() {
         let released = |migrator: Migrator| {
             let begin = |checksum: &[u8]| hex::encode(&checksum[..8]);
             let all = migrator.iter().map(|one| (one.version, begin(&one.checksum)));

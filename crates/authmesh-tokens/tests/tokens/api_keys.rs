@@ -12,7 +12,7 @@ use crate::links::refused;
 use crate::world::{AUDIENCE, ISSUER, World};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_ended_key_is_refused_by_every_node() {
+async fn revoked_key_is_rejected_by_every_node() {
     let world = World::in_memory(4).await;
     let new = New::api_key("alice")
         .scopes(["read", "write"])
@@ -46,7 +46,7 @@ async fn an_ended_key_is_refused_by_every_node() {
 
 /// The revocation of a key lives for a day, and its row says no for longer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_table_refuses_ended_and_expired_keys_by_itself() {
+async fn table_alone_rejects_revoked_and_expired_keys() {
     let table = Table::new(MemoryStore::default());
     let world = World::on_table(1, table.clone()).await;
     let ended = world.tokens[0].create(New::api_key("alice")).await.unwrap();
@@ -64,7 +64,7 @@ async fn the_table_refuses_ended_and_expired_keys_by_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn keys_of_another_system_go_on() {
+async fn imported_keys_keep_working() {
     let table = Table::new(MemoryStore::default()).with_imported();
     let world = World::on_table(2, table).await;
     let old = "old-system:7f3a-Zz";
@@ -162,7 +162,7 @@ async fn a_table_has_one_issuer() {
 
 /// People keep their keys and sessions when the product is renamed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn values_with_a_former_prefix_go_on_working() {
+async fn values_with_a_former_prefix_keep_working() {
     let store = CrashingStore::default();
     let before = World::on(1, store.clone()).await;
     let tokens = &before.tokens[0];

@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::world::{AUDIENCE, World};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn foreign_values_are_refused_alike() {
+async fn invalid_values_are_all_rejected_as_unknown() {
     let world = World::in_memory(1).await;
     let tokens = &world.tokens[0];
     let link = tokens.create(New::link("reset", "alice")).await.unwrap();
@@ -93,7 +93,7 @@ async fn new_tokens_have_limits() {
 }
 
 #[tokio::test]
-async fn a_process_without_the_ring_says_so() {
+async fn missing_key_ring_is_reported() {
     use authmesh_tokens::WithTokens as _;
     let table = Table::new(MemoryStore::default());
     let mesh = authmesh_core::AuthMesh::builder()

@@ -80,7 +80,7 @@ async fn query_concurrently(stores: &[&SqlStore], calls: usize) -> Vec<Result<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_falls_silent_is_left_at_once() {
+async fn connections_to_an_unresponsive_server_are_replaced() {
     let server = Postgres::start().await;
     let relay = Relay::to(server.address()).await;
     Table::migrate(&relay.url()).await.unwrap();
@@ -96,7 +96,7 @@ async fn a_server_that_falls_silent_is_left_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_several_hosts_the_one_that_accepts_changes_is_used() {
+async fn writable_host_is_chosen_among_several() {
     let (mut old, mut new) = (Postgres::start().await, Postgres::start().await);
     for server in [&old, &new] {
         Table::migrate(&server.url()).await.unwrap();
@@ -147,7 +147,7 @@ async fn each_connection_reads_the_password_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_take_turns_at_the_connections_that_the_server_grants() {
+async fn nodes_share_the_servers_connection_limit() {
     let server = Postgres::start().await;
     Table::migrate(&server.url()).await.unwrap();
     run(&server, "CREATE ROLE auth SUPERUSER LOGIN CONNECTION LIMIT 3").await;
@@ -161,7 +161,7 @@ async fn nodes_take_turns_at_the_connections_that_the_server_grants() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_opens_no_more_connections_than_it_may() {
+async fn pool_respects_its_connection_limit() {
     let server = Postgres::start().await;
     Table::migrate(&server.url()).await.unwrap();
     let store = SqlStore::new(&server.url())
@@ -187,7 +187,7 @@ async fn a_node_opens_no_more_connections_than_it_may() {
 
 /// It does not notice by itself that no one waits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_server_ends_statements_that_no_one_waits_for() {
+async fn server_cancels_statements_after_the_client_times_out() {
     let server = Postgres::start().await;
     Table::migrate(&server.url()).await.unwrap();
     let store = SqlStore::new(&server.url()).unwrap();

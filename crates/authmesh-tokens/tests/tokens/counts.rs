@@ -60,7 +60,7 @@ impl Store for RacingStore {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_end_counts_once_whichever_node_writes_it() {
+async fn revoked_token_is_counted_once_whichever_node_updates_its_row() {
     let world = World::on(1, RacingStore::default()).await;
     let tokens = &world.tokens[0];
     let create = async || tokens.create(New::api_key("alice")).await.unwrap().id;

@@ -173,7 +173,7 @@ async fn crash_at_each_step<F: Future<Output = ()> + Send + 'static>(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_link_is_used_with_what_it_ends_or_still_works() {
+async fn consuming_a_link_is_atomic_despite_a_crash() {
     let flow = |tokens: Tokens, alice: &AliceTokens| {
         let link = alice.link.value.clone();
         async move { drop(tokens.consume("reset", &link).await) }
@@ -192,7 +192,7 @@ async fn a_link_is_used_with_what_it_ends_or_still_works() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refresh_can_be_repeated() {
+async fn refresh_can_be_retried_after_a_crash() {
     let flow = |tokens: Tokens, alice: &AliceTokens| {
         let value = alice.session.value.clone();
         async move { drop(tokens.refresh(&value).await) }
@@ -206,7 +206,7 @@ async fn a_refresh_can_be_repeated() {
 
 /// The revocation comes first, so no crash leaves a key that works.
 #[tokio::test(start_paused = true)]
-async fn a_key_is_refused_from_the_first_step_of_its_end() {
+async fn key_is_rejected_after_a_crash_during_its_revocation() {
     let has_ended = async |world: &World, alice: &AliceTokens| {
         let record = world.tokens[1].get(alice.key.id).await.unwrap().unwrap();
         record.ended_at.is_some()
@@ -238,7 +238,7 @@ async fn a_key_is_refused_from_the_first_step_of_its_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_token_that_was_being_made_is_no_ones() {
+async fn crash_during_creation_leaves_no_lasting_token() {
     let flow = |tokens: Tokens, _: &AliceTokens| async move { drop(tokens.create(New::link("invite", "alice")).await) };
     crash_at_each_step(flow, async |world, _| {
         let more = world.tokens[1].create(New::link("invite", "alice")).await.unwrap();
@@ -250,7 +250,7 @@ async fn a_token_that_was_being_made_is_no_ones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_compromised_key_can_be_replaced_again() {
+async fn key_rotation_can_be_retried_after_a_crash() {
     let flow = |tokens: Tokens, alice: &AliceTokens| {
         let kid = kid(&alice.signed);
         async move { drop(tokens.rotate(Some(&kid)).await) }

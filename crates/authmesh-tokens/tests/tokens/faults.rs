@@ -77,7 +77,7 @@ async fn broken_connections_fail_no_call() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_database_that_takes_no_changes_still_answers() {
+async fn read_only_or_full_database_still_serves_reads() {
     for (begin, end, why) in [
         ("PRAGMA query_only = ON", "PRAGMA query_only = OFF", "readonly"),
         // As many as there are.

@@ -78,7 +78,7 @@ async fn assert_keys_stay_revoked(store: SqlStore) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_oldest_key_of_an_owner_with_more_than_a_page_stays_ended() {
+async fn oldest_key_of_an_owner_with_more_than_a_page_stays_revoked() {
     let world = World::on_table(1, Table::new(MemoryStore::default()).with_imported()).await;
     let tokens = &world.tokens[0];
     let import = async || {
@@ -99,13 +99,13 @@ async fn the_oldest_key_of_an_owner_with_more_than_a_page_stays_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ended_keys_stay_ended_in_sqlite() {
+async fn revoked_keys_are_not_imported_again_in_sqlite() {
     let folder = tempfile::tempdir().unwrap();
     assert_keys_stay_revoked(SqlStore::new(&format!("sqlite://{}/t.db", folder.path().display())).unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ended_keys_stay_ended_in_postgresql() {
+async fn revoked_keys_are_not_imported_again_in_postgresql() {
     let server = Postgres::start().await;
     assert_keys_stay_revoked(SqlStore::new(&server.url()).unwrap()).await;
 }
@@ -151,7 +151,7 @@ async fn an_owner_that_a_revocation_would_miss_is_refused() {
 }
 
 #[test]
-fn an_invalid_key_names_its_member_and_no_value() {
+fn import_error_names_the_field_but_not_its_value() {
     for (name, value) in [
         ("expires_at", json!("2027-01-01T00:00:00Z")),
         ("expires_at", json!(-1)),

@@ -15,7 +15,7 @@ pub(crate) fn refused<T: std::fmt::Debug>(answer: Result<T, Error>) -> Refusal {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_link_is_for_one_purpose_and_a_time() {
+async fn link_is_bound_to_its_purpose_and_expires() {
     let world = World::in_memory(1).await;
     let tokens = &world.tokens[0];
     let link = tokens.create(New::link("reset", "alice")).await.unwrap();
@@ -30,7 +30,7 @@ async fn a_link_is_for_one_purpose_and_a_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_code_has_five_guesses_and_an_hour_five_codes() {
+async fn codes_are_limited_to_five_guesses_and_five_per_hour() {
     let world = World::in_memory(4).await;
     for n in 0..5 {
         let code = world.tokens[n % 4].create(New::code("phone", "alice")).await.unwrap();
@@ -71,7 +71,7 @@ async fn a_code_has_five_guesses_and_an_hour_five_codes() {
 }
 
 #[tokio::test]
-async fn the_digits_of_a_pasted_code_count() {
+async fn pasted_code_is_normalized() {
     let world = World::in_memory(1).await;
     let tokens = &world.tokens[0];
     let digits = |code: &str, zero: u32| -> String {

@@ -146,7 +146,7 @@ async fn a_link_is_used_in_a_transaction_through_a_pooler() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pooler_needs_no_setting_but_transactions() {
+async fn pooler_only_needs_to_allow_transactions() {
     let server = Postgres::start().await;
     // Also one that refuses what sqlx sends.
     for mode in [TRANSACTION, "pool_mode = session"] {
@@ -167,7 +167,7 @@ async fn a_pooler_needs_no_setting_but_transactions() {
 
 /// The pooler hides that its server became one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_standby_behind_a_pooler_answers_nothing() {
+async fn standby_behind_a_pooler_is_rejected() {
     let mut server = Postgres::start().await;
     let pooler = PgBouncer::start(&server, &[TRANSACTION, IGNORE]).await;
     let store = store(&pooler.url());

@@ -17,7 +17,7 @@ use crate::signing::{kids, sign};
 use crate::world::World;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_a_thousand_uses_of_a_link_one_succeeds() {
+async fn only_one_concurrent_use_of_a_link_succeeds() {
     let server = Postgres::start().await;
     let world = World::on_postgres(16, &server).await;
     let email = json!({"email": "new@example.com"});
@@ -56,7 +56,7 @@ async fn of_a_thousand_uses_of_a_link_one_succeeds() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_link_is_used_with_what_it_allows_or_not_at_all() {
+async fn link_is_consumed_only_if_the_transaction_commits() {
     let server = Postgres::start().await;
     let world = World::on_postgres(2, &server).await;
     let tokens = &world.tokens[0];
@@ -93,7 +93,7 @@ async fn a_link_is_used_with_what_it_allows_or_not_at_all() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_of_sqlite_will_do() {
+async fn link_can_be_consumed_in_a_sqlite_transaction() {
     let folder = tempfile::tempdir().unwrap();
     let url = format!("sqlite://{}/t.db", folder.path().display());
     Table::migrate(&url).await.unwrap();
@@ -115,7 +115,7 @@ async fn a_transaction_of_sqlite_will_do() {
 
 /// No refresh that is under way when a session ends leaves an access token behind.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refreshes_at_once_agree_and_none_escapes_the_end() {
+async fn concurrent_refreshes_agree_and_none_escapes_revocation() {
     let server = Postgres::start().await;
     let world = World::on_postgres(8, &server).await;
     let session = world.tokens[0].create(New::session("alice")).await.unwrap();
@@ -147,7 +147,7 @@ async fn refreshes_at_once_agree_and_none_escapes_the_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sixteen_nodes_make_one_first_key() {
+async fn sixteen_nodes_create_only_one_initial_signing_key() {
     let server = Postgres::start().await;
     let world = World::on_postgres(16, &server).await;
     let all: BTreeSet<_> = world.tokens.iter().map(kids).collect();
@@ -158,7 +158,7 @@ async fn sixteen_nodes_make_one_first_key() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_the_database_known_keys_work_and_can_be_refused() {
+async fn cached_keys_work_and_can_be_revoked_without_the_database() {
     let mut server = Postgres::start().await;
     Table::migrate(&server.url()).await.unwrap();
     let url = server.url();
@@ -216,7 +216,7 @@ async fn without_the_database_known_keys_work_and_can_be_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_database_that_refuses_or_is_slow_is_named() {
+async fn error_explains_a_read_only_or_slow_database() {
     let server = Postgres::start().await;
     let world = World::on_postgres(1, &server).await;
     let key = world.tokens[0].create(New::api_key("alice")).await.unwrap();

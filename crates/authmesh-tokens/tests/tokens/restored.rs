@@ -109,13 +109,13 @@ async fn assert_tokens_stay_revoked(url: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_comes_back_with_a_backup_of_sqlite() {
+async fn tokens_stay_revoked_after_a_sqlite_restore() {
     let folder = tempfile::tempdir().unwrap();
     assert_tokens_stay_revoked(&format!("sqlite://{}/t.db", folder.path().display())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_comes_back_with_a_backup_of_postgresql() {
+async fn tokens_stay_revoked_after_a_postgresql_restore() {
     let server = Postgres::start().await;
     assert_tokens_stay_revoked(&server.url()).await;
 }

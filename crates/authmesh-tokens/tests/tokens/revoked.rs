@@ -73,13 +73,13 @@ async fn assert_tokens_stay_revoked(store: impl Store + 'static) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_revoked_comes_back_in_memory() {
+async fn tokens_stay_revoked_after_their_revocation_expires_in_memory() {
     assert_tokens_stay_revoked(MemoryStore::default()).await;
 }
 
 #[cfg(feature = "sql")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_revoked_comes_back_in_sqlite() {
+async fn tokens_stay_revoked_after_their_revocation_expires_in_sqlite() {
     let folder = tempfile::tempdir().unwrap();
     let store = authmesh_tokens::SqlStore::new(&format!("sqlite://{}/t.db", folder.path().display())).unwrap();
     store.migrate().await.unwrap();
@@ -88,7 +88,7 @@ async fn nothing_revoked_comes_back_in_sqlite() {
 
 #[cfg(feature = "sql")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_revoked_comes_back_in_postgresql() {
+async fn tokens_stay_revoked_after_their_revocation_expires_in_postgresql() {
     let server = authmesh_tests::postgres::Postgres::start().await;
     let store = authmesh_tokens::SqlStore::new(&server.url()).unwrap();
     store.migrate().await.unwrap();
@@ -97,7 +97,7 @@ async fn nothing_revoked_comes_back_in_postgresql() {
 
 /// Such a node knows neither the table nor its key ring.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_revocation_by_a_node_without_the_table_ends_records() {
+async fn revocation_by_a_node_without_the_table_updates_records() {
     let clock = Arc::new(TestClock::new());
     let table = Table::new(MemoryStore::default()).ring(key_ring()).clock(clock.clone());
     let own = table.clone();
@@ -132,7 +132,7 @@ async fn a_revocation_by_a_node_without_the_table_ends_records() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_caller_can_wait_for_the_end_of_records() {
+async fn caller_can_wait_until_records_are_revoked() {
     let world = World::in_memory(1).await;
     let tokens = &world.tokens[0];
     let key = tokens.create(New::api_key("alice")).await.unwrap();
@@ -157,7 +157,7 @@ async fn a_caller_can_wait_for_the_end_of_records() {
 
 /// Without Redis only the form of its sessions tells an issuer with token records from others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_alone_knows_token_records_by_their_sessions() {
+async fn standalone_node_detects_token_records_by_their_session_ids() {
     let world = World::in_memory(1).await;
     let tokens = &world.tokens[0];
     let keys = Arc::new(FixedKeys::new(tokens.jwks().as_bytes()));
@@ -212,7 +212,7 @@ async fn many_revoked_access_tokens_leave_the_owners_sessions_alone() {
 const MORE_THAN_A_PAGE: usize = 1001;
 
 #[tokio::test(start_paused = true)]
-async fn records_beyond_the_first_page_have_ended_when_the_call_returns() {
+async fn records_beyond_the_first_page_are_revoked_when_the_call_returns() {
     for is_restored in [false, true] {
         let world = World::in_memory(1).await;
         let tokens = &world.tokens[0];

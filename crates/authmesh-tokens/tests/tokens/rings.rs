@@ -103,7 +103,7 @@ async fn the_ring_rotates_in_postgresql() {
 
 /// The key that sealed the present signing key was removed too early, and a node starts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn users_sign_in_although_no_signing_key_opens() {
+async fn users_sign_in_although_no_signing_key_can_be_decrypted() {
     let folder = tempfile::tempdir().unwrap();
     let url = format!("sqlite://{}/t.db", folder.path().display());
     let store = SqlStore::new(&url).unwrap();

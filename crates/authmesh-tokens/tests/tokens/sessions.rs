@@ -47,7 +47,7 @@ async fn a_copied_refresh_token_ends_the_session_on_every_node() {
 
 /// A browser restores its tabs: one sends the cookie that it read before the others had refreshed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_late_tab_gets_the_present_successor() {
+async fn late_tab_gets_the_current_successor() {
     let world = World::in_memory(2).await;
     let first = world.tokens[0].create(New::session("alice")).await.unwrap();
     let second = world.tokens[0].refresh(&first.value).await.unwrap();
@@ -61,7 +61,7 @@ async fn a_late_tab_gets_the_present_successor() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_revokes_access_tokens_ends_the_session() {
+async fn revoking_the_subject_terminates_the_session() {
     let world = World::in_memory(2).await;
     let session = world.tokens[0].create(New::session("alice")).await.unwrap();
     world
@@ -84,7 +84,7 @@ async fn what_revokes_access_tokens_ends_the_session() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_ends_when_it_is_idle_and_after_ninety_days() {
+async fn session_expires_when_idle_and_after_ninety_days() {
     let world = World::in_memory(1).await;
     let tokens = &world.tokens[0];
     let (clock, day) = (world.mesh.clock(), Duration::from_secs(86_400));

@@ -36,7 +36,7 @@ async fn the_table_in_postgresql_conforms() {
 
 /// The order of a language changes with the system's libraries, and then an index misses rows.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn text_is_compared_bytewise_also_in_a_table_from_before() {
+async fn migration_makes_text_comparison_bytewise() {
     const BEFORE: &str = "DELETE FROM authmesh_tokens_migrations WHERE version > 100; \
         ALTER TABLE authmesh_tokens ALTER owner TYPE text COLLATE \"default\", ALTER kind TYPE text COLLATE \"default\"";
     const INDEXED: &str = "SELECT rule::regcollation::text FROM pg_index, unnest(indcollation) AS rule \

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn claims_stay_data() {
+    fn claims_are_encoded_safely() {
         for (claim, expected) in [
             (json!("acme"), Some("acme")),
             (json!("Acme, Inc."), Some("Acme%2C Inc.")),

@@ -246,7 +246,7 @@ fn the_challenge_names_the_required_scopes() {
 }
 
 #[test]
-fn a_realm_cannot_leave_its_quotes() {
+fn realm_cannot_escape_its_quotes() {
     let challenge = |realm| Rejection::no_credential().with_realm(realm).challenge().unwrap();
     assert_eq!(challenge("orders api"), "Bearer realm=\"orders api\"");
     assert_eq!(challenge("a\", error=\"x\\\r\nü"), "Bearer realm=\"a, error=x\"");

@@ -74,7 +74,7 @@ async fn only_a_ready_service_is_called() {
 }
 
 #[tokio::test]
-async fn a_cache_hit_is_answered_at_the_first_poll() {
+async fn cache_hit_completes_at_the_first_poll() {
     let world = World::new().await;
     let mut service = world.mesh.layer().layer(Strict::default());
     let token = world.token(json!({}));

@@ -120,7 +120,7 @@ async fn the_strictest_layer_applies_to_later_checks() {
 }
 
 #[tokio::test]
-async fn a_new_answer_must_also_meet_the_policy() {
+async fn reverified_token_must_also_meet_the_policy() {
     let issuer = TestIssuer::new();
     let token = issuer.mint().scope("orders:write").opaque();
     let rules = UpstreamRules::new(issuer.rules().opaque(true));

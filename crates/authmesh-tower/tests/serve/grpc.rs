@@ -223,7 +223,7 @@ async fn an_outage_is_unavailable_with_a_retry_delay() {
 }
 
 #[tokio::test]
-async fn a_stream_ends_with_its_token() {
+async fn stream_closes_when_its_token_is_revoked() {
     let world = World::new().await;
     let client = Client::of(world.mesh.layer()).await;
     let token = world.token(json!({}));

@@ -13,7 +13,7 @@ async fn served(layer: &AuthLayer) -> Server {
 }
 
 #[tokio::test]
-async fn the_cache_answers_only_its_share() {
+async fn cache_serves_only_its_share_of_requests() {
     let world = World::new().await;
     let token = world.token(json!({}));
     world.mesh.verifier().verify(&token).await.unwrap();
@@ -35,7 +35,7 @@ async fn the_cache_answers_only_its_share() {
 }
 
 #[tokio::test]
-async fn in_shadow_mode_the_direct_answer_counts() {
+async fn shadow_mode_uses_the_uncached_result() {
     let world = World::new().await;
     let layer = world.mesh.layer().shadow();
     let server = served(&layer).await;

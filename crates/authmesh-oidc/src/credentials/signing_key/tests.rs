@@ -73,7 +73,7 @@ fn altered(jwk: &[u8], member: &str, value: Value) -> Vec<u8> {
 }
 
 #[test]
-fn an_invalid_key_is_refused_and_not_repeated() {
+fn invalid_key_is_rejected_and_not_echoed() {
     let p256: Value = serde_json::from_slice(file!("p256.jwk.json")).unwrap();
     let secret = p256["d"].as_str().unwrap().to_owned();
     let twice = format!(r#"{{"kty":"EC","crv":"P-256","d":"{secret}","d":"{secret}"}}"#);

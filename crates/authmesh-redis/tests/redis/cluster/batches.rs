@@ -25,7 +25,7 @@ async fn commits_in_one_call_wait_for_one_replica_together() {
 
 /// Redis refuses a call if any of its keys is on another server.
 #[tokio::test]
-async fn while_a_slot_moves_each_statement_has_its_own_result() {
+async fn each_statement_has_its_own_result_during_a_migration() {
     let cluster = shared().await;
     let adapter = adapter(config(&cluster)).await;
     let kept: Vec<_> = [1, 2, 3, 4].map(revocation).to_vec();

@@ -35,7 +35,7 @@ async fn a_cluster_is_found_by_any_address_and_has_one_database() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_missing_second_copy_is_reported_in_time() {
+async fn unconfirmed_replication_is_reported_in_time() {
     let cluster = shared().await;
     let adapter = adapter(config(&cluster)).await;
     let done = adapter.commit(invalidation(1)).await.unwrap();
@@ -181,7 +181,7 @@ async fn logged_payload(adapter: &RedisAdapter, commit: &Commit) -> Option<Paylo
 /// While a slot moves, Redis refuses commands whose keys are on two servers, for minutes if the migration takes that
 /// long.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_moving_slot_takes_revocations_and_loses_none() {
+async fn migrating_hash_slot_loses_no_revocation() {
     let cluster = shared().await;
     let name = crate::server::new_cluster();
     let adapter = adapter(config(&cluster).cluster(name.clone())).await;
@@ -300,7 +300,7 @@ async fn wait_for_notification(notifications: &mut authmesh_core::ports::BusStre
 
 /// A new log needs the digest of the whole table, which no server has while the slot moves.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_channel_without_a_log_waits_for_its_moving_slot() {
+async fn log_is_not_created_while_its_hash_slot_migrates() {
     let cluster = shared().await;
     let adapter = adapter(config(&cluster)).await;
     let from = cluster.primary_of(SLOT).await;

@@ -27,7 +27,7 @@ async fn cached(cluster: &RedisCluster) -> (Arc<RedisAdapter>, Arc<RedisAdapter>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_next_read_has_each_commit_while_a_slot_moves() {
+async fn next_read_sees_each_commit_during_a_migration() {
     let cluster = shared().await;
     let (reader, writer) = cached(&cluster).await;
     let from = cluster.primary_of(SLOT).await;
@@ -47,7 +47,7 @@ async fn the_next_read_has_each_commit_while_a_slot_moves() {
 
 /// The server keeps the log, and sends no invalidation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cached_head_does_not_count_once_its_slot_is_taken_away() {
+async fn cached_head_is_not_used_after_its_hash_slot_is_removed() {
     let cluster = shared().await;
     let (reader, _) = cached(&cluster).await;
     let primary = cluster.primary_of(SLOT).await;
@@ -71,7 +71,7 @@ async fn a_cached_head_does_not_count_once_its_slot_is_taken_away() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_cached_head_counts_after_a_failover() {
+async fn cached_heads_are_not_used_after_a_failover() {
     let cluster = shared().await;
     let (reader, writer) = cached(&cluster).await;
     let replica = cluster.replica_of(cluster.primary_of(SLOT).await).await;

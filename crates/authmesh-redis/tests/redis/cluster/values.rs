@@ -61,7 +61,7 @@ async fn a_connection_that_is_cut_is_replaced_and_delays_no_proof() {
 
 /// The frozen server keeps its connections and sends no redirection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frozen_primary_holds_up_only_its_own_values_until_it_is_replaced() {
+async fn frozen_primary_blocks_only_its_own_values_until_failover() {
     let cluster = shared().await;
     let other = entry_on_other_primary(&cluster).await;
     let adapter = adapter(config(&cluster)).await;
@@ -89,7 +89,7 @@ async fn a_frozen_primary_holds_up_only_its_own_values_until_it_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_password_that_is_replaced_is_taken_up() {
+async fn new_connections_use_a_rotated_password() {
     let cluster = shared().await;
     let other = entry_on_other_primary(&cluster).await;
     let folder = tempfile::tempdir().unwrap();
@@ -142,7 +142,7 @@ async fn a_silent_connection_is_replaced_although_its_callers_give_up() {
 
 /// It may have been carried out: a counter would count twice.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_library_repeats_no_request_that_was_sent() {
+async fn cluster_client_never_retries_a_sent_request() {
     let server = super::hostile::FakeNode::start(|words, _| match words[0].as_str() {
         "EVALSHA" => super::hostile::HANG_UP.to_owned(),
         _ => "*0\r\n".to_owned(),
