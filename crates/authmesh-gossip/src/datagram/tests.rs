@@ -215,7 +215,7 @@ fn each_source_is_limited_to_its_rate() {
 proptest! {
     /// Compares the window with a complete set.
     #[test]
-    fn replay_window_accepts_each_sequence_number_once(steps in proptest::collection::vec((0_u64..3000, any::<bool>()), 1..400)) {
+    fn window_rejects_replays(steps in proptest::collection::vec((0_u64..3000, any::<bool>()), 1..400)) {
         let mut window = Window::starting_at(5000);
         let (mut taken, mut highest) = (BTreeSet::from([5000_u64]), 5000_u64);
         for (by, ahead) in steps {

@@ -169,7 +169,7 @@ impl Engine {
                     return false;
                 };
                 let member = self.swim.members().get(&origin);
-                let name = member.map_or_else(String::new, |peer| peer.name.clone());
+                let name = member.map_or_else(String::new, |member| member.name.clone());
                 let from = GossipPeer {
                     origin,
                     address: from,

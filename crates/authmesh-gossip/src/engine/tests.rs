@@ -306,9 +306,9 @@ fn the_halves_of_a_split_cluster_find_each_other() {
 #[test]
 fn only_the_recipient_can_respond_to_a_request() {
     let mut mesh = Mesh::joined(10, 3);
-    let (response, mut answered) = oneshot::channel();
+    let (sender, mut receiver) = oneshot::channel();
     let to = identity(2, 0).to_member();
-    mesh.at(1, |engine, now| engine.request(&to, &[5; MAX_SMALL], response, now));
+    mesh.at(1, |engine, now| engine.request(&to, &[5; MAX_SMALL], sender, now));
     mesh.run(Duration::from_millis(20));
     let received = mesh.events[&address(2)].iter().find_map(|(_, event)| match event {
         Event::Request { from, number, request } => Some((from.clone(), *number, request.len())),
@@ -319,22 +319,22 @@ fn only_the_recipient_can_respond_to_a_request() {
     // Another node answers first, with the right number.
     mesh.at(0, |engine, now| engine.respond(address(1), number, b"a lie", now));
     mesh.run(Duration::from_millis(20));
-    assert!(answered.try_recv().is_err());
+    assert!(receiver.try_recv().is_err());
     mesh.at(2, |engine, now| engine.respond(from.address, number, b"the truth", now));
     mesh.run(Duration::from_millis(20));
-    assert_eq!(answered.try_recv().as_deref(), Ok(&b"the truth"[..]));
+    assert_eq!(receiver.try_recv().as_deref(), Ok(&b"the truth"[..]));
 }
 
 #[test]
 fn request_without_response_times_out_after_a_second() {
     let mut mesh = Mesh::joined(11, 2);
-    let (response, mut answered) = oneshot::channel();
+    let (sender, mut receiver) = oneshot::channel();
     let to = identity(1, 0).to_member();
-    mesh.at(0, |engine, now| engine.request(&to, b"?", response, now));
+    mesh.at(0, |engine, now| engine.request(&to, b"?", sender, now));
     mesh.run(Duration::from_millis(900));
-    assert_eq!(answered.try_recv(), Err(oneshot::error::TryRecvError::Empty));
+    assert_eq!(receiver.try_recv(), Err(oneshot::error::TryRecvError::Empty));
     mesh.run(Duration::from_millis(200));
-    assert_eq!(answered.try_recv(), Err(oneshot::error::TryRecvError::Closed));
+    assert_eq!(receiver.try_recv(), Err(oneshot::error::TryRecvError::Closed));
 }
 
 #[test]
@@ -587,7 +587,14 @@ proptest! {
         let mut mesh = Mesh::joined(21, 2);
         let now = mesh.now;
         let node = mesh.nodes.get_mut(&address(0)).unwrap();
-        let kind = match kind { 1..=2 => Kind::Hello, 3 | 8 => Kind::Swim, 4 => Kind::Items, 5 => Kind::Request, 6 => Kind::Response, _ => Kind::Swim };
+        let kind = match kind {
+            1..=2 => Kind::Hello,
+            3 | 8 => Kind::Swim,
+            4 => Kind::Items,
+            5 => Kind::Request,
+            6 => Kind::Response,
+            _ => Kind::Swim,
+        };
         node.handle_body(address(1), identity(1, 0).origin, kind, &body, now);
         node.flush(now);
         mesh.run(SECOND);

@@ -287,21 +287,21 @@ impl Runtime<Identity> for &mut SwimRuntime {
 }
 
 impl SwimRuntime {
-    fn mark_up(&mut self, member: &Identity) {
-        self.former_members.remove(&member.address);
-        let peer = member.to_member();
-        if self.members.get(&member.origin) != Some(&peer) {
-            self.members.insert(member.origin, peer.clone());
-            self.changes.push_back(Change::Up(peer));
+    fn mark_up(&mut self, identity: &Identity) {
+        self.former_members.remove(&identity.address);
+        let member = identity.to_member();
+        if self.members.get(&identity.origin) != Some(&member) {
+            self.members.insert(identity.origin, member.clone());
+            self.changes.push_back(Change::Up(member));
         }
     }
 
-    fn mark_down(&mut self, member: &Identity) {
-        if self.members.remove(&member.origin).is_some() {
+    fn mark_down(&mut self, identity: &Identity) {
+        if self.members.remove(&identity.origin).is_some() {
             if self.former_members.len() < MAX_MEMBERS {
-                self.former_members.insert(member.address, self.now);
+                self.former_members.insert(identity.address, self.now);
             }
-            self.changes.push_back(Change::Down(member.origin));
+            self.changes.push_back(Change::Down(identity.origin));
         }
     }
 }

@@ -133,7 +133,8 @@ proptest! {
             prop_assert!(address_book.addresses.len() <= MAX_ADDRESSES);
             was_full |= address_book.addresses.len() == MAX_ADDRESSES;
             let contacted = address_book.start_round(members.iter().copied(), std::iter::empty(), now);
-            prop_assert!(contacted.iter().all(|address| address_book.addresses.contains_key(address) && !members.contains(address)));
+            let may_contact = |address| address_book.addresses.contains_key(address) && !members.contains(address);
+            prop_assert!(contacted.iter().all(may_contact));
             for n in 0..3000 {
                 let is_kept = address_book.addresses.contains_key(&at(n));
                 let is_named = named.values().any(|of| of.contains(&n));
