@@ -51,7 +51,7 @@ struct PoolInner {
     server: Arc<Server>,
     capacity: u32,
     /// One permit for each connection that may exist.
-    slots: Arc<Semaphore>,
+    connection_permits: Arc<Semaphore>,
     /// One permit for each idle connection. The semaphore serves callers in FIFO order.
     ready: Semaphore,
     state: Mutex<State>,
@@ -89,7 +89,7 @@ struct PooledConnection {
     timeout: Option<Duration>,
     opened_at: Instant,
     used_at: Instant,
-    _slot: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// A borrowed connection. Unless a statement has succeeded on it, it is pinged before it returns to the pool.
@@ -106,7 +106,7 @@ impl ConnectionPool {
         Self(Arc::new(PoolInner {
             server: Arc::new(server),
             capacity,
-            slots: Arc::new(Semaphore::new(capacity as usize)),
+            connection_permits: Arc::new(Semaphore::new(capacity as usize)),
             ready: Semaphore::new(0),
             state: Mutex::default(),
             last_error: watch::Sender::default(),
@@ -193,10 +193,10 @@ impl ConnectionPool {
         }
     }
 
-    /// Whether there is a connection, idle or in use: a slot that is neither free nor held by a connect task.
+    /// Whether there is a connection, idle or in use: a permit that is neither free nor held by a connect task.
     fn has_connection(&self) -> bool {
         let state = self.state();
-        self.0.capacity as usize > self.0.slots.available_permits() + state.connect_tasks
+        self.0.capacity as usize > self.0.connection_permits.available_permits() + state.connect_tasks
     }
 
     /// Opens connections for the waiting callers. After a failure, only one attempt runs at a time.
@@ -207,7 +207,7 @@ impl ConnectionPool {
             if state.connect_tasks >= state.waiters || is_failing && state.connect_tasks > 0 || state.is_closed {
                 return;
             }
-            let Ok(slot) = Arc::clone(&self.0.slots).try_acquire_owned() else {
+            let Ok(permit) = Arc::clone(&self.0.connection_permits).try_acquire_owned() else {
                 return;
             };
             if state.connect_tasks == 0 {
@@ -215,7 +215,7 @@ impl ConnectionPool {
             }
             state.connect_tasks += 1;
             drop(state);
-            spawn(ConnectTask(self.clone()).open(slot));
+            spawn(ConnectTask(self.clone()).open(permit));
         }
     }
 
@@ -224,8 +224,8 @@ impl ConnectionPool {
         let new_connection = self.0.server.open().await;
         let new_connection = new_connection.map_err(|error| to_store_error(&error))?;
         self.clear_error();
-        if let Ok(slot) = Arc::clone(&self.0.slots).try_acquire_owned() {
-            self.put(PooledConnection::new(new_connection, slot));
+        if let Ok(permit) = Arc::clone(&self.0.connection_permits).try_acquire_owned() {
+            self.put(PooledConnection::new(new_connection, permit));
         }
         Ok(())
     }
@@ -303,13 +303,13 @@ impl ConnectionPool {
             entry.close().await;
         }
         // Do not wait for a slow attempt to connect.
-        let _ = timeout(PING_TIMEOUT, self.0.slots.acquire_many(self.0.capacity)).await;
+        let _ = timeout(PING_TIMEOUT, self.0.connection_permits.acquire_many(self.0.capacity)).await;
         self.0.ready.close();
     }
 }
 
 impl PooledConnection {
-    fn new(new_connection: NewConnection, slot: OwnedSemaphorePermit) -> Self {
+    fn new(new_connection: NewConnection, permit: OwnedSemaphorePermit) -> Self {
         let now = Instant::now();
         Self {
             connection: new_connection.connection,
@@ -317,7 +317,7 @@ impl PooledConnection {
             timeout: None,
             opened_at: now,
             used_at: now,
-            _slot: slot,
+            _permit: permit,
         }
     }
 
@@ -354,13 +354,13 @@ impl Drop for ConnectTask {
 }
 
 impl ConnectTask {
-    async fn open(self, slot: OwnedSemaphorePermit) {
+    async fn open(self, permit: OwnedSemaphorePermit) {
         let pool = self.0.clone();
         loop {
             let error = match pool.0.server.open().await {
                 Ok(new_connection) => {
                     pool.clear_error();
-                    pool.put(PooledConnection::new(new_connection, slot));
+                    pool.put(PooledConnection::new(new_connection, permit));
                     break;
                 }
                 Err(error) => error,
@@ -381,7 +381,7 @@ impl ConnectTask {
                     continue;
                 }
             }
-            drop(slot);
+            drop(permit);
             break;
         }
         drop(self);
@@ -494,7 +494,7 @@ impl Drop for Checkout {
     fn drop(&mut self) {
         let pool = self.pool.clone();
         match self.entry.take() {
-            // The connection was discarded, so its slot is free.
+            // The connection was discarded, so its permit is free.
             None => pool.open_for_waiters(),
             Some(entry) if self.has_succeeded => pool.release(entry),
             Some(mut entry) => spawn(async move {
