@@ -7,7 +7,7 @@ mod discovery;
 mod end_to_end;
 mod introspection;
 mod introspection_signed;
-mod key_set;
+mod jwks;
 mod presets;
 mod provider;
 mod sign_out;

@@ -54,7 +54,7 @@ struct JwksCache {
 #[derive(Default)]
 struct State {
     /// The JWKS, and when it was last fetched.
-    set: Option<(Arc<KeySet>, Moment)>,
+    jwks: Option<(Arc<KeySet>, Moment)>,
     etag: Option<String>,
     last_fetch: Option<Moment>,
     last_error: Option<UpstreamError>,
@@ -170,28 +170,28 @@ impl SignedAnswers {
 }
 
 impl JwksCache {
-    /// Returns the issuer's JWKS. `outdated` is a set that lacked a needed key, and is replaced if possible.
+    /// Returns the issuer's JWKS. `outdated` is a JWKS that lacked a needed key, and is replaced if possible.
     async fn get(&self, now: Moment, outdated: Option<&Arc<KeySet>>) -> Result<Arc<KeySet>, UpstreamError> {
-        if let Some(set) = self.fresh_set(now, outdated) {
-            return Ok(set);
+        if let Some(jwks) = self.fresh_jwks(now, outdated) {
+            return Ok(jwks);
         }
         let _guard = self.fetch_lock.lock().await;
-        if let Some(set) = self.fresh_set(now, outdated) {
-            return Ok(set);
+        if let Some(jwks) = self.fresh_jwks(now, outdated) {
+            return Ok(jwks);
         }
-        let (fallback_set, etag) = {
+        let (fallback_jwks, etag) = {
             let state = self.state.lock();
-            let fallback_set = match &state.set {
-                Some((set, fetched_at)) if now.since(*fetched_at) < MAX_TRUST_AGE => Some(Arc::clone(set)),
+            let fallback_jwks = match &state.jwks {
+                Some((jwks, fetched_at)) if now.since(*fetched_at) < MAX_TRUST_AGE => Some(Arc::clone(jwks)),
                 _ => None,
             };
             let since_last_fetch = state.last_fetch.map(|last| now.since(last));
             if since_last_fetch.is_some_and(|elapsed| elapsed < MIN_FETCH_INTERVAL) {
                 // Return the result of the last fetch, which the caller may have just waited for.
                 let error = state.last_error.clone();
-                return fallback_set.ok_or_else(|| error.unwrap_or_else(rate_limit_error));
+                return fallback_jwks.ok_or_else(|| error.unwrap_or_else(rate_limit_error));
             }
-            (fallback_set, state.etag.clone().filter(|_| state.set.is_some()))
+            (fallback_jwks, state.etag.clone().filter(|_| state.jwks.is_some()))
         };
         let request = KeyFetch {
             no_cache: outdated.is_some(),
@@ -201,43 +201,43 @@ impl JwksCache {
         // Set only after the fetch, so that a fetch that its caller has cancelled does not block the next one.
         self.state.lock().last_fetch = Some(now);
         match fetched {
-            Ok(set) => Ok(set),
+            Ok(jwks) => Ok(jwks),
             Err(error) => {
                 self.state.lock().last_error = Some(error.clone());
                 tracing::warn!(%error, "cannot fetch the keys for signed introspection responses");
-                fallback_set.ok_or(error)
+                fallback_jwks.ok_or(error)
             }
         }
     }
 
     /// The cached JWKS, unless it is due for a refresh or is the same as `outdated`.
-    fn fresh_set(&self, now: Moment, outdated: Option<&Arc<KeySet>>) -> Option<Arc<KeySet>> {
+    fn fresh_jwks(&self, now: Moment, outdated: Option<&Arc<KeySet>>) -> Option<Arc<KeySet>> {
         let state = self.state.lock();
-        let (set, fetched_at) = state.set.as_ref()?;
-        let is_outdated = outdated.is_some_and(|outdated| Arc::ptr_eq(outdated, set));
-        (!is_outdated && now.since(*fetched_at) < JWKS_REFRESH_AFTER).then(|| Arc::clone(set))
+        let (jwks, fetched_at) = state.jwks.as_ref()?;
+        let is_outdated = outdated.is_some_and(|outdated| Arc::ptr_eq(outdated, jwks));
+        (!is_outdated && now.since(*fetched_at) < JWKS_REFRESH_AFTER).then(|| Arc::clone(jwks))
     }
 
     async fn fetch(&self, request: KeyFetch, now: Moment) -> Result<Arc<KeySet>, UpstreamError> {
         let fetched = self.source.fetch(request).await?;
         let mut state = self.state.lock();
-        let set = match fetched.body {
+        let jwks = match fetched.body {
             FetchedBody::Document(document) => {
-                let set = KeySet::parse(&document, &KeySetLimits::default());
-                Arc::new(set.map_err(|error| response_error(format!("the JWKS is invalid: {error}")))?)
+                let jwks = KeySet::parse(&document, &KeySetLimits::default());
+                Arc::new(jwks.map_err(|error| response_error(format!("the JWKS is invalid: {error}")))?)
             }
-            FetchedBody::NotModified => match &state.set {
-                Some((set, _)) => Arc::clone(set),
+            FetchedBody::NotModified => match &state.jwks {
+                Some((jwks, _)) => Arc::clone(jwks),
                 None => {
                     let message = "the key source returned 304 Not Modified, but there is no earlier JWKS";
                     return Err(response_error(message.to_owned()));
                 }
             },
         };
-        state.set = Some((Arc::clone(&set), now));
+        state.jwks = Some((Arc::clone(&jwks), now));
         state.etag = fetched.etag;
         state.last_error = None;
-        Ok(set)
+        Ok(jwks)
     }
 }
 

@@ -16,8 +16,8 @@ const DAY: Duration = Duration::from_secs(86_400);
 const JWKS_MAX_AGE: Duration = Duration::from_secs(300);
 
 fn kids(document: &str) -> Vec<String> {
-    let set: Json = serde_json::from_str(document).unwrap();
-    let keys = set["keys"].as_array().unwrap().iter();
+    let jwks: Json = serde_json::from_str(document).unwrap();
+    let keys = jwks["keys"].as_array().unwrap().iter();
     keys.map(|key| key["kid"].as_str().unwrap().to_owned()).collect()
 }
 

@@ -11,8 +11,8 @@ use crate::crashes::CrashingStore;
 use crate::world::{AUDIENCE, ISSUER, World};
 
 pub(crate) fn kids(tokens: &Tokens) -> Vec<String> {
-    let set: Value = serde_json::from_str(&tokens.jwks()).unwrap();
-    let keys = set["keys"].as_array().unwrap().iter();
+    let jwks: Value = serde_json::from_str(&tokens.jwks()).unwrap();
+    let keys = jwks["keys"].as_array().unwrap().iter();
     keys.map(|key| key["kid"].as_str().unwrap().to_owned()).collect()
 }
 

@@ -1,4 +1,4 @@
-//! A key set at a known address: requests, and valid and invalid responses.
+//! A JWKS at a known address: requests, and valid and invalid responses.
 
 use std::io::Write as _;
 use std::time::Duration;
