@@ -17,11 +17,11 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response};
 
 pub use self::ResponseChanges as Finish;
 use crate::bearer::{CredentialError, Place, TokenSource};
+use crate::credentials::RequestCredentials;
 use crate::explain::explain_headers;
 use crate::head::RequestHead;
 use crate::policy::{Demands, PolicyError, RoutePolicy};
 use crate::possession::{DPOP, DPOP_NONCE, PossessionSettings};
-use crate::present::RequestCredentials;
 use crate::refusal;
 use crate::rejection::Rejection;
 use crate::respond::{self, MapRejection, Standard};

@@ -11,10 +11,10 @@ use http::HeaderValue;
 use http::header::{SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION, USER_AGENT};
 
 use crate::bearer::{CredentialError, Rivals, TokenSource};
+use crate::credentials::RequestCredentials;
 use crate::guard::{Guard, ResponseChanges};
 use crate::head::RequestHead;
 use crate::policy::ClaimCache;
-use crate::present::RequestCredentials;
 use crate::rejection::Rejection;
 
 /// The request that the client sent to the proxy.

@@ -15,9 +15,9 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
 use crate::claims::NoClaims;
+use crate::credentials::RequestCredentials;
 use crate::guard::Guard;
 use crate::head::RequestHead;
-use crate::present::RequestCredentials;
 use crate::rejection::Rejection;
 use crate::trace::with_caller_trace;
 
