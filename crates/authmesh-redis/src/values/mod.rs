@@ -21,7 +21,7 @@ use crate::link::{Call, Link, Replies, RouteError, SlotId};
 use crate::reply::unreadable;
 use node::{LinkRegistration, NodeConnection};
 
-/// How many times the library resends a request that was not executed, after a redirection or during a slot migration.
+/// How many times the client resends a request that was not executed, after a redirection or during a slot migration.
 const MAX_RETRIES: u32 = 3;
 /// The minimum and maximum retry delay during a slot migration. They are short, because an L2 read times out after
 /// 250 ms.
@@ -30,7 +30,7 @@ const RETRY_DELAY_MILLIS: (u64, u64) = (5, 50);
 /// Sends requests, and never retries a request that may have been executed.
 pub(crate) struct Values {
     link: Link,
-    /// Lets the library's connections find `link`. Its number is passed as the database ID, which a cluster ignores.
+    /// Lets the client's connections find `link`. Its number is passed as the database ID, which a cluster ignores.
     registration: LinkRegistration,
     client: Mutex<Option<Client>>,
 }
@@ -39,7 +39,7 @@ pub(crate) struct Values {
 struct Client {
     map: Arc<SlotMap>,
     connection: ClusterConnection<NodeConnection>,
-    /// An empty pipeline, which [`NodeConnection`] leaves pending forever. While a request is pending, the library's
+    /// An empty pipeline, which [`NodeConnection`] leaves pending forever. While a request is pending, the client's
     /// task skips a needless wake-up after each other request. That wake-up would slow an L2 hit by 20%.
     #[expect(dead_code, reason = "only dropped")]
     dummy_request: JoinSet<()>,
@@ -144,7 +144,7 @@ impl Values {
         }
     }
 
-    /// Returns the cluster client for this slot map. The library learns a new map only from redirections, which a hung
+    /// Returns the cluster client for this slot map. The client learns a new map only from redirections, which a hung
     /// server does not send, so each map gets a new client. This opens no connection, because each `RedisServer` keeps
     /// its own.
     async fn client(&self, map: &Arc<SlotMap>) -> Result<ClusterConnection<NodeConnection>, PortError> {

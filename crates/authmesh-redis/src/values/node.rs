@@ -76,7 +76,7 @@ impl Connect for NodeConnection {
 }
 
 impl ConnectionLike for NodeConnection {
-    /// Handles the library's own commands: `PING`, `CLUSTER SLOTS`, and `ASKING` before a redirected request.
+    /// Handles the client's own commands: `PING`, `CLUSTER SLOTS`, and `ASKING` before a redirected request.
     fn req_packed_command<'a>(&'a mut self, command: &'a Cmd) -> RedisFuture<'a, Value> {
         Box::pin(async move {
             match command.args_iter().next() {
@@ -94,7 +94,7 @@ impl ConnectionLike for NodeConnection {
         })
     }
 
-    /// Sends a request. The library repeats it after a redirection, and never after an error of this function.
+    /// Sends a request. The client repeats it after a redirection, and never after an error of this function.
     fn req_packed_commands<'a>(
         &'a mut self,
         pipeline: &'a Pipeline,
@@ -102,7 +102,7 @@ impl ConnectionLike for NodeConnection {
         count: usize,
     ) -> RedisFuture<'a, Vec<Value>> {
         Box::pin(async move {
-            // An empty pipeline is a dummy that must never finish. While it is pending, the library's task skips a
+            // An empty pipeline is a dummy that must never finish. While it is pending, the client's task skips a
             // needless wake-up after each request, which makes L2 hits faster.
             if pipeline.is_empty() {
                 return std::future::pending().await;
@@ -115,7 +115,7 @@ impl ConnectionLike for NodeConnection {
                 // Refreshes the slot map in the background.
                 self.link.spawn_slot_map_refresh();
             }
-            // If only some commands were redirected, the library would wrongly resend all of them.
+            // If only some commands were redirected, the client would wrongly resend all of them.
             match redirections == 0 || redirections == replies.len() {
                 true => Ok(replies),
                 false => Err(final_error(RouteError::Migrating)),
@@ -132,7 +132,7 @@ fn is_redirection(reply: &Value) -> bool {
     matches!(reply, Value::ServerError(error) if matches!(error.code(), "MOVED" | "ASK"))
 }
 
-/// Wraps an error in a kind that the library returns unchanged. With most other kinds it would retry the request.
+/// Wraps an error in a kind that the client returns unchanged. With most other kinds it would retry the request.
 fn final_error(route_error: RouteError) -> RedisError {
     io::Error::new(io::ErrorKind::Unsupported, route_error).into()
 }
