@@ -153,13 +153,13 @@ mod tests {
     }
 
     #[test]
-    fn the_members_that_matter_are_kept() {
+    fn supported_header_parameters_are_parsed() {
         let header = Header::parse(br#"{"alg":"ES256","kid":"k","typ":"at+jwt","cty":"x"}"#).unwrap();
         assert_eq!(header.algorithm(), Algorithm::ES256);
         assert_eq!(header.kid().map(|kid| &**kid), Some("k"));
         assert_eq!((header.typ(), header.cty()), (Some("at+jwt"), Some("x")));
-        let bare = Header::parse(br#"{"alg":"ES256"}"#).unwrap();
-        assert_eq!((bare.kid(), bare.typ(), bare.cty()), (None, None, None));
+        let minimal = Header::parse(br#"{"alg":"ES256"}"#).unwrap();
+        assert_eq!((minimal.kid(), minimal.typ(), minimal.cty()), (None, None, None));
     }
 
     #[test]
@@ -176,12 +176,12 @@ mod tests {
 
     #[test]
     fn null_is_absent_and_so_is_an_empty_kid() {
-        let bare = Header::parse(br#"{"alg":"ES256"}"#);
+        let minimal = Header::parse(br#"{"alg":"ES256"}"#);
         for same in [
             r#"{"alg":"ES256","kid":null,"typ":null,"cty":null}"#,
             r#"{"alg":"ES256","kid":""}"#,
         ] {
-            assert_eq!(Header::parse(same.as_bytes()), bare, "{same}");
+            assert_eq!(Header::parse(same.as_bytes()), minimal, "{same}");
         }
     }
 
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn key_sources_of_the_header_are_no_error() {
+    fn key_parameters_in_the_header_are_ignored() {
         let header = br#"{"alg":"ES256","jwk":{"kty":"oct","k":"AA"},"jku":"https://a","x5u":1,"x5c":["AA"]}"#;
         assert_eq!(Header::parse(header), Header::parse(br#"{"alg":"ES256"}"#));
     }

@@ -1,8 +1,8 @@
-//! The `Members` port. One hash holds the registry of members, and two expiring hashes hold the members' statistics
-//! (*figures*) of this minute and of the previous one. A member is a running node, and `sealed` means encrypted.
+//! The `Members` port. One Redis hash holds the registrations, and two expiring ones hold the members' statistics of
+//! this minute and of the previous one. All three are in one hash slot.
 //!
-//! Calls that a node's coherence depends on go through `link()`, the client for the revocation log. The other calls go
-//! through `values()`, the L2 client. `SlotId::MEMBERS` is the Redis Cluster slot of all three hashes.
+//! Calls that a node's coherence depends on go through [`link`](crate::link), and the others through
+//! [`values`](crate::values).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,8 +11,8 @@ use authmesh_core::ports::{BoxFuture, MAX_FIGURES, MemberEntry, Members, PortErr
 use redis::Value;
 
 use crate::RedisAdapter;
-use crate::answer::{array, bytes, fields, number, time, unreadable};
 use crate::link::SlotId;
+use crate::reply::{array, bytes, fields, number, time, unreadable};
 
 const MAX_ID_BYTES: usize = 32;
 const MAX_RECORD_BYTES: usize = 16 * 1024;
@@ -66,7 +66,7 @@ impl Members for RedisAdapter {
         Box::pin(async move {
             check_length("ID", &id, MAX_ID_BYTES)?;
             check_length("figures", &sealed, MAX_FIGURES)?;
-            let publish = self.scripts().publish_figures.call().keys(self.keys().figures());
+            let publish = self.scripts().publish_statistics.call().keys(self.keys().statistics());
             let publish = publish.arg(id).arg(sealed).number(self.link().config().members);
             self.values().invoke(SlotId::MEMBERS, &publish).await?;
             Ok(())
@@ -75,8 +75,8 @@ impl Members for RedisAdapter {
 
     fn figures(&self) -> BoxFuture<'_, Result<Vec<MemberEntry>, PortError>> {
         Box::pin(async move {
-            let figures = self.scripts().figures.call().keys(self.keys().figures());
-            let reply = self.values().invoke(SlotId::MEMBERS, &figures).await?;
+            let statistics = self.scripts().statistics.call().keys(self.keys().statistics());
+            let reply = self.values().invoke(SlotId::MEMBERS, &statistics).await?;
             let parse = || {
                 let [current, previous] = fields(reply)?;
                 let (mut current, previous) = (parse_entries(current)?, parse_entries(previous)?);

@@ -113,7 +113,7 @@ async fn a_fault_affects_only_its_method() {
 }
 
 #[tokio::test]
-async fn only_lose_answer_carries_out_the_call() {
+async fn only_lose_answer_executes_the_call() {
     let port = cluster();
     let head = || async { port.inner().heads().await.unwrap()[NAME.slot().channel.index()] };
 
@@ -133,7 +133,7 @@ async fn only_lose_answer_carries_out_the_call() {
 }
 
 #[tokio::test]
-async fn double_carries_out_the_call_twice() {
+async fn double_executes_the_call_twice() {
     let port = cluster();
     port.faults().on(Op::Increment).double();
     assert_eq!(port.increment(NAME, 1, TTL).await, Ok(2));
@@ -217,7 +217,7 @@ async fn once_times_after_and_every_limit_a_fault() {
 }
 
 #[tokio::test]
-async fn alter_changes_the_answer() {
+async fn alter_changes_the_response() {
     let port = cluster();
     port.faults().on(Op::ReadValue).alter(|call, reply| {
         assert!(matches!(call, Call::ReadValue { name } if *name == NAME));
@@ -388,7 +388,7 @@ async fn received_broadcasts_are_lost_doubled_and_swapped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_fail_and_hang_and_answers_are_altered() {
+async fn requests_fail_and_hang_and_responses_are_altered() {
     let (faulty, _events, plain, mut heard) = pair().await;
     let answering = tokio::spawn(async move {
         while let Some(event) = heard.next().await {
@@ -397,27 +397,27 @@ async fn requests_fail_and_hang_and_answers_are_altered() {
             }
         }
     });
-    let peer = authmesh_core::ports::GossipPeer {
+    let member = authmesh_core::ports::GossipPeer {
         origin: Origin([2; 16]),
         address: plain.address().unwrap(),
         name: "n2".into(),
     };
-    assert_eq!(faulty.ask(&peer, vec![1]).await, Ok(vec![1]));
-    assert_eq!(faulty.pull(&peer, vec![1]).await, Ok(vec![1]));
+    assert_eq!(faulty.ask(&member, vec![1]).await, Ok(vec![1]));
+    assert_eq!(faulty.pull(&member, vec![1]).await, Ok(vec![1]));
     faulty.faults().on([Op::Ask, Op::Pull]).times(2).fail();
-    assert!(faulty.ask(&peer, vec![1]).await.is_err());
-    assert!(faulty.pull(&peer, vec![1]).await.is_err());
+    assert!(faulty.ask(&member, vec![1]).await.is_err());
+    assert!(faulty.pull(&member, vec![1]).await.is_err());
     faulty.faults().on(Op::Pull).alter(|call, reply| {
         if let (Call::Pull { request, .. }, Reply::Bytes(Ok(answer))) = (call, reply) {
             answer.extend(request);
         }
     });
-    assert_eq!(faulty.pull(&peer, vec![1]).await, Ok(vec![1, 1]));
+    assert_eq!(faulty.pull(&member, vec![1]).await, Ok(vec![1, 1]));
     let hangs = faulty.faults().on(Op::Ask).hang();
-    let waits = tokio::time::timeout(60 * SECOND, faulty.ask(&peer, vec![1])).await;
+    let waits = tokio::time::timeout(60 * SECOND, faulty.ask(&member, vec![1])).await;
     assert!(waits.is_err());
     hangs.lift();
-    assert_eq!(faulty.ask(&peer, vec![1]).await, Ok(vec![1]));
+    assert_eq!(faulty.ask(&member, vec![1]).await, Ok(vec![1]));
     answering.abort();
 }
 

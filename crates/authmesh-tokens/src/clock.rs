@@ -3,8 +3,6 @@
 //! Nodes compare timestamps that other nodes wrote: when a refresh token was replaced, which one-time code is the
 //! newest, whether a token has expired. A node with a wrong clock would sign users out. So each node uses the corrected
 //! time: the median of its own clock, the database's and that of Redis, which tolerates one wrong clock.
-//!
-//! `exactly()` reads the precise clock instead of the coarse one. Its `boot` is monotonic, and its `wall` is Unix time.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -118,7 +116,7 @@ mod tests {
 
     /// A token that is signed in the second after a revocation must not carry the second before.
     #[test]
-    fn records_go_by_the_exact_clock() {
+    fn records_use_the_exact_clock() {
         #[derive(Debug)]
         struct LaggingClock;
 
@@ -143,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn no_single_wrong_clock_counts() {
+    fn one_wrong_clock_is_outvoted() {
         let right: Unix = 1_800_000_000;
         for wrong in [-100_000_i64, -60, 60, 100_000] {
             let off = right.saturating_add_signed(wrong);

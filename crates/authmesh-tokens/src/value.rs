@@ -1,4 +1,5 @@
-//! Token values: the secret strings that holders present.
+//! A token's *value* is the secret string that its holder presents. It begins with a *brand*: a configurable prefix,
+//! such as `acme`.
 //!
 //! ```text
 //! acme_key_ | base62 of (row ID, secret) | base62 of the CRC32 of the preceding characters
@@ -364,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_ordered_by_their_end() {
+    fn ids_are_ordered_by_deletion_time() {
         let id = |end, byte| TokenId::new(end, [byte; 10]);
         assert!(id(Some(1000), 0xff) < TokenId::lower_bound(1001));
         assert!(TokenId::lower_bound(1001) <= id(Some(1001), 0));

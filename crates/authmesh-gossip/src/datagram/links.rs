@@ -1,10 +1,10 @@
-//! Sessions between nodes, which prove a sender's address and prevent replays. A *link* is the state of one session.
+//! Sessions between nodes, which prove a sender's address and prevent replays.
 //!
 //! To send to a node, a sender needs a *session*, a random number that the receiver chose for it. The receiver ignores
-//! the content of a datagram without a known session, and answers with a challenge that contains a session. The first
-//! datagram in that session, from the same address and *origin* (run of a node), proves that the sender has the key
-//! ring, receives what is sent to its address, and is alive now. So recorded datagrams are useless: at the same node
-//! because of their sequence numbers, at other nodes and after a restart because sessions are random.
+//! the content of a datagram without a known session, and responds with a *challenge* that contains a session. The
+//! first datagram in that session, from the same address and origin, makes the sender *proven*: it has the key ring,
+//! receives what is sent to its address, and is alive now. So recorded datagrams are useless: at the same node because
+//! of their sequence numbers, at other nodes and after a restart because sessions are random.
 //!
 //! A challenge repeats session and sequence number of the datagram that it answers. A node ignores challenges that do
 //! not match what it sent.
@@ -148,7 +148,7 @@ impl Links {
                 return Action::Replayed;
             }
             link.last_heard = now;
-        } else if self.answers_challenge(from, &datagram, now) {
+        } else if self.responds_to_challenge(from, &datagram, now) {
             let link = Inbound {
                 origin: datagram.origin,
                 session: datagram.session,
@@ -173,7 +173,7 @@ impl Links {
         }
     }
 
-    fn answers_challenge(&self, from: SocketAddr, datagram: &Datagram, now: Moment) -> bool {
+    fn responds_to_challenge(&self, from: SocketAddr, datagram: &Datagram, now: Moment) -> bool {
         self.challenges
             .get(&(from, datagram.origin))
             .is_some_and(|(session, since)| *session == datagram.session && now.since(*since) < CHALLENGE_LIFETIME)

@@ -4,8 +4,7 @@
 //! tag (1) | origin (16) | session (16) | sequence (8) | kind (1) | length (2) | body | zeros
 //! ```
 //!
-//! Sizes are in bytes, and all of it is encrypted. A node answers an unknown sender with a *challenge*, which assigns a
-//! session that the sender must use from then on. The zeros pad each datagram to the size of a challenge, so that a
+//! Sizes are in bytes, and all of it is encrypted. The zeros pad each datagram to the size of a challenge, so that a
 //! forged source address cannot amplify traffic.
 
 mod limits;
@@ -67,9 +66,9 @@ pub(crate) enum Kind {
     /// Broadcast messages, each with a 2-byte length prefix.
     Items = 4,
     /// A request: its number (8), then its bytes.
-    Ask = 5,
+    Request = 5,
     /// A response: the request's number (8), then the bytes.
-    Answer = 6,
+    Response = 6,
     /// The sender leaves the cluster.
     Leave = 7,
 }
@@ -81,8 +80,8 @@ impl Kind {
             2 => Self::Hello,
             3 => Self::Swim,
             4 => Self::Items,
-            5 => Self::Ask,
-            6 => Self::Answer,
+            5 => Self::Request,
+            6 => Self::Response,
             7 => Self::Leave,
             _ => return None,
         })

@@ -1,7 +1,5 @@
-//! The driver task: moves bytes between the sockets and the engine (the gossip state machine), and runs timers and DNS
-//! lookups. "The node" is the rest of authmesh in this process, which sends commands and reads events. An *origin* is
-//! the random ID of one process of a node, and an *item* is the payload of a broadcast. *Seeds* are the configured host
-//! names through which a node finds its first members.
+//! The task that moves bytes between the sockets and the engine, and runs timers and DNS lookups. It receives the
+//! node's commands, and sends it events.
 
 mod seeds;
 mod sockets;
@@ -45,13 +43,13 @@ const LEAVE_REPEAT_DELAY: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(crate) enum Command {
     Broadcast(Vec<u8>),
-    /// Send a request to a member in a datagram. `answer` receives the response.
-    Ask {
+    /// Send a request to a member in a datagram.
+    Request {
         to: GossipPeer,
         request: Vec<u8>,
-        answer: oneshot::Sender<Vec<u8>>,
+        response_sender: oneshot::Sender<Vec<u8>>,
     },
-    /// Contact these peers, whose addresses the node has read from Redis.
+    /// Contact these members, whose addresses the node has read from Redis.
     Suggest(Vec<GossipPeer>),
     /// Leave the cluster, and signal when the members have been told.
     Leave(oneshot::Sender<()>),
@@ -59,11 +57,11 @@ pub(crate) enum Command {
 
 #[derive(Debug)]
 enum TaskOutput {
-    /// The node's response to another member's request. `number` is the ID that the member gave its request.
+    /// The node's response to another member's request.
     Response {
         to: SocketAddr,
         number: u64,
-        answer: Vec<u8>,
+        response: Vec<u8>,
     },
     /// The addresses of each seed, by the seed's index.
     SeedAddresses(Vec<(usize, Vec<SocketAddr>)>),
@@ -145,8 +143,8 @@ impl Driver {
                 Wakeup::TcpConnection(Ok((tcp, from))) => self.serve_tcp(tcp, from, &limits, &mut tasks),
                 // The process has probably run out of file descriptors, so an immediate retry would fail too.
                 Wakeup::TcpConnection(Err(_)) => accept_resumes_at = now().plus(ACCEPT_RETRY_DELAY),
-                Wakeup::Task(TaskOutput::Response { to, number, answer }) => {
-                    self.engine.answer(to, number, &answer, now())
+                Wakeup::Task(TaskOutput::Response { to, number, response }) => {
+                    self.engine.respond(to, number, &response, now())
                 }
                 Wakeup::Task(TaskOutput::SeedAddresses(lookups)) => {
                     is_resolving = false;
@@ -203,8 +201,12 @@ impl Driver {
             Command::Broadcast(item) => {
                 self.engine.broadcast(&item, now());
             }
-            Command::Ask { to, request, answer } => self.engine.ask(&to, &request, answer, now()),
-            Command::Suggest(peers) => self.engine.suggest(peers.iter().map(|peer| peer.address), now()),
+            Command::Request {
+                to,
+                request,
+                response_sender,
+            } => self.engine.request(&to, &request, response_sender, now()),
+            Command::Suggest(members) => self.engine.suggest(members.iter().map(|member| member.address), now()),
             Command::Leave(done) => {
                 self.engine.leave(now());
                 tasks.spawn(async move {
@@ -226,7 +228,7 @@ impl Driver {
             };
             let Some(event) = self.engine.poll_event() else { break };
             permit.send(match event {
-                Event::Up(peer) => GossipEvent::Up(peer),
+                Event::Up(member) => GossipEvent::Up(member),
                 Event::Down(origin) => GossipEvent::Down(origin),
                 Event::Left(origin) => GossipEvent::Left(origin),
                 Event::Item(item) => GossipEvent::Item(item),
@@ -237,11 +239,11 @@ impl Driver {
                         self.acceptor.counters.dropped.increment();
                         continue;
                     }
-                    let (answer, receiver) = oneshot::channel();
+                    let (response_sender, receiver) = oneshot::channel();
                     let to = from.address;
                     tasks.spawn(async move {
                         match timeout(RESPONSE_TIMEOUT, receiver).await {
-                            Ok(Ok(answer)) => TaskOutput::Response { to, number, answer },
+                            Ok(Ok(response)) => TaskOutput::Response { to, number, response },
                             _ => TaskOutput::Nothing,
                         }
                     });
@@ -249,7 +251,7 @@ impl Driver {
                         from,
                         request,
                         limit: TARGET_RESPONSE_BYTES,
-                        answer,
+                        answer: response_sender,
                     })
                 }
             });
@@ -291,7 +293,6 @@ impl Driver {
 
     fn transmit(&mut self) {
         while let Some((to, datagram)) = self.engine.poll_transmit() {
-            // `true`: the filter lets the datagram pass.
             if self.packet_filter.datagram(to, datagram.len()) {
                 // Best effort: a full socket buffer is treated like packet loss.
                 let _ = self

@@ -1,10 +1,6 @@
 //! One node's gossip as a state machine: datagrams, timers and commands go in, datagrams and events come out.
 //!
-//! It has no sockets and no clock: time is an argument, and randomness comes from the [`DatagramSeal`], which also
-//! encrypts and decrypts. An *item* is a broadcast message. `links` holds a *session* with each other node, to
-//! detect replayed datagrams. A sender is *proven* once it has answered a challenge, which shows that its source
-//! address is not forged. A *seed* is a configured `host:port` at which to look for nodes. `MAX_SMALL` is the largest
-//! request or response that fits into a datagram.
+//! It has no sockets and no clock: time is an argument, and randomness comes from the [`DatagramSeal`].
 
 mod join;
 
@@ -22,9 +18,9 @@ use authmesh_proto::time::Moment;
 use tokio::sync::oneshot;
 
 use self::join::AddressBook;
+use crate::broadcast::{Broadcaster, parse_items};
 use crate::counters::Counters;
 use crate::datagram::{Action, Kind, Links, MAX_DATAGRAM_BYTES, MIN_DATAGRAM_BYTES, RateLimiter};
-use crate::spread::{Broadcaster, parse_items};
 use crate::swim::{Change, Identity, Swim, Timings};
 
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -38,7 +34,7 @@ const USUAL_LAG: Duration = Duration::from_millis(200);
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Event {
     Up(GossipPeer),
-    /// SWIM no longer reaches the member. An *origin* identifies one run of a node.
+    /// SWIM no longer reaches the member.
     Down(Origin),
     /// The member has left. It comes back only after a restart, with a new origin.
     Left(Origin),
@@ -58,7 +54,7 @@ pub(crate) enum Event {
 struct PendingRequest {
     deadline: Moment,
     responder: Origin,
-    answer: oneshot::Sender<Vec<u8>>,
+    response_sender: oneshot::Sender<Vec<u8>>,
 }
 
 #[derive(Debug)]
@@ -124,12 +120,12 @@ impl Engine {
         }
         let Ok(plain) = self.seal.open(sealed) else {
             // The datagram could not be decrypted.
-            return self.counters.unopened.increment();
+            return self.counters.undecryptable.increment();
         };
         let seal = Arc::clone(&self.seal);
         match self.links.incoming(from, &plain, now, &mut |bytes| seal.random(bytes)) {
             Action::Accept { origin, kind, body } => {
-                self.counters.datagrams_taken.increment();
+                self.counters.datagrams_accepted.increment();
                 self.address_book.record_responder(from, origin);
                 if !self.handle_body(from, origin, kind, &body, now) {
                     self.counters.malformed.increment();
@@ -168,12 +164,12 @@ impl Engine {
                 }
                 true
             }
-            Kind::Ask => {
+            Kind::Request => {
                 let Some((number, request)) = split_number(body) else {
                     return false;
                 };
                 let member = self.swim.members().get(&origin);
-                let name = member.map_or_else(String::new, |peer| peer.name.clone());
+                let name = member.map_or_else(String::new, |member| member.name.clone());
                 let from = GossipPeer {
                     origin,
                     address: from,
@@ -183,15 +179,15 @@ impl Engine {
                 self.emit(Event::Request { from, number, request });
                 true
             }
-            Kind::Answer => {
-                let Some((number, answer)) = split_number(body) else {
+            Kind::Response => {
+                let Some((number, response)) = split_number(body) else {
                     return false;
                 };
                 if self.requests.get(&number).is_some_and(|call| call.responder == origin)
                     && let Some(call) = self.requests.remove(&number)
                 {
                     // The caller may have given up.
-                    let _ = call.answer.send(answer.to_vec());
+                    let _ = call.response_sender.send(response.to_vec());
                 }
                 true
             }
@@ -216,7 +212,7 @@ impl Engine {
             }
         }
         if !self.has_left && self.address_book.next_round() <= now {
-            let members = self.swim.members().values().map(|peer| peer.address);
+            let members = self.swim.members().values().map(|member| member.address);
             for to in self.address_book.start_round(members, self.swim.former_members(), now) {
                 self.swim.announce(to, now);
             }
@@ -254,8 +250,14 @@ impl Engine {
         is_new
     }
 
-    /// Sends a request to a member. Drops the `answer` channel if the request cannot be sent or times out.
-    pub(crate) fn ask(&mut self, to: &GossipPeer, request: &[u8], answer: oneshot::Sender<Vec<u8>>, now: Moment) {
+    /// Sends a request to a member. Drops the sender if the request cannot be sent or times out.
+    pub(crate) fn request(
+        &mut self,
+        to: &GossipPeer,
+        request: &[u8],
+        response_sender: oneshot::Sender<Vec<u8>>,
+        now: Moment,
+    ) {
         if self.requests.len() >= MAX_PENDING_REQUESTS || request.len() > MAX_SMALL {
             return self.counters.dropped.increment();
         }
@@ -263,17 +265,17 @@ impl Engine {
         let pending = PendingRequest {
             deadline: now.plus(RESPONSE_TIMEOUT),
             responder: to.origin,
-            answer,
+            response_sender,
         };
         self.requests.insert(self.last_request_number, pending);
-        self.send_numbered(to.address, Kind::Ask, self.last_request_number, request, now);
+        self.send_numbered(to.address, Kind::Request, self.last_request_number, request, now);
     }
 
-    pub(crate) fn answer(&mut self, to: SocketAddr, number: u64, answer: &[u8], now: Moment) {
-        if answer.len() > MAX_SMALL {
+    pub(crate) fn respond(&mut self, to: SocketAddr, number: u64, response: &[u8], now: Moment) {
+        if response.len() > MAX_SMALL {
             return self.counters.dropped.increment();
         }
-        self.send_numbered(to, Kind::Answer, number, answer, now);
+        self.send_numbered(to, Kind::Response, number, response, now);
     }
 
     /// Records the addresses to which the seed with this index has resolved.
@@ -297,7 +299,7 @@ impl Engine {
 
     /// Leaves the cluster. A second call only repeats the message, in case members missed the first one.
     pub(crate) fn leave(&mut self, now: Moment) {
-        let members: Vec<_> = self.swim.members().values().map(|peer| peer.address).collect();
+        let members: Vec<_> = self.swim.members().values().map(|member| member.address).collect();
         for address in members {
             self.send(address, Kind::Leave, &[], now);
         }
@@ -343,7 +345,7 @@ impl Engine {
         while let Some(change) = self.swim.poll_change() {
             has_changed = true;
             self.emit(match change {
-                Change::Up(peer) => Event::Up(peer),
+                Change::Up(member) => Event::Up(member),
                 Change::Down(origin) => Event::Down(origin),
             });
         }
@@ -360,7 +362,7 @@ impl Engine {
             let members = self.swim.members();
             let addresses: Vec<_> = targets
                 .iter()
-                .filter_map(|origin| members.get(origin).map(|peer| peer.address))
+                .filter_map(|origin| members.get(origin).map(|member| member.address))
                 .collect();
             for to in addresses {
                 for body in &bodies {

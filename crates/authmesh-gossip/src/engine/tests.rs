@@ -30,7 +30,7 @@ fn deliver(mesh: &mut Mesh, from: SocketAddr, to: usize, bytes: Vec<u8>) {
 /// Matches the event that reports this run of a node as up.
 fn found(n: usize, start: u64) -> impl Fn(&Event) -> bool {
     let origin = identity(n, start).origin;
-    move |event: &Event| matches!(event, Event::Up(peer) if peer.origin == origin)
+    move |event: &Event| matches!(event, Event::Up(member) if member.origin == origin)
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn sixteen_nodes_find_each_other_through_one() {
         let up: BTreeSet<_> = mesh.events[&address(n)]
             .iter()
             .filter_map(|(_, event)| match event {
-                Event::Up(peer) => Some((peer.origin, peer.name.clone(), peer.address)),
+                Event::Up(member) => Some((member.origin, member.name.clone(), member.address)),
                 _ => None,
             })
             .collect();
@@ -64,10 +64,10 @@ fn an_item_reaches_sixteen_nodes_once_each() {
     let mut last = Vec::new();
     for n in 0..64_u8 {
         mesh.clear_events();
-        let born = mesh.now;
+        let started_at = mesh.now;
         assert!(mesh.at(usize::from(n % 16), |engine, now| engine.broadcast(&[n; 200], now)));
         mesh.run(SECOND);
-        let mut latest = born;
+        let mut latest = started_at;
         for other in (0..16).filter(|other| *other != usize::from(n % 16)) {
             assert_eq!(mesh.count_events(other, is_item), 1, "node {other}, item {n}");
             let (at, _) = mesh.events[&address(other)]
@@ -76,7 +76,7 @@ fn an_item_reaches_sixteen_nodes_once_each() {
                 .unwrap();
             latest = latest.max(*at);
         }
-        last.push(latest.since(born));
+        last.push(latest.since(started_at));
     }
     last.sort();
     eprintln!(
@@ -132,7 +132,7 @@ fn the_longest_item_arrives_and_a_longer_one_is_refused() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
-fn every_item_of_a_storm_arrives() {
+fn every_item_of_a_burst_arrives() {
     let mut mesh = Mesh::joined(4, 8);
     for n in 0..1000_u32 {
         mesh.at(0, |engine, now| engine.broadcast(&n.to_be_bytes().repeat(20), now));
@@ -194,7 +194,7 @@ fn a_node_rejoins_although_its_clock_went_back_a_day() {
 }
 
 #[test]
-fn a_leaving_node_is_gone_at_once_and_for_good() {
+fn leaving_node_is_removed_immediately_and_permanently() {
     let mut mesh = Mesh::joined(8, 5);
     mesh.clear_events();
     let left_at = mesh.now;
@@ -205,11 +205,11 @@ fn a_leaving_node_is_gone_at_once_and_for_good() {
             .iter()
             .filter(|(_, event)| !is_item(event))
             .collect();
-        let downs = events.iter().filter(|(_, event)| *event == Event::Down(node_origin(2)));
-        assert_eq!(downs.count(), 1, "{events:?}");
-        let lefts = events.iter().filter(|(_, event)| *event == Event::Left(node_origin(2)));
-        let lefts = lefts.count();
-        assert!(lefts > 0 && lefts == events.len() - 1, "{events:?}");
+        let down_events = events.iter().filter(|(_, event)| *event == Event::Down(node_origin(2)));
+        assert_eq!(down_events.count(), 1, "{events:?}");
+        let leave_events = events.iter().filter(|(_, event)| *event == Event::Left(node_origin(2)));
+        let leave_events = leave_events.count();
+        assert!(leave_events > 0 && leave_events == events.len() - 1, "{events:?}");
         let after = events[0].0.since(left_at);
         assert!(after < Duration::from_millis(5), "{after:?}");
     }
@@ -220,7 +220,7 @@ fn node_origin(n: usize) -> Origin {
 }
 
 #[test]
-fn a_node_that_leaves_unheard_is_gone_for_good() {
+fn node_is_removed_permanently_if_its_leave_message_is_lost() {
     let mut mesh = Mesh::joined(22, 5);
     mesh.clear_events();
     for other in [0, 1, 3, 4] {
@@ -304,37 +304,37 @@ fn the_halves_of_a_split_cluster_find_each_other() {
 }
 
 #[test]
-fn only_the_recipient_can_answer_a_request() {
+fn only_the_recipient_can_respond_to_a_request() {
     let mut mesh = Mesh::joined(10, 3);
-    let (answer, mut answered) = oneshot::channel();
-    let to = identity(2, 0).peer();
-    mesh.at(1, |engine, now| engine.ask(&to, &[5; MAX_SMALL], answer, now));
+    let (sender, mut receiver) = oneshot::channel();
+    let to = identity(2, 0).to_member();
+    mesh.at(1, |engine, now| engine.request(&to, &[5; MAX_SMALL], sender, now));
     mesh.run(Duration::from_millis(20));
-    let asked = mesh.events[&address(2)].iter().find_map(|(_, event)| match event {
+    let received = mesh.events[&address(2)].iter().find_map(|(_, event)| match event {
         Event::Request { from, number, request } => Some((from.clone(), *number, request.len())),
         _ => None,
     });
-    let (from, number, length) = asked.expect("the request arrived");
-    assert_eq!((from.clone(), length), (identity(1, 0).peer(), MAX_SMALL));
+    let (from, number, length) = received.expect("the request arrived");
+    assert_eq!((from.clone(), length), (identity(1, 0).to_member(), MAX_SMALL));
     // Another node answers first, with the right number.
-    mesh.at(0, |engine, now| engine.answer(address(1), number, b"a lie", now));
+    mesh.at(0, |engine, now| engine.respond(address(1), number, b"a lie", now));
     mesh.run(Duration::from_millis(20));
-    assert!(answered.try_recv().is_err());
-    mesh.at(2, |engine, now| engine.answer(from.address, number, b"the truth", now));
+    assert!(receiver.try_recv().is_err());
+    mesh.at(2, |engine, now| engine.respond(from.address, number, b"the truth", now));
     mesh.run(Duration::from_millis(20));
-    assert_eq!(answered.try_recv().as_deref(), Ok(&b"the truth"[..]));
+    assert_eq!(receiver.try_recv().as_deref(), Ok(&b"the truth"[..]));
 }
 
 #[test]
-fn an_unanswered_request_ends_after_a_second() {
+fn request_without_response_times_out_after_a_second() {
     let mut mesh = Mesh::joined(11, 2);
-    let (answer, mut answered) = oneshot::channel();
-    let to = identity(1, 0).peer();
-    mesh.at(0, |engine, now| engine.ask(&to, b"?", answer, now));
+    let (sender, mut receiver) = oneshot::channel();
+    let to = identity(1, 0).to_member();
+    mesh.at(0, |engine, now| engine.request(&to, b"?", sender, now));
     mesh.run(Duration::from_millis(900));
-    assert_eq!(answered.try_recv(), Err(oneshot::error::TryRecvError::Empty));
+    assert_eq!(receiver.try_recv(), Err(oneshot::error::TryRecvError::Empty));
     mesh.run(Duration::from_millis(200));
-    assert_eq!(answered.try_recv(), Err(oneshot::error::TryRecvError::Closed));
+    assert_eq!(receiver.try_recv(), Err(oneshot::error::TryRecvError::Closed));
 }
 
 #[test]
@@ -368,7 +368,7 @@ fn recorded_datagrams_are_never_accepted() {
 /// How many datagrams all nodes together have accepted.
 fn accepted(mesh: &Mesh) -> u64 {
     let counters = mesh.counters.values();
-    counters.map(|counters| counters.datagrams_taken.get()).sum()
+    counters.map(|counters| counters.datagrams_accepted.get()).sum()
 }
 
 #[test]
@@ -393,7 +393,7 @@ fn nodes_of_another_cluster_or_key_cannot_join() {
         mesh.start_with(identity(2, 0), TestSeal::new(cluster, key, 5));
         mesh.run(SECOND * 5);
         assert_eq!((mesh.members(0), mesh.members(2)), (1, 0), "{cluster} {key}");
-        assert!(mesh.counters[&address(0)].unopened.get() > 0);
+        assert!(mesh.counters[&address(0)].undecryptable.get() > 0);
         let answered = mesh.recorded.iter().any(|packet| packet.to == address(2));
         assert!(!answered, "a sender without the key gets no answer at all");
     }
@@ -445,7 +445,7 @@ fn a_flood_from_one_source_does_not_stop_others() {
     assert_eq!(mesh.count_events(1, is_item), 100, "members get through");
     assert_eq!(mesh.members(3), 3, "the new node joins");
     // Only a few of 20,000 datagrams are decrypted.
-    let attempts = mesh.counters[&address(1)].unopened.get();
+    let attempts = mesh.counters[&address(1)].undecryptable.get();
     assert!(attempts <= 32 + 16 * 5, "{attempts}");
     assert!(mesh.counters[&address(1)].limited.get() > 19_000);
 }
@@ -462,7 +462,7 @@ fn a_flood_from_many_sources_does_not_delay_members() {
     mesh.run(SECOND);
     assert_eq!(mesh.count_events(1, is_item), 1);
     // All unproven sources share one bucket.
-    assert!(mesh.counters[&address(1)].unopened.get() <= 520);
+    assert!(mesh.counters[&address(1)].undecryptable.get() <= 520);
 }
 
 #[test]
@@ -509,7 +509,7 @@ fn nodes_that_often_stall_remove_a_dead_one_and_no_other() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_run() {
+fn simulation_is_deterministic_for_a_random_seed() {
     let run = |seed| {
         let mut mesh = Mesh::joined(seed, 6);
         mesh.loss_percent = 20;
@@ -587,7 +587,14 @@ proptest! {
         let mut mesh = Mesh::joined(21, 2);
         let now = mesh.now;
         let node = mesh.nodes.get_mut(&address(0)).unwrap();
-        let kind = match kind { 1..=2 => Kind::Hello, 3 | 8 => Kind::Swim, 4 => Kind::Items, 5 => Kind::Ask, 6 => Kind::Answer, _ => Kind::Swim };
+        let kind = match kind {
+            1..=2 => Kind::Hello,
+            3 | 8 => Kind::Swim,
+            4 => Kind::Items,
+            5 => Kind::Request,
+            6 => Kind::Response,
+            _ => Kind::Swim,
+        };
         node.handle_body(address(1), identity(1, 0).origin, kind, &body, now);
         node.flush(now);
         mesh.run(SECOND);

@@ -1,7 +1,6 @@
 //! One request and one response over TCP, in encrypted frames.
 //!
-//! The node that accepts the connection (the *acceptor*) first sends its nonce: 16 random bytes. An *envelope* is a
-//! ciphertext with its header. With sizes in bytes, each frame is
+//! The node that accepts the connection first sends its nonce: 16 random bytes. With sizes in bytes, each frame is
 //!
 //! ```text
 //! length of the envelope (4) | envelope around:
@@ -13,8 +12,8 @@
 //! So neither end accepts a replayed stream, and no frame can be reordered, omitted or truncated. A request begins with
 //! the requester's identity, in the format of `swim::encode_identity`.
 
+mod client;
 mod limits;
-mod pull;
 mod serve;
 
 #[cfg(test)]
@@ -30,8 +29,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::counters::Counters;
 
+pub(crate) use client::send_request;
 pub(crate) use limits::StreamLimits;
-pub(crate) use pull::pull;
 pub(crate) use serve::{Acceptor, serve};
 
 /// The first plaintext byte of a frame. Datagrams use a different tag.
@@ -79,7 +78,6 @@ struct Nonces {
 #[derive(Debug)]
 struct Frames<S> {
     stream: S,
-    /// Encrypts (`seal`) and decrypts (`open`) with the key ring.
     seal: Arc<dyn DatagramSeal>,
     counters: Arc<Counters>,
 }

@@ -1,4 +1,4 @@
-//! The server side of a *stream*: one encrypted request and its response over a TCP connection.
+//! The server side of one encrypted request and its response over TCP.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub(crate) async fn serve(
         return;
     };
     match error {
-        StreamError::Undecryptable => counters.unopened.increment(),
+        StreamError::Undecryptable => counters.undecryptable.increment(),
         StreamError::Malformed => counters.malformed.increment(),
         // The timeout is one of the limits on what a peer may use, so it counts like a rate limit.
         StreamError::TimedOut => counters.limited.increment(),
@@ -64,16 +64,16 @@ async fn exchange(
         .unwrap_or(Err(StreamError::TimedOut))?;
     // The peer is authenticated, so the stream no longer counts towards the limit on unauthenticated streams.
     permit.mark_proven();
-    acceptor.counters.streams_taken.increment();
+    acceptor.counters.streams_accepted.increment();
     frames.read_rest(Direction::Request, &mut message).await?;
     let mut request = message.bytes.as_slice();
     let from = decode_identity(&mut request)
         .map_err(|_| StreamError::Malformed)?
-        .peer();
+        .to_member();
     if request.len() > MAX_LARGE {
         return Err(StreamError::Malformed);
     }
-    let (sender, answer) = oneshot::channel();
+    let (sender, response) = oneshot::channel();
     let event = Asked {
         from,
         request: request.to_vec(),
@@ -83,11 +83,11 @@ async fn exchange(
     drop(message.bytes); // Frees the buffer before the waits below.
     let result = acceptor.events.send(GossipEvent::Asked(event)).await;
     result.map_err(|_| StreamError::NoResponse)?;
-    let answer = answer.await.map_err(|_| StreamError::NoResponse)?;
-    if answer.len() > MAX_LARGE {
+    let response = response.await.map_err(|_| StreamError::NoResponse)?;
+    if response.len() > MAX_LARGE {
         return Err(StreamError::NoResponse);
     }
-    frames.write(Direction::Response, message.nonces, &answer).await?;
+    frames.write(Direction::Response, message.nonces, &response).await?;
     frames.stream.shutdown().await?;
     Ok(())
 }

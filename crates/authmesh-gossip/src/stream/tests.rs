@@ -38,14 +38,14 @@ fn spawn_server(stream: DuplexStream, seal: Arc<TestSeal>) -> TestServer {
     };
     let permit = StreamLimits::default().admit(from().ip()).unwrap();
     let requests = Arc::<Mutex<Vec<Vec<u8>>>>::default();
-    let asked_for = Arc::clone(&requests);
+    let received_requests = Arc::clone(&requests);
     tokio::spawn(async move {
-        while let Some(GossipEvent::Asked(asked)) = received.recv().await {
-            assert_eq!(asked.from, identity(1, 0).peer());
-            asked_for.lock().unwrap().push(asked.request.clone());
-            let mut answer = asked.request;
-            answer.reverse();
-            let _ = asked.answer.send(answer);
+        while let Some(GossipEvent::Asked(incoming)) = received.recv().await {
+            assert_eq!(incoming.from, identity(1, 0).to_member());
+            received_requests.lock().unwrap().push(incoming.request.clone());
+            let mut response = incoming.request;
+            response.reverse();
+            let _ = incoming.answer.send(response);
         }
     });
     let task = tokio::spawn(serve(stream, from(), acceptor, permit));
@@ -56,12 +56,12 @@ fn spawn_server(stream: DuplexStream, seal: Arc<TestSeal>) -> TestServer {
     }
 }
 
-async fn pulls(stream: impl AsyncRead + AsyncWrite + Unpin, request: &[u8]) -> Result<Vec<u8>, StreamError> {
-    pull(stream, &identity(1, 0), request, seal(), Arc::default()).await
+async fn request_over_tcp(stream: impl AsyncRead + AsyncWrite + Unpin, request: &[u8]) -> Result<Vec<u8>, StreamError> {
+    send_request(stream, &identity(1, 0), request, seal(), Arc::default()).await
 }
 
 #[tokio::test]
-async fn requests_and_answers_of_every_size_arrive() {
+async fn requests_and_responses_of_every_size_arrive() {
     for length in [
         0,
         1,
@@ -74,10 +74,10 @@ async fn requests_and_answers_of_every_size_arrive() {
         let (a, b) = duplex(100_000);
         let served = spawn_server(b, seal());
         let request: Vec<u8> = (0..length).map(|n| (n % 251) as u8).collect();
-        let answer = pulls(a, &request).await.unwrap();
-        assert!(answer.iter().rev().eq(&request), "{length}");
+        let response = request_over_tcp(a, &request).await.unwrap();
+        assert!(response.iter().rev().eq(&request), "{length}");
         served.task.await.unwrap();
-        assert_eq!(served.counters.streams_taken.get(), 1);
+        assert_eq!(served.counters.streams_accepted.get(), 1);
     }
 }
 
@@ -85,20 +85,23 @@ async fn requests_and_answers_of_every_size_arrive() {
 async fn a_request_beyond_the_limit_is_refused() {
     let (a, b) = duplex(100_000);
     let served = spawn_server(b, seal());
-    assert!(pulls(a, &vec![0; MAX_LARGE + 300]).await.is_err());
+    assert!(request_over_tcp(a, &vec![0; MAX_LARGE + 300]).await.is_err());
     served.task.await.unwrap();
     assert_eq!(served.counters.malformed.get(), 1);
     assert!(served.requests.lock().unwrap().is_empty());
 }
 
 #[tokio::test]
-async fn another_cluster_gets_no_answer() {
+async fn another_cluster_gets_no_response() {
     let (a, b) = duplex(100_000);
     let served = spawn_server(b, TestSeal::new("other", 9, 2));
-    assert!(pulls(a, b"hello").await.is_err());
+    assert!(request_over_tcp(a, b"hello").await.is_err());
     served.task.await.unwrap();
     assert_eq!(
-        (served.counters.unopened.get(), served.counters.streams_taken.get()),
+        (
+            served.counters.undecryptable.get(),
+            served.counters.streams_accepted.get()
+        ),
         (1, 0)
     );
 }
@@ -121,7 +124,7 @@ async fn recorded() -> Vec<u8> {
         back.abort();
         bytes
     });
-    pulls(a, b"revoke nothing").await.unwrap();
+    request_over_tcp(a, b"revoke nothing").await.unwrap();
     served.task.await.unwrap();
     recorder.await.unwrap()
 }
@@ -195,7 +198,7 @@ async fn a_length_beyond_the_limit_is_refused_before_it_is_read() {
 }
 
 #[test]
-fn streams_are_limited_by_address_and_in_all() {
+fn streams_are_limited_per_address_and_in_total() {
     let limits = StreamLimits::default();
     let ip = |n: u8| IpAddr::from([10, 0, 0, n]);
     let mut of_one: Vec<_> = (0..20).filter_map(|_| limits.admit(ip(1))).collect();

@@ -1,7 +1,7 @@
 //! SWIM membership and failure detection, implemented by the `foca` crate.
 //!
 //! Wraps foca in a state machine that gets the time as an argument. It also stores what foca leaves to its user:
-//! timers, members, and the addresses of former members. An `Origin` is a node's ID, new at each restart.
+//! timers, members, and the addresses of former members.
 
 mod codec;
 mod identity;
@@ -32,7 +32,7 @@ pub(crate) use identity::{Identity, MAX_NAME_BYTES};
 const MAX_MEMBERS: usize = 4096;
 /// How long to remember a member that went down.
 const RETENTION: Duration = Duration::from_secs(3600);
-/// How long timeouts stay lengthened (*stretched*) after this node was slow, for example because it got no CPU time.
+/// How long timeouts stay stretched after this node was slow, for example because it got no CPU time.
 const STRETCH_DURATION: Duration = Duration::from_secs(30);
 /// The largest factor by which timeouts are stretched.
 const MAX_STRETCH: u32 = 8;
@@ -287,21 +287,21 @@ impl Runtime<Identity> for &mut SwimRuntime {
 }
 
 impl SwimRuntime {
-    fn mark_up(&mut self, member: &Identity) {
-        self.former_members.remove(&member.address);
-        let peer = member.peer();
-        if self.members.get(&member.origin) != Some(&peer) {
-            self.members.insert(member.origin, peer.clone());
-            self.changes.push_back(Change::Up(peer));
+    fn mark_up(&mut self, identity: &Identity) {
+        self.former_members.remove(&identity.address);
+        let member = identity.to_member();
+        if self.members.get(&identity.origin) != Some(&member) {
+            self.members.insert(identity.origin, member.clone());
+            self.changes.push_back(Change::Up(member));
         }
     }
 
-    fn mark_down(&mut self, member: &Identity) {
-        if self.members.remove(&member.origin).is_some() {
+    fn mark_down(&mut self, identity: &Identity) {
+        if self.members.remove(&identity.origin).is_some() {
             if self.former_members.len() < MAX_MEMBERS {
-                self.former_members.insert(member.address, self.now);
+                self.former_members.insert(identity.address, self.now);
             }
-            self.changes.push_back(Change::Down(member.origin));
+            self.changes.push_back(Change::Down(identity.origin));
         }
     }
 }

@@ -33,13 +33,13 @@ impl Drop for Node {
 }
 
 /// A node, and an event that it had.
-type Heard = (Origin, GossipEvent);
+type Observations = (Origin, GossipEvent);
 
 struct Mesh {
     addresses: Vec<SocketAddr>,
     nodes: BTreeMap<usize, Node>,
-    sender: mpsc::UnboundedSender<Heard>,
-    incoming: mpsc::UnboundedReceiver<Heard>,
+    sender: mpsc::UnboundedSender<Observations>,
+    incoming: mpsc::UnboundedReceiver<Observations>,
     /// Whom each node knows.
     views: BTreeMap<Origin, BTreeSet<Origin>>,
     packet_filter: Option<Arc<dyn PacketFilter>>,
@@ -72,12 +72,12 @@ impl Mesh {
             Some(packet_filter) => SwimGossip::with_packet_filter(config, Arc::clone(packet_filter)),
             None => SwimGossip::new(config),
         };
-        let mut peer = GossipMember::open(Arc::new(gossip.unwrap()), &format!("node-{n}"), "sixteen").await;
-        let (gossip, origin) = (Arc::clone(&peer.gossip), peer.origin);
+        let mut member = GossipMember::open(Arc::new(gossip.unwrap()), &format!("node-{n}"), "sixteen").await;
+        let (gossip, origin) = (Arc::clone(&member.gossip), member.origin);
         let sender = self.sender.clone();
         let task = tokio::spawn(async move {
             loop {
-                let event = peer.event().await;
+                let event = member.event().await;
                 if sender.send((origin, event)).is_err() {
                     return;
                 }
@@ -86,19 +86,19 @@ impl Mesh {
         self.nodes.insert(n, Node { gossip, origin, task });
     }
 
-    async fn next(&mut self) -> Heard {
+    async fn next(&mut self) -> Observations {
         let heard = self.incoming.recv().await.unwrap();
         let view = self.views.entry(heard.0).or_default();
         match &heard.1 {
-            GossipEvent::Up(peer) => drop(view.insert(peer.origin)),
+            GossipEvent::Up(member) => drop(view.insert(member.origin)),
             GossipEvent::Down(origin) | GossipEvent::Left(origin) => drop(view.remove(origin)),
             _ => {}
         }
         heard
     }
 
-    /// Waits until each node knows all others, and no one else. Events are not counted: on a busy machine, a node may take another
-    /// one for dead for a moment.
+    /// Waits until each node knows all others, and no one else. Events are not counted: on a busy machine, a node may
+    /// take another one for dead for a moment.
     async fn agrees(&mut self, what: &str) {
         let all: BTreeSet<Origin> = self.nodes.values().map(|node| node.origin).collect();
         let agreed = timeout(DEADLINE, async {

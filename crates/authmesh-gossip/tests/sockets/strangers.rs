@@ -25,7 +25,7 @@ async fn two() -> (GossipMember, GossipMember) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flood_gets_no_answer_and_disturbs_no_member() {
+async fn flood_gets_no_response_and_disturbs_no_member() {
     let (a, mut b) = two().await;
     let to = b.gossip.address().unwrap();
     let stranger = UdpSocket::bind(address()).await.unwrap();
@@ -59,10 +59,10 @@ async fn half_open_streams_end_and_disturb_no_member() {
         let _ = stream.write_all(&[0, 0]).await;
         open.push(stream);
     }
-    let peer = a.company(1).await.into_iter().next().unwrap();
-    let asker = Arc::clone(&a.gossip);
-    let answer = b.during(asker.pull(&peer, vec![1, 2])).await;
-    assert_eq!(answer, Ok(vec![2, 1]));
+    let member = a.company(1).await.into_iter().next().unwrap();
+    let requester = Arc::clone(&a.gossip);
+    let response = b.during(requester.pull(&member, vec![1, 2])).await;
+    assert_eq!(response, Ok(vec![2, 1]));
     // The node accepts eight of them, and closes them after two seconds. It refuses the other four.
     let ends = async {
         for stream in &mut open {

@@ -1,5 +1,4 @@
-//! In-memory gossip between the nodes of one process. An `Origin` is the ID of one run of a node, from start to stop.
-//! `ask` sends a small request, like a datagram, and `pull` a large one, like a stream. Both arrive as `Asked` events.
+//! In-memory gossip between the nodes of one process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -74,9 +73,8 @@ impl Hub {
         }
     }
 
-    /// Sets the *seeds*, the nodes that every node contacts first. Without Redis, a node must reach more than half of
-    /// them before it forms a new cluster. Default: none; nodes form one once they see as many members as their
-    /// settings expect.
+    /// Sets the seeds. Without Redis, a node must reach more than half of them before it forms a new cluster. Default:
+    /// none; nodes form one once they see as many members as their settings expect.
     pub fn name_seeds<'a>(&self, nodes: impl IntoIterator<Item = &'a HubGossip>) {
         let addresses = nodes.into_iter().map(|node| node.address).collect();
         self.state().seeds = Some(addresses);
@@ -110,7 +108,7 @@ impl HubState {
         let (Some(sender), Some(receiver)) = (self.nodes.get(&from), self.nodes.get(&to)) else {
             return false;
         };
-        // The receiver can decrypt (`open`) what the sender encrypts (`seal`) only with the same keys and cluster name.
+        // The receiver can decrypt what the sender encrypts only with the same keys and cluster name.
         from != to
             && !sender.has_left
             && !receiver.has_left
@@ -128,7 +126,7 @@ impl HubState {
                 .iter()
                 .filter(|other| self.can_reach(**other, *addr) && self.can_reach(*addr, **other))
                 .filter_map(|other| self.nodes.get(other).map(|node| (node, *other)))
-                .map(|(node, address)| (node.info.origin, member_info(&node.info, address)))
+                .map(|(node, address)| (node.info.origin, to_member(&node.info, address)))
                 .collect();
             let Some(node) = self.nodes.get_mut(addr) else {
                 continue;
@@ -142,9 +140,9 @@ impl HubState {
                 is_delivered &= is_up || node.events.try_send(GossipEvent::Down(*origin)).is_ok();
                 is_up
             });
-            for (origin, member_info) in members {
-                if node.members.insert(origin, member_info.address).is_none() {
-                    is_delivered &= node.events.try_send(GossipEvent::Up(member_info)).is_ok();
+            for (origin, member) in members {
+                if node.members.insert(origin, member.address).is_none() {
+                    is_delivered &= node.events.try_send(GossipEvent::Up(member)).is_ok();
                 }
             }
             if !is_delivered {
@@ -157,7 +155,7 @@ impl HubState {
     }
 }
 
-fn member_info(node: &GossipNode, address: SocketAddr) -> GossipPeer {
+fn to_member(node: &GossipNode, address: SocketAddr) -> GossipPeer {
     GossipPeer {
         origin: node.origin,
         address,
@@ -229,7 +227,7 @@ impl HubGossip {
             };
             self.counters.sent.fetch_add(1, Ordering::Relaxed);
             let event = GossipEvent::Asked(Asked {
-                from: member_info(&sender.info, self.address),
+                from: to_member(&sender.info, self.address),
                 request,
                 limit: max_bytes,
                 answer: reply_sender,

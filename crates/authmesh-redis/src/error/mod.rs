@@ -1,5 +1,4 @@
-//! Classifies Redis errors by whether the request may have been executed. `PortError` is the error that the node gets;
-//! `PortError::Unknown` means that the outcome is unknown. `peer` names the Redis server in error messages.
+//! Classifies Redis errors by whether the request may have been executed.
 
 mod advice;
 mod tls;
@@ -233,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_request_that_was_sent_may_have_been_carried_out() {
+    fn only_a_sent_request_has_an_unknown_outcome() {
         let refused = RedisError::from(io::Error::from(io::ErrorKind::ConnectionRefused));
         assert!(matches!(from_connect("r", &refused), PortError::Unavailable(_)));
         for kind in [

@@ -1,4 +1,4 @@
-//! Sends *commits* (scripts that write to the revocation log), and waits for a replica to confirm each of them.
+//! Sends commits, and waits for a replica to confirm each of them.
 //!
 //! `WAIT` covers only the writes of its own connection, and blocks every later request on it. So a commit and its
 //! `WAIT` use one of a few connections that carry nothing else.
@@ -13,9 +13,9 @@ use tokio::time::Instant;
 
 use super::call::Call;
 use super::server::{CommandConnection, RedisServer, Replies, SharedConnection};
-use crate::answer::number;
 use crate::check;
 use crate::error::{CallError, Failure};
+use crate::reply::number;
 
 /// Limit on concurrent commits to a server with replicas. Further commits wait.
 const MAX_CONCURRENT: usize = 8;
@@ -29,9 +29,9 @@ pub(super) struct CommitPool {
 
 #[derive(Default)]
 struct PoolState {
-    /// Idle connections, each with the number that the *shared connection* (for all other commands) had at that time.
-    /// The shared connection gets a new number when it reconnects, possibly to a new primary. Idle connections with an
-    /// older number are then dropped.
+    /// Idle connections, each with the number that the shared connection had at that time. The shared connection gets a
+    /// new number when it reconnects, possibly to a new primary. Idle connections with an older number are then
+    /// dropped.
     idle: Vec<(u64, CommandConnection)>,
     replicas: u32,
     replicas_counted_at: Option<Instant>,

@@ -2,16 +2,16 @@
 //!
 //! A demoted server keeps its clients and still serves reads, from stale data. So every read that proves that a node is
 //! up to date follows a script that declares writes but makes none. Redis runs that script only if it would accept a
-//! *commit* (a write to the revocation log). The script comes *first*: otherwise a lagging replica could serve the read
-//! and be promoted before the script runs.
+//! commit. The script must come first: otherwise a lagging replica could serve the read and be promoted before the
+//! script runs.
 
 use authmesh_core::ports::PortError;
 use redis::{Cmd, Value};
 
 use crate::address::Address;
-use crate::answer::unreadable;
 use crate::check::{self, ReplicationId};
 use crate::error::CallError;
+use crate::reply::unreadable;
 
 /// The shebang without `no-writes` declares that the script writes. It has `allow-oom` because commits have that flag.
 const SCRIPT: &str = "#!lua flags=allow-oom\nreturn 1";
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_primary_that_takes_commits_gives_proof() {
+    fn probe_passes_only_on_a_writable_primary() {
         let one = || Ok(Value::Int(1));
         assert!(matches!(
             probe(false, one(), "master"),

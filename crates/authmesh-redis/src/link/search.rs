@@ -1,5 +1,4 @@
-//! Searches for the current slot map (which Redis server serves which hash slot), by querying the known servers.
-//! A `Link` holds the connections to all servers. A map `is_single` if Redis is one server, not a Redis Cluster.
+//! Searches for the current slot map, by querying the known servers.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,9 +14,9 @@ use super::map::SlotMap;
 use super::server::RedisServer;
 use super::slot::SlotId;
 use crate::address::Address;
-use crate::answer::unreadable;
 use crate::check;
 use crate::error::CallError;
+use crate::reply::unreadable;
 
 /// The shortest time between two searches.
 const MIN_INTERVAL: Duration = Duration::from_millis(200);

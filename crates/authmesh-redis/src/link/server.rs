@@ -17,12 +17,12 @@ use super::identity::{AddressSample, setup_error};
 use super::probe::{self, ProbeOutcome};
 use super::tracking::TrackingState;
 use crate::address::Address;
-use crate::answer::unreadable;
 use crate::check::{self, ServerFacts};
 use crate::config::RedisConfig;
 use crate::connect::{self, CertificateName};
 use crate::error::{self, CallError, Failure};
 use crate::keys::Keys;
+use crate::reply::unreadable;
 
 /// Limit on concurrent requests per connection. Further requests wait.
 const MAX_CONCURRENT_REQUESTS: usize = 1024;
@@ -234,8 +234,8 @@ impl RedisServer {
         self.send_on(&mut shared, commands, is_importing).await
     }
 
-    /// Like [`Self::commands`], preceded by a *primary probe*: a check that the server still accepts writes, so that
-    /// its data is current. `key` must be in a slot of this server.
+    /// Like [`Self::commands`], preceded by a probe that the server still accepts writes, so that its data is current.
+    /// `key` must be in a slot of this server.
     pub(super) async fn probed_send(
         &self,
         key: &str,

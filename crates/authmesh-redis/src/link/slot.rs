@@ -1,5 +1,4 @@
-//! The Redis Cluster hash slots that authmesh uses: one for each of the 64 channels (the shards of the revocation
-//! log), and one for the list of nodes (members). A hash tag (`TAGS`) puts each channel's keys into its slot.
+//! The Redis Cluster hash slots that authmesh uses: one for each of the 64 channels, and one for the registrations.
 
 use std::sync::LazyLock;
 
@@ -47,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_place_has_its_own_slot() {
+    fn every_slot_id_has_its_own_hash_slot() {
         let mut slots: Vec<u16> = SlotId::all().map(SlotId::number).collect();
         slots.sort_unstable();
         slots.dedup();

@@ -1,4 +1,4 @@
-//! Caches the *head* (last entry) of the revocation log of each *channel* (shard), so that only changed ones are read.
+//! Caches the head of each channel's log, so that only changed heads are read.
 //!
 //! This is Redis's client-side caching (`CLIENT TRACKING`). When a key that a connection has read is modified, deleted,
 //! flushed or migrated, Redis sends an invalidation on that connection, ahead of the reply to any later command. So
@@ -20,10 +20,10 @@ use tokio::time::Instant;
 use super::heads::head_command;
 use super::probe::{self, ProbeOutcome};
 use super::server::{CommandConnection, RedisServer, Replies, SharedConnection};
-use crate::answer::{self, number};
 use crate::check::{self, ReplicationId, RunId};
 use crate::error::Failure;
 use crate::keys::Keys;
+use crate::reply::{self, number};
 
 const CLIENT_NAME: &str = "authmesh-heads";
 /// Sets and deletes a key, to trigger an invalidation without storing anything.
@@ -39,7 +39,7 @@ pub(super) struct TrackingState {
 
 /// A connection on which Redis tracks the logs, and the heads that were read on it.
 ///
-/// All other commands use the *shared connection*, which is replaced at intervals. This connection is not: Redis
+/// All other commands use the shared connection, which is replaced at intervals. This connection is not: Redis
 /// remembers a closed connection until the tracked key changes, so replacements would use more and more of Redis's
 /// memory while the logs are idle.
 struct Tracker {
@@ -92,7 +92,7 @@ impl Tracker {
     /// A missing log is not cached: while its slot migrates, the log would be created on another server, and this
     /// server would send no invalidation.
     fn store(&self, channel: ChannelId, version: u64, reply: Value) -> Option<Option<Head>> {
-        let head = answer::head(channel, reply)?;
+        let head = reply::head(channel, reply)?;
         let mut cache = self.cache.lock();
         let entry = &mut cache.entries[channel.index()];
         if entry.version == version {
@@ -234,7 +234,7 @@ impl RedisServer {
         let groups = entries.chunks(if shared.facts.is_cluster { 1 } else { CHANNELS });
 
         let mut pipeline = redis::pipe();
-        // The *probe* is a script that fails unless the server accepts writes.
+        // Fails unless the server accepts writes.
         pipeline.add_command(probe::script(&keys.log(*first)));
         pipeline.cmd("INFO").arg("replication").arg("keyspace");
         for group in groups.clone() {

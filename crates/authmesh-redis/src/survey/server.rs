@@ -1,5 +1,4 @@
-//! Reads the version, role, settings and clock of one Redis server, for a *survey* (`authmesh doctor`). The error
-//! type `Silent` describes a server that is unreachable or unusable.
+//! Reads the version, role, settings and clock of one Redis server, for `authmesh doctor`.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -7,8 +6,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use redis::{RedisError, Value};
 
 use super::{Server, Silent, SurveyClient, permissions};
-use crate::answer::time;
 use crate::keys::Keys;
+use crate::reply::time;
 use crate::{check, connect};
 
 /// Settings that affect safety and availability.

@@ -1,9 +1,8 @@
 //! The connection type that the `redis` crate's cluster client uses for a node of a Redis Cluster.
 //!
-//! The library's own connections never reload passwords and certificates, and accept only one name in a certificate.
-//! The library also keeps querying a hung node after a failover. So [`NodeConnection`] wraps a [`RedisServer`], which
-//! connects lazily. It answers the library's topology queries from the slot map of the [`Link`], which is this crate's
-//! own router for Redis requests. In this file, a *node* is a Redis server.
+//! That crate's own connections never reload passwords and certificates, and accept only one name in a certificate. Its
+//! client also keeps querying a hung server after a failover. So [`NodeConnection`] wraps a [`RedisServer`], which
+//! connects lazily, and responds to topology queries from the slot map of the [`Link`].
 
 use std::collections::BTreeMap;
 use std::io;
@@ -77,7 +76,7 @@ impl Connect for NodeConnection {
 }
 
 impl ConnectionLike for NodeConnection {
-    /// Handles the library's own commands: `PING`, `CLUSTER SLOTS`, and `ASKING` before a redirected request.
+    /// Handles the client's own commands: `PING`, `CLUSTER SLOTS`, and `ASKING` before a redirected request.
     fn req_packed_command<'a>(&'a mut self, command: &'a Cmd) -> RedisFuture<'a, Value> {
         Box::pin(async move {
             match command.args_iter().next() {
@@ -95,7 +94,7 @@ impl ConnectionLike for NodeConnection {
         })
     }
 
-    /// Sends a request. The library repeats it after a redirection, and never after an error of this function.
+    /// Sends a request. The client repeats it after a redirection, and never after an error of this function.
     fn req_packed_commands<'a>(
         &'a mut self,
         pipeline: &'a Pipeline,
@@ -103,7 +102,7 @@ impl ConnectionLike for NodeConnection {
         count: usize,
     ) -> RedisFuture<'a, Vec<Value>> {
         Box::pin(async move {
-            // An empty pipeline is a dummy that must never finish. While it is pending, the library's task skips a
+            // An empty pipeline is a dummy that must never finish. While it is pending, the client's task skips a
             // needless wake-up after each request, which makes L2 hits faster.
             if pipeline.is_empty() {
                 return std::future::pending().await;
@@ -116,7 +115,7 @@ impl ConnectionLike for NodeConnection {
                 // Refreshes the slot map in the background.
                 self.link.spawn_slot_map_refresh();
             }
-            // If only some commands were redirected, the library would wrongly resend all of them.
+            // If only some commands were redirected, the client would wrongly resend all of them.
             match redirections == 0 || redirections == replies.len() {
                 true => Ok(replies),
                 false => Err(final_error(RouteError::Migrating)),
@@ -133,7 +132,7 @@ fn is_redirection(reply: &Value) -> bool {
     matches!(reply, Value::ServerError(error) if matches!(error.code(), "MOVED" | "ASK"))
 }
 
-/// Wraps an error in a kind that the library returns unchanged. With most other kinds it would retry the request.
+/// Wraps an error in a kind that the client returns unchanged. With most other kinds it would retry the request.
 fn final_error(route_error: RouteError) -> RedisError {
     io::Error::new(io::ErrorKind::Unsupported, route_error).into()
 }

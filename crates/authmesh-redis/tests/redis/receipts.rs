@@ -1,4 +1,4 @@
-//! What nodes that share a real Redis may count on: a receipt without missing nodes, and answers that outlive an emptied server.
+//! Nodes that share a real Redis: receipts without missing nodes, and cached responses that survive a flush of Redis.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ async fn revoke(by: &AuthMesh, subject: &str) -> Receipt {
 }
 
 /// A node that has just started cannot tell who else there is.
-async fn knows_all(mesh: &AuthMesh) {
+async fn wait_for_membership(mesh: &AuthMesh) {
     eventually("the receipt names no missing node", async || {
         revoke(mesh, "nobody").await.missing.is_empty()
     })
@@ -38,7 +38,7 @@ async fn no_node_accepts_a_token_after_its_receipt() {
         node("c", adapter(), &issuer).await,
     ];
     for mesh in &nodes {
-        knows_all(mesh).await;
+        wait_for_membership(mesh).await;
     }
     let is_full_size = std::env::var("AUTHMESH_SIZE").as_deref() == Ok("full");
     for n in 0..if is_full_size { 1500 } else { 300 } {
@@ -77,7 +77,7 @@ async fn a_receipt_names_the_node_that_did_not_confirm() {
         .unwrap();
     let token = issuer.token("alice");
     eventually("b is coherent", async || accepts(&b, &token).await).await;
-    knows_all(&a).await;
+    wait_for_membership(&a).await;
 
     cut_off.faults().cut();
     let receipt = revoke(&a, "alice").await;
@@ -99,7 +99,7 @@ async fn a_receipt_names_the_node_that_did_not_confirm() {
 const USERS: usize = 600;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_emptied_redis_sends_no_one_to_the_provider() {
+async fn flushing_redis_causes_no_provider_calls() {
     let (server, issuer) = (Server::start().await, TestIssuer::new());
     let adapter = Arc::new(RedisAdapter::lazy(server.config()).unwrap());
     let mesh = AuthMesh::builder().name("a").key_ring(key_ring()).join(adapter);

@@ -1,8 +1,4 @@
-//! The calls and events that faults can affect, for each *port*: a trait through which a node reaches the outside. An
-//! *element* is a revocation in a table. A *statement* is the wire message of a revocation or an invalidation. An
-//! `Origin` is a node's ID, and *sealed* means encrypted. A log gets a new *epoch* (a random ID) when its entries may
-//! have been lost. A `Nonce` identifies one writer, such as the holder of a lock. A *member* is a node of the cluster,
-//! and its *registration* is its record in Redis.
+//! The calls and events of each port that faults can affect.
 
 use std::fmt;
 use std::time::Duration;
@@ -291,7 +287,7 @@ pub enum Heard {
 impl Heard {
     pub(crate) fn from_event(event: &GossipEvent) -> Self {
         match event {
-            GossipEvent::Up(peer) => Self::Up(peer.clone()),
+            GossipEvent::Up(member) => Self::Up(member.clone()),
             GossipEvent::Down(origin) => Self::Down(*origin),
             GossipEvent::Left(origin) => Self::Left(*origin),
             GossipEvent::Item(item) => Self::Item(item.clone()),
@@ -306,7 +302,7 @@ impl Heard {
     /// A copy of the event; `None` for a request, which can be answered only once.
     pub(crate) fn copy(event: &GossipEvent) -> Option<GossipEvent> {
         Some(match event {
-            GossipEvent::Up(peer) => GossipEvent::Up(peer.clone()),
+            GossipEvent::Up(member) => GossipEvent::Up(member.clone()),
             GossipEvent::Down(origin) => GossipEvent::Down(*origin),
             GossipEvent::Left(origin) => GossipEvent::Left(*origin),
             GossipEvent::Item(item) => GossipEvent::Item(item.clone()),

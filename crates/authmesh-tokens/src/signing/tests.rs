@@ -16,8 +16,8 @@ const DAY: Duration = Duration::from_secs(86_400);
 const JWKS_MAX_AGE: Duration = Duration::from_secs(300);
 
 fn kids(document: &str) -> Vec<String> {
-    let set: Json = serde_json::from_str(document).unwrap();
-    let keys = set["keys"].as_array().unwrap().iter();
+    let jwks: Json = serde_json::from_str(document).unwrap();
+    let keys = jwks["keys"].as_array().unwrap().iter();
     keys.map(|key| key["kid"].as_str().unwrap().to_owned()).collect()
 }
 
@@ -200,7 +200,7 @@ async fn keys_stay_in_use_if_the_next_one_cannot_be_added() {
 
 /// The ring has lost the key that sealed the present signing key.
 #[tokio::test]
-async fn a_signing_key_that_does_not_open_is_published_and_replaced() {
+async fn undecryptable_signing_key_is_published_and_replaced() {
     let store: Arc<dyn Store> = Arc::new(MemoryStore::default());
     let clock = clock(START);
     let before = node(&store, &clock, &[2]);

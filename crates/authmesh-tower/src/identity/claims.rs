@@ -1,4 +1,4 @@
-//! Forwards claims in headers. A *named claim* is an alias that the issuer's rules define for a claim.
+//! Forwards claims in headers.
 //!
 //! Strings are percent-encoded, including their commas, because commas separate the elements of a list. Numbers and
 //! booleans are written as in JSON. An object becomes the list of its keys. The header is empty if the claim is absent,
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn claims_stay_data() {
+    fn claims_are_encoded_safely() {
         for (claim, expected) in [
             (json!("acme"), Some("acme")),
             (json!("Acme, Inc."), Some("Acme%2C Inc.")),

@@ -74,7 +74,7 @@ async fn only_a_ready_service_is_called() {
 }
 
 #[tokio::test]
-async fn a_cache_hit_is_answered_at_the_first_poll() {
+async fn cache_hit_completes_at_the_first_poll() {
     let world = World::new().await;
     let mut service = world.mesh.layer().layer(Strict::default());
     let token = world.token(json!({}));
@@ -140,7 +140,7 @@ async fn debug_output_behind_the_layer_hides_the_token() {
         ("cookie", format!("session={token}")),
         ("sec-websocket-protocol", format!("bearer, {token}")),
     ] {
-        let reply = server.ask("GET /", &[(name, &value)]).await;
+        let reply = server.request("GET /", &[(name, &value)]).await;
         assert_eq!(reply.status, 200);
         let shown = reply.body;
         assert!(shown.contains("Sensitive") && !shown.contains(&token), "{shown}");

@@ -7,7 +7,7 @@ use authmesh_redis::RedisAdapter;
 use authmesh_tests::redis_cluster::RedisCluster;
 
 use super::{adapter, config, shared};
-use crate::fixture::{SLOT, channel, commits, dropping, eventually, head};
+use crate::fixture::{SLOT, channel, commit_ok, eventually, head, invalidation};
 use crate::tracking::{count_calls, create_logs};
 
 /// An adapter that has cached the heads of the primary of [`SLOT`], and another one that writes.
@@ -27,13 +27,13 @@ async fn cached(cluster: &RedisCluster) -> (Arc<RedisAdapter>, Arc<RedisAdapter>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_next_read_has_each_commit_while_a_slot_moves() {
+async fn next_read_sees_each_commit_during_a_migration() {
     let cluster = shared().await;
     let (reader, writer) = cached(&cluster).await;
     let from = cluster.primary_of(SLOT).await;
     let to = cluster.primaries().await.into_iter().find(|n| *n != from).unwrap();
     let commit_is_read = async || {
-        let newest = commits(&writer, dropping(1)).await;
+        let newest = commit_ok(&writer, invalidation(1)).await;
         assert_eq!(head(&reader).await, Some(newest.head));
     };
     cluster.begin_move(SLOT, from, to).await;
@@ -47,7 +47,7 @@ async fn the_next_read_has_each_commit_while_a_slot_moves() {
 
 /// The server keeps the log, and sends no invalidation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cached_head_does_not_count_once_its_slot_is_taken_away() {
+async fn cached_head_is_not_used_after_its_hash_slot_is_removed() {
     let cluster = shared().await;
     let (reader, _) = cached(&cluster).await;
     let primary = cluster.primary_of(SLOT).await;
@@ -71,13 +71,13 @@ async fn a_cached_head_does_not_count_once_its_slot_is_taken_away() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_cached_head_counts_after_a_failover() {
+async fn cached_heads_are_not_used_after_a_failover() {
     let cluster = shared().await;
     let (reader, writer) = cached(&cluster).await;
     let replica = cluster.replica_of(cluster.primary_of(SLOT).await).await;
     cluster.failover(replica, false).await;
     cluster.healthy().await;
-    let newest = commits(&writer, dropping(1)).await;
+    let newest = commit_ok(&writer, invalidation(1)).await;
     eventually("the heads are read", async || {
         let heads = reader.heads().await;
         let check = |heads: &Vec<_>| assert_eq!(heads[channel().index()], Some(newest.head));

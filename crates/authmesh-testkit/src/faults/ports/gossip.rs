@@ -1,6 +1,4 @@
-//! Injects faults into an adapter of the `Gossip` trait. `forward` passes a call to the wrapped adapter, and runs more
-//! than once if a fault duplicates the call. `ask` sends a request in a datagram, and `pull` over a stream. `Hear` is
-//! an incoming event, such as a broadcast.
+//! Injects faults into the `Gossip` port: its calls, and its incoming events.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -53,9 +51,9 @@ impl<T: Gossip + ?Sized + 'static> Gossip for Faulty<T> {
         Box::pin(self.faults.request(call, forward))
     }
 
-    fn suggest(&self, peers: Vec<GossipPeer>) {
-        let (inner, call) = (Arc::clone(&self.inner), Call::Suggest(peers.clone()));
-        self.faults.send_message(call, move || inner.suggest(peers.clone()));
+    fn suggest(&self, members: Vec<GossipPeer>) {
+        let (inner, call) = (Arc::clone(&self.inner), Call::Suggest(members.clone()));
+        self.faults.send_message(call, move || inner.suggest(members.clone()));
     }
 
     fn leave(&self) -> BoxFuture<'_, ()> {

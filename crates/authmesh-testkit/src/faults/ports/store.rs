@@ -1,7 +1,4 @@
-//! Injects faults into the `Store` port (the L2 cache in Redis). [`Store`] documents the methods. `gone` waits for the
-//! end of an entry's single-flight lock. A *hold* keeps an entry uncached during a database write. `nonce` identifies
-//! the owner of either, and `over` is an invalid value to overwrite. An entry's `name` is the keyed hash of its cache
-//! key. Faults are matched against a `Call`, which describes a call.
+//! Injects faults into the [`Store`] port.
 
 use std::time::Duration;
 
@@ -21,16 +18,16 @@ impl<T: Store + ?Sized> Store for Faulty<T> {
         &self,
         name: EntryName,
         nonce: Nonce,
-        over: Option<Vec<u8>>,
+        replaced_value: Option<Vec<u8>>,
         ttl: Duration,
     ) -> BoxFuture<'_, Result<LeaseOutcome, PortError>> {
         let call = Call::Lease {
             name,
             nonce,
-            over: over.clone(),
+            over: replaced_value.clone(),
             ttl,
         };
-        let forward = move || self.inner.lease(name, nonce, over.clone(), ttl);
+        let forward = move || self.inner.lease(name, nonce, replaced_value.clone(), ttl);
         Box::pin(self.faults.request(call, forward))
     }
 
@@ -85,16 +82,19 @@ impl<T: Store + ?Sized> Store for Faulty<T> {
         &self,
         name: EntryName,
         value: Vec<u8>,
-        over: Option<Vec<u8>>,
+        replaced_value: Option<Vec<u8>>,
         ttl: Duration,
     ) -> BoxFuture<'_, Result<bool, PortError>> {
         let call = Call::InsertIfAbsent {
             name,
             value: value.clone(),
-            over: over.clone(),
+            over: replaced_value.clone(),
             ttl,
         };
-        let forward = move || self.inner.insert_if_absent(name, value.clone(), over.clone(), ttl);
+        let forward = move || {
+            self.inner
+                .insert_if_absent(name, value.clone(), replaced_value.clone(), ttl)
+        };
         Box::pin(self.faults.request(call, forward))
     }
 

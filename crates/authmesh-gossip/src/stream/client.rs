@@ -1,4 +1,4 @@
-//! The client side of a *stream*: one encrypted request and its response over a TCP connection.
+//! The client side of one encrypted request and its response over TCP.
 
 use std::sync::Arc;
 
@@ -9,9 +9,9 @@ use super::{Direction, Frames, Nonces, StreamError};
 use crate::counters::Counters;
 use crate::swim::{Identity, encode_identity};
 
-/// Sends a request over a new stream, and reads the response. The caller sets a timeout. `seal` encrypts and decrypts.
-/// Against replays, every frame repeats two nonces: one that the server (*acceptor*) sends first, and one of this node.
-pub(crate) async fn pull(
+/// Sends a request over a new stream, and reads the response. The caller sets a timeout. Against replays, every frame
+/// repeats two nonces: one that the acceptor sends first, and one of this node.
+pub(crate) async fn send_request(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     me: &Identity,
     request: &[u8],
@@ -26,9 +26,9 @@ pub(crate) async fn pull(
     message.extend_from_slice(request);
     let mut frames = Frames { stream, seal, counters };
     frames.write(Direction::Request, nonces, &message).await?;
-    let mut answer = frames
+    let mut response = frames
         .read_first(Direction::Response, nonces.acceptor, Some(nonces.requester))
         .await?;
-    frames.read_rest(Direction::Response, &mut answer).await?;
-    Ok(answer.bytes)
+    frames.read_rest(Direction::Response, &mut response).await?;
+    Ok(response.bytes)
 }

@@ -1,0 +1,265 @@
+//! A node crashes after each step of each flow, and must leave one of the states that `docs/token-records.md` lists.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use authmesh_core::ports::BoxFuture;
+use authmesh_tests::eventually;
+use authmesh_tokens::{Issued, MemoryStore, New, Refusal, Row, Store, StoreError, Sweep, Table, TokenId, Tokens};
+use tokio::sync::Notify;
+
+use crate::links::refused;
+use crate::signing::{kid, sign};
+use crate::world::{ISSUER, World};
+
+/// When a node crashes. Each call to the table is two steps: one before it, and one after.
+#[derive(Debug, Default)]
+struct CrashPoint {
+    /// 0 if the node does not crash.
+    steps_left: AtomicUsize,
+    has_crashed: AtomicBool,
+    crashed: Notify,
+}
+
+impl CrashPoint {
+    /// Never returns once the node has crashed.
+    async fn step(&self) {
+        let steps_left = self
+            .steps_left
+            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |steps_left| {
+                steps_left.checked_sub(1)
+            });
+        if steps_left == Ok(1) {
+            self.has_crashed.store(true, Ordering::SeqCst);
+            self.crashed.notify_one();
+        }
+        // A dead process does nothing more.
+        if self.has_crashed.load(Ordering::SeqCst) {
+            pending::<()>().await;
+        }
+    }
+}
+
+/// The table, as seen by a node that may crash.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct CrashingStore {
+    table: Arc<MemoryStore>,
+    crash_point: Arc<CrashPoint>,
+    /// Whether the database is down for this node.
+    pub(crate) is_down: Arc<AtomicBool>,
+}
+
+impl CrashingStore {
+    /// The same table, as another node uses it.
+    pub(crate) fn for_another_node(&self) -> Self {
+        Self {
+            table: Arc::clone(&self.table),
+            ..Self::default()
+        }
+    }
+
+    fn call<'a, T: Send + 'a>(
+        &'a self,
+        is_background: bool,
+        call: impl FnOnce(&'a MemoryStore) -> BoxFuture<'a, Result<T, StoreError>> + Send + 'a,
+    ) -> BoxFuture<'a, Result<T, StoreError>> {
+        Box::pin(async move {
+            if self.is_down.load(Ordering::SeqCst) {
+                return Err(StoreError::Unavailable("it is down".into()));
+            }
+            if is_background {
+                return call(&self.table).await;
+            }
+            self.crash_point.step().await;
+            let result = call(&self.table).await;
+            self.crash_point.step().await;
+            result
+        })
+    }
+}
+
+impl Store for CrashingStore {
+    fn insert<'a>(&'a self, row: &'a Row) -> BoxFuture<'a, Result<bool, StoreError>> {
+        self.call(false, |table| table.insert(row))
+    }
+
+    fn get(&self, id: TokenId) -> BoxFuture<'_, Result<Option<Row>, StoreError>> {
+        self.call(false, move |table| table.get(id))
+    }
+
+    fn list<'a>(
+        &'a self,
+        owner: &'a str,
+        kind: Option<&'a str>,
+        limit: u32,
+    ) -> BoxFuture<'a, Result<Vec<Row>, StoreError>> {
+        self.call(owner == ISSUER, move |table| table.list(owner, kind, limit))
+    }
+
+    fn page(&self, after: TokenId, limit: u32) -> BoxFuture<'_, Result<Vec<Row>, StoreError>> {
+        self.call(true, move |table| table.page(after, limit))
+    }
+
+    fn swap<'a>(&'a self, row: &'a Row) -> BoxFuture<'a, Result<bool, StoreError>> {
+        self.call(false, |table| table.swap(row))
+    }
+
+    fn end<'a>(
+        &'a self,
+        owner: &'a str,
+        kinds: [&'a str; 2],
+        now: u64,
+    ) -> BoxFuture<'a, Result<Vec<TokenId>, StoreError>> {
+        self.call(false, move |table| table.end(owner, kinds, now))
+    }
+
+    fn touch(&self, id: TokenId, used_at: u64) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.call(true, move |table| table.touch(id, used_at))
+    }
+
+    fn sweep<'a>(&'a self, what: Sweep<'a>, limit: u32) -> BoxFuture<'a, Result<u64, StoreError>> {
+        self.call(matches!(what, Sweep::Old { .. }), move |table| table.sweep(what, limit))
+    }
+}
+
+/// What alice has before the node crashes.
+struct AliceTokens {
+    key: Issued,
+    session: Issued,
+    link: Issued,
+    signed: String,
+}
+
+/// Runs a flow on node 0, which crashes after one more step each time, until the flow is complete. After each crash,
+/// `check` asks node 1.
+async fn crash_at_each_step<F: Future<Output = ()> + Send + 'static>(
+    flow: impl Fn(Tokens, &AliceTokens) -> F,
+    check: impl AsyncFn(&World, &AliceTokens),
+) {
+    for step in 1.. {
+        let first = CrashingStore::default();
+        let crash_point = Arc::clone(&first.crash_point);
+        let second = first.for_another_node();
+        let mut world = World::with(2, |node| Table::new([&first, &second][node].clone())).await;
+        let tokens = &world.tokens[1];
+        let alice = AliceTokens {
+            key: tokens.create(New::api_key("alice")).await.unwrap(),
+            session: tokens.create(New::session("alice")).await.unwrap(),
+            link: tokens
+                .create(New::link("reset", "alice").ends("session"))
+                .await
+                .unwrap(),
+            signed: sign(tokens),
+        };
+        for node in 0..2 {
+            world.node(node).verifier().verify(&alice.key.value).await.unwrap();
+            world.tokens[node].peek("reset", &alice.link.value).await.unwrap();
+        }
+        crash_point.steps_left.store(step, Ordering::SeqCst);
+        let running = tokio::spawn(flow(world.tokens[0].clone(), &alice));
+        let is_complete = tokio::select! {
+            done = running => { done.unwrap(); true }
+            () = crash_point.crashed.notified() => false,
+        };
+        if is_complete {
+            assert!(step > 2, "the flow uses the table");
+            return world.mesh.shutdown().await;
+        }
+        world.mesh.crash(0).await;
+        check(&world, &alice).await;
+        world.mesh.shutdown().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn consuming_a_link_is_atomic_despite_a_crash() {
+    let flow = |tokens: Tokens, alice: &AliceTokens| {
+        let link = alice.link.value.clone();
+        async move { drop(tokens.consume("reset", &link).await) }
+    };
+    crash_at_each_step(flow, async |world, alice| {
+        let tokens = &world.tokens[1];
+        let is_signed_in = tokens.refresh(&alice.session.value).await.is_ok();
+        eventually("the page shows what is true", async || {
+            tokens.peek("reset", &alice.link.value).await.is_ok() == is_signed_in
+        })
+        .await;
+        assert_eq!(tokens.consume("reset", &alice.link.value).await.is_ok(), is_signed_in);
+        assert_eq!(refused(tokens.refresh(&alice.session.value).await), Refusal::Ended);
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn refresh_can_be_retried_after_a_crash() {
+    let flow = |tokens: Tokens, alice: &AliceTokens| {
+        let value = alice.session.value.clone();
+        async move { drop(tokens.refresh(&value).await) }
+    };
+    crash_at_each_step(flow, async |world, alice| {
+        let next = world.tokens[1].refresh(&alice.session.value).await.unwrap();
+        world.tokens[1].refresh(&next.value).await.unwrap();
+    })
+    .await;
+}
+
+/// The revocation comes first, so no crash leaves a key that works.
+#[tokio::test(start_paused = true)]
+async fn key_is_rejected_after_a_crash_during_its_revocation() {
+    let has_ended = async |world: &World, alice: &AliceTokens| {
+        let record = world.tokens[1].get(alice.key.id).await.unwrap().unwrap();
+        record.ended_at.is_some()
+    };
+    let end = |tokens: Tokens, alice: &AliceTokens| {
+        let id = alice.key.id;
+        async move { drop(tokens.end(id).await) }
+    };
+    crash_at_each_step(end, async |world, alice| {
+        world.until_refused(1, &alice.key.value, "the key is refused").await;
+        world.tokens[1].end(alice.key.id).await.expect("it can be repeated");
+        assert!(has_ended(world, alice).await);
+    })
+    .await;
+    let end_all = |tokens: Tokens, _: &AliceTokens| async move { drop(tokens.end_all("alice", "api-key").await) };
+    crash_at_each_step(end_all, async |world, alice| {
+        world.until_refused(1, &alice.key.value, "the key is refused").await;
+        world.tokens[1].end_all("alice", "api-key").await.unwrap();
+        assert!(has_ended(world, alice).await);
+    })
+    .await;
+    let delete = |tokens: Tokens, _: &AliceTokens| async move { drop(tokens.delete_owner("alice").await) };
+    crash_at_each_step(delete, async |world, alice| {
+        world.until_refused(1, &alice.key.value, "the key is refused").await;
+        world.tokens[1].delete_owner("alice").await.unwrap();
+        assert_eq!(world.tokens[1].list("alice").await.unwrap(), []);
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn crash_during_creation_leaves_no_lasting_token() {
+    let flow = |tokens: Tokens, _: &AliceTokens| async move { drop(tokens.create(New::link("invite", "alice")).await) };
+    crash_at_each_step(flow, async |world, _| {
+        let more = world.tokens[1].create(New::link("invite", "alice")).await.unwrap();
+        world.tokens[1].consume("invite", &more.value).await.unwrap();
+        let invitations = world.tokens[1].list_kind("alice", "invite").await.unwrap();
+        assert!(invitations.iter().all(|record| record.ended_at.is_some()));
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn key_rotation_can_be_retried_after_a_crash() {
+    let flow = |tokens: Tokens, alice: &AliceTokens| {
+        let kid = kid(&alice.signed);
+        async move { drop(tokens.rotate(Some(&kid)).await) }
+    };
+    crash_at_each_step(flow, async |world, alice| {
+        let (tokens, kid) = (&world.tokens[1], kid(&alice.signed));
+        assert_eq!(tokens.rotate(Some(&kid)).await.unwrap(), Some(kid));
+        world.until_refused(1, &alice.signed, "what it signed is refused").await;
+        world.node(1).verifier().verify(&sign(tokens)).await.unwrap();
+    })
+    .await;
+}
