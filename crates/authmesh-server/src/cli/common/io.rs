@@ -22,22 +22,22 @@ const MAX_PROMPT_REPLY_BYTES: u64 = 64;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
     /// Code 0: accepted, committed, no problems.
-    Yes,
+    Success,
     /// Code 1: rejected, or problems were found.
-    No,
+    CheckFailed,
     /// Code 2: could not decide, or wrong usage.
-    Unknown,
+    Error,
     /// Code 3: the command succeeded, but probably revoked no token.
-    Doubtful,
+    Warning,
 }
 
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> Self {
         match exit {
-            Exit::Yes => Self::SUCCESS,
-            Exit::No => Self::from(1),
-            Exit::Unknown => Self::from(2),
-            Exit::Doubtful => Self::from(3),
+            Exit::Success => Self::SUCCESS,
+            Exit::CheckFailed => Self::from(1),
+            Exit::Error => Self::from(2),
+            Exit::Warning => Self::from(3),
         }
     }
 }
@@ -147,7 +147,7 @@ impl Io<'_> {
             }
         };
         drop(write_result);
-        Exit::Unknown
+        Exit::Error
     }
 
     /// Reads a token from standard input, and removes surrounding text that is often copied with it. The inner `Err`

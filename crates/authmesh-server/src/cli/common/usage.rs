@@ -27,7 +27,7 @@ impl UsageOutput {
     pub(crate) fn print(&self) -> Exit {
         // Ignore closed pipes.
         let _ = match self.exit {
-            Exit::Yes => io::stdout().write_all(self.text.as_bytes()),
+            Exit::Success => io::stdout().write_all(self.text.as_bytes()),
             _ => io::stderr().write_all(self.text.as_bytes()),
         };
         self.exit
@@ -43,11 +43,13 @@ pub(in crate::cli) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<
     };
     let text = error.render().to_string();
     Err(match error.kind() {
-        ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => UsageOutput { text, exit: Exit::Yes },
-        // `Exit::Unknown` is exit code 2, and `Exit::Yes` is 0.
+        ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => UsageOutput {
+            text,
+            exit: Exit::Success,
+        },
         _ => UsageOutput {
             text: redact(text, &args),
-            exit: Exit::Unknown,
+            exit: Exit::Error,
         },
     })
 }

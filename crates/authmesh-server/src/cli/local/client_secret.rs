@@ -96,5 +96,5 @@ pub(crate) fn run(args: &ClientSecretArgs, io: &mut Io<'_>) -> Result<Exit, Fail
             sanitize(&args.name)
         ))?;
     }
-    Ok(Exit::Yes)
+    Ok(Exit::Success)
 }

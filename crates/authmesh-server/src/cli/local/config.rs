@@ -85,19 +85,19 @@ pub(crate) fn run(command: &ConfigCommand, io: &mut Io<'_>) -> Result<Exit, Fail
                     headers.join(", ")
                 )?;
             }
-            Ok(Exit::Yes)
+            Ok(Exit::Success)
         }),
         ConfigCommand::Print(args) => with_valid_config(args, io, |loaded, io| {
             io.stdout.write_all(loaded.print().as_bytes())?;
-            Ok(Exit::Yes)
+            Ok(Exit::Success)
         }),
         ConfigCommand::Default => {
             io.stdout.write_all(default_file().as_bytes())?;
-            Ok(Exit::Yes)
+            Ok(Exit::Success)
         }
         ConfigCommand::Settings => {
             io.stdout.write_all(settings_as_json().as_bytes())?;
-            Ok(Exit::Yes)
+            Ok(Exit::Success)
         }
     }
 }
@@ -132,7 +132,7 @@ fn print_problems(lines: &dyn Display, count: usize, io: &mut Io<'_>) -> Result<
         1 => "1 problem".to_owned(),
         _ => format!("{count} problems"),
     })?;
-    Ok(Exit::No)
+    Ok(Exit::CheckFailed)
 }
 
 /// Returns the problem of the key ring file, if any. Loading a configuration does not parse that file, because most

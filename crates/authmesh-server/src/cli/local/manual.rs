@@ -51,14 +51,14 @@ pub(crate) fn print_completions(args: &CompletionsArgs, io: &mut Io<'_>) -> Resu
     let mut text = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::command(), "authmesh", &mut text);
     io.stdout.write_all(&text)?;
-    Ok(Exit::Yes)
+    Ok(Exit::Success)
 }
 
 pub(crate) fn write_man_pages(args: &ManArgs) -> Result<Exit, Failure> {
     let result = std::fs::create_dir_all(&args.directory)
         .and_then(|()| clap_mangen::generate_to(Cli::command(), &args.directory));
     match result {
-        Ok(()) => Ok(Exit::Yes),
+        Ok(()) => Ok(Exit::Success),
         Err(error) => Err(Failure::new(format!(
             "cannot write the man pages to {}: {}",
             path_name(&args.directory),

@@ -39,14 +39,14 @@ pub(crate) fn run(args: &PresetsArgs, io: &mut Io<'_>) -> Result<Exit, Failure> 
     if names.is_empty() {
         let all_names: Vec<&str> = presets::names().collect();
         io.note(&format!("unknown preset. Available: {}", all_names.join(", ")))?;
-        return Ok(Exit::No);
+        return Ok(Exit::CheckFailed);
     }
     let selection: Result<Vec<Preset>, _> = names.into_iter().map(Preset::named).collect();
     let selection = selection.map_err(|error| Failure::new(error.to_string()))?;
     if args.json {
         let presets: Vec<Value> = selection.iter().map(as_json).collect();
         writeln!(io.stdout, "{}", json!({ "presets": presets }))?;
-        return Ok(Exit::Yes);
+        return Ok(Exit::Success);
     }
     for (index, preset) in selection.iter().enumerate() {
         if index > 0 {
@@ -54,7 +54,7 @@ pub(crate) fn run(args: &PresetsArgs, io: &mut Io<'_>) -> Result<Exit, Failure> 
         }
         print(io.stdout, preset)?;
     }
-    Ok(Exit::Yes)
+    Ok(Exit::Success)
 }
 
 fn as_json(preset: &Preset) -> Value {

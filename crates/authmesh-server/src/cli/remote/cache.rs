@@ -1,5 +1,4 @@
-//! `authmesh cache`: clears, limits or disables the token cache. `Exit::Yes` is exit code 0, and `Exit::Unknown` is 2.
-//! The argument of `check_status` lists secrets to hide in error messages, of which these commands have none.
+//! `authmesh cache`: clears, limits or disables the token cache.
 
 use std::time::Duration;
 
@@ -137,7 +136,7 @@ pub(crate) fn run(command: &CacheCommand, io: &mut Io<'_>) -> Result<Exit, Failu
                 .delete("v1/cache/limit")?
                 .check_status(&[])?;
             writeln!(io.stdout, "the token cache works as configured again")?;
-            Ok(Exit::Yes)
+            Ok(Exit::Success)
         }
     }
 }
@@ -155,7 +154,7 @@ fn cleanup(client: &ClientArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let verdicts = count(verdicts, "expired token", "expired tokens");
     let entries = count(entries, "expired data entry", "expired data entries");
     writeln!(io.stdout, "removed {verdicts} and {entries}")?;
-    Ok(Exit::Yes)
+    Ok(Exit::Success)
 }
 
 fn clear(client: &ClientArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
@@ -163,13 +162,13 @@ fn clear(client: &ClientArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let ClearResponse { state } = response.check_status(&[])?.parse()?;
     if state == "committed" {
         writeln!(io.stdout, "cleared the token cache on all nodes")?;
-        return Ok(Exit::Yes);
+        return Ok(Exit::Success);
     }
     writeln!(
         io.stdout,
         "cleared on this node only. The other nodes clear their caches when Redis or the network recovers"
     )?;
-    Ok(Exit::Unknown)
+    Ok(Exit::Error)
 }
 
 fn limit(age: Duration, duration_args: &DurationArgs, client: &ClientArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
@@ -180,5 +179,5 @@ fn limit(age: Duration, duration_args: &DurationArgs, client: &ClientArgs, io: &
         .check_status(&[])?;
     let (duration, effect) = (format_duration(for_seconds), describe_limit(age));
     writeln!(io.stdout, "for the next {duration}, {effect}")?;
-    Ok(Exit::Yes)
+    Ok(Exit::Success)
 }

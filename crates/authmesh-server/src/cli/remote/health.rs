@@ -56,15 +56,15 @@ pub(crate) fn run(args: &HealthArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     match result {
         Ok(response) if response.status().is_success() => {
             writeln!(io.stdout, "ready")?;
-            Ok(Exit::Yes)
+            Ok(Exit::Success)
         }
         Ok(response) => {
             io.note(&format!("not ready: {url} returned {}", response.status()))?;
-            Ok(Exit::No)
+            Ok(Exit::CheckFailed)
         }
         Err(error) => {
             io.note(&format!("no response from {url}: {}", root_cause(&error)))?;
-            Ok(Exit::No)
+            Ok(Exit::CheckFailed)
         }
     }
 }

@@ -1,5 +1,4 @@
-//! `authmesh members`: lists the members (nodes) of the cluster, and removes dead ones.
-//! `Exit::Yes` is exit code 0, and `Exit::No` is 1. An `&[]` argument lists the secrets to hide in errors: none here.
+//! `authmesh members`: lists the members of the cluster, and removes dead ones.
 
 use std::io::{self, Write};
 
@@ -170,7 +169,7 @@ fn list(args: &MembersListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     } else {
         print_table(io.stdout, &response.parse::<MemberList>()?.members)?;
     }
-    Ok(Exit::Yes)
+    Ok(Exit::Success)
 }
 
 fn print_table(out: &mut dyn Write, members: &[Member]) -> io::Result<()> {
@@ -253,7 +252,7 @@ fn forget(args: &ForgetArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         for prompt in prompts {
             if !io.confirm(&prompt)? {
                 io.note("no member was removed")?;
-                return Ok(Exit::No);
+                return Ok(Exit::CheckFailed);
             }
         }
     }
@@ -262,7 +261,7 @@ fn forget(args: &ForgetArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     match response.status {
         200 => {
             writeln!(io.stdout, "removed: {}", member.label())?;
-            Ok(Exit::Yes)
+            Ok(Exit::Success)
         }
         404 | 409 => print_rejection(io, &response.problem(&[])),
         _ => Err(Failure::new(response.problem(&[]))),
@@ -332,5 +331,5 @@ fn find_member<'a>(members: &'a [Member], name: &str) -> Result<&'a Member, Stri
 fn print_rejection(io: &mut Io<'_>, reason: &str) -> Result<Exit, Failure> {
     writeln!(io.stdout, "rejected: no member was removed")?;
     row(io.stdout, "reason", reason)?;
-    Ok(Exit::No)
+    Ok(Exit::CheckFailed)
 }

@@ -129,9 +129,9 @@ pub(crate) fn run(args: &ObserveArgs, io: &mut Io<'_>) -> Result<Exit, Failure> 
         print(io.stdout, &report)?;
     }
     Ok(if report.inconsistent == 0 && report.coherent {
-        Exit::Yes
+        Exit::Success
     } else {
-        Exit::No
+        Exit::CheckFailed
     })
 }
 

@@ -160,17 +160,17 @@ fn list(args: &RevocationsListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     }
     if args.json {
         writeln!(io.stdout, "{}", json!({ "marks": entries, "more": next.is_some() }))?;
-        return Ok(Exit::Yes);
+        return Ok(Exit::Success);
     }
     if entries.is_empty() {
         writeln!(io.stdout, "no revocations")?;
-        return Ok(Exit::Yes);
+        return Ok(Exit::Success);
     }
     print_table(io.stdout, &entries, io.now)?;
     if next.is_some() {
         io.note("more revocations exist. Raise --limit to list them")?;
     }
-    Ok(Exit::Yes)
+    Ok(Exit::Success)
 }
 
 fn explain(args: &RevocationsExplainArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
@@ -217,13 +217,17 @@ fn explain(args: &RevocationsExplainArgs, io: &mut Io<'_>) -> Result<Exit, Failu
     } else {
         print_table(io.stdout, &revocations, io.now)?;
     }
-    Ok(if revocations.is_empty() { Exit::No } else { Exit::Yes })
+    Ok(if revocations.is_empty() {
+        Exit::CheckFailed
+    } else {
+        Exit::Success
+    })
 }
 
 fn print_rejection(io: &mut Io<'_>, reason: &str) -> Result<Exit, Failure> {
     writeln!(io.stdout, "rejected")?;
     row(io.stdout, "reason", reason)?;
-    Ok(Exit::No)
+    Ok(Exit::CheckFailed)
 }
 
 fn print_table(out: &mut dyn Write, revocations: &[ListedRevocation], now: Unix) -> io::Result<()> {

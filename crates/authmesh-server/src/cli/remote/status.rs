@@ -77,8 +77,11 @@ pub(crate) fn run(args: &StatusArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         };
         print(io.stdout, &stats.parse()?, &state, members.as_ref(), io.now)?;
     }
-    // `Yes` is exit code 0, and `No` is 1.
-    Ok(if state.status == "ok" { Exit::Yes } else { Exit::No })
+    Ok(if state.status == "ok" {
+        Exit::Success
+    } else {
+        Exit::CheckFailed
+    })
 }
 
 /// The response of `GET /v1/stats`. Nodes of other versions may omit fields.

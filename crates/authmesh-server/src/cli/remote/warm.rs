@@ -101,7 +101,11 @@ pub(crate) fn run(args: &WarmArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         Some(tokens) => verify(&admin, &tokens, io)?,
         None => true,
     };
-    Ok(if keys_ok && tokens_ok { Exit::Yes } else { Exit::No })
+    Ok(if keys_ok && tokens_ok {
+        Exit::Success
+    } else {
+        Exit::CheckFailed
+    })
 }
 
 /// Makes the node fetch every JWKS. Returns whether all fetches succeeded.

@@ -89,7 +89,7 @@ pub(crate) fn run_at(url: &str, credential: &str, args: &[&str]) -> (bool, Strin
         .env("AUTHMESH_ADMIN_TOKEN", credential)
         .run();
     assert_eq!(output.stderr, "");
-    (output.exit == Exit::Yes, output.stdout)
+    (output.exit == Exit::Success, output.stdout)
 }
 
 /// A JSON object with these members added or replaced.
@@ -149,7 +149,7 @@ impl Cmd {
             ),
             Ok(Command::Serve(_)) => panic!("serve does not return"),
             Err(usage) => {
-                let out = if usage.exit == Exit::Yes {
+                let out = if usage.exit == Exit::Success {
                     &mut stdout
                 } else {
                     &mut stderr
@@ -203,7 +203,7 @@ impl CommandOutput {
     /// Checks for exit code 2, an empty standard output, and this text on standard error.
     #[track_caller]
     fn fails(&self, stderr: &str) -> &Self {
-        self.says(Exit::Unknown, "").notes(stderr)
+        self.says(Exit::Error, "").notes(stderr)
     }
 
     /// Checks that neither stream contains the secret.

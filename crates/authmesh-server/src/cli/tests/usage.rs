@@ -15,7 +15,7 @@ fn command_definitions_are_valid() {
 #[test]
 fn help_and_version_succeed() {
     let help = authmesh(&["--help"]).run();
-    assert_eq!(help.exit, Exit::Yes);
+    assert_eq!(help.exit, Exit::Success);
     for word in [
         "serve",
         "token",
@@ -44,7 +44,7 @@ fn help_and_version_succeed() {
         &["man"],
     ] {
         let help = authmesh(&[command, &["--help"]].concat()).run();
-        assert_eq!(help.exit, Exit::Yes, "{command:?}");
+        assert_eq!(help.exit, Exit::Success, "{command:?}");
         for word in ["Exit codes:", "Examples:"] {
             assert!(help.stdout.contains(word), "{command:?}: {help:?}");
         }
@@ -52,7 +52,7 @@ fn help_and_version_succeed() {
     let version = authmesh(&["--version"]).run();
     let commit = env!("AUTHMESH_COMMIT");
     let expected = format!("authmesh {}{commit}\n", env!("CARGO_PKG_VERSION"));
-    version.says(Exit::Yes, &expected);
+    version.says(Exit::Success, &expected);
     // A build outside a Git repository has no commit.
     let shape: String = commit
         .chars()
@@ -126,7 +126,7 @@ fn wrong_usage_gives_exit_code_2() {
         &["config", "check", "a", "b"],
     ] {
         let ran = authmesh(args).run();
-        assert_eq!((ran.exit, ran.stdout.as_str()), (Exit::Unknown, ""), "{args:?}");
+        assert_eq!((ran.exit, ran.stdout.as_str()), (Exit::Error, ""), "{args:?}");
         assert!(!ran.stderr.is_empty(), "{args:?}");
     }
 }
@@ -158,7 +158,7 @@ fn tokens_in_arguments_are_refused_and_hidden() {
         &[&token],
     ] {
         let ran = authmesh(args).stdin(token.as_str()).at("http://127.0.0.1:1").run();
-        ran.exits(Exit::Unknown);
+        ran.exits(Exit::Error);
         for part in token.split('.') {
             ran.hides(part);
         }
@@ -211,6 +211,6 @@ fn failed_output_gives_exit_code_2() {
                 now: 0,
             },
         );
-        assert_eq!((exit, !stderr.is_empty()), (Exit::Unknown, noted), "{kind:?}");
+        assert_eq!((exit, !stderr.is_empty()), (Exit::Error, noted), "{kind:?}");
     }
 }

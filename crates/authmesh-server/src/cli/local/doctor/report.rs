@@ -119,14 +119,14 @@ impl Findings {
         findings.any(|finding| finding.level == Level::Fail)
     }
 
-    /// The exit code: `No` (1) after a failure, else `Unknown` (2) if a check could not run, else `Yes` (0).
+    /// A failed check takes precedence over one that could not run.
     pub(super) fn exit(&self) -> Exit {
         if self.has(Level::Fail) {
-            Exit::No
+            Exit::CheckFailed
         } else if self.has(Level::Unknown) {
-            Exit::Unknown
+            Exit::Error
         } else {
-            Exit::Yes
+            Exit::Success
         }
     }
 
@@ -146,9 +146,9 @@ impl Findings {
 
     pub(super) fn json(&self) -> Value {
         let result = match self.exit() {
-            Exit::Yes => "ok",
-            Exit::No => "fail",
-            Exit::Unknown | Exit::Doubtful => "unknown",
+            Exit::Success => "ok",
+            Exit::CheckFailed => "fail",
+            Exit::Error | Exit::Warning => "unknown",
         };
         let checks: Vec<Value> = self
             .findings
@@ -215,20 +215,20 @@ mod tests {
     #[test]
     fn failures_take_precedence_over_unknown() {
         let mut report = Findings::default();
-        assert_eq!(report.exit(), Exit::Yes);
+        assert_eq!(report.exit(), Exit::Success);
         report.warn("w", "");
         report.info("i");
         assert_eq!(
             (report.exit(), report.json()["result"].as_str()),
-            (Exit::Yes, Some("ok"))
+            (Exit::Success, Some("ok"))
         );
         report.unknown("u", "");
-        assert_eq!(report.exit(), Exit::Unknown);
+        assert_eq!(report.exit(), Exit::Error);
         report.topic = "another";
         assert!(!report.has_failure_in_topic());
         report.fail("f", "");
         assert!(report.has_failure_in_topic());
-        assert_eq!(report.exit(), Exit::No);
+        assert_eq!(report.exit(), Exit::CheckFailed);
         report.topic = "";
         assert!(!report.has_failure_in_topic());
     }

@@ -95,7 +95,7 @@ fn generate(args: &GenerateArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let Some(file) = &args.file else {
         let ring = RingFile::generate().and_then(|ring| ring.to_toml());
         io.stdout.write_all(ring.map_err(Failure::new)?.as_bytes())?;
-        return Ok(Exit::Yes);
+        return Ok(Exit::Success);
     };
     if !args.add {
         let ring = RingFile::generate().map_err(Failure::new)?;
@@ -106,7 +106,7 @@ fn generate(args: &GenerateArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
              token records: tokens.key_ring_file).",
             path_name(file)
         )?;
-        return Ok(Exit::Yes);
+        return Ok(Exit::Success);
     }
     let mut ring = RingFile::read(file).map_err(|error| Failure::new(error.to_string()))?;
     // The first key of a ring encrypts, and the others only decrypt.
@@ -127,7 +127,7 @@ fn generate(args: &GenerateArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         "encrypts from now on. The other keys only decrypt".to_owned()
     };
     writeln!(io.stdout, "{}: key {id} {effect}.", path_name(file))?;
-    Ok(Exit::Yes)
+    Ok(Exit::Success)
 }
 
 /// Applies `change`, which returns whether the key exists, and then prints `effect` after the key's ID.
@@ -148,7 +148,7 @@ fn change_key(
     ring.replace(&args.file)
         .map_err(|error| Failure::new(error.to_string()))?;
     writeln!(io.stdout, "{name}: key {} {effect}.", shown_id(&args.key))?;
-    Ok(Exit::Yes)
+    Ok(Exit::Success)
 }
 
 /// IDs have 16 hexadecimal digits. A longer value is not repeated, because it may be the key itself.

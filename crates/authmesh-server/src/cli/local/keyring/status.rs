@@ -42,7 +42,6 @@ pub(crate) struct KeyringStatusArgs {
     config: Option<PathBuf>,
 }
 
-/// `Exit::Yes` is exit code 0, and `Exit::No` is 1.
 pub(super) fn run(args: &KeyringStatusArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let config_path = args
         .config
@@ -159,7 +158,7 @@ fn show(file: &Path, ring: &KeyRing, counts: Option<&KeyCounts>, io: &mut Io<'_>
     }
     warn_if_readable_by_others(file, io)?;
     if missing_keys.is_empty() {
-        return Ok(Exit::Yes);
+        return Ok(Exit::Success);
     }
     io.note(
         "some values in Redis are encrypted with a key that is not in this file, so nodes that start with this file \
@@ -167,7 +166,7 @@ fn show(file: &Path, ring: &KeyRing, counts: Option<&KeyCounts>, io: &mut Io<'_>
          any values remain after that, restore the missing key as the last key in the file, and keep it until it is \
          removable",
     )?;
-    Ok(Exit::No)
+    Ok(Exit::CheckFailed)
 }
 
 pub(super) fn warn_if_readable_by_others(file: &Path, io: &mut Io<'_>) -> Result<(), Failure> {

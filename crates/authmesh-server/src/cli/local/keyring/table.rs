@@ -59,12 +59,12 @@ pub(super) fn show(file: &Path, ring: &KeyRing, settings: &config::Tokens, io: &
     }
     warn_if_readable_by_others(file, io)?;
     if missing_keys().next().is_none() {
-        return Ok(Exit::Yes);
+        return Ok(Exit::Success);
     }
     io.note(
         "a required key is missing from this file. Without that key, its sessions are terminated, and nodes that \
          start use a different signing key. Restore the missing key as the last key in the file, and keep it until \
          it is removable",
     )?;
-    Ok(Exit::No)
+    Ok(Exit::CheckFailed)
 }

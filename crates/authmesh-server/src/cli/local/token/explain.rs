@@ -69,7 +69,7 @@ pub(super) fn run(args: &TokenExplainArgs, io: &mut Io<'_>) -> Result<Exit, Fail
             Ok(token) => offline::explain(&args.rules, &token, &keys, io),
             Err(rejection) => {
                 print_rejection(io.stdout, &rejection)?;
-                Ok(Exit::No)
+                Ok(Exit::CheckFailed)
             }
         };
     }
@@ -78,7 +78,7 @@ pub(super) fn run(args: &TokenExplainArgs, io: &mut Io<'_>) -> Result<Exit, Fail
         Ok(token) => token,
         Err(rejection) => {
             print_rejection(io.stdout, &rejection)?;
-            return Ok(Exit::No);
+            return Ok(Exit::CheckFailed);
         }
     };
     let token = token.as_text();
@@ -221,9 +221,9 @@ struct RevocationDetails {
 impl Explanation {
     fn print(&self, claims: Option<&UnverifiedClaims>, io: &mut Io<'_>) -> Result<Exit, Failure> {
         let (headline, exit) = match self.decision {
-            Decision::Accepted => ("accepted", Exit::Yes),
-            Decision::Refused => ("rejected", Exit::No),
-            Decision::CouldNotTell => ("could not decide", Exit::Unknown),
+            Decision::Accepted => ("accepted", Exit::Success),
+            Decision::Refused => ("rejected", Exit::CheckFailed),
+            Decision::CouldNotTell => ("could not decide", Exit::Error),
         };
         match self.code.as_ref().or(self.outcome.as_ref()) {
             Some(detail) => writeln!(io.stdout, "{headline}: {}", sanitize(detail))?,
@@ -275,7 +275,7 @@ impl Explanation {
         }
         if let Some(revoked) = &self.revoked {
             row(io.stdout, "revoked", &revoked.describe(now))?;
-        } else if exit != Exit::Yes && !self.reason.is_empty() {
+        } else if exit != Exit::Success && !self.reason.is_empty() {
             row(io.stdout, "reason", &sanitize(&self.reason))?;
         }
         if let Some(hint) = &self.hint {

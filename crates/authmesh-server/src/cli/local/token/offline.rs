@@ -9,7 +9,6 @@ use super::{key_name, print_rejection};
 use crate::cli::common::io::{Exit, Failure, Io, Token};
 use crate::cli::common::text::{format_validity, row as print_row, sanitize};
 
-/// `rules` are the command-line options that say which tokens to accept. Exits with 0 (`Yes`) if this one is accepted.
 pub(super) fn explain(rules: &RuleArgs, token: &Token, keys: &KeySet, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let rejection = rules.check(token, keys, io)?.err();
     let now = rules.now(io);
@@ -35,7 +34,11 @@ pub(super) fn explain(rules: &RuleArgs, token: &Token, keys: &KeySet, io: &mut I
         "revoked",
         "not checked: revocations are not available offline",
     )?;
-    Ok(if rejection.is_none() { Exit::Yes } else { Exit::No })
+    Ok(if rejection.is_none() {
+        Exit::Success
+    } else {
+        Exit::CheckFailed
+    })
 }
 
 fn describe_issuer(rules: &RuleArgs, claims: &Map<String, Value>) -> Option<String> {

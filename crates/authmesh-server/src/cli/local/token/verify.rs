@@ -75,7 +75,7 @@ pub(super) fn run(args: &VerifyArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         writeln!(io.stdout, "accepted")?;
         print_token_details(io.stdout, &verdict, now)?;
     }
-    Ok(Exit::Yes)
+    Ok(Exit::Success)
 }
 
 fn verify_signature(args: &VerifyArgs, io: &mut Io<'_>, token: &Token, keys: &KeySet) -> Result<Exit, Failure> {
@@ -95,7 +95,7 @@ fn verify_signature(args: &VerifyArgs, io: &mut Io<'_>, token: &Token, keys: &Ke
     } else {
         io.stdout.write_all(jws.payload())?;
     }
-    Ok(Exit::Yes)
+    Ok(Exit::Success)
 }
 
 /// Takes the error code from [`VerifyError`], and the more precise reason from the [`JwsError`] itself.
@@ -116,5 +116,5 @@ fn reject(args: &VerifyArgs, io: &mut Io<'_>, rejection: &TokenRejection) -> Res
     } else {
         print_rejection(io.stdout, rejection)?;
     }
-    Ok(Exit::No)
+    Ok(Exit::CheckFailed)
 }

@@ -122,7 +122,7 @@ fn report(outcomes: &[RunOutcome], planned_runs: u32, io: &mut Io<'_>) -> Result
         let last_accepted = outcomes.iter().filter_map(|outcome| outcome.last_accepted).max();
         let last_accepted = format_millis(last_accepted.unwrap_or_default());
         writeln!(io.stdout, "\nA revoked token still worked after {last_accepted}.")?;
-        return Ok(Exit::No);
+        return Ok(Exit::CheckFailed);
     }
     let max_delay = outcomes.iter().filter_map(|outcome| outcome.steady_from).max();
     writeln!(
@@ -134,7 +134,7 @@ fn report(outcomes: &[RunOutcome], planned_runs: u32, io: &mut Io<'_>) -> Result
     if run_count < u64::from(planned_runs) {
         io.note("skipped the remaining runs, because all runs together are limited to 60 s")?;
     }
-    Ok(Exit::Yes)
+    Ok(Exit::Success)
 }
 
 impl Revoker<'_> {
@@ -220,13 +220,13 @@ mod tests {
         for (outcomes, exit, text, note) in [
             (
                 vec![rejected, works],
-                Exit::No,
+                Exit::CheckFailed,
                 "\nA revoked token still worked after 59000 ms.\n",
                 "ignored 2 requests that",
             ),
             (
                 vec![rejected],
-                Exit::Yes,
+                Exit::Success,
                 "\nRevoked tokens worked for at most 0 ms, in 1 run, with a request every 10 ms.\n",
                 "skipped the remaining runs",
             ),

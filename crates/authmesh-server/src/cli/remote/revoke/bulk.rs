@@ -111,7 +111,7 @@ enum Step {
 /// Why a run stopped before the end of the list.
 pub(super) struct Interruption {
     pub(super) reason: String,
-    /// The exit code: `No` (1) if the node rejected the request, `Unknown` (2) if the request failed.
+    /// `CheckFailed` if the node rejected the request, and `Error` if the request failed.
     pub(super) exit: Exit,
 }
 
@@ -119,7 +119,7 @@ impl Interruption {
     fn failure(reason: impl Into<String>) -> Self {
         Self {
             reason: reason.into(),
-            exit: Exit::Unknown,
+            exit: Exit::Error,
         }
     }
 }
@@ -177,7 +177,7 @@ pub(super) fn run(args: &RevokeArgs, list_path: &Path, io: &mut Io<'_>) -> Resul
     run.check_node(&admin, io)?;
     if !args.yes && !io.confirm(&run.describe_consequences())? {
         io.note("nothing was revoked")?;
-        return Ok(Exit::No);
+        return Ok(Exit::CheckFailed);
     }
     run.save()?;
     let path = match args.rate {
@@ -381,7 +381,10 @@ impl BulkRun<'_> {
                 Ok(BulkProblem { kind, at: Some(at) }) if kind.ends_with("/bad-value") && at < batch.len() => {
                     self.record_rejection(batch[at], reason)
                 }
-                _ if response.is_rejection() => Step::Stop(Interruption { reason, exit: Exit::No }),
+                _ if response.is_rejection() => Step::Stop(Interruption {
+                    reason,
+                    exit: Exit::CheckFailed,
+                }),
                 _ => Step::Stop(Interruption::failure(reason)),
             },
         }
@@ -439,7 +442,10 @@ impl BulkRun<'_> {
             .push(EntryProblem::new(&self.list.entries, index, reason));
         if self.journal.failed.len() >= MAX_REJECTED_LINES {
             let reason = format!("the node rejected {MAX_REJECTED_LINES} lines");
-            return Step::Stop(Interruption { reason, exit: Exit::No });
+            return Step::Stop(Interruption {
+                reason,
+                exit: Exit::CheckFailed,
+            });
         }
         Step::Progress(self.journal.next_index)
     }

@@ -1,6 +1,4 @@
-//! `authmesh revoke`: revokes tokens on every node. A *target* selects the tokens, such as those of a subject. It is
-//! *broad* if it covers many users. A `SignOutResult` is a receipt, plus the result of ending sessions at the provider.
-//! `Exit::No` is exit code 1.
+//! `authmesh revoke`: revokes tokens on every node.
 
 mod bulk;
 mod journal;
@@ -183,14 +181,14 @@ pub(crate) fn run(args: &RevokeArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
             Err(reason) => {
                 writeln!(io.stdout, "rejected")?;
                 row(io.stdout, "reason", &reason)?;
-                return Ok(Exit::No);
+                return Ok(Exit::CheckFailed);
             }
         }
     }
 
     let Some(response) = args.send(&admin, io, &targets, &mut bodies)? else {
         io.note("nothing was revoked")?;
-        return Ok(Exit::No);
+        return Ok(Exit::CheckFailed);
     };
     match response.status {
         200 => {
@@ -223,7 +221,7 @@ pub(crate) fn run(args: &RevokeArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         _ if response.is_rejection() => {
             writeln!(io.stdout, "rejected: nothing was revoked")?;
             row(io.stdout, "reason", &response.problem(&[&token_to_redact]))?;
-            Ok(Exit::No)
+            Ok(Exit::CheckFailed)
         }
         _ => Err(Failure::new(response.problem(&[&token_to_redact]))),
     }

@@ -26,16 +26,16 @@ pub(super) fn print(result: &SignOutResult, target: &str, io: &mut Io<'_>) -> Re
     Ok(())
 }
 
-/// Exit code 2 (`Unknown`) if a step failed or, with `all_live`, if a live node has not acknowledged a revocation. With
-/// `strict`, code 3 (`Doubtful`) if an ID probably matches no token, or has tokens at another issuer. Otherwise 0.
+/// `Error` if a step failed or, with `all_live`, if a live node has not acknowledged a revocation. With `strict`,
+/// `Warning` if an ID probably matches no token, or has tokens at another issuer.
 pub(super) fn select_exit(results: &[SignOutResult], all_live: bool, strict: bool) -> Exit {
     let mut effects = results.iter().flat_map(SignOutResult::list_effects);
     let has_failed = effects.any(|effect| effect.status == EffectStatus::Failed);
     if has_failed || (all_live && results.iter().any(SignOutResult::has_missing_nodes)) {
-        Exit::Unknown
+        Exit::Error
     } else if strict && results.iter().any(SignOutResult::is_doubtful) {
-        Exit::Doubtful
+        Exit::Warning
     } else {
-        Exit::Yes
+        Exit::Success
     }
 }

@@ -111,13 +111,13 @@ impl BulkRun<'_> {
         let is_doubtful = *doubtful > 0 || effects.iter().any(|effect| effect.name == Effect::OTHER_ISSUERS);
         // The exit codes are 1, 2, 3 and 0, in this order.
         Ok(if !failed.is_empty() {
-            Exit::No
+            Exit::CheckFailed
         } else if is_incomplete {
-            Exit::Unknown
+            Exit::Error
         } else if self.args.strict && is_doubtful {
-            Exit::Doubtful
+            Exit::Warning
         } else {
-            Exit::Yes
+            Exit::Success
         })
     }
 

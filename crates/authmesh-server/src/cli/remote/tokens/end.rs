@@ -1,5 +1,4 @@
-//! `authmesh tokens end`: revokes one token, or an owner's tokens of one kind. A token's *record* is its database row.
-//! The exit code `Doubtful` (3) means that the command worked, but probably revoked nothing.
+//! `authmesh tokens end`: revokes one token, or an owner's tokens of one kind.
 
 use std::collections::BTreeSet;
 
@@ -49,7 +48,7 @@ pub(super) fn run(args: &EndArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
             let response = AdminClient::new(&args.client, io)?.delete(&format!("v1/tokens/{id}"))?;
             match parse_unless_rejected::<EndResponse>(&response, io)? {
                 Some(result) => print(&result, io),
-                None => Ok(Exit::No),
+                None => Ok(Exit::CheckFailed),
             }
         }
         (None, Some(owner), Some(kind)) => revoke_by_owner(&AdminClient::new(&args.client, io)?, owner, kind, io),
@@ -65,7 +64,7 @@ fn revoke_by_owner(admin: &AdminClient, owner: &str, kind: &str, io: &mut Io<'_>
         let path = format!("v1/tokens?owner={}", url_encode(&spelling));
         let response = admin.delete(&format!("{path}&kind={}", url_encode(kind)))?;
         let Some(result) = parse_unless_rejected::<EndResponse>(&response, io)? else {
-            return Ok(Exit::No);
+            return Ok(Exit::CheckFailed);
         };
         if result.rows > 0 {
             return print(&result, io);
@@ -84,10 +83,10 @@ fn revoke_by_owner(admin: &AdminClient, owner: &str, kind: &str, io: &mut Io<'_>
             "nothing was revoked, because the owner has no record of this kind. The owner's records have these kinds: {}",
             sanitize(&Vec::from_iter(kinds).join(", "))
         ))?;
-        return Ok(Exit::Doubtful);
+        return Ok(Exit::Warning);
     }
     io.note("nothing was revoked, because no record has this owner. Check the ID, including upper and lower case")?;
-    Ok(Exit::Doubtful)
+    Ok(Exit::Warning)
 }
 
 fn print(result: &EndResponse, io: &mut Io<'_>) -> Result<Exit, Failure> {
@@ -96,5 +95,5 @@ fn print(result: &EndResponse, io: &mut Io<'_>) -> Result<Exit, Failure> {
         false => "in effect on this node, and on the other nodes shortly",
     };
     writeln!(io.stdout, "revoked {}, {extent}", count(result.rows, "token", "tokens"))?;
-    Ok(Exit::Yes)
+    Ok(Exit::Success)
 }

@@ -131,7 +131,7 @@ pub(super) fn run(args: &ImportArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         let batch;
         (batch, rest) = rest.split_at(batch_len(rest));
         let Some(response) = send(&admin, batch, io)? else {
-            return Ok(Exit::No);
+            return Ok(Exit::CheckFailed);
         };
         imported += response.imported;
         expired += response.expired;
@@ -167,7 +167,11 @@ pub(super) fn run(args: &ImportArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
             keys(conflicts)
         ))?;
     }
-    Ok(if conflicts + rejected > 0 { Exit::No } else { Exit::Yes })
+    Ok(if conflicts + rejected > 0 {
+        Exit::CheckFailed
+    } else {
+        Exit::Success
+    })
 }
 
 /// Splits a sequence of JSON objects, and of arrays of them, into keys. The node checks each key.

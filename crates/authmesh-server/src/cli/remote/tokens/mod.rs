@@ -1,5 +1,4 @@
-//! `authmesh tokens`: manages token records (API keys, sessions and the like in a database) through the admin API. To
-//! *end* a token is to revoke it. `Exit::Yes` is exit code 0, and `Exit::No` is 1.
+//! `authmesh tokens`: manages token records through the admin API.
 
 mod end;
 mod import;
@@ -136,7 +135,7 @@ fn migrate(args: &MigrateArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let result = runtime()?.block_on(database::migrate(&settings));
     result.map_err(|error| Failure::new(sanitize(&error.to_string())))?;
     writeln!(io.stdout, "the table for token records is ready")?;
-    Ok(Exit::Yes)
+    Ok(Exit::Success)
 }
 
 /// Parses the body of a successful response. If the node rejected the request, prints why and returns `None`.
@@ -169,7 +168,7 @@ fn create(args: &CreateArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     });
     let response = AdminClient::new(&args.client, io)?.post("v1/tokens", &request)?;
     let Some(api_key) = parse_unless_rejected::<NewApiKey>(&response, io)? else {
-        return Ok(Exit::No);
+        return Ok(Exit::CheckFailed);
     };
     // Only the key goes to standard output, so that it can be redirected.
     io.note(&format!(
@@ -177,7 +176,7 @@ fn create(args: &CreateArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         sanitize(&api_key.id)
     ))?;
     writeln!(io.stdout, "{}", sanitize(&api_key.value))?;
-    Ok(Exit::Yes)
+    Ok(Exit::Success)
 }
 
 /// The fields of a token record that `list` shows. Nodes of other versions may omit some.
@@ -227,7 +226,7 @@ fn list(args: &TokensListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         let after = cursor.map_or_else(String::new, |cursor| format!("&after={cursor}"));
         let response = admin.get(&format!("{path}{after}"))?;
         let Some(page) = parse_unless_rejected::<TokenRecordPage>(&response, io)? else {
-            return Ok(Exit::No);
+            return Ok(Exit::CheckFailed);
         };
         for record in page.tokens {
             let token: TokenSummary = serde_json::from_value(record.clone()).map_err(|_| unexpected())?;
@@ -248,7 +247,7 @@ fn list(args: &TokensListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     if args.json {
         let records: Vec<_> = tokens.into_iter().map(|(record, _)| record).collect();
         writeln!(io.stdout, "{}", json!({ "tokens": records, "more": has_more }))?;
-        return Ok(Exit::Yes);
+        return Ok(Exit::Success);
     }
     let titles = [
         "id",
@@ -280,7 +279,7 @@ fn list(args: &TokensListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     if has_more {
         io.note("more tokens exist. Raise --limit to list them")?;
     }
-    Ok(Exit::Yes)
+    Ok(Exit::Success)
 }
 
 /// The response of `POST /v1/tokens/rotate`. Nodes of other versions may omit every field except `replaced`.
@@ -302,7 +301,7 @@ fn rotate(args: &RotateArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let response =
         AdminClient::new(&args.client, io)?.post("v1/tokens/rotate", &json!({ "compromised": args.compromised }))?;
     let Some(rotation) = parse_unless_rejected::<RotateResponse>(&response, io)? else {
-        return Ok(Exit::No);
+        return Ok(Exit::CheckFailed);
     };
     writeln!(io.stdout, "replaced: {}", sanitize(&rotation.replaced))?;
     if rotation.signs_at > io.now {
@@ -320,7 +319,7 @@ fn rotate(args: &RotateArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
             sanitize(&rotation.may_still_sign.join(", "))
         ))?;
     }
-    Ok(Exit::Yes)
+    Ok(Exit::Success)
 }
 
 fn url_encode(text: &str) -> String {

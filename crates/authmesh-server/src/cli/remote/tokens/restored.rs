@@ -61,7 +61,7 @@ pub(super) fn run(args: &RestoredArgs, io: &mut Io<'_>) -> Result<Exit, Failure>
     loop {
         let response = admin.post_slow("v1/tokens/restored", &json!({ "after": cursor }), EXTRA_TIMEOUT)?;
         let Some(progress) = parse_unless_rejected::<RestoreProgress>(&response, io)? else {
-            return Ok(Exit::No);
+            return Ok(Exit::CheckFailed);
         };
         links += progress.links;
         if progress.next.is_none() {
@@ -85,13 +85,13 @@ pub(super) fn run(args: &RestoredArgs, io: &mut Io<'_>) -> Result<Exit, Failure>
             "API keys that were revoked after the backup are valid again. Pass the audit trail with --audit, or \
              revoke each key with `authmesh tokens end`",
         )?;
-        return Ok(Exit::Yes);
+        return Ok(Exit::Success);
     }
     let mut api_keys = 0;
     for batch in lines.chunks(MAX_BATCH_LINES) {
         let response = admin.post_slow("v1/tokens/restored", &json!({ "trail": batch }), EXTRA_TIMEOUT)?;
         let Some(replay) = parse_unless_rejected::<ReplayResponse>(&response, io)? else {
-            return Ok(Exit::No);
+            return Ok(Exit::CheckFailed);
         };
         api_keys += replay.api_keys;
     }
@@ -100,7 +100,7 @@ pub(super) fn run(args: &RestoredArgs, io: &mut Io<'_>) -> Result<Exit, Failure>
         "revoked {} that the backup had made valid again",
         count(api_keys, "API key", "API keys")
     )?;
-    Ok(Exit::Yes)
+    Ok(Exit::Success)
 }
 
 /// Returns the events of an audit trail that revoked API keys.

@@ -21,7 +21,7 @@ fn secrets_depend_on_the_client_and_the_cluster() {
     let secret = |cluster: &str, name: &str| {
         let (_folder, config) = config(cluster);
         let ran = authmesh(&["client-secret", name, "--config", &config]).run();
-        ran.exits(Exit::Yes);
+        ran.exits(Exit::Success);
         assert_eq!(ran.stderr.contains("not in server.clients"), name == "new", "{ran:?}");
         assert_eq!(ran.stdout.trim().len(), 64, "{ran:?}");
         ran.stdout
@@ -35,7 +35,7 @@ fn secrets_depend_on_the_client_and_the_cluster() {
     let (_followed, file) = config("one");
     for (name, is_known) in [("billing", true), ("a", false)] {
         let ran = authmesh(&["client-secret", name, "--follower", "--config", &file]).run();
-        assert_eq!((ran.exit, ran.stdout == first), (Exit::Yes, false), "{ran:?}");
+        assert_eq!((ran.exit, ran.stdout == first), (Exit::Success, false), "{ran:?}");
         assert_eq!(ran.stderr.contains("not in server.followers"), !is_known, "{ran:?}");
     }
     // A new encryption key changes no secret.

@@ -16,7 +16,7 @@ fn valid_configurations_have_no_problems() {
         authmesh(&["config", "check"]).env("AUTHMESH_CONFIG", &path),
     ] {
         let ran = command.run();
-        ran.exits(Exit::Yes);
+        ran.exits(Exit::Success);
         assert!(ran.stdout.starts_with("no problems: "), "{ran:?}");
         ran.prints("the proxy must overwrite these headers: X-Auth-Subject, ");
     }
@@ -26,7 +26,7 @@ fn valid_configurations_have_no_problems() {
 fn followers_without_a_key_ring_cause_a_warning() {
     let (_folder, path) = file("authmesh.toml", good() + "[server]\nfollowers = [\"orders\"]\n");
     let ran = authmesh(&["config", "check", &path]).run();
-    ran.exits(Exit::Yes).notes("cluster.key_ring_file is not set");
+    ran.exits(Exit::Success).notes("cluster.key_ring_file is not set");
 }
 
 #[test]
@@ -34,7 +34,7 @@ fn problems_are_reported_with_file_and_line() {
     let (_folder, path) = file("authmesh.toml", "[server]\nlisten = \"x\"\nno_such_key = 1\n");
     for command in ["check", "print"] {
         let ran = authmesh(&["config", command, &path]).run();
-        ran.says(Exit::No, "").notes("authmesh.toml:2: server.listen");
+        ran.says(Exit::CheckFailed, "").notes("authmesh.toml:2: server.listen");
         ran.notes("authmesh.toml:3: ").notes(" problems\n");
     }
 }
@@ -47,7 +47,7 @@ fn unusable_key_rings_are_problems() {
         format!("{}[cluster]\nkey_ring_file = \"{ring}\"\n", good()),
     );
     let ran = authmesh(&["config", "check", &path]).run();
-    ran.says(Exit::No, "").hides("s3cret");
+    ran.says(Exit::CheckFailed, "").hides("s3cret");
     ran.notes("authmesh.toml:5: cluster.key_ring_file cannot be used: key ring ");
 }
 
@@ -71,15 +71,15 @@ fn print_shows_sources_but_no_secrets() {
         .env("AUTHMESH_ADMIN_TOKEN", "correct-horse-battery-staple")
         .env("AUTHMESH_ADMIN_LISTEN", "127.0.0.1:9999")
         .run();
-    ran.exits(Exit::Yes).prints("127.0.0.1:9999");
+    ran.exits(Exit::Success).prints("127.0.0.1:9999");
     ran.prints("AUTHMESH_ADMIN_LISTEN").hides("correct-horse");
 }
 
 #[test]
 fn default_file_lacks_only_required_settings() {
     let ran = authmesh(&["config", "default"]).run();
-    ran.exits(Exit::Yes);
+    ran.exits(Exit::Success);
     let (_folder, path) = file("authmesh.toml", &ran.stdout);
     let ran = authmesh(&["config", "check", &path]).run();
-    ran.exits(Exit::No).notes("issuers[0].url");
+    ran.exits(Exit::CheckFailed).notes("issuers[0].url");
 }

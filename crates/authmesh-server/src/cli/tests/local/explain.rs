@@ -30,7 +30,7 @@ fn explanations_are_printed_as_text() {
     let token = token(&claims());
     let ran = explain_at(&stub.url, format!("{token}\n"));
     ran.says(
-        Exit::No,
+        Exit::CheckFailed,
         "rejected: revoked\n\x20 issuer   https://login.example.com (known, keys fetched 4 min ago, generation \
          17)\n\x20 subject  alice\n\x20 audience orders-api\n\x20 key      kid 2026-11-a RS256, in the current set of signing keys\n\x20 time     issued 12:01:40, valid until \
          13:01:40 UTC (in 31 min)\n\x20 revoked  subject at 12:22:03 UTC by admin/jo, why: \"password changed\", \
@@ -48,33 +48,33 @@ fn exit_code_follows_the_decision() {
     for (answer, exit, head) in [
         (
             json!({ "decision": "accepted", "reason": "accepted", "outcome": "hit" }),
-            Exit::Yes,
+            Exit::Success,
             "accepted: hit\n",
         ),
-        (json!({ "decision": "accepted" }), Exit::Yes, "accepted\n"),
+        (json!({ "decision": "accepted" }), Exit::Success, "accepted\n"),
         (
             json!({ "decision": "accepted", "outcome": "hit", "binding": { "jkt": "0ZcO", "x5t#S256": "A4Dt" } }),
-            Exit::Yes,
+            Exit::Success,
             "accepted: hit\n\x20 bound    to key 0ZcO (every request needs a DPoP proof), and to client certificate A4Dt (mutual TLS)\n",
         ),
         (
             json!({ "decision": "accepted", "outcome": "blind", "level": "l1", "age_seconds": 12, "blind_for_seconds": 90 }),
-            Exit::Yes,
+            Exit::Success,
             "accepted: blind\n\x20 served   from l1, verified 12 s ago, while the node was blind for 1 min\n",
         ),
         (
             json!({ "decision": "accepted", "outcome": "verified", "level": "source\n", "age_seconds": 0, "blind_for_seconds": null }),
-            Exit::Yes,
+            Exit::Success,
             "accepted: verified\n\x20 served   from source?, verified 0 s ago\n",
         ),
         (
             json!({ "decision": "refused", "code": "expired" }),
-            Exit::No,
+            Exit::CheckFailed,
             "rejected: expired\n",
         ),
         (
             json!({ "decision": "could_not_tell", "code": "blind" }),
-            Exit::Unknown,
+            Exit::Error,
             "could not decide: blind\n",
         ),
     ] {
@@ -98,11 +98,11 @@ fn responses_may_lack_details() {
     let revocation = json!({ "scope": "jti", "at": null, "by": null, "why": null, "not_before": null });
     let revoked = json!({ "decision": "refused", "code": "revoked", "reason": "r", "revoked": revocation });
     let stub = Stub::start(&[(PATH, 200, revoked.to_string())]);
-    explain_at(&stub.url, "a.b.c").says(Exit::No, "rejected: revoked\n  revoked  jti\n");
+    explain_at(&stub.url, "a.b.c").says(Exit::CheckFailed, "rejected: revoked\n  revoked  jti\n");
 
     let stub = Stub::start(&[(PATH, 200, answer.to_string())]);
     explain_at(&stub.url, "a.b.c").says(
-        Exit::No,
+        Exit::CheckFailed,
         "rejected: wrong_issuer\n\
          \x20 issuer   https://x?[2J (not an accepted issuer)\n\
          \x20 key      without kid, ES256\n\
@@ -132,7 +132,7 @@ fn audiences_of_the_token_are_shown() {
         let answer = json!({ "decision": "refused", "code": "wrong_audience", "reason": "r" });
         let stub = Stub::start(&[(PATH, 200, answer.to_string())]);
         explain_at(&stub.url, token(&claims_with(json!({ "aud": aud })))).says(
-            Exit::No,
+            Exit::CheckFailed,
             &format!("rejected: wrong_audience\n  subject  alice\n  audience {shown}\n  reason   r\n"),
         );
     }
@@ -147,7 +147,7 @@ fn stale_verdicts_show_the_state_of_the_provider() {
     });
     let stub = Stub::start(&[(PATH, 200, answer.to_string())]);
     explain_at(&stub.url, "opaque").says(
-        Exit::Yes,
+        Exit::Success,
         "accepted: stale\n\
              \x20 served   from l1, verified 5 min ago\n\
              \x20 issuer   https://login.example.com (known, the provider validates its tokens)\n\
@@ -210,7 +210,7 @@ fn url_option_overrides_the_variable() {
             .stdin("a.b.c")
             .at("http://127.0.0.1:1")
             .run();
-        ran.exits(Exit::Yes);
+        ran.exits(Exit::Success);
     }
 }
 
@@ -239,7 +239,7 @@ fn credential_comes_from_a_file_or_a_variable() {
         .stdin("a.b.c")
         .at(&stub.url)
         .run();
-    ran.exits(Exit::Yes);
+    ran.exits(Exit::Success);
     assert_eq!(stub.only().bearer, "Bearer from-a-file-credential");
 
     authmesh(&["token", "explain"])
@@ -278,7 +278,7 @@ fn config_option_provides_url_and_credential() {
             format!("[admin]\nlisten = \"{listen}\"\n[[issuers]]\nurl = \"{ISSUER}\"\naudience = \"orders-api\"\n");
         let (_folder, path) = file("authmesh.toml", &config);
         let asked = authmesh(&["token", "explain", "--config", &path]).stdin("a.b.c");
-        asked.env("AUTHMESH_ADMIN_TOKEN", CREDENTIAL).run().exits(Exit::Yes);
+        asked.env("AUTHMESH_ADMIN_TOKEN", CREDENTIAL).run().exits(Exit::Success);
     }
     for seen in stub.seen() {
         assert_eq!(seen.bearer, format!("Bearer {CREDENTIAL}"));
@@ -305,7 +305,7 @@ fn offline_explanations_name_the_failed_check() {
     };
     let good = token(&claims());
     explain(&good, &["--issuer", ISSUER]).says(
-        Exit::Yes,
+        Exit::Success,
         "accepted\n\
          \x20 issuer   https://login.example.com (accepted)\n\
          \x20 key      kid k1 EdDSA, in the JWKS\n\
@@ -313,7 +313,7 @@ fn offline_explanations_name_the_failed_check() {
          \x20 revoked  not checked: revocations are not available offline\n",
     );
     explain(&tampered(&good), &["--issuer", "https://other.example"]).says(
-        Exit::No,
+        Exit::CheckFailed,
         "rejected: wrong_issuer\n\
          \x20 reason   the token's issuer is not accepted here\n\
          \x20 issuer   https://login.example.com (not one of --issuer)\n\
@@ -350,7 +350,7 @@ fn offline_explanations_name_the_failed_check() {
     let ran = explain(&odd, &[]);
     ran.prints("rejected: invalid_claim").prints("beyond the year 9999");
     explain("garbage", &[]).says(
-        Exit::No,
+        Exit::CheckFailed,
         "rejected: malformed\n\
          \x20 reason   the token is malformed: it does not have three dot-separated parts\n\
          \x20 revoked  not checked: revocations are not available offline\n",

@@ -24,7 +24,7 @@ fn new_files_are_private_and_never_overwritten() {
     let path = folder.path().join("ring");
     let name = path.to_str().unwrap();
     let ran = keyring(&["generate", name]);
-    ran.exits(Exit::Yes);
+    ran.exits(Exit::Success);
     let before = fs::read_to_string(&path).unwrap();
     ran.hides(before.lines().nth(2).unwrap().split('"').nth(1).unwrap());
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
@@ -33,7 +33,7 @@ fn new_files_are_private_and_never_overwritten() {
     assert_eq!(fs::read_to_string(&path).unwrap(), before);
 
     let ran = keyring(&["generate"]);
-    ran.exits(Exit::Yes);
+    ran.exits(Exit::Success);
     fs::write(&path, &ran.stdout).unwrap();
     assert_eq!(ids(&path).len(), 1, "the output is a valid key ring");
 }
@@ -56,7 +56,7 @@ fn keys_can_be_rotated_step_by_step() {
     ran.prints(&format!("key {new} encrypts from now on"));
     assert_eq!(ids(&path), [&*new, &old]);
 
-    keyring(&["remove", &old, name]).exits(Exit::Yes);
+    keyring(&["remove", &old, name]).exits(Exit::Success);
     assert_eq!(ids(&path), [&*new]);
     // The last key cannot be removed, and unknown IDs change nothing.
     keyring(&["remove", &new, name]).fails("no sealing key");
@@ -94,7 +94,7 @@ fn status_shows_ids_but_no_keys() {
     let naming = RingFile::read(&path).unwrap().ring().unwrap().naming_id();
     let ran = keyring(&["status", name]);
     ran.says(
-        Exit::Yes,
+        Exit::Success,
         &format!(
             "key ring {name}   naming key {naming}\nkey                use\n{}   encrypts\n{}   decrypts\n",
             keys[0], keys[1]
@@ -162,7 +162,7 @@ fn status_counts_what_needs_the_keys_of_a_table() {
         line.split_whitespace().skip(1).map(str::to_owned).collect()
     };
     let ran = status();
-    ran.exits(Exit::Yes);
+    ran.exits(Exit::Success);
     assert_eq!(
         row(&ran.stdout, &keys[1]),
         ["decrypts", "1", "2", "0", "not", "yet"],
@@ -176,6 +176,6 @@ fn status_counts_what_needs_the_keys_of_a_table() {
 
     keyring(&["remove", &keys[1], &ring]);
     let ran = status();
-    ran.exits(Exit::No).prints("NOT IN FILE");
+    ran.exits(Exit::CheckFailed).prints("NOT IN FILE");
     ran.notes("Restore the missing key");
 }

@@ -15,33 +15,37 @@ fn health(url: &str) -> CommandOutput {
 
 #[test]
 fn health_is_the_answer_of_readyz() {
-    for (status, exit, stdout) in [(200, Exit::Yes, "ready\n"), (503, Exit::No, ""), (302, Exit::No, "")] {
+    for (status, exit, stdout) in [
+        (200, Exit::Success, "ready\n"),
+        (503, Exit::CheckFailed, ""),
+        (302, Exit::CheckFailed, ""),
+    ] {
         let stub = Stub::start(&[("/readyz", status, "/livez".into()), ("/livez", 200, String::new())]);
         health(&stub.url).says(exit, stdout);
         assert_eq!(stub.only().bearer, "", "no credential is needed or sent");
     }
     let closed = Stub::start(&[]).url.clone();
     let ran = health(&closed);
-    ran.says(Exit::No, "").notes("no response from");
+    ran.says(Exit::CheckFailed, "").notes("no response from");
 }
 
 #[test]
 fn every_shell_gets_completions() {
     for shell in ["bash", "elvish", "fish", "powershell", "zsh"] {
         let ran = authmesh(&["completions", shell]).run();
-        assert_eq!(ran.exit, Exit::Yes, "{shell}");
+        assert_eq!(ran.exit, Exit::Success, "{shell}");
         for word in ["revoke", "except-session", "keyring", "revocations", "marks"] {
             assert!(ran.stdout.contains(word), "{shell}: {word}");
         }
     }
-    assert_eq!(authmesh(&["completions", "tcsh"]).run().exit, Exit::Unknown);
+    assert_eq!(authmesh(&["completions", "tcsh"]).run().exit, Exit::Error);
 }
 
 #[test]
 fn every_command_has_a_manual_page() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("share/man/man1");
-    authmesh(&["man", path.to_str().unwrap()]).run().says(Exit::Yes, "");
+    authmesh(&["man", path.to_str().unwrap()]).run().says(Exit::Success, "");
     for name in [
         "authmesh",
         "authmesh-serve",

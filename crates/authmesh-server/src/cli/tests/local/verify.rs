@@ -28,7 +28,7 @@ fn valid_tokens_are_accepted() {
     let token = token(&claims());
     let ran = strict(&keys, &[]).stdin(token.as_str()).run();
     ran.says(
-        Exit::Yes,
+        Exit::Success,
         "accepted\n\
          \x20 issuer   https://login.example.com\n\
          \x20 subject  alice\n\
@@ -39,7 +39,7 @@ fn valid_tokens_are_accepted() {
     assert_eq!(ran.stderr, "");
     ran.hides(token.rsplit('.').next().unwrap());
     for padded in [format!("{token}\n"), format!("  {token}\r\n\t ")] {
-        assert_eq!(strict(&keys, &[]).stdin(padded).run().exit, Exit::Yes);
+        assert_eq!(strict(&keys, &[]).stdin(padded).run().exit, Exit::Success);
     }
 }
 
@@ -52,7 +52,7 @@ fn refusals_have_specific_codes() {
     let twice = sign_bytes(&json!({ "alg": "EdDSA" }), br#"{"iss":"a","iss":"b"}"#);
     let none = sign_bytes(&json!({ "alg": "none" }), good.to_string().as_bytes());
     let with = |changes: Value| token(&claims_with(changes));
-    assert_eq!(strict(&keys, &[]).stdin(no_kid).run().exit, Exit::Yes);
+    assert_eq!(strict(&keys, &[]).stdin(no_kid).run().exit, Exit::Success);
     for (token, code) in [
         ("not a token".to_owned(), "malformed"),
         (twice, "malformed"),
@@ -71,7 +71,7 @@ fn refusals_have_specific_codes() {
         (with(json!({ "aud": null })), "missing_claim"),
     ] {
         let ran = strict(&keys, &[]).stdin(token.as_str()).run();
-        assert_eq!(ran.exit, Exit::No, "{code}: {ran:?}");
+        assert_eq!(ran.exit, Exit::CheckFailed, "{code}: {ran:?}");
         assert!(
             ran.stdout.starts_with(&format!("rejected: {code}\n  reason   ")),
             "{code}: {ran:?}"
@@ -80,7 +80,7 @@ fn refusals_have_specific_codes() {
         let answer = ran.json();
         assert_eq!(
             (ran.exit, &answer["accepted"], &answer["code"]),
-            (Exit::No, &json!(false), &json!(code))
+            (Exit::CheckFailed, &json!(false), &json!(code))
         );
         assert!(
             answer["reason"].as_str().is_some_and(|reason| !reason.is_empty()),
@@ -104,7 +104,7 @@ fn pasted_tokens_are_cleaned_up() {
         format!("\u{feff}{good}").into_bytes(),
         utf16,
     ] {
-        assert_eq!(strict(&keys, &[]).stdin(extract_token).run().exit, Exit::Yes);
+        assert_eq!(strict(&keys, &[]).stdin(extract_token).run().exit, Exit::Success);
     }
     // Text without a token gets no verdict.
     for (text, says) in [
@@ -124,19 +124,19 @@ fn options_change_the_verdict() {
     let expired = token(&claims_with(json!({ "exp": NOW - 1 })));
     let long = token(&claims_with(json!({ "exp": NOW - 1_740 + 86_401 })));
     for (token, options, exit) in [
-        (&good, &["--algorithms", "RS256,EdDSA"][..], Exit::Yes),
-        (&good, &["--algorithms", "RS256"], Exit::No),
-        (&good, &["--typ", "application/AT+JWT"], Exit::Yes),
-        (&good, &["--typ", "logout+jwt"], Exit::No),
-        (&good, &["--typ", "logout+jwt", "--typ", "at+jwt"], Exit::Yes),
-        (&good, &["--audience", "billing-api"], Exit::Yes),
-        (&good, &["--issuer", "https://other.example"], Exit::Yes),
-        (&expired, &[], Exit::Yes),
-        (&expired, &["--leeway", "0s"], Exit::No),
-        (&good, &["--now", "1795266129"], Exit::Yes),
-        (&good, &["--now", "1795266130"], Exit::No),
-        (&long, &["--max-token-lifetime", "25h"], Exit::Yes),
-        (&good, &["--max-token-lifetime", "59m"], Exit::No),
+        (&good, &["--algorithms", "RS256,EdDSA"][..], Exit::Success),
+        (&good, &["--algorithms", "RS256"], Exit::CheckFailed),
+        (&good, &["--typ", "application/AT+JWT"], Exit::Success),
+        (&good, &["--typ", "logout+jwt"], Exit::CheckFailed),
+        (&good, &["--typ", "logout+jwt", "--typ", "at+jwt"], Exit::Success),
+        (&good, &["--audience", "billing-api"], Exit::Success),
+        (&good, &["--issuer", "https://other.example"], Exit::Success),
+        (&expired, &[], Exit::Success),
+        (&expired, &["--leeway", "0s"], Exit::CheckFailed),
+        (&good, &["--now", "1795266129"], Exit::Success),
+        (&good, &["--now", "1795266130"], Exit::CheckFailed),
+        (&long, &["--max-token-lifetime", "25h"], Exit::Success),
+        (&good, &["--max-token-lifetime", "59m"], Exit::CheckFailed),
     ] {
         let ran = strict(&keys, options).stdin(token.as_str()).run();
         assert_eq!(ran.exit, exit, "{options:?}: {ran:?}");
@@ -148,7 +148,7 @@ fn skipped_checks_are_mentioned() {
     let (_folder, keys) = key_file();
     let anonymous = token(&claims_with(json!({ "iss": null, "aud": null })));
     let ran = verify(&keys, &[]).stdin(anonymous).run();
-    ran.exits(Exit::Yes);
+    ran.exits(Exit::Success);
     assert_eq!(
         ran.stderr,
         "authmesh: the issuer is not checked, because --issuer is missing\n\
@@ -180,7 +180,7 @@ fn jws_only_prints_the_unchanged_payload() {
     verify(&keys, &["--jws-only"])
         .stdin(jws.as_str())
         .run()
-        .says(Exit::Yes, payload);
+        .says(Exit::Success, payload);
 
     let ran = verify(&keys, &["--jws-only", "--json"]).stdin(jws.as_str()).run();
     let answer = ran.json();
@@ -191,10 +191,10 @@ fn jws_only_prints_the_unchanged_payload() {
 
     // Standard output contains only the payload, so refusals go to standard error.
     let ran = verify(&keys, &["--jws-only"]).stdin(tampered(&jws)).run();
-    ran.says(Exit::No, "");
+    ran.says(Exit::CheckFailed, "");
     assert!(ran.stderr.starts_with("rejected: bad_signature\n"), "{ran:?}");
     let ran = verify(&keys, &["--jws-only", "--algorithms", "ES256"]).stdin(jws).run();
-    ran.says(Exit::No, "");
+    ran.says(Exit::CheckFailed, "");
     ran.notes("does not allow tokens that are signed with EdDSA");
 }
 
@@ -231,7 +231,7 @@ fn ignored_keys_are_listed() {
         .collect();
     let (_folder, keys) = file("keys.json", key_set(&more).to_string());
     let ran = strict(&keys, &[]).stdin(token(&claims())).run();
-    ran.exits(Exit::Yes);
+    ran.exits(Exit::Success);
     ran.notes("keys[1] (kid \"s0\"): the JWKS publishes a symmetric key");
     assert!(
         ran.stderr.contains("2 more keys are ignored") && !ran.stderr.contains("keys[9]"),
@@ -244,7 +244,7 @@ fn ignored_keys_are_listed() {
 fn input_size_is_limited() {
     let (_folder, keys) = key_file();
     let ran = strict(&keys, &[]).run_with_stdin(&mut repeat(b'a'));
-    ran.exits(Exit::No);
+    ran.exits(Exit::CheckFailed);
     assert!(ran.stdout.starts_with("rejected: too_large\n"), "{ran:?}");
     let ran = strict(&keys, &["--json"]).run_with_stdin(&mut repeat(b'a'));
     ran.prints(r#""code":"too_large""#);
@@ -265,7 +265,7 @@ fn unreadable_input_gives_no_verdict() {
 fn terminal_users_learn_how_to_end_the_input() {
     let (_folder, keys) = key_file();
     let ran = strict(&keys, &[]).typed(&token(&claims())).run();
-    ran.exits(Exit::Yes).notes("Ctrl-D");
+    ran.exits(Exit::Success).notes("Ctrl-D");
 }
 
 #[test]

@@ -119,12 +119,12 @@ fn a_file_is_revoked_after_one_question() {
         .fails("add --yes");
     for answer in ["no\n", "2500\n", ""] {
         let ran = node.revoke(&[&list]).typed(answer).run();
-        ran.says(Exit::No, "").notes("nothing was revoked");
+        ran.says(Exit::CheckFailed, "").notes("nothing was revoked");
     }
     assert_eq!((node.requests(), node.revocations()), (0, 0));
 
     let ran = revoke.typed("yes\n").run();
-    ran.says(Exit::Yes, &summary(3));
+    ran.says(Exit::Success, &summary(3));
     assert_eq!(node.revocations(), 2_500);
     let revocation = node.mesh.marks(MarkQuery::default()).marks.remove(0);
     assert_eq!(
@@ -154,12 +154,12 @@ fn values_of_a_table_are_revoked_as_what_they_are() {
             "first": { "line": 3, "reason": "not configured: refresh tokens still work" },
         }],
     });
-    assert_eq!((ran.exit, report), (Exit::Yes, expected), "{ran:?}");
+    assert_eq!((ran.exit, report), (Exit::Success, expected), "{ran:?}");
     assert_eq!(node.mesh.marks(MarkQuery::default()).marks[0].kind, "session");
 
     let clients = node.revoke(&["-", "--as", "client", "--yes"]).stdin("app\n").run();
     clients
-        .exits(Exit::Yes)
+        .exits(Exit::Success)
         .prints("revoked: 1 of 1 client\n  in effect on all nodes: 1\n");
 }
 
@@ -172,7 +172,7 @@ fn an_interrupted_list_continues_where_it_stopped() {
     let revoke = || node.revoke(&[&list, "--yes"]).run();
 
     let ran = revoke();
-    assert_eq!((ran.exit, node.revocations()), (Exit::Unknown, 1_000), "{ran:?}");
+    assert_eq!((ran.exit, node.revocations()), (Exit::Error, 1_000), "{ran:?}");
     assert!(ran.stdout.starts_with("revoked: 1,000 of 2,500 subjects\n"), "{ran:?}");
     ran.notes("run the same command again");
     let saved = std::fs::read_to_string(&progress).unwrap();
@@ -185,7 +185,7 @@ fn an_interrupted_list_continues_where_it_stopped() {
     assert!(asked.stderr.contains("1,000 of them are already revoked"), "{asked:?}");
 
     let ran = revoke();
-    ran.says(Exit::Yes, &summary(1));
+    ran.says(Exit::Success, &summary(1));
     assert_eq!(node.mesh.stats().counts.statements_made, 2_500, "each of them once");
     assert!(!Path::new(&progress).exists());
 }
@@ -195,10 +195,10 @@ fn a_list_with_rejected_entries_continues_after_a_comment_was_added() {
     let rejection = r#"{"type":"https://authmesh.dev/problems/bad-value","title":"Bad Request","detail":"odd","at":1}"#;
     let node = TestNode::start(10_000, [(2, 400, rejection), (3, 401, "")]);
     let (_folder, list) = file("leavers.txt", users(1_003));
-    assert_eq!(node.revoke(&[&list, "--yes"]).run().exit, Exit::Unknown);
+    assert_eq!(node.revoke(&[&list, "--yes"]).run().exit, Exit::Error);
     std::fs::write(&list, format!("# left in May\n{}", users(1_003))).unwrap();
     let ran = node.revoke(&[&list, "--yes"]).run();
-    ran.exits(Exit::No).prints("failed   line 1003: ");
+    ran.exits(Exit::CheckFailed).prints("failed   line 1003: ");
     assert_eq!(
         ["user-1000", "user-1001", "user-1002"].map(|user| node.is_revoked(user)),
         [true, false, true]
@@ -209,9 +209,9 @@ fn a_list_with_rejected_entries_continues_after_a_comment_was_added() {
 fn a_list_whose_last_entry_was_rejected_is_not_revoked_again() {
     let (_folder, list) = file("leavers.txt", "ann\nodd\n");
     let node = TestNode::start(10, [(1, 401, "")]);
-    assert_eq!(node.revoke(&[&list, "--yes", "--exact"]).run().exit, Exit::Unknown);
+    assert_eq!(node.revoke(&[&list, "--yes", "--exact"]).run().exit, Exit::Error);
     let ran = authmesh(&["revoke", "--subject", "ann"]).at(&node.server.url).run();
-    ran.exits(Exit::Yes);
+    ran.exits(Exit::Success);
     // The progress after both entries, in the earlier format that identifies a rejected entry by its line.
     let path = format!("{list}.progress");
     let saved: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
@@ -221,7 +221,7 @@ fn a_list_whose_last_entry_was_rejected_is_not_revoked_again() {
     });
     std::fs::write(&path, progress.to_string()).unwrap();
     let ran = node.revoke(&[&list, "--yes", "--exact"]).run();
-    assert_eq!((ran.exit, node.requests()), (Exit::No, 1), "{ran:?}");
+    assert_eq!((ran.exit, node.requests()), (Exit::CheckFailed, 1), "{ran:?}");
     ran.prints("failed   line 2: too long");
 }
 
@@ -230,7 +230,7 @@ fn an_exact_list_warns_about_a_whole_token() {
     let (node, token) = (TestNode::start(10, []), token(&claims()));
     let revoke = |args: &[&str]| node.revoke(args).stdin(format!("ann\n{token}\n")).run();
     let ran = revoke(&["-", "--yes", "--exact", "--strict"]);
-    ran.exits(Exit::Doubtful);
+    ran.exits(Exit::Warning);
     ran.prints("line 2: the subject is a whole token");
     revoke(&["-", "--exact"]).fails("add --yes").hides(&token[..40]);
 }
@@ -242,7 +242,7 @@ fn a_failed_effect_of_one_entry_is_reported_with_its_line() {
         {"at":1,"state":"committed","scope":"subject","records":"not ended"}]}"#;
     let node = TestNode::start(10, [(1, 200, response)]);
     let ran = node.revoke(&["-", "--yes"]).stdin("ann\n\nben\n").run();
-    ran.exits(Exit::Unknown);
+    ran.exits(Exit::Error);
     ran.prints("  records  1 subject, first in line 3: not ended");
 }
 
@@ -251,10 +251,10 @@ fn a_failed_effect_of_one_entry_is_reported_with_its_line() {
 fn progress_of_another_cluster_does_not_count() {
     let (_folder, list) = file("leavers.txt", users(1_500));
     let staging = TestNode::start(10_000, [(2, 401, "")]);
-    assert_eq!(staging.revoke(&[&list, "--yes"]).run().exit, Exit::Unknown);
+    assert_eq!(staging.revoke(&[&list, "--yes"]).run().exit, Exit::Error);
     let production = TestNode::start(10_000, []);
     let ran = production.revoke(&[&list, "--yes"]).run();
-    assert_eq!((ran.exit, production.revocations()), (Exit::Yes, 1_500), "{ran:?}");
+    assert_eq!((ran.exit, production.revocations()), (Exit::Success, 1_500), "{ran:?}");
     ran.notes("starts from the beginning");
 }
 
@@ -265,7 +265,7 @@ fn outages_are_waited_for_with_patience() {
     let ran = node.revoke(&["-", "--yes"]).stdin(users(2_000)).run();
     assert_eq!(
         (ran.exit, node.revocations(), node.requests()),
-        (Exit::Yes, 2_000, 5),
+        (Exit::Success, 2_000, 5),
         "{ran:?}"
     );
     assert_eq!(ran.stderr.matches("Retrying").count(), 2, "{ran:?}");
@@ -273,7 +273,7 @@ fn outages_are_waited_for_with_patience() {
     // The node stays unavailable.
     let node = TestNode::start(10, (1..=1_000).map(|at| (at, 503, busy)));
     let ran = node.revoke(&["-", "--yes"]).stdin("alice\n").run();
-    ran.exits(Exit::Unknown).notes("stopped: ");
+    ran.exits(Exit::Error).notes("stopped: ");
     ran.notes("too many statements wait");
     assert!((10..30).contains(&node.requests()), "{}", node.requests());
 }
@@ -284,13 +284,13 @@ fn refused_lines_are_named_and_the_others_revoked() {
         r#"{"type":"https://authmesh.dev/problems/bad-value","title":"Bad Request","detail":"it is odd","at":1}"#;
     let node = TestNode::start(10, [(1, 400, rejection)]);
     let ran = node.revoke(&["-", "--yes"]).stdin("# ours\nalice\nbob\ncarol\n").run();
-    assert_eq!((ran.exit, node.revocations()), (Exit::No, 2), "{ran:?}");
+    assert_eq!((ran.exit, node.revocations()), (Exit::CheckFailed, 2), "{ran:?}");
     ran.prints("  failed   line 3: ").prints("it is odd");
     let ran = node
         .revoke(&["-", "--issuer", "https://elsewhere.test", "--yes"])
         .stdin(users(2))
         .run();
-    ran.exits(Exit::No);
+    ran.exits(Exit::CheckFailed);
     assert!(
         ran.stdout.starts_with("revoked: 0 of 2") && ran.stderr.contains("not configured here"),
         "{ran:?}"
@@ -302,7 +302,7 @@ fn ids_that_look_like_mistakes_are_revoked_with_a_warning() {
     let node = TestNode::start(100, []);
     let list = "id\nCaseyJ@example.com\nnan\nNil\n123456789012345000\n#4712\nzo%C3%AB\n";
     let ran = node.revoke(&["-", "--yes"]).stdin(list).run();
-    assert_eq!((ran.exit, node.revocations()), (Exit::Yes, 8), "{ran:?}");
+    assert_eq!((ran.exit, node.revocations()), (Exit::Success, 8), "{ran:?}");
     ran.prints("warning  line 3: ");
 }
 
@@ -325,7 +325,7 @@ fn damaged_rows_are_reported_and_the_others_revoked() {
         let column = column.into_iter().flat_map(|column| ["--column", column]);
         let args: Vec<_> = ["-", "--yes"].into_iter().chain(column).collect();
         let ran = node.revoke(&args).stdin(list).run();
-        assert_eq!((ran.exit, node.revocations()), (Exit::No, 2), "{ran:?}");
+        assert_eq!((ran.exit, node.revocations()), (Exit::CheckFailed, 2), "{ran:?}");
         assert!(ran.stdout.starts_with("revoked: 2 of 6 subjects"), "{ran:?}");
         for line in lines {
             ran.prints(&format!("failed   line {line}: "));
@@ -394,7 +394,7 @@ fn a_thousand_values_take_one_request() {
         let mut revoke = authmesh(&["revoke", "--from", "-", "--yes", "--rate", "5000"]).at(&server.url);
         revoke.live = live;
         let ran = revoke.stdin(users(count)).run();
-        ran.exits(Exit::Yes);
+        ran.exits(Exit::Success);
         assert_eq!(std::mem::take(&mut *seen.lock().unwrap()), (count / 1_000, count));
         let lines = ran.stderr.lines().count();
         match live {
@@ -417,7 +417,7 @@ fn the_provider_is_asked_after_all_are_revoked() {
     let node = TestNode::start(10, answers.map(|(at, body)| (at + 1, 200, body)));
     let (_folder, list) = file("leavers.txt", "a\nb\nc\n");
     let ran = node.revoke(&[&list, "--yes"]).run();
-    assert_eq!((ran.exit, node.requests()), (Exit::Yes, 4), "{ran:?}");
+    assert_eq!((ran.exit, node.requests()), (Exit::Success, 4), "{ran:?}");
     ran.prints("provider terminated the sessions of 2 subjects (1 not found)\n");
 }
 
@@ -469,13 +469,16 @@ fn rejected_lines_are_not_sent_to_the_provider() {
     let revoke = authmesh(&["revoke", "--from", &list, "--yes"]).at(&node.url);
     let ran = revoke.run();
     assert_eq!(*processed.lock().unwrap(), ["ann", "stranger", "ben"], "{ran:?}");
-    assert!(ran.exit == Exit::No && !ran.stderr.contains("Retrying"), "{ran:?}");
+    assert!(
+        ran.exit == Exit::CheckFailed && !ran.stderr.contains("Retrying"),
+        "{ran:?}"
+    );
     ran.prints("sessions of 2 subjects (1 not found)");
 
     // The progress file has the position in the list, which includes the skipped line.
     std::fs::write(&list, "odd1\nann\nstuck\nodd2\n").unwrap();
     let ran = revoke.run();
-    ran.exits(Exit::Unknown).prints("sessions of 1 subject (0 not found)");
+    ran.exits(Exit::Error).prints("sessions of 1 subject (0 not found)");
     ran.notes("stopped: line 3: 503");
     let saved = std::fs::read_to_string(format!("{list}.progress")).unwrap();
     assert_eq!(serde_json::from_str::<Value>(&saved).unwrap()["ended"], 2);
@@ -489,7 +492,7 @@ fn users_for_whom_the_provider_fails_twice_are_named() {
     let ran = revoke("--strict").run();
     let calls = "guest1 unlucky ann guest2 guest1 unlucky guest2";
     assert_eq!(processed.lock().unwrap().join(" "), calls, "{ran:?}");
-    ran.exits(Exit::Unknown).prints("sessions of 2 subjects");
+    ran.exits(Exit::Error).prints("sessions of 2 subjects");
     ran.prints("provider line 1: failed: 400");
     ran.prints("provider line 4: failed: 400").hides("502");
     assert_eq!(revoke("--json").run().json()["provider"]["failed"][1]["line"], 4);

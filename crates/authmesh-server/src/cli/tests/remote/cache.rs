@@ -8,10 +8,10 @@ use crate::cli::tests::stub::Stub;
 #[test]
 fn clearing_says_how_far_it_has_come() {
     for (state, exit, says) in [
-        ("committed", Exit::Yes, "cleared the token cache on all nodes\n"),
+        ("committed", Exit::Success, "cleared the token cache on all nodes\n"),
         (
             "unconfirmed",
-            Exit::Unknown,
+            Exit::Error,
             "cleared on this node only. The other nodes clear their caches when Redis or the network recovers\n",
         ),
     ] {

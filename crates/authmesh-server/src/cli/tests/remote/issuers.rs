@@ -58,16 +58,16 @@ fn is_revoked(mesh: &AuthMesh, subject: &str) -> [bool; 2] {
 fn a_receipt_names_the_other_issuer_until_the_user_is_revoked_there() {
     let (server, mesh) = start();
     let ran = revoke(&server, &["--subject", "ann", "--issuer", WEB]).run();
-    ran.exits(Exit::Doubtful).prints(DESKTOP);
+    ran.exits(Exit::Warning).prints(DESKTOP);
     assert_eq!(is_revoked(&mesh, "ann"), [true, false]);
     for (subject, issuer) in [("ann", DESKTOP), ("eve@example.com", WEB)] {
         let ran = revoke(&server, &["--subject", subject, "--issuer", issuer]).run();
-        assert!(ran.exit == Exit::Yes && !ran.stdout.contains("issuers"), "{ran:?}");
+        assert!(ran.exit == Exit::Success && !ran.stdout.contains("issuers"), "{ran:?}");
     }
     let ran = revoke(&server, &["--from", "-", "--issuer", WEB])
         .stdin("ann\nben\n")
         .run();
-    ran.exits(Exit::Doubtful);
+    ran.exits(Exit::Warning);
     ran.prints("  issuers  1 subject, first in line 2: ");
 }
 
@@ -75,7 +75,7 @@ fn a_receipt_names_the_other_issuer_until_the_user_is_revoked_there() {
 fn one_command_revokes_at_all_issuers() {
     let (server, mesh) = start();
     let ran = revoke(&server, &["--subject", "ann", "--all-issuers"]).run();
-    ran.exits(Exit::Yes);
+    ran.exits(Exit::Success);
     ran.prints(&format!("revoked: subject ann at {DESKTOP}\n"));
     assert_eq!(
         [is_revoked(&mesh, "ann"), is_revoked(&mesh, "ben")],
@@ -88,7 +88,7 @@ fn one_command_revokes_at_all_issuers() {
         &["--subject", "ben", "--subject", "eve@example.com", "--all-issuers"],
     )
     .run();
-    ran.exits(Exit::Yes);
+    ran.exits(Exit::Success);
     for issuer in [WEB, DESKTOP] {
         ran.prints(&format!("subject eve@example.com at {issuer}\n"));
     }
@@ -101,11 +101,11 @@ fn one_command_revokes_at_all_issuers() {
     let summary = ran.json();
     assert_eq!(
         (ran.exit, &summary["committed"], &summary["effects"][0]["count"]),
-        (Exit::Yes, &json!(700), &json!(700)),
+        (Exit::Success, &json!(700), &json!(700)),
         "{ran:?}"
     );
     assert!((0..700).all(|n| is_revoked(&mesh, &format!("user-{n}")) == [true; 2]));
 
     let ran = revoke(&server, &["--client", "shop", "--all-issuers"]).run();
-    ran.exits(Exit::No).prints("requires `subject`");
+    ran.exits(Exit::CheckFailed).prints("requires `subject`");
 }

@@ -105,14 +105,14 @@ fn entries_revoked_plus_entries_reported_equal_entries_given() {
         let revoked: BTreeSet<_> = given.clone().filter(|index| node.is_revoked(&id(*index))).collect();
         let (intact, faulty): (BTreeSet<_>, BTreeSet<_>) = given.partition(|index| entries[*index] == Intact);
         prop_assert!(!node.is_revoked(&manager), "{ran:?}");
-        if ran.exit == Exit::Unknown {
+        if ran.exit == Exit::Error {
             prop_assert!(revoked.is_empty() && ran.stderr.contains("Nothing was revoked"));
             prop_assert!(faulty.len() > intact.len(), "a usable file was refused: {ran:?}");
             return Ok(());
         }
         let reported: Vec<_> = lines(&ran, "failed").iter().map(|line| *line as usize - 2).collect();
         prop_assert_eq!(revoked.len() + reported.len(), entries.len(), "{:?}", ran);
-        prop_assert_eq!(ran.exit == Exit::Yes, faulty.is_empty());
+        prop_assert_eq!(ran.exit == Exit::Success, faulty.is_empty());
         prop_assert_eq!((revoked, reported), (intact, Vec::from_iter(faulty)));
         Ok(())
     });
@@ -130,7 +130,7 @@ fn a_member_of_both_a_group_and_its_users_needs_a_choice() {
         ran.fails("--column /id");
     }
     assert!(!node.is_revoked("g1"));
-    revoke(&node, "/id", &group.to_string()).exits(Exit::Yes);
+    revoke(&node, "/id", &group.to_string()).exits(Exit::Success);
     assert_eq!(["g1", "u1"].map(|id| node.is_revoked(id)), [true, false]);
 }
 
@@ -152,9 +152,9 @@ fn pages_that_failed_or_are_missing_are_reported() {
     ] {
         let ran = revoke(&node, "id", &format!("{first}\n{last}\n"));
         let expected = if is_complete {
-            (Exit::Yes, vec![])
+            (Exit::Success, vec![])
         } else {
-            (Exit::No, vec![2])
+            (Exit::CheckFailed, vec![2])
         };
         assert_eq!((ran.exit, lines(&ran, "failed")), expected, "{last}");
         assert_eq!(ran.json()["committed"], 1);
@@ -177,8 +177,8 @@ fn joined_tables_with_different_headers_are_refused() {
     assert!(!node.is_revoked("u1"));
 
     let ran = revoke(&node, "id", "id,name\nu1,Ann\nid,name\nu2,Ben\n");
-    assert_eq!((ran.exit, lines(&ran, "warnings")), (Exit::Yes, vec![3]));
-    revoke(&node, "email", "email,method\nann@example.com,email\n").exits(Exit::Yes);
+    assert_eq!((ran.exit, lines(&ran, "warnings")), (Exit::Success, vec![3]));
+    revoke(&node, "email", "email,method\nann@example.com,email\n").exits(Exit::Success);
 }
 
 #[test]
@@ -194,11 +194,15 @@ fn rows_that_do_not_fit_the_header_are_reported() {
         ("a1\nid\nu1\n", 1),
     ] {
         let ran = revoke(&node, "id", text);
-        assert_eq!((ran.exit, lines(&ran, "failed")), (Exit::No, vec![line]), "{text:?}");
+        assert_eq!(
+            (ran.exit, lines(&ran, "failed")),
+            (Exit::CheckFailed, vec![line]),
+            "{text:?}"
+        );
         assert_eq!(ran.json()["committed"], 1, "{text:?}");
     }
     let ran = revoke(&node, "id", "Left in May,\nid,name\nu1,Ann\n");
-    assert_eq!((ran.exit, lines(&ran, "warnings")), (Exit::Yes, vec![1]));
+    assert_eq!((ran.exit, lines(&ran, "warnings")), (Exit::Success, vec![1]));
 }
 
 #[test]
@@ -207,7 +211,7 @@ fn any_number_of_failed_lines_is_named_and_stops_no_other() {
     let overlong = |lines: std::ops::Range<usize>| -> String { lines.map(|n| format!("{n:x>1025}\n")).collect() };
     let text = format!("{}ann\n{}ben\n", overlong(1..151), overlong(152..153));
     let ran = node.revoke(&["-", "--yes", "--exact"]).stdin(text).run();
-    ran.exits(Exit::No).prints("failed   line 100: ");
+    ran.exits(Exit::CheckFailed).prints("failed   line 100: ");
     ran.prints("failed   lines 101-150, 152: the row is longer than 1,024 bytes\n");
     assert!(node.is_revoked("ann") && node.is_revoked("ben"));
 }

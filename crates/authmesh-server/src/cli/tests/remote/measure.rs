@@ -77,7 +77,7 @@ fn a_revocation_through_authmesh_is_measured_with_fresh_tokens() {
     let ran = authmesh(&["measure", &address, "--runs", "2", "--token", &fresh])
         .at(&server.url)
         .run();
-    ran.exits(Exit::Yes);
+    ran.exits(Exit::Success);
     let lines: Vec<&str> = ran.stdout.lines().collect();
     assert!(lines[0].starts_with("run "), "{ran:?}");
     for (line, run) in [(lines[1], "1"), (lines[2], "2")] {
@@ -116,7 +116,7 @@ fn a_command_can_revoke_and_gets_the_token() {
         &revoke,
     ]);
     let ran = ran.run();
-    ran.exits(Exit::Yes);
+    ran.exits(Exit::Success);
     assert!(!ran.stdout.contains("done"), "{ran:?}");
     assert_eq!(std::fs::read_to_string(path).unwrap(), "token-1 token-1\n");
 }

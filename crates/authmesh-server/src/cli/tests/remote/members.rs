@@ -56,7 +56,7 @@ fn deleted(stub: &Stub) -> Vec<String> {
 fn members_are_listed_with_all_details() {
     let stub = forgets();
     stub.run(&["members", "list"]).says(
-        Exit::Yes,
+        Exit::Success,
         "node   incarnation    live   seen        reachable   in view   evidence       version   address          gossip\n\
          a      92b9f0c1fd05   yes    this node   yes         yes       -              0.4.1     127.0.0.1:8400   10.0.0.7:7946\n\
          b      f8b1a71ce54f   yes    12 s ago    yes         yes       awaiting ack   0.4.1     -                10.0.0.7:7946\n\
@@ -64,7 +64,7 @@ fn members_are_listed_with_all_details() {
     );
     assert_eq!(stub.only().bearer, format!("Bearer {CREDENTIAL}"));
     let ran = stub.run(&["members", "list", "--json"]);
-    ran.exits(Exit::Yes);
+    ran.exits(Exit::Success);
     assert_eq!(ran.json(), members());
     let stub = Stub::start(&[(PATH, 503, json!({ "title": "store" }).to_string())]);
     stub.run(&["members", "list"]).fails("store");
@@ -80,7 +80,7 @@ fn dead_members_are_forgotten_after_confirmation() {
     ] {
         let stub = forgets();
         let ran = forget(args).typed(typed).at(&stub.url).run();
-        ran.says(Exit::Yes, &says);
+        ran.says(Exit::Success, &says);
         assert_eq!(
             ran.stderr.contains("becomes blind and must be restarted"),
             !typed.is_empty()
@@ -89,7 +89,7 @@ fn dead_members_are_forgotten_after_confirmation() {
     }
     let stub = forgets();
     let ran = forget(&[C]).typed("no\n").at(&stub.url).run();
-    ran.says(Exit::No, "").notes("no member was removed");
+    ran.says(Exit::CheckFailed, "").notes("no member was removed");
     forget(&[C]).at(&stub.url).run().fails("add --yes");
     assert!(deleted(&stub).is_empty());
 }
@@ -103,15 +103,21 @@ fn live_members_and_the_node_itself_are_kept() {
         ("d", "no member has this name"),
     ] {
         let ran = forget(&[name, "--yes"]).at(&stub.url).run();
-        ran.exits(Exit::No);
+        ran.exits(Exit::CheckFailed);
         assert!(
             ran.stdout.starts_with("rejected: no member was removed\n") && ran.stdout.contains(why),
             "{ran:?}"
         );
     }
     assert!(deleted(&stub).is_empty());
-    forget(&["a", "--yes", "--force"]).at(&stub.url).run().exits(Exit::No);
-    forget(&["b", "--yes", "--force"]).at(&stub.url).run().exits(Exit::Yes);
+    forget(&["a", "--yes", "--force"])
+        .at(&stub.url)
+        .run()
+        .exits(Exit::CheckFailed);
+    forget(&["b", "--yes", "--force"])
+        .at(&stub.url)
+        .run()
+        .exits(Exit::Success);
     assert_eq!(deleted(&stub), [format!("{PATH}/{B}?force=true")]);
 }
 
@@ -123,11 +129,11 @@ fn ambiguous_names_require_an_incarnation() {
         (&format!("{PATH}/{C}"), 200, "{}".to_owned()),
     ]);
     let ran = forget(&["c", "--yes"]).at(&stub.url).run();
-    ran.exits(Exit::No);
+    ran.exits(Exit::CheckFailed);
     let named = format!("{B} (live), {C} (not live)");
     ran.prints("2 members have this name").prints(&named);
     let ran = forget(&[&C.to_uppercase(), "--yes"]).at(&stub.url).run();
-    ran.exits(Exit::Yes);
+    ran.exits(Exit::Success);
 }
 
 #[test]
@@ -137,7 +143,7 @@ fn refusals_of_the_node_are_shown() {
         let problem = json!({ "title": "Conflict", "detail": "the member is live" });
         let stub = node((C, status, problem));
         let ran = forget(&[C, "--yes"]).at(&stub.url).run();
-        ran.exits(Exit::No).prints("the member is live");
+        ran.exits(Exit::CheckFailed).prints("the member is live");
     }
     let stub = node((C, 503, json!({ "title": "store" })));
     forget(&[C, "--yes"]).at(&stub.url).run().fails("store");
@@ -161,18 +167,18 @@ fn without_redis_a_second_question_names_the_risk() {
     };
     let risk = "each side accepts tokens that the other side has revoked";
     for (redis, typed, exit) in [
-        ("unavailable", "yes\nyes\n", Exit::Yes),
-        ("unavailable", "yes\nno\n", Exit::No),
-        ("connected", "yes\n", Exit::Yes),
-        ("not_used", "yes\n", Exit::Yes),
+        ("unavailable", "yes\nyes\n", Exit::Success),
+        ("unavailable", "yes\nno\n", Exit::CheckFailed),
+        ("connected", "yes\n", Exit::Success),
+        ("not_used", "yes\n", Exit::Success),
     ] {
         let stub = stub(redis);
         let ran = forget(&[C]).typed(typed).at(&stub.url).run();
         ran.exits(exit);
         assert_eq!(ran.stderr.contains(risk), redis == "unavailable", "{ran:?}");
-        assert_eq!(deleted(&stub).len(), usize::from(exit == Exit::Yes));
+        assert_eq!(deleted(&stub).len(), usize::from(exit == Exit::Success));
     }
     let stub = stub("unavailable");
     forget(&[C]).at(&stub.url).run().fails(risk);
-    forget(&[C, "--yes"]).at(&stub.url).run().exits(Exit::Yes);
+    forget(&[C, "--yes"]).at(&stub.url).run().exits(Exit::Success);
 }

@@ -25,7 +25,7 @@ fn report(coherent: bool, found: Value) -> Value {
 fn consistent_nodes_give_exit_code_0() {
     let stub = Stub::start(&[(PATH, 200, report(true, json!([])).to_string())]);
     stub.run(&["observe"]).says(
-        Exit::Yes,
+        Exit::Success,
         "\
 orders?5d   consistent
   L1       100 cached tokens checked against revocations, 1 data entry checked (1 also in L2)
@@ -51,7 +51,7 @@ fn inconsistencies_are_explained_and_give_exit_code_1() {
     let body = report(true, found);
     let stub = Stub::start(&[(PATH, 200, body.to_string())]);
     let ran = stub.run(&["observe", "--sample", "7", "--peers", "2", "--channels", "0"]);
-    ran.exits(Exit::No);
+    ran.exits(Exit::CheckFailed);
     for line in [
         "orders?5d   2 inconsistencies\n",
         "\npeer_value   2 occurrences, the oldest has lasted 1 min\n",
@@ -64,7 +64,7 @@ fn inconsistencies_are_explained_and_give_exit_code_1() {
     assert_eq!(stub.only().body, json!({"sample": 7, "peers": 2, "channels": 0}));
 
     let ran = stub.run(&["observe", "--json"]);
-    ran.exits(Exit::No);
+    ran.exits(Exit::CheckFailed);
     assert_eq!(ran.json(), body);
 }
 
@@ -72,7 +72,7 @@ fn inconsistencies_are_explained_and_give_exit_code_1() {
 fn blind_nodes_give_exit_code_1() {
     let stub = Stub::start(&[(PATH, 200, report(false, json!([])).to_string())]);
     let ran = stub.run(&["observe"]);
-    ran.exits(Exit::No);
+    ran.exits(Exit::CheckFailed);
     ran.prints("blind: the node compared its L1 cache only with its own revocations");
 }
 
@@ -80,13 +80,13 @@ fn blind_nodes_give_exit_code_1() {
 fn busy_nodes_and_wrong_options_give_exit_code_2() {
     let busy = json!({"title": "busy", "detail": "this node is looking already"}).to_string();
     let stub = Stub::start(&[(PATH, 503, busy)]);
-    stub.run(&["observe"]).exits(Exit::Unknown).notes("looking already");
+    stub.run(&["observe"]).exits(Exit::Error).notes("looking already");
     for wrong in [
         ["--sample", "1001"],
         ["--peers", "17"],
         ["--channels", "65"],
         ["--sample", "-1"],
     ] {
-        stub.run(&["observe", wrong[0], wrong[1]]).exits(Exit::Unknown);
+        stub.run(&["observe", wrong[0], wrong[1]]).exits(Exit::Error);
     }
 }

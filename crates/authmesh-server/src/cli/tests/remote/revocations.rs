@@ -33,7 +33,7 @@ fn revocations_are_listed_in_a_table() {
     let stub = Stub::start(&[(LIST, 200, page(&[revocation(1), spared, jti], None))]);
     let ran = stub.run(&["revocations", "list"]);
     ran.says(
-        Exit::Yes,
+        Exit::Success,
         "\
 kind      ID hash        except         issued up to   kept until            created    by   why
 subject   010101010101   -              12:29:40       2026-11-22 13:30:40   12:29:40   jo   lost?phone
@@ -44,7 +44,7 @@ jti       030303030303   -              any time       2026-11-22 13:30:40   12:
     assert_eq!(stub.only().target, "/v1/marks?limit=100");
     let stub = Stub::start(&[(LIST, 200, page(&[], None))]);
     let ran = stub.run(&["revocations", "list", "--kind", "issuer"]);
-    ran.says(Exit::Yes, "no revocations\n");
+    ran.says(Exit::Success, "no revocations\n");
     assert_eq!(stub.only().target, "/v1/marks?limit=100&kind=issuer");
 }
 
@@ -53,7 +53,7 @@ fn pages_are_followed_but_never_in_a_loop() {
     let first = page(&[revocation(1), revocation(2)], Some(2));
     let stub = Stub::start(&[(LIST, 200, first.clone())]);
     let ran = stub.run(&["revocations", "list", "--limit", "2"]);
-    assert_eq!((ran.exit, ran.stdout.lines().count()), (Exit::Yes, 3), "{ran:?}");
+    assert_eq!((ran.exit, ran.stdout.lines().count()), (Exit::Success, 3), "{ran:?}");
     ran.notes("more revocations exist");
     let ran = stub.run(&["revocations", "list", "--limit", "2", "--json"]);
     let list = ran.json();
@@ -86,13 +86,13 @@ fn exit_code_tells_whether_a_revocation_applies() {
     ] {
         let stub = Stub::start(&[(EXPLAIN, 200, json!({ "marks": [revocation(1)] }).to_string())]);
         let ran = stub.run(&[&["revocations", "explain"], args].concat());
-        ran.exits(Exit::Yes).prints("lost?phone");
+        ran.exits(Exit::Success).prints("lost?phone");
         assert_eq!(stub.only().body, body);
         let stub = Stub::start(&[(EXPLAIN, 200, json!({ "marks": [] }).to_string())]);
         let ran = stub.run(&[&["revocations", "explain"], args].concat());
-        ran.says(Exit::No, "no revocation applies\n");
+        ran.says(Exit::CheckFailed, "no revocation applies\n");
         let ran = stub.run(&[&["revocations", "explain", "--json"], args].concat());
-        ran.says(Exit::No, "{\"marks\":[]}\n");
+        ran.says(Exit::CheckFailed, "{\"marks\":[]}\n");
     }
     let stub = Stub::start(&[]);
     stub.run(&["revocations", "explain", "--subject", "a", "--subject", "b"])
@@ -109,12 +109,12 @@ fn explained_tokens_are_not_repeated() {
             .run()
     };
     let stub = Stub::start(&[(EXPLAIN, 200, json!({ "marks": [revocation(1)] }).to_string())]);
-    assert_eq!(explain(&stub, &token).exit, Exit::Yes);
+    assert_eq!(explain(&stub, &token).exit, Exit::Success);
     assert_eq!(stub.only().body, json!({ "token": token }));
     explain(&stub, " \n").fails("standard input contains no token");
 
     let problem = json!({ "type": "x", "title": "Refused", "detail": format!("{token} does not verify") }).to_string();
-    for (status, exit) in [(422, Exit::No), (503, Exit::Unknown)] {
+    for (status, exit) in [(422, Exit::CheckFailed), (503, Exit::Error)] {
         let stub = Stub::start(&[(EXPLAIN, status, problem.clone())]);
         explain(&stub, &token).exits(exit).hides(&token);
     }
@@ -131,11 +131,7 @@ fn failed_requests_give_exit_code_2() {
         let stub = Stub::start(&[(LIST, status, body.clone()), (EXPLAIN, status, body)]);
         for args in [&["revocations", "list"][..], &["marks", "explain", "--subject", "a"]] {
             let ran = stub.run(args);
-            assert_eq!(
-                (ran.exit, ran.stdout.as_str()),
-                (Exit::Unknown, ""),
-                "{status}: {ran:?}"
-            );
+            assert_eq!((ran.exit, ran.stdout.as_str()), (Exit::Error, ""), "{status}: {ran:?}");
         }
     }
 }
@@ -145,12 +141,12 @@ fn marks_is_an_alias() {
     let found = page(&[revocation(1)], None);
     let stub = Stub::start(&[(LIST, 200, found.clone()), (EXPLAIN, 200, found)]);
     for (args, exit) in [
-        (&["list"][..], Exit::Yes),
-        (&["list", "--json"], Exit::Yes),
-        (&["explain", "--subject", "alice"], Exit::Yes),
-        (&["explain", "--subject", "alice", "--json"], Exit::Yes),
-        (&["list", "--help"], Exit::Yes),
-        (&["explain"], Exit::Unknown),
+        (&["list"][..], Exit::Success),
+        (&["list", "--json"], Exit::Success),
+        (&["explain", "--subject", "alice"], Exit::Success),
+        (&["explain", "--subject", "alice", "--json"], Exit::Success),
+        (&["list", "--help"], Exit::Success),
+        (&["explain"], Exit::Error),
     ] {
         let [command, alias] = ["revocations", "marks"].map(|name| stub.run(&[&[name], args].concat()));
         assert_eq!(command.exit, exit, "{command:?}");

@@ -25,7 +25,7 @@ fn receipts_are_printed_as_text() {
     for (changes, exit, says) in [
         (
             json!({}),
-            Exit::Yes,
+            Exit::Success,
             "revoked: subject alice\n\
              \x20 covers   tokens issued up to 12:30:40 UTC\n\
              \x20 kept     until 2026-11-22 13:30:40 UTC\n\
@@ -33,7 +33,7 @@ fn receipts_are_printed_as_text() {
         ),
         (
             json!({ "scope": "jti", "not_before": null, "single_copy": true }),
-            Exit::Yes,
+            Exit::Success,
             "revoked: subject alice\n\
              \x20 covers   all matching tokens, whenever they were issued\n\
              \x20 kept     until 2026-11-22 13:30:40 UTC\n\
@@ -41,7 +41,7 @@ fn receipts_are_printed_as_text() {
         ),
         (
             json!({ "single_copy": true, "forgotten_at_restart": true }),
-            Exit::Yes,
+            Exit::Success,
             "revoked: subject alice\n\
              \x20 covers   tokens issued up to 12:30:40 UTC\n\
              \x20 kept     until 2026-11-22 13:30:40 UTC\n\
@@ -53,7 +53,7 @@ fn receipts_are_printed_as_text() {
         ran.says(exit, says);
     }
     let ran = node(json!({ "state": "unconfirmed" })).run(&["revoke", "--subject", "alice"]);
-    ran.exits(Exit::Unknown);
+    ran.exits(Exit::Error);
     assert!(
         ran.stdout.starts_with("unconfirmed: subject alice\n")
             && ran.stdout.contains("The node keeps distributing the revocation"),
@@ -65,21 +65,25 @@ fn receipts_are_printed_as_text() {
 fn an_incomplete_sign_out_is_printed_and_exits_with_2() {
     let not_ended = json!({ "records": "not ended", "records_command": "authmesh tokens end k1" });
     for (changes, exit, says) in [
-        (json!({ "records": "pending" }), Exit::Yes, "  records  pending: a node"),
-        (not_ended, Exit::Unknown, "`authmesh tokens end k1` revokes"),
+        (
+            json!({ "records": "pending" }),
+            Exit::Success,
+            "  records  pending: a node",
+        ),
+        (not_ended, Exit::Error, "`authmesh tokens end k1` revokes"),
         (
             json!({ "clock_behind_seconds": 600 }),
-            Exit::Unknown,
+            Exit::Error,
             "the last 600 s are not revoked",
         ),
         (
             json!({ "provider": { "state": "failed", "reason": "403" } }),
-            Exit::Unknown,
+            Exit::Error,
             "  provider failed: 403.",
         ),
         (
             json!({ "provider": { "state": "ended", "again_at": NOW + 60 } }),
-            Exit::Yes,
+            Exit::Success,
             "  provider ended; revoking again at 12:31:40 UTC\n",
         ),
     ] {
@@ -102,7 +106,11 @@ fn an_id_can_start_with_a_hyphen_but_an_option_is_no_id() {
         ] {
             let stub = node(json!({}));
             let ran = stub.run(&[&["revoke"], args, &[id, "--yes"]].concat());
-            assert_eq!((ran.exit, &stub.only().body[field]), (Exit::Yes, &json!(id)), "{ran:?}");
+            assert_eq!(
+                (ran.exit, &stub.only().body[field]),
+                (Exit::Success, &json!(id)),
+                "{ran:?}"
+            );
         }
         for args in [&["marks", "explain", "--session"][..], &["tokens", "list", "--owner"]] {
             let stub = Stub::start(&[]);
@@ -127,12 +135,12 @@ fn receipts_can_be_printed_as_json() {
     let ran = node(json!({ "state": "unconfirmed" })).run(&["revoke", "--subject", "alice", "--json"]);
     let printed = ran.json();
     assert_eq!(printed["receipts"][0]["state"], "unconfirmed");
-    ran.exits(Exit::Unknown);
+    ran.exits(Exit::Error);
 
     let several = json!({ "receipts": [{ "state": "committed", "scope": "subject" }, { "state": "committed", "scope": "subject" }] });
     let stub = Stub::start(&[(PATH, 200, several.to_string())]);
     let ran = stub.run(&["revoke", "--subject", "alice", "--subject", "bob", "--json"]);
-    ran.says(Exit::Yes, &format!("{several}\n"));
+    ran.says(Exit::Success, &format!("{several}\n"));
 }
 
 #[test]
@@ -145,7 +153,7 @@ fn options_for_a_file_are_refused_without_one() {
     ] {
         let stub = node(json!({}));
         let ran = stub.run(&[&["revoke", "--subject", "alice"], &option[..]].concat());
-        ran.exits(Exit::Unknown).notes(option[0]).notes("--from");
+        ran.exits(Exit::Error).notes(option[0]).notes("--from");
     }
 }
 
@@ -154,10 +162,10 @@ fn receipts_list_confirmed_and_missing_members() {
     let member = |node: &str| json!({ "node": node, "address": "127.0.0.1:7946", "incarnation": "a1" });
     let partly = json!({ "confirmed_by": [member("b"), member("c\u{1b}")], "missing": [member("d")] });
     for (args, exit) in [
-        (&[][..], Exit::Yes),
-        (&["--confirm", "committed"], Exit::Yes),
+        (&[][..], Exit::Success),
+        (&["--confirm", "committed"], Exit::Success),
         // Committed, but one member has not confirmed.
-        (&["--confirm", "all-live"], Exit::Unknown),
+        (&["--confirm", "all-live"], Exit::Error),
     ] {
         let ran = node(partly.clone()).run(&[&["revoke", "--subject", "alice"], args].concat());
         ran.exits(exit);
@@ -166,7 +174,7 @@ fn receipts_list_confirmed_and_missing_members() {
     }
     let whole = node(json!({ "confirmed_by": [member("b")], "missing": [] }));
     let ran = whole.run(&["revoke", "--subject", "alice", "--confirm", "all-live"]);
-    ran.exits(Exit::Yes);
+    ran.exits(Exit::Success);
     assert!(!ran.stdout.contains("missing"), "{ran:?}");
 }
 
@@ -179,12 +187,12 @@ fn confirm_and_deadline_are_sent_to_the_node() {
     ] {
         let stub = node(json!({}));
         let ran = stub.run(&[&["revoke", "--subject", "alice"], args].concat());
-        ran.exits(Exit::Yes);
+        ran.exits(Exit::Success);
         assert_eq!(stub.only().body, changed(json!({ "subject": "alice" }), more));
     }
     for args in [["--deadline", "61s"], ["--deadline", "soon"], ["--confirm", "all"]] {
         let ran = authmesh(&[&["revoke", "--subject", "alice"], &args[..]].concat()).run();
-        ran.exits(Exit::Unknown);
+        ran.exits(Exit::Error);
     }
 }
 
@@ -210,7 +218,7 @@ fn options_become_fields_of_the_request() {
         ),
     ] {
         let stub = node(json!({}));
-        stub.run(&[&["revoke"], args].concat()).exits(Exit::Yes);
+        stub.run(&[&["revoke"], args].concat()).exits(Exit::Success);
         let seen = stub.only();
         assert_eq!(
             (seen.method.as_str(), seen.target.as_str(), seen.body),
@@ -228,7 +236,7 @@ fn token_is_read_from_standard_input() {
         .stdin(format!("{token}\n"))
         .at(&stub.url)
         .run();
-    ran.exits(Exit::Yes);
+    ran.exits(Exit::Success);
     assert_eq!(stub.only().body, json!({ "token": token }));
 
     for (stdin, says) in [("", "no token"), (" \n", "no token"), ("t\u{f6}ken", "U+00F6")] {
@@ -263,7 +271,7 @@ fn broad_revocations_need_confirmation() {
         assert_eq!(stub.seen(), [], "{args:?}: there was no terminal to ask at");
         for answer in ["", "\n", "y\n", "no\n", "yes please\n", "YES\n", &"yes".repeat(1_000)] {
             let ran = revoke().typed(answer).run();
-            ran.says(Exit::No, "");
+            ran.says(Exit::CheckFailed, "");
             assert!(ran.stderr.contains("nothing was revoked"), "{answer:?}: {ran:?}");
         }
         assert!(
@@ -273,7 +281,7 @@ fn broad_revocations_need_confirmation() {
 
         for answer in ["yes\n", "yes", "  yes \r\n"] {
             let ran = revoke().typed(answer).run();
-            ran.exits(Exit::Yes);
+            ran.exits(Exit::Success);
             for words in ["on every node", "1,204 matching tokens cached", "Type yes"] {
                 ran.notes(words);
             }
@@ -287,7 +295,7 @@ fn broad_revocations_need_confirmation() {
 
         // `--yes` confirms in advance, even if only the node knows the name.
         let ran = stub.run(&[&["revoke", "--yes"], args].concat());
-        assert_eq!((ran.exit, ran.stderr.as_str()), (Exit::Yes, ""), "{ran:?}");
+        assert_eq!((ran.exit, ran.stderr.as_str()), (Exit::Success, ""), "{ran:?}");
     }
 }
 
@@ -299,7 +307,7 @@ fn repeated_requests_for_confirmation_are_refusals() {
         .typed("yes\nyes\nyes\nyes\nyes\n")
         .at(&stub.url)
         .run();
-    ran.exits(Exit::No);
+    ran.exits(Exit::CheckFailed);
     assert!(ran.stdout.starts_with("rejected: nothing was revoked\n"), "{ran:?}");
     // The node may name an index that is not in the batch.
     let stub = confirming_node("c1", json!({ "at": 7 }));
@@ -307,7 +315,7 @@ fn repeated_requests_for_confirmation_are_refusals() {
         .typed("yes\n")
         .at(&stub.url)
         .run();
-    ran.exits(Exit::No);
+    ran.exits(Exit::CheckFailed);
 }
 
 #[test]
@@ -331,7 +339,7 @@ fn several_values_are_sent_as_one_batch() {
     ];
     let stub = Stub::start(&[(PATH, 200, receipts("committed"))]);
     let ran = stub.run(&args);
-    ran.exits(Exit::Yes).prints("revoked: subject alice\n");
+    ran.exits(Exit::Success).prints("revoked: subject alice\n");
     ran.prints("revoked: subject b?ob\n");
     assert_eq!(
         stub.only().body,
@@ -340,7 +348,7 @@ fn several_values_are_sent_as_one_batch() {
 
     let stub = Stub::start(&[(PATH, 200, receipts("unconfirmed"))]);
     let ran = stub.run(&args);
-    assert_eq!(ran.exit, Exit::Unknown, "one is not confirmed: {ran:?}");
+    assert_eq!(ran.exit, Exit::Error, "one is not confirmed: {ran:?}");
 
     let stub = Stub::start(&[(
         PATH,
@@ -348,7 +356,7 @@ fn several_values_are_sent_as_one_batch() {
         format!(r#"{{"receipts":[{0},{0}]}}"#, receipt(json!({ "scope": "client" }))),
     )]);
     let ran = stub.run(&["revoke", "--client", "a", "--client", "b", "--yes"]);
-    ran.exits(Exit::Yes);
+    ran.exits(Exit::Success);
     assert_eq!(
         stub.only().body,
         json!([{ "client": "a", "confirm": "a" }, { "client": "b", "confirm": "b" }])
@@ -373,13 +381,13 @@ fn excepted_token_comes_from_a_file_and_is_hidden() {
     };
     let stub = node(json!({}));
     let ran = revoke(&stub.url, &spared);
-    ran.exits(Exit::Yes);
+    ran.exits(Exit::Success);
     assert_eq!(stub.only().body, json!({ "subject": "alice", "except_token": token }));
     ran.hides(&token);
 
     let problem = json!({ "type": "x", "title": "Refused", "detail": format!("{token} is expired") }).to_string();
     let stub = Stub::start(&[(PATH, 422, problem)]);
-    revoke(&stub.url, &spared).exits(Exit::No).hides(&token);
+    revoke(&stub.url, &spared).exits(Exit::CheckFailed).hides(&token);
 
     let stub = node(json!({}));
     for content in ["", " \n", "t\u{f6}ken"] {
@@ -409,27 +417,27 @@ fn refusals_and_outages_have_different_exit_codes() {
         (
             400,
             problem("the issuer is not configured here"),
-            Exit::No,
+            Exit::CheckFailed,
             "the issuer is not configured here",
         ),
         (
             422,
             problem(&format!("{token} does not verify")),
-            Exit::No,
+            Exit::CheckFailed,
             "(not shown) does not verify",
         ),
-        (409, problem("full"), Exit::No, "full"),
-        (507, problem("too many marks"), Exit::No, "too many marks"),
-        (404, problem("unknown path"), Exit::Unknown, "Check that the URL"),
-        (404, String::new(), Exit::Unknown, "HTTP status 404"),
-        (401, problem("no"), Exit::Unknown, "Check the credential"),
-        (429, problem("slower"), Exit::Unknown, "slower"),
-        (503, problem("busy"), Exit::Unknown, "busy"),
-        (200, "{}".to_owned(), Exit::Unknown, "unexpected response from"),
+        (409, problem("full"), Exit::CheckFailed, "full"),
+        (507, problem("too many marks"), Exit::CheckFailed, "too many marks"),
+        (404, problem("unknown path"), Exit::Error, "Check that the URL"),
+        (404, String::new(), Exit::Error, "HTTP status 404"),
+        (401, problem("no"), Exit::Error, "Check the credential"),
+        (429, problem("slower"), Exit::Error, "slower"),
+        (503, problem("busy"), Exit::Error, "busy"),
+        (200, "{}".to_owned(), Exit::Error, "unexpected response from"),
         (
             200,
             receipt(json!({ "state": "maybe" })),
-            Exit::Unknown,
+            Exit::Error,
             "unexpected response from",
         ),
     ] {
@@ -453,9 +461,9 @@ fn a_name_that_no_token_has_is_doubted() {
     let stub = node(json!({ "likely": false, "doubt": doubt, "verdicts": 0 }));
     let args = ["revoke", "--subject", "ann@example.com"];
     let ran = stub.run(&args);
-    ran.exits(Exit::Yes).prints(&format!("warning  {doubt}\n"));
+    ran.exits(Exit::Success).prints(&format!("warning  {doubt}\n"));
     ran.prints("evicted  0 cached tokens\n");
-    stub.run(&[&args[..], &["--strict"]].concat()).exits(Exit::Doubtful);
+    stub.run(&[&args[..], &["--strict"]].concat()).exits(Exit::Warning);
 }
 
 #[test]
@@ -474,7 +482,7 @@ fn an_id_is_sent_as_given_unless_it_is_a_token() {
     for id in ["HarveyJones", "nan", "123456789012345000", "zo%C3%AB", "'ann'"] {
         let stub = node(json!({ "warning": "look at the ID" }));
         let ran = stub.run(&["revoke", "--subject", id]);
-        assert_eq!((ran.exit, stub.only().body), (Exit::Yes, json!({ "subject": id })));
+        assert_eq!((ran.exit, stub.only().body), (Exit::Success, json!({ "subject": id })));
         ran.prints("warning  look at the ID");
     }
     let token = token(&claims());
@@ -486,7 +494,7 @@ fn an_id_is_sent_as_given_unless_it_is_a_token() {
 fn the_receipt_says_when_the_id_could_not_be_checked() {
     let stub = node(json!({ "likely": null, "doubt": "not known yet" }));
     let ran = stub.run(&["revoke", "--subject", "ann", "--strict"]);
-    ran.exits(Exit::Yes);
+    ran.exits(Exit::Success);
     let warning = "  warning  ID not checked: no tokens seen yet\n";
     ran.prints(warning);
 }

@@ -52,12 +52,18 @@ fn status_is_shown_without_the_list_of_members() {
     blind["blind_for_seconds"] = json!(7);
     let stub = node((200, &stats()), (200, &blind), (503, &unavailable));
     let ran = stub.run(&["status"]);
-    ran.exits(Exit::No).prints("blind for 7 s").prints("members unknown");
+    ran.exits(Exit::CheckFailed)
+        .prints("blind for 7 s")
+        .prints("members unknown");
     ran.prints("Redis at 127.0.0.1:1 cannot be reached");
     let stub = node((200, &stats()), (200, &blind), (503, &unavailable));
     let ran = stub.run(&["status", "--json"]);
     let shown = ran.json();
-    assert_eq!((ran.exit, &shown["members"]), (Exit::No, &Value::Null), "{ran:?}");
+    assert_eq!(
+        (ran.exit, &shown["members"]),
+        (Exit::CheckFailed, &Value::Null),
+        "{ran:?}"
+    );
 }
 
 #[test]
@@ -90,20 +96,20 @@ fn the_node_of_the_same_environment_is_found() {
         if env[0].1.ends_with("absent") {
             command = command.env("AUTHMESH_ADMIN_LISTEN", listen);
         }
-        assert_eq!(command.run().exit, Exit::Yes, "{env:?}");
+        assert_eq!(command.run().exit, Exit::Success, "{env:?}");
     }
     // Explicit options take precedence.
     let elsewhere = authmesh(&["status"])
         .at(&stub.url)
         .env("AUTHMESH_ADMIN_LISTEN", "127.0.0.1:1");
-    assert_eq!(elsewhere.run().exit, Exit::Yes);
+    assert_eq!(elsewhere.run().exit, Exit::Success);
 }
 
 #[test]
 fn healthy_nodes_give_exit_code_0() {
     let stub = node((200, &stats()), (200, &health()), (200, &members()));
     stub.run(&["status"]).says(
-        Exit::Yes,
+        Exit::Success,
         "node orders-5d   ok, coherent, ready   1 of 2 nodes live   issuers 2 of 2 ok\n\
          \x20 uptime   2 h, version 0.4.1\n\
          \x20 hit rate 98.7 %\n\
@@ -150,7 +156,7 @@ fn unhealthy_nodes_give_exit_code_1() {
     for status in [200, 503] {
         let stub = node((200, &late), (status, &ill), (200, &members()));
         let ran = stub.run(&["status"]);
-        ran.exits(Exit::No);
+        ran.exits(Exit::CheckFailed);
         for says in [
             "blind, blind for 1 min, not ready",
             "issuers 0 of 2 ok",
@@ -226,7 +232,7 @@ fn problems_follow_the_headline() {
     });
     let changes = json!({ "status": "degraded", "problems": [problem], "blind_in_seconds": 3_500 });
     let stub = node((200, &stats()), (200, &changed(health(), changes)), (200, &members()));
-    stub.run(&["status"]).exits(Exit::No).prints(
+    stub.run(&["status"]).exits(Exit::CheckFailed).prints(
         "node orders-5d   degraded, coherent, ready, blind in 58 min   1 of 2 nodes live   issuers 1 of 2 ok\n\
          \x20 degraded https://login.example.com: rechecks fail (rechecks_failing, for 1 min)\n\
          \x20          cause: HTTP 500?\n\
@@ -239,7 +245,7 @@ fn problems_follow_the_headline() {
 fn json_combines_the_three_responses() {
     let stub = node((200, &stats()), (200, &health()), (200, &members()));
     let ran = stub.run(&["status", "--json"]);
-    ran.exits(Exit::Yes);
+    ran.exits(Exit::Success);
     let answer = ran.json();
     assert_eq!(
         answer,

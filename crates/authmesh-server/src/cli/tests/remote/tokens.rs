@@ -19,7 +19,7 @@ fn a_rotation_names_nodes_that_have_not_confirmed_it() {
     let stub = Stub::start(&[("/v1/tokens/rotate", 200, rotated(&["node-c"], 120))]);
     let command = ["tokens", "rotate", "--compromised", "old"];
     let ran = stub.run(&command);
-    ran.says(Exit::Yes, "replaced: old\n").notes("up to 2 min: node-c");
+    ran.says(Exit::Success, "replaced: old\n").notes("up to 2 min: node-c");
 
     let stub = Stub::start(&[("/v1/tokens/rotate", 200, rotated(&[], 0))]);
     assert_eq!(stub.run(&command).stderr, "");
@@ -31,7 +31,7 @@ fn a_restored_table_is_made_safe_with_the_audit_trail() {
     let stub = Stub::start(&[(RESTORED, 200, done.clone())]);
     let ran = stub.run(&["tokens", "restored"]);
     ran.says(
-        Exit::Yes,
+        Exit::Success,
         "replaced the signing keys, and revoked all sessions and 2 links and codes\n",
     );
     ran.notes("Pass the audit trail");
@@ -88,7 +88,7 @@ fn an_import_counts_new_and_existing_keys() {
             .stdin(lines.as_str())
             .at(&stub.url)
             .run();
-        ran.says(Exit::Yes, summary);
+        ran.says(Exit::Success, summary);
     }
 }
 
@@ -100,7 +100,7 @@ fn an_import_names_each_rejected_key_and_sends_the_later_batches() {
     let oversized = json!({ "label": "x".repeat(2 << 20) });
     let lines = format!("{{}}\nnull\n{{}}\n{oversized}\n{{}}\n{{}}\n{{}}\n{{}}\n");
     let ran = authmesh(&["tokens", "import"]).stdin(lines).at(&stub.url).run();
-    ran.says(Exit::No, "imported 2 keys, 1 already present, 5 rejected\n");
+    ran.says(Exit::CheckFailed, "imported 2 keys, 1 already present, 5 rejected\n");
     for line in [1, 2, 4, 5] {
         ran.notes(&format!("line {line} was rejected: "));
     }

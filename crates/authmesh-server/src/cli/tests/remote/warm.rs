@@ -26,13 +26,13 @@ fn warmed() -> String {
 fn key_sets_are_fetched_and_failures_listed() {
     let stub = Stub::start(&[(KEYS, 200, keys(true))]);
     let ran = stub.run(&["warm"]);
-    ran.says(Exit::Yes, "keys     2 of 2 JWKS fetched\n");
+    ran.says(Exit::Success, "keys     2 of 2 JWKS fetched\n");
     assert_eq!((stub.only().method.as_str(), stub.only().body), ("POST", json!({})));
 
     let stub = Stub::start(&[(KEYS, 200, keys(false))]);
     let ran = stub.run(&["warm"]);
     ran.says(
-        Exit::No,
+        Exit::CheckFailed,
         "keys     1 of 2 JWKS fetched\n  failed   https://b?: HTTP 500\n",
     );
 }
@@ -45,7 +45,10 @@ fn tokens_come_from_standard_input_in_batches() {
         .at(&stub.url)
         .stdin(tokens)
         .run();
-    ran.says(Exit::Yes, "tokens   2 of 501 tokens accepted\n  rejected 2 expired\n");
+    ran.says(
+        Exit::Success,
+        "tokens   2 of 501 tokens accepted\n  rejected 2 expired\n",
+    );
     ran.notes("500 of 501 tokens");
     let sizes: Vec<usize> = stub
         .seen()
@@ -66,7 +69,7 @@ fn unchecked_tokens_give_exit_code_1() {
     let lacking = json!({ "accepted": 0, "refused": {}, "unanswered": { "could-not-ask": 1 } }).to_string();
     let stub = Stub::start(&[(KEYS, 200, keys(true)), (TOKENS, 200, lacking)]);
     let ran = stub.run(&["warm", "--tokens", file.to_str().unwrap()]);
-    ran.exits(Exit::No).prints("failed   2 could-not-ask");
+    ran.exits(Exit::CheckFailed).prints("failed   2 could-not-ask");
     assert_eq!(stub.seen().len(), 3);
 }
 
@@ -96,11 +99,11 @@ fn tokens_quoted_by_the_node_are_hidden() {
 #[test]
 fn presets_are_listed_with_parameters_and_docs() {
     let all = authmesh(&["presets"]).run();
-    assert_eq!(all.exit, Exit::Yes);
+    assert_eq!(all.exit, Exit::Success);
     for name in presets::names() {
         let preset = presets::Preset::named(name).unwrap();
         let one = authmesh(&["presets", name]).run();
-        assert_eq!(one.exit, Exit::Yes);
+        assert_eq!(one.exit, Exit::Success);
         assert!(all.stdout.contains(&one.stdout), "{name}");
         assert!(one.stdout.contains(&format!("  name = \"{name}\"\n")));
         for parameter in preset.parameters() {
@@ -116,7 +119,7 @@ fn presets_are_listed_with_parameters_and_docs() {
     assert_eq!(json["presets"].as_array().unwrap().len(), presets::names().len());
 
     let none = authmesh(&["presets", "auth1"]).run();
-    assert_eq!(none.exit, Exit::No, "{none:?}");
+    assert_eq!(none.exit, Exit::CheckFailed, "{none:?}");
     assert!(
         none.stderr.contains("Available: oidc, auth0, ") && !none.stderr.contains("auth1"),
         "{none:?}"
