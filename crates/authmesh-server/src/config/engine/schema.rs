@@ -73,7 +73,7 @@ pub(crate) struct Section {
 
 /// A section that can be repeated, such as `[[issuers]]`. It must have `min` to `max` instances.
 #[derive(Debug)]
-pub(crate) struct Group {
+pub(crate) struct RepeatedSection {
     pub(crate) name: &'static str,
     pub(crate) min: usize,
     pub(crate) max: usize,
@@ -92,8 +92,8 @@ impl Setting {
     }
 
     /// The repeated section that contains the setting, if any.
-    pub(crate) fn group(&self) -> Option<&'static str> {
-        self.path.split_once("[]").map(|(group, _)| group)
+    pub(crate) fn repeated_section(&self) -> Option<&'static str> {
+        self.path.split_once("[]").map(|(repeated, _)| repeated)
     }
 
     /// The path with an index: `issuers[3].url`.

@@ -12,8 +12,8 @@ use crate::config::base::{rules, suggest};
 use crate::config::engine::alias;
 use crate::config::engine::inputs::Inputs;
 use crate::config::engine::kind::ValueKind;
-use crate::config::engine::schema::{self, Group};
-use crate::config::settings::catalog::{self, GROUPS, SETTINGS};
+use crate::config::engine::schema::{self, RepeatedSection};
+use crate::config::settings::catalog::{self, REPEATED_SECTIONS, SETTINGS};
 
 const PREFIX: &str = "AUTHMESH_";
 
@@ -100,7 +100,7 @@ pub fn process_environment() -> impl Iterator<Item = (String, String)> {
 ///
 /// Each diagnostic has a location, the path of its setting (empty if there is none) and a message.
 pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, problems: &mut Diagnostics, warnings: &mut Diagnostics) {
-    // For each repeated section (*group*), such as `issuers`: the indexes in use, each with its first variable.
+    // For each repeated section, such as `issuers`: the indexes in use, each with its first variable.
     let mut indexes: BTreeMap<&'static str, BTreeMap<usize, Location>> = BTreeMap::new();
     for (name, value) in &env.vars {
         let location = Location::Env {
@@ -128,12 +128,12 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, problems: &mut Dia
             }
             VariableMatch::Setting(setting, index) => (setting, index),
             VariableMatch::Ignored => continue,
-            VariableMatch::IndexTooLarge(group) => {
+            VariableMatch::IndexTooLarge(repeated) => {
                 let message = format!(
                     "has an index that is too large: at most {} sections are allowed, numbered from 0",
-                    group.max
+                    repeated.max
                 );
-                problems.push(location, group.name, message);
+                problems.push(location, repeated.name, message);
                 continue;
             }
             VariableMatch::Unknown => {
@@ -172,35 +172,35 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, problems: &mut Dia
             }
             None => {}
         }
-        if let Some(group) = setting.group() {
+        if let Some(repeated) = setting.repeated_section() {
             indexes
-                .entry(group)
+                .entry(repeated)
                 .or_default()
                 .entry(index)
                 .or_insert(location.clone());
         }
         inputs.insert(path, setting.kind.read(text, location), problems);
     }
-    for (group, indexes) in indexes {
-        add_instances(group, &indexes, inputs, problems);
+    for (repeated, indexes) in indexes {
+        add_instances(repeated, &indexes, inputs, problems);
     }
 }
 
-/// Adds the sections (*instances*) of a group, such as `issuers[2]`, that only variables define. Gaps are errors.
+/// Adds the instances of a repeated section, such as `issuers[2]`, that only variables define. Gaps are errors.
 fn add_instances(
-    group: &'static str,
+    repeated: &'static str,
     indexes: &BTreeMap<usize, Location>,
     inputs: &mut Inputs,
     problems: &mut Diagnostics,
 ) {
-    let instances = inputs.instances.entry(group).or_default();
+    let instances = inputs.instances.entry(repeated).or_default();
     for (index, location) in indexes {
         if *index > instances.len() {
             let message = format!(
-                "is set, but there is no {group}[{}]: number the sections from 0 without gaps",
+                "is set, but there is no {repeated}[{}]: number the sections from 0 without gaps",
                 instances.len()
             );
-            problems.push(location.clone(), format!("{group}[{index}]"), message);
+            problems.push(location.clone(), format!("{repeated}[{index}]"), message);
             return;
         }
         if *index == instances.len() {
@@ -212,7 +212,7 @@ fn add_instances(
 enum VariableMatch {
     /// The setting, and the index of its section if that is repeated.
     Setting(&'static schema::Setting, usize),
-    IndexTooLarge(&'static Group),
+    IndexTooLarge(&'static RepeatedSection),
     /// Not a setting, but not a mistake either.
     Ignored,
     Unknown,
@@ -230,28 +230,28 @@ fn match_variable(name: &str, value: &str) -> VariableMatch {
     if is_kubernetes_service_variable(name, value) {
         return VariableMatch::Ignored;
     }
-    if let Some((group, number, _)) = split_indexed(name) {
+    if let Some((repeated, number, _)) = split_indexed(name) {
         match number.parse::<usize>() {
-            Ok(index) if index < group.max => {
-                let setting = catalog::settings_in(Some(group.name)).find(|setting| setting.variable(index) == name);
+            Ok(index) if index < repeated.max => {
+                let setting = catalog::settings_in(Some(repeated.name)).find(|setting| setting.variable(index) == name);
                 return setting.map_or(VariableMatch::Unknown, |setting| VariableMatch::Setting(setting, index));
             }
-            _ => return VariableMatch::IndexTooLarge(group),
+            _ => return VariableMatch::IndexTooLarge(repeated),
         }
     }
     VariableMatch::Unknown
 }
 
-/// Splits `AUTHMESH_ISSUERS_3_URL` into the group, `3` and `URL`.
-fn split_indexed(name: &str) -> Option<(&'static Group, &str, &str)> {
+/// Splits `AUTHMESH_ISSUERS_3_URL` into the section, `3` and `URL`.
+fn split_indexed(name: &str) -> Option<(&'static RepeatedSection, &str, &str)> {
     let rest = name.strip_prefix(PREFIX)?;
-    GROUPS.iter().find_map(|group| {
+    REPEATED_SECTIONS.iter().find_map(|repeated| {
         let rest = rest
-            .strip_prefix(group.name.to_ascii_uppercase().as_str())?
+            .strip_prefix(repeated.name.to_ascii_uppercase().as_str())?
             .strip_prefix('_')?;
         let (number, setting_name) = rest.split_once('_')?;
         let is_number = !number.is_empty() && number.bytes().all(|b| b.is_ascii_digit());
-        is_number.then_some((group, number, setting_name))
+        is_number.then_some((repeated, number, setting_name))
     })
 }
 

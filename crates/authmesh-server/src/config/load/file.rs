@@ -72,8 +72,8 @@ impl TomlWalker<'_> {
                     let input = self.read_value(value);
                     self.inputs.insert(indexed_child, input, self.problems);
                 }
-            } else if is_plain && let Some(group) = catalog::group(&child) {
-                self.collect_group(value, location, group);
+            } else if is_plain && let Some(repeated) = catalog::repeated_section(&child) {
+                self.collect_repeated(value, location, repeated);
             } else if is_plain && catalog::is_section(&child) {
                 match value.get_ref() {
                     DeValue::Table(table) => self.collect_table(table, &indexed_child, &child),
@@ -90,8 +90,13 @@ impl TomlWalker<'_> {
     }
 
     /// Collects the instances of a repeated section, such as `[[issuers]]`.
-    fn collect_group(&mut self, value: &Spanned<DeValue<'_>>, location: Location, group: &'static schema::Group) {
-        let name = group.name;
+    fn collect_repeated(
+        &mut self,
+        value: &Spanned<DeValue<'_>>,
+        location: Location,
+        repeated: &'static schema::RepeatedSection,
+    ) {
+        let name = repeated.name;
         let DeValue::Array(items) = value.get_ref() else {
             let message = match value.get_ref() {
                 DeValue::Table(_) => format!("is a repeated section: use [[{name}]] with double brackets"),
@@ -101,11 +106,11 @@ impl TomlWalker<'_> {
             self.inputs.malformed.insert(name);
             return;
         };
-        if items.len() > group.max {
-            let message = format!("has {} entries: at most {} are allowed", items.len(), group.max);
+        if items.len() > repeated.max {
+            let message = format!("has {} entries: at most {} are allowed", items.len(), repeated.max);
             self.problems.push(location.clone(), name, message);
         }
-        for (index, item) in items.iter().take(group.max).enumerate() {
+        for (index, item) in items.iter().take(repeated.max).enumerate() {
             let location = self.file.location(item.span().start);
             let indexed_path = format!("{name}[{index}]");
             self.inputs.instances.entry(name).or_default().push(location.clone());

@@ -38,10 +38,10 @@ pub(crate) const ORDER: &[(&str, &str, bool)] = &[
     ("gossip.probe_period", "gossip.suspicion", true),
 ];
 
-/// Adjusts defaults to keep [`ORDER`], in instance `index` of the repeated section `group`. `None` selects the sections
-/// that are not repeated. If no adjustment can keep the order, nothing changes, and the checks report the conflict.
-pub(crate) fn adjust_defaults(settings: &mut ValueMap, group: Option<&str>, index: usize) {
-    let is_in_scope = |path: &str| catalog::setting(path).is_some_and(|setting| setting.group() == group);
+/// Adjusts defaults to keep [`ORDER`], in instance `index` of the section `repeated`. `None` selects the sections that
+/// are not repeated. If no adjustment can keep the order, nothing changes, and the checks report the conflict.
+pub(crate) fn adjust_defaults(settings: &mut ValueMap, repeated: Option<&str>, index: usize) {
+    let is_in_scope = |path: &str| catalog::setting(path).is_some_and(|setting| setting.repeated_section() == repeated);
     let pairs = ORDER.iter().filter(|(lesser, ..)| is_in_scope(lesser));
     let pairs: Vec<_> = pairs
         .map(|(lesser, greater, may_be_equal)| (numbered(lesser, index), numbered(greater, index), *may_be_equal))

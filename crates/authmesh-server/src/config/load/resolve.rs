@@ -13,7 +13,7 @@ use crate::config::engine::kind::{InputValue, ValueKind};
 use crate::config::engine::schema::{DefaultContext, Fallback, Setting};
 use crate::config::engine::value::Value;
 use crate::config::engine::value_map::{ValueEntry, ValueMap};
-use crate::config::settings::catalog::{self, GROUPS, SETTINGS};
+use crate::config::settings::catalog::{self, REPEATED_SECTIONS, SETTINGS};
 use crate::config::settings::preset::Preset;
 
 const NO_FILE_ADVICE: &str = "no file was read, and no variable sets an issuer. Pass --config FILE or set \
@@ -75,37 +75,37 @@ pub(crate) fn resolve(
             counts: BTreeMap::new(),
         },
     };
-    // Repeated sections ("groups") come last, because the section `danger` can make their settings optional.
+    // Repeated sections come last, because the section `danger` can make their settings optional.
     for setting in catalog::settings_in(None) {
         resolver.resolve_setting(setting, 0, &Location::Missing, None);
     }
     // Some settings must not exceed others. If the user has set one of such a pair, the other's default is adjusted.
     order::adjust_defaults(&mut resolver.resolved, None, 0);
-    for group in GROUPS {
-        let instances = inputs.instances.get(group.name).map_or(&[][..], Vec::as_slice);
+    for repeated in REPEATED_SECTIONS {
+        let instances = inputs.instances.get(repeated.name).map_or(&[][..], Vec::as_slice);
         // With a token database, the node issues its own tokens, so it needs no `[[issuers]]` section.
-        let is_own_issuer = group.name == "issuers" && resolver.resolved.is_set("tokens.database");
-        if instances.len() < group.min && !is_own_issuer && !inputs.malformed.contains(group.name) {
+        let is_own_issuer = repeated.name == "issuers" && resolver.resolved.is_set("tokens.database");
+        if instances.len() < repeated.min && !is_own_issuer && !inputs.malformed.contains(repeated.name) {
             match file {
                 Some(file) => {
                     let (path, line, column) = (Arc::clone(&file.name), None, None);
                     let location = Location::File { path, line, column };
-                    resolver.problems.push(location, group.name, group.advice);
+                    resolver.problems.push(location, repeated.name, repeated.advice);
                 }
                 None => resolver.problems.push(Location::Missing, "", NO_FILE_ADVICE),
             }
         }
-        resolver.resolved.counts.insert(group.name, instances.len());
+        resolver.resolved.counts.insert(repeated.name, instances.len());
         for (index, section_location) in instances.iter().enumerate() {
             // A *preset* supplies the settings for a known identity provider.
-            let preset = match group.name {
+            let preset = match repeated.name {
                 "issuers" => Preset::for_issuer(index, inputs, resolver.problems),
                 _ => None,
             };
-            for setting in catalog::settings_in(Some(group.name)) {
+            for setting in catalog::settings_in(Some(repeated.name)) {
                 resolver.resolve_setting(setting, index, section_location, preset.as_ref());
             }
-            order::adjust_defaults(&mut resolver.resolved, Some(group.name), index);
+            order::adjust_defaults(&mut resolver.resolved, Some(repeated.name), index);
         }
     }
     resolver.resolved
@@ -120,7 +120,7 @@ struct Resolver<'a> {
 }
 
 impl Resolver<'_> {
-    /// `index` is the number of the section within its group, and 0 outside of groups.
+    /// `index` selects the instance of a repeated section, and is 0 for other sections.
     fn resolve_setting(
         &mut self,
         setting: &'static Setting,
@@ -183,8 +183,8 @@ impl Resolver<'_> {
             Fallback::Sdk(default) => default(),
             Fallback::Computed { value, .. } => {
                 let sensitive = setting
-                    .group()
-                    .is_some_and(|group| self.resolved.flag(&format!("{group}[{index}].sensitive")));
+                    .repeated_section()
+                    .is_some_and(|repeated| self.resolved.flag(&format!("{repeated}[{index}].sensitive")));
                 let when_blind = self.resolved.value("cluster.when_blind").and_then(Value::to_toml);
                 value(&DefaultContext {
                     host_name: self.host_name,
@@ -229,15 +229,17 @@ impl ValueMap {
     /// All settings with their sources, in the order of [`SETTINGS`].
     pub(crate) fn effective(&self) -> Vec<Effective> {
         let mut out = Vec::with_capacity(self.entries.len());
-        let mut last_group: Option<&str> = None;
+        let mut last_repeated: Option<&str> = None;
         for setting in SETTINGS.iter() {
-            match setting.group() {
+            match setting.repeated_section() {
                 None => out.extend(self.effective_setting(setting, 0)),
-                Some(group) if last_group != Some(group) => {
-                    for index in 0..self.count(group) {
-                        out.extend(catalog::settings_in(Some(group)).filter_map(|s| self.effective_setting(s, index)));
+                Some(repeated) if last_repeated != Some(repeated) => {
+                    for index in 0..self.count(repeated) {
+                        out.extend(
+                            catalog::settings_in(Some(repeated)).filter_map(|s| self.effective_setting(s, index)),
+                        );
                     }
-                    last_group = Some(group);
+                    last_repeated = Some(repeated);
                 }
                 Some(_) => {}
             }

@@ -10,16 +10,21 @@ use crate::config::engine::kind::{BLIND_SERVE_LIMITS, ValueKind};
 use crate::config::engine::schema::{self, Fallback, Setting};
 use crate::config::load::env::NON_SETTING_VARIABLES;
 use crate::config::load::order::ORDER;
-use crate::config::settings::catalog::{GROUPS, SETTINGS};
+use crate::config::settings::catalog::{REPEATED_SECTIONS, SETTINGS};
 
 /// What `authmesh config settings` prints.
 #[must_use]
 pub fn settings_as_json() -> String {
     let settings: Map<String, Value> = SETTINGS.iter().map(key_and_description).collect();
     // Sections such as `issuers`, with how often each may appear.
-    let repeated_sections: Map<String, Value> = GROUPS
+    let repeated_sections: Map<String, Value> = REPEATED_SECTIONS
         .iter()
-        .map(|group| (group.name.to_owned(), json!({"min": group.min, "max": group.max})))
+        .map(|repeated| {
+            (
+                repeated.name.to_owned(),
+                json!({"min": repeated.min, "max": repeated.max}),
+            )
+        })
         .collect();
     // Pairs of settings of which one must be less than the other.
     let order: Vec<Value> = ORDER

@@ -3,7 +3,7 @@
 use crate::config::base::problem::{Diagnostics, Location};
 use crate::config::engine::schema::{Fallback, Setting};
 use crate::config::load::resolve::{Effective, Source};
-use crate::config::settings::catalog::{GROUPS, SECTIONS};
+use crate::config::settings::catalog::{REPEATED_SECTIONS, SECTIONS};
 
 /// The comments in a section are aligned after its longest `key = value` that is at most this wide.
 const MAX_ALIGNED_WIDTH: usize = 56;
@@ -55,9 +55,9 @@ fn section_path(path: &str) -> &str {
 pub(crate) fn header(section: &str) -> String {
     match section.split_once('[') {
         None => format!("[{section}]"),
-        Some((group, rest)) => match rest.split_once("].") {
-            Some((_, subsection)) => format!("[{group}.{subsection}]"),
-            None => format!("[[{group}]]"),
+        Some((repeated, rest)) => match rest.split_once("].") {
+            Some((_, subsection)) => format!("[{repeated}.{subsection}]"),
+            None => format!("[[{repeated}]]"),
         },
     }
 }
@@ -77,10 +77,10 @@ pub fn default_file() -> String {
          effective configuration.",
     );
     for section in SECTIONS {
-        // A group is a repeated section, such as `[[routes]]`. One that may be absent is commented out completely.
-        let is_optional = GROUPS
+        // A repeated section that may be absent is commented out completely.
+        let is_optional = REPEATED_SECTIONS
             .iter()
-            .any(|group| group.min == 0 && section.path.starts_with(group.name));
+            .any(|repeated| repeated.min == 0 && section.path.starts_with(repeated.name));
         // A section without a description continues the previous one, and has no header.
         if !section.doc.is_empty() {
             out.push('\n');

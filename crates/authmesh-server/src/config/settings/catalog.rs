@@ -11,18 +11,17 @@ use super::table::{
 };
 use crate::config::engine::alias;
 use crate::config::engine::declare::HasSection;
-use crate::config::engine::schema::{Group, Section, Setting};
+use crate::config::engine::schema::{RepeatedSection, Section, Setting};
 
-/// The sections that can be repeated (*groups*). `advice` is the error message if there are fewer than `min`.
-pub(crate) static GROUPS: &[Group] = &[
-    Group {
+pub(crate) static REPEATED_SECTIONS: &[RepeatedSection] = &[
+    RepeatedSection {
         name: "issuers",
         min: 1,
         max: 512,
         advice: "is missing: without an issuer, no token can be accepted. Add a section [[issuers]] with url and \
                  audience, or set AUTHMESH_ISSUERS_0_URL and AUTHMESH_ISSUERS_0_AUDIENCE.",
     },
-    Group {
+    RepeatedSection {
         name: "routes",
         min: 0,
         max: 256,
@@ -75,12 +74,14 @@ pub(crate) fn setting(path: &str) -> Option<&'static Setting> {
 }
 
 /// The settings of a repeated section or, with `None`, all settings outside of repeated sections.
-pub(crate) fn settings_in(group: Option<&str>) -> impl Iterator<Item = &'static Setting> {
-    SETTINGS.iter().filter(move |setting| setting.group() == group)
+pub(crate) fn settings_in(repeated: Option<&str>) -> impl Iterator<Item = &'static Setting> {
+    SETTINGS
+        .iter()
+        .filter(move |setting| setting.repeated_section() == repeated)
 }
 
-pub(crate) fn group(name: &str) -> Option<&'static Group> {
-    GROUPS.iter().find(|group| group.name == name)
+pub(crate) fn repeated_section(name: &str) -> Option<&'static RepeatedSection> {
+    REPEATED_SECTIONS.iter().find(|repeated| repeated.name == name)
 }
 
 /// Whether there are settings below this path.

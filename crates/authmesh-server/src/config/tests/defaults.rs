@@ -7,7 +7,7 @@ use super::*;
 use crate::config::base::problem::{Diagnostics, Location};
 use crate::config::engine::kind::ValueKind;
 use crate::config::engine::schema::Fallback;
-use crate::config::settings::catalog::{self, GROUPS, SECTIONS, SETTINGS};
+use crate::config::settings::catalog::{self, REPEATED_SECTIONS, SECTIONS, SETTINGS};
 
 #[test]
 fn defaults_and_examples_are_valid() {
@@ -33,8 +33,8 @@ fn table_matches_the_order_of_sections() {
             assert!(!seen.contains(&section), "{path} is apart from its section");
             seen.push(section);
         }
-        if let Some(group) = setting.group() {
-            assert!(GROUPS.iter().any(|g| g.name == group), "{path}");
+        if let Some(repeated) = setting.repeated_section() {
+            assert!(REPEATED_SECTIONS.iter().any(|g| g.name == repeated), "{path}");
         }
         if let Fallback::Required {
             unless: Some(switch), ..
@@ -257,7 +257,7 @@ fn settings_are_printed_once_per_section() {
     let loaded = load("[[issuers]]\nurl = \"https://b\"\naudience = \"x\"\n[[routes]]\npath = \"/\"\n");
     let expected: usize = SETTINGS
         .iter()
-        .map(|s| if s.group() == Some("issuers") { 2 } else { 1 })
+        .map(|s| if s.repeated_section() == Some("issuers") { 2 } else { 1 })
         .sum();
     assert_eq!(loaded.effective.len(), expected);
     assert_eq!(loaded.print().matches("\n[[issuers]]\n").count(), 2);
