@@ -15,7 +15,7 @@
 // The layers, from the top, each with its modules. A module imports only from those after it. `cargo xtask lint` reads this list.
 //   output:   print, describe, shape
 //   load:     build, resolve, order, file, env
-//   checks:   all, blanks, cache_api, certificates, claims, clients, routes, gossip, tokens, tls, redis, issuers, common
+//   checks:   all, empty_variables, cache_api, certificates, claims, clients, routes, gossip, tokens, tls, redis, issuers, common
 //   settings: typed, operators, preset, catalog, table, fields
 //   engine:   declare, value_map, inputs, alias, schema, kind, value
 //   base:     secret, rules, source, problem, units, suggest
@@ -39,12 +39,12 @@ mod load {
 /// Checks settings against each other, and the files that they name.
 mod checks {
     pub(crate) mod all;
-    pub(crate) mod blanks;
     pub(crate) mod cache_api;
     pub(crate) mod certificates;
     pub(crate) mod claims;
     pub(crate) mod clients;
     pub(crate) mod common;
+    pub(crate) mod empty_variables;
     pub(crate) mod gossip;
     pub(crate) mod issuers;
     pub(crate) mod redis;
@@ -103,7 +103,7 @@ pub(crate) use checks::routes::covers;
 pub(crate) use engine::kind::parse_address;
 pub use engine::value::WhenBlind;
 pub use load::env::process_environment;
-pub use load::resolve::{Effective, Source};
+pub use load::resolve::{EffectiveSetting, Source};
 pub use output::describe::settings_as_json;
 pub use output::print::default_file;
 pub use settings::fields::{
@@ -133,7 +133,7 @@ pub struct LoadedConfig {
     /// Warnings, such as enabled `danger` options. Log them at startup.
     pub warnings: Vec<ConfigProblem>,
     /// Every setting with its value and its source, in the order of the documentation. Secrets are redacted.
-    pub effective: Vec<Effective>,
+    pub effective: Vec<EffectiveSetting>,
 }
 
 impl LoadedConfig {
@@ -170,7 +170,7 @@ impl Config {
         env::collect(&env, &mut inputs, &mut problems, &mut warnings);
 
         let values = resolve::resolve(&inputs, &env, source_file.as_ref(), &mut problems);
-        checks::blanks::check(&inputs, &values, &mut problems, &mut warnings);
+        checks::empty_variables::check(&inputs, &values, &mut problems, &mut warnings);
         let effective = values.effective();
         let operators = settings::operators::read(&values, &mut problems);
         let admin_token = checks::all::run(&values, !operators.is_empty(), &mut problems, &mut warnings);

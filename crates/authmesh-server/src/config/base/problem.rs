@@ -65,7 +65,7 @@ impl ConfigProblem {
     }
 
     /// Reports a bug: the table of settings and the code disagree. Tests load every setting to rule this out.
-    pub(crate) fn defect(setting: &str) -> Self {
+    pub(crate) fn internal_error(setting: &str) -> Self {
         Self::new(
             Location::Missing,
             setting,

@@ -17,10 +17,8 @@ pub(crate) struct Setting {
 /// parsed in the same way as the value of an environment variable.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Fallback {
-    /// A fixed default.
-    Is(&'static str),
-    /// The default of the SDK.
-    Sdk(fn() -> String),
+    Fixed(&'static str),
+    SdkDefault(fn() -> String),
     /// A default that depends on the machine or on another setting.
     Computed {
         description: &'static str,
@@ -28,7 +26,9 @@ pub(crate) enum Fallback {
         value: fn(&DefaultContext<'_>) -> String,
     },
     /// No value.
-    Unset { example: &'static str },
+    Unset {
+        example: &'static str,
+    },
     /// The setting is required and must not be empty. The error message is "is missing: ", followed by `why`.
     Required {
         why: &'static str,
@@ -42,8 +42,8 @@ impl Fallback {
     /// The default, or else an example.
     pub(crate) fn example(&self) -> String {
         match self {
-            Self::Sdk(default) => default(),
-            Self::Is(text)
+            Self::SdkDefault(default) => default(),
+            Self::Fixed(text)
             | Self::Computed { example: text, .. }
             | Self::Unset { example: text }
             | Self::Required { example: text, .. } => (*text).to_owned(),

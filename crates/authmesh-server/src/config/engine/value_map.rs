@@ -127,14 +127,14 @@ impl ValueMap {
             .map_or(Location::Missing, |entry| entry.location.clone())
     }
 
-    /// Converts a value to the type of its field. `index` fills the `[]` in a `path` such as `issuers[].url`.
-    /// An error (*defect*) is a bug: the table of settings and the field disagree.
+    /// Converts a value to the type of its field. `index` fills the `[]` in a `path` such as `issuers[].url`. An error
+    /// is a bug: the table of settings and the field disagree.
     pub(crate) fn typed<T: FromValue>(&self, path: &str, index: usize) -> Result<T, ConfigProblem> {
         let path = schema::numbered(path, index);
         let entry = self.entries.get(&path);
         entry
             .and_then(|entry| T::from_value(entry.value.clone()))
-            .ok_or_else(|| ConfigProblem::defect(&path))
+            .ok_or_else(|| ConfigProblem::internal_error(&path))
     }
 }
 

@@ -1,5 +1,5 @@
 //! Builds the typed configuration from values that the module `checks` has validated. `checks` has also read the files
-//! with secrets, so a failure to read one here is reported as a bug (`defect`).
+//! with secrets, so a failure to read one here is reported as a bug.
 
 use std::path::PathBuf;
 
@@ -38,7 +38,8 @@ pub(crate) fn config(
         revocations: section(settings)?, // The section `[revocations]`.
         cache: section(settings)?,
         cache_api: CacheApi {
-            token: cache_api::read_credential(settings).map_err(|_| ConfigProblem::defect("cache_api.token_file"))?,
+            token: cache_api::read_credential(settings)
+                .map_err(|_| ConfigProblem::internal_error("cache_api.token_file"))?,
             token_file: file_unless_set(settings, "cache_api.token_file", "cache_api.token"),
             ..section(settings)?
         },
@@ -122,7 +123,7 @@ fn load_client_secret(secret: &mut Option<Secret>, file: &mut Option<PathBuf>) -
         (None, Some(path)) => {
             let min_bytes = 1;
             let content = issuers::read_secret(path, min_bytes);
-            *secret = Some(content.map_err(|_| ConfigProblem::defect("client_secret_file"))?);
+            *secret = Some(content.map_err(|_| ConfigProblem::internal_error("client_secret_file"))?);
         }
         (None, None) => {}
     }

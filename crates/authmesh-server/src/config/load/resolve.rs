@@ -49,7 +49,7 @@ impl fmt::Display for Source {
 
 /// A setting with the value that is in effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Effective {
+pub struct EffectiveSetting {
     /// Path of the setting, such as `issuers[0].url`.
     pub setting: String,
     /// The value as TOML. `None` if it is not set. Secrets are `"(redacted)"`.
@@ -179,8 +179,8 @@ impl Resolver<'_> {
 
     fn default_value(&mut self, setting: &'static Setting, index: usize, path: &str) -> Option<Value> {
         let text = match &setting.fallback {
-            Fallback::Is(text) => (*text).to_owned(),
-            Fallback::Sdk(default) => default(),
+            Fallback::Fixed(text) => (*text).to_owned(),
+            Fallback::SdkDefault(default) => default(),
             Fallback::Computed { value, .. } => {
                 let sensitive = setting
                     .repeated_section()
@@ -227,7 +227,7 @@ impl Resolver<'_> {
 
 impl ValueMap {
     /// All settings with their sources, in the order of [`SETTINGS`].
-    pub(crate) fn effective(&self) -> Vec<Effective> {
+    pub(crate) fn effective(&self) -> Vec<EffectiveSetting> {
         let mut out = Vec::with_capacity(self.entries.len());
         let mut last_repeated: Option<&str> = None;
         for setting in SETTINGS.iter() {
@@ -247,7 +247,7 @@ impl ValueMap {
         out
     }
 
-    fn effective_setting(&self, setting: &'static Setting, index: usize) -> Option<Effective> {
+    fn effective_setting(&self, setting: &'static Setting, index: usize) -> Option<EffectiveSetting> {
         let path = setting.numbered(index);
         let entry = self.entries.get(&path)?;
         let is_secret = entry.setting.kind.is_secret();
@@ -266,7 +266,7 @@ impl ValueMap {
         };
         let toml_or_redacted = |value: &Value| value.to_toml().unwrap_or_else(|| "\"(redacted)\"".to_owned());
         let value = entry.value.as_ref().map(toml_or_redacted);
-        Some(Effective {
+        Some(EffectiveSetting {
             setting: path,
             value,
             secret: is_secret,

@@ -76,10 +76,9 @@ fn key_and_description(setting: &Setting) -> (String, Value) {
 fn describe(setting: &Setting) -> Value {
     let (kind, limits) = kind_and_limits(setting);
     let mut fields = json!({"type": kind, "takes": setting.kind.describe(), "variable": setting.variable(0)});
-    // `Is` is a fixed default, and `Sdk` returns the default of the SDK.
     let default = match setting.fallback {
-        Fallback::Is(text) => Some(text.to_owned()),
-        Fallback::Sdk(text) => Some(text()),
+        Fallback::Fixed(text) => Some(text.to_owned()),
+        Fallback::SdkDefault(text) => Some(text()),
         _ => None,
     };
     if let (Value::Object(fields), Value::Object(limits)) = (&mut fields, limits) {

@@ -2,7 +2,7 @@
 
 use crate::config::base::problem::{Diagnostics, Location};
 use crate::config::engine::schema::{Fallback, Setting};
-use crate::config::load::resolve::{Effective, Source};
+use crate::config::load::resolve::{EffectiveSetting, Source};
 use crate::config::settings::catalog::{REPEATED_SECTIONS, SECTIONS};
 
 /// The comments in a section are aligned after its longest `key = value` that is at most this wide.
@@ -11,14 +11,15 @@ const MAX_ALIGNED_WIDTH: usize = 56;
 const COMMENT_WIDTH: usize = 100;
 
 /// Formats the effective configuration as TOML, with the source of each value in a comment.
-pub(crate) fn effective(settings: &[Effective]) -> String {
+pub(crate) fn effective(settings: &[EffectiveSetting]) -> String {
     let mut out = String::from("# The effective configuration. Comments show the source of each value.\n");
     for section in settings.chunk_by(|a, b| section_path(&a.setting) == section_path(&b.setting)) {
         let Some(first) = section.first() else { continue };
         out.push('\n');
         out.push_str(&header(section_path(&first.setting)));
         out.push('\n');
-        let lines: Vec<(String, &Effective)> = section.iter().map(|setting| (assignment(setting), setting)).collect();
+        let lines: Vec<(String, &EffectiveSetting)> =
+            section.iter().map(|setting| (assignment(setting), setting)).collect();
         let width = lines
             .iter()
             .map(|(line, _)| line.chars().count())
@@ -36,7 +37,7 @@ pub(crate) fn effective(settings: &[Effective]) -> String {
     out
 }
 
-fn assignment(setting: &Effective) -> String {
+fn assignment(setting: &EffectiveSetting) -> String {
     let path = setting.setting.as_str();
     let key = path.rsplit_once('.').map_or(path, |(_, key)| key);
     match &setting.value {
@@ -115,7 +116,7 @@ fn write_setting(out: &mut String, setting: &Setting, is_section_optional: bool)
     }
     let default = match &setting.fallback {
         // A fixed default, or that of the SDK, already appears in the `#key = value` line.
-        Fallback::Is(_) | Fallback::Sdk(_) => String::new(),
+        Fallback::Fixed(_) | Fallback::SdkDefault(_) => String::new(),
         Fallback::Computed { description, .. } => format!(" Default: {description}."),
         Fallback::Unset { .. } => " Default: not set.".to_owned(),
         Fallback::Required { .. } => " Required.".to_owned(),

@@ -43,7 +43,7 @@ impl PatternCheck {
 
 /// The constraints on a string setting.
 #[derive(Debug)]
-pub(crate) struct Shape {
+pub(crate) struct StringRules {
     pub(crate) max_bytes: usize,
     pub(crate) checks: Vec<PatternCheck>,
 }
@@ -64,7 +64,7 @@ fn must_not_match(pattern: impl Into<String>, counterexample: &'static str) -> P
 }
 
 /// Returns the constraints of a setting. Every setting of kind `Text` or `List` has some.
-pub(crate) fn for_setting(setting: &str) -> Option<Shape> {
+pub(crate) fn for_setting(setting: &str) -> Option<StringRules> {
     let (max_bytes, checks) = match setting {
         "cluster.name" => (64, vec![must_not_match("[^a-z0-9-]", "A")]),
         "cluster.node" | "redis.prefix" => (64, vec![must_not_match("[^A-Za-z0-9._-]", "a b")]),
@@ -149,7 +149,7 @@ pub(crate) fn for_setting(setting: &str) -> Option<Shape> {
         "telemetry.attributes" => (256, appended(printable(), must_match("(?s)^[^=]+=.", "prod"))),
         _ => return None,
     };
-    Some(Shape { max_bytes, checks })
+    Some(StringRules { max_bytes, checks })
 }
 
 /// Patterns that no string setting may match, with the reasons. The node checks them with

@@ -13,7 +13,7 @@ fn non_default_value(setting: &Setting, file: &str) -> (String, String) {
     let list = |text: &str| (text.to_owned(), format!("[\"{}\"]", text.replace(", ", "\", \"")));
     // Twice the default fits the other defaults.
     let default = match setting.fallback {
-        Fallback::Sdk(default) => default(),
+        Fallback::SdkDefault(default) => default(),
         _ => String::new(),
     };
     match setting.kind {
@@ -25,7 +25,7 @@ fn non_default_value(setting: &Setting, file: &str) -> (String, String) {
         ValueKind::Duration { .. } if !default.is_empty() => {
             quoted(&format_duration(parse_duration(&default).unwrap() * 2))
         }
-        ValueKind::Bool if matches!(setting.fallback, Fallback::Is("true")) => ("false".into(), "false".into()),
+        ValueKind::Bool if matches!(setting.fallback, Fallback::Fixed("true")) => ("false".into(), "false".into()),
         ValueKind::Bool => ("true".into(), "true".into()),
         ValueKind::Count { max, .. } => (max.to_string(), max.to_string()),
         ValueKind::Duration { max, .. } => quoted(&format_duration(max)),

@@ -113,7 +113,7 @@ fn reference_of_the_configuration_is_up_to_date() {
         for setting in section.settings.iter().flatten() {
             let default = match &setting.fallback {
                 _ if setting.kind.is_secret() => format!("only as `{}`", setting.variable(0)),
-                Fallback::Is(_) | Fallback::Sdk(_) => format!("`{}`", print::example(setting)),
+                Fallback::Fixed(_) | Fallback::SdkDefault(_) => format!("`{}`", print::example(setting)),
                 Fallback::Computed { description, .. } => cell(description),
                 Fallback::Unset { .. } => "not set".to_owned(),
                 Fallback::Required { .. } => "required".to_owned(),

@@ -1,10 +1,6 @@
 //! Settings of issuers: their identity, requests to them, and their keys.
 //!
-//! In `settings!`, the doc comments are shown to users, and a field's default and accepted values follow the `=`. `Is`
-//! is a fixed default, and `Unset` means that there is none. A field without `=` is a nested section. A block without
-//! `pub struct` describes the fields of an SDK type, and takes their defaults from the value after `..`. The two
-//! numbers of `count`, `seconds`, `millis` and `list` are a minimum and a maximum (for `list`, of its length). `text`
-//! and `list` also take a noun for error messages, and a function that checks a string.
+//! The doc comments in `settings!` are shown to users. The module `declare` describes the syntax.
 
 use authmesh_core::{KeyPolicy, Rules, UpstreamRules};
 
@@ -41,11 +37,11 @@ settings! {
         }, text("a URL", rules::issuer);
         /// How tokens are verified. "signature" verifies the token's signature on this node. "introspection" (RFC 7662)
         /// and "userinfo" call the provider for each new token and cache the response.
-        pub validate: Validate = Is("signature"), ValueKind::OneOf(Validate::KEYWORDS);
+        pub validate: Validate = Fixed("signature"), ValueKind::OneOf(Validate::KEYWORDS);
         /// Whether the node also confirms signed tokens with the provider, in the background. A user who is disabled at
         /// the provider then loses access within upstream.lifetime. While the provider is unavailable, the signature
         /// decides. Requires validate = "signature".
-        pub recheck: Recheck = Is("off"), ValueKind::OneOf(Recheck::KEYWORDS);
+        pub recheck: Recheck = Fixed("off"), ValueKind::OneOf(Recheck::KEYWORDS);
         /// The identifiers of your service at the provider. A token's "aud" claim must contain one of them.
         pub audience: Vec<String> = Required {
             why: "a token for any service would be accepted. Set your audience, or set danger.any_audience = true.",
@@ -54,30 +50,30 @@ settings! {
         }, list("audiences", 0, 64, rules::audience);
         /// Whether tokens without an audience are accepted. If a token has an audience, the audience must still match.
         /// Enable this for Clerk, which omits the audience if the token request had no Origin header.
-        pub audience_optional: bool = Is("false"), ValueKind::Bool;
+        pub audience_optional: bool = Fixed("false"), ValueKind::Bool;
         /// URL of the JWKS (the issuer's signing keys). If not set, the URL comes from the discovery document
         /// (/.well-known/openid-configuration).
         pub jwks_url: Option<String> = Unset { example: "https://login.example.com/keys" },
             text("a URL", rules::jwks_url);
         /// Accepted signature algorithms. Unsigned (none) and symmetric (HS*) tokens are never accepted.
-        pub algorithms: Vec<String> = Is("RS256,RS384,RS512,PS256,PS384,PS512,ES256,ES384,EdDSA"),
+        pub algorithms: Vec<String> = Fixed("RS256,RS384,RS512,PS256,PS384,PS512,ES256,ES384,EdDSA"),
             list("algorithm names", 1, 10, rules::algorithm);
         /// Accepted values of the "typ" header. An empty list accepts "JWT", "at+jwt" and tokens without the header.
         /// List only "at+jwt" to accept access tokens (RFC 9068) and reject ID tokens.
-        pub typ: Vec<String> = Is(""), list("media types", 0, 16, rules::typ);
+        pub typ: Vec<String> = Fixed(""), list("media types", 0, 16, rules::typ);
         /// Allowed clock skew when checking exp, nbf and iat.
-        pub leeway: Duration = Is("30s"), seconds(0, 300);
+        pub leeway: Duration = Fixed("30s"), seconds(0, 300);
         /// Maximum lifetime of a token, from iat to exp. Tokens with a longer lifetime are rejected, because a
         /// revocation must outlive every token that it revokes.
-        pub max_token_lifetime: Duration = Is("24h"), seconds(60, 168 * HOUR);
+        pub max_token_lifetime: Duration = Fixed("24h"), seconds(60, 168 * HOUR);
         /// Claims that every token must have, in addition to the claims that authmesh always requires.
-        pub required_claims: Vec<String> = Is(""), list("claim names", 0, 64, rules::claim_name);
+        pub required_claims: Vec<String> = Fixed(""), list("claim names", 0, 64, rules::claim_name);
         /// Named claims for use in routes and headers. An entry maps a name to a JSON pointer into the token, such as
         /// "tenant=/org_id". An entry replaces the preset's claim of the same name.
-        pub claims: Vec<(String, String)> = Is(""), list("claims, each \"name=/pointer\",", 0, 32, rules::named_claim);
+        pub claims: Vec<(String, String)> = Fixed(""), list("claims, each \"name=/pointer\",", 0, 32, rules::named_claim);
         /// Whether tokens must be bound to a key (DPoP) or to a client certificate (mutual TLS), which makes a stolen
         /// token useless. If false, unbound tokens are accepted as bearer tokens.
-        pub require_bound: bool = Is("false"), ValueKind::Bool;
+        pub require_bound: bool = Fixed("false"), ValueKind::Bool;
         /// The preset for the issuer's provider, if any.
         pub preset: Option<IssuerPreset>;
         /// HTTP client settings for requests to the provider.
@@ -134,9 +130,9 @@ settings! {
     /// HTTP client settings for requests to the provider.
     pub struct IssuerHttp in "issuers[].http" {
         /// Timeout for connecting to the provider, including the TLS handshake.
-        pub connect_timeout: Duration = Is("2s"), millis(50, 60_000);
+        pub connect_timeout: Duration = Fixed("2s"), millis(50, 60_000);
         /// Timeout for a whole request to the provider, including connecting and reading the response body.
-        pub total_timeout: Duration = Is("5s"), millis(50, 60_000);
+        pub total_timeout: Duration = Fixed("5s"), millis(50, 60_000);
         /// PEM file with additional root certificates, for a provider that uses a private certificate authority. The
         /// file is reloaded when it changes.
         pub ca_file: Option<PathBuf> = Unset { example: "/etc/ssl/private-ca.pem" }, ValueKind::File;
@@ -152,19 +148,19 @@ settings! {
     pub struct IssuerLogout in "issuers[].logout" {
         /// Client IDs of your applications at the provider. A logout token's "aud" claim must contain one of them. If
         /// the list is empty, all logout tokens from this issuer are rejected.
-        pub client_ids: Vec<String> = Is(""), list("client IDs", 0, 64, rules::audience);
+        pub client_ids: Vec<String> = Fixed(""), list("client IDs", 0, 64, rules::audience);
         /// Whether logout tokens must have the "typ" header "logout+jwt". If false, "JWT" and a missing header are also
         /// accepted, because some providers send such tokens. Enable this if your provider sends "logout+jwt".
-        pub require_typ: bool = Is("false"), ValueKind::Bool;
+        pub require_typ: bool = Fixed("false"), ValueKind::Bool;
         /// Whether logout tokens must have an "exp" claim, as the specification requires. If false, a token without
         /// "exp" is valid for 2 minutes after its "iat". Disable this if your provider omits "exp".
-        pub require_exp: bool = Is("true"), ValueKind::Bool;
+        pub require_exp: bool = Fixed("true"), ValueKind::Bool;
         /// What to revoke when a logout token names both a session and a subject. "session" revokes that session.
         /// "subject" revokes all sessions of the subject. Use "subject" if your access tokens have no session ID (sid).
-        pub covers: LogoutCovers = Is("session"), ValueKind::OneOf(LogoutCovers::KEYWORDS);
+        pub covers: LogoutCovers = Fixed("session"), ValueKind::OneOf(LogoutCovers::KEYWORDS);
         /// Accepted signature algorithms for logout tokens. Providers sign logout tokens with the same algorithms as ID
         /// tokens. An empty list accepts RS256 and the algorithms in issuers[].algorithms.
-        pub algorithms: Vec<String> = Is(""), list("algorithm names", 0, 10, rules::algorithm);
+        pub algorithms: Vec<String> = Fixed(""), list("algorithm names", 0, 10, rules::algorithm);
     }
 }
 
@@ -181,7 +177,7 @@ settings! {
         /// The client secret itself. It takes precedence over client_secret_file.
         pub client_secret: Option<Secret> = Unset { example: "" }, ValueKind::Secret { min_bytes: 1 };
         /// How the client secret is sent: in the Authorization header or in the request body.
-        pub auth_method: AuthMethod = Is("client_secret_basic"), ValueKind::OneOf(AuthMethod::KEYWORDS);
+        pub auth_method: AuthMethod = Fixed("client_secret_basic"), ValueKind::OneOf(AuthMethod::KEYWORDS);
         /// File with a private key to use instead of a client secret (private_key_jwt), as PEM or as a JWK with a kid.
         /// Okta requires a private key. The file is reloaded when it changes.
         pub private_key_file: Option<PathBuf> = Unset { example: "/run/secrets/sign-out-key.pem" }, ValueKind::File;
@@ -198,17 +194,17 @@ settings! {
         /// File with a static token to use instead of a client. The file is read for each request.
         pub token_file: Option<PathBuf> = Unset { example: "/run/secrets/sign-out-token" }, ValueKind::File;
         /// Value of the Authorization header when token_file is set. {token} is replaced with the token.
-        pub authorization: String = Is("Bearer {token}"), text("a header", rules::line);
+        pub authorization: String = Fixed("Bearer {token}"), text("a header", rules::line);
         /// Requests that terminate all sessions of a user, in the order in which they are sent. An entry is an HTTP
         /// method and a URL, in which {subject} is replaced with the user's ID. Defaults to the preset's requests. If
         /// you set this, the node uses none of the preset's requests. To change only their address, set preset.admin.
-        pub subject: Vec<String> = Is(""), list("requests, each \"METHOD URL\",", 0, 8, rules::request);
+        pub subject: Vec<String> = Fixed(""), list("requests, each \"METHOD URL\",", 0, 8, rules::request);
         /// Requests that terminate one session. {session} is replaced with the session ID.
-        pub session: Vec<String> = Is(""), list("requests, each \"METHOD URL\",", 0, 8, rules::request);
+        pub session: Vec<String> = Fixed(""), list("requests, each \"METHOD URL\",", 0, 8, rules::request);
         /// JSON body of the requests listed in subject. {subject} in a JSON string is replaced with the user's ID.
         pub body: Option<String> = Unset { example: "{\"sub\": \"{subject}\"}" }, text("JSON", rules::line);
         /// Maximum number of users to sign out per second.
-        pub per_second: u32 = Is("5"), count(1, 1000);
+        pub per_second: u32 = Fixed("5"), count(1, 1000);
         /// How long the provider may keep issuing tokens after it confirms a sign-out. After this time, the node
         /// repeats the revocation to cover those tokens. Defaults to the preset's value.
         pub settles: Option<Duration> = Unset { example: "5m" }, seconds(0, HOUR);
@@ -221,7 +217,7 @@ settings! {
         /// Whether the JWKS is refreshed in the background before soft_lifetime ends. If false, the first new token
         /// after soft_lifetime triggers the refresh but does not wait for it. An idle node then sends no requests to
         /// the provider.
-        pub background: bool = Is("true"), ValueKind::Bool;
+        pub background: bool = Fixed("true"), ValueKind::Bool;
         /// The remaining settings of this section.
         pub policy: KeyPolicy;
     }
@@ -310,7 +306,7 @@ settings! {
         pub client_secret: Option<Secret> = Unset { example: "" }, ValueKind::Secret { min_bytes: 1 };
         /// How the client secret is sent: in the Authorization header, or in the request body for providers that
         /// require it there.
-        pub auth_method: AuthMethod = Is("client_secret_basic"), ValueKind::OneOf(AuthMethod::KEYWORDS);
+        pub auth_method: AuthMethod = Fixed("client_secret_basic"), ValueKind::OneOf(AuthMethod::KEYWORDS);
         /// File with a private key to use instead of a client secret (private_key_jwt), as PEM or as a JWK with a kid.
         /// The file is reloaded when it changes.
         pub private_key_file: Option<PathBuf> = Unset { example: "/run/secrets/authmesh-client-key.pem" },
@@ -322,17 +318,17 @@ settings! {
         pub assertion_audience: Option<String> = Unset { example: "https://login.example.com" },
             text("an audience", rules::audience);
         /// Whether introspection responses must be signed with a key from the issuer's JWKS (RFC 9701).
-        pub signed: bool = Is("false"), ValueKind::Bool;
+        pub signed: bool = Fixed("false"), ValueKind::Bool;
         /// Whether Cache-Control: no-store prevents caching of an introspection response. Many providers add this
         /// header to every response, intending it for HTTP caches. A max-age is always honoured.
-        pub honour_no_store: bool = Is("false"), ValueKind::Bool;
+        pub honour_no_store: bool = Fixed("false"), ValueKind::Bool;
         /// Whether introspection responses without an audience are rejected. Enable this if the provider reports a
         /// token as active to every client. A response that names only other audiences is always rejected. A userinfo
         /// response without an audience is also always rejected.
-        pub require_audience: bool = Is("false"), ValueKind::Bool;
+        pub require_audience: bool = Fixed("false"), ValueKind::Bool;
         /// Whether opaque tokens (tokens that are not JWTs) are sent to this issuer. An opaque token does not name its
         /// issuer, so only one issuer can have this enabled.
-        pub opaque: bool = Is("true"), ValueKind::Bool;
+        pub opaque: bool = Fixed("true"), ValueKind::Bool;
         /// How the provider is called, and how its responses are cached.
         pub rules: UpstreamRules;
     }

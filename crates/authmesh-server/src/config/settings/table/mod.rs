@@ -20,7 +20,7 @@ use crate::config::base::rules;
 use crate::config::base::secret::Secret;
 use crate::config::engine::declare::{FromSettings, HasSection, settings};
 use crate::config::engine::kind::ValueKind;
-use crate::config::engine::schema::Fallback::{self, Computed, Is, Required, Unset};
+use crate::config::engine::schema::Fallback::{self, Computed, Fixed, Required, Unset};
 use crate::config::engine::schema::{Section, Setting};
 use crate::config::engine::value_map::ValueMap;
 

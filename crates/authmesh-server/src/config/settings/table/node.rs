@@ -1,9 +1,6 @@
 //! Settings of the node itself: its identity, listeners, cluster and memory.
 //!
-//! In `settings!`, the doc comments are shown to users, and a field's default and accepted values follow the `=`. `Is`
-//! is a fixed default, and `Unset` means no default. Two numbers are a minimum and a maximum; for a `list`, of its
-//! length. `text` and `list` take a noun for error messages, and a function that checks a string. `allow_off` lets ""
-//! disable a listener. A *key generation* is the version of a JWKS.
+//! The doc comments in `settings!` are shown to users. The module `declare` describes the syntax.
 
 use std::net::SocketAddr;
 
@@ -22,7 +19,7 @@ settings! {
     /// The identity of this node and of its cluster.
     pub struct Cluster in "cluster" {
         /// Name of the cluster. Nodes with the same cluster name and the same key ring form one cluster.
-        pub name: String = Is("authmesh"),
+        pub name: String = Fixed("authmesh"),
             text("a name of 1 to 64 lower-case letters, digits and \"-\"", rules::cluster_name);
         /// Name of this node in logs, metrics and receipts.
         pub node: String = Computed {
@@ -33,11 +30,11 @@ settings! {
         /// Whether every node in the cluster has a unique name, as the pods of a StatefulSet do. If true, a node that
         /// restarts at a new address replaces its previous instance, and the other nodes stop waiting for that
         /// instance.
-        pub unique_names: bool = Is("false"), ValueKind::Bool;
+        pub unique_names: bool = Fixed("false"), ValueKind::Bool;
         /// Allows revoking by any claim, and by two targets together, such as a subject and a client. Every node in
         /// the cluster must support these revocations. Set this to false if you may need to roll back to a version that
         /// does not support them: nodes of such a version stay unready while one of these revocations is in effect.
-        pub claim_revocations: bool = Is("true"), ValueKind::Bool;
+        pub claim_revocations: bool = Fixed("true"), ValueKind::Bool;
         /// Whether this cluster is already in operation. If true, a starting node stays unready and returns 503 until
         /// Redis or another node supplies the revocations, even during an outage. However, a node with
         /// revocations in its snapshot on disk does not wait if Redis is empty or not configured. If not set, a node
@@ -52,7 +49,7 @@ settings! {
         /// example, when it is cut off from Redis and from the other nodes). "serve" keeps serving requests. "serve 5m"
         /// keeps serving for 5 minutes and then returns 503. "deny" returns 503 immediately. In every mode, the node
         /// rejects the tokens that it knows are revoked. Routes can override this setting.
-        pub when_blind: WhenBlind = Is("serve"), ValueKind::WhenBlind;
+        pub when_blind: WhenBlind = Fixed("serve"), ValueKind::WhenBlind;
     }
 }
 
@@ -60,7 +57,7 @@ settings! {
     /// The listener for forward-auth requests from your proxies. It also serves health checks and metrics.
     pub struct Server in "server" {
         /// Address on which the node accepts requests from proxies. Do not expose it to end users.
-        pub listen: SocketAddr = Is("127.0.0.1:8400"), ValueKind::Address { allow_off: false };
+        pub listen: SocketAddr = Fixed("127.0.0.1:8400"), ValueKind::Address { allow_off: false };
         /// Name of another header that may carry the token, such as Cf-Access-Jwt-Assertion or X-API-Key. The
         /// Authorization header is still read. Configure your proxy to send this header to authmesh.
         pub token_header: Option<String> = Unset { example: "X-Amzn-Oidc-Accesstoken" },
@@ -70,10 +67,10 @@ settings! {
         pub cookie: Option<String> = Unset { example: "auth_token" }, text("a cookie name", rules::cookie_name);
         /// Whether a token in the Authorization header takes precedence over the cookie, which browsers send
         /// automatically. If false, a request that carries valid tokens of two different users is rejected.
-        pub header_first: bool = Is("false"), ValueKind::Bool;
+        pub header_first: bool = Fixed("false"), ValueKind::Bool;
         /// Whether a WebSocket handshake may carry the token in Sec-WebSocket-Protocol, after the subprotocol "bearer".
         /// Browsers cannot set the Authorization header on a WebSocket.
-        pub websocket_subprotocol: bool = Is("false"), ValueKind::Bool;
+        pub websocket_subprotocol: bool = Fixed("false"), ValueKind::Bool;
         /// Whether your services treat paths as case-insensitive, as Express, ASP.NET and IIS do. If true, /ADMIN
         /// matches the route for /admin. If false, paths match only in their exact case. If not set, the node
         /// looks up the route twice, with and without regard to case. If it finds two different routes, the token must
@@ -83,28 +80,28 @@ settings! {
         /// entry names a client and the audience of its tokens: "billing=https://app.example.com", or just "billing" if
         /// the audience equals the name. `authmesh client-secret billing` prints the client's secret. If the list is
         /// empty, both endpoints are disabled.
-        pub clients: Vec<Client> = Is(""), list("clients", 0, 64, identity::client);
+        pub clients: Vec<Client> = Fixed(""), list("clients", 0, 64, identity::client);
         /// Services that use the package for Python, Node.js or Go. They may receive the stream of revocations, and
         /// have the node verify tokens for their audience. Write an entry as in server.clients.
         /// `authmesh client-secret orders-api --follower` prints a follower's secret.
-        pub followers: Vec<Client> = Is(""), list("services", 0, 64, identity::client);
+        pub followers: Vec<Client> = Fixed(""), list("services", 0, 64, identity::client);
         /// Names of followers that may sign users out: by token, session or subject, at the issuers that accept the
         /// follower's audience.
-        pub followers_may_sign_out: Vec<String> = Is(""), list("names of services", 0, 64, identity::client_name);
+        pub followers_may_sign_out: Vec<String> = Fixed(""), list("names of services", 0, 64, identity::client_name);
         /// Whether responses include X-Authmesh-* headers with the outcome, the age of the verdict, the issuer and the
         /// key generation.
-        pub explain: bool = Is("false"), ValueKind::Bool;
+        pub explain: bool = Fixed("false"), ValueKind::Bool;
         /// Claims to pass to your service in headers. "roles" sends the claim in X-Auth-Roles, and
         /// "roles=X-Auth-Request-Groups" sends it in the named header. Define the claim names in issuers[].claims. The
         /// proxy must overwrite these headers, as it does the identity headers.
-        pub claim_headers: Vec<String> = Is(""), list("names of claims", 0, 32, identity::claim_header);
+        pub claim_headers: Vec<String> = Fixed(""), list("names of claims", 0, 32, identity::claim_header);
         /// How long in-flight requests may take to finish during a shutdown.
-        pub drain: Duration = Is("5s"), seconds(0, 600);
+        pub drain: Duration = Fixed("5s"), seconds(0, 600);
         /// Maximum number of connections. The process's limit on open files can lower it. On a connection above the
         /// limit, a request waits for up to 1 s and then gets 503. /livez, /readyz and /metrics still respond.
-        pub max_connections: usize = Is("10000"), count(1, 1_000_000);
+        pub max_connections: usize = Fixed("10000"), count(1, 1_000_000);
         /// Timeout for a request, from its first byte to the response.
-        pub request_timeout: Duration = Is("10s"), millis(100, 300_000);
+        pub request_timeout: Duration = Fixed("10s"), millis(100, 300_000);
         /// Names of the identity headers.
         pub headers: Headers;
     }
@@ -116,19 +113,19 @@ settings! {
     /// header.
     pub struct Headers in "server.headers" {
         /// Header for the subject (sub).
-        pub subject: Option<String> = Is("X-Auth-Subject"), HEADER;
+        pub subject: Option<String> = Fixed("X-Auth-Subject"), HEADER;
         /// Header for the issuer (iss).
-        pub issuer: Option<String> = Is("X-Auth-Issuer"), HEADER;
+        pub issuer: Option<String> = Fixed("X-Auth-Issuer"), HEADER;
         /// Header for the client ID (client_id or azp).
-        pub client: Option<String> = Is("X-Auth-Client"), HEADER;
+        pub client: Option<String> = Fixed("X-Auth-Client"), HEADER;
         /// Header for the scopes, separated by spaces.
-        pub scopes: Option<String> = Is("X-Auth-Scopes"), HEADER;
+        pub scopes: Option<String> = Fixed("X-Auth-Scopes"), HEADER;
         /// Header for the session ID (sid).
-        pub session: Option<String> = Is("X-Auth-Session"), HEADER;
+        pub session: Option<String> = Fixed("X-Auth-Session"), HEADER;
         /// Header for the email address (email).
-        pub email: Option<String> = Is("X-Auth-Email"), HEADER;
+        pub email: Option<String> = Fixed("X-Auth-Email"), HEADER;
         /// Header for the expiry time (exp).
-        pub expires: Option<String> = Is("X-Auth-Expires"), HEADER;
+        pub expires: Option<String> = Fixed("X-Auth-Expires"), HEADER;
     }
 }
 
@@ -142,10 +139,10 @@ settings! {
         /// PEM file with the certificate's private key, which must not be encrypted.
         pub key_file: PathBuf = Unset { example: "/run/secrets/authmesh-tls/tls.key" }, ValueKind::File;
         /// The listeners that use TLS, by the names of their sections: server, admin, logout, cache_api and tokens.
-        pub listeners: Vec<String> = Is("server,admin,logout,cache_api,tokens"),
+        pub listeners: Vec<String> = Fixed("server,admin,logout,cache_api,tokens"),
             list("names of listeners", 1, 5, rules::listener);
         /// How long before the certificate expires the node reports a problem. Lower it for short-lived certificates.
-        pub expiry_warning: Duration = Is("14d"), seconds(0, 365 * 24 * HOUR);
+        pub expiry_warning: Duration = Fixed("14d"), seconds(0, 365 * 24 * HOUR);
     }
 }
 
@@ -155,19 +152,19 @@ settings! {
     /// possession.
     pub struct Possession in "possession" {
         /// Whether key-bound tokens are accepted with a DPoP proof. They are never accepted as bearer tokens.
-        pub dpop: bool = Is("true"), ValueKind::Bool;
+        pub dpop: bool = Fixed("true"), ValueKind::Bool;
         /// Maximum age of a DPoP proof. Each node accepts a proof only once.
-        pub window: Duration = Is("60s"), seconds(1, 300);
+        pub window: Duration = Fixed("60s"), seconds(1, 300);
         /// Whether DPoP proofs must contain a nonce issued by this cluster, which prevents creating proofs in advance.
         /// A client must then repeat its first request with the nonce.
-        pub require_nonce: bool = Is("false"), ValueKind::Bool;
+        pub require_nonce: bool = Fixed("false"), ValueKind::Bool;
         /// How often the nonce changes. The previous nonce is accepted for one more period. Use the same value on all
         /// nodes.
-        pub nonce_lifetime: Duration = Is("60s"), seconds(10, HOUR);
+        pub nonce_lifetime: Duration = Fixed("60s"), seconds(10, HOUR);
         /// Public origins of the services behind your proxies, such as "https://api.example.com". Proofs for any other
         /// origin are rejected, regardless of the scheme and port that the proxy reports. If the list is empty, the
         /// node uses the origin that the proxy reports, so the proxy must not forward a forged Host header.
-        pub origins: Vec<String> = Is(""), list("URLs", 0, 16, rules::origin);
+        pub origins: Vec<String> = Fixed(""), list("URLs", 0, 16, rules::origin);
         /// Header in which the proxy sends the client certificate. The supported formats are RFC 9440, percent-encoded
         /// PEM (nginx's $ssl_client_escaped_cert) and Envoy's X-Forwarded-Client-Cert. The proxy must always overwrite
         /// this header. If not set, certificate-bound tokens are rejected.
@@ -183,7 +180,7 @@ settings! {
     /// there. The CLI on the same machine finds that credential automatically.
     pub struct Admin in "admin" {
         /// Address of the admin API. Keep it on loopback, or enable TLS with tls.cert_file.
-        pub listen: Option<SocketAddr> = Is("127.0.0.1:8500"), ValueKind::Address { allow_off: true };
+        pub listen: Option<SocketAddr> = Fixed("127.0.0.1:8500"), ValueKind::Address { allow_off: true };
         /// File that contains only the admin credential: 16 to 4096 visible ASCII characters. Surrounding whitespace is
         /// ignored. The file is reloaded when it changes.
         pub token_file: Option<PathBuf> = Unset { example: "/run/secrets/authmesh-admin-token" }, ValueKind::File;
@@ -207,15 +204,15 @@ settings! {
     pub struct Logout in "logout" {
         /// Address on which the node receives logout tokens. Providers need HTTPS, so set tls.cert_file or put a
         /// TLS proxy in front of it.
-        pub listen: Option<SocketAddr> = Is(""), ValueKind::Address { allow_off: true };
+        pub listen: Option<SocketAddr> = Fixed(""), ValueKind::Address { allow_off: true };
         /// Maximum number of connections. Additional connections wait to be accepted.
-        pub max_connections: usize = Is("256"), count(1, 10_000);
+        pub max_connections: usize = Fixed("256"), count(1, 10_000);
         /// Maximum number of concurrent logout requests. Additional requests get 429.
-        pub max_concurrent: usize = Is("64"), count(1, 10_000);
+        pub max_concurrent: usize = Fixed("64"), count(1, 10_000);
         /// Rate limit for logout requests, as an average per second. Requests above the limit get 429.
-        pub per_second: u32 = Is("100"), count(1, 100_000);
+        pub per_second: u32 = Fixed("100"), count(1, 100_000);
         /// Maximum number of logout requests in a burst after an idle period.
-        pub burst: u32 = Is("200"), count(1, 100_000);
+        pub burst: u32 = Fixed("200"), count(1, 100_000);
     }
 }
 
@@ -245,14 +242,14 @@ settings! {
         /// PEM file with the private key for client_cert_file.
         pub client_key_file: Option<PathBuf> = Unset { example: "/run/secrets/authmesh-redis.key" }, ValueKind::File;
         /// Prefix of all Redis keys. Use the same value on all nodes. Clusters with different names can share a prefix.
-        pub prefix: String = Is("authmesh"), NAME;
+        pub prefix: String = Fixed("authmesh"), NAME;
         /// Timeout for connecting to Redis, including the TLS handshake and the initial check of the server.
-        pub connect_timeout: Duration = Is("1s"), millis(10, 60_000);
+        pub connect_timeout: Duration = Fixed("1s"), millis(10, 60_000);
         /// Timeout for a response from Redis.
-        pub response_timeout: Duration = Is("1s"), millis(10, 60_000);
+        pub response_timeout: Duration = Fixed("1s"), millis(10, 60_000);
         /// Number of entries kept in the revocation log of each of the 64 channels. A node that falls further behind
         /// reloads the revocations from the revocation table.
-        pub log_entries: usize = Is("4096"), count(128, 1_000_000);
+        pub log_entries: usize = Fixed("4096"), count(128, 1_000_000);
     }
 }
 
@@ -270,19 +267,19 @@ settings! {
         /// Addresses of other nodes, each as HOST:PORT. The node uses every address that a host name resolves to, so
         /// you can list a headless Service. It repeats the DNS lookup while it has found only a few nodes. The list may
         /// include this node. With Redis, seeds are optional, because nodes discover each other through Redis.
-        pub seeds: Vec<String> = Is(""), list("host names or addresses with a port", 0, 64, backends::gossip_seed);
+        pub seeds: Vec<String> = Fixed(""), list("host names or addresses with a port", 0, 64, backends::gossip_seed);
         /// Number of nodes that form the initial cluster, including this node. It applies only without Redis. No node
         /// is coherent until this many nodes have found each other. More nodes can join later. Use the same value on
         /// all nodes.
         pub expect: Option<usize> = Unset { example: "3" }, count(1, 1024);
         /// How often this node probes another node. A shorter period detects failed nodes sooner but sends more
         /// packets.
-        pub probe_period: Duration = Is("1s"), millis(50, 60_000);
+        pub probe_period: Duration = Fixed("1s"), millis(50, 60_000);
         /// Timeout for a direct probe. After the timeout, other nodes probe the target indirectly for the rest of the
         /// period. It must be less than probe_period.
-        pub probe_rtt: Duration = Is("300ms"), millis(5, 59_999);
+        pub probe_rtt: Duration = Fixed("300ms"), millis(5, 59_999);
         /// How long a suspected node has to respond before it is declared dead. It must be at least probe_period.
-        pub suspicion: Duration = Is("3s"), millis(50, 600_000);
+        pub suspicion: Duration = Fixed("3s"), millis(50, 600_000);
     }
 }
 
@@ -311,15 +308,15 @@ settings! {
         pub memory: Option<CacheMemory> = Unset { example: "auto" }, text("\"auto\" or a size", rules::cache_memory);
         /// Memory limit for verdicts, including their claims and overhead. docs/benchmarks.md has the size of a
         /// verdict.
-        pub verdict_bytes: u64 = Is("64MiB"), size(MIB, 64 * GIB);
+        pub verdict_bytes: u64 = Fixed("64MiB"), size(MIB, 64 * GIB);
         /// Memory limit for all entries other than verdicts.
-        pub entry_bytes: u64 = Is("64MiB"), size(MIB, 64 * GIB);
+        pub entry_bytes: u64 = Fixed("64MiB"), size(MIB, 64 * GIB);
         /// Maximum length of a token. Longer tokens are rejected before any other check. Regardless of this setting, a
         /// JWT is limited to 256KiB, and /introspect and /revoke accept at most 64KiB.
-        pub max_token_bytes: usize = Is("16KiB"), size(KIB, MIB);
+        pub max_token_bytes: usize = Fixed("16KiB"), size(KIB, MIB);
         /// How long a verdict is used before the token's signature is verified again. Revocations, expiry (exp) and key
         /// changes always take effect immediately.
-        pub max_verdict_age: Duration = Is("5m"), seconds(1, 24 * HOUR);
+        pub max_verdict_age: Duration = Fixed("5m"), seconds(1, 24 * HOUR);
     }
 }
 
@@ -328,7 +325,7 @@ settings! {
     /// listen and a credential are set. Set the credential with token_file or AUTHMESH_CACHE_API_TOKEN.
     pub struct CacheApi in "cache_api" {
         /// Address of the cache API. Keep it on your private network.
-        pub listen: Option<SocketAddr> = Is(""), ValueKind::Address { allow_off: true };
+        pub listen: Option<SocketAddr> = Fixed(""), ValueKind::Address { allow_off: true };
         /// File that contains only the credential: 16 to 4096 visible ASCII characters. Surrounding whitespace is
         /// ignored. The file is reloaded when it changes.
         pub token_file: Option<PathBuf> = Unset { example: "/run/secrets/authmesh-cache-token" }, ValueKind::File;

@@ -1,8 +1,7 @@
 //! Settings of routes, logging, the audit trail, telemetry and dangerous options.
 //!
-//! In `settings!`, the doc comments are shown to users, and a field's default and accepted values follow the `=`. `Is`
-//! is a fixed default, and `Unset` means that there is none. `list` takes a noun for messages, the minimum and maximum
-//! length, and the check for each element. Roles use `rules::audience`, because they have the same syntax.
+//! The doc comments in `settings!` are shown to users. The module `declare` describes the syntax. Roles use
+//! `rules::audience`, because they have the same syntax.
 
 use super::*;
 use crate::config::base::rules::{conditions, identity, telemetry};
@@ -27,28 +26,28 @@ settings! {
         }, text("a path", conditions::path);
         /// HTTP methods that this route matches. An empty list, "*" and "ANY" match all methods. GET includes HEAD,
         /// unless another route lists HEAD for the same path.
-        pub methods: Vec<String> = Is(""), list("methods", 0, 32, conditions::method);
+        pub methods: Vec<String> = Fixed(""), list("methods", 0, 32, conditions::method);
         /// "authenticated" requires a valid token. "public" accepts all requests and ignores tokens.
-        pub access: Access = Is("authenticated"), ValueKind::OneOf(Access::KEYWORDS);
+        pub access: Access = Fixed("authenticated"), ValueKind::OneOf(Access::KEYWORDS);
         /// The token must have all of these scopes.
-        pub scopes: Vec<String> = Is(""), SCOPES;
+        pub scopes: Vec<String> = Fixed(""), SCOPES;
         /// The token must have at least one of these scopes.
-        pub any_scope: Vec<String> = Is(""), SCOPES;
+        pub any_scope: Vec<String> = Fixed(""), SCOPES;
         /// The token must have all of these scopes. It is the same as the setting `scopes`, under the Rust SDK's name.
-        pub scopes_all: Vec<String> = Is(""), SCOPES;
+        pub scopes_all: Vec<String> = Fixed(""), SCOPES;
         /// The token must have at least one of these scopes. This is the Rust SDK's name for any_scope.
-        pub scopes_any: Vec<String> = Is(""), SCOPES;
+        pub scopes_any: Vec<String> = Fixed(""), SCOPES;
         /// The token must have all of these roles. Roles are read from the claim that issuers[].claims or the preset
         /// defines as "roles". By default, that is the token's "roles" claim.
-        pub roles_all: Vec<String> = Is(""), ROLES;
+        pub roles_all: Vec<String> = Fixed(""), ROLES;
         /// The token must have at least one of these roles.
-        pub roles_any: Vec<String> = Is(""), ROLES;
+        pub roles_any: Vec<String> = Fixed(""), ROLES;
         /// Required values of claims that are defined in issuers[].claims, such as "tenant=acme". If you list several
         /// values for one claim, any of them matches. If you list several claims, all of them must match.
-        pub claims: Vec<String> = Is(""), list("claims, each \"name=value\",", 0, 64, identity::required_claim);
+        pub claims: Vec<String> = Fixed(""), list("claims, each \"name=value\",", 0, 64, identity::required_claim);
         /// Whether this route returns 503 while the node is blind, like when_blind = "deny". A sensitive route also
         /// never uses stale responses from the provider.
-        pub sensitive: bool = Is("false"), ValueKind::Bool;
+        pub sensitive: bool = Fixed("false"), ValueKind::Bool;
         /// What a node does on this route while it is blind, that is, while it cannot prove that it has every
         /// revocation. It overrides cluster.when_blind and takes the same values.
         pub when_blind: WhenBlind = Computed {
@@ -61,13 +60,13 @@ settings! {
         pub max_age: Option<Duration> = Unset { example: "30s" }, seconds(0, 24 * HOUR);
         /// The token must have one of these audiences, in addition to one of the issuer's audiences. An empty list adds
         /// no requirement.
-        pub audience: Vec<String> = Is(""), list("audiences", 0, 64, rules::audience);
+        pub audience: Vec<String> = Fixed(""), list("audiences", 0, 64, rules::audience);
         /// Fraction of requests that use the cache, for a gradual rollout. The remaining requests verify the token
         /// directly. If not set, all requests use the cache.
         pub share: Option<f64> = Unset { example: "0.1" }, ValueKind::Fraction;
         /// Whether the route runs in shadow mode. In shadow mode, the node verifies each token directly, uses that
         /// result, and compares it with the cached result. Differences are logged and counted.
-        pub shadow: bool = Is("false"), ValueKind::Bool;
+        pub shadow: bool = Fixed("false"), ValueKind::Bool;
         /// Public URL of the resource that this route protects, such as an MCP server. If set, rejections link to the
         /// protected resource metadata (RFC 9728), which lists the route's issuers and scopes.
         pub resource: Option<String> = Unset { example: "https://api.example.com/mcp" },
@@ -79,12 +78,12 @@ settings! {
     /// The server's log.
     pub struct Log in "log" {
         /// Minimum level of the messages that are logged.
-        pub level: Level = Is("info"), ValueKind::OneOf(Level::KEYWORDS);
+        pub level: Level = Fixed("info"), ValueKind::OneOf(Level::KEYWORDS);
         /// Format of log lines: human-readable text, or one JSON object per line.
-        pub format: LogFormat = Is("text"), ValueKind::OneOf(LogFormat::KEYWORDS);
+        pub format: LogFormat = Fixed("text"), ValueKind::OneOf(LogFormat::KEYWORDS);
         /// Maximum number of rejected requests that are logged per minute for each reason. A log line has the details
         /// but never the token. Additional rejections are only counted. 0 disables these log lines.
-        pub refusals: usize = Is("1"), count(0, 1_000);
+        pub refusals: usize = Fixed("1"), count(0, 1_000);
     }
 }
 
@@ -94,11 +93,11 @@ settings! {
     /// These settings also write it as JSON Lines.
     pub struct Audit in "audit" {
         /// Whether the audit trail is written to standard error as JSON, instead of as ordinary log lines.
-        pub stderr: bool = Is("false"), ValueKind::Bool;
+        pub stderr: bool = Fixed("false"), ValueKind::Bool;
         /// File to which the audit trail is appended. If logrotate moves the file, the next event creates a new file.
         pub file: Option<PathBuf> = Unset { example: "/var/log/authmesh/audit.jsonl" }, ValueKind::OutputFile;
         /// Whether the audit trail is sent as OTLP logs to the collector at telemetry.endpoint.
-        pub otlp: bool = Is("false"), ValueKind::Bool;
+        pub otlp: bool = Fixed("false"), ValueKind::Bool;
     }
 }
 
@@ -112,9 +111,9 @@ settings! {
         pub endpoint: Option<String> = Unset { example: "http://otel-collector:4318" },
             text("a URL", telemetry::collector);
         /// Whether traces are exported. Cache misses and other slow paths are traced. Cache hits are never traced.
-        pub traces: bool = Is("true"), ValueKind::Bool;
+        pub traces: bool = Fixed("true"), ValueKind::Bool;
         /// Whether metrics are exported. Metrics are always available at /metrics.
-        pub metrics: bool = Is("true"), ValueKind::Bool;
+        pub metrics: bool = Fixed("true"), ValueKind::Bool;
         /// Sampling ratio for traces that start on this node. A trace that starts elsewhere follows the caller's
         /// sampling decision. If not set, OTEL_TRACES_SAMPLER applies. If that is not set either, all traces are
         /// exported.
@@ -123,7 +122,7 @@ settings! {
         pub service_name: Option<String> = Unset { example: "orders-auth" }, text("a name", telemetry::label);
         /// Additional resource attributes, such as "deployment.environment.name=prod". The attributes in
         /// OTEL_RESOURCE_ATTRIBUTES are added to these.
-        pub attributes: Vec<(String, String)> = Is(""), ValueKind::List {
+        pub attributes: Vec<(String, String)> = Fixed(""), ValueKind::List {
             description: "attributes, each \"name=value\",",
             min: 0,
             max: 64,
@@ -132,7 +131,7 @@ settings! {
         };
         /// Whether requests to providers carry the trace context (traceparent and tracestate). Baggage is never
         /// propagated.
-        pub propagate: bool = Is("true"), ValueKind::Bool;
+        pub propagate: bool = Fixed("true"), ValueKind::Bool;
         /// PEM file with additional root certificates for the collector. The file is reloaded when it changes. If not
         /// set, OTEL_EXPORTER_OTLP_CERTIFICATE applies.
         pub ca_file: Option<PathBuf> = Unset { example: "/etc/ssl/collector-ca.pem" }, ValueKind::File;
@@ -143,15 +142,15 @@ settings! {
     /// Options that weaken security. Do not use them in production.
     pub struct Danger in "danger" {
         /// Allows issuers without an audience. The node then accepts tokens that were issued for any other service.
-        pub any_audience: bool = Is("false"), ValueKind::Bool;
+        pub any_audience: bool = Fixed("false"), ValueKind::Bool;
         /// Accepts tokens without iat. The age of such a token is unknown, so a token that lives longer than
         /// max_token_lifetime can outlive its revocation.
-        pub without_issued_at: bool = Is("false"), ValueKind::Bool;
+        pub without_issued_at: bool = Fixed("false"), ValueKind::Bool;
         /// Allows plain HTTP for requests to issuers. An attacker on the network can then forge tokens.
-        pub allow_http: bool = Is("false"), ValueKind::Bool;
+        pub allow_http: bool = Fixed("false"), ValueKind::Bool;
         /// Allows a Redis whose maxmemory-policy can evict any key. Redis may then lose revocations, and nodes that
         /// start later do not receive the lost revocations. A service that does not report its policy also needs this
         /// setting.
-        pub any_eviction_policy: bool = Is("false"), ValueKind::Bool;
+        pub any_eviction_policy: bool = Fixed("false"), ValueKind::Bool;
     }
 }

@@ -1,7 +1,6 @@
-//! Settings of token records. "Links" and "codes" are one-time tokens, for example to reset a password.
+//! Settings of token records.
 //!
-//! In `settings!`, the doc comments are shown to users, and a field's default and accepted values follow the `=`. `Is`
-//! is a fixed default, and `Unset` means no default.
+//! The doc comments in `settings!` are shown to users. The module `declare` describes the syntax.
 
 use std::net::SocketAddr;
 
@@ -27,7 +26,7 @@ settings! {
         pub password: Option<Secret> = Unset { example: "" }, ValueKind::Password;
         /// Maximum size of this node's PostgreSQL connection pool. Keep the total across all nodes below PostgreSQL's
         /// max_connections, which is 100 by default.
-        pub connections: u32 = Is("8"), count(1, 1000);
+        pub connections: u32 = Fixed("8"), count(1, 1000);
         /// File with the key ring that encrypts the signing keys and derives refresh tokens and codes. Create it with
         /// `authmesh keyring generate`. Do not reuse the cluster's key ring, because every service that has that key
         /// ring could then sign tokens. The file is reloaded when it changes and on SIGHUP.
@@ -39,12 +38,12 @@ settings! {
         pub audience: Vec<String> = Unset { example: "orders-api" }, list("audiences", 1, 16, rules::audience);
         /// Prefix of new API keys, links and refresh tokens, so that people and secret scanners can recognize them.
         /// Existing tokens keep working if you change the prefix.
-        pub prefix: String = Is("authmesh"), text("1 to 20 lower-case letters and digits", backends::token_prefix);
+        pub prefix: String = Fixed("authmesh"), text("1 to 20 lower-case letters and digits", backends::token_prefix);
         /// Algorithm for new signing keys.
-        pub algorithm: SigningAlgorithm = Is("ES256"), ValueKind::OneOf(SigningAlgorithm::KEYWORDS);
+        pub algorithm: SigningAlgorithm = Fixed("ES256"), ValueKind::OneOf(SigningAlgorithm::KEYWORDS);
         /// Whether API keys that were imported from another system with `authmesh tokens import` are accepted. If true,
         /// the node queries the database for every opaque token that is not in L1.
-        pub imported: bool = Is("false"), ValueKind::Bool;
+        pub imported: bool = Fixed("false"), ValueKind::Bool;
         /// Address of the token records API. To call the API, a service needs an API key with a scope such as
         /// tokens:issue. Keep the API on your private network, and never expose it to browsers.
         pub listen: Option<SocketAddr> = Unset { example: "127.0.0.1:8450" }, ValueKind::Address { allow_off: true };
