@@ -262,7 +262,7 @@ impl From<CacheError<()>> for Problem {
         match error {
             // The node did not accept the invalidation, for example because it is busy.
             CacheError::Statement(error) => error.into(),
-            CacheError::Store(_) => Self::new(problem::STORE, "Redis is unavailable: try again"),
+            CacheError::Store(_) => Self::new(problem::STORE_UNAVAILABLE, "Redis is unavailable: try again"),
             _ => Self::new(problem::INTERNAL, "the value could not be stored"),
         }
     }

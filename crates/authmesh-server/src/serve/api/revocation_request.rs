@@ -203,7 +203,7 @@ fn parse_target(
     issuer: Option<&str>,
     exact: bool,
 ) -> Result<ParsedTarget, Problem> {
-    let invalid = |detail: &'static str| Problem::new(problem::REVOCATION, detail);
+    let invalid = |detail: &'static str| Problem::new(problem::INVALID_REVOCATION, detail);
     let can_combine = |(kind, _): (&str, &str)| matches!(kind, "subject" | "session" | "client" | "claim");
     let (first, second) = match *values {
         [first] => (first, None),
@@ -297,7 +297,7 @@ impl RevokeRequest {
             Duration::try_from_secs_f64(seconds)
                 .ok()
                 .filter(|timeout| *timeout <= MAX_DEADLINE)
-                .ok_or_else(|| Problem::new(problem::REVOCATION, detail))
+                .ok_or_else(|| Problem::new(problem::INVALID_REVOCATION, detail))
         });
         Ok(Wait {
             confirm: self.wait_for.unwrap_or_default(),
@@ -410,7 +410,7 @@ impl RevokeRequest {
         if !self.all_issuers {
             return Ok(vec![self]);
         }
-        let invalid = |detail: &'static str| Err(Problem::new(problem::REVOCATION, detail));
+        let invalid = |detail: &'static str| Err(Problem::new(problem::INVALID_REVOCATION, detail));
         if self.subject.is_none() || self.issuer.is_some() || self.except_token.is_some() {
             return invalid("`all_issuers` requires `subject`, and cannot be combined with `issuer` or `except_token`");
         }
@@ -516,7 +516,7 @@ impl BroadTarget {
             false => "affects",
         };
         Problem::new(
-            problem::CONFIRMATION,
+            problem::CONFIRMATION_REQUIRED,
             format!(
                 "{problem}. The revocation {effect} at least {verdicts} cached tokens on this node, and more on other \
                  nodes. Nothing was revoked. To continue, repeat the request with the `confirm` value from this \

@@ -38,7 +38,7 @@ pub(super) async fn read(State(app): State<AdminState>, Params(query): Params<Ke
         // Nothing is revoked here: this only reuses the response for an issuer that is not configured.
         VerifyError::WrongIssuer => Problem::from(RevokeError::UnknownIssuer),
         // The issuer is unavailable, or its response is invalid.
-        error if error.fault() == Fault::Service => Problem::new(problem::COULD_NOT_ASK, error.to_string()),
+        error if error.fault() == Fault::Service => Problem::new(problem::CANNOT_VERIFY, error.to_string()),
         _ => Problem::new(problem::KEY_NOT_FOUND, "the issuer's JWKS has no key with this `kid`"),
     })
 }

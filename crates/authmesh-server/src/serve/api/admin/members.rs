@@ -209,7 +209,7 @@ pub(super) async fn forget(
     let is_redis_down = app.node.mesh.health().redis == RedisHealth::Unavailable;
     if is_redis_down && require_redis {
         return Err(Problem::new(
-            problem::STORE,
+            problem::STORE_UNAVAILABLE,
             format!("{PARTITION_WARNING}. Nothing was forgotten"),
         ));
     }
@@ -233,5 +233,5 @@ async fn fetch_members(app: &AdminState) -> Result<Vec<Member>, Problem> {
 }
 
 fn store_problem(error: authmesh_core::ports::PortError) -> Problem {
-    Problem::new(problem::STORE, error.to_string())
+    Problem::new(problem::STORE_UNAVAILABLE, error.to_string())
 }

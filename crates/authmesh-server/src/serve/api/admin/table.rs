@@ -1,8 +1,7 @@
 //! The admin API's endpoint table. Roles, timeouts, the OpenAPI document and the manual are derived from it.
 //!
 //! A row is `METHOD "path" as operationId, role, handler`. `extra` adds to the request timeout, and `problems` lists
-//! the handler's errors (RFC 9457). A *mark* is a stored revocation, and an *incarnation* is the ID of one process of a
-//! node. `STORE` means that Redis or the database is unavailable, and `COULD_NOT_ASK` that the provider is.
+//! the handler's errors (RFC 9457).
 
 use std::sync::LazyLock;
 
@@ -74,22 +73,25 @@ pub(super) fn endpoints() -> Vec<Endpoint<AdminState>> {
         GET "/v1/followers", Read, forward_auth::followers;
 
         /// Lists the members of the cluster that are registered in Redis or known through gossip.
-        GET "/v1/members" as members, Read, members::list, problems [STORE];
+        GET "/v1/members" as members, Read, members::list, problems [STORE_UNAVAILABLE];
 
         /// Permanently removes a crashed member from the cluster. If the member is still running, it becomes blind and
         /// must be restarted.
-        DELETE "/v1/members/{incarnation}" as forget_member, Admin, members::forget, problems [MEMBER_NOT_FOUND, MEMBER_LIVE, STORE];
+        DELETE "/v1/members/{incarnation}" as forget_member, Admin, members::forget,
+            problems [MEMBER_NOT_FOUND, MEMBER_LIVE, STORE_UNAVAILABLE];
 
         /// Revokes one target, or a batch of targets, on every node. To send a batch, use a JSON array of up to 1,000
         /// revocations. A batch succeeds or fails as a whole. The revocation is in effect on this node before the
         /// response is sent.
-        POST "/v1/revocations" as revoke, Role::Revoke, revocations::revoke, extra MAX_DEADLINE + PROVIDER_TIMEOUT, problems TARGET_PROBLEMS, problems REVOKE_PROBLEMS;
+        POST "/v1/revocations" as revoke, Role::Revoke, revocations::revoke, extra MAX_DEADLINE + PROVIDER_TIMEOUT,
+            problems TARGET_PROBLEMS, problems REVOKE_PROBLEMS;
 
         /// Revokes up to 1,000 targets, throttled so that single revocations are not delayed. The node commits
         /// revocations in order for about 8 seconds, and returns how many it committed, with a receipt for each. Send
         /// the remaining revocations in another request. A request is not atomic, and is safe to repeat. `wait_for` and `deadline_seconds` are
         /// not allowed.
-        POST "/v1/revocations/bulk" as revokeBulk, Role::Revoke, bulk::revoke, extra MAX_DEADLINE + PROVIDER_TIMEOUT, problems TARGET_PROBLEMS, problems REVOKE_PROBLEMS;
+        POST "/v1/revocations/bulk" as revokeBulk, Role::Revoke, bulk::revoke, extra MAX_DEADLINE + PROVIDER_TIMEOUT,
+            problems TARGET_PROBLEMS, problems REVOKE_PROBLEMS;
 
         /// Lists this node's revocations, paginated and in a stable order.
         GET "/v1/marks" as revocations, Read, list::list;
@@ -117,17 +119,20 @@ pub(super) fn endpoints() -> Vec<Endpoint<AdminState>> {
 
         /// Returns an issuer's signing keys as a JWKS (RFC 7517), for services that verify tokens themselves. If `kid`
         /// is not in the cached JWKS, the node fetches the JWKS again.
-        GET "/v1/keys" as readKeys, Read, keys::read, extra warm::EXTRA_TIMEOUT, problems [UNKNOWN_ISSUER, KEY_NOT_FOUND, COULD_NOT_ASK];
+        GET "/v1/keys" as readKeys, Read, keys::read, extra warm::EXTRA_TIMEOUT,
+            problems [UNKNOWN_ISSUER, KEY_NOT_FOUND, CANNOT_VERIFY];
 
         /// Fetches the JWKS of one issuer, or of all issuers, immediately.
-        POST "/v1/keys/refresh" as refreshKeys, Admin, warm::refresh, extra warm::EXTRA_TIMEOUT, problems [UNKNOWN_ISSUER];
+        POST "/v1/keys/refresh" as refreshKeys, Admin, warm::refresh, extra warm::EXTRA_TIMEOUT,
+            problems [UNKNOWN_ISSUER];
 
         /// Warms the cache by verifying tokens in advance. The response contains only counts, never tokens.
         POST "/v1/warm" as warm, Admin, warm::warm, extra warm::EXTRA_TIMEOUT;
 
         /// Checks that this node's verdicts are consistent with its revocations, the L2 cache, Redis and the other
         /// members. The check is read-only. It takes a few seconds if it finds differences.
-        POST "/v1/observations" as observe, Read, observations::observe, extra observations::EXTRA_TIMEOUT, problems [BUSY, SHUTTING_DOWN];
+        POST "/v1/observations" as observe, Read, observations::observe, extra observations::EXTRA_TIMEOUT,
+            problems [BUSY, SHUTTING_DOWN];
 
         /// Returns the caller's name and role.
         GET "/v1/session", Read, sessions::show;
@@ -147,24 +152,23 @@ pub(super) fn endpoints() -> Vec<Endpoint<AdminState>> {
     admin_endpoints.into_iter().chain(token_endpoints).collect()
 }
 
-/// Errors in the description of what to revoke. `REVOCATION` means that the request's revocation is invalid.
+/// Errors in the description of what to revoke.
 const TARGET_PROBLEMS: [ProblemKind; 6] = [
-    REVOCATION,
+    INVALID_REVOCATION,
     BAD_VALUE,
     UNKNOWN_ISSUER,
     KEY_NOT_FOUND,
     TOKEN_REFUSED,
-    COULD_NOT_ASK,
+    CANNOT_VERIFY,
 ];
-/// Errors in making a revocation. `ABSURD_TIME`: its cutoff is in the future. `CONFIRMATION`: it is so broad that the
-/// caller must confirm it. `UNKNOWN_KIND`: a member's version does not support it.
+/// Errors in making a revocation.
 const REVOKE_PROBLEMS: [ProblemKind; 8] = [
-    ABSURD_TIME,
-    CONFIRMATION,
+    CUTOFF_IN_FUTURE,
+    CONFIRMATION_REQUIRED,
     CLAIM_REVOCATIONS_OFF,
-    UNKNOWN_KIND,
+    UNSUPPORTED_KIND,
     REVOCATIONS_FULL,
     BUSY,
     SHUTTING_DOWN,
-    STORE,
+    STORE_UNAVAILABLE,
 ];

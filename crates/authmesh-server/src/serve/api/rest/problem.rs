@@ -50,15 +50,15 @@ kinds! {
         "The request body is larger than 2 MiB, or a cache value is larger than 256 KiB.";
     QUERY: "query", BAD_REQUEST,
         "A query parameter is missing, unknown, repeated or invalid.";
-    REVOCATION: "revocation", BAD_REQUEST,
+    INVALID_REVOCATION: "revocation", BAD_REQUEST,
         "The revocation is invalid: for example, it has no target, or two targets that cannot be combined. A batch of \
          more than 1,000 revocations is also invalid. In a batch, the field `at` contains the index of the invalid \
          revocation.";
     BAD_VALUE: "bad-value", BAD_REQUEST,
         "A value is empty, too long or malformed, or two values are mutually exclusive.";
-    ABSURD_TIME: "absurd-time", BAD_REQUEST,
+    CUTOFF_IN_FUTURE: "absurd-time", BAD_REQUEST,
         "`not_before` is more than 5 minutes in the future.";
-    CONFIRMATION: "confirmation", CONFLICT,
+    CONFIRMATION_REQUIRED: "confirmation", CONFLICT,
         "Revoking a client, a claim, a signing key or a whole issuer requires confirmation. Repeat the request with \
          the `confirm` value from the response. The field `verdicts` contains the number of tokens that would be \
          evicted from this node's L1 cache.";
@@ -84,12 +84,12 @@ kinds! {
     TOO_MANY_TOKENS: "too-many-tokens", TOO_MANY_REQUESTS,
         "Token records allow 5 one-time links or codes per hour for the same user and purpose. Retry after the time \
          in `Retry-After`.";
-    COULD_NOT_ASK: "could-not-ask", SERVICE_UNAVAILABLE,
+    CANNOT_VERIFY: "could-not-ask", SERVICE_UNAVAILABLE,
         "The node cannot verify a token or return signing keys at the moment, for example because the provider is \
          unavailable.";
     CLAIM_REVOCATIONS_OFF: "claim-revocations-off", UNPROCESSABLE_ENTITY,
         "Revocations by a claim or by a combination of two targets are disabled by `cluster.claim_revocations`.";
-    UNKNOWN_KIND: "unknown-kind", SERVICE_UNAVAILABLE,
+    UNSUPPORTED_KIND: "unknown-kind", SERVICE_UNAVAILABLE,
         "A member of the cluster runs a version that does not support this kind of revocation. Upgrade that member \
          first.";
     REVOCATIONS_FULL: "marks-full", INSUFFICIENT_STORAGE,
@@ -99,7 +99,7 @@ kinds! {
          consistency check is already running. Retry after the time in `Retry-After`.";
     SHUTTING_DOWN: "shutting-down", SERVICE_UNAVAILABLE,
         "The node is shutting down.";
-    STORE: "store", SERVICE_UNAVAILABLE,
+    STORE_UNAVAILABLE: "store", SERVICE_UNAVAILABLE,
         "Redis or the token records database is unavailable.";
     TIMED_OUT: "timed-out", SERVICE_UNAVAILABLE,
         "The request timed out. The operation may still complete in the background.";
@@ -188,14 +188,14 @@ impl From<RevokeError> for Problem {
             RevokeError::UnknownIssuer => UNKNOWN_ISSUER,
             RevokeError::BadValue(_) => BAD_VALUE,
             RevokeError::UnknownKey(_) => KEY_NOT_FOUND,
-            RevokeError::Token(error) if error.fault() == Fault::Service => COULD_NOT_ASK,
+            RevokeError::Token(error) if error.fault() == Fault::Service => CANNOT_VERIFY,
             RevokeError::Token(_) => TOKEN_REFUSED,
             RevokeError::Full { .. } => REVOCATIONS_FULL,
             RevokeError::Busy => BUSY,
-            RevokeError::AbsurdTime { .. } => ABSURD_TIME,
+            RevokeError::AbsurdTime { .. } => CUTOFF_IN_FUTURE,
             RevokeError::ShutDown => SHUTTING_DOWN,
             RevokeError::ClaimRevocationsOff => CLAIM_REVOCATIONS_OFF,
-            RevokeError::UnknownKind { .. } => UNKNOWN_KIND,
+            RevokeError::UnknownKind { .. } => UNSUPPORTED_KIND,
             _ => INTERNAL,
         };
         Self::new(kind, error.to_string())

@@ -2,7 +2,7 @@
 //! Services and operators have partly different endpoints. In names, to *end* a token means to revoke it.
 //!
 //! A row of `endpoints!` is `METHOD "path" as operationId, permission, handler`, followed by the handler's errors. The
-//! permission is an operator's role, a service's scopes, or both. `STORE` means that the database is unavailable.
+//! permission is an operator's role, a service's scopes, or both.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -76,7 +76,7 @@ const API_INFO: openapi::ApiInfo = openapi::ApiInfo {
     problems: &[
         problem::TOKEN_CREDENTIAL,
         problem::TOKEN_SCOPE,
-        problem::COULD_NOT_ASK,
+        problem::CANNOT_VERIFY,
         problem::TIMED_OUT,
     ],
     describe_permission: |permission| {
@@ -105,37 +105,43 @@ where
         /// for links and codes, `tokens:link` is enough. A service also needs `tokens:end` if `ends` is set to anything
         /// other than `session`.
         POST "/v1/tokens" as create_token, (Role::Admin, LINK_SCOPES), create,
-            problems [problem::BAD_VALUE, problem::TOO_MANY_TOKENS, problem::STORE];
+            problems [problem::BAD_VALUE, problem::TOO_MANY_TOKENS, problem::STORE_UNAVAILABLE];
 
         /// Revokes all of an owner's tokens of one kind. Without `kind`, deletes all data about the owner.
-        DELETE "/v1/tokens" as end_tokens, (Role::Admin, END_SCOPES), end_all, problems [problem::BAD_VALUE, problem::STORE];
+        DELETE "/v1/tokens" as end_tokens, (Role::Admin, END_SCOPES), end_all,
+            problems [problem::BAD_VALUE, problem::STORE_UNAVAILABLE];
 
         /// Returns a token's record, without the token's secret value.
-        GET "/v1/tokens/{id}" as get_token, (Role::Read, &["read"]), show, problems [problem::TOKEN_NOT_FOUND, problem::STORE];
+        GET "/v1/tokens/{id}" as get_token, (Role::Read, &["read"]), show,
+            problems [problem::TOKEN_NOT_FOUND, problem::STORE_UNAVAILABLE];
 
         /// Revokes a token. Revoking a session also revokes its access tokens.
-        DELETE "/v1/tokens/{id}" as end_token, (Role::Revoke, END_SCOPES), end, problems [problem::TOKEN_NOT_FOUND, problem::STORE];
+        DELETE "/v1/tokens/{id}" as end_token, (Role::Revoke, END_SCOPES), end,
+            problems [problem::TOKEN_NOT_FOUND, problem::STORE_UNAVAILABLE];
     }
 }
 
 fn service_endpoints() -> Vec<Endpoint<TokensState>> {
     let extra_endpoints = endpoints! {
         /// Lists up to 1,000 of an owner's tokens, newest first, without their secret values.
-        GET "/v1/tokens" as list_tokens, &["read"], list, problems [problem::STORE];
+        GET "/v1/tokens" as list_tokens, &["read"], list, problems [problem::STORE_UNAVAILABLE];
 
         /// Checks whether a link is valid, without consuming it. Call this endpoint from the page that the link opens.
-        POST "/v1/tokens/peek" as peek, LINK_SCOPES, peek, problems [problem::BAD_VALUE, problem::TOKEN_REFUSED, problem::STORE];
+        POST "/v1/tokens/peek" as peek, LINK_SCOPES, peek,
+            problems [problem::BAD_VALUE, problem::TOKEN_REFUSED, problem::STORE_UNAVAILABLE];
 
         /// Consumes a link or a code, and revokes all other links and codes with the same owner and purpose. If several
         /// calls are concurrent, only one succeeds.
-        POST "/v1/tokens/consume" as consume, LINK_SCOPES, consume, problems [problem::BAD_VALUE, problem::TOKEN_REFUSED, problem::STORE];
+        POST "/v1/tokens/consume" as consume, LINK_SCOPES, consume,
+            problems [problem::BAD_VALUE, problem::TOKEN_REFUSED, problem::STORE_UNAVAILABLE];
 
         /// Exchanges a refresh token for a new one, and signs an access token if the session was given `access`. If you
         /// receive no response, retry with the same token.
-        POST "/v1/tokens/refresh" as refresh, ISSUE_SCOPES, refresh, problems [problem::BAD_VALUE, problem::TOKEN_REFUSED, problem::STORE];
+        POST "/v1/tokens/refresh" as refresh, ISSUE_SCOPES, refresh,
+            problems [problem::BAD_VALUE, problem::TOKEN_REFUSED, problem::STORE_UNAVAILABLE];
 
         /// Signs an access token (JWT) for any subject.
-        POST "/v1/sign" as sign, &["sign"], sign, problems [problem::BAD_VALUE, problem::STORE];
+        POST "/v1/sign" as sign, &["sign"], sign, problems [problem::BAD_VALUE, problem::STORE_UNAVAILABLE];
 
         /// Returns this OpenAPI document.
         GET "/openapi.json" as openapi, &[], openapi;
@@ -159,20 +165,23 @@ where
     let extra_endpoints = endpoints! {
         /// With `owner`, lists up to 1,000 of that owner's tokens, newest first. With `unused_seconds`, lists the
         /// unused tokens of all owners. Secret values are never included.
-        GET "/v1/tokens" as list_tokens, Role::Read, list_or_unused, problems [problem::STORE];
+        GET "/v1/tokens" as list_tokens, Role::Read, list_or_unused, problems [problem::STORE_UNAVAILABLE];
 
         /// Imports API keys from another system by their SHA-256 hashes. Keys that are already present are not changed.
         /// The response lists those that differ from their records. If some keys are invalid, the others are imported,
         /// and the response is 400 with the index (`at`) and the `reason` of each invalid key in `rejected`.
-        POST "/v1/tokens/import" as import_api_keys, Role::Admin, import, problems [problem::BAD_VALUE, problem::STORE];
+        POST "/v1/tokens/import" as import_api_keys, Role::Admin, import,
+            problems [problem::BAD_VALUE, problem::STORE_UNAVAILABLE];
 
         /// Rotates the signing key. The new key starts to sign after 6 minutes, when services that cache the JWKS have
         /// had time to fetch it.
-        POST "/v1/tokens/rotate" as rotate_signing_key, Role::Admin, rotate, problems [problem::KEY_NOT_FOUND, problem::STORE];
+        POST "/v1/tokens/rotate" as rotate_signing_key, Role::Admin, rotate,
+            problems [problem::KEY_NOT_FOUND, problem::STORE_UNAVAILABLE];
 
         /// Secures a token table after it was restored from a backup. Replaces all signing keys, and revokes all
         /// sessions, links and codes.
-        POST "/v1/tokens/restored" as restored_tokens, Role::Admin, restore, problems [problem::BAD_VALUE, problem::STORE];
+        POST "/v1/tokens/restored" as restored_tokens, Role::Admin, restore,
+            problems [problem::BAD_VALUE, problem::STORE_UNAVAILABLE];
     };
     shared_endpoints().into_iter().chain(extra_endpoints).collect()
 }

@@ -148,7 +148,7 @@ impl CallerError {
             Self::Credential(reason) => reason,
             Self::Unavailable(error) => {
                 let seconds = error.retry_after().map_or(1, |delay| delay.as_secs().max(1));
-                let problem = Problem::new(problem::COULD_NOT_ASK, "your API key cannot be verified at the moment");
+                let problem = Problem::new(problem::CANNOT_VERIFY, "your API key cannot be verified at the moment");
                 return problem.with("retry_after_seconds", seconds).into_response();
             }
         };

@@ -28,7 +28,7 @@ impl From<Error> for Problem {
             Error::Invalid(detail) => bad_value(detail),
             // `Done::Marked`: the nodes already reject the token, but its record is unchanged.
             Error::Unavailable { done, .. } => {
-                Self::new(problem::STORE, error.to_string()).with("refused_already", *done == Done::Marked)
+                Self::new(problem::STORE_UNAVAILABLE, error.to_string()).with("refused_already", *done == Done::Marked)
             }
             _ => Self::new(problem::INTERNAL, error.to_string()),
         }

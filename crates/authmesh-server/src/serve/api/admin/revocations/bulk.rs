@@ -48,13 +48,13 @@ pub(crate) async fn revoke(
     if list.len() > MAX_BATCH {
         let detail =
             format!("a request may contain at most {MAX_BATCH} revocations: split the list into several requests");
-        return Err(Problem::new(problem::REVOCATION, detail));
+        return Err(Problem::new(problem::INVALID_REVOCATION, detail));
     }
     let mut requests = Vec::with_capacity(list.len());
     for (index, request) in list.into_iter().enumerate() {
         if request.sets_wait() {
             let detail = "`wait_for` and `deadline_seconds` do not apply to bulk revocations: remove them";
-            return Err(Problem::new(problem::REVOCATION, detail).at(index));
+            return Err(Problem::new(problem::INVALID_REVOCATION, detail).at(index));
         }
         // A *sign-out* is a revocation at one issuer, with later steps such as terminating provider sessions.
         let counts_cached_tokens = false;

@@ -91,5 +91,5 @@ fn batch_too_large() -> Problem {
         "a batch may contain at most {MAX_BATCH} revocations, and `all_issuers` counts once for each issuer: split it \
          into several requests"
     );
-    Problem::new(problem::REVOCATION, detail)
+    Problem::new(problem::INVALID_REVOCATION, detail)
 }
