@@ -1,5 +1,4 @@
-//! Accepts connections, with limits on their number, time and header size. Each connection holds a *slot*. When the
-//! regular slots are taken, a few *overflow* slots still serve health checks.
+//! Accepts connections, with limits on their number, time and header size.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -19,9 +18,9 @@ use tokio_util::task::TaskTracker;
 
 use super::certificate::ServerCertificate;
 use super::header_limit::{HeaderLimit, MAX_HEADERS};
-use super::idle::{Activity, Close, TrackedStream};
+use super::idle::{Activity, CloseMode, TrackedStream};
 use super::service::{FastPath, ListenerService};
-use super::slots::{self, Slots};
+use super::slots::{self, ConnectionPermits};
 use super::startup::Startup;
 use super::transport::Transport;
 use super::wake::poll_on_wake;
@@ -58,18 +57,18 @@ pub(crate) async fn serve<F: FastPath>(
         .max_header_list_size(u32::try_from(limits.max_header_bytes()).unwrap_or(u32::MAX));
     let (builder, uses_tls) = (Arc::new(builder), certificate.is_some());
     let header_limit = Arc::new(HeaderLimit::new(mesh, &limits));
-    let slots = Arc::new(Slots::new(&limits));
-    let serve_overflow = middleware::from_fn_with_state(Arc::clone(&slots), slots::serve_overflow::<F>);
+    let permits = Arc::new(ConnectionPermits::new(&limits));
+    let serve_overflow = middleware::from_fn_with_state(Arc::clone(&permits), slots::serve_overflow::<F>);
     let overflow_service = Arc::new(ListenerService::new(service.router.clone().layer(serve_overflow)));
     let service = Arc::new(service);
     let connections = TaskTracker::new();
     let mut is_failing = false;
     loop {
-        let slot = tokio::select! {
+        let permit = tokio::select! {
             () = stop.cancelled() => break,
-            slot = slots.next() => slot,
+            permit = permits.next() => permit,
         };
-        let Some(slot) = slot else { break };
+        let Some(permit) = permit else { break };
         let (stream, peer) = tokio::select! {
             () = stop.cancelled() => break,
             accepted = listener.accept() => match accepted {
@@ -87,9 +86,9 @@ pub(crate) async fn serve<F: FastPath>(
             },
         };
         is_failing = false;
-        // A regular slot may have become free during the wait for a client.
-        let slot = slots.try_upgrade(slot);
-        let overflow = slot.overflow().cloned();
+        // A regular permit may have become free during the wait for a client.
+        let permit = permits.try_upgrade(permit);
+        let overflow = permit.overflow().cloned();
         let service = match overflow {
             Some(_) => &overflow_service,
             None => &service,
@@ -110,8 +109,8 @@ pub(crate) async fn serve<F: FastPath>(
                     if uses_tls {
                         extensions.insert(OverTls);
                     }
-                    if let Some(slot) = overflow {
-                        extensions.insert(slot);
+                    if let Some(permit) = overflow {
+                        extensions.insert(permit);
                     }
                 };
                 let mut response = service.call(request, add_extensions).await;
@@ -125,15 +124,15 @@ pub(crate) async fn serve<F: FastPath>(
         });
         let (builder, header_limit, certificate) =
             (Arc::clone(&builder), Arc::clone(&header_limit), certificate.clone());
-        let (stop, slots) = (stop.clone(), Arc::clone(&slots));
+        let (stop, permits) = (stop.clone(), Arc::clone(&permits));
         connections.spawn(async move {
-            // An overflow slot expires unless it becomes a regular one in time.
-            let mut slot_expiry = pin!(slot.expired());
+            // An overflow permit expires unless it becomes a regular one in time.
+            let mut permit_expiry = pin!(permit.expired());
             let transport = match certificate {
                 None => Transport::Plain(stream),
                 // The box keeps the handshake's large state out of the tasks of plain connections.
                 Some(certificate) => tokio::select! {
-                    () = slot_expiry.as_mut() => return,
+                    () = permit_expiry.as_mut() => return,
                     result = Box::pin(Transport::accept_tls(stream, &certificate)) => match result {
                         Ok(transport) => transport,
                         Err(error) => {
@@ -151,16 +150,16 @@ pub(crate) async fn serve<F: FastPath>(
                 // them caused the wake-up.
                 let close = poll_on_wake(async {
                     tokio::select! {
-                        () = slot_expiry.as_mut() => Close::Now,
-                        () = async { stop.cancelled().await; activity.wait_for_shutdown().await }, if !is_closing => Close::AfterRequests,
-                        close = activity.wait_for_close(&slots) => close,
+                        () = permit_expiry.as_mut() => CloseMode::Now,
+                        () = async { stop.cancelled().await; activity.wait_for_shutdown().await }, if !is_closing => CloseMode::AfterRequests,
+                        close = activity.wait_for_close(&permits) => close,
                     }
                 });
                 tokio::select! {
                     biased;
                     // The only errors here come from clients that disconnect or send invalid requests.
                     _ = connection.as_mut() => return,
-                    close = close => if close == Close::Now { return },
+                    close = close => if close == CloseMode::Now { return },
                 }
                 if !std::mem::replace(&mut is_closing, true) {
                     connection.as_mut().graceful_shutdown();

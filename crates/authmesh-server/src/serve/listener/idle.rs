@@ -1,8 +1,8 @@
 //! Idle timeouts of connections.
 //!
 //! Proxies keep connections alive for a minute, some for an hour. If the server closes a connection just as the proxy
-//! sends a request, that request is lost. The server therefore waits longer than the proxies, unless all *slots* are
-//! taken, which means that the listener is at its limit of connections.
+//! sends a request, that request is lost. The server therefore waits longer than the proxies, unless the listener is at
+//! its limit of connections.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -16,12 +16,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::header_limit::HeaderLimit;
-use super::slots::Slots;
+use super::slots::ConnectionPermits;
 use super::transport::Transport;
 
 /// For HTTP/1 connections. Longer than Envoy's idle timeout of one hour.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3900);
-/// The idle timeout while all slots are taken. Also the timeout for the headers of the first request.
+/// The idle timeout while all permits are taken. Also the timeout for the headers of the first request.
 const SHORT_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// During shutdown, an HTTP/1 connection is closed only after it has been idle this long. A proxy may be sending the
 /// next request on a busy connection, and that request would be lost.
@@ -43,10 +43,10 @@ pub(crate) struct Activity {
 
 /// When to close a connection that has timed out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Close {
+pub(crate) enum CloseMode {
     /// The next request did not arrive in time.
     Now,
-    /// Another client needs the slot, or the server is stopping. Requests in flight are still served.
+    /// Another client needs the permit, or the server is stopping. Requests in flight are still served.
     AfterRequests,
 }
 
@@ -85,7 +85,7 @@ impl Activity {
     }
 
     /// Resolves when the connection times out. One timer per connection is cheaper than hyper's timer per request.
-    pub(crate) async fn wait_for_close(&self, slots: &Slots) -> Close {
+    pub(crate) async fn wait_for_close(&self, permits: &ConnectionPermits) -> CloseMode {
         let (mut last_write_count, mut last_active) = (0, Instant::now());
         loop {
             sleep(SHORT_IDLE_TIMEOUT).await;
@@ -95,10 +95,10 @@ impl Activity {
             }
             let has_timed_out = !self.has_had_request.load(Ordering::Relaxed) || last_active.elapsed() >= IDLE_TIMEOUT;
             if self.is_http1.load(Ordering::Relaxed) && has_timed_out {
-                return Close::Now;
+                return CloseMode::Now;
             }
-            if slots.is_full() && self.is_idle() {
-                return Close::AfterRequests;
+            if permits.is_full() && self.is_idle() {
+                return CloseMode::AfterRequests;
             }
         }
     }

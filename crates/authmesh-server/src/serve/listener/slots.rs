@@ -1,7 +1,7 @@
-//! Limits the number of connections: each connection holds a slot.
+//! Limits the number of connections: each connection holds a permit.
 //!
-//! Above its limit, a listener has some overflow slots. They serve health checks, and reject other requests unless a
-//! regular slot becomes free in time. Otherwise a busy node would look dead, be restarted, and lose its L1 cache.
+//! Above its limit, a listener has some overflow permits. They serve health checks, and reject other requests unless a
+//! regular permit becomes free in time. Otherwise a busy node would look dead, be restarted, and lose its L1 cache.
 
 use std::future;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use super::service::FastPath;
 use super::startup::HEALTH_PATHS;
 use crate::serve::Limits;
 
-/// How long a connection may keep an overflow slot.
+/// How long a connection may keep an overflow permit.
 const OVERFLOW_TIMEOUT: Duration = Duration::from_secs(3);
 
 static REJECTED_CONNECTIONS: AtomicU64 = AtomicU64::new(0);
@@ -32,32 +32,32 @@ pub(crate) fn rejected_connections() -> u64 {
 }
 
 #[derive(Debug)]
-pub(crate) struct Slots {
+pub(crate) struct ConnectionPermits {
     regular: Arc<Semaphore>,
     overflow: Arc<Semaphore>,
-    /// Only half of the overflow slots may wait for a regular slot, so that a health check always finds a free one.
+    /// Only half of the overflow permits may wait for a regular permit, so that a health check always finds a free one.
     waiters: Semaphore,
-    /// How long a request on an overflow slot waits for a regular one.
+    /// How long a request on an overflow permit waits for a regular one.
     overflow_wait: Duration,
 }
 
 #[derive(Debug)]
-pub(crate) enum Slot {
+pub(crate) enum ConnectionPermit {
     Regular { _permit: OwnedSemaphorePermit },
-    Overflow(OverflowSlot),
+    Overflow(OverflowPermit),
 }
 
-/// An overflow slot, which can be upgraded to a regular one. Clones refer to the same slot.
+/// An overflow permit, which can be upgraded to a regular one. Clones refer to the same permit.
 #[derive(Debug, Clone)]
-pub(crate) struct OverflowSlot(Arc<Mutex<SlotState>>);
+pub(crate) struct OverflowPermit(Arc<Mutex<PermitState>>);
 
 #[derive(Debug)]
-struct SlotState {
+struct PermitState {
     is_regular: bool,
     _permit: OwnedSemaphorePermit,
 }
 
-impl Slots {
+impl ConnectionPermits {
     pub(crate) fn new(limits: &Limits) -> Self {
         Self {
             regular: Arc::new(Semaphore::new(limits.connections)),
@@ -67,16 +67,16 @@ impl Slots {
         }
     }
 
-    /// Waits for a slot for the next connection, and prefers a regular one. `None` only if a semaphore is closed.
-    pub(crate) async fn next(&self) -> Option<Slot> {
+    /// Waits for a permit for the next connection, and prefers a regular one. `None` only if a semaphore is closed.
+    pub(crate) async fn next(&self) -> Option<ConnectionPermit> {
         tokio::select! {
             biased;
-            permit = Arc::clone(&self.regular).acquire_owned() => {
-                Some(Slot::Regular { _permit: permit.ok()? })
+            acquired = Arc::clone(&self.regular).acquire_owned() => {
+                Some(ConnectionPermit::Regular { _permit: acquired.ok()? })
             }
-            permit = Arc::clone(&self.overflow).acquire_owned() => {
-                let state = SlotState { is_regular: false, _permit: permit.ok()? };
-                Some(Slot::Overflow(OverflowSlot(Arc::new(Mutex::new(state)))))
+            acquired = Arc::clone(&self.overflow).acquire_owned() => {
+                let state = PermitState { is_regular: false, _permit: acquired.ok()? };
+                Some(ConnectionPermit::Overflow(OverflowPermit(Arc::new(Mutex::new(state)))))
             }
         }
     }
@@ -85,16 +85,16 @@ impl Slots {
         self.regular.available_permits() == 0
     }
 
-    /// A regular slot may have become free while the listener waited for a client.
-    pub(super) fn try_upgrade(&self, slot: Slot) -> Slot {
-        match (&slot, Arc::clone(&self.regular).try_acquire_owned()) {
-            (Slot::Overflow(_), Ok(permit)) => Slot::Regular { _permit: permit },
-            _ => slot,
+    /// A regular permit may have become free while the listener waited for a client.
+    pub(super) fn try_upgrade(&self, permit: ConnectionPermit) -> ConnectionPermit {
+        match (&permit, Arc::clone(&self.regular).try_acquire_owned()) {
+            (ConnectionPermit::Overflow(_), Ok(acquired)) => ConnectionPermit::Regular { _permit: acquired },
+            _ => permit,
         }
     }
 
-    /// Waits briefly for a regular slot. Returns whether the upgrade succeeded.
-    async fn upgrade(&self, slot: &OverflowSlot) -> bool {
+    /// Waits briefly for a regular permit. Returns whether the upgrade succeeded.
+    async fn upgrade(&self, permit: &OverflowPermit) -> bool {
         let waiter_permit = self.waiters.try_acquire();
         let overflow_wait = if waiter_permit.is_ok() {
             self.overflow_wait
@@ -102,28 +102,28 @@ impl Slots {
             Duration::ZERO
         };
         let result = timeout(overflow_wait, Arc::clone(&self.regular).acquire_owned()).await;
-        let Ok(Ok(permit)) = result else { return false };
-        *slot.0.lock() = SlotState {
+        let Ok(Ok(acquired)) = result else { return false };
+        *permit.0.lock() = PermitState {
             is_regular: true,
-            _permit: permit,
+            _permit: acquired,
         };
         true
     }
 }
 
-impl Slot {
-    pub(crate) const fn overflow(&self) -> Option<&OverflowSlot> {
+impl ConnectionPermit {
+    pub(crate) const fn overflow(&self) -> Option<&OverflowPermit> {
         match self {
             Self::Regular { .. } => None,
             Self::Overflow(overflow) => Some(overflow),
         }
     }
 
-    /// Resolves when an overflow slot times out without having been upgraded.
+    /// Resolves when an overflow permit times out without having been upgraded.
     pub(crate) async fn expired(&self) {
-        if let Self::Overflow(slot) = self {
+        if let Self::Overflow(permit) = self {
             sleep(OVERFLOW_TIMEOUT).await;
-            if !slot.is_regular() {
+            if !permit.is_regular() {
                 return;
             }
         }
@@ -131,27 +131,27 @@ impl Slot {
     }
 }
 
-impl OverflowSlot {
+impl OverflowPermit {
     fn is_regular(&self) -> bool {
         self.0.lock().is_regular
     }
 }
 
-/// Middleware for connections that were accepted on an overflow slot. `F` builds the listener's rejection response.
+/// Middleware for connections that were accepted on an overflow permit. `F` builds the listener's rejection response.
 pub(crate) async fn serve_overflow<F: FastPath>(
-    State(slots): State<Arc<Slots>>,
+    State(permits): State<Arc<ConnectionPermits>>,
     request: Request,
     next: Next,
 ) -> Response {
-    let slot = request.extensions().get::<OverflowSlot>().cloned();
-    let Some(slot) = slot.filter(|slot| !slot.is_regular()) else {
+    let permit = request.extensions().get::<OverflowPermit>().cloned();
+    let Some(permit) = permit.filter(|permit| !permit.is_regular()) else {
         return next.run(request).await;
     };
     let is_http1 = request.version() < Version::HTTP_2;
     let path = request.uri().path();
     let mut response = if HEALTH_PATHS.contains(&path) {
         next.run(request).await
-    } else if slots.upgrade(&slot).await {
+    } else if permits.upgrade(&permit).await {
         return next.run(request).await;
     } else {
         REJECTED_CONNECTIONS.fetch_add(1, Ordering::Relaxed);

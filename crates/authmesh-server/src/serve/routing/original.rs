@@ -55,7 +55,7 @@ impl<'a> OriginalRequest<'a> {
         let (mut method, mut uri, mut url, mut scheme) = (None, None, None, None);
         let mut schemes_differ = false;
         for (name, value) in headers {
-            let slot = match name.as_str() {
+            let field = match name.as_str() {
                 "x-forwarded-method" | "x-original-method" => &mut method,
                 "x-forwarded-uri" | "x-original-uri" => &mut uri,
                 "x-original-url" => &mut url,
@@ -63,9 +63,9 @@ impl<'a> OriginalRequest<'a> {
                 _ => continue,
             };
             let value = header_text(value);
-            match slot {
+            match field {
                 _ if value.is_empty() => {}
-                None => *slot = Some(value),
+                None => *field = Some(value),
                 Some(earlier) if *earlier == value => {}
                 // Reported after the loop, so that an invalid URL takes precedence.
                 Some(_) if name == "x-forwarded-proto" => schemes_differ = true,

@@ -294,12 +294,12 @@ impl BulkRun<'_> {
             }
         }
         let capacity: Capacity = admin.get("v1/stats")?.check_status(&[])?.parse()?;
-        let free_slots = capacity.mark_cap.map(|cap| cap.saturating_sub(capacity.marks));
-        match free_slots {
-            Some(free_slots) if free_slots < self.remaining() => Err(Failure::new(format!(
+        let free_capacity = capacity.mark_cap.map(|cap| cap.saturating_sub(capacity.marks));
+        match free_capacity {
+            Some(free_capacity) if free_capacity < self.remaining() => Err(Failure::new(format!(
                 "the node has room for {} more revocations, and the list needs {}. Nothing was revoked. Revoke a whole \
                  client (--client) or issuer (--whole-issuer) instead, or wait until older revocations expire",
-                thousands(free_slots as u64),
+                thousands(free_capacity as u64),
                 thousands(self.remaining() as u64)
             ))),
             _ => Ok(()),

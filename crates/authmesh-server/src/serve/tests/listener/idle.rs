@@ -6,8 +6,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, timeout};
 
-use crate::serve::listener::idle::{Activity, Close, TrackedStream};
-use crate::serve::listener::slots::Slots;
+use crate::serve::listener::idle::{Activity, CloseMode, TrackedStream};
+use crate::serve::listener::slots::ConnectionPermits;
 use crate::serve::listener::transport::Transport;
 use crate::serve::tests::*;
 
@@ -19,30 +19,30 @@ async fn idle_connections_end_only_if_others_need_their_places() {
         connections: 2,
         ..Limits::default()
     };
-    let slots = Slots::new(&limits);
-    let _first = slots.next().await;
+    let permits = ConnectionPermits::new(&limits);
+    let _first = permits.next().await;
     let activity = Arc::new(Activity::default());
     drop(activity.begin_request());
-    assert!(timeout(HOUR, activity.wait_for_close(&slots)).await.is_err());
+    assert!(timeout(HOUR, activity.wait_for_close(&permits)).await.is_err());
 
-    let _last = slots.next().await;
+    let _last = permits.next().await;
     let request = activity.begin_request();
     assert!(
-        timeout(HOUR, activity.wait_for_close(&slots)).await.is_err(),
+        timeout(HOUR, activity.wait_for_close(&permits)).await.is_err(),
         "a request is open"
     );
     drop(request);
     let answered = Instant::now();
-    assert_eq!(activity.wait_for_close(&slots).await, Close::AfterRequests);
+    assert_eq!(activity.wait_for_close(&permits).await, CloseMode::AfterRequests);
     assert!(answered.elapsed() >= Duration::from_secs(10));
 }
 
 /// Clients of HTTP/2 may connect before they have a request.
 #[tokio::test(start_paused = true)]
 async fn a_request_that_begins_must_go_on() {
-    let slots = Slots::new(&Limits::default());
+    let permits = ConnectionPermits::new(&Limits::default());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    for (begin, end) in [("GET /ver", Some(Close::Now)), ("PRI * HTTP/2.0\r\n", None)] {
+    for (begin, end) in [("GET /ver", Some(CloseMode::Now)), ("PRI * HTTP/2.0\r\n", None)] {
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         client.write_all(begin.as_bytes()).await.unwrap();
         let activity = Arc::new(Activity::default());
@@ -52,7 +52,7 @@ async fn a_request_that_begins_must_go_on() {
         );
         assert!(stream.read(&mut [0; 64]).await.unwrap() > 2);
         assert_eq!(
-            timeout(HOUR, activity.wait_for_close(&slots)).await.ok(),
+            timeout(HOUR, activity.wait_for_close(&permits)).await.ok(),
             end,
             "{begin}"
         );
@@ -61,7 +61,7 @@ async fn a_request_that_begins_must_go_on() {
 
 #[tokio::test(start_paused = true)]
 async fn an_hour_passes_before_a_kept_connection_ends() {
-    let slots = Slots::new(&Limits::default());
+    let permits = ConnectionPermits::new(&Limits::default());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     client.write_all(b"GET /ver").await.unwrap();
@@ -72,11 +72,11 @@ async fn an_hour_passes_before_a_kept_connection_ends() {
     );
     assert!(stream.read(&mut [0; 64]).await.unwrap() > 2);
     let request = activity.begin_request();
-    let mut end = std::pin::pin!(activity.wait_for_close(&slots));
+    let mut end = std::pin::pin!(activity.wait_for_close(&permits));
     assert!(timeout(2 * HOUR, end.as_mut()).await.is_err(), "a request is open");
     drop(request);
     assert!(timeout(HOUR, end.as_mut()).await.is_err());
     stream.write_all(b"a part of a long response").await.unwrap();
     assert!(timeout(HOUR, end.as_mut()).await.is_err());
-    assert_eq!(timeout(HOUR, end).await, Ok(Close::Now));
+    assert_eq!(timeout(HOUR, end).await, Ok(CloseMode::Now));
 }

@@ -6,18 +6,18 @@ use axum::middleware::from_fn_with_state;
 use http::header::CONNECTION;
 
 use crate::serve::api::forward;
-use crate::serve::listener::slots::{OverflowSlot, Slots, serve_overflow};
+use crate::serve::listener::slots::{ConnectionPermits, OverflowPermit, serve_overflow};
 use crate::serve::tests::forward::ext_authz;
 use crate::serve::tests::*;
 
-async fn ask(slots: &Arc<Slots>, slot: &OverflowSlot, path: &str) -> Response<Body> {
+async fn ask(permits: &Arc<ConnectionPermits>, permit: &OverflowPermit, path: &str) -> Response<Body> {
     let app = Router::new().fallback(|| async { "answered" });
     let app = app.layer(from_fn_with_state(
-        Arc::clone(slots),
+        Arc::clone(permits),
         serve_overflow::<forward::ForwardState>,
     ));
     let mut request = Request::post(path).body(Body::empty()).unwrap();
-    request.extensions_mut().insert(slot.clone());
+    request.extensions_mut().insert(permit.clone());
     app.oneshot(request).await.unwrap()
 }
 
@@ -28,27 +28,27 @@ async fn extra_places_are_for_health_checks_until_a_connection_ends() {
         overflow_wait: Duration::ZERO,
         ..Limits::default()
     };
-    let slots = Arc::new(Slots::new(&limits));
-    let only = slots.next().await.unwrap();
+    let permits = Arc::new(ConnectionPermits::new(&limits));
+    let only = permits.next().await.unwrap();
     assert!(only.overflow().is_none());
-    let next = async || slots.next().await.unwrap().overflow().cloned();
-    let slot = next().await.unwrap();
+    let next = async || permits.next().await.unwrap().overflow().cloned();
+    let permit = next().await.unwrap();
     for (path, status) in [("/livez", 200), ("/verify", 503)] {
-        let response = ask(&slots, &slot, path).await;
+        let response = ask(&permits, &permit, path).await;
         assert_eq!(response.status(), status, "{path}");
         assert_eq!(response.headers()[CONNECTION], "close", "{path}");
     }
     // Gateways can be configured to let requests pass after a gRPC error.
-    let refused = ext_authz::answer(ask(&slots, &slot, forward::ext_authz::PATH).await).await;
+    let refused = ext_authz::answer(ask(&permits, &permit, forward::ext_authz::PATH).await).await;
     assert_eq!(refused.denied_response.unwrap().status.unwrap().code, 503);
 
     drop(only);
     for _ in 0..2 {
-        let response = ask(&slots, &slot, "/verify").await;
+        let response = ask(&permits, &permit, "/verify").await;
         assert_eq!(response.status(), 200);
         assert!(!response.headers().contains_key(CONNECTION));
     }
     assert!(next().await.is_some(), "the connection keeps its new place");
-    drop(slot);
+    drop(permit);
     assert!(next().await.is_none());
 }
