@@ -6,9 +6,9 @@ pub mod config;
 pub mod dev;
 mod files;
 mod gossip;
+mod ids;
 #[cfg(test)]
 mod manual;
-mod names;
 mod output;
 mod random;
 mod redis;

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 
 use super::io::{Failure, Io, Token};
 use super::text::sanitize;
-use crate::names;
+use crate::ids;
 
 /// Maximum number of values in one command. The node has the same limit for a batch.
 const MAX_VALUES: usize = 1000;
@@ -67,7 +67,7 @@ impl TargetArgs {
             _ if exact => Ok(value.as_str()),
             "claim" => Ok(value.as_str()),
             "kid" | "thumbprint" => Ok(strip_quotes_and_blanks(value)),
-            _ => match names::rejection(value) {
+            _ => match ids::find_error(value) {
                 Some(reason) => Err(Failure::new(format!("--{field} {reason}"))),
                 None => Ok(value.as_str()),
             },

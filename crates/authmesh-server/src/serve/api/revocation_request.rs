@@ -12,7 +12,7 @@ use authmesh_core::{
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::names;
+use crate::ids;
 use crate::serve::api::rest::problem::{self, Problem};
 use crate::serve::node::sign_out::{
     IdCheck, ProviderId, RecordSelector, RecordSet, SessionOwner, SignOutRequest, SignOutService, Wait,
@@ -93,7 +93,7 @@ macro_rules! target_request {
 }
 
 fn validate_id(field: &str, id: &str) -> Result<(), Problem> {
-    match names::rejection(id) {
+    match ids::find_error(id) {
         Some(reason) => Err(Problem::new(problem::BAD_VALUE, format!("`{field}` {reason}"))),
         None => Ok(()),
     }
@@ -451,11 +451,10 @@ impl RevokeRequest {
         }
         let api_keys_warning = || "every API key is revoked permanently, so all owners need new keys".to_owned();
         let warning = self
-            .id_message(names::warning)
+            .id_message(ids::find_warning)
             .or(self.revokes_all_api_keys(node).then(api_keys_warning));
-        // A *suspicion* says why the ID probably matches no token. A `warning` is only passed on to the receipt.
-        let suspicion = self.id_message(names::suspicion).or_else(|| self.find_token_as_id());
-        let id_check = IdCheck::run(&node.mesh, &target, suspicion, warning, count_cached).await;
+        let mistake = self.id_message(ids::find_mistake).or_else(|| self.find_token_as_id());
+        let id_check = IdCheck::run(&node.mesh, &target, mistake, warning, count_cached).await;
         let sessions = self.session_owner(node, author).await;
         let records = records.or_else(|| self.records(node));
         let issuer = self.issuer(node).filter(|_| self.token.is_none()).map(str::to_owned);

@@ -1,5 +1,4 @@
-//! Parses the lists and tables of IDs that people, databases and spreadsheets produce. The module `names` checks single
-//! IDs, and `text::bare` strips surrounding white space and quotation marks.
+//! Parses the lists and tables of IDs that people, databases and spreadsheets produce. [`ids`] checks single IDs.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -8,7 +7,7 @@ use authmesh_core::text;
 
 use super::json;
 use crate::cli::common::text::sanitize;
-use crate::names;
+use crate::ids;
 
 /// Maximum number of values in a list. It equals the default capacity of a node's revocation table.
 pub(super) const MAX_VALUES: usize = 1_000_000;
@@ -155,13 +154,13 @@ impl List {
         let mut max_lost_digits = 0;
         for entry in std::mem::take(&mut self.entries) {
             let (id, line) = (&*entry.value, entry.line);
-            if let Some(reason) = names::rejection(id).or_else(|| names::damage(id)) {
+            if let Some(reason) = ids::find_error(id).or_else(|| ids::find_spreadsheet_damage(id)) {
                 self.skipped.push(RowNote { line, reason });
                 continue;
             }
-            match names::warning(id) {
-                Some(reason @ names::ROUNDED_WARNING) => {
-                    max_lost_digits = max_lost_digits.max(names::rounded_digits(id));
+            match ids::find_warning(id) {
+                Some(reason @ ids::ROUNDED_WARNING) => {
+                    max_lost_digits = max_lost_digits.max(ids::rounded_digits(id));
                     self.rounded.push(RowNote { line, reason });
                 }
                 Some(reason) => self.warnings.push(RowNote { line, reason }),
@@ -199,7 +198,7 @@ fn parse_lines(text: &str) -> Result<List, String> {
         let is_header =
             list.entries.is_empty() && COMMON_HEADERS.iter().any(|header| value.eq_ignore_ascii_case(header));
         // A spreadsheet error such as `#N/A` is not a comment. `check_ids` reports it as damaged.
-        if is_header || value.starts_with('#') && names::damage(&value).is_none() {
+        if is_header || value.starts_with('#') && ids::find_spreadsheet_damage(&value).is_none() {
             let reason = NOT_AN_ID;
             list.warnings.push(RowNote { line, reason });
         }

@@ -22,13 +22,13 @@ pub(crate) struct IdCheck {
 }
 
 impl IdCheck {
-    /// Compares the target with the IDs that this node has seen in tokens. `suspicion` is the caller's reason to think
-    /// that the ID is a mistake, whatever the issuer. `warning` is only passed through. With `count_cached`, this also
-    /// counts the matching tokens in L1 (`preview`), and ignores the suspicion if there are any.
+    /// Compares the target with the IDs that this node has seen in tokens. `mistake` is the caller's own reason why the
+    /// ID is wrong, whatever the issuer. `warning` is only passed through. With `count_cached`, this also counts the
+    /// matching tokens in L1 (`preview`), and ignores `mistake` if there are any.
     pub(crate) async fn run(
         mesh: &AuthMesh,
         target: &Target,
-        suspicion: Option<String>,
+        mistake: Option<String>,
         warning: Option<String>,
         count_cached: bool,
     ) -> Self {
@@ -37,7 +37,7 @@ impl IdCheck {
             false => None,
         };
         // `mesh.doubt` returns `Unlike` if the ID resembles no known ID, and another `Doubt` if the node cannot tell.
-        let (likely, doubt) = match (mesh.doubt(target), suspicion.filter(|_| verdicts.unwrap_or(0) == 0)) {
+        let (likely, doubt) = match (mesh.doubt(target), mistake.filter(|_| verdicts.unwrap_or(0) == 0)) {
             (Some(Doubt::Unlike(reason)), _) | (_, Some(reason)) => (Some(false), Some(reason)),
             (Some(doubt), None) => (None, Some(doubt.to_string())),
             (None, None) => (Some(true), None),

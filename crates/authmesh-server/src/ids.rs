@@ -2,25 +2,24 @@
 //! caller begins with the field's name, as in "`subject` is empty". It never contains the ID.
 //!
 //! A heuristic never blocks a sign-out. Only an empty or overlong ID or a whole token is rejected, and other mistakes
-//! cause a warning. `bare` strips surrounding white space and quotation marks. `id::cleaned` also strips bullets,
-//! trailing comments and spreadsheet escapes. The *forms* of an ID are its spellings: as given, cleaned and
-//! percent-decoded. An overlong ID has none.
+//! cause a warning.
 
 use authmesh_core::text::{bare, id, is_placeholder};
 
 /// Returns why the ID cannot be revoked.
-pub(crate) fn rejection(raw_id: &str) -> Option<&'static str> {
+pub(crate) fn find_error(raw_id: &str) -> Option<&'static str> {
     if bare(raw_id).is_empty() {
         Some("is empty")
     } else if id::is_token(raw_id) {
         Some("is a token: revoke it with `--token -`")
     } else {
+        // Only an overlong ID has no spellings.
         id::forms(raw_id).is_empty().then_some("is longer than 1,024 bytes")
     }
 }
 
 /// Returns how a spreadsheet has damaged the ID, if the damage is certain.
-pub(crate) fn damage(raw_id: &str) -> Option<&'static str> {
+pub(crate) fn find_spreadsheet_damage(raw_id: &str) -> Option<&'static str> {
     let id = id::cleaned(raw_id);
     if is_error_code(&id) || id.starts_with('=') {
         Some("is an error code or a formula of a spreadsheet: export the values of the cells")
@@ -32,25 +31,25 @@ pub(crate) fn damage(raw_id: &str) -> Option<&'static str> {
 }
 
 /// Returns why the ID probably matches no token.
-pub(crate) fn suspicion(raw_id: &str) -> Option<&'static str> {
+pub(crate) fn find_mistake(raw_id: &str) -> Option<&'static str> {
     let id = id::cleaned(raw_id);
     let is_filler = is_null_value(&id) || is_placeholder(&id) || !id.contains(char::is_alphanumeric);
     let is_markup = ["# ", "//", "{\"", "[\""].iter().any(|start| id.starts_with(start));
-    damage(raw_id)
+    find_spreadsheet_damage(raw_id)
         .or(is_filler.then_some("looks like a placeholder for a missing value"))
         .or((is_markup || id.contains(char::is_control)).then_some("looks like a comment, JSON or several lines"))
 }
 
 /// Returns the warning for the receipt of an ID that is revoked anyway.
-pub(crate) fn warning(raw_id: &str) -> Option<&'static str> {
-    let forms_warning = || (id::forms(raw_id).len() > 1).then_some(OTHER_FORMS_WARNING);
+pub(crate) fn find_warning(raw_id: &str) -> Option<&'static str> {
+    let spellings_warning = || (id::forms(raw_id).len() > 1).then_some(OTHER_SPELLINGS_WARNING);
     let is_rounded = rounded_digits(raw_id) > 0;
-    suspicion(raw_id)
+    find_mistake(raw_id)
         .or(is_rounded.then_some(ROUNDED_WARNING))
-        .or_else(forms_warning)
+        .or_else(spellings_warning)
 }
 
-const OTHER_FORMS_WARNING: &str =
+const OTHER_SPELLINGS_WARNING: &str =
     "contains percent-encoding or surrounding characters, so it was also revoked without them";
 pub(crate) const ROUNDED_WARNING: &str =
     "may be a number that a spreadsheet has rounded: if so, export the column as text";
@@ -132,7 +131,7 @@ mod tests {
         let ids =
             "auth0|5f7c8ec7 CN=Ann,OU=sales -ann nat unknown 12e45 10.0.0.1 #ABC 108312345678901234567 HarveyJones";
         for id in ids.split(' ') {
-            assert_eq!((rejection(id), warning(id)), (None, None), "{id}");
+            assert_eq!((find_error(id), find_warning(id)), (None, None), "{id}");
         }
     }
 
@@ -163,8 +162,12 @@ mod tests {
             ("auth0%7C5f7c8ec7;\"ann\"", "also revoked", false),
         ] {
             for id in ids.split(';') {
-                assert_eq!((rejection(id), damage(id).is_some()), (None, is_damage), "{id}");
-                assert!(warning(id).is_some_and(|text| text.contains(cause)), "{id}");
+                assert_eq!(
+                    (find_error(id), find_spreadsheet_damage(id).is_some()),
+                    (None, is_damage),
+                    "{id}"
+                );
+                assert!(find_warning(id).is_some_and(|text| text.contains(cause)), "{id}");
             }
         }
     }
