@@ -4,11 +4,11 @@
 //! A heuristic never blocks a sign-out. Only an empty or overlong ID or a whole token is rejected, and other mistakes
 //! cause a warning.
 
-use authmesh_core::text::{bare, id, is_placeholder};
+use authmesh_core::text::{bare as unquote, id, is_placeholder};
 
 /// Returns why the ID cannot be revoked.
 pub(crate) fn find_error(raw_id: &str) -> Option<&'static str> {
-    if bare(raw_id).is_empty() {
+    if unquote(raw_id).is_empty() {
         Some("is empty")
     } else if id::is_token(raw_id) {
         Some("is a token: revoke it with `--token -`")

@@ -16,7 +16,7 @@ pub(crate) fn has_toml_extension(path: &Path) -> bool {
 
 /// Parses a command line. If that fails, tries again with `--config` before an argument that may be a configuration
 /// file. A valid command line therefore never changes its meaning.
-pub(super) fn parse_with_bare_config<T>(
+pub(super) fn parse_with_config_fallback<T>(
     args: &[OsString],
     parse: impl Fn(&[OsString]) -> Result<T, Error>,
 ) -> Result<T, Error> {

@@ -363,8 +363,7 @@ fn generated_credential(endpoint: &Endpoint) -> std::io::Result<String> {
 /// credential itself.
 fn read_credential(path: &Path, option: &str) -> Result<String, Failure> {
     let limit = Secret::MAX_BYTES as u64;
-    // Allow for UTF-16, which takes twice as much space, and for surrounding white space and quotation marks, which
-    // `text::bare` strips.
+    // Allow for UTF-16, which takes twice as much space, and for surrounding white space and quotation marks.
     let bytes = File::open(path)
         .and_then(|file| read_up_to(file, 2 * limit + 64))
         .map_err(|error| {

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use authmesh_core::text::bare as strip_quotes_and_blanks;
+use authmesh_core::text::bare as unquote;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use serde_json::{Map, Value};
@@ -66,7 +66,7 @@ impl TargetArgs {
         let check_value = |field: &'static str, value: &'a String| match field {
             _ if exact => Ok(value.as_str()),
             "claim" => Ok(value.as_str()),
-            "kid" | "thumbprint" => Ok(strip_quotes_and_blanks(value)),
+            "kid" | "thumbprint" => Ok(unquote(value)),
             _ => match ids::find_error(value) {
                 Some(reason) => Err(Failure::new(format!("--{field} {reason}"))),
                 None => Ok(value.as_str()),

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, FromArgMatches as _};
 
-use super::bare_config::parse_with_bare_config;
+use super::bare_config::parse_with_config_fallback;
 use super::help::grouped_command;
 use super::io::Exit;
 use super::text::{HIDDEN, looks_like_token};
@@ -34,10 +34,10 @@ impl UsageOutput {
     }
 }
 
-/// `args` includes the program name. A *bare config* is a configuration file that is given without `--config`.
+/// `args` includes the program name.
 pub(in crate::cli) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, UsageOutput> {
     let args: Vec<OsString> = args.into_iter().collect();
-    let error = match parse_with_bare_config(&attach_hyphen_values(&args), parse_exactly) {
+    let error = match parse_with_config_fallback(&attach_hyphen_values(&args), parse_exactly) {
         Ok(cli) => return Ok(cli.command),
         Err(error) => error,
     };

@@ -7,7 +7,7 @@
 
 use std::path::Path;
 
-use authmesh_core::text::{self, bare as trim_and_unquote};
+use authmesh_core::text::{self, bare as unquote};
 use authmesh_core::{KeyPolicy, UpstreamRules};
 use authmesh_oidc::SigningKey;
 use authmesh_oidc::presets::Provider;
@@ -413,7 +413,7 @@ pub(crate) fn check_opaque(settings: &ValueMap, problems: &mut Diagnostics) {
 pub(crate) fn read_secret(path: &Path, min_bytes: usize) -> Result<Secret, String> {
     // Allow for whitespace around a secret of the maximum length.
     let limit = Secret::MAX_BYTES as u64 + 64;
-    Secret::with_min_length(trim_and_unquote(&source::read_text(path, limit)?), min_bytes)
+    Secret::with_min_length(unquote(&source::read_text(path, limit)?), min_bytes)
         .map_err(|error| format!("names a file whose content {error}"))
 }
 

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::path::Path;
 
-use authmesh_core::text::bare;
+use authmesh_core::text::bare as unquote;
 
 use super::common::reject_if_set;
 use crate::config::base::problem::Diagnostics;
@@ -81,8 +81,7 @@ pub(crate) fn check_password(
     }
     match read_password(path) {
         Err(message) => problems.push(location, setting, message),
-        // `bare` strips surrounding spaces, quotation marks and invisible characters.
-        Ok(password) if bare(password.expose()) != password.expose() => warnings.push(
+        Ok(password) if unquote(password.expose()) != password.expose() => warnings.push(
             location,
             setting,
             "names a file with spaces, quotation marks or invisible characters around the password, which count as \

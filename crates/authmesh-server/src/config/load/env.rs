@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use authmesh_core::text::bare as trim_and_unquote;
+use authmesh_core::text::bare as unquote;
 
 use crate::config::base::problem::{Diagnostics, Location, printable_name};
 use crate::config::base::{rules, suggest};
@@ -55,7 +55,7 @@ impl Environment {
 
     /// The configuration file that `AUTHMESH_CONFIG` names.
     pub(crate) fn file(&self) -> Option<&Path> {
-        let path = self.vars.get(CONFIG_VARIABLE).map(|path| trim_and_unquote(path));
+        let path = self.vars.get(CONFIG_VARIABLE).map(|path| unquote(path));
         path.filter(|path| !path.is_empty()).map(Path::new)
     }
 
@@ -115,7 +115,7 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, problems: &mut Dia
             }
             continue;
         }
-        let text = trim_and_unquote(value);
+        let text = unquote(value);
         let (setting, index) = match match_variable(name, text) {
             // For a few settings, an empty variable turns the feature off. `numbered` gives the path with its index.
             VariableMatch::Setting(setting, index) if text.is_empty() && !setting.is_off_when_empty() => {

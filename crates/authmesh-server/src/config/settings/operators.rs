@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use authmesh_core::text::{self, bare as trim_and_unquote};
+use authmesh_core::text::{self, bare as unquote};
 
 use crate::config::base::problem::Diagnostics;
 use crate::config::base::secret::Secret;
@@ -67,9 +67,9 @@ impl Operator {
 fn strip_punctuation(text: &str) -> &str {
     let text = text.trim();
     let Some(without_separator) = text.strip_suffix([',', ';']) else {
-        return trim_and_unquote(text);
+        return unquote(text);
     };
-    let unquoted = trim_and_unquote(without_separator);
+    let unquoted = unquote(without_separator);
     let is_token_char = |c: char| c.is_ascii_alphanumeric() || "-._~+/=:@".contains(c);
     let was_quoted = unquoted.len() < without_separator.trim().len();
     match was_quoted || unquoted.chars().all(is_token_char) {

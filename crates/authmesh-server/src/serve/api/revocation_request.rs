@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use authmesh_core::text::{self, bare, id};
+use authmesh_core::text::{self, bare as unquote, id};
 use authmesh_core::{
     API_KEYS_SUFFIX, AuthMesh, Claim, Client, Confirm, JwtId, RevocationOrder, Session, SigningKey, Subject, Target,
     WholeIssuer,
@@ -80,8 +80,7 @@ macro_rules! target_request {
                 }
                 let keys = [("kid", &self.kid), ("thumbprint", &self.thumbprint)].into_iter();
                 let keys = keys.filter_map(|(kind, key)| Some((kind, key.as_deref()?)));
-                // `bare` strips surrounding white space and quotation marks.
-                let keys = keys.map(|(kind, key)| (kind, if self.exact { key } else { bare(key) }));
+                let keys = keys.map(|(kind, key)| (kind, if self.exact { key } else { unquote(key) }));
                 let values = self.ids().chain(keys).chain(self.token.as_deref().map(|token| ("token", token)));
                 let claims = self.claims.iter().map(|claim| ("claim", claim.as_str()));
                 let whole_issuer = self.whole_issuer.then_some(("issuer", ""));

@@ -3,7 +3,7 @@
 
 mod lines;
 
-use authmesh_core::text::bare;
+use authmesh_core::text::bare as unquote;
 use tracing_subscriber::filter::{EnvFilter, FilterExt as _, LevelFilter, filter_fn};
 use tracing_subscriber::layer::{Filter, Layer, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -71,8 +71,7 @@ where
 
 fn filter(level: &str) -> EnvFilter {
     let directives = std::env::var("AUTHMESH_LOG").unwrap_or_default();
-    // `bare` strips surrounding white space and quotation marks.
-    match bare(&directives) {
+    match unquote(&directives) {
         "" => EnvFilter::new(level),
         directives => EnvFilter::try_new(directives).unwrap_or_else(|error| {
             output::say(format_args!(
