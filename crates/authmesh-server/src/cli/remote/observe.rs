@@ -65,15 +65,14 @@ struct ObservationResponse {
     #[serde(default)]
     in_flight: u64,
     /// Number of comparisons that failed, because Redis or a member was unavailable.
-    #[serde(default)]
-    could_not_ask: u64,
+    #[serde(default, rename = "could_not_ask")]
+    skipped: u64,
     inconsistent: u64,
     #[serde(default)]
     found: Vec<InconsistencyGroup>,
 }
 
-/// How many items were checked: cached tokens (`verdicts`), entries of the user's own cached data, `channels` (the
-/// shards of the revocation log) and other members (`peers`).
+/// How many items of each kind were checked.
 #[derive(Deserialize, Default)]
 #[serde(default)]
 struct CheckCounts {
@@ -82,9 +81,11 @@ struct CheckCounts {
     /// Number of checked data entries that L2 also had.
     in_l2: u64,
     channels: u64,
-    peers: u64,
+    #[serde(rename = "peers")]
+    members: u64,
     /// Number of checked entries that other members also had.
-    at_peers: u64,
+    #[serde(rename = "at_peers")]
+    at_members: u64,
 }
 
 /// The inconsistencies of one kind.
@@ -107,7 +108,8 @@ struct Inconsistency {
     #[serde(default)]
     channel: u64,
     /// The member that differs from the node, if any.
-    peer: Option<String>,
+    #[serde(rename = "peer")]
+    member: Option<String>,
 }
 
 pub(crate) fn run(args: &ObserveArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
@@ -150,16 +152,16 @@ fn print(out: &mut dyn Write, report: &ObservationResponse) -> io::Result<()> {
         counts.in_l2
     );
     let channels = counts.channels;
-    let peers = count(counts.peers, "member", "members");
-    let values = count(counts.at_peers, "value", "values");
+    let members = count(counts.members, "member", "members");
+    let values = count(counts.at_members, "value", "values");
     let transient_count = count(report.in_flight, "transient difference", "transient differences");
     row(out, "L1", &l1_summary)?;
     row(out, "redis", &format!("{channels} of 64 channels compared"))?;
-    row(out, "members", &format!("{peers} and {values} compared"))?;
+    row(out, "members", &format!("{members} and {values} compared"))?;
     row(out, "resolved", &transient_count)?;
-    if report.could_not_ask > 0 {
+    if report.skipped > 0 {
         let skipped_count = count(
-            report.could_not_ask,
+            report.skipped,
             "comparison could not be made",
             "comparisons could not be made",
         );
@@ -180,8 +182,8 @@ fn print(out: &mut dyn Write, report: &ObservationResponse) -> io::Result<()> {
         row(out, "first", &sanitize(&first.what))?;
         let name = format!("{}, channel {}", sanitize(&first.name), first.channel);
         row(out, "hash", &name)?;
-        if let Some(peer) = &first.peer {
-            row(out, "member", &sanitize(peer))?;
+        if let Some(member) = &first.member {
+            row(out, "member", &sanitize(member))?;
         }
     }
     Ok(())

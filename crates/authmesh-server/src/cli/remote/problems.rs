@@ -51,28 +51,33 @@ impl Health {
             ..Problem::default()
         };
         let mut problems = Vec::new();
-        if self.status != "ok" || self.trouble.is_some() {
+        if self.status != "ok" || self.last_error.is_some() {
             let severity = if self.coherent { "degraded" } else { "blind" };
-            let cause = self.trouble.as_deref().unwrap_or("see the node's log");
+            let cause = self.last_error.as_deref().unwrap_or("see the node's log");
             problems.push(problem(&format!("this node is {severity}"), None, cause, severity));
         }
         let mut add = |summary, subject, error: &Option<String>, severity| {
             problems.extend(error.as_ref().map(|error| problem(summary, subject, error, severity)));
         };
-        add("the database fails", None, &self.database_trouble, "degraded");
+        add("the database fails", None, &self.database_error, "degraded");
         for file in &self.files {
-            add("the file cannot be used", Some(&file.file), &file.trouble, "degraded");
+            add(
+                "the file cannot be used",
+                Some(&file.file),
+                &file.last_error,
+                "degraded",
+            );
         }
         for issuer in &self.issuers {
             add(
                 "the last JWKS fetch failed",
                 Some(&issuer.issuer),
-                &issuer.trouble,
+                &issuer.last_error,
                 WARNING,
             );
         }
         for calls in self.upstreams.iter().chain(self.rechecks.iter().map(|one| &one.calls)) {
-            add("token checks fail", Some(&calls.issuer), &calls.trouble, WARNING);
+            add("token checks fail", Some(&calls.issuer), &calls.last_error, WARNING);
         }
         problems
     }

@@ -90,8 +90,8 @@ pub(crate) struct RevocationsExplainArgs {
 /// The response of `GET /v1/marks` and `POST /v1/marks/explain`.
 #[derive(Deserialize)]
 struct RevocationListResponse {
-    /// The revocations, which the API calls marks.
-    marks: Vec<ListedRevocation>,
+    #[serde(rename = "marks")]
+    revocations: Vec<ListedRevocation>,
     /// The cursor for the next page. `None` on the last page.
     next: Option<String>,
 }
@@ -146,13 +146,13 @@ fn list(args: &RevocationsListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
             .next
             .as_ref()
             .is_none_or(|next| next.parse::<authmesh_core::MarkId>().is_ok());
-        if !has_advanced || !is_valid_cursor || page.marks.len() as u64 > remaining {
+        if !has_advanced || !is_valid_cursor || page.revocations.len() as u64 > remaining {
             return Err(Failure::new(
                 "the node returned inconsistent pages. Check that the URL points to a node's admin API and that the \
                  node and the CLI have the same version",
             ));
         }
-        entries.extend(page.marks);
+        entries.extend(page.revocations);
         next = page.next;
         if next.is_none() || entries.len() as u64 == args.limit {
             break;
@@ -200,7 +200,7 @@ fn explain(args: &RevocationsExplainArgs, io: &mut Io<'_>) -> Result<Exit, Failu
     }
     let response = admin.post("v1/marks/explain", &Value::Object(body))?;
     let revocations = match response.status {
-        200 => response.parse::<RevocationListResponse>()?.marks,
+        200 => response.parse::<RevocationListResponse>()?.revocations,
         _ if response.is_rejection() => return print_rejection(io, &response.problem(&[&sent_token])),
         _ => return Err(Failure::new(response.problem(&[&sent_token]))),
     };

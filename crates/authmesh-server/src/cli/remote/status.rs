@@ -106,9 +106,8 @@ struct Stats {
     #[serde(default)]
     entry_bytes: u64,
     verdict_age_limit: Option<AgeLimit>,
-    /// Number of revocations.
-    #[serde(default)]
-    marks: u64,
+    #[serde(default, rename = "marks")]
+    revocations: u64,
     /// The Unix time at which the last revocation by claim expires. Older nodes do not support such revocations.
     claim_revocations_until: Option<u64>,
     /// Number of revocations and cache invalidations that are waiting to be committed.
@@ -129,7 +128,7 @@ struct AgeLimit {
 struct GossipStats {
     /// Number of members that gossip reaches.
     up: u64,
-    /// Number of recent statements (messages with a revocation or a cache invalidation) kept for other members.
+    /// Number of recent statements kept for other members.
     #[serde(rename = "ring")]
     recent_statements: u64,
     /// Number of cache invalidations that the node has applied, but has not yet seen in the revocation log.
@@ -147,10 +146,11 @@ struct Counts {
     /// The same two outcomes while the node was blind.
     blind_hits: u64,
     blind_verified: u64,
-    refused: u64,
+    #[serde(rename = "refused")]
+    rejected: u64,
     revoked: u64,
-    /// Checks that failed because the issuer was unavailable.
-    could_not_ask: u64,
+    #[serde(rename = "could_not_ask")]
+    issuer_unavailable: u64,
 }
 
 /// The response of `GET /v1/health`.
@@ -174,7 +174,8 @@ pub(crate) struct Health {
     pub(crate) rechecks: Vec<RecheckHealth>,
     pub(crate) gossip: Option<GossipHealth>,
     /// The current error with Redis or with loading the revocations.
-    pub(crate) trouble: Option<String>,
+    #[serde(rename = "trouble")]
+    pub(crate) last_error: Option<String>,
     /// Whether the node reaches Redis: connected, unavailable or not_used.
     #[serde(default)]
     pub(crate) redis: String,
@@ -182,14 +183,16 @@ pub(crate) struct Health {
     #[serde(default)]
     pub(crate) files: Vec<FileHealth>,
     /// The error of the token records database.
-    pub(crate) database_trouble: Option<String>,
+    #[serde(rename = "database_trouble")]
+    pub(crate) database_error: Option<String>,
 }
 
 #[derive(Deserialize)]
 pub(crate) struct FileHealth {
     pub(crate) file: String,
     /// Why the last reload failed.
-    pub(crate) trouble: Option<String>,
+    #[serde(rename = "trouble")]
+    pub(crate) last_error: Option<String>,
 }
 
 #[derive(Deserialize, Default)]
@@ -202,14 +205,13 @@ pub(crate) struct GossipHealth {
     /// Number of other members.
     pub(crate) members: u64,
     waits_for: Vec<String>,
-    /// *Evidence* proves that this node had all of one member's revocations at some time. This is the age of the
-    /// oldest proof. `None` if the node is alone or lacks a proof.
+    /// Age of the oldest proof that this node has a member's revocations. `None` if the node is alone or lacks a proof.
     evidence_age_ms: Option<u64>,
     /// Age of the newest proof from Redis that the node has every revocation. Another member may have relayed it.
     redis_proof_age_seconds: Option<u64>,
 }
 
-/// The state of an issuer's JWKS. `failures` counts consecutive failed fetches, and `trouble` is the last error.
+/// The state of an issuer's JWKS. `failures` counts consecutive failed fetches.
 #[derive(Deserialize)]
 pub(crate) struct IssuerHealth {
     pub(crate) issuer: String,
@@ -232,19 +234,20 @@ pub(crate) struct IssuerHealth {
     failures: u64,
     #[serde(default)]
     circuit_open: bool,
-    pub(crate) trouble: Option<String>,
+    #[serde(rename = "trouble")]
+    pub(crate) last_error: Option<String>,
 }
 
-/// An *upstream*: an issuer whose tokens are validated by introspection or userinfo. `failures` counts failed calls.
+/// An issuer whose tokens are validated by introspection or userinfo. `failures` counts failed calls.
 #[derive(Deserialize)]
 pub(crate) struct UpstreamHealth {
     pub(crate) issuer: String,
     #[serde(default)]
     failures: u64,
-    /// Whether the circuit breaker is open.
-    #[serde(default)]
-    open: bool,
-    pub(crate) trouble: Option<String>,
+    #[serde(default, rename = "open")]
+    circuit_open: bool,
+    #[serde(rename = "trouble")]
+    pub(crate) last_error: Option<String>,
 }
 
 /// An issuer whose signed tokens the node also confirms with the provider, every `lifetime_seconds`.
@@ -285,7 +288,7 @@ fn print(
     let mut is_ok: BTreeMap<&str, bool> = BTreeMap::new();
     for issuer in &health.issuers {
         // The list of problems is bounded, and a node can have thousands of issuers.
-        let has_current_keys = issuer.trusted && issuer.trouble.is_none();
+        let has_current_keys = issuer.trusted && issuer.last_error.is_none();
         is_ok.insert(&issuer.issuer, has_current_keys && !has_problem(&issuer.issuer));
     }
     for upstream in &health.upstreams {
@@ -317,10 +320,10 @@ fn print(
         "{}, {} verified, {} rejected, {} revoked, {} while blind, {} failed (issuer unavailable)",
         count(counts.hits, "hit", "hits"),
         thousands(counts.verified),
-        thousands(counts.refused),
+        thousands(counts.rejected),
         thousands(counts.revoked),
         thousands(counts.blind_hits.saturating_add(counts.blind_verified)),
-        thousands(counts.could_not_ask),
+        thousands(counts.issuer_unavailable),
     );
     let memory = format!(
         "{} ({}), {} ({}), {}",
@@ -328,7 +331,7 @@ fn print(
         format_size(stats.verdict_bytes),
         count(stats.entries, "data entry", "data entries"),
         format_size(stats.entry_bytes),
-        count(stats.marks, "revocation", "revocations"),
+        count(stats.revocations, "revocation", "revocations"),
     );
     let uptime = format!(
         "{}, version {}",
@@ -481,7 +484,7 @@ fn upstreams_table(upstreams: &[UpstreamHealth]) -> TextTable<3> {
     for upstream in upstreams {
         table.row([
             upstream.issuer.clone(),
-            describe_circuit(upstream.open),
+            describe_circuit(upstream.circuit_open),
             thousands(upstream.failures),
         ]);
     }
@@ -495,7 +498,7 @@ fn rechecks_table(rechecks: &[RecheckHealth]) -> TextTable<5> {
             recheck.calls.issuer.clone(),
             format_duration(recheck.lifetime_seconds),
             format_duration(recheck.lag_seconds),
-            describe_circuit(recheck.calls.open),
+            describe_circuit(recheck.calls.circuit_open),
             thousands(recheck.unsupported),
         ]);
     }

@@ -73,17 +73,19 @@ struct IssuerRefresh {
 struct WarmCounts {
     accepted: u64,
     /// Number of rejected tokens, by error code.
-    refused: BTreeMap<String, u64>,
+    #[serde(rename = "refused")]
+    rejected: BTreeMap<String, u64>,
     /// Number of tokens that could not be checked, by error code.
-    unanswered: BTreeMap<String, u64>,
+    #[serde(rename = "unanswered")]
+    unchecked: BTreeMap<String, u64>,
 }
 
 impl WarmCounts {
     fn add(&mut self, other: Self) {
         self.accepted += other.accepted;
         for (sum, counts) in [
-            (&mut self.refused, other.refused),
-            (&mut self.unanswered, other.unanswered),
+            (&mut self.rejected, other.rejected),
+            (&mut self.unchecked, other.unchecked),
         ] {
             for (code, number) in counts {
                 *sum.entry(code).or_default() += number;
@@ -145,12 +147,12 @@ fn verify(admin: &AdminClient, tokens: &[String], io: &mut Io<'_>) -> Result<boo
         sum.accepted,
         count(tokens.len() as u64, "token", "tokens")
     )?;
-    for (label, counts) in [("rejected", &sum.refused), ("failed", &sum.unanswered)] {
+    for (label, counts) in [("rejected", &sum.rejected), ("failed", &sum.unchecked)] {
         for (code, number) in counts {
             row(io.stdout, label, &format!("{number} {}", sanitize(code)))?;
         }
     }
-    Ok(sum.unanswered.is_empty())
+    Ok(sum.unchecked.is_empty())
 }
 
 fn batches(tokens: &[String]) -> impl Iterator<Item = &[String]> {

@@ -87,7 +87,7 @@ fn report_connections(config: &Config, health: &Health, report: &mut Findings) {
         let members = count(gossip.members, "other member", "other members");
         report.ok(format!("the node holds a lease through gossip, with {members}"));
     }
-    let loaded_files = health.files.iter().filter(|file| file.trouble.is_none()).count();
+    let loaded_files = health.files.iter().filter(|file| file.last_error.is_none()).count();
     if loaded_files > 0 {
         let files = count(loaded_files as u64, "file", "files");
         report.ok(format!("the node has loaded the current version of {files}"));

@@ -137,7 +137,7 @@ struct Explanation {
     level: Option<String>,
     /// Time since the signature was verified or the provider was called.
     age_seconds: Option<u64>,
-    /// How long the node has been blind (unable to prove that it has every revocation), if it is.
+    /// How long the node has been blind, if it is.
     blind_for_seconds: Option<u64>,
     issuer: Option<IssuerDetails>,
     /// The issuers that the node accepts. Empty unless it rejects the token's issuer.
@@ -159,8 +159,10 @@ struct Explanation {
 #[serde(rename_all = "snake_case")]
 enum Decision {
     Accepted,
-    Refused,
-    CouldNotTell,
+    #[serde(rename = "refused")]
+    Rejected,
+    #[serde(rename = "could_not_tell")]
+    Undecided,
 }
 
 #[derive(Deserialize)]
@@ -199,11 +201,12 @@ struct Binding {
 /// The status of the node's introspection or userinfo calls to the provider.
 #[derive(Deserialize)]
 struct ProviderDetails {
-    asked_seconds_ago: Option<u64>,
+    #[serde(rename = "asked_seconds_ago")]
+    called_seconds_ago: Option<u64>,
     /// Number of failed calls since the last successful one.
     failures: u64,
-    /// The most recent error.
-    trouble: Option<String>,
+    #[serde(rename = "trouble")]
+    last_error: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -222,8 +225,8 @@ impl Explanation {
     fn print(&self, claims: Option<&UnverifiedClaims>, io: &mut Io<'_>) -> Result<Exit, Failure> {
         let (headline, exit) = match self.decision {
             Decision::Accepted => ("accepted", Exit::Success),
-            Decision::Refused => ("rejected", Exit::CheckFailed),
-            Decision::CouldNotTell => ("could not decide", Exit::Error),
+            Decision::Rejected => ("rejected", Exit::CheckFailed),
+            Decision::Undecided => ("could not decide", Exit::Error),
         };
         match self.code.as_ref().or(self.outcome.as_ref()) {
             Some(detail) => writeln!(io.stdout, "{headline}: {}", sanitize(detail))?,
@@ -328,7 +331,7 @@ fn describe_recheck(result: &str) -> String {
 
 impl ProviderDetails {
     fn describe(&self) -> String {
-        let mut text = match self.asked_seconds_ago {
+        let mut text = match self.called_seconds_ago {
             Some(ago) => format!("last called {} ago", format_duration(ago)),
             None => "no cached response for this token".to_owned(),
         };
@@ -338,7 +341,7 @@ impl ProviderDetails {
                 self.failures
             ));
         }
-        if let Some(error) = &self.trouble {
+        if let Some(error) = &self.last_error {
             text.push_str(&format!(": {}", sanitize(error)));
         }
         text

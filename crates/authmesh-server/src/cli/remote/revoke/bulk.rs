@@ -83,8 +83,10 @@ struct IdWarning {
 /// The fields of `GET /v1/stats` that say how many revocations the node has, and how many it can hold.
 #[derive(Deserialize)]
 struct Capacity {
-    marks: usize,
-    mark_cap: Option<usize>,
+    #[serde(rename = "marks")]
+    revocations: usize,
+    #[serde(rename = "mark_cap")]
+    max_revocations: Option<usize>,
 }
 
 /// An error response. `at` is the index of the invalid entry in the batch, if one entry is the cause.
@@ -294,7 +296,9 @@ impl BulkRun<'_> {
             }
         }
         let capacity: Capacity = admin.get("v1/stats")?.check_status(&[])?.parse()?;
-        let free_capacity = capacity.mark_cap.map(|cap| cap.saturating_sub(capacity.marks));
+        let free_capacity = capacity
+            .max_revocations
+            .map(|cap| cap.saturating_sub(capacity.revocations));
         match free_capacity {
             Some(free_capacity) if free_capacity < self.remaining() => Err(Failure::new(format!(
                 "the node has room for {} more revocations, and the list needs {}. Nothing was revoked. Revoke a whole \
