@@ -1,8 +1,7 @@
 //! `authmesh revoke --from`: revokes the IDs that a file lists, and continues after an interruption.
 //!
-//! The first pass revokes the IDs in batches. If the identity provider supports it, a second pass terminates the
-//! users' sessions there. The [`Journal`] records the progress of both passes. An *entry* is one ID of the list, and
-//! a `doubt` is a warning that an ID probably matches no token. The `&[]` of some calls lists secrets to hide: none.
+//! The first pass revokes the IDs in batches. If the identity provider supports it, a second pass terminates the users'
+//! sessions there. The [`Journal`] records the progress of both passes.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -49,10 +48,11 @@ struct RevokeProgress {
     everywhere: u64,
     /// Members that have not confirmed every revocation.
     missing: Vec<Confirmer>,
-    /// Number of revocations that probably match no token. `first_doubt` is the first of them.
-    #[serde(default)]
-    doubtful: u64,
-    first_doubt: Option<IdWarning>,
+    /// Number of revocations that probably match no token.
+    #[serde(default, rename = "doubtful")]
+    id_warnings: u64,
+    #[serde(rename = "first_doubt")]
+    first_id_warning: Option<IdWarning>,
     /// Whether the node can terminate sessions at the provider. If so, the second pass is needed.
     #[serde(default)]
     provider: bool,
@@ -77,7 +77,8 @@ struct ProviderProgress {
 #[derive(Deserialize)]
 struct IdWarning {
     at: usize,
-    doubt: String,
+    #[serde(rename = "doubt")]
+    reason: String,
 }
 
 /// The fields of `GET /v1/stats` that say how many revocations the node has, and how many it can hold.
@@ -406,12 +407,12 @@ impl BulkRun<'_> {
         journal.everywhere += progress.everywhere;
         let missing = progress.missing.into_iter().map(|member| member.node);
         journal.missing.extend(missing);
-        journal.doubtful += progress.doubtful;
+        journal.id_warnings += progress.id_warnings;
         journal.has_provider |= progress.provider;
-        if let (None, Some(IdWarning { at, doubt })) = (&journal.first_doubt, progress.first_doubt) {
-            journal.first_doubt = batch
+        if let (None, Some(IdWarning { at, reason })) = (&journal.first_id_warning, progress.first_id_warning) {
+            journal.first_id_warning = batch
                 .get(at)
-                .map(|index| EntryProblem::new(&self.list.entries, *index, doubt));
+                .map(|index| EntryProblem::new(&self.list.entries, *index, reason));
         }
         if let Some(receipt) = progress.receipts.first() {
             journal.issuer.clone_from(&receipt.issuer);
@@ -419,7 +420,7 @@ impl BulkRun<'_> {
         self.count_effects(batch, &progress.receipts, |effect| match (effect.name, effect.status) {
             // The ID could not be checked.
             (Effect::ID_WARNING, EffectStatus::Info) => true,
-            // The summary reports doubtful IDs and missing nodes separately.
+            // The summary reports ID warnings and missing nodes separately.
             (Effect::ID_WARNING | Effect::MISSING_NODES, _) | (_, EffectStatus::Done | EffectStatus::Info) => false,
             // The second pass reports on the provider.
             (Effect::PROVIDER, _) => !progress.provider,
@@ -428,7 +429,7 @@ impl BulkRun<'_> {
         Step::Progress(self.journal.next_index)
     }
 
-    /// Counts the selected effects in a batch's receipts. An `Effect` is the result of one step of a revocation.
+    /// Counts the selected effects in a batch's receipts.
     fn count_effects(&mut self, batch: &[usize], receipts: &[SignOutResult], is_counted: impl Fn(&Effect) -> bool) {
         for receipt in receipts {
             let Some(index) = receipt.at.and_then(|at| batch.get(at)) else {

@@ -36,9 +36,9 @@ pub(super) struct Journal {
     pub(super) missing: BTreeSet<String>,
     /// The entries that the node has rejected.
     pub(super) failed: Vec<EntryProblem>,
-    /// Number of revocations that probably match no token. `first_doubt` is the first of them.
-    #[serde(default)]
-    pub(super) doubtful: u64,
+    /// Number of revocations that probably match no token.
+    #[serde(default, rename = "doubtful")]
+    pub(super) id_warnings: u64,
     /// Whether the node can also terminate the users' sessions at the identity provider.
     #[serde(default, rename = "provider")]
     pub(super) has_provider: bool,
@@ -54,9 +54,9 @@ pub(super) struct Journal {
     /// The entries of `provider_failures` before this index have had their second attempt.
     #[serde(default)]
     pub(super) next_retry_index: usize,
-    #[serde(default)]
-    pub(super) first_doubt: Option<EntryProblem>,
-    /// The warnings and failures in the receipts. An effect is the result of a sign-out step, such as the commit.
+    #[serde(default, rename = "first_doubt")]
+    pub(super) first_id_warning: Option<EntryProblem>,
+    /// The warnings and failures in the receipts.
     #[serde(default)]
     pub(super) effects: Vec<EffectCount>,
     /// The issuer that the node reported. A resumed run needs it to check that the earlier revocations still exist.
@@ -210,7 +210,10 @@ impl Journal {
             indexes.retain(|index| *index < entries.len());
         }
         let firsts = saved_journal.effects.iter_mut().map(|effect| &mut effect.first);
-        let problems = saved_journal.failed.iter_mut().chain(&mut saved_journal.first_doubt);
+        let problems = saved_journal
+            .failed
+            .iter_mut()
+            .chain(&mut saved_journal.first_id_warning);
         problems.chain(firsts).for_each(|problem| problem.relocate(entries));
         Ok(saved_journal)
     }

@@ -33,7 +33,7 @@ pub(super) fn select_exit(results: &[SignOutResult], all_live: bool, strict: boo
     let has_failed = effects.any(|effect| effect.status == EffectStatus::Failed);
     if has_failed || (all_live && results.iter().any(SignOutResult::has_missing_nodes)) {
         Exit::Error
-    } else if strict && results.iter().any(SignOutResult::is_doubtful) {
+    } else if strict && results.iter().any(SignOutResult::may_be_ineffective) {
         Exit::Warning
     } else {
         Exit::Success

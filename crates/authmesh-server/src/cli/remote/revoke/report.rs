@@ -1,6 +1,4 @@
-//! Prints the result of `authmesh revoke --from`, which revokes the IDs in a file, and selects the exit code. The
-//! *journal* has the totals of the run. An *effect* is the result of one step, such as the commit. An ID is *doubtful*
-//! if it probably matches no token.
+//! Prints the result of `authmesh revoke --from` and selects the exit code.
 
 use std::collections::BTreeMap;
 
@@ -25,15 +23,13 @@ impl BulkRun<'_> {
             everywhere,
             missing,
             failed,
-            doubtful,
-            first_doubt,
+            id_warnings,
+            first_id_warning,
             has_provider,
             unknown_users,
             effects,
             ..
         } = &self.journal;
-        // `everywhere` counts the revocations that all nodes have applied, and `missing` names the nodes that have not
-        // confirmed. `skipped` rows have no usable ID. In `rounded` rows, a spreadsheet has rounded a numeric ID.
         let damaged_rows = self.list.skipped.iter().chain(&self.list.rounded);
         let damaged_rows = damaged_rows.map(LineProblem::from);
         let mut failed: Vec<_> = damaged_rows
@@ -44,13 +40,13 @@ impl BulkRun<'_> {
         let total = self.list.entries.len() + self.list.skipped.len();
         let processed = self.processed_by_provider();
         let provider_failures = self.list_provider_failures();
-        let first_doubt = first_doubt.as_ref().map(|doubt| &doubt.problem);
+        let first_id_warning = first_id_warning.as_ref().map(|warning| &warning.problem);
         if self.args.json {
             let to_json = |effect: &EffectCount| json!({ "name": effect.name, "status": effect.status, "count": effect.count, "first": effect.first.problem });
             let provider = json!({ "done": processed, "unknown": unknown_users, "failed": provider_failures });
             let report = json!({
                 "kind": self.id_kind, "total": total, "warnings": warnings, "committed": committed, "everywhere": everywhere,
-                "missing": missing, "failed": failed, "doubtful": doubtful, "first_doubt": first_doubt,
+                "missing": missing, "failed": failed, "doubtful": id_warnings, "first_doubt": first_id_warning,
                 "provider": has_provider.then_some(provider),
                 "effects": effects.iter().map(to_json).collect::<Vec<_>>(),
                 "stopped": interruption.as_ref().map(|interruption| &interruption.reason),
@@ -65,10 +61,10 @@ impl BulkRun<'_> {
                 let names = sanitize_up_to(&names, MAX_EFFECT_CHARS);
                 row(io.stdout, Effect::MISSING_NODES, &names)?;
             }
-            if let Some(LineProblem { line, reason }) = first_doubt {
+            if let Some(LineProblem { line, reason }) = first_id_warning {
                 let text = format!(
                     "{} no token, first in line {line}: {}",
-                    count(*doubtful, "ID probably matches", "IDs probably match"),
+                    count(*id_warnings, "ID probably matches", "IDs probably match"),
                     sanitize(reason)
                 );
                 row(io.stdout, "warning", &text)?;
@@ -107,14 +103,13 @@ impl BulkRun<'_> {
         let is_incomplete = effects.iter().any(|effect| effect.status == EffectStatus::Failed)
             || !provider_failures.is_empty()
             || (self.args.confirm == "all-live" && everywhere < committed);
-        // `OTHER_ISSUERS`: an ID also has tokens at another issuer, which were not revoked.
-        let is_doubtful = *doubtful > 0 || effects.iter().any(|effect| effect.name == Effect::OTHER_ISSUERS);
+        let may_be_ineffective = *id_warnings > 0 || effects.iter().any(|effect| effect.name == Effect::OTHER_ISSUERS);
         // The exit codes are 1, 2, 3 and 0, in this order.
         Ok(if !failed.is_empty() {
             Exit::CheckFailed
         } else if is_incomplete {
             Exit::Error
-        } else if self.args.strict && is_doubtful {
+        } else if self.args.strict && may_be_ineffective {
             Exit::Warning
         } else {
             Exit::Success

@@ -1,6 +1,5 @@
-//! Revokes a list at a pace that leaves room for single revocations. An *entry* is one element of the caller's list.
-//! It has one [`SignOutRequest`] for each issuer that it applies to, and a result's `at` is its index in the list.
-//! A *doubt* is a warning that an ID probably matches no token.
+//! Revokes a list at a pace that leaves room for single revocations. An entry of the caller's list has one
+//! [`SignOutRequest`] for each issuer that it applies to, and a result's `at` is the entry's index.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -130,7 +130,7 @@ impl SignOutResult {
     }
 
     /// Whether the revoked ID probably matches no token, or the subject is still signed in at another issuer.
-    pub(crate) fn is_doubtful(&self) -> bool {
+    pub(crate) fn may_be_ineffective(&self) -> bool {
         self.id_check.likely == Some(false) || !self.other_issuers.is_empty()
     }
 
