@@ -133,8 +133,7 @@ fn check_keycloak_client(issuer: &Issuer, upstream: &IssuerUpstream, report: &mu
     }
 }
 
-/// Signs out a user and a session that do not exist, which tests our credentials without side effects. To *end* a
-/// subject is to terminate all of that user's sessions.
+/// Signs out a user and a session that do not exist, which tests our credentials without side effects.
 async fn check_sign_out(issuer: &Issuer, settings: &IssuerSignOut, allow_http: bool, report: &mut Findings) {
     let url = &issuer.url;
     let (client, plan) = match IssuerClients::new(issuer, allow_http).and_then(|clients| clients.sign_out(settings)) {

@@ -32,7 +32,7 @@ pub(crate) struct EndArgs {
 }
 
 #[derive(Deserialize)]
-struct EndResponse {
+struct RevokeResponse {
     /// Number of tokens that the request revoked.
     rows: u64,
     /// Whether the cluster confirmed the revocation in time.
@@ -46,7 +46,7 @@ pub(super) fn run(args: &EndArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
             let id = id.parse::<TokenId>();
             let id = id.map_err(|error| Failure::new(format!("{error}: see `authmesh tokens list`")))?;
             let response = AdminClient::new(&args.client, io)?.delete(&format!("v1/tokens/{id}"))?;
-            match parse_unless_rejected::<EndResponse>(&response, io)? {
+            match parse_unless_rejected::<RevokeResponse>(&response, io)? {
                 Some(result) => print(&result, io),
                 None => Ok(Exit::CheckFailed),
             }
@@ -63,7 +63,7 @@ fn revoke_by_owner(admin: &AdminClient, owner: &str, kind: &str, io: &mut Io<'_>
     for spelling in [owner.to_owned()].into_iter().chain(other_spellings) {
         let path = format!("v1/tokens?owner={}", url_encode(&spelling));
         let response = admin.delete(&format!("{path}&kind={}", url_encode(kind)))?;
-        let Some(result) = parse_unless_rejected::<EndResponse>(&response, io)? else {
+        let Some(result) = parse_unless_rejected::<RevokeResponse>(&response, io)? else {
             return Ok(Exit::CheckFailed);
         };
         if result.rows > 0 {
@@ -89,7 +89,7 @@ fn revoke_by_owner(admin: &AdminClient, owner: &str, kind: &str, io: &mut Io<'_>
     Ok(Exit::Warning)
 }
 
-fn print(result: &EndResponse, io: &mut Io<'_>) -> Result<Exit, Failure> {
+fn print(result: &RevokeResponse, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let extent = match result.confirmed {
         true => "in effect on all nodes",
         false => "in effect on this node, and on the other nodes shortly",

@@ -1,5 +1,4 @@
-//! The endpoints for *token records*: the API keys, sessions, one-time links and one-time codes that authmesh issues.
-//! Services and operators have partly different endpoints. In names, to *end* a token means to revoke it.
+//! The endpoints for token records. Services and operators have partly different endpoints.
 //!
 //! A row of `endpoints!` is `METHOD "path" as operationId, permission, handler`, followed by the handler's errors. The
 //! permission is an operator's role, a service's scopes, or both.
@@ -34,7 +33,7 @@ use crate::serve::api::rest::responses::AuditSubject;
 /// Allows issuing any kind of token, so its holder can act as any user.
 const ISSUE_SCOPES: &[&str; 1] = &["issue"];
 const LINK_SCOPES: &[&str; 2] = &["link", "issue"];
-const END_SCOPES: &[&str; 1] = &["end"];
+const REVOKE_SCOPES: &[&str; 1] = &["end"];
 
 /// The router's state. `None` if token records are disabled on this node.
 #[derive(Debug, Clone)]
@@ -108,7 +107,7 @@ where
             problems [problem::BAD_VALUE, problem::TOO_MANY_TOKENS, problem::STORE_UNAVAILABLE];
 
         /// Revokes all of an owner's tokens of one kind. Without `kind`, deletes all data about the owner.
-        DELETE "/v1/tokens" as end_tokens, (Role::Admin, END_SCOPES), end_all,
+        DELETE "/v1/tokens" as end_tokens, (Role::Admin, REVOKE_SCOPES), revoke_all,
             problems [problem::BAD_VALUE, problem::STORE_UNAVAILABLE];
 
         /// Returns a token's record, without the token's secret value.
@@ -116,7 +115,7 @@ where
             problems [problem::TOKEN_NOT_FOUND, problem::STORE_UNAVAILABLE];
 
         /// Revokes a token. Revoking a session also revokes its access tokens.
-        DELETE "/v1/tokens/{id}" as end_token, (Role::Revoke, END_SCOPES), end,
+        DELETE "/v1/tokens/{id}" as end_token, (Role::Revoke, REVOKE_SCOPES), revoke,
             problems [problem::TOKEN_NOT_FOUND, problem::STORE_UNAVAILABLE];
     }
 }
@@ -195,8 +194,8 @@ async fn create(
         caller.require_scope(ISSUE_SCOPES)?;
     }
     // The request's `ends` names a kind of token that is revoked when the new link or code is consumed.
-    if body.ends_more_than_sessions() {
-        caller.require_scope(END_SCOPES)?;
+    if body.revokes_more_than_sessions() {
+        caller.require_scope(REVOKE_SCOPES)?;
     }
     let is_service = matches!(caller, Caller::Service { .. });
     if is_service && body.scopes.iter().any(|scope| scope.starts_with(SCOPE_PREFIX)) {
@@ -269,9 +268,9 @@ async fn show(TokenTable(tokens): TokenTable, PathParam(id): PathParam<TokenId>)
     tokens.get(id).await?.map(Json).ok_or_else(not_found)
 }
 
-async fn end(TokenTable(tokens): TokenTable, PathParam(id): PathParam<TokenId>) -> AuditedResult<Ended> {
+async fn revoke(TokenTable(tokens): TokenTable, PathParam(id): PathParam<TokenId>) -> AuditedResult<Ended> {
     match tokens.end(id).await {
-        Ok(ended) => Ok(audited(id, ended)),
+        Ok(revoked) => Ok(audited(id, revoked)),
         Err(Error::Refused(Refusal::Unknown)) => Err(not_found()),
         Err(error) => Err(error.into()),
     }
@@ -341,24 +340,24 @@ async fn list_or_unused(
     }
 }
 
-async fn end_all(
+async fn revoke_all(
     TokenTable(tokens): TokenTable,
     uri: Uri,
     Params(OwnerQuery { owner, kind }): Params<OwnerQuery>,
 ) -> AuditedResult<Ended> {
-    let end = async |owner: &str| match &kind {
+    let revoke_for = async |owner: &str| match &kind {
         Some(kind) => tokens.end_all(owner, kind).await,
         None => tokens.delete_owner(owner).await,
     };
-    let (owner, ended) = match (end(&owner).await?, owner_with_plus(&uri)) {
-        (ended, Some(plus_owner)) if ended.rows == 0 => (plus_owner.clone(), end(&plus_owner).await?),
-        (ended, _) => (owner, ended),
+    let (owner, revoked) = match (revoke_for(&owner).await?, owner_with_plus(&uri)) {
+        (revoked, Some(plus_owner)) if revoked.rows == 0 => (plus_owner.clone(), revoke_for(&plus_owner).await?),
+        (revoked, _) => (owner, revoked),
     };
     let subject = match &kind {
         Some(kind) => format!("every {kind} of {owner}"),
         None => format!("everything of {owner}"),
     };
-    Ok(audited(subject, ended))
+    Ok(audited(subject, revoked))
 }
 
 async fn import(

@@ -1,6 +1,4 @@
 //! The request and response bodies of the token records API, and the conversion of its errors to problem details.
-//! *Token records* are the API keys, sessions, one-time links and one-time codes that authmesh issues. In names, to
-//! *end* a token means to revoke it. *Access* is short for the access token (JWT) of a session, or its settings.
 
 use std::time::Duration;
 
@@ -133,7 +131,7 @@ impl CreateRequest {
     }
 
     /// Whether consuming the link or code revokes anything other than sessions, such as API keys.
-    pub(super) fn ends_more_than_sessions(&self) -> bool {
+    pub(super) fn revokes_more_than_sessions(&self) -> bool {
         self.ends.as_ref().is_some_and(|kind| kind != "session")
     }
 

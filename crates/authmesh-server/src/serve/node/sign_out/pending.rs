@@ -50,7 +50,7 @@ impl SignOutService {
             termination = self.terminate_sessions(owner, place.expiry).await.ok_or(EXPIRED)?;
         }
         drop(turn);
-        if termination.has_ended_sessions() {
+        if termination.has_terminated_sessions() {
             let receipts = self.mesh.revoke_all([termination.second_order(order)]).await;
             receipts.map_err(|error| describe_second_revocation(&error))?;
         }

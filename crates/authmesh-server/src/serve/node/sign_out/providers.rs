@@ -85,12 +85,12 @@ pub(crate) enum ProviderError {
     Other(String),
 }
 
-/// The number of calls that terminated sessions (`ended`), that did not find the user (`unknown`), and that failed.
+/// The number of calls that terminated sessions, that did not find the user, and that failed.
 static CALL_COUNTS: [AtomicU64; 3] = [const { AtomicU64::new(0) }; 3];
 
 pub(crate) fn provider_call_counts() -> [(&'static str, u64); 3] {
-    let [ended, unknown, failed] = CALL_COUNTS.each_ref().map(|count| count.load(Ordering::Relaxed));
-    [("ended", ended), ("unknown", unknown), ("failed", failed)]
+    let [terminated, unknown, failed] = CALL_COUNTS.each_ref().map(|count| count.load(Ordering::Relaxed));
+    [("ended", terminated), ("unknown", unknown), ("failed", failed)]
 }
 
 /// Counts a sign-out that the node has given up, as a call that failed.
@@ -202,9 +202,9 @@ impl Providers {
             ));
         };
         let result = provider.terminate(id, kept_session, deadline).await;
-        let [ended, unknown, failed] = &CALL_COUNTS;
+        let [terminated, unknown, failed] = &CALL_COUNTS;
         let count = match &result {
-            Ok(_) | Err(ProviderError::Partial(_)) => ended,
+            Ok(_) | Err(ProviderError::Partial(_)) => terminated,
             Err(ProviderError::Unknown(_)) => unknown,
             Err(ProviderError::Other(_)) => failed,
         };

@@ -1,6 +1,5 @@
-//! Revokes the token records (API keys and sessions in authmesh's own database) that a revocation covers. The
-//! revocation expires after about a day, so the records have to be revoked in the database too. The API and the CLI
-//! call that to *end* them. The *token table* holds the records, and the type `Revoked` selects those to check.
+//! Revokes the token records that a revocation covers. The revocation expires after about a day, so the records have to
+//! be revoked in the database too.
 
 use std::time::Duration;
 
@@ -138,7 +137,7 @@ impl SignOutService {
         let is_api_key = issuer.is_some_and(|issuer| issuer.ends_with(API_KEYS_SUFFIX));
         if is_api_key && matches!(selector, RecordSelector::Filtered { by_client: true, .. }) {
             let reason = "API keys have no client, so this revocation matches none of them";
-            return Some(RecordsState::still_valid(reason, &end_arguments(target, "api-key")));
+            return Some(RecordsState::still_valid(reason, &cli_arguments(target, "api-key")));
         }
         let Some(tokens) = &self.tokens else {
             // Only an API key's `jti` identifies a record.
@@ -175,7 +174,7 @@ impl SignOutService {
                      these sessions stay valid (count: {}). Revoke their users by subject",
                     report.unknown_sessions
                 );
-                Some(RecordsState::still_valid(reason, &end_arguments(target, "session")))
+                Some(RecordsState::still_valid(reason, &cli_arguments(target, "session")))
             }
             Ok(Ok(_)) => Some(RecordsState::Revoked),
             // An access token, or a token of another issuer.
@@ -187,7 +186,7 @@ impl SignOutService {
 }
 
 /// The arguments of `authmesh tokens end` for all records of `target` that have this kind.
-fn end_arguments<'a>(target: Revoked<'a>, kind: &'a str) -> Vec<&'a str> {
+fn cli_arguments<'a>(target: Revoked<'a>, kind: &'a str) -> Vec<&'a str> {
     match target {
         Revoked::Id(id) => vec![id],
         Revoked::Owner(owner) => vec!["--owner", owner, "--kind", kind],

@@ -334,7 +334,7 @@ impl ProviderOutcome {
         }
     }
 
-    pub(super) fn ended() -> Self {
+    pub(super) fn terminated() -> Self {
         Self {
             state: "ended".to_owned(),
             reason: None,

@@ -65,7 +65,7 @@ impl Termination {
         self.outcome.state == "failed"
     }
 
-    pub(super) const fn has_ended_sessions(&self) -> bool {
+    pub(super) const fn has_terminated_sessions(&self) -> bool {
         self.settle_time.is_some()
     }
 
@@ -123,7 +123,7 @@ impl SignOutService {
             return None;
         }
         let (outcome, settle_time) = match self.call_provider(owner).await {
-            Ok(settle_time) => (ProviderOutcome::ended(), Some(settle_time)),
+            Ok(settle_time) => (ProviderOutcome::terminated(), Some(settle_time)),
             Err(ProviderError::Partial(reason)) => (ProviderOutcome::new("partly ended", reason), Some(Duration::ZERO)),
             Err(ProviderError::Unknown(reason)) => (ProviderOutcome::new("not found", reason), None),
             Err(ProviderError::Other(reason)) => (ProviderOutcome::new("failed", reason), None),
@@ -247,7 +247,7 @@ impl SignOutService {
                 let mut result = self.new_result(request, receipt, cluster_time);
                 if let Some(termination) = termination {
                     is_unknown_at_any_issuer |= termination.outcome.state == "not found";
-                    is_known_at_any_issuer |= termination.has_ended_sessions();
+                    is_known_at_any_issuer |= termination.has_terminated_sessions();
                     has_failed |= termination.has_failed();
                     result.provider = Some(termination.into_outcome(&result.receipt));
                 }
