@@ -72,14 +72,14 @@ pub(super) fn run(args: &ServeArgs, signals: &Signals) -> ExitCode {
     let code = match run_until_stopped(args, max_open_files, signals) {
         Ok(StopReason::Signal) => ExitCode::SUCCESS,
         Ok(StopReason::RemovedFromCluster) => {
-            output::say(
+            output::print_message(
                 "the other nodes have forgotten this node, so it cannot become coherent again: restart it to join the \
                  cluster as a new member",
             );
             ExitCode::from(EXIT_FORGOTTEN)
         }
         Err(error) => {
-            output::say(error);
+            output::print_message(error);
             // The error must not be lost, but writing to standard error may block. So wait without a limit, provided
             // that a signal now kills the process instead of starting a graceful stop.
             if signals.disable_graceful_stop() {

@@ -75,7 +75,7 @@ async fn wait_until_reachable(settings: &RedisConfig, url: &str) -> Result<(), C
             Err(error) => return Err(error),
         }
         if std::mem::take(&mut is_first) {
-            output::say(format!(
+            output::print_message(format!(
                 "waiting up to {} s for Redis at {url}",
                 STARTUP_TIMEOUT.as_secs()
             ));

@@ -76,7 +76,7 @@ pub(crate) fn write(kind: LineKind, line: &[u8]) {
 }
 
 /// Writes a message with the prefix `authmesh:`, regardless of the log's level and format.
-pub(crate) fn say(message: impl Display) {
+pub(crate) fn print_message(message: impl Display) {
     write(LineKind::Log, format!("authmesh: {message}\n").as_bytes());
 }
 

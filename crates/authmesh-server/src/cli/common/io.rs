@@ -175,21 +175,21 @@ impl Io<'_> {
     }
 
     /// Prompts the user, and returns whether they typed `yes`.
-    pub(crate) fn confirm(&mut self, question: &str) -> Result<bool, Failure> {
-        write!(self.stderr, "{question} Type yes to continue: ")?;
+    pub(crate) fn confirm(&mut self, prompt: &str) -> Result<bool, Failure> {
+        write!(self.stderr, "{prompt} Type yes to continue: ")?;
         self.stderr.flush()?;
-        let mut answer = Vec::new();
+        let mut reply = Vec::new();
         let mut byte = [0];
-        while answer.len() as u64 <= MAX_PROMPT_REPLY_BYTES {
+        while reply.len() as u64 <= MAX_PROMPT_REPLY_BYTES {
             match self.stdin.read(&mut byte) {
                 Ok(0) => break,
                 Ok(_) if byte == *b"\n" => break,
-                Ok(_) => answer.extend_from_slice(&byte),
+                Ok(_) => reply.extend_from_slice(&byte),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(_) => return Ok(false),
             }
         }
-        Ok(answer.trim_ascii() == b"yes")
+        Ok(reply.trim_ascii() == b"yes")
     }
 }
 

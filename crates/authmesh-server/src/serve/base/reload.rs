@@ -289,9 +289,9 @@ impl<T: FileContent, F: Fn(&T) -> Result<(), String>> Watcher<T, F> {
 }
 
 /// A key ring that is compared by the IDs of its encryption keys and of its *naming key*, the secret for keyed hashes.
-pub(crate) struct Ring(pub(crate) KeyRing);
+pub(crate) struct ComparableKeyRing(pub(crate) KeyRing);
 
-impl Ring {
+impl ComparableKeyRing {
     pub(crate) fn file(setting: &str, path: &Path, ring: KeyRing) -> WatchedFile<Self> {
         WatchedFile::new(setting, path, "key ring", Self(ring), |path| {
             let ring = RingFile::read(path).map_err(|error| error.to_string());
@@ -301,13 +301,13 @@ impl Ring {
     }
 }
 
-impl PartialEq for Ring {
+impl PartialEq for ComparableKeyRing {
     fn eq(&self, other: &Self) -> bool {
         self.0.naming_id() == other.0.naming_id() && self.0.key_ids().eq(other.0.key_ids())
     }
 }
 
-impl FileContent for Ring {
+impl FileContent for ComparableKeyRing {
     fn key_summary(&self) -> Option<(String, usize)> {
         let key_id = self.0.key_ids().next()?;
         Some((key_id.to_string(), self.0.key_ids().count()))

@@ -10,7 +10,7 @@ use super::redis_note::RedisNote;
 use super::sign_out::{Providers, SignOutService};
 use super::{mesh, token_table};
 use crate::config::Config;
-use crate::serve::base::reload::{Ring, WatchedFiles};
+use crate::serve::base::reload::{ComparableKeyRing, WatchedFiles};
 use crate::serve::{Metrics, ServeError};
 
 /// A started node, with everything that its APIs use.
@@ -82,10 +82,13 @@ impl<'a> NodeBuilder<'a> {
         let mesh = self.builder.start_without_waiting().await.map_err(ServeError::new)?;
         if let Some((path, ring)) = config.cluster.key_ring_file.as_deref().zip(self.cluster_ring) {
             let mesh = mesh.clone();
-            files.watch(Ring::file("cluster.key_ring_file", path, ring), move |Ring(ring)| {
-                mesh.set_key_ring(ring)
-                    .map_err(|error| format!("cannot be used: {error}"))
-            });
+            files.watch(
+                ComparableKeyRing::file("cluster.key_ring_file", path, ring),
+                move |ComparableKeyRing(ring)| {
+                    mesh.set_key_ring(ring)
+                        .map_err(|error| format!("cannot be used: {error}"))
+                },
+            );
         }
         // A node with a snapshot has its own copy of the revocations.
         let needs_note = config.redis.is_some() && config.revocations.snapshot.is_none();
@@ -97,8 +100,8 @@ impl<'a> NodeBuilder<'a> {
             // `on` attaches the table to the running node, and returns the API for issuing and revoking tokens.
             let table_handle = table.on(&mesh).await.map_err(ServeError::new)?;
             tokens = Some(table_handle.clone());
-            let file = Ring::file("tokens.key_ring_file", &settings.key_ring_file, ring);
-            files.watch(file, move |Ring(ring)| {
+            let file = ComparableKeyRing::file("tokens.key_ring_file", &settings.key_ring_file, ring);
+            files.watch(file, move |ComparableKeyRing(ring)| {
                 table_handle
                     .set_key_ring(ring)
                     .map_err(|error| format!("cannot be used: {error}"))

@@ -17,19 +17,19 @@ use super::interpretations::rewrite;
 use crate::config::covers;
 
 /// A bit set of the modes in which servers match paths. Each server uses one mode.
-pub(crate) type Modes = u8;
+pub(crate) type MatchModes = u8;
 
-const EXACT: Modes = 1;
+const EXACT: MatchModes = 1;
 /// The server ignores an extension: `/admin.json` is `/admin`.
-const NO_EXTENSION: Modes = 1 << 1;
+const NO_EXTENSION: MatchModes = 1 << 1;
 /// The final slash is optional: `/admin` is `/admin/`.
-const NO_FINAL_SLASH: Modes = 1 << 2;
+const NO_FINAL_SLASH: MatchModes = 1 << 2;
 /// A web server adds an omitted file extension or index file.
-const AS_FILE: Modes = 1 << 3;
-const ALL_FOUR_MODES: Modes = 0b1111;
+const AS_FILE: MatchModes = 1 << 3;
+const ALL_FOUR_MODES: MatchModes = 0b1111;
 /// The low four bits are the modes above. The high four bits are the same modes, ignoring case.
-const CASE_SENSITIVE: Modes = ALL_FOUR_MODES;
-const IGNORING_CASE: Modes = CASE_SENSITIVE << CASE_SHIFT;
+const CASE_SENSITIVE: MatchModes = ALL_FOUR_MODES;
+const IGNORING_CASE: MatchModes = CASE_SENSITIVE << CASE_SHIFT;
 const CASE_SHIFT: u32 = 4;
 
 /// File extensions that web servers let clients omit.
@@ -39,7 +39,7 @@ const INDEX_NAMES: [&str; 2] = ["index", "default"];
 const SCRIPT_EXTENSIONS: [&str; 4] = ["php", "cgi", "fcgi", "aspx"];
 
 /// Returns the modes to consider for the setting `server.ignore_path_case`.
-pub(super) fn modes(ignore_case: Option<bool>) -> Modes {
+pub(super) fn modes(ignore_case: Option<bool>) -> MatchModes {
     match ignore_case {
         None => CASE_SENSITIVE | IGNORING_CASE,
         Some(false) => CASE_SENSITIVE,
@@ -78,14 +78,14 @@ impl Prefix {
     }
 
     /// Returns the modes in which this prefix covers a path.
-    pub(crate) fn covers(&self, path: &[u8]) -> Modes {
+    pub(crate) fn covers(&self, path: &[u8]) -> MatchModes {
         match self.matching_modes(path, true) {
             0 => 0,
             ignoring_case => ignoring_case << CASE_SHIFT | self.matching_modes(path, false),
         }
     }
 
-    fn matching_modes(&self, path: &[u8], ignore_case: bool) -> Modes {
+    fn matching_modes(&self, path: &[u8], ignore_case: bool) -> MatchModes {
         if covers(&self.path, path, ignore_case) {
             return ALL_FOUR_MODES;
         }
@@ -113,7 +113,7 @@ impl Prefix {
     ///
     /// If `/logo.png` has its own route, the route for `/logo` does not apply to that file. Likewise, if `/docs` has
     /// its own route, the route for `/docs/` does not apply to `/docs`.
-    pub(super) fn exclusive_modes(&self, path: &[u8], matching_modes: Modes) -> Modes {
+    pub(super) fn exclusive_modes(&self, path: &[u8], matching_modes: MatchModes) -> MatchModes {
         if without_slash(path).len() != without_slash(self.path.as_bytes()).len() {
             return 0;
         }

@@ -2,7 +2,7 @@
 //!
 //! If the proxy does not send enough to rule out a route ([`Match::Maybe`]), that route applies. Matches are ordered
 //! `No < Maybe < Yes`, so `min` means "and". A *mode* is one way in which a service may match paths, such as ignoring
-//! case. The service's mode is unknown, so the rules of all modes apply. [`Modes`] is a bit set of them.
+//! case. The service's mode is unknown, so the rules of all modes apply. [`MatchModes`] is a bit set of them.
 //! The *original* request is the client's request, which the proxy describes in its forward-auth request. A *method
 //! override*, such as `X-HTTP-Method-Override`, makes some services use another method.
 
@@ -15,7 +15,7 @@ use authmesh_tower::{Guard, RolloutStats};
 use http::HeaderMap;
 
 use super::original::{HEAD, Match, OriginalRequest, match_method, normalize_host};
-use super::path_aliases::{self, Modes, Prefix};
+use super::path_aliases::{self, MatchModes, Prefix};
 use super::resources::{Resources, metadata_url};
 use super::{interpretations, method_overrides};
 use crate::config::{Access, Issuer, Route, covers, is_every_method};
@@ -45,7 +45,7 @@ pub(crate) struct Routes {
     differ_by_path: bool,
     /// Whether any rule depends on the method. Otherwise, method overrides are ignored.
     differ_by_method: bool,
-    modes: Modes,
+    modes: MatchModes,
     /// The protected resource metadata (RFC 9728) of the routes.
     pub(crate) resources: Resources,
     /// Assumed if the proxy sends no path. With `None`, such requests are rejected if any rule depends on the path.
@@ -181,7 +181,13 @@ impl Routes {
 
     /// A rule for `GET` also applies to a `HEAD` request, unless a rule that lists `HEAD` matches the request, and has
     /// the same path as `rule` or a path below it.
-    fn applies_to_head(&self, rule: &RouteRule, original: &OriginalRequest<'_>, path: &[u8], modes: Modes) -> Match {
+    fn applies_to_head(
+        &self,
+        rule: &RouteRule,
+        original: &OriginalRequest<'_>,
+        path: &[u8],
+        modes: MatchModes,
+    ) -> Match {
         if rule.methods.is_empty() || rule.lists_method(HEAD) {
             return Match::Yes;
         }
@@ -207,7 +213,7 @@ impl Routes {
         original: &OriginalRequest<'_>,
         method: Option<&str>,
         path: &[u8],
-        matches: &mut Vec<(usize, Modes)>,
+        matches: &mut Vec<(usize, MatchModes)>,
     ) {
         let first_new = matches.len();
         let (mut undecided_modes, mut excluded_modes) = (self.modes, 0);

@@ -35,12 +35,12 @@ impl ConfigReloader {
             let loaded = Config::load(Some(path), env.iter().cloned());
             let loaded = loaded.map_err(|problems| problems.to_string().replace('\n', " "));
             loaded
-                .map(Content)
+                .map(ComparableConfig)
                 .map_err(|problems| format!("is invalid: {}", problems.trim_end_matches('.')))
         };
-        let content = Content(self.started_with.clone());
+        let content = ComparableConfig(self.started_with.clone());
         let file = WatchedFile::new("--config", path, "configuration", content, read);
-        files.watch(file, move |Content(loaded)| self.apply(loaded));
+        files.watch(file, move |ComparableConfig(loaded)| self.apply(loaded));
     }
 
     fn apply(&self, loaded: &LoadedConfig) -> Result<(), String> {
@@ -80,15 +80,15 @@ impl ConfigReloader {
 }
 
 /// A configuration that is compared by its values, so that a new comment is not a change.
-struct Content(LoadedConfig);
+struct ComparableConfig(LoadedConfig);
 
-impl PartialEq for Content {
+impl PartialEq for ComparableConfig {
     fn eq(&self, other: &Self) -> bool {
         values(&self.0.effective) == values(&other.0.effective)
     }
 }
 
-impl FileContent for Content {}
+impl FileContent for ComparableConfig {}
 
 fn values(settings: &[Effective]) -> BTreeMap<&str, &str> {
     let values = settings

@@ -23,7 +23,7 @@ use axum::{Extension, Router};
 use http::Method;
 use serde_json::json;
 
-use self::auth::access::Sender;
+use self::auth::access::AdminCaller;
 use self::auth::audit::{self, AuditedAction};
 use self::page::history::History;
 use super::rest::endpoint::{Endpoint, EndpointRules};
@@ -108,8 +108,8 @@ async fn with_timeout(timeout: Duration, response: impl Future<Output = Response
 
 /// Checks the credential, and forbids caching.
 async fn guard(State(app): State<AdminState>, request: Request, next: Next) -> Response {
-    if let Some(sender) = app.access.sender(&request) {
-        return no_store(authorize_and_run(&app, sender, request, next).await);
+    if let Some(caller) = app.access.caller(&request) {
+        return no_store(authorize_and_run(&app, caller, request, next).await);
     }
     if !app.access.is_sign_in_check(&request) {
         audit::log_rejected_request(&app.node.mesh, &request);
@@ -122,9 +122,9 @@ async fn guard(State(app): State<AdminState>, request: Request, next: Next) -> R
     no_store(with_challenge(response, "Bearer realm=\"authmesh admin\""))
 }
 
-/// Runs a request with a timeout, if the role of the authenticated caller (`sender`) allows it.
-async fn authorize_and_run(app: &AdminState, sender: Sender, mut request: Request, next: Next) -> Response {
-    let action = AuditedAction::new(&request, &sender);
+/// Runs a request with a timeout, if the role of the caller allows it.
+async fn authorize_and_run(app: &AdminState, caller: AdminCaller, mut request: Request, next: Next) -> Response {
+    let action = AuditedAction::new(&request, &caller);
     let (role, extra_time) = match app.rules.find(&request) {
         Some(rule) => (rule.permission.role, rule.extra_timeout),
         // An unknown method or path needs `Read` for reads, and `Admin` otherwise.
@@ -132,8 +132,8 @@ async fn authorize_and_run(app: &AdminState, sender: Sender, mut request: Reques
         None => (None, Duration::ZERO),
     };
     let role = role.unwrap_or(Role::Admin);
-    let response = if sender.has_role(role) {
-        request.extensions_mut().insert(sender);
+    let response = if caller.has_role(role) {
+        request.extensions_mut().insert(caller);
         let (peer, timeout) = (PeerAddr::for_audit(&request), app.limits.request_timeout + extra_time);
         // Adds the client's address to the audit events of this request.
         with_timeout(timeout, trail::with_client_address(peer, next.run(request))).await

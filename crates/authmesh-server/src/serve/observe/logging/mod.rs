@@ -74,7 +74,7 @@ fn filter(level: &str) -> EnvFilter {
     match unquote(&directives) {
         "" => EnvFilter::new(level),
         directives => EnvFilter::try_new(directives).unwrap_or_else(|error| {
-            output::say(format_args!(
+            output::print_message(format_args!(
                 "ignoring AUTHMESH_LOG, which is invalid ({error}): use a value such as \"info,authmesh=debug\""
             ));
             EnvFilter::new(level)

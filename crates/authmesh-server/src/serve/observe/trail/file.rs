@@ -41,7 +41,7 @@ impl LogFile {
         })?;
         match receiver.recv_timeout(OPEN_TIMEOUT) {
             Ok(result) => result?,
-            Err(_) => output::say(format_args!(
+            Err(_) => output::print_message(format_args!(
                 "audit.file {} cannot be opened yet: it may be a pipe without a reader, or its disk may be \
                  unresponsive. Audit lines are queued in the meantime",
                 path.display()

@@ -24,13 +24,13 @@ const PAGE_HEADER: &str = "x-authmesh-page";
 
 /// The operator who sent an admin request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
-pub(crate) struct Sender {
+pub(crate) struct AdminCaller {
     /// The operator's name. `None` for the admin token, which has no name.
     name: Option<String>,
     role: Role,
 }
 
-impl Sender {
+impl AdminCaller {
     pub(crate) fn name(&self) -> Option<&str> {
         self.name.as_deref()
     }
@@ -74,14 +74,14 @@ struct Session {
 }
 
 impl Credentials {
-    fn all(&self) -> impl Iterator<Item = (Sender, &Secret)> {
+    fn all(&self) -> impl Iterator<Item = (AdminCaller, &Secret)> {
         let admin_token = self.admin_token.iter().map(|secret| {
             let (name, role) = (None, Role::Admin);
-            (Sender { name, role }, secret)
+            (AdminCaller { name, role }, secret)
         });
         let operators = self.operators.iter().map(|operator| {
             let (name, role) = (Some(operator.name.clone()), operator.role);
-            (Sender { name, role }, &operator.credential)
+            (AdminCaller { name, role }, &operator.credential)
         });
         admin_token.chain(operators)
     }
@@ -110,16 +110,16 @@ impl AdminAccess {
     }
 
     /// Authenticates a request by its bearer credential or its session cookie.
-    pub(crate) fn sender(&self, request: &Request) -> Option<Sender> {
+    pub(crate) fn caller(&self, request: &Request) -> Option<AdminCaller> {
         let headers = request.headers();
         if headers.contains_key(AUTHORIZATION) {
-            return bearer(headers).and_then(|presented| self.find_sender(presented));
+            return bearer(headers).and_then(|presented| self.find_caller(presented));
         }
         let id = self.session_id(headers).filter(|_| is_from_status_page(headers))?;
         let sessions = self.sessions.lock();
         let session = sessions.iter().find(|session| constant_time_eq(&session.id, id))?;
         let is_open = session.start.elapsed() < SESSION_LIFETIME;
-        is_open.then(|| self.find_sender(session.credential.expose()))?
+        is_open.then(|| self.find_caller(session.credential.expose()))?
     }
 
     /// Whether a status page that has just been opened checks for a session, and presents no credential of any kind.
@@ -129,23 +129,23 @@ impl AdminAccess {
         request.uri().path() == "/v1/session" && is_from_status_page(headers) && !has_credential
     }
 
-    fn find_sender(&self, presented: &str) -> Option<Sender> {
+    fn find_caller(&self, presented: &str) -> Option<AdminCaller> {
         // Compare with every credential, so that the timing does not reveal which one matched.
-        self.credentials.read().all().fold(None, |matched, (sender, secret)| {
+        self.credentials.read().all().fold(None, |matched, (caller, secret)| {
             match constant_time_eq(secret.expose(), presented) {
-                true => Some(sender),
+                true => Some(caller),
                 false => matched,
             }
         })
     }
 
     /// Opens a session with a credential or the one-time code. Returns the cookie to set.
-    pub(crate) fn sign_in(&self, presented: &str, is_https: bool) -> Option<(Sender, String)> {
+    pub(crate) fn sign_in(&self, presented: &str, is_https: bool) -> Option<(AdminCaller, String)> {
         // Strips white space and quotation marks that were pasted with the credential.
         let presented = text::bare(presented);
         let redeemed_credential = self.redeem_code(presented);
         let presented = redeemed_credential.as_ref().map_or(presented, Secret::expose);
-        let sender = self.find_sender(presented)?;
+        let caller = self.find_caller(presented)?;
         let credential = Secret::new(presented).ok()?;
         let id = random::hex::<32>().ok()?;
         let secure = if is_https { "; Secure" } else { "" };
@@ -162,7 +162,7 @@ impl AdminAccess {
         }
         let start = Instant::now();
         sessions.push(Session { credential, id, start });
-        Some((sender, cookie))
+        Some((caller, cookie))
     }
 
     fn redeem_code(&self, presented: &str) -> Option<Secret> {

@@ -6,7 +6,7 @@ use axum::response::Response;
 use http::Method;
 use http::header::AUTHORIZATION;
 
-use super::access::Sender;
+use super::access::AdminCaller;
 use crate::serve::api::rest::problem::ProblemName;
 use crate::serve::api::rest::responses::AuditSubject;
 use crate::serve::base::peer::PeerAddr;
@@ -49,11 +49,11 @@ pub(crate) struct AuditedAction {
 
 impl AuditedAction {
     /// For an authenticated request. `GET` and `HEAD` requests are not logged.
-    pub(crate) fn new(request: &Request, sender: &Sender) -> Self {
+    pub(crate) fn new(request: &Request, caller: &AdminCaller) -> Self {
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
         Self {
             summary: (!is_read).then(|| RequestSummary::new(request)),
-            operator: sender.name().map(str::to_owned),
+            operator: caller.name().map(str::to_owned),
         }
     }
 

@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderName};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::access::{Sender, is_from_status_page};
+use super::access::{AdminCaller, is_from_status_page};
 use super::audit;
 use crate::serve::api::admin::AdminState;
 use crate::serve::api::rest::handler_types::JsonBody;
@@ -28,15 +28,15 @@ pub(crate) struct SignInRequest {
 #[schemars(inline)]
 pub(crate) struct SessionResponse {
     #[serde(flatten)]
-    sender: Sender,
+    caller: AdminCaller,
     /// The default issuer for requests that do not specify one. Null if requests must specify the issuer.
     issuer: Option<String>,
 }
 
 impl SessionResponse {
-    fn new(app: &AdminState, sender: Sender) -> Self {
+    fn new(app: &AdminState, caller: AdminCaller) -> Self {
         let issuer = app.node.default_issuer().map(str::to_owned);
-        Self { sender, issuer }
+        Self { caller, issuer }
     }
 }
 
@@ -62,16 +62,19 @@ pub(crate) async fn sign_in(
         ));
     }
     let is_https = tls.is_some() || headers.get("x-forwarded-proto").is_some_and(|proto| proto == "https");
-    let Some((sender, set_cookie)) = app.access.sign_in(&credential, is_https) else {
+    let Some((caller, set_cookie)) = app.access.sign_in(&credential, is_https) else {
         audit::log_rejected_sign_in(&app.node.mesh, address.as_deref());
         return Err(unauthorized("the credential is not an admin credential of this node"));
     };
-    tracing::info!(target: "authmesh::audit", by = sender.name().unwrap_or("admin"), from = address, "signed in to the status page");
-    Ok((cookie_headers(set_cookie), Json(SessionResponse::new(&app, sender))))
+    tracing::info!(target: "authmesh::audit", by = caller.name().unwrap_or("admin"), from = address, "signed in to the status page");
+    Ok((cookie_headers(set_cookie), Json(SessionResponse::new(&app, caller))))
 }
 
-pub(crate) async fn show(State(app): State<AdminState>, Extension(sender): Extension<Sender>) -> Json<SessionResponse> {
-    Json(SessionResponse::new(&app, sender))
+pub(crate) async fn show(
+    State(app): State<AdminState>,
+    Extension(caller): Extension<AdminCaller>,
+) -> Json<SessionResponse> {
+    Json(SessionResponse::new(&app, caller))
 }
 
 pub(crate) async fn sign_out(State(app): State<AdminState>, headers: HeaderMap) -> (CookieHeaders, NoContent) {

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::serve::api::admin::AdminState;
-use crate::serve::api::admin::auth::access::Sender;
+use crate::serve::api::admin::auth::access::AdminCaller;
 use crate::serve::api::rest::handler_types::{JsonBody, Params};
 use crate::serve::api::rest::problem::{self, Problem};
 use crate::serve::api::revocation_request::{MAX_BATCH, RevokeRequest};
@@ -35,11 +35,10 @@ pub(crate) enum BulkResponse {
 }
 
 /// With `provider`, revokes nothing: it terminates the provider sessions of a list that an earlier request has revoked.
-/// `sender` is the authenticated caller of the admin API.
 pub(crate) async fn revoke(
     State(app): State<AdminState>,
     Params(BulkQuery { rate, provider }): Params<BulkQuery>,
-    Extension(sender): Extension<Sender>,
+    Extension(caller): Extension<AdminCaller>,
     JsonBody(list): JsonBody<Vec<RevokeRequest>>,
 ) -> Result<Json<BulkResponse>, Problem> {
     if rate == Some(0) {
@@ -58,7 +57,7 @@ pub(crate) async fn revoke(
         }
         // A *sign-out* is a revocation at one issuer, with later steps such as terminating provider sessions.
         let counts_cached_tokens = false;
-        let author = sender.author(request.stated_author());
+        let author = caller.author(request.stated_author());
         let sign_outs = request
             .into_sign_outs(&app.node, &author, Some(index), counts_cached_tokens)
             .await;

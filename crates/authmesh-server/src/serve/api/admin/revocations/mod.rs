@@ -1,5 +1,5 @@
 //! `POST /v1/revocations`: one revocation, or a batch that succeeds or fails as a whole. A *sign-out* is a revocation
-//! at one issuer, with its follow-up work, such as ending the user's sessions at the provider. The `Sender` is the
+//! at one issuer, with its follow-up work, such as ending the user's sessions at the provider. The `AdminCaller` is the
 //! operator who sent the request, and a `Wait` says which confirmations the response waits for, and for how long.
 
 pub(super) mod bulk;
@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::AdminState;
-use super::auth::access::Sender;
+use super::auth::access::AdminCaller;
 use crate::serve::api::rest::handler_types::{JsonBody, OneOrMany, Params};
 use crate::serve::api::rest::problem::{self, Problem};
 use crate::serve::api::revocation_request::{MAX_BATCH, RevokeRequest};
@@ -40,7 +40,7 @@ pub(crate) enum RevokeResponse {
 pub(crate) async fn revoke(
     State(app): State<AdminState>,
     query: Result<Params<RevokeQuery>, Problem>,
-    Extension(sender): Extension<Sender>,
+    Extension(caller): Extension<AdminCaller>,
     JsonBody(body): JsonBody<OneOrMany<RevokeRequest>>,
 ) -> Result<Json<RevokeResponse>, Problem> {
     match body {
@@ -50,7 +50,7 @@ pub(crate) async fn revoke(
             let wait = body.wait()?;
             let has_all_issuers = body.has_all_issuers();
             let batch_index = None;
-            let author = sender.author(body.stated_author());
+            let author = caller.author(body.stated_author());
             let requests = body
                 .into_sign_outs(&app.node, &author, batch_index, counts_evicted)
                 .await?;
@@ -71,7 +71,7 @@ pub(crate) async fn revoke(
             for (index, body) in list.into_iter().enumerate() {
                 wait = wait.stricter(body.wait().map_err(|problem| problem.at(index))?);
                 let counts_evicted = false;
-                let author = sender.author(body.stated_author());
+                let author = caller.author(body.stated_author());
                 let sign_outs = body
                     .into_sign_outs(&app.node, &author, Some(index), counts_evicted)
                     .await;
