@@ -26,7 +26,7 @@ use crate::serve::{
 use crate::signals::Signals;
 
 const AUDIENCE: &str = "dev-api";
-/// The client that may call the introspection endpoint, and stream the revocations (as a *follower*).
+/// The client that may call the introspection endpoint, and stream the revocations as a follower.
 const CLIENT: &str = "dev";
 // Added to `--port-base`, which is the forward-auth port of the first node.
 const ADMIN_PORT_OFFSET: u16 = 100;
@@ -70,7 +70,6 @@ pub(crate) async fn run(
     let (admin_token, operators) = admin_credentials(&credential)?;
     let in_memory_redis = Arc::new(memory::Cluster::new());
     let (cluster_ring, tokens_ring) = (random_key_ring()?, random_key_ring()?);
-    // The database of token records: the API keys and sessions that authmesh itself issues.
     let database = TempDatabase::new().await?;
     // The tokens that authmesh itself issues have the first node's URL as their issuer. That node serves their JWKS.
     let mut tokens_issuer = None;
@@ -182,8 +181,8 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Returns the admin token and the operators (named users of the admin API). The printed commands use `generated`.
-/// If `AUTHMESH_ADMIN_TOKEN` sets the admin token, which must not be printed, `generated` belongs to an operator.
+/// Returns the admin token and the operators. The printed commands use `generated`. If `AUTHMESH_ADMIN_TOKEN` sets the
+/// admin token, which must not be printed, `generated` belongs to an operator.
 fn admin_credentials(generated: &str) -> Result<(Secret, Vec<Operator>), ServeError> {
     let credential = Secret::new(generated).map_err(ServeError::new)?;
     match std::env::var("AUTHMESH_ADMIN_TOKEN") {

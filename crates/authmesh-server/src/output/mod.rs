@@ -1,4 +1,4 @@
-//! The output of `authmesh serve`: the log, the audit log and plain messages. Background threads write the lines,
+//! The output of `authmesh serve`: the log, the audit trail and plain messages. Background threads write the lines,
 //! so a slow reader never blocks a request.
 
 mod appender;

@@ -53,7 +53,7 @@ mod listener {
     pub(crate) mod wake;
 }
 
-/// Builds the node from the configuration, and signs users out: revokes their tokens and sessions.
+/// Builds the node from the configuration, and signs users out.
 mod node {
     pub(crate) mod bootstrap;
     pub(crate) mod database;

@@ -1,5 +1,4 @@
-//! `authmesh client-secret`: prints the secret of an OAuth client, or of a follower (a service that subscribes to the
-//! stream of revocations).
+//! `authmesh client-secret`: prints the secret of an OAuth client, or of a follower.
 
 use std::ffi::OsStr;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! `authmesh presets`: lists the presets, which hold the issuer settings for known identity providers.
+//! `authmesh presets`: lists the presets for known identity providers.
 
 use std::io;
 

@@ -11,7 +11,7 @@ use crate::cli::common::client::{AdminClient, ClientArgs};
 use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::text::{TextTable, format_duration, or_dash, row, sanitize, yes_or_no};
 
-/// Enough hex digits to tell incarnations (the random IDs of member processes) apart in a table.
+/// Enough hex digits to tell the values of `incarnation` apart in a table.
 const SHOWN_INCARNATION_DIGITS: usize = 12;
 const INCARNATION_DIGITS: usize = 32;
 

@@ -138,7 +138,6 @@ fn list(args: &RevocationsListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         let remaining = args.limit - entries.len() as u64;
         let after = next.as_ref().map_or_else(String::new, |next| format!("&after={next}"));
         let response = admin.get(&format!("v1/marks?limit={}{kind}{after}", remaining.min(MAX_PAGE_SIZE)))?;
-        // The empty list means that an error message has no secrets to hide.
         let page: RevocationListResponse = response.check_status(&[])?.parse()?;
         // A node that repeats pages would keep this command running forever.
         let has_advanced = page.next.is_none() || next.is_none() || page.next > next;

@@ -1,5 +1,5 @@
 //! Checks the headers and routes that refer to claims by name. `issuers[].claims` defines such names, as in
-//! `tenant=/org_id`, and so do *presets*, the built-in settings for well-known providers.
+//! `tenant=/org_id`, and so do presets.
 
 use std::collections::BTreeSet;
 

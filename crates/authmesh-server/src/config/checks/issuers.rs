@@ -1,9 +1,6 @@
-//! Checks the settings of issuers. The SDK detects conflicts within the sections `keys` and `upstream` (the calls to
-//! the introspection or userinfo endpoint). With `recheck`, the provider also confirms tokens with a valid signature.
+//! Checks the settings of issuers. The SDK detects conflicts within the sections `keys` and `upstream`.
 //!
-//! The parameter `path` turns a key such as `url` into the path of that setting for one issuer: `issuers[3].url`. A
-//! *preset* supplies the settings for a known provider, and `preset.admin` is the URL of that provider's admin API.
-//! Each message is printed after the path of its setting and its *location*: the line or variable that set it.
+//! The parameter `path` turns a key such as `url` into the path of that setting for one issuer: `issuers[3].url`.
 
 use std::path::Path;
 

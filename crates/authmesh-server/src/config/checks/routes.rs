@@ -71,7 +71,7 @@ fn check_public(settings: &ValueMap, index: usize, problems: &mut Diagnostics) {
     }
 }
 
-/// Rejects a sensitive route that would keep serving while the node is blind (may be missing revocations).
+/// Rejects a sensitive route that would keep serving while the node is blind.
 fn check_when_blind(settings: &ValueMap, index: usize, problems: &mut Diagnostics) {
     let when_blind = setting_name(index, "when_blind");
     if settings.flag(&setting_name(index, "sensitive"))

@@ -1,4 +1,4 @@
-//! Checks the section `[tokens]`, which configures token records such as API keys and sessions.
+//! Checks the section `[tokens]`.
 
 use authmesh_tokens::PostgresUrl;
 

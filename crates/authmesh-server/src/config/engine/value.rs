@@ -146,7 +146,7 @@ macro_rules! to_variable_by_display {
 
 to_variable_by_display!(bool u8 u32 u64 usize);
 
-/// What a node does with a request while it is blind, that is, while it cannot prove that it has every revocation.
+/// What a node does with a request while it is blind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WhenBlind {
     /// Reject the request with 503.

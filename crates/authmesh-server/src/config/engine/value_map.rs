@@ -20,7 +20,7 @@ pub(crate) struct ValueEntry {
     pub(crate) location: Location,
     /// Whether the file or the environment contains the setting.
     pub(crate) is_set: bool,
-    /// The name of the *preset* (built-in settings for an identity provider) that supplies the value, if one does.
+    /// The name of the preset that supplies the value, if one does.
     pub(crate) preset: Option<&'static str>,
 }
 

@@ -117,7 +117,7 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, problems: &mut Dia
         }
         let text = unquote(value);
         let (setting, index) = match match_variable(name, text) {
-            // For a few settings, an empty variable turns the feature off. `numbered` gives the path with its index.
+            // For a few settings, an empty variable turns the feature off.
             VariableMatch::Setting(setting, index) if text.is_empty() && !setting.is_off_when_empty() => {
                 inputs.empty_variables.insert(setting.numbered(index), location);
                 continue;

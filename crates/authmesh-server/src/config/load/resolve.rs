@@ -97,7 +97,6 @@ pub(crate) fn resolve(
         }
         resolver.resolved.counts.insert(repeated.name, instances.len());
         for (index, section_location) in instances.iter().enumerate() {
-            // A *preset* supplies the settings for a known identity provider.
             let preset = match repeated.name {
                 "issuers" => Preset::for_issuer(index, inputs, resolver.problems),
                 _ => None,

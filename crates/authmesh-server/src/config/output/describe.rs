@@ -62,7 +62,6 @@ fn describe_preset(preset: &Preset) -> Value {
 
 /// The JSON key and description of a setting. A setting with an alias is listed under the alias, because other tools
 /// rely on that older key. The field `preferred` then has its preferred path and environment variable.
-/// `Setting::variable(0)` is the environment variable for the first instance of a repeated section.
 fn key_and_description(setting: &Setting) -> (String, Value) {
     let mut description = describe(setting);
     let Some(path) = alias::aliased_path(setting.path) else {

@@ -66,8 +66,7 @@ pub(crate) static SETTINGS: LazyLock<Vec<Setting>> = LazyLock::new(|| {
     settings.flatten().copied().collect()
 });
 
-/// The setting with this path, such as `redis.url` or `issuers[].url`. The path may use another name (*alias*) of its
-/// section.
+/// The setting with this path, such as `redis.url` or `issuers[].url`. The path may use an alias of its section.
 pub(crate) fn setting(path: &str) -> Option<&'static Setting> {
     let path = alias::preferred_path(path);
     SETTINGS.iter().find(|setting| setting.path == path)

@@ -35,7 +35,7 @@ impl FromValue for Vec<Client> {
     }
 }
 
-/// The name and the parameters of a preset, which supplies the issuer settings for a known identity provider.
+/// The name and the parameters of a preset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IssuerPreset {
     /// The name, one of [`presets::names`].

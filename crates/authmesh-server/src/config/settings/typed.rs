@@ -36,7 +36,7 @@ pub struct Config {
     /// Sizes and lifetimes of data in memory.
     pub cache: Cache,
     pub cache_api: CacheApi,
-    /// Token records: the API keys and sessions that the node itself issues. Default: none.
+    /// Token records. Default: none.
     pub tokens: Option<Tokens>,
     /// The accepted issuers: 1 to 512 with different URLs, or none if there are token records.
     pub issuers: Vec<Issuer>,
@@ -71,8 +71,7 @@ pub(crate) fn local_url(listen: SocketAddr, uses_tls: bool) -> String {
 }
 
 impl Server {
-    /// Whether any OAuth clients or followers (services that subscribe to revocations) are configured. Their secrets
-    /// are derived from the key ring.
+    /// Whether any OAuth clients or followers are configured. Their secrets are derived from the key ring.
     pub(crate) const fn has_secrets(&self) -> bool {
         !self.clients.is_empty() || !self.followers.is_empty()
     }

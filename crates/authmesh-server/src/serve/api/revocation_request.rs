@@ -1,6 +1,4 @@
-//! Parses and validates the body of a revocation request, and turns it into sign-outs. A *target* says which tokens
-//! are revoked, for example those of one subject. A *sign-out* is the revocation at one issuer, together with ending
-//! the provider's sessions and the *token records*: the API keys and sessions in authmesh's own database.
+//! Parses and validates the body of a revocation request, and turns it into sign-outs.
 
 use std::time::Duration;
 
@@ -400,7 +398,7 @@ impl RevokeRequest {
                 ..sign_out
             });
         }
-        // An `IdCheck` warns if the ID does not look like the issuer's IDs. A match at any one issuer is enough.
+        // The ID has to resemble those of only one issuer.
         IdCheck::accept_any_match(sign_outs.iter_mut().map(|sign_out| &mut sign_out.id_check).collect());
         Ok(sign_outs)
     }

@@ -288,7 +288,7 @@ impl<T: FileContent, F: Fn(&T) -> Result<(), String>> Watcher<T, F> {
     }
 }
 
-/// A key ring that is compared by the IDs of its encryption keys and of its *naming key*, the secret for keyed hashes.
+/// A key ring that is compared by the IDs of its encryption keys and of its naming key.
 pub(crate) struct ComparableKeyRing(pub(crate) KeyRing);
 
 impl ComparableKeyRing {

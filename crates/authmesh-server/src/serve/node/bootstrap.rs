@@ -1,4 +1,4 @@
-//! Starts a node from its configuration, with its issuers and its *token records* (the tokens that it issues).
+//! Starts a node from its configuration, with its issuers and its token records.
 
 use std::net::SocketAddr;
 
@@ -16,7 +16,7 @@ use crate::serve::{Metrics, ServeError};
 /// A started node, with everything that its APIs use.
 #[derive(Debug)]
 pub(crate) struct Node {
-    /// Revokes tokens, also at their providers. It holds the SDK's node (`mesh`) and the token records.
+    /// Revokes tokens, also at their providers.
     pub(crate) sign_out: SignOutService,
     pub(crate) metrics: Metrics,
     pub(crate) files: WatchedFiles,

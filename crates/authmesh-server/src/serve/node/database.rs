@@ -1,4 +1,4 @@
-//! The database of *token records*, such as the API keys that authmesh issues. It requires the feature `tokens`.
+//! The database of token records. It requires the feature `tokens`.
 
 use std::time::Duration;
 

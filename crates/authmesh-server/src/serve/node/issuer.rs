@@ -1,6 +1,4 @@
-//! Creates the HTTP clients and the token rules of an issuer from its configuration. *Upstream* is the provider's
-//! introspection or userinfo endpoint, and a *preset* has the defaults for a well-known provider. `Danger` is the
-//! configuration section with the settings that weaken security.
+//! Creates the HTTP clients and the token rules of an issuer from its configuration.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -122,7 +120,6 @@ impl IssuerClients {
     /// Creates the introspection or userinfo client.
     pub(crate) fn token_source(&self, upstream: &IssuerUpstream) -> Result<Arc<dyn TokenSource>, ServeError> {
         let (issuer, http) = (&self.issuer, &self.http);
-        // `or_recheck` says which kind of endpoint the node calls, whether to validate tokens or to recheck them.
         if issuer.validate.or_recheck(issuer.recheck) == Validate::Userinfo {
             let source = match (&upstream.endpoint, preset(issuer)?) {
                 (Some(url), _) => UserInfo::at(url, http),
@@ -170,8 +167,7 @@ impl IssuerClients {
         Ok(source)
     }
 
-    /// Creates the client that terminates users' sessions at the issuer. The *plan* describes the provider's API for
-    /// that: the requests that sign out a `subject` or a `session`, and how long it still issues tokens (`settles`).
+    /// Creates the client that terminates users' sessions at the issuer.
     pub(crate) fn sign_out(&self, settings: &IssuerSignOut) -> Result<(Arc<SignOut>, SignOutPlan), ServeError> {
         let issuer = &self.issuer;
         let fail = |error: &dyn Display| issuer_error(issuer, &format!("sign_out: {error}"));
@@ -342,7 +338,6 @@ pub(crate) fn rules(issuer: &Issuer, danger: &Danger) -> Result<Rules, ServeErro
     for (name, location) in &issuer.claims {
         rules = rules.named_claim(name, location);
     }
-    // A *bound* token needs a proof of possession: DPoP or a client certificate.
     if issuer.require_bound {
         rules = rules.require_bound();
     }

@@ -30,7 +30,7 @@ pub(crate) fn require_ring_for_secrets(config: &Config) -> Result<(), ServeError
     Ok(())
 }
 
-/// Configures the node. Reads files, but opens no connections. `config.danger` has the settings that weaken security.
+/// Configures the node. Reads files, but opens no connections.
 pub(crate) fn builder(
     config: &Config,
     issuers: &[IssuerClients],
@@ -86,7 +86,7 @@ pub(crate) fn builder(
         let issuer = &clients.issuer;
         if let Some(upstream) = &issuer.upstream {
             let source = clients.token_source(upstream)?;
-            // `upstream` is the introspection or userinfo endpoint. It validates tokens, or only rechecks JWTs.
+            // The upstream validates tokens, or only rechecks JWTs.
             if issuer.validate != Validate::Signature {
                 let rules = issuer::upstream_rules(issuer, upstream, &config.danger)?;
                 builder = builder.upstream(&issuer.url, source, rules);

@@ -87,7 +87,7 @@ impl RedisNote {
 
     fn in_folder(config: &Config, ring: Option<&KeyRing>, folder: &Path) -> Option<Self> {
         let redis = config.redis.as_ref();
-        // The ring's naming key, from which names in Redis are derived, never rotates. Its ID identifies the cluster.
+        // The ring's naming key never rotates. Its ID identifies the cluster.
         let path = folder.join(format!("redis-{}.json", ring?.naming_id()));
         let content = NoteContent {
             cluster: config.cluster.name.clone(),

@@ -1,5 +1,5 @@
 //! The state directory, which holds the snapshot, key ring and admin credential unless settings say otherwise. A
-//! *single node* has neither Redis nor gossip. The snapshot file is called `marks`.
+//! *single node* has neither Redis nor gossip.
 
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, OpenOptions};

@@ -1,4 +1,4 @@
-//! Opens the table of token records: the API keys, sessions, one-time links and one-time codes that authmesh issues.
+//! Opens the table of token records.
 
 use authmesh_core::KeyRing;
 use authmesh_tokens::{Signature, Table};

@@ -1,10 +1,8 @@
-//! Finds the rules that apply to a request. A *rule* is a configured route with its `Guard`, which checks tokens.
+//! Finds the rules that apply to a request. A *rule* is a configured route with its `Guard`.
 //!
 //! If the proxy does not send enough to rule out a route ([`Match::Maybe`]), that route applies. Matches are ordered
-//! `No < Maybe < Yes`, so `min` means "and". A *mode* is one way in which a service may match paths, such as ignoring
-//! case. The service's mode is unknown, so the rules of all modes apply. [`MatchModes`] is a bit set of them.
-//! The *original* request is the client's request, which the proxy describes in its forward-auth request. A *method
-//! override*, such as `X-HTTP-Method-Override`, makes some services use another method.
+//! `No < Maybe < Yes`, so `min` means "and". How the service matches paths is unknown, so the rules of all
+//! [`MatchModes`] apply.
 
 use std::iter;
 use std::sync::Once;
@@ -261,7 +259,7 @@ fn merge_indexes(mut lists: Vec<Vec<usize>>) -> Vec<usize> {
 }
 
 impl RouteRule {
-    /// Adds the route's requirements (*demands*), such as scopes, to `guard`.
+    /// Adds the route's requirements, such as scopes, to `guard`.
     fn new(route: &Route, canonical_index: usize, guard: Guard) -> Result<Self, ServeError> {
         let requirements = policy(route)
             .build()

@@ -33,7 +33,6 @@ impl RunningNode {
             metrics,
             files,
         } = node;
-        // `sign_out` is the service that revokes tokens and sessions. It owns `mesh`, the SDK's handle of the node.
         let mesh = sign_out.mesh.clone();
         let stop = CancellationToken::new();
         files.report_to(&mesh);
@@ -51,7 +50,6 @@ impl RunningNode {
         };
         let startup = Startup::begin(&mesh, &stop);
         let service = forward::service(sign_out.clone(), settings, metrics, limits);
-        // The "fast path" is the forward-auth handler, which bypasses the router.
         let forward_state = service.fast_path();
         let forward_auth = accept::serve(
             sockets.forward,

@@ -130,7 +130,7 @@ pub(crate) async fn run(source: ConfigSource, max_files: usize, signals: &Signal
     Ok(reason)
 }
 
-/// Resolves when this node has been removed (*forgotten*) by the cluster. It can never become coherent again.
+/// Resolves when this node has been removed from the cluster. It can never become coherent again.
 async fn wait_until_forgotten(mesh: &AuthMesh) {
     let mut timer = tokio::time::interval(Duration::from_secs(1));
     loop {

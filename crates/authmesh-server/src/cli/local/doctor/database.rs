@@ -1,4 +1,4 @@
-//! The `authmesh doctor` checks for token records (API keys and sessions): their database and their own key ring.
+//! The `authmesh doctor` checks for token records: their database and their own key ring.
 
 use authmesh_core::keyring;
 

@@ -1,5 +1,4 @@
-//! The `authmesh doctor` checks of this machine's gossip addresses, and of the seeds (the addresses through which a
-//! node joins the cluster).
+//! The `authmesh doctor` checks of this machine's gossip addresses and of the seeds.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -25,7 +24,7 @@ pub(super) async fn check(config: &Config, report: &mut Findings) {
         }
         return;
     };
-    // Building the adapter validates its settings. The second argument of `fail` and `warn` is advice, if there is any.
+    // Building the adapter validates its settings.
     if let Err(error) = crate::gossip::adapter(config) {
         report.fail(error.to_string(), "");
         return;

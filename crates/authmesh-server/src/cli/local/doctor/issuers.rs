@@ -1,5 +1,5 @@
-//! The `authmesh doctor` checks of each issuer: its JWKS, its clock, its introspection or userinfo endpoint (the
-//! "upstream"), and sign-out, which terminates a user's sessions at the provider.
+//! The `authmesh doctor` checks of each issuer: its JWKS, its clock, its introspection or userinfo endpoint, and its
+//! API for sign-outs.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -158,7 +158,6 @@ async fn check_sign_out(issuer: &Issuer, settings: &IssuerSignOut, allow_http: b
         }
         // Clerk and WorkOS have no request for a whole user, so `end_subject` has listed the user's sessions. That has
         // tested the credentials, and these providers may reject a made-up session ID as malformed.
-        // `plan.subject` has the configured requests that sign out a whole user.
         let has_listed_sessions = plan.subject.is_empty() && client.lists_sessions();
         if client.ends_sessions() && !has_listed_sessions {
             client.end_session(&random_uuid).await?;

@@ -64,8 +64,6 @@ async fn check_key_ring(adapter: &RedisAdapter, ring: &KeyRing, now: Unix, repor
             return;
         }
     };
-    // `missing_keys` are the encryption keys that data in Redis uses, but that are not in this key ring. `members`
-    // counts the records with which nodes register in Redis.
     let (mut revocations, mut other_values) = (0, 0);
     for (_, usage) in counts.missing_keys(ring, now) {
         revocations += usage.revocations;
@@ -105,7 +103,6 @@ async fn check_key_ring(adapter: &RedisAdapter, ring: &KeyRing, now: Unix, repor
 }
 
 fn report_survey(survey: &Survey, allow_any_eviction: bool, report: &mut Findings) {
-    // `silent` lists the servers that did not respond, and `topology` holds the error from listing the servers.
     for failure in &survey.silent {
         if survey.servers.is_empty() || failure.primary {
             report.fail(failure.why.clone(), "");

@@ -1,7 +1,7 @@
 //! Counts the values in Redis by the key that encrypted them, without decrypting them.
 //!
-//! Redis holds three kinds of encrypted ("sealed") values: revocations in the revocation table, statements (the
-//! messages that announce a revocation or an invalidation) in the log, and registrations of members (nodes).
+//! Redis holds three kinds of encrypted values: revocations in the revocation table, statements in the log, and
+//! registrations of members.
 
 use std::collections::BTreeMap;
 
@@ -112,8 +112,9 @@ pub(crate) async fn count_by_key(redis: &(impl Log + Members), now: Unix) -> Res
                 }
             });
         }
-        // `bare` entries were logged during a Redis slot migration, so their revocations may not be in the table yet.
-        // This skips `KeyCounts::add`, because `count_log` reads the same entries and counts their foreign values.
+        // Log-only entries were written during the migration of a hash slot, so their revocations may not be in the
+        // table yet. This skips `KeyCounts::add`, because `count_log` reads the same entries and counts their foreign
+        // values.
         for sealed in table.bare.iter().filter_map(sealed_statement) {
             if let Ok(id) = key_of(Kind::Statement, sealed) {
                 count.keys.entry(id).or_default().revocations += 1;

@@ -87,7 +87,7 @@ pub(super) fn run(args: &KeyringStatusArgs, io: &mut Io<'_>) -> Result<Exit, Fai
 }
 
 /// Whether `file` holds the same key ring as `ring`, possibly before or after a rotation. Only the encryption keys
-/// rotate. The "naming key", with which nodes hash IDs and cache keys, never changes.
+/// rotate. The naming key never changes.
 fn has_same_naming_key(file: &Path, ring: &KeyRing) -> bool {
     let file_ring = RingFile::read(file).ok().and_then(|file| file.ring().ok());
     file_ring.is_some_and(|file_ring| file_ring.naming_id() == ring.naming_id())
@@ -184,7 +184,6 @@ pub(super) fn role(index: usize) -> &'static str {
     if index == 0 { "encrypts" } else { "decrypts" }
 }
 
-/// `usage` counts the revocations, node registrations (`members`) and log entries that are encrypted with the key.
 fn table_row(id: SealKeyId, role: &str, usage: &KeyUsage, removable: &str, now: Unix) -> [String; 7] {
     [
         id.to_string(),

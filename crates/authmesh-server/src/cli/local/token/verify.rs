@@ -1,4 +1,4 @@
-//! `authmesh token verify`: verifies a token offline with a key set from a file.
+//! `authmesh token verify`: verifies a token offline with a JWKS from a file.
 
 use std::path::PathBuf;
 

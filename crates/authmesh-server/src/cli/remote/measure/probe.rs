@@ -1,5 +1,5 @@
-//! One run of `authmesh measure`: sends requests with a token at a fixed rate, and revokes the token meanwhile.
-//! The run ends when the rejections are steady, that is, when no request has been accepted for 2 s.
+//! One run of `authmesh measure`: sends requests with a token at a fixed rate, and revokes the token meanwhile. The run
+//! ends when no request has been accepted for 2 s.
 
 use std::sync::mpsc;
 use std::thread;

@@ -1,5 +1,4 @@
-//! Parses lists of IDs in JSON: an array, JSON Lines, or the pages of a provider's API. A *row* is one element of the
-//! list, and the *column* is the field of a row that has the ID.
+//! Parses lists of IDs in JSON: an array, JSON Lines, or the pages of a provider's API.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -59,7 +58,7 @@ pub(super) fn is_json(text: &str) -> bool {
         || (starts_with('[', |next| next.is_ascii_digit()) && text.ends_with(']'))
 }
 
-/// `column` selects the ID in each element, by field name or JSON pointer. Without it, the elements must be the IDs.
+/// `column` selects the ID in each row, by field name or JSON pointer. Without it, the rows must be the IDs.
 pub(super) fn parse(text: &str, column: Option<&str>) -> Result<List, String> {
     let (skipped_lines, text) = strip_decoration(text);
     let mut rows = Vec::new();

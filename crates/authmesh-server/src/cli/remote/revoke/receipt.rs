@@ -1,5 +1,4 @@
-//! Prints the receipt of a revocation, and selects the exit code. A receipt (`SignOutResult`) lists *effects*: the
-//! result of each step, such as the commit, or the call that ends the user's sessions at the provider.
+//! Prints the receipt of a revocation, and selects the exit code.
 
 use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::text::{format_time, row, sanitize_up_to};

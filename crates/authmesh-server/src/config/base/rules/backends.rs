@@ -1,5 +1,4 @@
-//! Rules for the settings of gossip, Redis and the token database. Each rule is named after the string that it accepts.
-//! An error continues a sentence that begins with the name of the setting.
+//! Rules for the settings of gossip, Redis and the token database.
 
 use std::net::SocketAddr;
 

@@ -1,5 +1,4 @@
-//! Validates the conditions of a route: host, path and methods. A *rule* is a function that validates a string, and
-//! is named after what it accepts.
+//! Validates the conditions of a route: host, path and methods.
 //!
 //! Patterns such as `/users/:id` are rejected, because a route that never matches protects nothing.
 

@@ -1,5 +1,4 @@
-//! Validators for the settings that name claims and clients. Each is named after the kind of string that it accepts.
-//! An error is a phrase such as "is not a client", which the caller appends to the setting's name.
+//! Rules for the settings that name claims and clients.
 
 use authmesh_core::ClaimNames;
 use authmesh_tower::policy::RoutePolicy;

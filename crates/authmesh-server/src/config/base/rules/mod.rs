@@ -260,7 +260,7 @@ pub(crate) fn typ(text: &str) -> RuleResult {
     Err("is not a media type: write it as in \"at+jwt\" (RFC 7515 section 4.1.9)".into())
 }
 
-/// The name or a parameter of a *preset* (built-in settings for a provider). The preset itself validates it further.
+/// The name or a parameter of a preset. The preset itself validates it further.
 pub(crate) fn preset_value(text: &str) -> RuleResult {
     check_length(text, MAX_URL_BYTES)
 }

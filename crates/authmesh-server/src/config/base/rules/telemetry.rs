@@ -1,4 +1,4 @@
-//! Rules for the section `[telemetry]`. Each rule is named after the string that it accepts.
+//! Rules for the section `[telemetry]`.
 
 use super::{RuleResult, check_length, printable, url};
 

@@ -1,5 +1,4 @@
-//! Lists the members of the cluster, and *forgets* dead ones: removes them, so that no node waits for them any more.
-//! A member's *incarnation* is the ID of one run of its process.
+//! Lists the members of the cluster, and removes dead ones, so that no node waits for them any more.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -64,8 +63,6 @@ enum MemberState {
 
 impl MemberState {
     fn from_member(member: &Member) -> Self {
-        // `waited_for`: the member has not yet added this node to its member list. `this`: the member is this node.
-        // `figures`: what the member last reported about itself.
         match member {
             member if member.waited_for => Self::WaitedFor,
             member if !member.this && !member.live => Self::Gone,

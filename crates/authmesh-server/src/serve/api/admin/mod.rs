@@ -48,7 +48,6 @@ struct AdminState {
     access: Arc<AdminAccess>,
     /// The last hour of statistics, for the status page.
     history: History,
-    /// The node (`mesh`), its own API keys and sessions (`tokens`), and the methods that sign users out.
     node: SignOutService,
     /// The files that the node reloads when they change, such as secrets.
     files: WatchedFiles,

@@ -1,4 +1,5 @@
-//! Runs an *observation*: a read-only check that this node is consistent with L2, Redis and the other members.
+//! `POST /v1/observations`: checks, without changing anything, that this node is consistent with L2, Redis and the
+//! other members.
 
 use std::time::Duration;
 

@@ -53,8 +53,6 @@ pub(super) async fn health(
     };
     let (mut node, mut files) = (app.node.mesh.health(), app.files.status());
     if troubled {
-        // `on_trial`: the issuer matches a URL template, and the node has not seen a valid token from it yet.
-        // `trusted`: the node has a JWKS of the issuer that is not too old. `trouble`: the current error.
         node.issuers
             .retain(|issuer| !issuer.on_trial && (!issuer.trusted || issuer.trouble.is_some()));
         files.retain(|file| file.trouble.is_some());

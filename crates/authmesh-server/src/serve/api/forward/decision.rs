@@ -1,5 +1,4 @@
-//! Decides whether a client's request is allowed, and which identity headers it gets. A *rule* is a configured route,
-//! and its *guard* checks the token against the route's requirements.
+//! Decides whether a client's request is allowed, and which identity headers it gets.
 
 use authmesh_core::possession::{RequestProof, RequestUri};
 use authmesh_tower::guard::Guard;

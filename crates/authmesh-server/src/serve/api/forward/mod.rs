@@ -49,7 +49,7 @@ pub(crate) struct ForwardState {
     pub(crate) limits: Limits,
 }
 
-/// Builds the listener's service. `sign_out` holds the node (`mesh`) and its token records (`tokens`).
+/// Builds the listener's service.
 pub(crate) fn service(
     sign_out: SignOutService,
     settings: ForwardSettings,

@@ -28,7 +28,7 @@ pub(crate) struct ForwardSettings {
     /// The header in which the proxy forwards the client's TLS certificate.
     pub(super) cert_header: Option<HeaderName>,
     pub(crate) routes: ArcSwap<Routes>,
-    /// The services that may call `/introspect`, `/revoke` and `/follow` (the stream of revocations).
+    /// The services that may call `/introspect`, `/revoke` and `/follow`.
     pub(super) clients: watch::Sender<Arc<Clients>>,
 }
 
@@ -49,7 +49,7 @@ impl ForwardSettings {
             source = source.or_websocket();
         }
         let cert_header: Option<HeaderName> = header_name(&config.possession.client_cert_header);
-        // A guard enforces the policy of one route. `explain` adds diagnostic headers to the responses.
+        // `explain` adds diagnostic headers to the responses.
         let new_guard = |verifier| {
             let guard = Guard::new(verifier)
                 .token_source(source.clone())

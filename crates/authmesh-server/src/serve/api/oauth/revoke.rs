@@ -25,8 +25,8 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
         Err(response) => return response,
     };
     let (target, records) = app.node.resolve_token(&request.token);
-    // `records` selects the token's rows in authmesh's own database (*token records*). It names an issuer only for a
-    // refresh token from that database, and such a token has no audience to check.
+    // `records` names an issuer only for a refresh token from the token records, and such a token has no audience to
+    // check.
     let is_own_refresh_token = records.issuer.is_some();
     if !is_own_refresh_token {
         let check = app.is_for_other_service(&request.client, &request.token);
@@ -44,7 +44,6 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
         }
     }
     let order = RevocationOrder::new(target).by(format!("client {}", request.client.name));
-    // A *sign-out* is a revocation together with its follow-up work, such as revoking the token records.
     let sign_out = SignOutRequest {
         records: app.node.tokens.is_some().then_some(records),
         ..SignOutRequest::new(order.why("POST /revoke"))
@@ -65,9 +64,9 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
             "the revocation is in effect on this node, but the cluster has not confirmed it yet",
         ),
         Ok(Err(RevokeError::Token(error))) if error.fault() == Fault::Token => {
-            // An invalid token is not an error (RFC 7009 section 2.2). A provider's refresh token also looks invalid
-            // to this node, but still works at the provider, so success must not be reported for it. A node with token
-            // records (`tokens`) assumes that refresh tokens are its own.
+            // An invalid token is not an error (RFC 7009 section 2.2). A provider's refresh token also looks invalid to
+            // this node, but still works at the provider, so success must not be reported for it. A node with token
+            // records assumes that refresh tokens are its own.
             let is_refresh = request.form.token_type_hint.as_deref() == Some("refresh_token");
             if is_refresh && app.node.tokens.is_none() && !is_invalid_everywhere(&error) {
                 return oauth_error(
@@ -90,7 +89,7 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
 
 impl OAuthState {
     /// Whether a token is valid, but only for other clients' services (RFC 7009 section 2.1). Checks only JWTs, because
-    /// opaque tokens and API keys may have no audience. `answer` verifies a token.
+    /// opaque tokens and API keys may have no audience.
     async fn is_for_other_service(&self, client: &OAuthClient, token: &str) -> bool {
         let is_jwt = token.matches('.').count() == 2;
         is_jwt

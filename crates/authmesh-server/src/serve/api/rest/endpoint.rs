@@ -1,6 +1,5 @@
 //! Endpoint tables, which list the permission, timeout and handler of each endpoint. The OpenAPI document and the
-//! manual are generated from these tables and from the handlers' types. A *problem* is an error response (RFC 9457).
-//! *Operators* are the users of the admin API, and *services* are programs that authenticate with an API key.
+//! manual are generated from these tables and from the handlers' types.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,4 @@
 //! Extractors and response types for handlers. Each can describe itself in the OpenAPI document.
-//! A [`Problem`] is an error response (RFC 9457).
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -188,7 +187,7 @@ impl<T: Output> Output for Result<T, Problem> {
     }
 }
 
-/// A response with extensions for the audit log, or with headers.
+/// A response with extensions for the audit trail, or with headers.
 impl<A: IntoResponseParts, T: Output> Output for (A, T) {
     fn describe(operation: &mut Operation, schemas: &mut Schemas) {
         T::describe(operation, schemas);

@@ -102,8 +102,8 @@ pub(crate) struct Operation {
 
 pub(crate) fn document<S>(info: &ApiInfo, endpoints: &[Endpoint<S>]) -> String {
     let mut schemas = Schemas::new();
-    // Registers the schema of error responses (*problems*). Most of its fields appear only in some errors. A response
-    // schema would mark them as required, so use a request schema.
+    // Registers the schema of error responses. Most of its fields appear only in some errors. A response schema would
+    // mark them as required, so use a request schema.
     schemas.request_schema::<ProblemSchema>();
     let mut paths: BTreeMap<&str, Map<String, Value>> = BTreeMap::new();
     for endpoint in endpoints {

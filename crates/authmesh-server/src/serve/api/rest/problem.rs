@@ -110,7 +110,7 @@ kinds! {
 /// Sent with status 503. One second is enough for a busy node to commit thousands of revocations.
 const DEFAULT_RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
 
-/// A response extension, from which the audit log reads the problem's name.
+/// A response extension, from which the audit trail reads the problem's name.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ProblemName(pub(crate) &'static str);
 

@@ -4,7 +4,7 @@ use authmesh_core::CommitState;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-/// What an action affected, for the audit log. Handlers add it to their response's extensions.
+/// What an action affected, for the audit trail. Handlers add it to their response's extensions.
 #[derive(Debug, Clone)]
 pub(crate) struct AuditSubject(pub(crate) String);
 

@@ -1,4 +1,4 @@
-//! Checks the API key and scopes of a service that calls the *token records API*, which issues and revokes tokens.
+//! Checks the API key and scopes of a service that calls the API for token records.
 
 use authmesh_core::{AuthMesh, Fault, Topic, VerifyError, without_tokens};
 use authmesh_tokens::Tokens;

@@ -1,4 +1,4 @@
-//! The HTTP API for *token records*: the API keys, sessions, one-time links and one-time codes that authmesh issues.
+//! The HTTP API for token records.
 //!
 //! Services call this API on its own listener, and authenticate with an API key that is itself a token record.
 //! Operators call it through the admin API, and only they may grant scopes such as `tokens:issue`. [`public`] serves

@@ -1,5 +1,6 @@
-//! Finds revoked API keys in the audit log. Restoring the database from a backup makes the keys that were revoked since
-//! valid again, so they must be revoked once more. [`EndedEarlier`] selects such keys: by ID, or by owner and time.
+//! Finds revoked API keys in the audit trail. Restoring the database from a backup makes the keys that were revoked
+//! since valid again, so they must be revoked once more. [`EndedEarlier`] selects such keys: by ID, or by owner and
+//! time.
 
 use authmesh_core::proto::time::Unix;
 use authmesh_tokens::EndedEarlier;

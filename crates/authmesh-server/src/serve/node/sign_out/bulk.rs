@@ -79,7 +79,7 @@ impl SignOutService {
             result.records = self
                 .revoke_listed_records(request, &mut records_by_issuer, deadline)
                 .await;
-            // `sessions` says whose sessions to terminate at the provider. This pass only checks that it is possible.
+            // This pass only checks that the provider can terminate the sessions.
             result.provider = request.sessions.as_ref().map(|owner| {
                 self.check_provider(owner).err().unwrap_or_else(|| {
                     provider_can_terminate = true;
@@ -110,9 +110,9 @@ impl SignOutService {
         })
     }
 
-    /// Revokes the token records (API keys and sessions in the database) of one request. Finding out whether an issuer
-    /// has any can take a call to Redis, so `by_issuer` caches the outcomes that hold for all subjects of an issuer: it
-    /// has no records, or a node with database access will revoke them (`pending`).
+    /// Revokes the token records of one request. Finding out whether an issuer has any can take a call to Redis, so
+    /// `by_issuer` caches the outcomes that hold for all subjects of an issuer: it has no records, or a node with
+    /// database access will revoke them (`pending`).
     async fn revoke_listed_records<'a>(
         &self,
         request: &'a SignOutRequest,

@@ -1,5 +1,5 @@
-//! Signs users out. A sign-out checks the ID, revokes the tokens, terminates the sessions at the provider, and revokes
-//! the token records (API keys and sessions in authmesh's own database). [`SignOutService`] takes the steps in order.
+//! Signs users out. A *sign-out* checks the ID, revokes the tokens, terminates the sessions at the provider, and
+//! revokes the token records. [`SignOutService`] takes the steps in order.
 
 mod bulk;
 mod id_check;
@@ -29,8 +29,8 @@ pub(crate) use self::records::{RecordSelector, RecordSet};
 pub(crate) use self::result::{Effect, EffectStatus, SignOutResult, join_names};
 pub(crate) use self::sessions::{SessionOwner, SessionsProgress};
 
-/// A revocation covers the tokens that were issued up to its *cutoff*. This node's clock is reported as slow only if
-/// the cutoff lags further than this behind the cluster's time. Both times are rounded estimates.
+/// This node's clock is reported as slow only if the cutoff lags further than this behind the cluster's time. Both
+/// times are rounded estimates.
 const CLOCK_TOLERANCE_SECONDS: u64 = 5;
 
 #[derive(Debug, Clone)]
@@ -236,8 +236,7 @@ impl SignOutService {
         }
     }
 
-    /// The last step for every result: lists the other issuers at which the subject is not revoked, and the outcome of
-    /// each step (*effects*).
+    /// The last step for every result: lists the other issuers at which the subject is not revoked, and the effects.
     fn complete(&self, request: &SignOutRequest, mut result: SignOutResult) -> SignOutResult {
         let issuers = request
             .subjects

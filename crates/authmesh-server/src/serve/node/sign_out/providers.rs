@@ -132,9 +132,7 @@ impl Providers {
         self.by_issuer.contains_key(issuer)
     }
 
-    /// Why the provider cannot terminate exactly the sessions that a revocation covers, if it cannot. `owner` describes
-    /// the revoked user or session. Its `ids` are spellings of one ID, with the most likely one last. A *condition*
-    /// narrows the revocation, for example to one client, and an *exception* spares one session.
+    /// Why the provider cannot terminate exactly the sessions that a revocation covers, if it cannot.
     pub(super) fn find_obstacle(&self, owner: &SessionOwner) -> Option<&'static str> {
         let client = &self.by_issuer.get(&owner.issuer)?.client;
         let is_session = matches!(owner.ids.last(), Some(ProviderId::Session(_)));

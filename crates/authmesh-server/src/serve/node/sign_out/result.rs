@@ -1,6 +1,5 @@
-//! The result of a *sign-out*, which revokes tokens, and also terminates the matching sessions at the provider and the
-//! matching *token records* (the API keys and sessions in authmesh's own database).
-//! The CLI and the status page both show the result's [effects](SignOutResult::list_effects), so they always agree.
+//! The result of a sign-out. The CLI and the status page both show the result's [effects](SignOutResult::list_effects),
+//! so they always agree.
 
 use authmesh_core::proto::time::Unix;
 use authmesh_core::{CommitState, Confirmer, Receipt};
@@ -208,8 +207,7 @@ fn describe_id_check(check: &IdCheck) -> impl Iterator<Item = Effect> {
         warning,
         verdicts: evicted_count,
     } = check;
-    // `likely`: whether the revoked ID resembles those in the issuer's tokens, or `None` if unknown. `doubt` explains
-    // why the ID may be wrong, and is left out if it repeats `warning`.
+    // `doubt` is left out if it repeats `warning`.
     let doubt = doubt.as_ref().filter(|_| doubt != warning).map(|doubt| match likely {
         None => Effect::new(Effect::ID_WARNING, Info, "ID not checked: no tokens seen yet"),
         Some(_) => Effect::new(Effect::ID_WARNING, Warning, doubt),

@@ -1,8 +1,5 @@
 //! Terminates a revoked user's sessions at the provider. Otherwise a browser with a refresh token gets a new access
-//! token within seconds. A *second revocation* then covers the tokens that were refreshed in the meantime.
-//!
-//! An *order* (`RevocationOrder`) describes what to revoke. Its *cutoff* (`not_before`) is the issue time up to which
-//! it covers tokens.
+//! token within seconds. A second revocation then covers the tokens that were refreshed in the meantime.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +19,7 @@ pub(crate) struct SessionOwner {
     pub(crate) issuer: String,
     /// One for each spelling of the ID (as given, percent-decoded, trimmed). The last is the most likely.
     pub(crate) ids: Vec<ProviderId>,
-    /// Who requested the sign-out, for the audit log.
+    /// Who requested the sign-out, for the audit trail.
     pub(crate) by: String,
     /// The revocation spares one session.
     pub(crate) has_exception: bool,
@@ -189,8 +186,8 @@ impl SignOutService {
         }
     }
 
-    /// Terminates the sessions for a list that is already revoked, for as many entries as time allows. It continues
-    /// if the caller disconnects. One *entry* of the list has several requests if it applies to several issuers.
+    /// Terminates the sessions for a list that is already revoked, for as many entries as time allows. It continues if
+    /// the caller disconnects. One entry of the list has several requests if it applies to several issuers.
     pub(crate) async fn terminate_listed_sessions(&self, requests: Vec<SignOutRequest>) -> SessionsProgress {
         let service = self.clone();
         let task = tokio::spawn(async move { service.terminate_until_deadline(&requests).await });

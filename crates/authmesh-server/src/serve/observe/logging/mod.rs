@@ -1,5 +1,4 @@
-//! Sets up the log on standard error, together with the export of traces and the audit *trail*. The trail writes
-//! audit events to its own *sinks*: standard error, a file or a collector.
+//! Sets up the log on standard error, together with the export of traces and the audit trail.
 
 mod lines;
 

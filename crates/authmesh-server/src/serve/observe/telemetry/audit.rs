@@ -1,4 +1,4 @@
-//! Sends the audit log (the *trail*) to an OpenTelemetry collector, and buffers it while the collector is unavailable.
+//! Sends the audit trail to an OpenTelemetry collector, and buffers it while the collector is unavailable.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

@@ -33,7 +33,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct Exporters {
     traces: Option<SdkTracerProvider>,
     metrics: Option<ExportTarget>,
-    /// The audit trail (the log of security events, such as revocations), which is exported as OTLP logs.
+    /// The audit trail, which is exported as OTLP logs.
     logs: Option<audit::TrailLoggerProvider>,
     /// One client for each file of root certificates.
     clients: Vec<CollectorClient>,

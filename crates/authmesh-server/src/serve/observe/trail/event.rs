@@ -1,4 +1,4 @@
-//! Converts a `tracing` event to an entry of the *trail*, the record of audit events and rejected requests.
+//! Converts a `tracing` event to an entry of the audit trail.
 
 use std::fmt::Debug;
 

@@ -1,4 +1,4 @@
-//! The append-only file of the audit log. logrotate may move or truncate it.
+//! The append-only file of the audit trail. logrotate may move or truncate it.
 
 use std::fs::{File, Metadata, OpenOptions};
 use std::io;

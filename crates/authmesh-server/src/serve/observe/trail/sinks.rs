@@ -1,5 +1,5 @@
-//! The *trail* consists of audit events and rejected requests. It appears in the server's log and on the status page.
-//! This module has its optional destinations: JSON lines on standard error, a file, and an OpenTelemetry collector.
+//! The optional destinations of the audit trail, besides the server's log and the status page: JSON lines on standard
+//! error, a file, and an OpenTelemetry collector.
 
 use std::time::SystemTime;
 

@@ -1,4 +1,4 @@
-//! The audit log of the admin API: every change, and requests without a valid credential.
+//! The audit trail of the admin API: every change, and requests without a valid credential.
 
 use authmesh_core::{AuthMesh, Topic, without_tokens};
 use axum::extract::{MatchedPath, Request};

@@ -1,4 +1,4 @@
-//! Authentication, browser sessions and the audit log of the admin API.
+//! Authentication, browser sessions and the audit trail of the admin API.
 
 pub(crate) mod access;
 pub(crate) mod audit;

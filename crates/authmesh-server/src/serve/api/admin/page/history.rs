@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_SAMPLES: usize = 360;
-/// A *checkpoint* is a copy of the [`Totals`], which are too large to keep with every sample. The figures for the last
+/// The [`Totals`] are too large to keep with every sample, so only checkpoints have them. The statistics for the last
 /// hour are the latest totals minus the oldest checkpoint.
 const SAMPLES_PER_CHECKPOINT: u64 = 60;
 const MAX_CHECKPOINTS: usize = 6;

@@ -55,7 +55,6 @@ pub(crate) async fn revoke(
             let detail = "`wait_for` and `deadline_seconds` do not apply to bulk revocations: remove them";
             return Err(Problem::new(problem::INVALID_REVOCATION, detail).at(index));
         }
-        // A *sign-out* is a revocation at one issuer, with later steps such as terminating provider sessions.
         let counts_cached_tokens = false;
         let author = caller.author(request.stated_author());
         let sign_outs = request

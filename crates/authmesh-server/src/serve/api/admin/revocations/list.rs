@@ -1,5 +1,4 @@
-//! Lists all revocations, or those that affect one target. The API and the SDK call a stored revocation a *mark*.
-//! A *target* is what a revocation can name, such as a user, a session or a token. A *tag* is a label of cached data.
+//! Lists all revocations, or those that affect one target.
 
 use authmesh_core::proto::crypto::ScopeKind;
 use authmesh_core::{MarkInfo, MarkQuery};

@@ -1,6 +1,4 @@
-//! `POST /v1/revocations`: one revocation, or a batch that succeeds or fails as a whole. A *sign-out* is a revocation
-//! at one issuer, with its follow-up work, such as ending the user's sessions at the provider. The `AdminCaller` is the
-//! operator who sent the request, and a `Wait` says which confirmations the response waits for, and for how long.
+//! `POST /v1/revocations`: one revocation, or a batch that succeeds or fails as a whole.
 
 pub(super) mod bulk;
 pub(super) mod list;

@@ -1,7 +1,7 @@
 //! `envoy.service.auth.v3.Authorization/Check`: the gRPC interface of Envoy's filter `ext_authz`.
 //!
-//! Every call ends with the gRPC status 0, even for an invalid message, because the *gateway* (Envoy or a similar
-//! proxy) can be configured to allow requests after a gRPC error. A denial has its own code, inside the response.
+//! Every call ends with the gRPC status 0, even for an invalid message, because a gateway such as Envoy can be
+//! configured to allow requests after a gRPC error. A denial has its own code, inside the response.
 
 pub(crate) mod messages;
 
@@ -209,8 +209,8 @@ struct ClientHeaders<'a> {
     is_complete: bool,
 }
 
-/// Tells Envoy to set the *identity headers*, which describe the caller to the service. Envoy must remove the identity
-/// headers that have no value, any header that a service could confuse with an identity header, and the path overrides.
+/// Tells Envoy to set the identity headers. Envoy must remove the identity headers that have no value, any header that
+/// a service could confuse with an identity header, and the path overrides.
 fn allow(app: &ForwardState, client: &ClientHeaders<'_>, output: &AllowHeaders) -> Response {
     let to_set = output.identity.iter().filter(|(_, value)| !value.is_empty());
     let empty = output.identity.iter().filter(|(_, value)| value.is_empty());
