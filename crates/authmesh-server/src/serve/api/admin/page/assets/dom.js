@@ -72,7 +72,7 @@ export function table(columns, rows, { empty = "None.", maxRows = 200, total = r
 
 export const note = (...content) => h("p", { class: "dim" }, ...content);
 
-/** A table cell for a figure, which is aligned to the right. */
+/** A table cell for a number, which is aligned to the right. */
 export const numberCell = (value) => h("td", { class: "number" }, value);
 
 export const timeCell = (seconds) => h("td", { class: "time" }, time(seconds));

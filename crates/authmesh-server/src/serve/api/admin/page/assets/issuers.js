@@ -1,4 +1,4 @@
-// The view of the issuers. The `upstreams` of the health report are those whose provider verifies the tokens.
+// The view of the issuers.
 import { api, repeat } from "./api.js";
 import { duration, filterForm, h, number, numberCell, sentence, table } from "./dom.js";
 import { TONES } from "./problems.js";

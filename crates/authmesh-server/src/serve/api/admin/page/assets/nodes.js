@@ -1,4 +1,4 @@
-// The view of the cluster's nodes. To "forget" a node removes it from the cluster for good.
+// The view of the cluster's nodes.
 import { api, repeat } from "./api.js";
 import { confirm, duration, filterForm, h, note, number, numberCell, rate, share, table } from "./dom.js";
 
@@ -28,10 +28,10 @@ function nodeState(node) {
 }
 
 /** Token checks per second, the L1 hit rate, and the age of the node's coherence proof. */
-function metrics({ figures }) {
-  if (!figures) return ["–", "–", "–"];
-  const hitRate = share(figures.hits_per_minute, figures.accepted_per_minute);
-  return [rate(figures.answers_per_minute / 60), hitRate, `${(figures.proof_age_ms / 1000).toFixed(1)} s ago`];
+function metrics({ figures: stats }) {
+  if (!stats) return ["–", "–", "–"];
+  const hitRate = share(stats.hits_per_minute, stats.accepted_per_minute);
+  return [rate(stats.answers_per_minute / 60), hitRate, `${(stats.proof_age_ms / 1000).toFixed(1)} s ago`];
 }
 
 export default function nodes({ container, may, attempt, read }) {

@@ -1,4 +1,4 @@
-// The first view: the node's problems and the last hour's figures.
+// The first view: the node's problems and the last hour's statistics.
 import { api, repeat } from "./api.js";
 import { bytes, chart, count, duration, h, micros, note, number, numberCell, rate, share, table } from "./dom.js";
 import { clientName, topClientSummary } from "./misses.js";

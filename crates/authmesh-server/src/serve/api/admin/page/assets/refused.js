@@ -1,4 +1,4 @@
-// The view that explains why a user or token is rejected. The API calls a stored revocation a "mark".
+// The view that explains why a user or token is rejected.
 import { api, repeat } from "./api.js";
 import { duration, facts, field, h, note, sentence, table, time, timeCell } from "./dom.js";
 import { issuerField } from "./target.js";
@@ -13,12 +13,12 @@ const REVOKED = {
   issuer: "All tokens of the issuer were revoked",
 };
 
-/** One revocation as a sentence. */
-const describeRevocation = (mark) =>
-  `${REVOKED[mark.kind] ?? "A token was revoked"} by ${mark.by || "an unknown caller"} on ${time(mark.at)}.`;
+const describeRevocation = (revocation) =>
+  `${REVOKED[revocation.kind] ?? "A token was revoked"} by ${revocation.by || "an unknown caller"} ` +
+  `on ${time(revocation.at)}.`;
 
-function renderUser(user, marks) {
-  if (marks.length === 0) {
+function renderUser(user, revocations) {
+  if (revocations.length === 0) {
     return h(
       "div",
       { class: "state", role: "status" },
@@ -31,7 +31,11 @@ function renderUser(user, marks) {
       ),
     );
   }
-  const rows = marks.map((mark) => [describeRevocation(mark), mark.why || "no reason given", timeCell(mark.expires)]);
+  const rows = revocations.map((revocation) => [
+    describeRevocation(revocation),
+    revocation.why || "no reason given",
+    timeCell(revocation.expires),
+  ]);
   return h(
     "div",
     { role: "status" },
@@ -88,7 +92,7 @@ function renderExplanation({ decision, reason, code, revoked, outcome, level, ..
 }
 
 /** Renders rejected requests, newest first. */
-function requests(events) {
+function renderRejections(events) {
   const rows = events.map(({ at, message, fields: { method, host, path, client, from } }) => {
     const reason = sentence(message.replace(/^[^:]*\brequest\b[^:]*: /, ""));
     return [reason, timeCell(at), `${method ?? ""} ${host ?? ""}${path ?? ""}`.trim(), client, from];
@@ -122,28 +126,28 @@ export default function refused(context) {
     placeholder: "eyJ…",
   });
   const [result, recentRejections] = [h("div", {}), h("div", {})];
-  const show = (...answer) => {
-    result.replaceChildren(...answer);
+  const show = (...content) => {
+    result.replaceChildren(...content);
     // On a phone, the result is below both forms.
     result.scrollIntoView({ block: "nearest" });
   };
   const lookUp = (event) => {
     event.preventDefault();
     return attempt(async () => {
-      const { marks } = await api("marks/explain", {
+      const { marks: revocations } = await api("marks/explain", {
         method: "POST",
         body: { subject: user.value.trim(), ...issuer.chosen() },
       });
-      show(renderUser(user.value.trim().slice(0, 60), marks));
+      show(renderUser(user.value.trim().slice(0, 60), revocations));
     });
   };
   const explain = (event) => {
     event.preventDefault();
     return attempt(async () => {
-      const answer = await api("explain", { method: "POST", body: { token: token.value } });
+      const response = await api("explain", { method: "POST", body: { token: token.value } });
       // The token must not stay on the screen.
       token.value = "";
-      show(...renderExplanation(answer));
+      show(...renderExplanation(response));
     });
   };
   container.append(
@@ -179,7 +183,7 @@ export default function refused(context) {
       if (newEvents.length === 0 && recentRejections.hasChildNodes()) return;
       lastNumber = newEvents.at(-1)?.number ?? lastNumber;
       events = [...newEvents.filter((event) => event.kind === "refused").reverse(), ...events].slice(0, MAX_ROWS);
-      recentRejections.replaceChildren(requests(events));
+      recentRejections.replaceChildren(renderRejections(events));
     }),
   );
 }

@@ -1,4 +1,4 @@
-// The view that lists, finds and creates revocations. The API calls a stored revocation a "mark".
+// The view that lists, finds and creates revocations.
 import { api, repeat } from "./api.js";
 import { confirm, count, field, h, note, number, table, timeCell } from "./dom.js";
 import { renderReceipts } from "./receipt.js";
@@ -10,20 +10,20 @@ const SHOWN_HASH_CHARS = 12;
 const HASH_NOTE =
   "A revocation stores only a keyed hash of the ID. To find a user’s revocations, look up the ID above. The ";
 
-function describeTarget(mark) {
-  const name = NAMES[mark.kind] ?? mark.kind;
-  if (mark.except) return `${name}, except one session or token`;
-  return mark.only ? `${name}, limited to one ${NAMES[mark.only_kind] ?? mark.only_kind}` : name;
+function describeTarget(revocation) {
+  const name = NAMES[revocation.kind] ?? revocation.kind;
+  if (revocation.except) return `${name}, except one session or token`;
+  return revocation.only ? `${name}, limited to one ${NAMES[revocation.only_kind] ?? revocation.only_kind}` : name;
 }
 
-function toRow(mark) {
+function toRow(revocation) {
   const target = h(
     "div",
     {},
-    `${describeTarget(mark)} `,
-    h("code", { title: "Hash of the ID" }, mark.scope.slice(0, SHOWN_HASH_CHARS)),
+    `${describeTarget(revocation)} `,
+    h("code", { title: "Hash of the ID" }, revocation.scope.slice(0, SHOWN_HASH_CHARS)),
   );
-  return [target, timeCell(mark.at), mark.by, mark.why, timeCell(mark.expires)];
+  return [target, timeCell(revocation.at), revocation.by, revocation.why, timeCell(revocation.expires)];
 }
 
 const COLUMNS = ["Target and ID hash", "Revoked", "By", "Reason", "Expires"];
@@ -41,8 +41,8 @@ export default function revocations(context) {
       const { all_issuers: isEverywhere, ...order } = target.order();
       const orders = isEverywhere ? target.issuers().map((issuer) => ({ ...order, issuer })) : [order];
       const responses = await Promise.all(orders.map((body) => api("marks/explain", { method: "POST", body })));
-      const marks = responses.flatMap((response) => response.marks);
-      const content = table(COLUMNS, marks.map(toRow), { empty: "No revocations affect this target." });
+      const matches = responses.flatMap((response) => response.marks);
+      const content = table(COLUMNS, matches.map(toRow), { empty: "No revocations affect this target." });
       result.replaceChildren(h("h2", {}, `Revocations that affect ${target.name()}`), content);
     });
   };
@@ -98,15 +98,15 @@ export default function revocations(context) {
   let lastSignature = "";
   const load = () =>
     read(async () => {
-      const [{ marks }, stats] = await Promise.all([api(`marks?newest=true&limit=${MAX_ROWS}`), api("stats")]);
-      const signature = JSON.stringify([marks, stats.marks]);
+      const [{ marks: newest }, stats] = await Promise.all([api(`marks?newest=true&limit=${MAX_ROWS}`), api("stats")]);
+      const signature = JSON.stringify([newest, stats.marks]);
       if (signature === lastSignature) return;
       lastSignature = signature;
       const truncationNote =
-        stats.marks > marks.length && `Showing the newest ${marks.length} of ${number(stats.marks)}. `;
-      list.replaceChildren(table(COLUMNS, marks.map(toRow), { empty: "No active revocations." }));
+        stats.marks > newest.length && `Showing the newest ${newest.length} of ${number(stats.marks)}. `;
+      list.replaceChildren(table(COLUMNS, newest.map(toRow), { empty: "No active revocations." }));
       const trailLink = h("a", { href: "#trail" }, "audit trail");
-      if (marks.length > 0)
+      if (newest.length > 0)
         list.append(note(truncationNote, HASH_NOTE, trailLink, " lists the IDs that were revoked through this node."));
     });
   return repeat(5, load);
