@@ -93,7 +93,7 @@ pub(crate) fn run_at(url: &str, credential: &str, args: &[&str]) -> (bool, Strin
 }
 
 /// A JSON object with these members added or replaced.
-fn changed(mut object: Value, changes: Value) -> Value {
+fn with_fields(mut object: Value, changes: Value) -> Value {
     for (name, value) in changes.as_object().unwrap() {
         object[name] = value.clone();
     }
@@ -106,7 +106,7 @@ impl Cmd {
         self
     }
 
-    fn typed(self, text: &str) -> Self {
+    fn terminal_input(self, text: &str) -> Self {
         Self {
             interactive: true,
             ..self.stdin(text)
@@ -169,28 +169,28 @@ impl Cmd {
 impl CommandOutput {
     /// Checks the exit code and the whole standard output.
     #[track_caller]
-    fn says(&self, exit: Exit, stdout: &str) -> &Self {
+    fn assert_output(&self, exit: Exit, stdout: &str) -> &Self {
         assert_eq!((self.exit, self.stdout.as_str()), (exit, stdout), "{self:#?}");
         self
     }
 
     /// Checks the exit code.
     #[track_caller]
-    fn exits(&self, exit: Exit) -> &Self {
+    fn assert_exit(&self, exit: Exit) -> &Self {
         assert_eq!(self.exit, exit, "{self:#?}");
         self
     }
 
     /// Checks that standard output contains this text.
     #[track_caller]
-    fn prints(&self, part: &str) -> &Self {
+    fn assert_stdout_has(&self, part: &str) -> &Self {
         assert!(self.stdout.contains(part), "{part:?} is not in {self:#?}");
         self
     }
 
     /// Checks that standard error contains this text.
     #[track_caller]
-    fn notes(&self, part: &str) -> &Self {
+    fn assert_stderr_has(&self, part: &str) -> &Self {
         assert!(self.stderr.contains(part), "{part:?} is not in {self:#?}");
         self
     }
@@ -202,13 +202,13 @@ impl CommandOutput {
 
     /// Checks for exit code 2, an empty standard output, and this text on standard error.
     #[track_caller]
-    fn fails(&self, stderr: &str) -> &Self {
-        self.says(Exit::Error, "").notes(stderr)
+    fn assert_error(&self, stderr: &str) -> &Self {
+        self.assert_output(Exit::Error, "").assert_stderr_has(stderr)
     }
 
     /// Checks that neither stream contains the secret.
     #[track_caller]
-    fn hides(&self, secret: &str) -> &Self {
+    fn assert_hidden(&self, secret: &str) -> &Self {
         assert!(
             !self.stdout.contains(secret) && !self.stderr.contains(secret),
             "{self:#?}"

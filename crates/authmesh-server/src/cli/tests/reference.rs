@@ -79,15 +79,15 @@ fn describe(command: &Command, path: &str, page: &mut String, helps: &mut Vec<St
         writeln!(page, "## `{path}`\n\n{}.\n", paragraphs.join(".\n\n")).unwrap();
         let usage = command.clone().render_usage().to_string();
         writeln!(page, "```text\n{}\n```\n", usage.trim_start_matches("Usage: ").trim()).unwrap();
-        let asks_a_node = CONNECTION_OPTIONS
+        let calls_a_node = CONNECTION_OPTIONS
             .iter()
             .all(|name| command.get_arguments().any(|one| one.get_id() == name));
-        let is_shared = |one: &&Arg| asks_a_node && CONNECTION_OPTIONS.contains(&one.get_id().as_str());
+        let is_shared = |one: &&Arg| calls_a_node && CONNECTION_OPTIONS.contains(&one.get_id().as_str());
         let options = rows(command.get_arguments().filter(|one| !is_shared(one)));
         if !options.is_empty() {
             writeln!(page, "| option | meaning |\n| --- | --- |\n{options}").unwrap();
         }
-        if asks_a_node {
+        if calls_a_node {
             writeln!(
                 page,
                 "This command also has the options that [choose a node](#choose-a-node).\n"

@@ -52,7 +52,7 @@ fn help_and_version_succeed() {
     let version = authmesh(&["--version"]).run();
     let commit = env!("AUTHMESH_COMMIT");
     let expected = format!("authmesh {}{commit}\n", env!("CARGO_PKG_VERSION"));
-    version.says(Exit::Success, &expected);
+    version.assert_output(Exit::Success, &expected);
     // A build outside a Git repository has no commit.
     let shape: String = commit
         .chars()
@@ -125,9 +125,9 @@ fn wrong_usage_gives_exit_code_2() {
         &["config"],
         &["config", "check", "a", "b"],
     ] {
-        let ran = authmesh(args).run();
-        assert_eq!((ran.exit, ran.stdout.as_str()), (Exit::Error, ""), "{args:?}");
-        assert!(!ran.stderr.is_empty(), "{args:?}");
+        let output = authmesh(args).run();
+        assert_eq!((output.exit, output.stdout.as_str()), (Exit::Error, ""), "{args:?}");
+        assert!(!output.stderr.is_empty(), "{args:?}");
     }
 }
 
@@ -157,10 +157,10 @@ fn tokens_in_arguments_are_refused_and_hidden() {
         &["config", "check", "a", &token],
         &[&token],
     ] {
-        let ran = authmesh(args).stdin(token.as_str()).at("http://127.0.0.1:1").run();
-        ran.exits(Exit::Error);
+        let output = authmesh(args).stdin(token.as_str()).at("http://127.0.0.1:1").run();
+        output.assert_exit(Exit::Error);
         for part in token.split('.') {
-            ran.hides(part);
+            output.assert_hidden(part);
         }
     }
     for args in [
@@ -170,14 +170,14 @@ fn tokens_in_arguments_are_refused_and_hidden() {
     ] {
         authmesh(args)
             .run()
-            .fails("never from an argument: it would be visible in the process list");
+            .assert_error("never from an argument: it would be visible in the process list");
     }
 }
 
 #[test]
 fn errors_suggest_the_intended_command() {
-    let ran = authmesh(&["tokn"]).run();
-    ran.notes("tokn").notes("token");
+    let output = authmesh(&["tokn"]).run();
+    output.assert_stderr_has("tokn").assert_stderr_has("token");
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn verify_requires_the_dash() {
     authmesh(&["token", "verify", "--jwks", &keys])
         .stdin(token(&claims()))
         .run()
-        .fails("add `-` as the last argument");
+        .assert_error("add `-` as the last argument");
 }
 
 #[test]

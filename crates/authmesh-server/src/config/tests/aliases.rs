@@ -88,13 +88,14 @@ fn empty_sections_and_variables_do_not_conflict() {
 fn errors_use_the_name_that_the_user_wrote() {
     for (section, variable) in NAMES {
         let message = format!("{section}.snapshot is not the path of a file");
-        with_snapshot(section, "folder/").refuses(&format!("7: {message}"));
+        with_snapshot(section, "folder/").assert_rejected(&format!("7: {message}"));
         for (in_file, _) in NAMES {
-            with_snapshot(in_file, "/file").refuses_with(&[(variable, "folder/")], &format!("{variable}: {message}"));
+            with_snapshot(in_file, "/file")
+                .assert_rejected_with(&[(variable, "folder/")], &format!("{variable}: {message}"));
         }
         let found = clustered("").problems(&[(variable, "/env # ours")]);
         assert_one(&found, &format!("{variable}: {section}.snapshot ends with a comment"));
-        clustered(&format!("[{section}]\ncolour = 1\n")).refuses(&format!(
+        clustered(&format!("[{section}]\ncolour = 1\n")).assert_rejected(&format!(
             "7: {section}.colour is not a setting. Valid in [{section}]: snapshot."
         ));
     }
@@ -103,10 +104,10 @@ fn errors_use_the_name_that_the_user_wrote() {
 #[test]
 fn suggestions_and_printed_files_use_the_preferred_name() {
     for variable in ["AUTHMESH_MARKS_SNAPSOHT", "AUTHMESH_MARKS", "AUTHMESH_SNAPSHOT"] {
-        clustered("").refuses_with(&[(variable, "/env")], "did you mean AUTHMESH_REVOCATIONS_SNAPSHOT?");
+        clustered("").assert_rejected_with(&[(variable, "/env")], "did you mean AUTHMESH_REVOCATIONS_SNAPSHOT?");
     }
     clustered("snapshot = \"/file\"\n")
-        .refuses("6: cluster.snapshot is not a setting: did you mean revocations.snapshot?");
+        .assert_rejected("6: cluster.snapshot is not a setting: did you mean revocations.snapshot?");
     let printed = with_snapshot("marks", "/file").loaded(&[]).print();
     for text in [printed, default_file()] {
         assert!(
@@ -118,9 +119,9 @@ fn suggestions_and_printed_files_use_the_preferred_name() {
 
 #[test]
 fn only_the_whole_section_name_is_an_alias() {
-    file("[marksman]\nsnapshot = \"/file\"\n").refuses("4: marksman is not a setting");
-    file("[cluster.marks]\nsnapshot = \"/file\"\n").refuses("4: cluster.marks is not a setting");
-    file("").refuses_with(&[("AUTHMESH_MARKSSNAPSHOT", "/env")], "is not a variable of authmesh");
+    file("[marksman]\nsnapshot = \"/file\"\n").assert_rejected("4: marksman is not a setting");
+    file("[cluster.marks]\nsnapshot = \"/file\"\n").assert_rejected("4: cluster.marks is not a setting");
+    file("").assert_rejected_with(&[("AUTHMESH_MARKSSNAPSHOT", "/env")], "is not a variable of authmesh");
 }
 
 #[test]

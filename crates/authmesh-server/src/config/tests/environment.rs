@@ -264,7 +264,7 @@ fn section_numbers_have_no_gaps_and_a_limit() {
 #[test]
 fn missing_settings_name_the_variable_of_their_section() {
     let setup = Setup::new(MINIMAL);
-    setup.refuses_with(
+    setup.assert_rejected_with(
         &[("AUTHMESH_ISSUERS_1_AUDIENCE", "b")],
         "AUTHMESH_ISSUERS_1_AUDIENCE: issuers[1].url is missing: ",
     );
@@ -291,7 +291,7 @@ fn variables_are_checked_like_the_file() {
         ),
     ] {
         let name = format!("AUTHMESH_{name}");
-        setup.refuses_with(&[(&name, value)], &format!("{name}: {part}"));
+        setup.assert_rejected_with(&[(&name, value)], &format!("{name}: {part}"));
     }
     let long = "x".repeat(65 * 1024);
     assert!(setup.problems(&[("AUTHMESH_CLUSTER_NAME", &long)])[0].contains("longer than 65536 bytes"));

@@ -21,12 +21,13 @@ fn missing_and_special_files_are_explained() {
 #[test]
 fn invalid_utf8_is_reported_with_its_line() {
     Setup::new(b"[server]\n# caf\xe9\n")
-        .refuses_exactly("2: the configuration file is not UTF-8 text: save it as UTF-8.");
+        .assert_rejected_exactly("2: the configuration file is not UTF-8 text: save it as UTF-8.");
 }
 
 #[test]
 fn large_files_are_refused() {
-    Setup::new("#".repeat((1 << 20) + 1)).refuses_exactly(" the configuration file is larger than 1048576 bytes.");
+    Setup::new("#".repeat((1 << 20) + 1))
+        .assert_rejected_exactly(" the configuration file is larger than 1048576 bytes.");
 }
 
 #[test]
@@ -102,7 +103,7 @@ fn special_files_do_not_block_the_start() {
     // The standard library cannot create named pipes, so this uses a socket, which is no regular file either.
     let setup = Setup::new(format!("[admin]\ntoken_file = \"socket\"\n{MINIMAL}"));
     let _socket = std::os::unix::net::UnixListener::bind(setup.folder.path().join("socket")).unwrap();
-    setup.refuses_exactly("2: admin.token_file names a file that is not a regular file.");
+    setup.assert_rejected_exactly("2: admin.token_file names a file that is not a regular file.");
 }
 
 #[test]
@@ -114,7 +115,7 @@ fn files_that_the_node_writes_are_relative_to_the_configuration_file() {
         config.audit.file,
         std::env::current_dir().ok().map(|folder| folder.join("audit.jsonl"))
     );
-    setup.refuses_with(
+    setup.assert_rejected_with(
         &[("AUTHMESH_AUDIT_FILE", "~/audit.jsonl")],
         "AUTHMESH_AUDIT_FILE: audit.file begins with \"~\"",
     );

@@ -89,25 +89,25 @@ impl Setup {
 
     /// Checks that there is exactly one problem, which begins with this line number and text.
     #[track_caller]
-    fn refuses(&self, expected: &str) {
+    fn assert_rejected(&self, expected: &str) {
         assert_one(&self.problems(&[]), &format!("authmesh.toml:{expected}"));
     }
 
-    /// Like `refuses`, for the whole text of the problem.
+    /// Like `assert_rejected`, for the whole text of the problem.
     #[track_caller]
-    fn refuses_exactly(&self, expected: &str) {
+    fn assert_rejected_exactly(&self, expected: &str) {
         assert_eq!(self.problems(&[]), [format!("authmesh.toml:{expected}")]);
     }
 
     /// Checks that there is exactly one problem with these variables, and that it contains `part`.
     #[track_caller]
-    fn refuses_with(&self, env: &[(&str, &str)], part: &str) {
+    fn assert_rejected_with(&self, env: &[(&str, &str)], part: &str) {
         assert_one(&self.problems(env), part);
     }
 
     /// Checks that there is exactly one warning, which begins with this line number and text.
     #[track_caller]
-    fn warns(&self, expected: &str) {
+    fn assert_warning(&self, expected: &str) {
         assert_one(&self.warnings(&[]), &format!("authmesh.toml:{expected}"));
     }
 }

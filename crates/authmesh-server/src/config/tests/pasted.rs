@@ -35,12 +35,12 @@ fn an_empty_variable_opens_no_route() {
     let path = ("AUTHMESH_ROUTES_0_PATH", "/admin");
     for key in ["ROLES_ANY", "ROLES_ALL", "SCOPES", "SCOPES_ANY", "CLAIMS", "AUDIENCE"] {
         let name = format!("AUTHMESH_ROUTES_0_{key}");
-        file("").refuses_with(&[path, (&name, "")], &format!("{name}: "));
+        file("").assert_rejected_with(&[path, (&name, "")], &format!("{name}: "));
         assert_eq!(file("").warnings(&[path, (&name, "[]")]), [""; 0]);
     }
     let blank = ("AUTHMESH_ROUTES_0_ROLES_ANY", "");
     let route = |more: &str| file(&format!("[[routes]]\npath = \"/admin\"\n{more}"));
-    route("").refuses_with(&[blank], blank.0);
+    route("").assert_rejected_with(&[blank], blank.0);
     assert_one(&route("scopes = [\"read\"]").warnings(&[blank]), blank.0);
     for unaffected in ["roles_any = [\"admin\"]", "access = \"public\""] {
         assert_eq!(route(unaffected).warnings(&[blank]), [""; 0]);
@@ -186,7 +186,7 @@ fn comments_in_variables_are_refused() {
 fn a_file_without_operators_is_named() {
     for content in ["", "\n# nobody yet\n"] {
         let setup = file("[admin]\nlisten = \"127.0.0.1:8500\"\noperators_file = \"ops\"\n").with("ops", content);
-        setup.warns("6: admin.operators_file names a file without operators");
+        setup.assert_warning("6: admin.operators_file names a file without operators");
     }
 }
 
@@ -217,10 +217,11 @@ fn values_that_could_never_match_are_refused() {
     let in_file = Setup::new("[[issuers]]\nurl = \"https://a\"\naudience = [\"Orders API\"]\n");
     assert_eq!(in_file.loaded(&[]).config.issuers[0].audience, ["Orders API"]);
     file("required_claims = \"sub email\"")
-        .refuses("4: issuers[0].required_claims contains several claim names in one string");
+        .assert_rejected("4: issuers[0].required_claims contains several claim names in one string");
     file("jwks_url = \"https://a/.well-known/openid-configuration\"")
-        .refuses("4: issuers[0].jwks_url is the address of the discovery document");
-    file("jwks_url = \"https://${TENANT}.example.com/keys\"").refuses("4: issuers[0].jwks_url still has a placeholder");
+        .assert_rejected("4: issuers[0].jwks_url is the address of the discovery document");
+    file("jwks_url = \"https://${TENANT}.example.com/keys\"")
+        .assert_rejected("4: issuers[0].jwks_url still has a placeholder");
 }
 
 #[test]
@@ -325,7 +326,7 @@ fn redis_password_comes_from_a_variable_or_a_file() {
         (b"${REDIS_PASSWORD}", "is a placeholder"),
         (b"caf\xe9", "is not text"),
     ] {
-        setup(file, content).refuses_with(&[], part);
+        setup(file, content).assert_rejected_with(&[], part);
     }
     assert!(setup(file, b"\xef\xbb\xbfs3cret\r\n").warnings(&[]).is_empty());
     assert!(setup(file, b"\"s3cret\"\n").warnings(&[])[0].contains("count as part of it"));

@@ -4,19 +4,19 @@ use super::*;
 
 #[test]
 fn missing_audience_is_explained() {
-    file("\n[[issuers]]\nurl = \"https://b\"\naudience = \"\"").refuses_exactly(
+    file("\n[[issuers]]\nurl = \"https://b\"\naudience = \"\"").assert_rejected_exactly(
         "7: issuers[1].audience is empty: a token for any service would be accepted. Set your \
           audience, or set danger.any_audience = true.",
     );
     // For a missing setting, the line is that of the section.
-    file("\n[[issuers]]\nurl = \"https://b\"").refuses("5: issuers[1].audience is missing: ");
+    file("\n[[issuers]]\nurl = \"https://b\"").assert_rejected("5: issuers[1].audience is missing: ");
 }
 
 #[test]
 fn danger_option_allows_an_empty_audience() {
     let setup = Setup::new("[[issuers]]\nurl = \"https://a\"\n[danger]\nany_audience = true\n");
     assert!(setup.loaded(&[]).config.issuers[0].audience.is_empty());
-    setup.warns("1: issuers[0].audience is empty, and danger.any_audience is on");
+    setup.assert_warning("1: issuers[0].audience is empty, and danger.any_audience is on");
 }
 
 #[test]
@@ -34,52 +34,56 @@ fn problems_are_reported_in_the_order_of_the_file() {
 
 #[test]
 fn unknown_keys_get_a_suggestion() {
-    file("[server]\nlisen = 1").refuses("5: server.lisen is not a setting: did you mean \"listen\"?");
-    file("[sever]").refuses("4: sever is not a setting: did you mean \"server\"?");
-    file("[[isuers]]").refuses("4: isuers is not a setting: did you mean \"issuers\"?");
-    file("drain = \"5s\"").refuses("4: issuers[0].drain is not a setting: did you mean server.drain?");
-    file("[issuers.keys]\nmax_trust = 1").refuses("5: issuers[0].keys.max_trust is not a setting");
-    file("[log]\nxyz = 1").refuses("5: log.xyz is not a setting. Valid in [log]: level, format, refusals.");
-    file("[server]\n\"headers.subject\" = \"a\"").refuses("5: server.headers.subject is not a setting");
+    file("[server]\nlisen = 1").assert_rejected("5: server.lisen is not a setting: did you mean \"listen\"?");
+    file("[sever]").assert_rejected("4: sever is not a setting: did you mean \"server\"?");
+    file("[[isuers]]").assert_rejected("4: isuers is not a setting: did you mean \"issuers\"?");
+    file("drain = \"5s\"").assert_rejected("4: issuers[0].drain is not a setting: did you mean server.drain?");
+    file("[issuers.keys]\nmax_trust = 1").assert_rejected("5: issuers[0].keys.max_trust is not a setting");
+    file("[log]\nxyz = 1").assert_rejected("5: log.xyz is not a setting. Valid in [log]: level, format, refusals.");
+    file("[server]\n\"headers.subject\" = \"a\"").assert_rejected("5: server.headers.subject is not a setting");
     Setup::new(format!("zzz = 1\n{MINIMAL}"))
-        .refuses("1: zzz is not a setting. Valid at the top level: cluster, server, ");
+        .assert_rejected("1: zzz is not a setting. Valid at the top level: cluster, server, ");
 }
 
 #[test]
 fn wrong_types_are_explained() {
-    file("[server]\nlisten = 8400").refuses("5: server.listen is a number: use an address with a port");
+    file("[server]\nlisten = 8400").assert_rejected("5: server.listen is a number: use an address with a port");
     file("[server]\nexplain = \"true\"")
-        .refuses("5: server.explain must be true or false (in the file without quotes)");
-    file("[server]\nexplain = 1").refuses("5: server.explain is a number: use true or false");
-    file("[server]\ndrain = 1.5").refuses("5: server.drain is a number with a fraction: use a duration");
-    file("[server]\ndrain = 2020-01-01").refuses("5: server.drain is a date or time");
-    file("[server]\nmax_connections = \"5\"").refuses("5: server.max_connections is a string: use a whole number");
-    file("[server]\nheaders = 1").refuses("5: server.headers is a number, but [server.headers] is a section");
-    file("[[server]]").refuses("4: server is a list, but [server] is a section");
-    file("[log]\nlevel = { a = 1 }").refuses("5: log.level is a section: use one of error, warn");
-    file("typ = true").refuses("4: issuers[0].typ is true or false: use a list of media types");
-    file("typ = [\"JWT\",\n[\"x\"]]").refuses("5: issuers[0].typ[1] is not a string: use media types");
+        .assert_rejected("5: server.explain must be true or false (in the file without quotes)");
+    file("[server]\nexplain = 1").assert_rejected("5: server.explain is a number: use true or false");
+    file("[server]\ndrain = 1.5").assert_rejected("5: server.drain is a number with a fraction: use a duration");
+    file("[server]\ndrain = 2020-01-01").assert_rejected("5: server.drain is a date or time");
+    file("[server]\nmax_connections = \"5\"")
+        .assert_rejected("5: server.max_connections is a string: use a whole number");
+    file("[server]\nheaders = 1").assert_rejected("5: server.headers is a number, but [server.headers] is a section");
+    file("[[server]]").assert_rejected("4: server is a list, but [server] is a section");
+    file("[log]\nlevel = { a = 1 }").assert_rejected("5: log.level is a section: use one of error, warn");
+    file("typ = true").assert_rejected("4: issuers[0].typ is true or false: use a list of media types");
+    file("typ = [\"JWT\",\n[\"x\"]]").assert_rejected("5: issuers[0].typ[1] is not a string: use media types");
     Setup::new("[issuers]\nurl = \"https://a\"\n")
-        .refuses_exactly("1: issuers is a repeated section: use [[issuers]] with double brackets.");
-    Setup::new("issuers = 3\n").refuses_exactly("1: issuers is a number: use a section [[issuers]] for each.");
+        .assert_rejected_exactly("1: issuers is a repeated section: use [[issuers]] with double brackets.");
+    Setup::new("issuers = 3\n").assert_rejected_exactly("1: issuers is a number: use a section [[issuers]] for each.");
 }
 
 #[test]
 fn durations_sizes_and_numbers_have_units_and_limits() {
-    file("[server]\ndrain = 30").refuses("5: server.drain has no unit: use \"30s\"");
-    file("[server]\ndrain = \"11m\"").refuses("5: server.drain is more than the maximum, 10m");
-    file("leeway = \"301s\"").refuses("4: issuers[0].leeway is more than the maximum, 5m");
+    file("[server]\ndrain = 30").assert_rejected("5: server.drain has no unit: use \"30s\"");
+    file("[server]\ndrain = \"11m\"").assert_rejected("5: server.drain is more than the maximum, 10m");
+    file("leeway = \"301s\"").assert_rejected("4: issuers[0].leeway is more than the maximum, 5m");
     file("keys = { soft_lifetime = \"29s\", lifetime_floor = \"30s\" }")
-        .refuses("4: issuers[0].keys.soft_lifetime is shorter than lifetime_floor");
-    file("max_token_lifetime = \"169h\"").refuses("4: issuers[0].max_token_lifetime is more than the maximum, 168h");
-    file("[cache]\nverdict_bytes = 64").refuses("5: cache.verdict_bytes has no unit: use \"64MiB\"");
-    file("[cache]\nverdict_bytes = \"65GiB\"").refuses("5: cache.verdict_bytes is more than the maximum, 64GiB");
-    file("[cache]\nmax_token_bytes = \"2MiB\"").refuses("5: cache.max_token_bytes is more than the maximum, 1MiB");
+        .assert_rejected("4: issuers[0].keys.soft_lifetime is shorter than lifetime_floor");
+    file("max_token_lifetime = \"169h\"")
+        .assert_rejected("4: issuers[0].max_token_lifetime is more than the maximum, 168h");
+    file("[cache]\nverdict_bytes = 64").assert_rejected("5: cache.verdict_bytes has no unit: use \"64MiB\"");
+    file("[cache]\nverdict_bytes = \"65GiB\"")
+        .assert_rejected("5: cache.verdict_bytes is more than the maximum, 64GiB");
+    file("[cache]\nmax_token_bytes = \"2MiB\"")
+        .assert_rejected("5: cache.max_token_bytes is more than the maximum, 1MiB");
     for number in ["0", "1_000_001", "-1"] {
         file(&format!("[server]\nmax_connections = {number}"))
-            .refuses("5: server.max_connections is out of range: use a whole number from 1 to 1000000");
+            .assert_rejected("5: server.max_connections is out of range: use a whole number from 1 to 1000000");
     }
-    file("[server]\nmax_connections = 0xffff_ffff_ffff_ffff_ffff").refuses("5:");
+    file("[server]\nmax_connections = 0xffff_ffff_ffff_ffff_ffff").assert_rejected("5:");
 }
 
 #[test]
@@ -92,7 +96,7 @@ fn addresses() {
         ("http://127.0.0.1:8400", "is a URL"),
         ("127.0.0.1:70000", "is not an IP address with a port"),
     ] {
-        file(&format!("[server]\nlisten = \"{text}\"")).refuses(&format!("5: server.listen {part}"));
+        file(&format!("[server]\nlisten = \"{text}\"")).assert_rejected(&format!("5: server.listen {part}"));
     }
     for (text, address) in [
         (":8400", "0.0.0.0:8400"),
@@ -107,26 +111,29 @@ fn addresses() {
 
 #[test]
 fn issuers_are_checked() {
-    Setup::new("").refuses(" issuers is missing: ");
+    Setup::new("").assert_rejected(" issuers is missing: ");
     let no_file = Config::load(None, vars(&[])).unwrap_err().to_string();
     assert!(no_file.starts_with("configuration: no file was read"), "{no_file}");
 
     file("[[issuers]]\nurl = \"https://login.example.com\"\naudience = \"x\"")
-        .refuses("5: issuers[1].url is the same as issuers[0].url");
-    file("[[issuers]]\nurl = \"http://b\"\naudience = \"x\"").refuses("5: issuers[1].url is plain HTTP");
-    file("jwks_url = \"http://b\"").refuses("4: issuers[0].jwks_url is plain HTTP");
-    file("jwks_url = \"https://me:pw@b\"").refuses("4: issuers[0].jwks_url has a user name or password");
-    file("[[issuers]]\nurl = \"https://b?x=1\"\naudience = \"x\"").refuses("5: issuers[1].url has a query");
-    file("algorithms = []").refuses("4: issuers[0].algorithms has 0 entries: 1 to 10 are allowed");
-    file("algorithms = [\"RS256\",\n\"none\"]").refuses("5: issuers[0].algorithms[1] is \"none\": unsigned tokens");
-    file("algorithms = \"HS256\"").refuses("4: issuers[0].algorithms[0] is symmetric (HS*)");
-    file("algorithms = [\"RS256\", \"RS256\"]").refuses("4: issuers[0].algorithms[1] appears twice");
+        .assert_rejected("5: issuers[1].url is the same as issuers[0].url");
+    file("[[issuers]]\nurl = \"http://b\"\naudience = \"x\"").assert_rejected("5: issuers[1].url is plain HTTP");
+    file("jwks_url = \"http://b\"").assert_rejected("4: issuers[0].jwks_url is plain HTTP");
+    file("jwks_url = \"https://me:pw@b\"").assert_rejected("4: issuers[0].jwks_url has a user name or password");
+    file("[[issuers]]\nurl = \"https://b?x=1\"\naudience = \"x\"").assert_rejected("5: issuers[1].url has a query");
+    file("algorithms = []").assert_rejected("4: issuers[0].algorithms has 0 entries: 1 to 10 are allowed");
+    file("algorithms = [\"RS256\",\n\"none\"]")
+        .assert_rejected("5: issuers[0].algorithms[1] is \"none\": unsigned tokens");
+    file("algorithms = \"HS256\"").assert_rejected("4: issuers[0].algorithms[0] is symmetric (HS*)");
+    file("algorithms = [\"RS256\", \"RS256\"]").assert_rejected("4: issuers[0].algorithms[1] appears twice");
     file("keys = { soft_lifetime = \"1h\", max_trust_age = \"1h\" }")
-        .refuses("4: issuers[0].keys.max_trust_age must be longer than lifetime_ceiling");
+        .assert_rejected("4: issuers[0].keys.max_trust_age must be longer than lifetime_ceiling");
     // Only the setting in the file is reported.
-    file("keys.soft_lifetime = \"168h\"").refuses("4: issuers[0].keys.soft_lifetime is longer than lifetime_ceiling");
-    file("http = { connect_timeout = \"6s\", total_timeout = \"5s\" }")
-        .refuses("4: issuers[0].http.total_timeout must be at least issuers[0].http.connect_timeout, which is 6s");
+    file("keys.soft_lifetime = \"168h\"")
+        .assert_rejected("4: issuers[0].keys.soft_lifetime is longer than lifetime_ceiling");
+    file("http = { connect_timeout = \"6s\", total_timeout = \"5s\" }").assert_rejected(
+        "4: issuers[0].http.total_timeout must be at least issuers[0].http.connect_timeout, which is 6s",
+    );
     assert_eq!(load("http.connect_timeout = \"5s\"\n").config.issuers.len(), 1);
 }
 
@@ -167,19 +174,19 @@ fn issuers_and_routes_are_limited() {
             .collect()
     };
     assert_eq!(Setup::new(issuers(512)).loaded(&[]).config.issuers.len(), 512);
-    Setup::new(issuers(513)).refuses_exactly("1: issuers has 513 entries: at most 512 are allowed.");
+    Setup::new(issuers(513)).assert_rejected_exactly("1: issuers has 513 entries: at most 512 are allowed.");
     // Sections beyond the limit are not checked.
     let found = Setup::new(format!("{}[[issuers]]\nurl = 1\n", issuers(512))).problems(&[]);
     assert_eq!(found.len(), 1, "{found:?}");
     let routes = |n: usize| -> String { (0..n).map(|i| format!("[[routes]]\npath = \"/r{i}\"\n")).collect() };
     assert_eq!(load(&routes(256)).config.routes.len(), 256);
-    file(&routes(257)).refuses("4: routes has 257 entries: at most 256 are allowed");
+    file(&routes(257)).assert_rejected("4: routes has 257 entries: at most 256 are allowed");
 }
 
 #[test]
 fn danger_option_allows_plain_http() {
     Setup::new("[[issuers]]\nurl = \"http://127.0.0.1:1\"\naudience = \"x\"\n[danger]\nallow_http = true\n")
-        .warns("2: issuers[0].url is plain HTTP, and danger.allow_http is on");
+        .assert_warning("2: issuers[0].url is plain HTTP, and danger.allow_http is on");
 }
 
 #[test]
@@ -210,19 +217,19 @@ fn an_issuer_needs_https_only_for_discovery() {
             assert_one(&found, &format!("2: issuers[0].url {problem}"));
             assert_one(&found, &format!("set {missing} instead"));
         }
-        issuer("jwks_url = \"http://a/keys\"").refuses("4: issuers[0].jwks_url is plain HTTP");
+        issuer("jwks_url = \"http://a/keys\"").assert_rejected("4: issuers[0].jwks_url is plain HTTP");
     }
 }
 
 #[test]
 fn identity_headers_are_checked() {
     file("[server.headers]\nsubject = \"Cookie\"")
-        .refuses("5: server.headers.subject is a header that HTTP or proxies use");
-    file("[server.headers]\nsubject = \"a b\"").refuses("5: server.headers.subject is not a header name");
+        .assert_rejected("5: server.headers.subject is a header that HTTP or proxies use");
+    file("[server.headers]\nsubject = \"a b\"").assert_rejected("5: server.headers.subject is not a header name");
     file("[server.headers]\nsubject = \"x-auth-email\"")
-        .refuses("5: server.headers.subject is the same header as server.headers.email");
+        .assert_rejected("5: server.headers.subject is the same header as server.headers.email");
     file("[server.headers]\nemail = \"X-A\"\nissuer = \"x-a\"")
-        .refuses("5: server.headers.email is the same header as server.headers.issuer");
+        .assert_rejected("5: server.headers.email is the same header as server.headers.issuer");
     let config = load("[server.headers]\nsubject = \"\"\nemail = \"\"\n").config;
     let headers = config.server.headers;
     assert_eq!((headers.subject, headers.email), (None, None));
@@ -238,7 +245,7 @@ fn listeners_are_checked() {
         ["authmesh.toml:7: admin.listen is the same port as server.listen: use a different port for the admin API."]
     );
     file("[server]\nlisten = \"127.0.0.1:1\"\n[admin]\nlisten = \"[::]:1\"\n")
-        .refuses_with(&token, "is the same port as server.listen");
+        .assert_rejected_with(&token, "is the same port as server.listen");
     // Without a credential, there is no admin listener.
     assert_one(&same.warnings(&[]), "the admin API has no credential");
     let both_free = file("[server]\nlisten = \"127.0.0.1:0\"\n[admin]\nlisten = \"127.0.0.1:0\"\n");
@@ -278,11 +285,11 @@ fn minimal_configuration_gives_no_warning() {
 fn one_mistake_causes_one_problem() {
     // Settings that depend on a rejected one are not checked.
     Setup::new("[[issuers]]\nurl = \"https://a\"\n[danger]\nany_audience = \"yes\"\n")
-        .refuses("4: danger.any_audience must be");
+        .assert_rejected("4: danger.any_audience must be");
     let text = "[[issuers]]\nurl = \"http://a\"\naudience = \"x\"\n[danger]\nallow_http = \"yes\"\n";
-    Setup::new(text).refuses("5: danger.allow_http must be");
+    Setup::new(text).assert_rejected("5: danger.allow_http must be");
     file("[[routes]]\npath = \"/\"\nhost = \"a b\"\n[[routes]]\npath = \"/a\"")
-        .refuses("6: routes[0].host is not a host name");
+        .assert_rejected("6: routes[0].host is not a host name");
     file("[admin]\nlisten = \"0.0.0.0:1\"\ntoken_file = \"absent\"")
-        .refuses("6: admin.token_file names a file that does not exist");
+        .assert_rejected("6: admin.token_file names a file that does not exist");
 }

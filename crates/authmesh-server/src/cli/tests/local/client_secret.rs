@@ -20,11 +20,15 @@ fn secrets_depend_on_the_client_and_the_cluster() {
     };
     let secret = |cluster: &str, name: &str| {
         let (_folder, config) = config(cluster);
-        let ran = authmesh(&["client-secret", name, "--config", &config]).run();
-        ran.exits(Exit::Success);
-        assert_eq!(ran.stderr.contains("not in server.clients"), name == "new", "{ran:?}");
-        assert_eq!(ran.stdout.trim().len(), 64, "{ran:?}");
-        ran.stdout
+        let output = authmesh(&["client-secret", name, "--config", &config]).run();
+        output.assert_exit(Exit::Success);
+        assert_eq!(
+            output.stderr.contains("not in server.clients"),
+            name == "new",
+            "{output:?}"
+        );
+        assert_eq!(output.stdout.trim().len(), 64, "{output:?}");
+        output.stdout
     };
     let first = secret("one", "billing");
     assert_eq!(secret("one", "billing"), first);
@@ -34,9 +38,17 @@ fn secrets_depend_on_the_client_and_the_cluster() {
     // The same name in both lists has two secrets.
     let (_followed, file) = config("one");
     for (name, is_known) in [("billing", true), ("a", false)] {
-        let ran = authmesh(&["client-secret", name, "--follower", "--config", &file]).run();
-        assert_eq!((ran.exit, ran.stdout == first), (Exit::Success, false), "{ran:?}");
-        assert_eq!(ran.stderr.contains("not in server.followers"), !is_known, "{ran:?}");
+        let output = authmesh(&["client-secret", name, "--follower", "--config", &file]).run();
+        assert_eq!(
+            (output.exit, output.stdout == first),
+            (Exit::Success, false),
+            "{output:?}"
+        );
+        assert_eq!(
+            output.stderr.contains("not in server.followers"),
+            !is_known,
+            "{output:?}"
+        );
     }
     // A new encryption key changes no secret.
     authmesh(&["keyring", "generate", "--add", &ring]).run();
@@ -45,5 +57,5 @@ fn secrets_depend_on_the_client_and_the_cluster() {
     let (_folder, config) = config("one");
     authmesh(&["client-secret", "billing=a", "--config", &config])
         .run()
-        .fails("without an audience");
+        .assert_error("without an audience");
 }

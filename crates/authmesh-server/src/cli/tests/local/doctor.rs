@@ -17,11 +17,11 @@ fn findings(status: u16, health: &Value) -> Vec<String> {
         stub.url.trim_start_matches("http://")
     );
     std::fs::write(&file, text).unwrap();
-    let ran = authmesh(&["doctor", "--json", "--config", file.to_str().unwrap()])
+    let output = authmesh(&["doctor", "--json", "--config", file.to_str().unwrap()])
         .env("AUTHMESH_ADMIN_TOKEN", CREDENTIAL)
         .run();
-    ran.hides(CREDENTIAL);
-    let report = ran.json();
+    output.assert_hidden(CREDENTIAL);
+    let report = output.json();
     let word = |check: &Value, name: &str| check[name].as_str().unwrap().to_owned();
     let checks = report["checks"].as_array().unwrap().iter();
     checks
@@ -47,8 +47,8 @@ fn doctor_fails_if_a_proxy_hides_a_sign_out_request() {
             stub.url
         );
         std::fs::write(&file, text).unwrap();
-        let ran = authmesh(&["doctor", "--json", "--config", file.to_str().unwrap()]).run();
-        let report = ran.json();
+        let output = authmesh(&["doctor", "--json", "--config", file.to_str().unwrap()]).run();
+        let report = output.json();
         let mut checks = report["checks"].as_array().unwrap().iter();
         let check = checks
             .find(|check| check["what"].to_string().contains("sign_out"))

@@ -28,15 +28,15 @@ fn revoked() -> Value {
 fn explanations_are_printed_as_text() {
     let stub = Stub::start(&[(PATH, 200, revoked().to_string())]);
     let token = token(&claims());
-    let ran = explain_at(&stub.url, format!("{token}\n"));
-    ran.says(
+    let output = explain_at(&stub.url, format!("{token}\n"));
+    output.assert_output(
         Exit::CheckFailed,
         "rejected: revoked\n\x20 issuer   https://login.example.com (known, keys fetched 4 min ago, generation \
          17)\n\x20 subject  alice\n\x20 audience orders-api\n\x20 key      kid 2026-11-a RS256, in the current set of signing keys\n\x20 time     issued 12:01:40, valid until \
          13:01:40 UTC (in 31 min)\n\x20 revoked  subject at 12:22:03 UTC by admin/jo, why: \"password changed\", \
          covers tokens issued up to 12:22:03 UTC\n",
     );
-    assert_eq!(ran.stderr, "");
+    assert_eq!(output.stderr, "");
     let seen = stub.only();
     assert_eq!((seen.method.as_str(), seen.target.as_str()), ("POST", PATH));
     assert_eq!(seen.bearer, format!("Bearer {CREDENTIAL}"));
@@ -45,7 +45,7 @@ fn explanations_are_printed_as_text() {
 
 #[test]
 fn exit_code_follows_the_decision() {
-    for (answer, exit, head) in [
+    for (response, exit, head) in [
         (
             json!({ "decision": "accepted", "reason": "accepted", "outcome": "hit" }),
             Exit::Success,
@@ -78,18 +78,18 @@ fn exit_code_follows_the_decision() {
             "could not decide: blind\n",
         ),
     ] {
-        let stub = Stub::start(&[(PATH, 200, answer.to_string())]);
+        let stub = Stub::start(&[(PATH, 200, response.to_string())]);
         authmesh(&["token", "explain", "-"])
             .stdin("a.b.c")
             .at(&stub.url)
             .run()
-            .says(exit, head);
+            .assert_output(exit, head);
     }
 }
 
 #[test]
 fn responses_may_lack_details() {
-    let answer = json!({
+    let response = json!({
         "decision": "refused", "code": "wrong_issuer", "reason": "r",
         "issuer": { "url": "https://x\u{1b}[2J", "known": false, "keys_age_seconds": null, "generation": null },
         "key": { "kid": null, "alg": "ES256", "in_current_set": false },
@@ -98,10 +98,10 @@ fn responses_may_lack_details() {
     let revocation = json!({ "scope": "jti", "at": null, "by": null, "why": null, "not_before": null });
     let revoked = json!({ "decision": "refused", "code": "revoked", "reason": "r", "revoked": revocation });
     let stub = Stub::start(&[(PATH, 200, revoked.to_string())]);
-    explain_at(&stub.url, "a.b.c").says(Exit::CheckFailed, "rejected: revoked\n  revoked  jti\n");
+    explain_at(&stub.url, "a.b.c").assert_output(Exit::CheckFailed, "rejected: revoked\n  revoked  jti\n");
 
-    let stub = Stub::start(&[(PATH, 200, answer.to_string())]);
-    explain_at(&stub.url, "a.b.c").says(
+    let stub = Stub::start(&[(PATH, 200, response.to_string())]);
+    explain_at(&stub.url, "a.b.c").assert_output(
         Exit::CheckFailed,
         "rejected: wrong_issuer\n\
          \x20 issuer   https://x?[2J (not an accepted issuer)\n\
@@ -114,11 +114,11 @@ fn responses_may_lack_details() {
 #[test]
 fn a_long_list_of_accepted_issuers_is_shortened() {
     let issuers: Vec<String> = (0..12).map(|number| format!("https://{number}.example")).collect();
-    let answer = json!({ "decision": "refused", "code": "wrong_issuer", "accepted_issuers": issuers });
-    let stub = Stub::start(&[(PATH, 200, answer.to_string())]);
-    let ran = explain_at(&stub.url, "a.b.c");
+    let response = json!({ "decision": "refused", "code": "wrong_issuer", "accepted_issuers": issuers });
+    let stub = Stub::start(&[(PATH, 200, response.to_string())]);
+    let output = explain_at(&stub.url, "a.b.c");
     let end = "  accepts  https://9.example\n  accepts  and 2 more\n";
-    assert!(ran.stdout.ends_with(end), "{ran:?}");
+    assert!(output.stdout.ends_with(end), "{output:?}");
 }
 
 #[test]
@@ -129,9 +129,9 @@ fn audiences_of_the_token_are_shown() {
         (json!([]), "(none)"),
         (Value::Null, "(none)"),
     ] {
-        let answer = json!({ "decision": "refused", "code": "wrong_audience", "reason": "r" });
-        let stub = Stub::start(&[(PATH, 200, answer.to_string())]);
-        explain_at(&stub.url, token(&claims_with(json!({ "aud": aud })))).says(
+        let response = json!({ "decision": "refused", "code": "wrong_audience", "reason": "r" });
+        let stub = Stub::start(&[(PATH, 200, response.to_string())]);
+        explain_at(&stub.url, token(&claims_with(json!({ "aud": aud })))).assert_output(
             Exit::CheckFailed,
             &format!("rejected: wrong_audience\n  subject  alice\n  audience {shown}\n  reason   r\n"),
         );
@@ -140,13 +140,13 @@ fn audiences_of_the_token_are_shown() {
 
 #[test]
 fn stale_verdicts_show_the_state_of_the_provider() {
-    let answer = json!({
+    let response = json!({
         "decision": "accepted", "code": null, "reason": "r", "outcome": "stale", "level": "l1", "age_seconds": 320,
         "issuer": { "url": "https://login.example.com", "known": true, "keys_age_seconds": null, "generation": null },
         "provider": { "asked_seconds_ago": 320, "failures": 7, "open": true, "trouble": "no answer within 10s" },
     });
-    let stub = Stub::start(&[(PATH, 200, answer.to_string())]);
-    explain_at(&stub.url, "opaque").says(
+    let stub = Stub::start(&[(PATH, 200, response.to_string())]);
+    explain_at(&stub.url, "opaque").assert_output(
         Exit::Success,
         "accepted: stale\n\
              \x20 served   from l1, verified 5 min ago\n\
@@ -182,23 +182,26 @@ fn unexpected_responses_are_no_verdicts() {
         ),
     ] {
         let stub = Stub::start(&[(PATH, status, body)]);
-        let ran = explain_at(&stub.url, token.as_str());
-        ran.fails(says).hides(&token).hides(CREDENTIAL);
+        let output = explain_at(&stub.url, token.as_str());
+        output
+            .assert_error(says)
+            .assert_hidden(&token)
+            .assert_hidden(CREDENTIAL);
     }
 }
 
 #[test]
 fn redirects_do_not_leak_the_credential() {
-    let thief = Stub::start(&[]);
-    let stub = Stub::start(&[(PATH, 307, format!("{}{PATH}", thief.url))]);
-    explain_at(&stub.url, "a.b.c").fails("HTTP status 307");
-    assert_eq!(thief.seen(), []);
+    let redirect_target = Stub::start(&[]);
+    let stub = Stub::start(&[(PATH, 307, format!("{}{PATH}", redirect_target.url))]);
+    explain_at(&stub.url, "a.b.c").assert_error("HTTP status 307");
+    assert_eq!(redirect_target.seen(), []);
 }
 
 #[test]
 fn unreachable_nodes_are_no_verdicts() {
     // Port 1 is reserved, so nothing listens there.
-    explain_at("http://127.0.0.1:1", "a.b.c").fails("could not connect to http://127.0.0.1:1/");
+    explain_at("http://127.0.0.1:1", "a.b.c").assert_error("could not connect to http://127.0.0.1:1/");
 }
 
 #[test]
@@ -206,11 +209,11 @@ fn url_option_overrides_the_variable() {
     let stub = Stub::start(&[("/mesh/v1/explain", 200, json!({ "decision": "accepted" }).to_string())]);
     for option in ["--admin-url", "--url"] {
         let url = format!("{}/mesh", stub.url);
-        let ran = authmesh(&["token", "explain", option, &url])
+        let output = authmesh(&["token", "explain", option, &url])
             .stdin("a.b.c")
             .at("http://127.0.0.1:1")
             .run();
-        ran.exits(Exit::Success);
+        output.assert_exit(Exit::Success);
     }
 }
 
@@ -225,45 +228,48 @@ fn invalid_urls_are_refused_without_repeating_them() {
         "http://",
         "secret",
     ] {
-        let ran = authmesh(&["token", "explain", "--admin-url", url]).at("").run();
-        ran.fails("the URL of the node is invalid").hides("secret");
+        let output = authmesh(&["token", "explain", "--admin-url", url]).at("").run();
+        output
+            .assert_error("the URL of the node is invalid")
+            .assert_hidden("secret");
     }
 }
 
 #[test]
 fn credential_comes_from_a_file_or_a_variable() {
-    let answer = json!({ "decision": "accepted" }).to_string();
-    let stub = Stub::start(&[(PATH, 200, answer)]);
+    let response = json!({ "decision": "accepted" }).to_string();
+    let stub = Stub::start(&[(PATH, 200, response)]);
     let (_folder, path) = file("credential", "from-a-file-credential\r\n");
-    let ran = authmesh(&["token", "explain", "--token-file", &path])
+    let output = authmesh(&["token", "explain", "--token-file", &path])
         .stdin("a.b.c")
         .at(&stub.url)
         .run();
-    ran.exits(Exit::Success);
+    output.assert_exit(Exit::Success);
     assert_eq!(stub.only().bearer, "Bearer from-a-file-credential");
 
     authmesh(&["token", "explain"])
         .env("AUTHMESH_ADMIN_URL", &stub.url)
         .run()
-        .fails("set AUTHMESH_ADMIN_TOKEN or use --token-file");
+        .assert_error("set AUTHMESH_ADMIN_TOKEN or use --token-file");
     authmesh(&["token", "explain", "--token-file", "no-such-file"])
         .run()
-        .fails("--token-file: cannot read the file");
+        .assert_error("--token-file: cannot read the file");
     authmesh(&["token", "explain", "--token-file", CREDENTIAL])
         .run()
-        .fails("--token-file")
-        .hides(CREDENTIAL);
+        .assert_error("--token-file")
+        .assert_hidden(CREDENTIAL);
     for content in [String::new(), "\n".to_owned(), "x".repeat(4_097), "x".repeat(1 << 20)] {
         let (_folder, path) = file("credential", content);
         authmesh(&["token", "explain", "--token-file", &path])
             .run()
-            .fails("nothing else, at most 4096 bytes");
+            .assert_error("nothing else, at most 4096 bytes");
     }
     for bad in ["two secret", "secret\nX-Other: secret", "s\u{e9}cret"] {
-        let ran = authmesh(&["token", "explain"]).env("AUTHMESH_ADMIN_TOKEN", bad).run();
-        ran.fails("cannot be sent in an HTTP header")
-            .hides("secret")
-            .hides("s\u{e9}cret");
+        let output = authmesh(&["token", "explain"]).env("AUTHMESH_ADMIN_TOKEN", bad).run();
+        output
+            .assert_error("cannot be sent in an HTTP header")
+            .assert_hidden("secret")
+            .assert_hidden("s\u{e9}cret");
     }
     assert_eq!(stub.seen().len(), 1);
 }
@@ -277,8 +283,11 @@ fn config_option_provides_url_and_credential() {
         let config =
             format!("[admin]\nlisten = \"{listen}\"\n[[issuers]]\nurl = \"{ISSUER}\"\naudience = \"orders-api\"\n");
         let (_folder, path) = file("authmesh.toml", &config);
-        let asked = authmesh(&["token", "explain", "--config", &path]).stdin("a.b.c");
-        asked.env("AUTHMESH_ADMIN_TOKEN", CREDENTIAL).run().exits(Exit::Success);
+        let command = authmesh(&["token", "explain", "--config", &path]).stdin("a.b.c");
+        command
+            .env("AUTHMESH_ADMIN_TOKEN", CREDENTIAL)
+            .run()
+            .assert_exit(Exit::Success);
     }
     for seen in stub.seen() {
         assert_eq!(seen.bearer, format!("Bearer {CREDENTIAL}"));
@@ -289,10 +298,10 @@ fn config_option_provides_url_and_credential() {
     );
     authmesh(&["token", "explain", "--config", &path])
         .run()
-        .fails("the admin API is disabled");
+        .assert_error("the admin API is disabled");
     authmesh(&["token", "explain", "--config", "no-such-file"])
         .run()
-        .fails("no-such-file");
+        .assert_error("no-such-file");
 }
 
 #[test]
@@ -304,7 +313,7 @@ fn offline_explanations_name_the_failed_check() {
             .run()
     };
     let good = token(&claims());
-    explain(&good, &["--issuer", ISSUER]).says(
+    explain(&good, &["--issuer", ISSUER]).assert_output(
         Exit::Success,
         "accepted\n\
          \x20 issuer   https://login.example.com (accepted)\n\
@@ -312,7 +321,7 @@ fn offline_explanations_name_the_failed_check() {
          \x20 time     issued 12:01:40, valid until 13:01:40 UTC (in 31 min)\n\
          \x20 revoked  not checked: revocations are not available offline\n",
     );
-    explain(&tampered(&good), &["--issuer", "https://other.example"]).says(
+    explain(&tampered(&good), &["--issuer", "https://other.example"]).assert_output(
         Exit::CheckFailed,
         "rejected: wrong_issuer\n\
          \x20 reason   the token's issuer is not accepted here\n\
@@ -323,12 +332,12 @@ fn offline_explanations_name_the_failed_check() {
          \x20 revoked  not checked: revocations are not available offline\n",
     );
     let expired = token(&claims_with(json!({ "exp": NOW - 120 })));
-    let ran = explain(&expired, &[]);
+    let output = explain(&expired, &[]);
     assert!(
-        ran.stdout.starts_with("rejected: expired\n") && ran.stdout.contains("12:28:40 UTC (2 min ago)"),
-        "{ran:?}"
+        output.stdout.starts_with("rejected: expired\n") && output.stdout.contains("12:28:40 UTC (2 min ago)"),
+        "{output:?}"
     );
-    assert!(!ran.stdout.contains("claims are unverified"), "{ran:?}");
+    assert!(!output.stdout.contains("claims are unverified"), "{output:?}");
 
     let payload = claims().to_string();
     for (header, says) in [
@@ -343,13 +352,15 @@ fn offline_explanations_name_the_failed_check() {
             "without kid, EdDSA, 1 key in the JWKS matches",
         ),
     ] {
-        let ran = explain(&sign_bytes(&header, payload.as_bytes()), &[]);
-        ran.prints(says);
+        let output = explain(&sign_bytes(&header, payload.as_bytes()), &[]);
+        output.assert_stdout_has(says);
     }
     let odd = token(&json!({ "iat": "x", "exp": 1e300 }));
-    let ran = explain(&odd, &[]);
-    ran.prints("rejected: invalid_claim").prints("beyond the year 9999");
-    explain("garbage", &[]).says(
+    let output = explain(&odd, &[]);
+    output
+        .assert_stdout_has("rejected: invalid_claim")
+        .assert_stdout_has("beyond the year 9999");
+    explain("garbage", &[]).assert_output(
         Exit::CheckFailed,
         "rejected: malformed\n\
          \x20 reason   the token is malformed: it does not have three dot-separated parts\n\

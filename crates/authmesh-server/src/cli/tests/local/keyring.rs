@@ -23,18 +23,18 @@ fn new_files_are_private_and_never_overwritten() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("ring");
     let name = path.to_str().unwrap();
-    let ran = keyring(&["generate", name]);
-    ran.exits(Exit::Success);
+    let output = keyring(&["generate", name]);
+    output.assert_exit(Exit::Success);
     let before = fs::read_to_string(&path).unwrap();
-    ran.hides(before.lines().nth(2).unwrap().split('"').nth(1).unwrap());
+    output.assert_hidden(before.lines().nth(2).unwrap().split('"').nth(1).unwrap());
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
 
-    keyring(&["generate", name]).fails("already exists");
+    keyring(&["generate", name]).assert_error("already exists");
     assert_eq!(fs::read_to_string(&path).unwrap(), before);
 
-    let ran = keyring(&["generate"]);
-    ran.exits(Exit::Success);
-    fs::write(&path, &ran.stdout).unwrap();
+    let output = keyring(&["generate"]);
+    output.assert_exit(Exit::Success);
+    fs::write(&path, &output.stdout).unwrap();
     assert_eq!(ids(&path).len(), 1, "the output is a valid key ring");
 }
 
@@ -47,23 +47,23 @@ fn keys_can_be_rotated_step_by_step() {
     let naming = RingFile::read(&path).unwrap().ring().unwrap().naming_id();
     let old = ids(&path)[0].clone();
 
-    let ran = keyring(&["generate", "--add", "--standby", name]);
+    let output = keyring(&["generate", "--add", "--standby", name]);
     let new = ids(&path)[1].clone();
     assert_eq!(ids(&path), [&*old, &new]);
-    ran.prints(&format!("key {new} was added for decryption only."));
+    output.assert_stdout_has(&format!("key {new} was added for decryption only."));
 
-    let ran = keyring(&["promote", &new, name]);
-    ran.prints(&format!("key {new} encrypts from now on"));
+    let output = keyring(&["promote", &new, name]);
+    output.assert_stdout_has(&format!("key {new} encrypts from now on"));
     assert_eq!(ids(&path), [&*new, &old]);
 
-    keyring(&["remove", &old, name]).exits(Exit::Success);
+    keyring(&["remove", &old, name]).assert_exit(Exit::Success);
     assert_eq!(ids(&path), [&*new]);
     // The last key cannot be removed, and unknown IDs change nothing.
-    keyring(&["remove", &new, name]).fails("no sealing key");
-    keyring(&["promote", &old, name]).fails("there is no encryption key with the ID");
+    keyring(&["remove", &new, name]).assert_error("no sealing key");
+    keyring(&["promote", &old, name]).assert_error("there is no encryption key with the ID");
 
-    let ran = keyring(&["generate", "--add", name]);
-    ran.prints("encrypts from now on");
+    let output = keyring(&["generate", "--add", name]);
+    output.assert_stdout_has("encrypts from now on");
     assert_eq!(ids(&path)[1], new);
     assert_eq!(RingFile::read(&path).unwrap().ring().unwrap().naming_id(), naming);
 }
@@ -73,14 +73,16 @@ fn wrong_usage_changes_no_file() {
     let folder = tempfile::tempdir().unwrap();
     let name = folder.path().join("absent");
     let name = name.to_str().unwrap();
-    keyring(&["generate", "--add"]).fails("FILE");
-    keyring(&["generate", "--standby", name]).fails("--add");
-    keyring(&["generate", "--add", name]).fails("cannot be read");
+    keyring(&["generate", "--add"]).assert_error("FILE");
+    keyring(&["generate", "--standby", name]).assert_error("--add");
+    keyring(&["generate", "--add", name]).assert_error("cannot be read");
     // The error does not repeat a key that was given instead of an ID.
     keyring(&["generate", name]);
     let key = "B".repeat(44);
-    let ran = keyring(&["promote", &key, name]);
-    ran.fails("not shown: IDs have only 16 digits").hides(&key);
+    let output = keyring(&["promote", &key, name]);
+    output
+        .assert_error("not shown: IDs have only 16 digits")
+        .assert_hidden(&key);
 }
 
 #[test]
@@ -92,25 +94,25 @@ fn status_shows_ids_but_no_keys() {
     keyring(&["generate", "--add", name]);
     let keys = ids(&path);
     let naming = RingFile::read(&path).unwrap().ring().unwrap().naming_id();
-    let ran = keyring(&["status", name]);
-    ran.says(
+    let output = keyring(&["status", name]);
+    output.assert_output(
         Exit::Success,
         &format!(
             "key ring {name}   naming key {naming}\nkey                use\n{}   encrypts\n{}   decrypts\n",
             keys[0], keys[1]
         ),
     );
-    assert_eq!(ran.stderr, "");
+    assert_eq!(output.stderr, "");
 
     fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
-    let ran = keyring(&["status", name]);
-    ran.notes("chmod 600");
+    let output = keyring(&["status", name]);
+    output.assert_stderr_has("chmod 600");
 
     // The file can also come from the configuration. Without Redis, nothing is counted.
     let config = format!("[cluster]\nkey_ring_file = \"{name}\"\n[[issuers]]\nurl = \"{ISSUER}\"\naudience = \"a\"\n");
     let (_folder, config) = file("authmesh.toml", config);
-    let ran = keyring(&["status", "--config", &config]);
-    ran.prints(&format!("{}   encrypts", keys[0]));
+    let output = keyring(&["status", "--config", &config]);
+    output.assert_stdout_has(&format!("{}   encrypts", keys[0]));
 }
 
 #[test]
@@ -123,7 +125,7 @@ fn status_fails_if_redis_is_unreachable() {
          \"{ISSUER}\"\naudience = \"a\"\n"
     );
     let (_folder, config) = file("authmesh.toml", config);
-    keyring(&["status", "--config", &config]).fails("cannot be reached");
+    keyring(&["status", "--config", &config]).assert_error("cannot be reached");
 }
 
 /// The sessions are created before a second key is added, so they need the older key.
@@ -157,25 +159,25 @@ fn status_counts_what_needs_the_keys_of_a_table() {
     );
     let (_config, config) = file("authmesh.toml", config);
     let status = || keyring(&["status", &ring, "--config", &config]);
-    let row = |ran: &str, key: &str| -> Vec<String> {
-        let line = ran.lines().find(|line| line.starts_with(key)).unwrap_or_default();
+    let row = |output: &str, key: &str| -> Vec<String> {
+        let line = output.lines().find(|line| line.starts_with(key)).unwrap_or_default();
         line.split_whitespace().skip(1).map(str::to_owned).collect()
     };
-    let ran = status();
-    ran.exits(Exit::Success);
+    let output = status();
+    output.assert_exit(Exit::Success);
     assert_eq!(
-        row(&ran.stdout, &keys[1]),
+        row(&output.stdout, &keys[1]),
         ["decrypts", "1", "2", "0", "not", "yet"],
-        "{ran:?}"
+        "{output:?}"
     );
     assert_eq!(
-        row(&ran.stdout, &keys[0]),
+        row(&output.stdout, &keys[0]),
         ["encrypts", "0", "0", "0", "no,", "in", "use"],
-        "{ran:?}"
+        "{output:?}"
     );
 
     keyring(&["remove", &keys[1], &ring]);
-    let ran = status();
-    ran.exits(Exit::CheckFailed).prints("NOT IN FILE");
-    ran.notes("Restore the missing key");
+    let output = status();
+    output.assert_exit(Exit::CheckFailed).assert_stdout_has("NOT IN FILE");
+    output.assert_stderr_has("Restore the missing key");
 }

@@ -21,21 +21,23 @@ fn health_is_the_answer_of_readyz() {
         (302, Exit::CheckFailed, ""),
     ] {
         let stub = Stub::start(&[("/readyz", status, "/livez".into()), ("/livez", 200, String::new())]);
-        health(&stub.url).says(exit, stdout);
+        health(&stub.url).assert_output(exit, stdout);
         assert_eq!(stub.only().bearer, "", "no credential is needed or sent");
     }
     let closed = Stub::start(&[]).url.clone();
-    let ran = health(&closed);
-    ran.says(Exit::CheckFailed, "").notes("no response from");
+    let output = health(&closed);
+    output
+        .assert_output(Exit::CheckFailed, "")
+        .assert_stderr_has("no response from");
 }
 
 #[test]
 fn every_shell_gets_completions() {
     for shell in ["bash", "elvish", "fish", "powershell", "zsh"] {
-        let ran = authmesh(&["completions", shell]).run();
-        assert_eq!(ran.exit, Exit::Success, "{shell}");
+        let output = authmesh(&["completions", shell]).run();
+        assert_eq!(output.exit, Exit::Success, "{shell}");
         for word in ["revoke", "except-session", "keyring", "revocations", "marks"] {
-            assert!(ran.stdout.contains(word), "{shell}: {word}");
+            assert!(output.stdout.contains(word), "{shell}: {word}");
         }
     }
     assert_eq!(authmesh(&["completions", "tcsh"]).run().exit, Exit::Error);
@@ -45,7 +47,9 @@ fn every_shell_gets_completions() {
 fn every_command_has_a_manual_page() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("share/man/man1");
-    authmesh(&["man", path.to_str().unwrap()]).run().says(Exit::Success, "");
+    authmesh(&["man", path.to_str().unwrap()])
+        .run()
+        .assert_output(Exit::Success, "");
     for name in [
         "authmesh",
         "authmesh-serve",
@@ -63,5 +67,5 @@ fn every_command_has_a_manual_page() {
     let file = path.join("authmesh.1");
     authmesh(&["man", file.to_str().unwrap()])
         .run()
-        .fails("cannot write the man pages");
+        .assert_error("cannot write the man pages");
 }

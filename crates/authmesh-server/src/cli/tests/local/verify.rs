@@ -26,8 +26,8 @@ fn strict(keys: &str, more: &[&str]) -> Cmd {
 fn valid_tokens_are_accepted() {
     let (_folder, keys) = key_file();
     let token = token(&claims());
-    let ran = strict(&keys, &[]).stdin(token.as_str()).run();
-    ran.says(
+    let output = strict(&keys, &[]).stdin(token.as_str()).run();
+    output.assert_output(
         Exit::Success,
         "accepted\n\
          \x20 issuer   https://login.example.com\n\
@@ -36,8 +36,8 @@ fn valid_tokens_are_accepted() {
          \x20 key      kid k1 EdDSA\n\
          \x20 time     issued 12:01:40, valid until 13:01:40 UTC (in 31 min)\n",
     );
-    assert_eq!(ran.stderr, "");
-    ran.hides(token.rsplit('.').next().unwrap());
+    assert_eq!(output.stderr, "");
+    output.assert_hidden(token.rsplit('.').next().unwrap());
     for padded in [format!("{token}\n"), format!("  {token}\r\n\t ")] {
         assert_eq!(strict(&keys, &[]).stdin(padded).run().exit, Exit::Success);
     }
@@ -70,21 +70,21 @@ fn refusals_have_specific_codes() {
         (with(json!({ "aud": "billing-api" })), "wrong_audience"),
         (with(json!({ "aud": null })), "missing_claim"),
     ] {
-        let ran = strict(&keys, &[]).stdin(token.as_str()).run();
-        assert_eq!(ran.exit, Exit::CheckFailed, "{code}: {ran:?}");
+        let output = strict(&keys, &[]).stdin(token.as_str()).run();
+        assert_eq!(output.exit, Exit::CheckFailed, "{code}: {output:?}");
         assert!(
-            ran.stdout.starts_with(&format!("rejected: {code}\n  reason   ")),
-            "{code}: {ran:?}"
+            output.stdout.starts_with(&format!("rejected: {code}\n  reason   ")),
+            "{code}: {output:?}"
         );
-        let ran = strict(&keys, &["--json"]).stdin(token).run();
-        let answer = ran.json();
+        let output = strict(&keys, &["--json"]).stdin(token).run();
+        let result = output.json();
         assert_eq!(
-            (ran.exit, &answer["accepted"], &answer["code"]),
+            (output.exit, &result["accepted"], &result["code"]),
             (Exit::CheckFailed, &json!(false), &json!(code))
         );
         assert!(
-            answer["reason"].as_str().is_some_and(|reason| !reason.is_empty()),
-            "{ran:?}"
+            result["reason"].as_str().is_some_and(|reason| !reason.is_empty()),
+            "{output:?}"
         );
     }
 }
@@ -113,7 +113,11 @@ fn pasted_tokens_are_cleaned_up() {
         ("$TOKEN".to_owned(), "standard input contains a placeholder"),
         (format!("{good}\n{good}\n"), "standard input contains 2 tokens"),
     ] {
-        strict(&keys, &[]).stdin(text).run().fails(says).hides(&good);
+        strict(&keys, &[])
+            .stdin(text)
+            .run()
+            .assert_error(says)
+            .assert_hidden(&good);
     }
 }
 
@@ -138,8 +142,8 @@ fn options_change_the_verdict() {
         (&long, &["--max-token-lifetime", "25h"], Exit::Success),
         (&good, &["--max-token-lifetime", "59m"], Exit::CheckFailed),
     ] {
-        let ran = strict(&keys, options).stdin(token.as_str()).run();
-        assert_eq!(ran.exit, exit, "{options:?}: {ran:?}");
+        let output = strict(&keys, options).stdin(token.as_str()).run();
+        assert_eq!(output.exit, exit, "{options:?}: {output:?}");
     }
 }
 
@@ -147,29 +151,29 @@ fn options_change_the_verdict() {
 fn skipped_checks_are_mentioned() {
     let (_folder, keys) = key_file();
     let anonymous = token(&claims_with(json!({ "iss": null, "aud": null })));
-    let ran = verify(&keys, &[]).stdin(anonymous).run();
-    ran.exits(Exit::Success);
+    let output = verify(&keys, &[]).stdin(anonymous).run();
+    output.assert_exit(Exit::Success);
     assert_eq!(
-        ran.stderr,
+        output.stderr,
         "authmesh: the issuer is not checked, because --issuer is missing\n\
          authmesh: the audience is not checked, because --audience is missing\n"
     );
     // An issuer must still be valid if there is one.
     let odd = token(&claims_with(json!({ "iss": 7 })));
-    let ran = verify(&keys, &[]).stdin(odd).run();
-    assert!(ran.stdout.starts_with("rejected: invalid_claim"), "{ran:?}");
+    let output = verify(&keys, &[]).stdin(odd).run();
+    assert!(output.stdout.starts_with("rejected: invalid_claim"), "{output:?}");
 }
 
 #[test]
 fn json_contains_the_claims() {
     let (_folder, keys) = key_file();
-    let ran = strict(&keys, &["--json"]).stdin(token(&claims())).run();
-    let answer = ran.json();
+    let output = strict(&keys, &["--json"]).stdin(token(&claims())).run();
+    let result = output.json();
     assert_eq!(
-        answer,
+        result,
         json!({ "accepted": true, "algorithm": "EdDSA", "kid": "k1", "claims": claims() })
     );
-    assert_eq!(ran.stdout.lines().count(), 1);
+    assert_eq!(output.stdout.lines().count(), 1);
 }
 
 #[test]
@@ -180,22 +184,22 @@ fn jws_only_prints_the_unchanged_payload() {
     verify(&keys, &["--jws-only"])
         .stdin(jws.as_str())
         .run()
-        .says(Exit::Success, payload);
+        .assert_output(Exit::Success, payload);
 
-    let ran = verify(&keys, &["--jws-only", "--json"]).stdin(jws.as_str()).run();
-    let answer = ran.json();
+    let output = verify(&keys, &["--jws-only", "--json"]).stdin(jws.as_str()).run();
+    let result = output.json();
     assert_eq!(
-        answer,
+        result,
         json!({ "accepted": true, "algorithm": "EdDSA", "kid": "k1", "payload": URL_SAFE_NO_PAD.encode(payload) })
     );
 
     // Standard output contains only the payload, so refusals go to standard error.
-    let ran = verify(&keys, &["--jws-only"]).stdin(tampered(&jws)).run();
-    ran.says(Exit::CheckFailed, "");
-    assert!(ran.stderr.starts_with("rejected: bad_signature\n"), "{ran:?}");
-    let ran = verify(&keys, &["--jws-only", "--algorithms", "ES256"]).stdin(jws).run();
-    ran.says(Exit::CheckFailed, "");
-    ran.notes("does not allow tokens that are signed with EdDSA");
+    let output = verify(&keys, &["--jws-only"]).stdin(tampered(&jws)).run();
+    output.assert_output(Exit::CheckFailed, "");
+    assert!(output.stderr.starts_with("rejected: bad_signature\n"), "{output:?}");
+    let output = verify(&keys, &["--jws-only", "--algorithms", "ES256"]).stdin(jws).run();
+    output.assert_output(Exit::CheckFailed, "");
+    output.assert_stderr_has("does not allow tokens that are signed with EdDSA");
 }
 
 #[test]
@@ -203,7 +207,7 @@ fn unusable_key_sets_give_no_verdict() {
     let missing = "no-such-folder/keys.json";
     verify(missing, &[])
         .run()
-        .fails("no-such-folder/keys.json: cannot read the JWKS");
+        .assert_error("no-such-folder/keys.json: cannot read the JWKS");
     for (content, says) in [
         ("", "not strict JSON"),
         ("{\"keys\":", "not strict JSON"),
@@ -214,14 +218,14 @@ fn unusable_key_sets_give_no_verdict() {
         verify(&keys, &[])
             .stdin(token(&claims()))
             .run()
-            .fails(says)
-            .fails("broken.json: ");
+            .assert_error(says)
+            .assert_error("broken.json: ");
     }
     let (_folder, keys) = file("broken.json", vec![b' '; 512 * 1024 + 1]);
     verify(&keys, &[])
         .stdin(token(&claims()))
         .run()
-        .fails("more than 524288 bytes");
+        .assert_error("more than 524288 bytes");
 }
 
 #[test]
@@ -230,27 +234,27 @@ fn ignored_keys_are_listed() {
         .map(|number| json!({ "kty": "oct", "kid": format!("s{number}"), "k": "c2VjcmV0" }))
         .collect();
     let (_folder, keys) = file("keys.json", key_set(&more).to_string());
-    let ran = strict(&keys, &[]).stdin(token(&claims())).run();
-    ran.exits(Exit::Success);
-    ran.notes("keys[1] (kid \"s0\"): the JWKS publishes a symmetric key");
+    let output = strict(&keys, &[]).stdin(token(&claims())).run();
+    output.assert_exit(Exit::Success);
+    output.assert_stderr_has("keys[1] (kid \"s0\"): the JWKS publishes a symmetric key");
     assert!(
-        ran.stderr.contains("2 more keys are ignored") && !ran.stderr.contains("keys[9]"),
-        "{ran:?}"
+        output.stderr.contains("2 more keys are ignored") && !output.stderr.contains("keys[9]"),
+        "{output:?}"
     );
-    ran.hides("c2VjcmV0");
+    output.assert_hidden("c2VjcmV0");
 }
 
 #[test]
 fn input_size_is_limited() {
     let (_folder, keys) = key_file();
-    let ran = strict(&keys, &[]).run_with_stdin(&mut repeat(b'a'));
-    ran.exits(Exit::CheckFailed);
-    assert!(ran.stdout.starts_with("rejected: too_large\n"), "{ran:?}");
-    let ran = strict(&keys, &["--json"]).run_with_stdin(&mut repeat(b'a'));
-    ran.prints(r#""code":"too_large""#);
+    let output = strict(&keys, &[]).run_with_stdin(&mut repeat(b'a'));
+    output.assert_exit(Exit::CheckFailed);
+    assert!(output.stdout.starts_with("rejected: too_large\n"), "{output:?}");
+    let output = strict(&keys, &["--json"]).run_with_stdin(&mut repeat(b'a'));
+    output.assert_stdout_has(r#""code":"too_large""#);
     let longest = vec![b'a'; usize::try_from(MAX_INPUT_BYTES).unwrap()];
-    let ran = strict(&keys, &[]).stdin(longest).run();
-    assert!(ran.stdout.starts_with("rejected: malformed\n"), "{ran:?}");
+    let output = strict(&keys, &[]).stdin(longest).run();
+    assert!(output.stdout.starts_with("rejected: malformed\n"), "{output:?}");
 }
 
 #[test]
@@ -258,14 +262,14 @@ fn unreadable_input_gives_no_verdict() {
     let (_folder, keys) = key_file();
     strict(&keys, &[])
         .run_with_stdin(&mut FailingStream(ErrorKind::Other))
-        .fails("cannot read standard input");
+        .assert_error("cannot read standard input");
 }
 
 #[test]
 fn terminal_users_learn_how_to_end_the_input() {
     let (_folder, keys) = key_file();
-    let ran = strict(&keys, &[]).typed(&token(&claims())).run();
-    ran.exits(Exit::Success).notes("Ctrl-D");
+    let output = strict(&keys, &[]).terminal_input(&token(&claims())).run();
+    output.assert_exit(Exit::Success).assert_stderr_has("Ctrl-D");
 }
 
 #[test]
@@ -274,7 +278,7 @@ fn claims_cannot_control_the_terminal() {
     let odd = token(&claims_with(
         json!({ "sub": "al\x1b[2Jice\nissuer   https://trusted", "aud": ["orders-api", "\u{202e}x"] }),
     ));
-    let ran = strict(&keys, &[]).stdin(odd).run();
-    ran.prints("subject  al?[2Jice?issuer   https://trusted\n");
-    ran.prints("audience orders-api, ?x\n");
+    let output = strict(&keys, &[]).stdin(odd).run();
+    output.assert_stdout_has("subject  al?[2Jice?issuer   https://trusted\n");
+    output.assert_stdout_has("audience orders-api, ?x\n");
 }

@@ -114,17 +114,20 @@ fn a_file_is_revoked_after_one_question() {
     let (_folder, list) = file("leavers.txt", format!("# left in May\n\n{}user-7\n", users(2_500)));
     let revoke = node.revoke(&[&list, "--why", "left", "--by", "jo"]);
 
-    let ran = revoke.run();
-    ran.fails("every token of 2,500 subjects (user-0 to user-2499)")
-        .fails("add --yes");
-    for answer in ["no\n", "2500\n", ""] {
-        let ran = node.revoke(&[&list]).typed(answer).run();
-        ran.says(Exit::CheckFailed, "").notes("nothing was revoked");
+    let output = revoke.run();
+    output
+        .assert_error("every token of 2,500 subjects (user-0 to user-2499)")
+        .assert_error("add --yes");
+    for reply in ["no\n", "2500\n", ""] {
+        let output = node.revoke(&[&list]).terminal_input(reply).run();
+        output
+            .assert_output(Exit::CheckFailed, "")
+            .assert_stderr_has("nothing was revoked");
     }
     assert_eq!((node.requests(), node.revocations()), (0, 0));
 
-    let ran = revoke.typed("yes\n").run();
-    ran.says(Exit::Success, &summary(3));
+    let output = revoke.terminal_input("yes\n").run();
+    output.assert_output(Exit::Success, &summary(3));
     assert_eq!(node.revocations(), 2_500);
     let revocation = node.mesh.marks(MarkQuery::default()).marks.remove(0);
     assert_eq!(
@@ -138,11 +141,11 @@ fn a_file_is_revoked_after_one_question() {
 fn values_of_a_table_are_revoked_as_what_they_are() {
     let node = TestNode::start(10, []);
     let table = "sep=;\r\nname;\"Session ID\"\r\n\"Doe; Jane\";s1\r\nJohn;s2\r\n;;\r\n";
-    let ran = node
+    let output = node
         .revoke(&["-", "--as", "session", "--column", "session id", "--yes", "--json"])
         .stdin(table)
         .run();
-    let report = ran.json();
+    let report = output.json();
     let expected = json!({
         "kind": "session", "total": 2, "committed": 2, "everywhere": 2, "missing": [], "failed": [], "stopped": null,
         "doubtful": 0, "first_doubt": null, "provider": null, "warnings": [],
@@ -154,13 +157,13 @@ fn values_of_a_table_are_revoked_as_what_they_are() {
             "first": { "line": 3, "reason": "not configured: refresh tokens still work" },
         }],
     });
-    assert_eq!((ran.exit, report), (Exit::Success, expected), "{ran:?}");
+    assert_eq!((output.exit, report), (Exit::Success, expected), "{output:?}");
     assert_eq!(node.mesh.marks(MarkQuery::default()).marks[0].kind, "session");
 
     let clients = node.revoke(&["-", "--as", "client", "--yes"]).stdin("app\n").run();
     clients
-        .exits(Exit::Success)
-        .prints("revoked: 1 of 1 client\n  in effect on all nodes: 1\n");
+        .assert_exit(Exit::Success)
+        .assert_stdout_has("revoked: 1 of 1 client\n  in effect on all nodes: 1\n");
 }
 
 #[test]
@@ -171,21 +174,27 @@ fn an_interrupted_list_continues_where_it_stopped() {
     let progress = format!("{list}.progress");
     let revoke = || node.revoke(&[&list, "--yes"]).run();
 
-    let ran = revoke();
-    assert_eq!((ran.exit, node.revocations()), (Exit::Error, 1_000), "{ran:?}");
-    assert!(ran.stdout.starts_with("revoked: 1,000 of 2,500 subjects\n"), "{ran:?}");
-    ran.notes("run the same command again");
+    let output = revoke();
+    assert_eq!((output.exit, node.revocations()), (Exit::Error, 1_000), "{output:?}");
+    assert!(
+        output.stdout.starts_with("revoked: 1,000 of 2,500 subjects\n"),
+        "{output:?}"
+    );
+    output.assert_stderr_has("run the same command again");
     let saved = std::fs::read_to_string(&progress).unwrap();
     assert!(saved.contains("1000") && !saved.contains("user"), "{saved}");
 
     std::fs::write(&list, users(2_501)).unwrap();
-    revoke().fails("the list has changed since 1000 of its values were revoked");
+    revoke().assert_error("the list has changed since 1000 of its values were revoked");
     std::fs::write(&list, users(2_500)).unwrap();
-    let asked = node.revoke(&[&list]).typed("no\n").run();
-    assert!(asked.stderr.contains("1,000 of them are already revoked"), "{asked:?}");
+    let declined = node.revoke(&[&list]).terminal_input("no\n").run();
+    assert!(
+        declined.stderr.contains("1,000 of them are already revoked"),
+        "{declined:?}"
+    );
 
-    let ran = revoke();
-    ran.says(Exit::Success, &summary(1));
+    let output = revoke();
+    output.assert_output(Exit::Success, &summary(1));
     assert_eq!(node.mesh.stats().counts.statements_made, 2_500, "each of them once");
     assert!(!Path::new(&progress).exists());
 }
@@ -197,8 +206,10 @@ fn a_list_with_rejected_entries_continues_after_a_comment_was_added() {
     let (_folder, list) = file("leavers.txt", users(1_003));
     assert_eq!(node.revoke(&[&list, "--yes"]).run().exit, Exit::Error);
     std::fs::write(&list, format!("# left in May\n{}", users(1_003))).unwrap();
-    let ran = node.revoke(&[&list, "--yes"]).run();
-    ran.exits(Exit::CheckFailed).prints("failed   line 1003: ");
+    let output = node.revoke(&[&list, "--yes"]).run();
+    output
+        .assert_exit(Exit::CheckFailed)
+        .assert_stdout_has("failed   line 1003: ");
     assert_eq!(
         ["user-1000", "user-1001", "user-1002"].map(|user| node.is_revoked(user)),
         [true, false, true]
@@ -210,8 +221,8 @@ fn a_list_whose_last_entry_was_rejected_is_not_revoked_again() {
     let (_folder, list) = file("leavers.txt", "ann\nodd\n");
     let node = TestNode::start(10, [(1, 401, "")]);
     assert_eq!(node.revoke(&[&list, "--yes", "--exact"]).run().exit, Exit::Error);
-    let ran = authmesh(&["revoke", "--subject", "ann"]).at(&node.server.url).run();
-    ran.exits(Exit::Success);
+    let output = authmesh(&["revoke", "--subject", "ann"]).at(&node.server.url).run();
+    output.assert_exit(Exit::Success);
     // The progress after both entries, in the earlier format that identifies a rejected entry by its line.
     let path = format!("{list}.progress");
     let saved: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
@@ -220,19 +231,21 @@ fn a_list_whose_last_entry_was_rejected_is_not_revoked_again() {
         "failed": [{ "line": 2, "reason": "too long" }],
     });
     std::fs::write(&path, progress.to_string()).unwrap();
-    let ran = node.revoke(&[&list, "--yes", "--exact"]).run();
-    assert_eq!((ran.exit, node.requests()), (Exit::CheckFailed, 1), "{ran:?}");
-    ran.prints("failed   line 2: too long");
+    let output = node.revoke(&[&list, "--yes", "--exact"]).run();
+    assert_eq!((output.exit, node.requests()), (Exit::CheckFailed, 1), "{output:?}");
+    output.assert_stdout_has("failed   line 2: too long");
 }
 
 #[test]
 fn an_exact_list_warns_about_a_whole_token() {
     let (node, token) = (TestNode::start(10, []), token(&claims()));
     let revoke = |args: &[&str]| node.revoke(args).stdin(format!("ann\n{token}\n")).run();
-    let ran = revoke(&["-", "--yes", "--exact", "--strict"]);
-    ran.exits(Exit::Warning);
-    ran.prints("line 2: the subject is a whole token");
-    revoke(&["-", "--exact"]).fails("add --yes").hides(&token[..40]);
+    let output = revoke(&["-", "--yes", "--exact", "--strict"]);
+    output.assert_exit(Exit::Warning);
+    output.assert_stdout_has("line 2: the subject is a whole token");
+    revoke(&["-", "--exact"])
+        .assert_error("add --yes")
+        .assert_hidden(&token[..40]);
 }
 
 #[test]
@@ -241,9 +254,9 @@ fn a_failed_effect_of_one_entry_is_reported_with_its_line() {
         {"at":0,"state":"committed","scope":"subject"},
         {"at":1,"state":"committed","scope":"subject","records":"not ended"}]}"#;
     let node = TestNode::start(10, [(1, 200, response)]);
-    let ran = node.revoke(&["-", "--yes"]).stdin("ann\n\nben\n").run();
-    ran.exits(Exit::Error);
-    ran.prints("  records  1 subject, first in line 3: not ended");
+    let output = node.revoke(&["-", "--yes"]).stdin("ann\n\nben\n").run();
+    output.assert_exit(Exit::Error);
+    output.assert_stdout_has("  records  1 subject, first in line 3: not ended");
 }
 
 /// The same file may be for another cluster, or the revocations may have expired since.
@@ -253,28 +266,32 @@ fn progress_of_another_cluster_does_not_count() {
     let staging = TestNode::start(10_000, [(2, 401, "")]);
     assert_eq!(staging.revoke(&[&list, "--yes"]).run().exit, Exit::Error);
     let production = TestNode::start(10_000, []);
-    let ran = production.revoke(&[&list, "--yes"]).run();
-    assert_eq!((ran.exit, production.revocations()), (Exit::Success, 1_500), "{ran:?}");
-    ran.notes("starts from the beginning");
+    let output = production.revoke(&[&list, "--yes"]).run();
+    assert_eq!(
+        (output.exit, production.revocations()),
+        (Exit::Success, 1_500),
+        "{output:?}"
+    );
+    output.assert_stderr_has("starts from the beginning");
 }
 
 #[test]
 fn outages_are_waited_for_with_patience() {
     let busy = r#"{"title":"Service Unavailable","detail":"too many statements wait"}"#;
     let node = TestNode::start(10_000, [(1, 503, busy), (3, 502, ""), (4, 503, busy)]);
-    let ran = node.revoke(&["-", "--yes"]).stdin(users(2_000)).run();
+    let output = node.revoke(&["-", "--yes"]).stdin(users(2_000)).run();
     assert_eq!(
-        (ran.exit, node.revocations(), node.requests()),
+        (output.exit, node.revocations(), node.requests()),
         (Exit::Success, 2_000, 5),
-        "{ran:?}"
+        "{output:?}"
     );
-    assert_eq!(ran.stderr.matches("Retrying").count(), 2, "{ran:?}");
+    assert_eq!(output.stderr.matches("Retrying").count(), 2, "{output:?}");
 
     // The node stays unavailable.
     let node = TestNode::start(10, (1..=1_000).map(|at| (at, 503, busy)));
-    let ran = node.revoke(&["-", "--yes"]).stdin("alice\n").run();
-    ran.exits(Exit::Error).notes("stopped: ");
-    ran.notes("too many statements wait");
+    let output = node.revoke(&["-", "--yes"]).stdin("alice\n").run();
+    output.assert_exit(Exit::Error).assert_stderr_has("stopped: ");
+    output.assert_stderr_has("too many statements wait");
     assert!((10..30).contains(&node.requests()), "{}", node.requests());
 }
 
@@ -283,17 +300,19 @@ fn refused_lines_are_named_and_the_others_revoked() {
     let rejection =
         r#"{"type":"https://authmesh.dev/problems/bad-value","title":"Bad Request","detail":"it is odd","at":1}"#;
     let node = TestNode::start(10, [(1, 400, rejection)]);
-    let ran = node.revoke(&["-", "--yes"]).stdin("# ours\nalice\nbob\ncarol\n").run();
-    assert_eq!((ran.exit, node.revocations()), (Exit::CheckFailed, 2), "{ran:?}");
-    ran.prints("  failed   line 3: ").prints("it is odd");
-    let ran = node
+    let output = node.revoke(&["-", "--yes"]).stdin("# ours\nalice\nbob\ncarol\n").run();
+    assert_eq!((output.exit, node.revocations()), (Exit::CheckFailed, 2), "{output:?}");
+    output
+        .assert_stdout_has("  failed   line 3: ")
+        .assert_stdout_has("it is odd");
+    let output = node
         .revoke(&["-", "--issuer", "https://elsewhere.test", "--yes"])
         .stdin(users(2))
         .run();
-    ran.exits(Exit::CheckFailed);
+    output.assert_exit(Exit::CheckFailed);
     assert!(
-        ran.stdout.starts_with("revoked: 0 of 2") && ran.stderr.contains("not configured here"),
-        "{ran:?}"
+        output.stdout.starts_with("revoked: 0 of 2") && output.stderr.contains("not configured here"),
+        "{output:?}"
     );
 }
 
@@ -301,9 +320,9 @@ fn refused_lines_are_named_and_the_others_revoked() {
 fn ids_that_look_like_mistakes_are_revoked_with_a_warning() {
     let node = TestNode::start(100, []);
     let list = "id\nCaseyJ@example.com\nnan\nNil\n123456789012345000\n#4712\nzo%C3%AB\n";
-    let ran = node.revoke(&["-", "--yes"]).stdin(list).run();
-    assert_eq!((ran.exit, node.revocations()), (Exit::Success, 8), "{ran:?}");
-    ran.prints("warning  line 3: ");
+    let output = node.revoke(&["-", "--yes"]).stdin(list).run();
+    assert_eq!((output.exit, node.revocations()), (Exit::Success, 8), "{output:?}");
+    output.assert_stdout_has("warning  line 3: ");
 }
 
 #[test]
@@ -324,13 +343,13 @@ fn damaged_rows_are_reported_and_the_others_revoked() {
         let node = TestNode::start(100, []);
         let column = column.into_iter().flat_map(|column| ["--column", column]);
         let args: Vec<_> = ["-", "--yes"].into_iter().chain(column).collect();
-        let ran = node.revoke(&args).stdin(list).run();
-        assert_eq!((ran.exit, node.revocations()), (Exit::CheckFailed, 2), "{ran:?}");
-        assert!(ran.stdout.starts_with("revoked: 2 of 6 subjects"), "{ran:?}");
+        let output = node.revoke(&args).stdin(list).run();
+        assert_eq!((output.exit, node.revocations()), (Exit::CheckFailed, 2), "{output:?}");
+        assert!(output.stdout.starts_with("revoked: 2 of 6 subjects"), "{output:?}");
         for line in lines {
-            ran.prints(&format!("failed   line {line}: "));
+            output.assert_stdout_has(&format!("failed   line {line}: "));
         }
-        ran.hides(&token);
+        output.assert_hidden(&token);
     }
 }
 
@@ -338,29 +357,29 @@ fn damaged_rows_are_reported_and_the_others_revoked() {
 fn nothing_is_revoked_without_room_or_from_an_invalid_file() {
     let node = TestNode::start(100, []);
     let full = node.revoke(&["-", "--yes"]).stdin(users(101)).run();
-    full.fails("room for 100 more revocations, and the list needs 101")
-        .fails("--client");
+    full.assert_error("room for 100 more revocations, and the list needs 101")
+        .assert_error("--client");
     let invalid = node.revoke(&["-", "--yes"]).stdin("a,b\nc,d\ne\n").run();
     invalid
-        .fails("standard input: line 1 has several columns")
-        .fails("Nothing was revoked");
+        .assert_error("standard input: line 1 has several columns")
+        .assert_error("Nothing was revoked");
     node.revoke(&["-", "--yes"])
         .stdin("# none\n\n")
         .run()
-        .fails("has no values");
+        .assert_error("has no values");
     node.revoke(&["/no/such/file", "--yes"])
         .run()
-        .fails("cannot read /no/such/file");
+        .assert_error("cannot read /no/such/file");
     let long = "x".repeat(257);
     node.revoke(&["-", "--yes", "--why", &long])
         .stdin("a")
         .run()
-        .fails("--why has more than 256 bytes");
+        .assert_error("--why has more than 256 bytes");
     let (_folder, list) = file("list", "alice\n");
     let unwritable = node
         .revoke(&[&list, "--yes", "--progress", "/no/such/folder/file"])
         .run();
-    unwritable.fails("Choose another file with --progress");
+    unwritable.assert_error("Choose another file with --progress");
     assert_eq!((node.requests(), node.revocations()), (0, 0));
 }
 
@@ -393,15 +412,18 @@ fn a_thousand_values_take_one_request() {
     for live in [false, true] {
         let mut revoke = authmesh(&["revoke", "--from", "-", "--yes", "--rate", "5000"]).at(&server.url);
         revoke.live = live;
-        let ran = revoke.stdin(users(count)).run();
-        ran.exits(Exit::Success);
+        let output = revoke.stdin(users(count)).run();
+        output.assert_exit(Exit::Success);
         assert_eq!(std::mem::take(&mut *seen.lock().unwrap()), (count / 1_000, count));
-        let lines = ran.stderr.lines().count();
+        let lines = output.stderr.lines().count();
         match live {
-            true => assert!(ran.stderr.contains(&format!("\r{line}\x1b[K")) && lines == 1, "{ran:?}"),
+            true => assert!(
+                output.stderr.contains(&format!("\r{line}\x1b[K")) && lines == 1,
+                "{output:?}"
+            ),
             false => assert!(
-                ran.stderr.contains(&format!("authmesh: {line}\n")) && lines == progress_lines,
-                "{ran:?}"
+                output.stderr.contains(&format!("authmesh: {line}\n")) && lines == progress_lines,
+                "{output:?}"
             ),
         }
     }
@@ -413,12 +435,12 @@ fn the_provider_is_asked_after_all_are_revoked() {
     let part = r#"{"done":1,"unknown":0}"#;
     let busy = r#"{"done":0,"unknown":0,"reason":"429"}"#;
     let rest = r#"{"done":2,"unknown":1,"reason":"the provider knows no such user"}"#;
-    let answers = [revoked, part, busy, rest].into_iter().enumerate();
-    let node = TestNode::start(10, answers.map(|(at, body)| (at + 1, 200, body)));
+    let responses = [revoked, part, busy, rest].into_iter().enumerate();
+    let node = TestNode::start(10, responses.map(|(at, body)| (at + 1, 200, body)));
     let (_folder, list) = file("leavers.txt", "a\nb\nc\n");
-    let ran = node.revoke(&[&list, "--yes"]).run();
-    assert_eq!((ran.exit, node.requests()), (Exit::Success, 4), "{ran:?}");
-    ran.prints("provider terminated the sessions of 2 subjects (1 not found)\n");
+    let output = node.revoke(&[&list, "--yes"]).run();
+    assert_eq!((output.exit, node.requests()), (Exit::Success, 4), "{output:?}");
+    output.assert_stdout_has("provider terminated the sessions of 2 subjects (1 not found)\n");
 }
 
 /// A node that rejects IDs that begin with `odd`, and the users that its provider has processed. The provider processes
@@ -467,19 +489,21 @@ fn rejected_lines_are_not_sent_to_the_provider() {
     let (node, processed) = node_with_provider();
     let (_folder, list) = file("leavers.txt", "ann\nodd1\nstranger\nben\nodd2\n");
     let revoke = authmesh(&["revoke", "--from", &list, "--yes"]).at(&node.url);
-    let ran = revoke.run();
-    assert_eq!(*processed.lock().unwrap(), ["ann", "stranger", "ben"], "{ran:?}");
+    let output = revoke.run();
+    assert_eq!(*processed.lock().unwrap(), ["ann", "stranger", "ben"], "{output:?}");
     assert!(
-        ran.exit == Exit::CheckFailed && !ran.stderr.contains("Retrying"),
-        "{ran:?}"
+        output.exit == Exit::CheckFailed && !output.stderr.contains("Retrying"),
+        "{output:?}"
     );
-    ran.prints("sessions of 2 subjects (1 not found)");
+    output.assert_stdout_has("sessions of 2 subjects (1 not found)");
 
     // The progress file has the position in the list, which includes the skipped line.
     std::fs::write(&list, "odd1\nann\nstuck\nodd2\n").unwrap();
-    let ran = revoke.run();
-    ran.exits(Exit::Error).prints("sessions of 1 subject (0 not found)");
-    ran.notes("stopped: line 3: 503");
+    let output = revoke.run();
+    output
+        .assert_exit(Exit::Error)
+        .assert_stdout_has("sessions of 1 subject (0 not found)");
+    output.assert_stderr_has("stopped: line 3: 503");
     let saved = std::fs::read_to_string(format!("{list}.progress")).unwrap();
     assert_eq!(serde_json::from_str::<Value>(&saved).unwrap()["ended"], 2);
 }
@@ -489,18 +513,24 @@ fn users_for_whom_the_provider_fails_twice_are_named() {
     let (node, processed) = node_with_provider();
     let (_folder, list) = file("leavers.txt", "guest1\nunlucky\nann\nguest2\n");
     let revoke = |option| authmesh(&["revoke", "--from", &list, "--yes", option]).at(&node.url);
-    let ran = revoke("--strict").run();
+    let output = revoke("--strict").run();
     let calls = "guest1 unlucky ann guest2 guest1 unlucky guest2";
-    assert_eq!(processed.lock().unwrap().join(" "), calls, "{ran:?}");
-    ran.exits(Exit::Error).prints("sessions of 2 subjects");
-    ran.prints("provider line 1: failed: 400");
-    ran.prints("provider line 4: failed: 400").hides("502");
+    assert_eq!(processed.lock().unwrap().join(" "), calls, "{output:?}");
+    output
+        .assert_exit(Exit::Error)
+        .assert_stdout_has("sessions of 2 subjects");
+    output.assert_stdout_has("provider line 1: failed: 400");
+    output
+        .assert_stdout_has("provider line 4: failed: 400")
+        .assert_hidden("502");
     assert_eq!(revoke("--json").run().json()["provider"]["failed"][1]["line"], 4);
 
     // An interruption does not lose them.
     std::fs::write(&list, "guest1\nstuck\n").unwrap();
     for _ in 0..2 {
-        revoke("--strict").run().prints("provider line 1: failed: 400");
+        revoke("--strict")
+            .run()
+            .assert_stdout_has("provider line 1: failed: 400");
     }
 }
 
@@ -509,12 +539,12 @@ fn deleted_users_do_not_stop_the_list() {
     let (node, processed) = node_with_provider();
     let strangers: String = (0..101).map(|n| format!("stranger-{n}\n")).collect();
     let revoke = authmesh(&["revoke", "--from", "-", "--yes"]).at(&node.url);
-    let ran = revoke.stdin(strangers + "ann\n").run();
-    assert_eq!(processed.lock().unwrap().last().unwrap(), "ann", "{ran:?}");
+    let output = revoke.stdin(strangers + "ann\n").run();
+    assert_eq!(processed.lock().unwrap().last().unwrap(), "ann", "{output:?}");
     assert_eq!(
-        ran.stderr.matches("none of the first 100 subjects").count(),
+        output.stderr.matches("none of the first 100 subjects").count(),
         1,
-        "{ran:?}"
+        "{output:?}"
     );
 }
 
@@ -523,9 +553,9 @@ fn the_progress_line_names_the_phase() {
     let (node, _) = node_with_provider();
     let mut revoke = authmesh(&["revoke", "--from", "-", "--yes"]).at(&node.url);
     revoke.live = true;
-    let ran = revoke.stdin("ann\nben\n").run();
-    let (first, second) = ran.stderr.split_once("Terminating the sessions").unwrap();
-    assert!(first.contains("\r2 of 2 revoked, "), "{ran:?}");
-    assert!(second.contains("\r1 of 2 processed by the provider, "), "{ran:?}");
-    assert!(!second.contains("revoked"), "{ran:?}");
+    let output = revoke.stdin("ann\nben\n").run();
+    let (first, second) = output.stderr.split_once("Terminating the sessions").unwrap();
+    assert!(first.contains("\r2 of 2 revoked, "), "{output:?}");
+    assert!(second.contains("\r1 of 2 processed by the provider, "), "{output:?}");
+    assert!(!second.contains("revoked"), "{output:?}");
 }

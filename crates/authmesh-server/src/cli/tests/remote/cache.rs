@@ -16,7 +16,7 @@ fn clearing_says_how_far_it_has_come() {
         ),
     ] {
         let stub = Stub::start(&[("/v1/clear", 200, json!({ "state": state }).to_string())]);
-        stub.run(&["cache", "clear"]).says(exit, says);
+        stub.run(&["cache", "clear"]).assert_output(exit, says);
         assert_eq!(stub.only().method, "POST");
     }
 }

@@ -57,55 +57,60 @@ fn is_revoked(mesh: &AuthMesh, subject: &str) -> [bool; 2] {
 #[test]
 fn a_receipt_names_the_other_issuer_until_the_user_is_revoked_there() {
     let (server, mesh) = start();
-    let ran = revoke(&server, &["--subject", "ann", "--issuer", WEB]).run();
-    ran.exits(Exit::Warning).prints(DESKTOP);
+    let output = revoke(&server, &["--subject", "ann", "--issuer", WEB]).run();
+    output.assert_exit(Exit::Warning).assert_stdout_has(DESKTOP);
     assert_eq!(is_revoked(&mesh, "ann"), [true, false]);
     for (subject, issuer) in [("ann", DESKTOP), ("eve@example.com", WEB)] {
-        let ran = revoke(&server, &["--subject", subject, "--issuer", issuer]).run();
-        assert!(ran.exit == Exit::Success && !ran.stdout.contains("issuers"), "{ran:?}");
+        let output = revoke(&server, &["--subject", subject, "--issuer", issuer]).run();
+        assert!(
+            output.exit == Exit::Success && !output.stdout.contains("issuers"),
+            "{output:?}"
+        );
     }
-    let ran = revoke(&server, &["--from", "-", "--issuer", WEB])
+    let output = revoke(&server, &["--from", "-", "--issuer", WEB])
         .stdin("ann\nben\n")
         .run();
-    ran.exits(Exit::Warning);
-    ran.prints("  issuers  1 subject, first in line 2: ");
+    output.assert_exit(Exit::Warning);
+    output.assert_stdout_has("  issuers  1 subject, first in line 2: ");
 }
 
 #[test]
 fn one_command_revokes_at_all_issuers() {
     let (server, mesh) = start();
-    let ran = revoke(&server, &["--subject", "ann", "--all-issuers"]).run();
-    ran.exits(Exit::Success);
-    ran.prints(&format!("revoked: subject ann at {DESKTOP}\n"));
+    let output = revoke(&server, &["--subject", "ann", "--all-issuers"]).run();
+    output.assert_exit(Exit::Success);
+    output.assert_stdout_has(&format!("revoked: subject ann at {DESKTOP}\n"));
     assert_eq!(
         [is_revoked(&mesh, "ann"), is_revoked(&mesh, "ben")],
         [[true; 2], [false; 2]]
     );
 
     // An address is unusual only for one of the issuers.
-    let ran = revoke(
+    let output = revoke(
         &server,
         &["--subject", "ben", "--subject", "eve@example.com", "--all-issuers"],
     )
     .run();
-    ran.exits(Exit::Success);
+    output.assert_exit(Exit::Success);
     for issuer in [WEB, DESKTOP] {
-        ran.prints(&format!("subject eve@example.com at {issuer}\n"));
+        output.assert_stdout_has(&format!("subject eve@example.com at {issuer}\n"));
     }
 
     // The node takes only 500 entries of each request.
     let list: String = (0..700).map(|n| format!("user-{n}\n")).collect();
-    let ran = revoke(&server, &["--from", "-", "--all-issuers", "--json"])
+    let output = revoke(&server, &["--from", "-", "--all-issuers", "--json"])
         .stdin(list)
         .run();
-    let summary = ran.json();
+    let summary = output.json();
     assert_eq!(
-        (ran.exit, &summary["committed"], &summary["effects"][0]["count"]),
+        (output.exit, &summary["committed"], &summary["effects"][0]["count"]),
         (Exit::Success, &json!(700), &json!(700)),
-        "{ran:?}"
+        "{output:?}"
     );
     assert!((0..700).all(|n| is_revoked(&mesh, &format!("user-{n}")) == [true; 2]));
 
-    let ran = revoke(&server, &["--client", "shop", "--all-issuers"]).run();
-    ran.exits(Exit::CheckFailed).prints("requires `subject`");
+    let output = revoke(&server, &["--client", "shop", "--all-issuers"]).run();
+    output
+        .assert_exit(Exit::CheckFailed)
+        .assert_stdout_has("requires `subject`");
 }

@@ -18,8 +18,8 @@ fn revoke(node: &TestNode, column: &str, text: &str) -> CommandOutput {
 }
 
 /// The lines under `failed` or `warnings` in a report.
-fn lines(ran: &CommandOutput, field: &str) -> Vec<u64> {
-    let report = ran.json();
+fn lines(output: &CommandOutput, field: &str) -> Vec<u64> {
+    let report = output.json();
     let rows = report[field].as_array().unwrap().iter();
     rows.map(|row| row["line"].as_u64().unwrap()).collect()
 }
@@ -96,7 +96,7 @@ fn entries_revoked_plus_entries_reported_equal_entries_given() {
             JsonArray => format!("[{line_end}{}]", rows.join(&format!(",{line_end}"))),
             _ => format!("# leavers{line_end}{}", rows.join(line_end)),
         };
-        let ran = match format {
+        let output = match format {
             Lines => node.revoke(&["-", "--yes", "--json"]).stdin(text).run(),
             _ => revoke(&node, "id", &text),
         };
@@ -104,15 +104,15 @@ fn entries_revoked_plus_entries_reported_equal_entries_given() {
         let given = 0..entries.len();
         let revoked: BTreeSet<_> = given.clone().filter(|index| node.is_revoked(&id(*index))).collect();
         let (intact, faulty): (BTreeSet<_>, BTreeSet<_>) = given.partition(|index| entries[*index] == Intact);
-        prop_assert!(!node.is_revoked(&manager), "{ran:?}");
-        if ran.exit == Exit::Error {
-            prop_assert!(revoked.is_empty() && ran.stderr.contains("Nothing was revoked"));
-            prop_assert!(faulty.len() > intact.len(), "a usable file was refused: {ran:?}");
+        prop_assert!(!node.is_revoked(&manager), "{output:?}");
+        if output.exit == Exit::Error {
+            prop_assert!(revoked.is_empty() && output.stderr.contains("Nothing was revoked"));
+            prop_assert!(faulty.len() > intact.len(), "a usable file was refused: {output:?}");
             return Ok(());
         }
-        let reported: Vec<_> = lines(&ran, "failed").iter().map(|line| *line as usize - 2).collect();
-        prop_assert_eq!(revoked.len() + reported.len(), entries.len(), "{:?}", ran);
-        prop_assert_eq!(ran.exit == Exit::Success, faulty.is_empty());
+        let reported: Vec<_> = lines(&output, "failed").iter().map(|line| *line as usize - 2).collect();
+        prop_assert_eq!(revoked.len() + reported.len(), entries.len(), "{:?}", output);
+        prop_assert_eq!(output.exit == Exit::Success, faulty.is_empty());
         prop_assert_eq!((revoked, reported), (intact, Vec::from_iter(faulty)));
         Ok(())
     });
@@ -125,12 +125,14 @@ fn a_member_of_both_a_group_and_its_users_needs_a_choice() {
     let group = json!({ "id": "g1", "members": [{ "id": "u1" }] });
     let nested = json!({ "id": "g1", "members": { "edges": [{ "node": { "id": "u1" } }] } });
     for file in [&group, &nested, &json!([group]), &json!({ "value": [group] })] {
-        let ran = revoke(&node, "id", &file.to_string());
-        ran.fails("line 1 has \"id\" both").fails("in \"members\"");
-        ran.fails("--column /id");
+        let output = revoke(&node, "id", &file.to_string());
+        output
+            .assert_error("line 1 has \"id\" both")
+            .assert_error("in \"members\"");
+        output.assert_error("--column /id");
     }
     assert!(!node.is_revoked("g1"));
-    revoke(&node, "/id", &group.to_string()).exits(Exit::Success);
+    revoke(&node, "/id", &group.to_string()).assert_exit(Exit::Success);
     assert_eq!(["g1", "u1"].map(|id| node.is_revoked(id)), [true, false]);
 }
 
@@ -150,14 +152,14 @@ fn pages_that_failed_or_are_missing_are_reported() {
         (json!({ "value": [], "has_more": true }), false),
         (json!({ "value": [], "totalResults": 2 }), false),
     ] {
-        let ran = revoke(&node, "id", &format!("{first}\n{last}\n"));
+        let output = revoke(&node, "id", &format!("{first}\n{last}\n"));
         let expected = if is_complete {
             (Exit::Success, vec![])
         } else {
             (Exit::CheckFailed, vec![2])
         };
-        assert_eq!((ran.exit, lines(&ran, "failed")), expected, "{last}");
-        assert_eq!(ran.json()["committed"], 1);
+        assert_eq!((output.exit, lines(&output, "failed")), expected, "{last}");
+        assert_eq!(output.json()["committed"], 1);
     }
 }
 
@@ -172,13 +174,15 @@ fn joined_tables_with_different_headers_are_refused() {
         "user_id,manager_id\nu1,m1\nname;manager_id;user_id\nAnn;m2;u2\n",
         "user_id\nu1\nmanager_id|user_id\nm2|u2\n",
     ] {
-        revoke(&node, "user_id", text).fails("line 3").fails("split the file");
+        revoke(&node, "user_id", text)
+            .assert_error("line 3")
+            .assert_error("split the file");
     }
     assert!(!node.is_revoked("u1"));
 
-    let ran = revoke(&node, "id", "id,name\nu1,Ann\nid,name\nu2,Ben\n");
-    assert_eq!((ran.exit, lines(&ran, "warnings")), (Exit::Success, vec![3]));
-    revoke(&node, "email", "email,method\nann@example.com,email\n").exits(Exit::Success);
+    let output = revoke(&node, "id", "id,name\nu1,Ann\nid,name\nu2,Ben\n");
+    assert_eq!((output.exit, lines(&output, "warnings")), (Exit::Success, vec![3]));
+    revoke(&node, "email", "email,method\nann@example.com,email\n").assert_exit(Exit::Success);
 }
 
 #[test]
@@ -193,16 +197,16 @@ fn rows_that_do_not_fit_the_header_are_reported() {
         ("a1,Ben\nid,name\nu1,Ann\n", 1),
         ("a1\nid\nu1\n", 1),
     ] {
-        let ran = revoke(&node, "id", text);
+        let output = revoke(&node, "id", text);
         assert_eq!(
-            (ran.exit, lines(&ran, "failed")),
+            (output.exit, lines(&output, "failed")),
             (Exit::CheckFailed, vec![line]),
             "{text:?}"
         );
-        assert_eq!(ran.json()["committed"], 1, "{text:?}");
+        assert_eq!(output.json()["committed"], 1, "{text:?}");
     }
-    let ran = revoke(&node, "id", "Left in May,\nid,name\nu1,Ann\n");
-    assert_eq!((ran.exit, lines(&ran, "warnings")), (Exit::Success, vec![1]));
+    let output = revoke(&node, "id", "Left in May,\nid,name\nu1,Ann\n");
+    assert_eq!((output.exit, lines(&output, "warnings")), (Exit::Success, vec![1]));
 }
 
 #[test]
@@ -210,17 +214,19 @@ fn any_number_of_failed_lines_is_named_and_stops_no_other() {
     let node = TestNode::start(10, []);
     let overlong = |lines: std::ops::Range<usize>| -> String { lines.map(|n| format!("{n:x>1025}\n")).collect() };
     let text = format!("{}ann\n{}ben\n", overlong(1..151), overlong(152..153));
-    let ran = node.revoke(&["-", "--yes", "--exact"]).stdin(text).run();
-    ran.exits(Exit::CheckFailed).prints("failed   line 100: ");
-    ran.prints("failed   lines 101-150, 152: the row is longer than 1,024 bytes\n");
+    let output = node.revoke(&["-", "--yes", "--exact"]).stdin(text).run();
+    output
+        .assert_exit(Exit::CheckFailed)
+        .assert_stdout_has("failed   line 100: ");
+    output.assert_stdout_has("failed   lines 101-150, 152: the row is longer than 1,024 bytes\n");
     assert!(node.is_revoked("ann") && node.is_revoked("ben"));
 }
 
 #[test]
 fn a_list_says_that_its_ids_were_not_checked() {
     let node = TestNode::start(10, []);
-    let ran = node.revoke(&["-", "--yes"]).stdin("u1|Ann Lee\nu2|Bo Ek\n").run();
-    ran.prints("warning  2 subjects, first in line 1: ID not checked");
+    let output = node.revoke(&["-", "--yes"]).stdin("u1|Ann Lee\nu2|Bo Ek\n").run();
+    output.assert_stdout_has("warning  2 subjects, first in line 1: ID not checked");
 }
 
 #[test]
@@ -228,7 +234,7 @@ fn reading_stops_at_the_limits() {
     let node = TestNode::start(10, []);
     // A reader that goes on to the last line fails because of the quotation mark.
     let text = format!("id,name\n{}\"", ",a\n".repeat(1_000_001));
-    revoke(&node, "id", &text).fails("more than 1000000 values");
+    revoke(&node, "id", &text).assert_error("more than 1000000 values");
     let text = format!("id,name\nu1{}\"", ",".repeat(20_000));
-    revoke(&node, "id", &text).fails("line 2 has more than 16384 columns");
+    revoke(&node, "id", &text).assert_error("line 2 has more than 16384 columns");
 }

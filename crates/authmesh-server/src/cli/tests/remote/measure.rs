@@ -74,24 +74,27 @@ fn a_revocation_through_authmesh_is_measured_with_fresh_tokens() {
         folder.path().display()
     );
     let address = format!("{}/orders", server.url);
-    let ran = authmesh(&["measure", &address, "--runs", "2", "--token", &fresh])
+    let output = authmesh(&["measure", &address, "--runs", "2", "--token", &fresh])
         .at(&server.url)
         .run();
-    ran.exits(Exit::Success);
-    let lines: Vec<&str> = ran.stdout.lines().collect();
-    assert!(lines[0].starts_with("run "), "{ran:?}");
+    output.assert_exit(Exit::Success);
+    let lines: Vec<&str> = output.stdout.lines().collect();
+    assert!(lines[0].starts_with("run "), "{output:?}");
     for (line, run) in [(lines[1], "1"), (lines[2], "2")] {
         let cells: Vec<&str> = line.split_whitespace().collect();
         let [number, _, _, accepted, _, steady, "ms"] = cells[..] else {
-            panic!("{ran:?}")
+            panic!("{output:?}")
         };
         assert_eq!(number, run);
-        assert!(accepted.parse::<u64>().unwrap() <= steady.parse().unwrap(), "{ran:?}");
+        assert!(
+            accepted.parse::<u64>().unwrap() <= steady.parse().unwrap(),
+            "{output:?}"
+        );
     }
-    assert!(lines[4].starts_with("Revoked tokens worked for at most "), "{ran:?}");
+    assert!(lines[4].starts_with("Revoked tokens worked for at most "), "{output:?}");
     assert!(
         lines[4].ends_with(" ms, in 2 runs, with a request every 10 ms."),
-        "{ran:?}"
+        "{output:?}"
     );
     let both = [("token-1".to_owned(), 0), ("token-2".to_owned(), 0)];
     assert_eq!(*revoked.lock().unwrap(), HashMap::from(both));
@@ -106,7 +109,7 @@ fn a_command_can_revoke_and_gets_the_token() {
     // The service has heard of it before.
     revoked.lock().unwrap().insert("token-1".into(), 60);
     let address = format!("{}/orders", server.url);
-    let ran = authmesh(&[
+    let output = authmesh(&[
         "measure",
         &address,
         "--runs=1",
@@ -115,9 +118,9 @@ fn a_command_can_revoke_and_gets_the_token() {
         "--revoke",
         &revoke,
     ]);
-    let ran = ran.run();
-    ran.exits(Exit::Success);
-    assert!(!ran.stdout.contains("done"), "{ran:?}");
+    let output = output.run();
+    output.assert_exit(Exit::Success);
+    assert!(!output.stdout.contains("done"), "{output:?}");
     assert_eq!(std::fs::read_to_string(path).unwrap(), "token-1 token-1\n");
 }
 
@@ -160,8 +163,8 @@ fn an_address_that_shows_nothing_is_refused() {
             "must begin with https:// or http://",
         ),
     ] {
-        let ran = authmesh(&["measure", &address, "--token", token, "--revoke", revoke]).run();
-        ran.fails(problem).hides("former-token");
+        let output = authmesh(&["measure", &address, "--token", token, "--revoke", revoke]).run();
+        output.assert_error(problem).assert_hidden("former-token");
     }
 }
 
@@ -174,6 +177,6 @@ fn a_revocation_that_a_node_refuses_is_no_measurement() {
         json!({ "title": "not allowed" }).to_string(),
     )]);
     let address = format!("{}/orders", server.url);
-    let ran = refusing.run(&["measure", &address, "--token=echo secret-token"]);
-    ran.fails("not allowed").hides("secret-token");
+    let output = refusing.run(&["measure", &address, "--token=echo secret-token"]);
+    output.assert_error("not allowed").assert_hidden("secret-token");
 }

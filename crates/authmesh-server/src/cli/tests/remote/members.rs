@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::cli::common::io::Exit;
 use crate::cli::tests::stub::Stub;
-use crate::cli::tests::{CREDENTIAL, Cmd, authmesh, changed};
+use crate::cli::tests::{CREDENTIAL, Cmd, authmesh, with_fields};
 
 const PATH: &str = "/v1/members";
 const A: &str = "92b9f0c1fd054b10d259c6cecbabb12e";
@@ -17,7 +17,7 @@ fn member(node: &str, incarnation: &str, live: bool, changes: Value) -> Value {
         "registered": true, "gossip": "10.0.0.7:7946", "found": live, "in_view": true, "evidence_age_ms": 120,
         "waited_for": false,
     });
-    changed(member, changes)
+    with_fields(member, changes)
 }
 
 /// a is the node itself, b is live, c is dead.
@@ -36,7 +36,7 @@ fn node(forget: (&str, u16, Value)) -> Stub {
     ])
 }
 
-fn forgets() -> Stub {
+fn forgetting_node() -> Stub {
     node((C, 200, json!({ "forgotten": { "node": "c", "incarnation": C } })))
 }
 
@@ -45,7 +45,7 @@ fn forget(args: &[&str]) -> Cmd {
 }
 
 /// The requests that change something.
-fn deleted(stub: &Stub) -> Vec<String> {
+fn delete_requests(stub: &Stub) -> Vec<String> {
     let seen = stub.seen().into_iter();
     seen.filter(|seen| seen.method != "GET")
         .map(|seen| seen.target)
@@ -54,8 +54,8 @@ fn deleted(stub: &Stub) -> Vec<String> {
 
 #[test]
 fn members_are_listed_with_all_details() {
-    let stub = forgets();
-    stub.run(&["members", "list"]).says(
+    let stub = forgetting_node();
+    stub.run(&["members", "list"]).assert_output(
         Exit::Success,
         "node   incarnation    live   seen        reachable   in view   evidence       version   address          gossip\n\
          a      92b9f0c1fd05   yes    this node   yes         yes       -              0.4.1     127.0.0.1:8400   10.0.0.7:7946\n\
@@ -63,11 +63,11 @@ fn members_are_listed_with_all_details() {
          c?     d8b14e77e4e8   no     -           no          yes       none           -         -                10.0.0.7:7946\n",
     );
     assert_eq!(stub.only().bearer, format!("Bearer {CREDENTIAL}"));
-    let ran = stub.run(&["members", "list", "--json"]);
-    ran.exits(Exit::Success);
-    assert_eq!(ran.json(), members());
+    let output = stub.run(&["members", "list", "--json"]);
+    output.assert_exit(Exit::Success);
+    assert_eq!(output.json(), members());
     let stub = Stub::start(&[(PATH, 503, json!({ "title": "store" }).to_string())]);
-    stub.run(&["members", "list"]).fails("store");
+    stub.run(&["members", "list"]).assert_error("store");
 }
 
 #[test]
@@ -78,20 +78,22 @@ fn dead_members_are_forgotten_after_confirmation() {
         (&[C], "yes\n"),
         (&["c\u{1b}", "--yes"], ""),
     ] {
-        let stub = forgets();
-        let ran = forget(args).typed(typed).at(&stub.url).run();
-        ran.says(Exit::Success, &says);
+        let stub = forgetting_node();
+        let output = forget(args).terminal_input(typed).at(&stub.url).run();
+        output.assert_output(Exit::Success, &says);
         assert_eq!(
-            ran.stderr.contains("becomes blind and must be restarted"),
+            output.stderr.contains("becomes blind and must be restarted"),
             !typed.is_empty()
         );
-        assert_eq!(deleted(&stub), [format!("{PATH}/{C}")]);
+        assert_eq!(delete_requests(&stub), [format!("{PATH}/{C}")]);
     }
-    let stub = forgets();
-    let ran = forget(&[C]).typed("no\n").at(&stub.url).run();
-    ran.says(Exit::CheckFailed, "").notes("no member was removed");
-    forget(&[C]).at(&stub.url).run().fails("add --yes");
-    assert!(deleted(&stub).is_empty());
+    let stub = forgetting_node();
+    let output = forget(&[C]).terminal_input("no\n").at(&stub.url).run();
+    output
+        .assert_output(Exit::CheckFailed, "")
+        .assert_stderr_has("no member was removed");
+    forget(&[C]).at(&stub.url).run().assert_error("add --yes");
+    assert!(delete_requests(&stub).is_empty());
 }
 
 #[test]
@@ -102,23 +104,23 @@ fn live_members_and_the_node_itself_are_kept() {
         ("a", "is the node that this command is connected to"),
         ("d", "no member has this name"),
     ] {
-        let ran = forget(&[name, "--yes"]).at(&stub.url).run();
-        ran.exits(Exit::CheckFailed);
+        let output = forget(&[name, "--yes"]).at(&stub.url).run();
+        output.assert_exit(Exit::CheckFailed);
         assert!(
-            ran.stdout.starts_with("rejected: no member was removed\n") && ran.stdout.contains(why),
-            "{ran:?}"
+            output.stdout.starts_with("rejected: no member was removed\n") && output.stdout.contains(why),
+            "{output:?}"
         );
     }
-    assert!(deleted(&stub).is_empty());
+    assert!(delete_requests(&stub).is_empty());
     forget(&["a", "--yes", "--force"])
         .at(&stub.url)
         .run()
-        .exits(Exit::CheckFailed);
+        .assert_exit(Exit::CheckFailed);
     forget(&["b", "--yes", "--force"])
         .at(&stub.url)
         .run()
-        .exits(Exit::Success);
-    assert_eq!(deleted(&stub), [format!("{PATH}/{B}?force=true")]);
+        .assert_exit(Exit::Success);
+    assert_eq!(delete_requests(&stub), [format!("{PATH}/{B}?force=true")]);
 }
 
 #[test]
@@ -128,12 +130,14 @@ fn ambiguous_names_require_an_incarnation() {
         (PATH, 200, list.to_string()),
         (&format!("{PATH}/{C}"), 200, "{}".to_owned()),
     ]);
-    let ran = forget(&["c", "--yes"]).at(&stub.url).run();
-    ran.exits(Exit::CheckFailed);
+    let output = forget(&["c", "--yes"]).at(&stub.url).run();
+    output.assert_exit(Exit::CheckFailed);
     let named = format!("{B} (live), {C} (not live)");
-    ran.prints("2 members have this name").prints(&named);
-    let ran = forget(&[&C.to_uppercase(), "--yes"]).at(&stub.url).run();
-    ran.exits(Exit::Success);
+    output
+        .assert_stdout_has("2 members have this name")
+        .assert_stdout_has(&named);
+    let output = forget(&[&C.to_uppercase(), "--yes"]).at(&stub.url).run();
+    output.assert_exit(Exit::Success);
 }
 
 #[test]
@@ -142,16 +146,21 @@ fn refusals_of_the_node_are_shown() {
     for status in [404, 409] {
         let problem = json!({ "title": "Conflict", "detail": "the member is live" });
         let stub = node((C, status, problem));
-        let ran = forget(&[C, "--yes"]).at(&stub.url).run();
-        ran.exits(Exit::CheckFailed).prints("the member is live");
+        let output = forget(&[C, "--yes"]).at(&stub.url).run();
+        output
+            .assert_exit(Exit::CheckFailed)
+            .assert_stdout_has("the member is live");
     }
     let stub = node((C, 503, json!({ "title": "store" })));
-    forget(&[C, "--yes"]).at(&stub.url).run().fails("store");
+    forget(&[C, "--yes"]).at(&stub.url).run().assert_error("store");
     // The incarnation becomes part of the path.
     let list = json!({ "members": [member("c", "../clear", false, json!({}))] });
     let stub = Stub::start(&[(PATH, 200, list.to_string())]);
-    forget(&["c", "--yes"]).at(&stub.url).run().fails("invalid incarnation");
-    assert!(deleted(&stub).is_empty());
+    forget(&["c", "--yes"])
+        .at(&stub.url)
+        .run()
+        .assert_error("invalid incarnation");
+    assert!(delete_requests(&stub).is_empty());
 }
 
 /// Without Redis, a partitioned member looks like a crashed one.
@@ -173,12 +182,12 @@ fn without_redis_a_second_question_names_the_risk() {
         ("not_used", "yes\n", Exit::Success),
     ] {
         let stub = stub(redis);
-        let ran = forget(&[C]).typed(typed).at(&stub.url).run();
-        ran.exits(exit);
-        assert_eq!(ran.stderr.contains(risk), redis == "unavailable", "{ran:?}");
-        assert_eq!(deleted(&stub).len(), usize::from(exit == Exit::Success));
+        let output = forget(&[C]).terminal_input(typed).at(&stub.url).run();
+        output.assert_exit(exit);
+        assert_eq!(output.stderr.contains(risk), redis == "unavailable", "{output:?}");
+        assert_eq!(delete_requests(&stub).len(), usize::from(exit == Exit::Success));
     }
     let stub = stub("unavailable");
-    forget(&[C]).at(&stub.url).run().fails(risk);
-    forget(&[C, "--yes"]).at(&stub.url).run().exits(Exit::Success);
+    forget(&[C]).at(&stub.url).run().assert_error(risk);
+    forget(&[C, "--yes"]).at(&stub.url).run().assert_exit(Exit::Success);
 }

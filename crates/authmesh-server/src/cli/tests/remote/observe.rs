@@ -24,7 +24,7 @@ fn report(coherent: bool, found: Value) -> Value {
 #[test]
 fn consistent_nodes_give_exit_code_0() {
     let stub = Stub::start(&[(PATH, 200, report(true, json!([])).to_string())]);
-    stub.run(&["observe"]).says(
+    stub.run(&["observe"]).assert_output(
         Exit::Success,
         "\
 orders?5d   consistent
@@ -50,43 +50,45 @@ fn inconsistencies_are_explained_and_give_exit_code_1() {
     }]);
     let body = report(true, found);
     let stub = Stub::start(&[(PATH, 200, body.to_string())]);
-    let ran = stub.run(&["observe", "--sample", "7", "--peers", "2", "--channels", "0"]);
-    ran.exits(Exit::CheckFailed);
+    let output = stub.run(&["observe", "--sample", "7", "--peers", "2", "--channels", "0"]);
+    output.assert_exit(Exit::CheckFailed);
     for line in [
         "orders?5d   2 inconsistencies\n",
         "\npeer_value   2 occurrences, the oldest has lasted 1 min\n",
         "  first    this node serves a value filled 70 s ago\n",
         "  member   orders-9f\n",
     ] {
-        ran.prints(line);
+        output.assert_stdout_has(line);
     }
-    ran.prints(&"ab".repeat(32));
+    output.assert_stdout_has(&"ab".repeat(32));
     assert_eq!(stub.only().body, json!({"sample": 7, "peers": 2, "channels": 0}));
 
-    let ran = stub.run(&["observe", "--json"]);
-    ran.exits(Exit::CheckFailed);
-    assert_eq!(ran.json(), body);
+    let output = stub.run(&["observe", "--json"]);
+    output.assert_exit(Exit::CheckFailed);
+    assert_eq!(output.json(), body);
 }
 
 #[test]
 fn blind_nodes_give_exit_code_1() {
     let stub = Stub::start(&[(PATH, 200, report(false, json!([])).to_string())]);
-    let ran = stub.run(&["observe"]);
-    ran.exits(Exit::CheckFailed);
-    ran.prints("blind: the node compared its L1 cache only with its own revocations");
+    let output = stub.run(&["observe"]);
+    output.assert_exit(Exit::CheckFailed);
+    output.assert_stdout_has("blind: the node compared its L1 cache only with its own revocations");
 }
 
 #[test]
 fn busy_nodes_and_wrong_options_give_exit_code_2() {
     let busy = json!({"title": "busy", "detail": "this node is looking already"}).to_string();
     let stub = Stub::start(&[(PATH, 503, busy)]);
-    stub.run(&["observe"]).exits(Exit::Error).notes("looking already");
+    stub.run(&["observe"])
+        .assert_exit(Exit::Error)
+        .assert_stderr_has("looking already");
     for wrong in [
         ["--sample", "1001"],
         ["--peers", "17"],
         ["--channels", "65"],
         ["--sample", "-1"],
     ] {
-        stub.run(&["observe", wrong[0], wrong[1]]).exits(Exit::Error);
+        stub.run(&["observe", wrong[0], wrong[1]]).assert_exit(Exit::Error);
     }
 }

@@ -31,8 +31,8 @@ fn revocations_are_listed_in_a_table() {
     jti["kind"] = "jti".into();
     jti["not_before"] = Value::Null;
     let stub = Stub::start(&[(LIST, 200, page(&[revocation(1), spared, jti], None))]);
-    let ran = stub.run(&["revocations", "list"]);
-    ran.says(
+    let output = stub.run(&["revocations", "list"]);
+    output.assert_output(
         Exit::Success,
         "\
 kind      ID hash        except         issued up to   kept until            created    by   why
@@ -43,8 +43,8 @@ jti       030303030303   -              any time       2026-11-22 13:30:40   12:
     );
     assert_eq!(stub.only().target, "/v1/marks?limit=100");
     let stub = Stub::start(&[(LIST, 200, page(&[], None))]);
-    let ran = stub.run(&["revocations", "list", "--kind", "issuer"]);
-    ran.says(Exit::Success, "no revocations\n");
+    let output = stub.run(&["revocations", "list", "--kind", "issuer"]);
+    output.assert_output(Exit::Success, "no revocations\n");
     assert_eq!(stub.only().target, "/v1/marks?limit=100&kind=issuer");
 }
 
@@ -52,11 +52,15 @@ jti       030303030303   -              any time       2026-11-22 13:30:40   12:
 fn pages_are_followed_but_never_in_a_loop() {
     let first = page(&[revocation(1), revocation(2)], Some(2));
     let stub = Stub::start(&[(LIST, 200, first.clone())]);
-    let ran = stub.run(&["revocations", "list", "--limit", "2"]);
-    assert_eq!((ran.exit, ran.stdout.lines().count()), (Exit::Success, 3), "{ran:?}");
-    ran.notes("more revocations exist");
-    let ran = stub.run(&["revocations", "list", "--limit", "2", "--json"]);
-    let list = ran.json();
+    let output = stub.run(&["revocations", "list", "--limit", "2"]);
+    assert_eq!(
+        (output.exit, output.stdout.lines().count()),
+        (Exit::Success, 3),
+        "{output:?}"
+    );
+    output.assert_stderr_has("more revocations exist");
+    let output = stub.run(&["revocations", "list", "--limit", "2", "--json"]);
+    let list = output.json();
     assert_eq!(
         (list["marks"].as_array().unwrap().len(), &list["more"]),
         (2, &json!(true))
@@ -64,14 +68,16 @@ fn pages_are_followed_but_never_in_a_loop() {
     assert_eq!(list["marks"][0]["scope"], "01".repeat(16));
 
     // The node repeats the same page.
-    stub.run(&["revocations", "list"]).fails("returned inconsistent pages");
+    stub.run(&["revocations", "list"])
+        .assert_error("returned inconsistent pages");
     // The cursor must not inject parameters into the request.
     let odd = json!({ "marks": [], "next": "x&kind=tag" }).to_string();
     let stub = Stub::start(&[(LIST, 200, odd)]);
-    stub.run(&["revocations", "list"]).fails("returned inconsistent pages");
+    stub.run(&["revocations", "list"])
+        .assert_error("returned inconsistent pages");
     let stub = Stub::start(&[(LIST, 200, first)]);
     stub.run(&["revocations", "list", "--limit", "1"])
-        .fails("returned inconsistent pages");
+        .assert_error("returned inconsistent pages");
 }
 
 #[test]
@@ -85,18 +91,18 @@ fn exit_code_tells_whether_a_revocation_applies() {
         (&["--whole-issuer"], json!({ "whole_issuer": true })),
     ] {
         let stub = Stub::start(&[(EXPLAIN, 200, json!({ "marks": [revocation(1)] }).to_string())]);
-        let ran = stub.run(&[&["revocations", "explain"], args].concat());
-        ran.exits(Exit::Success).prints("lost?phone");
+        let output = stub.run(&[&["revocations", "explain"], args].concat());
+        output.assert_exit(Exit::Success).assert_stdout_has("lost?phone");
         assert_eq!(stub.only().body, body);
         let stub = Stub::start(&[(EXPLAIN, 200, json!({ "marks": [] }).to_string())]);
-        let ran = stub.run(&[&["revocations", "explain"], args].concat());
-        ran.says(Exit::CheckFailed, "no revocation applies\n");
-        let ran = stub.run(&[&["revocations", "explain", "--json"], args].concat());
-        ran.says(Exit::CheckFailed, "{\"marks\":[]}\n");
+        let output = stub.run(&[&["revocations", "explain"], args].concat());
+        output.assert_output(Exit::CheckFailed, "no revocation applies\n");
+        let output = stub.run(&[&["revocations", "explain", "--json"], args].concat());
+        output.assert_output(Exit::CheckFailed, "{\"marks\":[]}\n");
     }
     let stub = Stub::start(&[]);
     stub.run(&["revocations", "explain", "--subject", "a", "--subject", "b"])
-        .fails("accepts only one value");
+        .assert_error("accepts only one value");
 }
 
 #[test]
@@ -111,12 +117,12 @@ fn explained_tokens_are_not_repeated() {
     let stub = Stub::start(&[(EXPLAIN, 200, json!({ "marks": [revocation(1)] }).to_string())]);
     assert_eq!(explain(&stub, &token).exit, Exit::Success);
     assert_eq!(stub.only().body, json!({ "token": token }));
-    explain(&stub, " \n").fails("standard input contains no token");
+    explain(&stub, " \n").assert_error("standard input contains no token");
 
     let problem = json!({ "type": "x", "title": "Refused", "detail": format!("{token} does not verify") }).to_string();
     for (status, exit) in [(422, Exit::CheckFailed), (503, Exit::Error)] {
         let stub = Stub::start(&[(EXPLAIN, status, problem.clone())]);
-        explain(&stub, &token).exits(exit).hides(&token);
+        explain(&stub, &token).assert_exit(exit).assert_hidden(&token);
     }
 }
 
@@ -130,8 +136,12 @@ fn failed_requests_give_exit_code_2() {
     ] {
         let stub = Stub::start(&[(LIST, status, body.clone()), (EXPLAIN, status, body)]);
         for args in [&["revocations", "list"][..], &["marks", "explain", "--subject", "a"]] {
-            let ran = stub.run(args);
-            assert_eq!((ran.exit, ran.stdout.as_str()), (Exit::Error, ""), "{status}: {ran:?}");
+            let output = stub.run(args);
+            assert_eq!(
+                (output.exit, output.stdout.as_str()),
+                (Exit::Error, ""),
+                "{status}: {output:?}"
+            );
         }
     }
 }
@@ -150,7 +160,7 @@ fn marks_is_an_alias() {
     ] {
         let [command, alias] = ["revocations", "marks"].map(|name| stub.run(&[&[name], args].concat()));
         assert_eq!(command.exit, exit, "{command:?}");
-        alias.says(exit, &command.stdout);
+        alias.assert_output(exit, &command.stdout);
         assert_eq!(alias.stderr, command.stderr, "{args:?}");
     }
     let help = authmesh(&["--help"]).run().stdout;

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::cli::common::io::Exit;
 use crate::cli::tests::forge::{claims, file, token};
 use crate::cli::tests::stub::Stub;
-use crate::cli::tests::{CREDENTIAL, NOW, authmesh, changed};
+use crate::cli::tests::{CREDENTIAL, NOW, authmesh, with_fields};
 
 const PATH: &str = "/v1/revocations";
 
@@ -13,7 +13,7 @@ fn receipt(changes: Value) -> String {
     let receipt = json!({
         "state": "committed", "single_copy": false, "not_before": NOW, "expires": NOW + 90_000, "scope": "subject",
     });
-    changed(receipt, changes).to_string()
+    with_fields(receipt, changes).to_string()
 }
 
 fn node(changes: Value) -> Stub {
@@ -49,15 +49,15 @@ fn receipts_are_printed_as_text() {
              revocations to disk\n",
         ),
     ] {
-        let ran = node(changes).run(&["revoke", "--subject", "alice"]);
-        ran.says(exit, says);
+        let output = node(changes).run(&["revoke", "--subject", "alice"]);
+        output.assert_output(exit, says);
     }
-    let ran = node(json!({ "state": "unconfirmed" })).run(&["revoke", "--subject", "alice"]);
-    ran.exits(Exit::Error);
+    let output = node(json!({ "state": "unconfirmed" })).run(&["revoke", "--subject", "alice"]);
+    output.assert_exit(Exit::Error);
     assert!(
-        ran.stdout.starts_with("unconfirmed: subject alice\n")
-            && ran.stdout.contains("The node keeps distributing the revocation"),
-        "{ran:?}"
+        output.stdout.starts_with("unconfirmed: subject alice\n")
+            && output.stdout.contains("The node keeps distributing the revocation"),
+        "{output:?}"
     );
 }
 
@@ -87,8 +87,8 @@ fn an_incomplete_sign_out_is_printed_and_exits_with_2() {
             "  provider ended; revoking again at 12:31:40 UTC\n",
         ),
     ] {
-        let ran = node(changes).run(&["revoke", "--subject", "alice"]);
-        ran.exits(exit).prints(says);
+        let output = node(changes).run(&["revoke", "--subject", "alice"]);
+        output.assert_exit(exit).assert_stdout_has(says);
     }
 }
 
@@ -105,11 +105,11 @@ fn an_id_can_start_with_a_hyphen_but_an_option_is_no_id() {
             (&["--subject", "ann", "--except-session"], "except_session"),
         ] {
             let stub = node(json!({}));
-            let ran = stub.run(&[&["revoke"], args, &[id, "--yes"]].concat());
+            let output = stub.run(&[&["revoke"], args, &[id, "--yes"]].concat());
             assert_eq!(
-                (ran.exit, &stub.only().body[field]),
+                (output.exit, &stub.only().body[field]),
                 (Exit::Success, &json!(id)),
-                "{ran:?}"
+                "{output:?}"
             );
         }
         for args in [&["marks", "explain", "--session"][..], &["tokens", "list", "--owner"]] {
@@ -124,23 +124,23 @@ fn an_id_can_start_with_a_hyphen_but_an_option_is_no_id() {
     }
     let stub = node(json!({}));
     for option in ["--yes", "--why=left"] {
-        let ran = stub.run(&["revoke", "--subject", option]);
-        ran.fails("a value is required for '--subject");
+        let output = stub.run(&["revoke", "--subject", option]);
+        output.assert_error("a value is required for '--subject");
     }
     assert_eq!(stub.seen(), []);
 }
 
 #[test]
 fn receipts_can_be_printed_as_json() {
-    let ran = node(json!({ "state": "unconfirmed" })).run(&["revoke", "--subject", "alice", "--json"]);
-    let printed = ran.json();
+    let output = node(json!({ "state": "unconfirmed" })).run(&["revoke", "--subject", "alice", "--json"]);
+    let printed = output.json();
     assert_eq!(printed["receipts"][0]["state"], "unconfirmed");
-    ran.exits(Exit::Error);
+    output.assert_exit(Exit::Error);
 
     let several = json!({ "receipts": [{ "state": "committed", "scope": "subject" }, { "state": "committed", "scope": "subject" }] });
     let stub = Stub::start(&[(PATH, 200, several.to_string())]);
-    let ran = stub.run(&["revoke", "--subject", "alice", "--subject", "bob", "--json"]);
-    ran.says(Exit::Success, &format!("{several}\n"));
+    let output = stub.run(&["revoke", "--subject", "alice", "--subject", "bob", "--json"]);
+    output.assert_output(Exit::Success, &format!("{several}\n"));
 }
 
 #[test]
@@ -152,8 +152,11 @@ fn options_for_a_file_are_refused_without_one() {
         ["--progress", "p"],
     ] {
         let stub = node(json!({}));
-        let ran = stub.run(&[&["revoke", "--subject", "alice"], &option[..]].concat());
-        ran.exits(Exit::Error).notes(option[0]).notes("--from");
+        let output = stub.run(&[&["revoke", "--subject", "alice"], &option[..]].concat());
+        output
+            .assert_exit(Exit::Error)
+            .assert_stderr_has(option[0])
+            .assert_stderr_has("--from");
     }
 }
 
@@ -167,15 +170,15 @@ fn receipts_list_confirmed_and_missing_members() {
         // Committed, but one member has not confirmed.
         (&["--confirm", "all-live"], Exit::Error),
     ] {
-        let ran = node(partly.clone()).run(&[&["revoke", "--subject", "alice"], args].concat());
-        ran.exits(exit);
+        let output = node(partly.clone()).run(&[&["revoke", "--subject", "alice"], args].concat());
+        output.assert_exit(exit);
         let end = "  state    committed\n  acked by b, c?\n  missing  d\n";
-        assert!(ran.stdout.ends_with(end), "{ran:?}");
+        assert!(output.stdout.ends_with(end), "{output:?}");
     }
-    let whole = node(json!({ "confirmed_by": [member("b")], "missing": [] }));
-    let ran = whole.run(&["revoke", "--subject", "alice", "--confirm", "all-live"]);
-    ran.exits(Exit::Success);
-    assert!(!ran.stdout.contains("missing"), "{ran:?}");
+    let everywhere = node(json!({ "confirmed_by": [member("b")], "missing": [] }));
+    let output = everywhere.run(&["revoke", "--subject", "alice", "--confirm", "all-live"]);
+    output.assert_exit(Exit::Success);
+    assert!(!output.stdout.contains("missing"), "{output:?}");
 }
 
 #[test]
@@ -186,13 +189,13 @@ fn confirm_and_deadline_are_sent_to_the_node() {
         (&["--deadline", "1m"], json!({ "deadline_seconds": 60 })),
     ] {
         let stub = node(json!({}));
-        let ran = stub.run(&[&["revoke", "--subject", "alice"], args].concat());
-        ran.exits(Exit::Success);
-        assert_eq!(stub.only().body, changed(json!({ "subject": "alice" }), more));
+        let output = stub.run(&[&["revoke", "--subject", "alice"], args].concat());
+        output.assert_exit(Exit::Success);
+        assert_eq!(stub.only().body, with_fields(json!({ "subject": "alice" }), more));
     }
     for args in [["--deadline", "61s"], ["--deadline", "soon"], ["--confirm", "all"]] {
-        let ran = authmesh(&[&["revoke", "--subject", "alice"], &args[..]].concat()).run();
-        ran.exits(Exit::Error);
+        let output = authmesh(&[&["revoke", "--subject", "alice"], &args[..]].concat()).run();
+        output.assert_exit(Exit::Error);
     }
 }
 
@@ -218,7 +221,7 @@ fn options_become_fields_of_the_request() {
         ),
     ] {
         let stub = node(json!({}));
-        stub.run(&[&["revoke"], args].concat()).exits(Exit::Success);
+        stub.run(&[&["revoke"], args].concat()).assert_exit(Exit::Success);
         let seen = stub.only();
         assert_eq!(
             (seen.method.as_str(), seen.target.as_str(), seen.body),
@@ -232,16 +235,16 @@ fn options_become_fields_of_the_request() {
 fn token_is_read_from_standard_input() {
     let stub = node(json!({ "scope": "token" }));
     let token = token(&claims());
-    let ran = authmesh(&["revoke", "--token", "-"])
+    let output = authmesh(&["revoke", "--token", "-"])
         .stdin(format!("{token}\n"))
         .at(&stub.url)
         .run();
-    ran.exits(Exit::Success);
+    output.assert_exit(Exit::Success);
     assert_eq!(stub.only().body, json!({ "token": token }));
 
     for (stdin, says) in [("", "no token"), (" \n", "no token"), ("t\u{f6}ken", "U+00F6")] {
-        let ran = authmesh(&["revoke", "--token", "-"]).stdin(stdin).at(&stub.url).run();
-        ran.fails("standard input contains").fails(says);
+        let output = authmesh(&["revoke", "--token", "-"]).stdin(stdin).at(&stub.url).run();
+        output.assert_error("standard input contains").assert_error(says);
     }
     assert_eq!(stub.seen().len(), 1);
 }
@@ -250,7 +253,7 @@ fn token_is_read_from_standard_input() {
 fn confirming_node(name: &str, changes: Value) -> Stub {
     let problem = json!({ "type": "x", "title": "Conflict", "detail": "confirm", "confirm": name, "verdicts": 1_204 });
     Stub::start(&[
-        (PATH, 409, changed(problem, changes).to_string()),
+        (PATH, 409, with_fields(problem, changes).to_string()),
         ("/v1/revocations+confirm", 200, receipt(json!({}))),
     ])
 }
@@ -267,23 +270,23 @@ fn broad_revocations_need_confirmation() {
         let stub = confirming_node(name, json!({}));
         let revoke = || authmesh(&[&["revoke"], args].concat()).at(&stub.url);
 
-        revoke().stdin("yes\n").run().fails("add --yes");
+        revoke().stdin("yes\n").run().assert_error("add --yes");
         assert_eq!(stub.seen(), [], "{args:?}: there was no terminal to ask at");
-        for answer in ["", "\n", "y\n", "no\n", "yes please\n", "YES\n", &"yes".repeat(1_000)] {
-            let ran = revoke().typed(answer).run();
-            ran.says(Exit::CheckFailed, "");
-            assert!(ran.stderr.contains("nothing was revoked"), "{answer:?}: {ran:?}");
+        for reply in ["", "\n", "y\n", "no\n", "yes please\n", "YES\n", &"yes".repeat(1_000)] {
+            let output = revoke().terminal_input(reply).run();
+            output.assert_output(Exit::CheckFailed, "");
+            assert!(output.stderr.contains("nothing was revoked"), "{reply:?}: {output:?}");
         }
         assert!(
             stub.seen().iter().all(|seen| seen.body.get("confirm").is_none()),
             "{args:?}"
         );
 
-        for answer in ["yes\n", "yes", "  yes \r\n"] {
-            let ran = revoke().typed(answer).run();
-            ran.exits(Exit::Success);
+        for reply in ["yes\n", "yes", "  yes \r\n"] {
+            let output = revoke().terminal_input(reply).run();
+            output.assert_exit(Exit::Success);
             for words in ["on every node", "1,204 matching tokens cached", "Type yes"] {
-                ran.notes(words);
+                output.assert_stderr_has(words);
             }
         }
         let confirmed: Vec<Value> = stub
@@ -294,8 +297,8 @@ fn broad_revocations_need_confirmation() {
         assert_eq!(confirmed, vec![json!(name); 3]);
 
         // `--yes` confirms in advance, even if only the node knows the name.
-        let ran = stub.run(&[&["revoke", "--yes"], args].concat());
-        assert_eq!((ran.exit, ran.stderr.as_str()), (Exit::Success, ""), "{ran:?}");
+        let output = stub.run(&[&["revoke", "--yes"], args].concat());
+        assert_eq!((output.exit, output.stderr.as_str()), (Exit::Success, ""), "{output:?}");
     }
 }
 
@@ -303,19 +306,22 @@ fn broad_revocations_need_confirmation() {
 fn repeated_requests_for_confirmation_are_refusals() {
     let problem = json!({ "type": "x", "title": "Conflict", "detail": "again", "confirm": "c1", "verdicts": 1 });
     let stub = Stub::start(&[(PATH, 409, problem.to_string())]);
-    let ran = authmesh(&["revoke", "--client", "c1"])
-        .typed("yes\nyes\nyes\nyes\nyes\n")
+    let output = authmesh(&["revoke", "--client", "c1"])
+        .terminal_input("yes\nyes\nyes\nyes\nyes\n")
         .at(&stub.url)
         .run();
-    ran.exits(Exit::CheckFailed);
-    assert!(ran.stdout.starts_with("rejected: nothing was revoked\n"), "{ran:?}");
+    output.assert_exit(Exit::CheckFailed);
+    assert!(
+        output.stdout.starts_with("rejected: nothing was revoked\n"),
+        "{output:?}"
+    );
     // The node may name an index that is not in the batch.
     let stub = confirming_node("c1", json!({ "at": 7 }));
-    let ran = authmesh(&["revoke", "--client", "c1"])
-        .typed("yes\n")
+    let output = authmesh(&["revoke", "--client", "c1"])
+        .terminal_input("yes\n")
         .at(&stub.url)
         .run();
-    ran.exits(Exit::CheckFailed);
+    output.assert_exit(Exit::CheckFailed);
 }
 
 #[test]
@@ -338,25 +344,27 @@ fn several_values_are_sent_as_one_batch() {
         "left",
     ];
     let stub = Stub::start(&[(PATH, 200, receipts("committed"))]);
-    let ran = stub.run(&args);
-    ran.exits(Exit::Success).prints("revoked: subject alice\n");
-    ran.prints("revoked: subject b?ob\n");
+    let output = stub.run(&args);
+    output
+        .assert_exit(Exit::Success)
+        .assert_stdout_has("revoked: subject alice\n");
+    output.assert_stdout_has("revoked: subject b?ob\n");
     assert_eq!(
         stub.only().body,
         json!([{ "subject": "alice", "why": "left", "exact": true }, { "subject": "b\nob", "why": "left", "exact": true }])
     );
 
     let stub = Stub::start(&[(PATH, 200, receipts("unconfirmed"))]);
-    let ran = stub.run(&args);
-    assert_eq!(ran.exit, Exit::Error, "one is not confirmed: {ran:?}");
+    let output = stub.run(&args);
+    assert_eq!(output.exit, Exit::Error, "one is not confirmed: {output:?}");
 
     let stub = Stub::start(&[(
         PATH,
         200,
         format!(r#"{{"receipts":[{0},{0}]}}"#, receipt(json!({ "scope": "client" }))),
     )]);
-    let ran = stub.run(&["revoke", "--client", "a", "--client", "b", "--yes"]);
-    ran.exits(Exit::Success);
+    let output = stub.run(&["revoke", "--client", "a", "--client", "b", "--yes"]);
+    output.assert_exit(Exit::Success);
     assert_eq!(
         stub.only().body,
         json!([{ "client": "a", "confirm": "a" }, { "client": "b", "confirm": "b" }])
@@ -367,7 +375,7 @@ fn several_values_are_sent_as_one_batch() {
     let many: Vec<&str> = std::iter::once("revoke")
         .chain(many.iter().map(String::as_str))
         .collect();
-    stub.run(&many).fails("more than 1000 values");
+    stub.run(&many).assert_error("more than 1000 values");
 }
 
 #[test]
@@ -380,22 +388,26 @@ fn excepted_token_comes_from_a_file_and_is_hidden() {
             .run()
     };
     let stub = node(json!({}));
-    let ran = revoke(&stub.url, &spared);
-    ran.exits(Exit::Success);
+    let output = revoke(&stub.url, &spared);
+    output.assert_exit(Exit::Success);
     assert_eq!(stub.only().body, json!({ "subject": "alice", "except_token": token }));
-    ran.hides(&token);
+    output.assert_hidden(&token);
 
     let problem = json!({ "type": "x", "title": "Refused", "detail": format!("{token} is expired") }).to_string();
     let stub = Stub::start(&[(PATH, 422, problem)]);
-    revoke(&stub.url, &spared).exits(Exit::CheckFailed).hides(&token);
+    revoke(&stub.url, &spared)
+        .assert_exit(Exit::CheckFailed)
+        .assert_hidden(&token);
 
     let stub = node(json!({}));
     for content in ["", " \n", "t\u{f6}ken"] {
         let (_folder, wrong) = file("wrong", content);
-        revoke(&stub.url, &wrong).fails("must contain one token");
+        revoke(&stub.url, &wrong).assert_error("must contain one token");
     }
     // A user may pass the token itself instead of a file.
-    revoke(&stub.url, &token).fails("cannot read the file").hides(&token);
+    revoke(&stub.url, &token)
+        .assert_error("cannot read the file")
+        .assert_hidden(&token);
     stub.run(&[
         "revoke",
         "--subject",
@@ -405,7 +417,7 @@ fn excepted_token_comes_from_a_file_and_is_hidden() {
         "--except-session",
         "s",
     ])
-    .fails("cannot be used with");
+    .assert_error("cannot be used with");
     assert_eq!(stub.seen(), []);
 }
 
@@ -442,16 +454,16 @@ fn refusals_and_outages_have_different_exit_codes() {
         ),
     ] {
         let stub = Stub::start(&[(PATH, status, body)]);
-        let ran = authmesh(&["revoke", "--token", "-"])
+        let output = authmesh(&["revoke", "--token", "-"])
             .stdin(token.as_str())
             .at(&stub.url)
             .run();
-        assert_eq!(ran.exit, exit, "{status}: {ran:?}");
+        assert_eq!(output.exit, exit, "{status}: {output:?}");
         assert!(
-            ran.stdout.contains(says) || ran.stderr.contains(says),
-            "{status}: {ran:?}"
+            output.stdout.contains(says) || output.stderr.contains(says),
+            "{status}: {output:?}"
         );
-        ran.hides(&token).hides(CREDENTIAL);
+        output.assert_hidden(&token).assert_hidden(CREDENTIAL);
     }
 }
 
@@ -460,10 +472,13 @@ fn a_name_that_no_token_has_is_doubted() {
     let doubt = "`sub` of this issuer is a UUID; you gave an e-mail address. Probably no token matches";
     let stub = node(json!({ "likely": false, "doubt": doubt, "verdicts": 0 }));
     let args = ["revoke", "--subject", "ann@example.com"];
-    let ran = stub.run(&args);
-    ran.exits(Exit::Success).prints(&format!("warning  {doubt}\n"));
-    ran.prints("evicted  0 cached tokens\n");
-    stub.run(&[&args[..], &["--strict"]].concat()).exits(Exit::Warning);
+    let output = stub.run(&args);
+    output
+        .assert_exit(Exit::Success)
+        .assert_stdout_has(&format!("warning  {doubt}\n"));
+    output.assert_stdout_has("evicted  0 cached tokens\n");
+    stub.run(&[&args[..], &["--strict"]].concat())
+        .assert_exit(Exit::Warning);
 }
 
 #[test]
@@ -472,8 +487,8 @@ fn the_prompt_says_that_api_keys_are_lost_with_their_issuer() {
     let stub = confirming_node(issuer, json!({}));
     for args in [&["--issuer", issuer][..], &[]] {
         let revoke = authmesh(&[&["revoke", "--whole-issuer"], args].concat());
-        let ran = revoke.at(&stub.url).typed("no\n").run();
-        ran.notes("permanently revokes every API key");
+        let output = revoke.at(&stub.url).terminal_input("no\n").run();
+        output.assert_stderr_has("permanently revokes every API key");
     }
 }
 
@@ -481,20 +496,23 @@ fn the_prompt_says_that_api_keys_are_lost_with_their_issuer() {
 fn an_id_is_sent_as_given_unless_it_is_a_token() {
     for id in ["HarveyJones", "nan", "123456789012345000", "zo%C3%AB", "'ann'"] {
         let stub = node(json!({ "warning": "look at the ID" }));
-        let ran = stub.run(&["revoke", "--subject", id]);
-        assert_eq!((ran.exit, stub.only().body), (Exit::Success, json!({ "subject": id })));
-        ran.prints("warning  look at the ID");
+        let output = stub.run(&["revoke", "--subject", id]);
+        assert_eq!(
+            (output.exit, stub.only().body),
+            (Exit::Success, json!({ "subject": id }))
+        );
+        output.assert_stdout_has("warning  look at the ID");
     }
     let token = token(&claims());
-    let ran = authmesh(&["revoke", "--subject", &token]).run();
-    ran.fails("--subject is a token").hides(&token);
+    let output = authmesh(&["revoke", "--subject", &token]).run();
+    output.assert_error("--subject is a token").assert_hidden(&token);
 }
 
 #[test]
 fn the_receipt_says_when_the_id_could_not_be_checked() {
     let stub = node(json!({ "likely": null, "doubt": "not known yet" }));
-    let ran = stub.run(&["revoke", "--subject", "ann", "--strict"]);
-    ran.exits(Exit::Success);
+    let output = stub.run(&["revoke", "--subject", "ann", "--strict"]);
+    output.assert_exit(Exit::Success);
     let warning = "  warning  ID not checked: no tokens seen yet\n";
-    ran.prints(warning);
+    output.assert_stdout_has(warning);
 }

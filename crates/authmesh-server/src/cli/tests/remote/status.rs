@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::cli::common::io::Exit;
 use crate::cli::tests::stub::Stub;
-use crate::cli::tests::{CREDENTIAL, authmesh, changed};
+use crate::cli::tests::{CREDENTIAL, authmesh, with_fields};
 
 fn stats() -> Value {
     json!({
@@ -51,18 +51,19 @@ fn status_is_shown_without_the_list_of_members() {
     blind["coherent"] = json!(false);
     blind["blind_for_seconds"] = json!(7);
     let stub = node((200, &stats()), (200, &blind), (503, &unavailable));
-    let ran = stub.run(&["status"]);
-    ran.exits(Exit::CheckFailed)
-        .prints("blind for 7 s")
-        .prints("members unknown");
-    ran.prints("Redis at 127.0.0.1:1 cannot be reached");
+    let output = stub.run(&["status"]);
+    output
+        .assert_exit(Exit::CheckFailed)
+        .assert_stdout_has("blind for 7 s")
+        .assert_stdout_has("members unknown");
+    output.assert_stdout_has("Redis at 127.0.0.1:1 cannot be reached");
     let stub = node((200, &stats()), (200, &blind), (503, &unavailable));
-    let ran = stub.run(&["status", "--json"]);
-    let shown = ran.json();
+    let output = stub.run(&["status", "--json"]);
+    let shown = output.json();
     assert_eq!(
-        (ran.exit, &shown["members"]),
+        (output.exit, &shown["members"]),
         (Exit::CheckFailed, &Value::Null),
-        "{ran:?}"
+        "{output:?}"
     );
 }
 
@@ -108,7 +109,7 @@ fn the_node_of_the_same_environment_is_found() {
 #[test]
 fn healthy_nodes_give_exit_code_0() {
     let stub = node((200, &stats()), (200, &health()), (200, &members()));
-    stub.run(&["status"]).says(
+    stub.run(&["status"]).assert_output(
         Exit::Success,
         "node orders-5d   ok, coherent, ready   1 of 2 nodes live   issuers 2 of 2 ok\n\
          \x20 uptime   2 h, version 0.4.1\n\
@@ -140,23 +141,23 @@ fn healthy_nodes_give_exit_code_0() {
 
 #[test]
 fn unhealthy_nodes_give_exit_code_1() {
-    let mut ill = health();
-    ill["status"] = "blind".into();
-    ill["coherent"] = false.into();
-    ill["ready"] = false.into();
-    ill["blind_for_seconds"] = 90.into();
-    ill["issuers"][0]["trusted"] = false.into();
-    ill["issuers"][0]["trouble"] = "connection refused".into();
-    ill["issuers"][0]["circuit_open"] = true.into();
-    ill["upstreams"][0] =
+    let mut unhealthy = health();
+    unhealthy["status"] = "blind".into();
+    unhealthy["coherent"] = false.into();
+    unhealthy["ready"] = false.into();
+    unhealthy["blind_for_seconds"] = 90.into();
+    unhealthy["issuers"][0]["trusted"] = false.into();
+    unhealthy["issuers"][0]["trouble"] = "connection refused".into();
+    unhealthy["issuers"][0]["circuit_open"] = true.into();
+    unhealthy["upstreams"][0] =
         json!({ "issuer": "https://partner.example.com", "failures": 7, "open": true, "trouble": "HTTP 500" });
     let mut late = stats();
     late["outbox"] = 2.into();
     late["hit_rate"] = Value::Null;
     for status in [200, 503] {
-        let stub = node((200, &late), (status, &ill), (200, &members()));
-        let ran = stub.run(&["status"]);
-        ran.exits(Exit::CheckFailed);
+        let stub = node((200, &late), (status, &unhealthy), (200, &members()));
+        let output = stub.run(&["status"]);
+        output.assert_exit(Exit::CheckFailed);
         for says in [
             "blind, blind for 1 min, not ready",
             "issuers 0 of 2 ok",
@@ -167,12 +168,12 @@ fn unhealthy_nodes_give_exit_code_1() {
             "  outbox   2 updates are waiting to be committed\n",
             "  warning  https://login.example.com: the last JWKS fetch failed\n           cause: connection refused\n",
         ] {
-            ran.prints(says);
+            output.assert_stdout_has(says);
         }
     }
-    ill["blind_for_seconds"] = Value::Null;
-    let stub = node((200, &late), (200, &ill), (200, &members()));
-    stub.run(&["status"]).prints("blind since startup");
+    unhealthy["blind_for_seconds"] = Value::Null;
+    let stub = node((200, &late), (200, &unhealthy), (200, &members()));
+    stub.run(&["status"]).assert_stdout_has("blind since startup");
 }
 
 #[test]
@@ -186,7 +187,7 @@ fn status_explains_coherence_by_gossip() {
             "joined": true, "forgotten": false, "vouched": true, "coherent_by_redis": false, "coherent_by_gossip": true,
             "members": 2, "waits_for": [], "evidence_age_ms": 140, "redis_proof_age_seconds": 65,
         });
-        health["gossip"] = changed(gossip, changes);
+        health["gossip"] = with_fields(gossip, changes);
         health
     };
     let output = |health: &Value| {
@@ -231,8 +232,12 @@ fn problems_follow_the_headline() {
         "summary": "rechecks fail", "cause": "HTTP 500\u{1b}", "remedy": "Check the provider.",
     });
     let changes = json!({ "status": "degraded", "problems": [problem], "blind_in_seconds": 3_500 });
-    let stub = node((200, &stats()), (200, &changed(health(), changes)), (200, &members()));
-    stub.run(&["status"]).exits(Exit::CheckFailed).prints(
+    let stub = node(
+        (200, &stats()),
+        (200, &with_fields(health(), changes)),
+        (200, &members()),
+    );
+    stub.run(&["status"]).assert_exit(Exit::CheckFailed).assert_stdout_has(
         "node orders-5d   degraded, coherent, ready, blind in 58 min   1 of 2 nodes live   issuers 1 of 2 ok\n\
          \x20 degraded https://login.example.com: rechecks fail (rechecks_failing, for 1 min)\n\
          \x20          cause: HTTP 500?\n\
@@ -244,11 +249,11 @@ fn problems_follow_the_headline() {
 #[test]
 fn json_combines_the_three_responses() {
     let stub = node((200, &stats()), (200, &health()), (200, &members()));
-    let ran = stub.run(&["status", "--json"]);
-    ran.exits(Exit::Success);
-    let answer = ran.json();
+    let output = stub.run(&["status", "--json"]);
+    output.assert_exit(Exit::Success);
+    let combined = output.json();
     assert_eq!(
-        answer,
+        combined,
         json!({ "stats": stats(), "health": health(), "members": members()["members"] })
     );
 }
@@ -262,14 +267,14 @@ fn failed_requests_give_exit_code_2() {
         ((200, &stats()), (200, &health()), (500, &problem)),
     ] {
         let stub = node(stats, health, members);
-        stub.run(&["status"]).fails("Unauthorized");
+        stub.run(&["status"]).assert_error("Unauthorized");
     }
     let stub = node((200, &stats()), (503, &problem), (200, &members()));
-    stub.run(&["status"]).fails("unexpected response from");
+    stub.run(&["status"]).assert_error("unexpected response from");
     authmesh(&["status"])
         .at("http://127.0.0.1:1")
         .run()
-        .fails("could not connect to");
+        .assert_error("could not connect to");
 }
 
 #[test]
@@ -282,7 +287,7 @@ fn plain_http_to_other_machines_gives_a_warning() {
         "http://localhost.example",
         "http://[2001:db8::1]",
     ] {
-        revoke(url).fails("uses plain http").fails("add --yes");
+        revoke(url).assert_error("uses plain http").assert_error("add --yes");
     }
     for url in [
         "http://localhost:8500",
@@ -290,8 +295,8 @@ fn plain_http_to_other_machines_gives_a_warning() {
         "http://[::1]:8500",
         "https://node.example",
     ] {
-        let ran = revoke(url);
-        ran.fails("add --yes");
-        assert!(!ran.stderr.contains("warning"), "{ran:?}");
+        let output = revoke(url);
+        output.assert_error("add --yes");
+        assert!(!output.stderr.contains("warning"), "{output:?}");
     }
 }

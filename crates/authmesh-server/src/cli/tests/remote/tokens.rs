@@ -18,8 +18,10 @@ fn a_rotation_names_nodes_that_have_not_confirmed_it() {
     };
     let stub = Stub::start(&[("/v1/tokens/rotate", 200, rotated(&["node-c"], 120))]);
     let command = ["tokens", "rotate", "--compromised", "old"];
-    let ran = stub.run(&command);
-    ran.says(Exit::Success, "replaced: old\n").notes("up to 2 min: node-c");
+    let output = stub.run(&command);
+    output
+        .assert_output(Exit::Success, "replaced: old\n")
+        .assert_stderr_has("up to 2 min: node-c");
 
     let stub = Stub::start(&[("/v1/tokens/rotate", 200, rotated(&[], 0))]);
     assert_eq!(stub.run(&command).stderr, "");
@@ -29,12 +31,12 @@ fn a_rotation_names_nodes_that_have_not_confirmed_it() {
 fn a_restored_table_is_made_safe_with_the_audit_trail() {
     let done = json!({ "links": 2, "next": null, "api_keys": 1 }).to_string();
     let stub = Stub::start(&[(RESTORED, 200, done.clone())]);
-    let ran = stub.run(&["tokens", "restored"]);
-    ran.says(
+    let output = stub.run(&["tokens", "restored"]);
+    output.assert_output(
         Exit::Success,
         "replaced the signing keys, and revoked all sessions and 2 links and codes\n",
     );
-    ran.notes("Pass the audit trail");
+    output.assert_stderr_has("Pass the audit trail");
     assert_eq!(stub.only().body, json!({ "after": null }));
 
     let folder = tempfile::tempdir().unwrap();
@@ -44,18 +46,19 @@ fn a_restored_table_is_made_safe_with_the_audit_trail() {
     let other = json!({ "action": "POST /v1/tokens", "about": ID });
     fs::write(&trail, format!("{other}\n{ended}\nnot JSON\n")).unwrap();
     let stub = Stub::start(&[(RESTORED, 200, done)]);
-    let ran = stub.run(&["tokens", "restored", "--audit", file]);
+    let output = stub.run(&["tokens", "restored", "--audit", file]);
     assert!(
-        ran.stdout
+        output
+            .stdout
             .ends_with("revoked 1 API key that the backup had made valid again\n"),
-        "{ran:?}"
+        "{output:?}"
     );
     assert_eq!(stub.seen()[1].body, json!({ "trail": [ended] }));
 
     fs::write(&trail, "some text\n").unwrap();
     let stub = Stub::start(&[]);
     stub.run(&["tokens", "restored", "--audit", file])
-        .fails("not an audit trail");
+        .assert_error("not an audit trail");
     assert!(stub.seen().is_empty(), "nothing has changed");
 }
 
@@ -63,8 +66,8 @@ fn a_restored_table_is_made_safe_with_the_audit_trail() {
 fn an_import_names_the_line_that_is_not_utf_8() {
     let stub = Stub::start(&[]);
     let lines = b"{\"sha256\": \"aa\", \"owner\": \"ann\"}\n{\"sha256\": \"bb\", \"owner\": \"Zo\xeb\"}\n".to_vec();
-    let ran = authmesh(&["tokens", "import"]).stdin(lines).at(&stub.url).run();
-    ran.fails("line 2 is not text in UTF-8 or UTF-16: save the file as UTF-8; nothing was imported");
+    let output = authmesh(&["tokens", "import"]).stdin(lines).at(&stub.url).run();
+    output.assert_error("line 2 is not text in UTF-8 or UTF-16: save the file as UTF-8; nothing was imported");
     assert!(stub.seen().is_empty());
 }
 
@@ -72,8 +75,8 @@ fn an_import_names_the_line_that_is_not_utf_8() {
 fn an_import_refuses_a_file_by_its_size() {
     let file = tempfile::NamedTempFile::new().unwrap();
     file.as_file().set_len(257 << 20).unwrap();
-    let ran = Stub::start(&[]).run(&["tokens", "import", file.path().to_str().unwrap()]);
-    ran.fails("has more than 256 MiB. Split it");
+    let output = Stub::start(&[]).run(&["tokens", "import", file.path().to_str().unwrap()]);
+    output.assert_error("has more than 256 MiB. Split it");
 }
 
 #[test]
@@ -84,11 +87,11 @@ fn an_import_counts_new_and_existing_keys() {
         (1, "imported 1 key, 2 already present\n"),
     ] {
         let stub = Stub::start(&[("/v1/tokens/import", 200, json!({ "imported": imported }).to_string())]);
-        let ran = authmesh(&["tokens", "import"])
+        let output = authmesh(&["tokens", "import"])
             .stdin(lines.as_str())
             .at(&stub.url)
             .run();
-        ran.says(Exit::Success, summary);
+        output.assert_output(Exit::Success, summary);
     }
 }
 
@@ -99,10 +102,10 @@ fn an_import_names_each_rejected_key_and_sends_the_later_batches() {
     let stub = Stub::start(&[("/v1/tokens/import", 400, problem.to_string())]);
     let oversized = json!({ "label": "x".repeat(2 << 20) });
     let lines = format!("{{}}\nnull\n{{}}\n{oversized}\n{{}}\n{{}}\n{{}}\n{{}}\n");
-    let ran = authmesh(&["tokens", "import"]).stdin(lines).at(&stub.url).run();
-    ran.says(Exit::CheckFailed, "imported 2 keys, 1 already present, 5 rejected\n");
+    let output = authmesh(&["tokens", "import"]).stdin(lines).at(&stub.url).run();
+    output.assert_output(Exit::CheckFailed, "imported 2 keys, 1 already present, 5 rejected\n");
     for line in [1, 2, 4, 5] {
-        ran.notes(&format!("line {line} was rejected: "));
+        output.assert_stderr_has(&format!("line {line} was rejected: "));
     }
-    ran.notes("line 6 was rejected: it is odd");
+    output.assert_stderr_has("line 6 was rejected: it is odd");
 }

@@ -25,13 +25,13 @@ fn warmed() -> String {
 #[test]
 fn key_sets_are_fetched_and_failures_listed() {
     let stub = Stub::start(&[(KEYS, 200, keys(true))]);
-    let ran = stub.run(&["warm"]);
-    ran.says(Exit::Success, "keys     2 of 2 JWKS fetched\n");
+    let output = stub.run(&["warm"]);
+    output.assert_output(Exit::Success, "keys     2 of 2 JWKS fetched\n");
     assert_eq!((stub.only().method.as_str(), stub.only().body), ("POST", json!({})));
 
     let stub = Stub::start(&[(KEYS, 200, keys(false))]);
-    let ran = stub.run(&["warm"]);
-    ran.says(
+    let output = stub.run(&["warm"]);
+    output.assert_output(
         Exit::CheckFailed,
         "keys     1 of 2 JWKS fetched\n  failed   https://b?: HTTP 500\n",
     );
@@ -41,15 +41,15 @@ fn key_sets_are_fetched_and_failures_listed() {
 fn tokens_come_from_standard_input_in_batches() {
     let stub = Stub::start(&[(TOKENS, 200, warmed())]);
     let tokens: String = (0..501).map(|at| format!("  token-{at} \r\n\n")).collect();
-    let ran = authmesh(&["warm", "--no-keys", "--tokens", "-"])
+    let output = authmesh(&["warm", "--no-keys", "--tokens", "-"])
         .at(&stub.url)
         .stdin(tokens)
         .run();
-    ran.says(
+    output.assert_output(
         Exit::Success,
         "tokens   2 of 501 tokens accepted\n  rejected 2 expired\n",
     );
-    ran.notes("500 of 501 tokens");
+    output.assert_stderr_has("500 of 501 tokens");
     let sizes: Vec<usize> = stub
         .seen()
         .iter()
@@ -57,7 +57,7 @@ fn tokens_come_from_standard_input_in_batches() {
         .collect();
     assert_eq!(sizes, [500, 1]);
     assert_eq!(stub.seen()[0].body["tokens"][0], "token-0");
-    ran.hides("token-");
+    output.assert_hidden("token-");
 }
 
 #[test]
@@ -68,8 +68,10 @@ fn unchecked_tokens_give_exit_code_1() {
     std::fs::write(&file, format!("{}\n{}\n", "a".repeat(1_000_000), "b".repeat(1_000_000))).unwrap();
     let lacking = json!({ "accepted": 0, "refused": {}, "unanswered": { "could-not-ask": 1 } }).to_string();
     let stub = Stub::start(&[(KEYS, 200, keys(true)), (TOKENS, 200, lacking)]);
-    let ran = stub.run(&["warm", "--tokens", file.to_str().unwrap()]);
-    ran.exits(Exit::CheckFailed).prints("failed   2 could-not-ask");
+    let output = stub.run(&["warm", "--tokens", file.to_str().unwrap()]);
+    output
+        .assert_exit(Exit::CheckFailed)
+        .assert_stdout_has("failed   2 could-not-ask");
     assert_eq!(stub.seen().len(), 3);
 }
 
@@ -77,11 +79,15 @@ fn unchecked_tokens_give_exit_code_1() {
 fn invalid_lists_are_refused_before_sending() {
     let stub = Stub::start(&[]);
     let warm = |stdin: &str| authmesh(&["warm", "--tokens", "-"]).at(&stub.url).stdin(stdin).run();
-    let ran = warm("good\nse cret\n");
-    ran.fails("--tokens: line 2 is not a token").hides("cret");
+    let output = warm("good\nse cret\n");
+    output
+        .assert_error("--tokens: line 2 is not a token")
+        .assert_hidden("cret");
     let given = stub.run(&["warm", "--tokens", "eyJhbGciOi.secret.x"]);
-    given.fails("Tokens are not accepted as arguments").hides("secret");
-    stub.run(&["warm", "--no-keys"]).fails("--tokens");
+    given
+        .assert_error("Tokens are not accepted as arguments")
+        .assert_hidden("secret");
+    stub.run(&["warm", "--no-keys"]).assert_error("--tokens");
     assert!(stub.seen().is_empty());
 }
 
@@ -89,11 +95,11 @@ fn invalid_lists_are_refused_before_sending() {
 fn tokens_quoted_by_the_node_are_hidden() {
     let quoted = json!({ "title": "Bad", "detail": "what is s3cr3t-token?" }).to_string();
     let stub = Stub::start(&[(TOKENS, 400, quoted)]);
-    let ran = authmesh(&["warm", "--no-keys", "--tokens", "-"])
+    let output = authmesh(&["warm", "--no-keys", "--tokens", "-"])
         .at(&stub.url)
         .stdin("s3cr3t-token\n")
         .run();
-    ran.fails("responded: what is").hides("s3cr3t-token");
+    output.assert_error("responded: what is").assert_hidden("s3cr3t-token");
 }
 
 #[test]

@@ -18,14 +18,14 @@ fn claims_have_names_and_places() {
         ("\"a=/a, b=/b\"", "4: issuers[0].claims contains several claims"),
         ("[\"a=/a\", \"a=/b\"]", "4: issuers[0].claims[1] names a claim twice"),
     ] {
-        file(&format!("claims = {text}")).refuses(problem);
+        file(&format!("claims = {text}")).assert_rejected(problem);
     }
 }
 
 #[test]
 fn a_claim_that_is_named_by_a_url_needs_escaped_slashes() {
     let roles = |pointer: &str| file(&format!("claims = \"roles={pointer}\""));
-    roles("/https://example.com/roles").warns("4: issuers[0].claims[0] will match nothing");
+    roles("/https://example.com/roles").assert_warning("4: issuers[0].claims[0] will match nothing");
     for pointer in ["/https:~1~1example.com~1roles", "/realm_access/roles"] {
         assert_eq!(roles(pointer).warnings(&[]), [""; 0]);
     }
@@ -55,12 +55,12 @@ fn headers_and_routes_use_names_that_an_issuer_has() {
         ),
         ("\"/org\"", "6: server.claim_headers[0] is not the name of a claim"),
     ] {
-        server(headers).refuses(problem);
+        server(headers).assert_rejected(problem);
     }
     let route = |claims: &str| file(&format!("{issuer}[[routes]]\npath = \"/\"\nclaims = {claims}"));
     route("[\"tenant=Acme, Inc.\", \"roles=admin\"]").loaded(&[]);
-    route("\"plan=5\"").refuses("7: routes[0].claims[0] uses a name that no issuer has");
+    route("\"plan=5\"").assert_rejected("7: routes[0].claims[0] uses a name that no issuer has");
     for odd in ["\"tenant\"", "\"tenant=\"", "\"=acme\""] {
-        route(odd).refuses("7: routes[0].claims[0] is not a claim with a value");
+        route(odd).assert_rejected("7: routes[0].claims[0] is not a claim with a value");
     }
 }

@@ -68,15 +68,15 @@ fn gossip_can_be_configured_by_variables() {
 #[test]
 fn gossip_without_redis_requires_expect() {
     setup("bind = \"127.0.0.1:7946\"\nseeds = \"a:1\"")
-        .refuses("7: gossip.expect is missing: without Redis, a node that finds no others");
+        .assert_rejected("7: gossip.expect is missing: without Redis, a node that finds no others");
     // With Redis, it has no effect.
     clustered("[redis]\nurl = \"redis://127.0.0.1\"\n[gossip]\nbind = \"127.0.0.1:7946\"\nexpect = 3")
-        .warns("10: gossip.expect has no effect");
+        .assert_warning("10: gossip.expect has no effect");
 }
 
 #[test]
 fn gossip_needs_a_shared_key_ring() {
-    file("[gossip]\nbind = \"127.0.0.1:7946\"\nseeds = \"a:1\"\nexpect = 3").refuses(
+    file("[gossip]\nbind = \"127.0.0.1:7946\"\nseeds = \"a:1\"\nexpect = 3").assert_rejected(
         "5: cluster.key_ring_file is missing: nodes that gossip need the same key ring. Create one with `authmesh \
          keyring generate FILE`",
     );
@@ -84,9 +84,10 @@ fn gossip_needs_a_shared_key_ring() {
 
 #[test]
 fn gossip_settings_without_effect_are_refused() {
-    setup("expect = 3").refuses("7: gossip.expect is set, but gossip is disabled");
-    setup("seeds = \"a:1\"").refuses("7: gossip.seeds is set, but gossip is disabled");
-    setup("bind = \"\"\nadvertise = \"10.0.0.7:7946\"").refuses("8: gossip.advertise is set, but gossip is disabled");
+    setup("expect = 3").assert_rejected("7: gossip.expect is set, but gossip is disabled");
+    setup("seeds = \"a:1\"").assert_rejected("7: gossip.seeds is set, but gossip is disabled");
+    setup("bind = \"\"\nadvertise = \"10.0.0.7:7946\"")
+        .assert_rejected("8: gossip.advertise is set, but gossip is disabled");
     // Disabled gossip and explicit defaults are fine.
     assert!(setup("bind = \"\"\n").loaded(&[]).config.gossip.is_none());
     assert!(setup("seeds = []\nsuspicion = \"3s\"\n").load(&[]).is_ok());
@@ -99,19 +100,19 @@ fn contradicting_gossip_settings_are_refused() {
             "bind = \"127.0.0.1:7946\"\nseeds = \"a:1\"\nexpect = 3\n{more}"
         ))
     };
-    with("advertise = \"0.0.0.0:7946\"").refuses("10: gossip.advertise is not a specific address");
+    with("advertise = \"0.0.0.0:7946\"").assert_rejected("10: gossip.advertise is not a specific address");
     with("advertise = \"[::1]:7946\"")
-        .refuses("10: gossip.advertise and gossip.bind must both be IPv4 or both be IPv6 addresses");
-    with("probe_rtt = \"1s\"\nprobe_period = \"1s\"").refuses(
+        .assert_rejected("10: gossip.advertise and gossip.bind must both be IPv4 or both be IPv6 addresses");
+    with("probe_rtt = \"1s\"\nprobe_period = \"1s\"").assert_rejected(
         "10: gossip.probe_rtt is invalid: gossip.probe_rtt, which is 1s, must be less than gossip.probe_period, which \
          is 1s",
     );
-    with("probe_period = \"1s\"\nsuspicion = \"900ms\"").refuses(
+    with("probe_period = \"1s\"\nsuspicion = \"900ms\"").assert_rejected(
         "10: gossip.probe_period is invalid: gossip.probe_period, which is 1s, must be at most gossip.suspicion, which is \
          900ms",
     );
-    with("[admin]\nlisten = \"127.0.0.1:7946\"").refuses("7: gossip.bind is the same port as admin.listen");
-    with("[server]\nlisten = \"0.0.0.0:7946\"").refuses("7: gossip.bind is the same port as server.listen");
+    with("[admin]\nlisten = \"127.0.0.1:7946\"").assert_rejected("7: gossip.bind is the same port as admin.listen");
+    with("[server]\nlisten = \"0.0.0.0:7946\"").assert_rejected("7: gossip.bind is the same port as server.listen");
     assert!(with("").load(&[]).is_ok());
     let all = "bind = \"[::]:7946\"\nseeds = \"a:1\"\nexpect = 3\nadvertise = \"10.0.0.7:7946\"";
     assert!(setup(all).load(&[]).is_ok());
@@ -120,7 +121,7 @@ fn contradicting_gossip_settings_are_refused() {
 #[test]
 fn invalid_seeds_are_named_by_their_index() {
     setup("bind = \"127.0.0.1:7946\"\nexpect = 3\nseeds = [\"a:1\", \"s3cret\"]")
-        .refuses("9: gossip.seeds[1] has no port: write it as in \"authmesh.prod.svc:7946\"");
+        .assert_rejected("9: gossip.seeds[1] has no port: write it as in \"authmesh.prod.svc:7946\"");
 }
 
 #[test]

@@ -42,16 +42,17 @@ fn key_settings_match_the_sdk() {
 
 #[test]
 fn contradicting_key_settings_are_refused() {
-    file("[issuers.keys]\nattempts = 2\nlifetime_ceiling = \"48h\"\nmax_trust_age = \"24h\"").refuses(
+    file("[issuers.keys]\nattempts = 2\nlifetime_ceiling = \"48h\"\nmax_trust_age = \"24h\"").assert_rejected(
         "7: issuers[0].keys.max_trust_age must be longer than lifetime_ceiling: a JWKS would stop being trusted",
     );
     file("[issuers.keys]\nattempts = 11")
-        .refuses("5: issuers[0].keys.attempts is out of range: use a whole number from 1 to 10");
+        .assert_rejected("5: issuers[0].keys.attempts is out of range: use a whole number from 1 to 10");
     file("[issuers.keys]\nunknown_kid_burst = 2\nreserve = 2")
-        .refuses("6: issuers[0].keys.reserve must be less than unknown_kid_burst");
-    file("[issuers.keys]\ndeadline = \"0s\"").refuses("5: issuers[0].keys.deadline is less than the minimum, 1ms");
+        .assert_rejected("6: issuers[0].keys.reserve must be less than unknown_kid_burst");
+    file("[issuers.keys]\ndeadline = \"0s\"")
+        .assert_rejected("5: issuers[0].keys.deadline is less than the minimum, 1ms");
     let env = [("AUTHMESH_ISSUERS_0_KEYS_MIN_INTERVAL", "1m")];
-    file("").refuses_with(
+    file("").assert_rejected_with(
         &env,
         "AUTHMESH_ISSUERS_0_KEYS_MIN_INTERVAL: issuers[0].keys.min_interval is longer than",
     );
@@ -105,7 +106,7 @@ fn explicit_settings_override_the_preset() {
 #[test]
 fn several_tenants_need_a_section_each() {
     let entra = |tenant: &str| format!("preset = {{ name = \"entra\", tenant = \"{tenant}\" }}\n");
-    preset(&entra("organizations")).refuses_with(&[], "add one [[issuers]] section for each");
+    preset(&entra("organizations")).assert_rejected_with(&[], "add one [[issuers]] section for each");
     let [first, second] = [1, 2].map(|number| entra(&format!("8eaef023-2b34-4da1-9baa-8bc8c9d6a49{number}")));
     let both = preset(&format!("{first}[[issuers]]\naudience = \"orders-api\"\n{second}"));
     assert_eq!(both.loaded(&[]).config.issuers.len(), 2);
@@ -114,13 +115,13 @@ fn several_tenants_need_a_section_each() {
 #[test]
 fn preset_problems_are_reported_once() {
     preset("[issuers.preset]\nname = \"auth1\"")
-        .refuses("4: issuers[0].preset.name is not a preset. Available: oidc, auth0, ");
+        .assert_rejected("4: issuers[0].preset.name is not a preset. Available: oidc, auth0, ");
     preset("[issuers.preset]\nname = \"auth0\"\nrealm = \"x\"")
-        .refuses("5: issuers[0].preset.realm is not a parameter of the preset auth0. It has: tenant");
+        .assert_rejected("5: issuers[0].preset.realm is not a parameter of the preset auth0. It has: tenant");
     preset("[issuers.preset]\nname = \"okta\"\ndomain = \"acme.okta.com\"")
-        .refuses("4: issuers[0].preset.server is missing: the preset okta needs it");
+        .assert_rejected("4: issuers[0].preset.server is missing: the preset okta needs it");
     preset("url = \"https://other.example.com\"\n[issuers.preset]\nname = \"google\"")
-        .refuses("3: issuers[0].url contradicts the preset, which uses \"https://accounts.google.com\"");
+        .assert_rejected("3: issuers[0].url contradicts the preset, which uses \"https://accounts.google.com\"");
     let found = preset("[issuers.preset]\nname = \"auth0\"\ntenant = \"https://secret-place\"").problems(&[]);
     assert_one(&found, "authmesh.toml:5: issuers[0].preset.tenant must be a host name");
     assert!(!found[0].contains("secret-place"), "{found:?}");
@@ -129,7 +130,7 @@ fn preset_problems_are_reported_once() {
     let unknown = "preset.teant is not a setting: did you mean \"tenant\"";
     assert!(found[0].contains(missing) && found[1].contains(unknown), "{found:#?}");
     file("[issuers.preset]\ntenant = \"a.b\"")
-        .refuses("5: issuers[0].preset.tenant is a parameter of a preset, but there is no preset");
+        .assert_rejected("5: issuers[0].preset.tenant is a parameter of a preset, but there is no preset");
 }
 
 #[test]
@@ -159,26 +160,28 @@ fn upstream_defaults_match_the_sdk() {
 
 #[test]
 fn introspection_requires_a_client_credential() {
-    let asked = |more: &str| file(&format!("{INTROSPECTION}{more}"));
+    let with_introspection = |more: &str| file(&format!("{INTROSPECTION}{more}"));
     let includes = |found: &[String], part: &str| {
         assert!(found.iter().any(|line| line.contains(part)), "{found:?}");
     };
-    asked("").refuses_with(
+    with_introspection("").assert_rejected_with(
         &[],
         "issuers[0].upstream.client_secret_file is missing, and so is private_key_file",
     );
     let found = file("validate = \"introspection\"").problems(&[SECRET]);
     includes(&found, "issuers[0].upstream.client_id is missing");
-    let found = asked("client_secret = \"in-the-file\"").problems(&[]);
+    let found = with_introspection("client_secret = \"in-the-file\"").problems(&[]);
     includes(&found, "must not be in the configuration file");
     includes(&found, &format!("_file, or set {}.", SECRET.0));
     assert!(!found.iter().any(|line| line.contains("in-the-file")));
-    let key = asked("private_key_file = \"key\"").with("key", "hunter2");
+    let key = with_introspection("private_key_file = \"key\"").with("key", "hunter2");
     let found = key.problems(&[]);
     includes(&found, "private_key_file names a file that cannot be used");
     assert!(!found[0].contains("hunter2"));
     includes(&key.problems(&[SECRET]), "and a client secret are both set");
-    let found = asked("client_secret_file = \"s\"").with("s", "a b\n").problems(&[]);
+    let found = with_introspection("client_secret_file = \"s\"")
+        .with("s", "a b\n")
+        .problems(&[]);
     includes(&found, "client_secret_file names a file whose content contains a space");
 }
 
@@ -189,17 +192,17 @@ fn introspection_without_a_client_needs_a_token_or_a_known_endpoint() {
     let with_token = |more: &str| file(&format!("{introspection}{token}{more}")).with("token", "t0ken");
     assert_eq!(with_token("").warnings(&[]), [""; 0]);
     with_token("upstream.client_id = \"orders\"")
-        .refuses("5: issuers[0].upstream.token_file and a client are both set");
+        .assert_rejected("5: issuers[0].upstream.token_file and a client are both set");
     file(&format!("{introspection}upstream.endpoint = \"https://a/introspect\""))
-        .warns("5: issuers[0].upstream.endpoint is called without credentials");
+        .assert_warning("5: issuers[0].upstream.endpoint is called without credentials");
     let hydra = |more: &str| {
         preset(&format!(
             "{introspection}preset = {{ name = \"hydra\", issuer = \"https://a\"{more} }}"
         ))
     };
     assert_eq!(hydra(", admin = \"https://b\"").warnings(&[]), [""; 0]);
-    hydra("").refuses_with(&[], "or set preset.admin");
-    hydra(", admin = \"http://b\"").refuses_with(&[], "preset.admin is plain HTTP");
+    hydra("").assert_rejected_with(&[], "or set preset.admin");
+    hydra(", admin = \"http://b\"").assert_rejected_with(&[], "preset.admin is plain HTTP");
     let warnings = hydra(", admin = \"http://b\"").warnings(&[("AUTHMESH_DANGER_ALLOW_HTTP", "true")]);
     assert_one(&warnings, "preset.admin is plain HTTP, and danger.allow_http is on");
 }
@@ -216,7 +219,7 @@ fn sign_out_settings_that_cannot_work_cause_a_warning() {
     let audience = "sign_out.audience = \"https://acme.eu.auth0.com/api/v2/\"";
     assert_eq!(auth0("login.example.com", audience), [""; 0]);
     preset("preset = { name = \"keycloak\", server = \"a\", realm = \"b\", admin = \"https://c\" }")
-        .warns("3: issuers[0].preset.admin has no effect without credentials");
+        .assert_warning("3: issuers[0].preset.admin has no effect without credentials");
 }
 
 #[test]
@@ -230,22 +233,22 @@ fn contradicting_upstream_settings_are_refused() {
         ("lifetime = \"0s\"", "lifetime is less than the minimum, 1ms"),
     ] {
         file(&format!("{INTROSPECTION}{more}"))
-            .refuses_with(&[SECRET], &format!("authmesh.toml:7: issuers[0].upstream.{expected}"));
+            .assert_rejected_with(&[SECRET], &format!("authmesh.toml:7: issuers[0].upstream.{expected}"));
     }
     let two = format!(
         "{INTROSPECTION}[[issuers]]\nurl = \"https://b\"\naudience = \"x\"\nvalidate = \"introspection\"\n[issuers.upstream]\nclient_id = \"b\"\n"
     );
     let env = [SECRET, ("AUTHMESH_ISSUERS_1_UPSTREAM_CLIENT_SECRET", "b")];
-    file(&two).refuses_with(&env, "issuers[1].upstream.opaque is also on for issuers[0]");
+    file(&two).assert_rejected_with(&env, "issuers[1].upstream.opaque is also on for issuers[0]");
     file(&format!("{two}opaque = false\n")).loaded(&env);
 }
 
 #[test]
 fn settings_without_effect_give_a_warning() {
-    file("[issuers.upstream]\nclient_id = \"orders\"").warns(
+    file("[issuers.upstream]\nclient_id = \"orders\"").assert_warning(
         "5: issuers[0].upstream.client_id has no effect, because this issuer's tokens are checked by their signature",
     );
-    file("validate = \"userinfo\"").warns(
+    file("validate = \"userinfo\"").assert_warning(
         "4: issuers[0].validate is \"userinfo\", which provides neither the audience nor the issue time of opaque \
          tokens",
     );
@@ -262,9 +265,9 @@ fn a_recheck_needs_signatures_and_the_credentials_of_its_endpoint() {
     assert!(loaded.config.issuers[0].upstream.is_some());
     let mut warnings = loaded.warnings.iter();
     assert!(warnings.all(|warning| !warning.setting.starts_with("issuers")));
-    file("recheck = \"introspection\"").refuses_with(&[SECRET], "4: issuers[0].upstream.client_id is missing");
+    file("recheck = \"introspection\"").assert_rejected_with(&[SECRET], "4: issuers[0].upstream.client_id is missing");
     file("recheck = \"userinfo\"\nvalidate = \"userinfo\"")
-        .refuses_with(&[], "4: issuers[0].recheck requires validate = \"signature\"");
+        .assert_rejected_with(&[], "4: issuers[0].recheck requires validate = \"signature\"");
 }
 
 #[test]

@@ -42,15 +42,16 @@ fn logout_can_be_enabled_by_file_and_variables() {
 
 #[test]
 fn listener_without_clients_is_refused() {
-    file("[logout]\nlisten = \"127.0.0.1:1\"").refuses("5: logout.listen is set, but no issuer has logout.client_ids");
+    file("[logout]\nlisten = \"127.0.0.1:1\"")
+        .assert_rejected("5: logout.listen is set, but no issuer has logout.client_ids");
     // An invalid list is reported only once.
     file("[issuers.logout]\nclient_ids = [\" web\"]\n[logout]\nlisten = \"127.0.0.1:1\"")
-        .refuses("5: issuers[0].logout.client_ids[0] begins or ends with a space");
+        .assert_rejected("5: issuers[0].logout.client_ids[0] begins or ends with a space");
 }
 
 #[test]
 fn clients_without_a_listener_give_a_warning() {
-    file(CLIENTS).warns("5: issuers[0].logout.client_ids is set, but there is no listener for logout tokens");
+    file(CLIENTS).assert_warning("5: issuers[0].logout.client_ids is set, but there is no listener for logout tokens");
     let on = format!("{CLIENTS}[logout]\nlisten = \"127.0.0.1:1\"\n");
     assert!(load(&on).warnings.is_empty());
 }
@@ -60,7 +61,7 @@ fn logout_listener_needs_its_own_port() {
     let with = |listen: &str| format!("{CLIENTS}[logout]\nlisten = \"{listen}\"\n");
     for (listen, other) in [("0.0.0.0:8400", "server.listen"), ("127.0.0.1:8500", "admin.listen")] {
         let token = [("AUTHMESH_ADMIN_TOKEN", "0123456789abcdef")];
-        file(&with(listen)).refuses_with(
+        file(&with(listen)).assert_rejected_with(
             &token,
             &format!("authmesh.toml:7: logout.listen is the same port as {other}"),
         );
@@ -76,6 +77,6 @@ fn logout_listener_needs_its_own_port() {
 #[test]
 fn logout_limits_are_checked() {
     for key in ["max_connections", "max_concurrent", "per_second", "burst"] {
-        file(&format!("[logout]\n{key} = 0")).refuses(&format!("5: logout.{key} is out of range"));
+        file(&format!("[logout]\n{key} = 0")).assert_rejected(&format!("5: logout.{key} is out of range"));
     }
 }

@@ -87,7 +87,7 @@ fn credentials_in_urls_are_refused_and_hidden() {
 
 #[test]
 fn redis_needs_a_shared_key_ring() {
-    file("[redis]\nurl = \"redis://127.0.0.1\"").refuses(
+    file("[redis]\nurl = \"redis://127.0.0.1\"").assert_rejected(
         "5: cluster.key_ring_file is missing: nodes that share a Redis need the same key ring. Create one with \
          `authmesh keyring generate FILE`",
     );
@@ -95,18 +95,19 @@ fn redis_needs_a_shared_key_ring() {
 
 #[test]
 fn redis_settings_without_effect_are_refused() {
-    setup("prefix = \"p\"\nusername = \"node\"").refuses("8: redis.username is set, but redis.url is not");
-    setup("url = []\npassword_file = \"password\"").refuses("8: redis.password_file is set, but redis.url is not");
+    setup("prefix = \"p\"\nusername = \"node\"").assert_rejected("8: redis.username is set, but redis.url is not");
+    setup("url = []\npassword_file = \"password\"")
+        .assert_rejected("8: redis.password_file is set, but redis.url is not");
     setup("url = \"redis://127.0.0.1\"\nca_file = \"pem\"")
-        .refuses("8: redis.ca_file is set, but redis.url does not use TLS");
+        .assert_rejected("8: redis.ca_file is set, but redis.url does not use TLS");
     setup("url = \"rediss://h\"\nclient_cert_file = \"pem\"")
-        .refuses("8: redis.client_cert_file is set, but redis.client_key_file is not");
+        .assert_rejected("8: redis.client_cert_file is set, but redis.client_key_file is not");
     setup("url = \"rediss://h\"\nclient_key_file = \"pem\"")
-        .refuses("8: redis.client_key_file is set, but redis.client_cert_file is not");
-    setup("url = [\"rediss://h\", \"redis://i\"]").refuses("7: redis.url mixes URLs with and without TLS");
+        .assert_rejected("8: redis.client_key_file is set, but redis.client_cert_file is not");
+    setup("url = [\"rediss://h\", \"redis://i\"]").assert_rejected("7: redis.url mixes URLs with and without TLS");
     setup("url = \"redis://127.0.0.1\"\npassword_file = \"ring\"")
-        .refuses("8: redis.password_file names a file that is empty");
-    setup("url = \"redis://127.0.0.1\"\nlog_entries = 127").refuses("8: redis.log_entries is out of range");
+        .assert_rejected("8: redis.password_file names a file that is empty");
+    setup("url = \"redis://127.0.0.1\"\nlog_entries = 127").assert_rejected("8: redis.log_entries is out of range");
 }
 
 #[test]
@@ -121,7 +122,8 @@ fn remote_redis_without_tls_gives_a_warning() {
         assert!(warnings.is_empty(), "{url}: {warnings:?}");
     }
     for host in ["redis.example.com", "10.0.0.7:6379", "localhost.example.com"] {
-        setup(&format!("url = \"redis://{host}\"")).warns("7: redis.url connects to another machine without TLS");
+        setup(&format!("url = \"redis://{host}\""))
+            .assert_warning("7: redis.url connects to another machine without TLS");
     }
     let danger = setup("url = \"rediss://h\"\n[danger]\nany_eviction_policy = true\n").warnings(&[]);
     assert!(danger[0].contains("Redis may evict revocations"), "{danger:?}");

@@ -9,10 +9,10 @@ fn route(more: &str) -> Setup {
 
 #[test]
 fn routes_are_checked() {
-    file("[[routes]]\nhost = \"a\"").refuses("4: routes[0].path is missing: set the prefix");
-    file("[[routes]]\npath = \"admin\"").refuses("5: routes[0].path does not begin with \"/\"");
+    file("[[routes]]\nhost = \"a\"").assert_rejected("4: routes[0].path is missing: set the prefix");
+    file("[[routes]]\npath = \"admin\"").assert_rejected("5: routes[0].path does not begin with \"/\"");
     route("access = \"publik\"")
-        .refuses("6: routes[0].access is not one of authenticated, public. Did you mean \"public\"?");
+        .assert_rejected("6: routes[0].access is not one of authenticated, public. Did you mean \"public\"?");
     for setting in [
         "scopes = [\"a\"]",
         "roles_any = [\"a\"]",
@@ -23,17 +23,17 @@ fn routes_are_checked() {
     ] {
         let key = setting.split(' ').next().unwrap();
         route(&format!("access = \"public\"\n{setting}"))
-            .refuses(&format!("7: routes[0].{key} has no effect on a public route"));
+            .assert_rejected(&format!("7: routes[0].{key} has no effect on a public route"));
     }
     route("sensitive = true\nwhen_blind = \"serve 1m\"")
-        .refuses("7: routes[0].when_blind contradicts sensitive = true");
+        .assert_rejected("7: routes[0].when_blind contradicts sensitive = true");
     route("when_blind = \"serve 5\"")
-        .refuses("6: routes[0].when_blind has a duration after \"serve\" that has no unit");
+        .assert_rejected("6: routes[0].when_blind has a duration after \"serve\" that has no unit");
     route("when_blind = \"serve 169h\"")
-        .refuses("6: routes[0].when_blind has a duration after \"serve\" that is more than the maximum, 168h");
-    route("when_blind = \"allow\"").refuses("6: routes[0].when_blind is neither");
+        .assert_rejected("6: routes[0].when_blind has a duration after \"serve\" that is more than the maximum, 168h");
+    route("when_blind = \"allow\"").assert_rejected("6: routes[0].when_blind is neither");
     route("audience = [\"orders-api\", \"x\"]")
-        .refuses("6: routes[0].audience[1] is not in the audience of any issuer");
+        .assert_rejected("6: routes[0].audience[1] is not in the audience of any issuer");
     let both = load("[[routes]]\npath = \"/\"\nsensitive = true\nwhen_blind = \"deny\"\naudience = \"orders-api\"\n");
     assert!(both.config.routes[0].sensitive);
 }
@@ -55,9 +55,9 @@ fn shares_are_numbers_with_or_without_quotes() {
     }
     for given in ["1.1", "2", "-0.1", "nan", "inf", "\"10 %\"", "\"NaN\"", "\"\""] {
         route(&format!("share = {given}"))
-            .refuses("6: routes[0].share is not a number from 0 to 1: write it as in 0.1");
+            .assert_rejected("6: routes[0].share is not a number from 0 to 1: write it as in 0.1");
     }
-    route("share = true").refuses("6: routes[0].share is true or false: use a number");
+    route("share = true").assert_rejected("6: routes[0].share is true or false: use a number");
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn routes_that_can_never_match_are_refused() {
     ] {
         let line = 6 + first.lines().count();
         let expected = format!("{line}: routes[1].path can never match, because routes[0] (line 5)");
-        file(&second(first, later)).refuses(&expected);
+        file(&second(first, later)).assert_rejected(&expected);
     }
     for (first, later) in [
         ("path = \"/admin\"", "path = \"/\""),
@@ -98,26 +98,27 @@ fn routes_that_can_never_match_are_refused() {
 #[test]
 fn conditions_of_other_matchers_are_refused() {
     for path in ["/users/:id", "/(a|b)"] {
-        file(&format!("[[routes]]\npath = \"{path}\"")).refuses("5: routes[0].path is a pattern");
+        file(&format!("[[routes]]\npath = \"{path}\"")).assert_rejected("5: routes[0].path is a pattern");
     }
-    route("host = \".example.com\"").refuses("6: routes[0].host stands for several hosts");
-    route("host = \"_\"").refuses("6: routes[0].host is not a real host name");
-    route("methods = \"GET|POST\"").refuses("6: routes[0].methods[0] has several methods in one string");
-    route("methods = [\"GETS\"]").refuses("6: routes[0].methods[0] is not a known HTTP method");
+    route("host = \".example.com\"").assert_rejected("6: routes[0].host stands for several hosts");
+    route("host = \"_\"").assert_rejected("6: routes[0].host is not a real host name");
+    route("methods = \"GET|POST\"").assert_rejected("6: routes[0].methods[0] has several methods in one string");
+    route("methods = [\"GETS\"]").assert_rejected("6: routes[0].methods[0] is not a known HTTP method");
 }
 
 #[test]
 fn max_age_without_effect_gives_a_warning() {
-    route("max_age = \"6m\"").warns("6: routes[0].max_age has no effect");
+    route("max_age = \"6m\"").assert_warning("6: routes[0].max_age has no effect");
 }
 
 #[test]
 fn followers_need_an_audience_only_if_they_name_one_or_may_sign_out() {
     let server = |settings: &str| file(&format!("[server]\n{settings}"));
     server("followers = [\"reads-the-stream\"]").loaded(&[]);
-    server("followers = [\"orders=unknown\"]").refuses("5: server.followers[0] has an audience that no issuer has");
+    server("followers = [\"orders=unknown\"]")
+        .assert_rejected("5: server.followers[0] has an audience that no issuer has");
     server("followers = [\"orders\"]\nfollowers_may_sign_out = [\"orders\"]")
-        .refuses("5: server.followers[0] has an audience that no issuer has");
+        .assert_rejected("5: server.followers[0] has an audience that no issuer has");
     server("followers_may_sign_out = [\"orders\"]")
-        .refuses("5: server.followers_may_sign_out[0] is not a name in server.followers");
+        .assert_rejected("5: server.followers_may_sign_out[0] is not a name in server.followers");
 }

@@ -10,10 +10,11 @@ fn with_tls(section: &str) -> Setup {
 
 #[test]
 fn an_incomplete_section_does_not_fall_back_to_plain_http() {
-    with_tls("cert_file = \"tls.pem\"").refuses("5: tls.cert_file is set without its private key");
-    with_tls("key_file = \"tls.pem\"").refuses("5: tls.key_file is set, but tls.cert_file is not");
-    with_tls("listeners = \"admin\"").refuses("5: tls.listeners is set, but tls.cert_file is not");
-    with_tls(&format!("{FILES}listeners = \"grpc\"")).refuses("7: tls.listeners[0] is not one of server, admin,");
+    with_tls("cert_file = \"tls.pem\"").assert_rejected("5: tls.cert_file is set without its private key");
+    with_tls("key_file = \"tls.pem\"").assert_rejected("5: tls.key_file is set, but tls.cert_file is not");
+    with_tls("listeners = \"admin\"").assert_rejected("5: tls.listeners is set, but tls.cert_file is not");
+    with_tls(&format!("{FILES}listeners = \"grpc\""))
+        .assert_rejected("7: tls.listeners[0] is not one of server, admin,");
 }
 
 #[test]

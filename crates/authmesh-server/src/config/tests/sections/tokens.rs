@@ -33,15 +33,15 @@ fn token_records_can_replace_issuers() {
 
 #[test]
 fn contradictions_are_refused() {
-    setup("listen = \"127.0.0.1:8400\"\n").refuses("9: tokens.listen is the same port as server.listen");
-    setup("prefix = \"Acme\"\n").refuses("9: tokens.prefix may contain only lower-case letters");
-    setup("algorithm = \"HS256\"\n").refuses("9: tokens.algorithm");
+    setup("listen = \"127.0.0.1:8400\"\n").assert_rejected("9: tokens.listen is the same port as server.listen");
+    setup("prefix = \"Acme\"\n").assert_rejected("9: tokens.prefix may contain only lower-case letters");
+    setup("algorithm = \"HS256\"\n").assert_rejected("9: tokens.algorithm");
     setup("[cluster]\nkey_ring_file = \"ring\"\n")
-        .refuses("6: tokens.key_ring_file has the same keys as cluster.key_ring_file");
+        .assert_rejected("6: tokens.key_ring_file has the same keys as cluster.key_ring_file");
     setup("[[issuers]]\nurl = \"https://auth.example.com\"\naudience = \"a\"\n")
-        .refuses("7: tokens.issuer is also issuers[1].url");
+        .assert_rejected("7: tokens.issuer is also issuers[1].url");
     file("[tokens]\nissuer = \"https://auth.example.com\"\n")
-        .refuses("5: tokens.issuer is set, but tokens.database is not");
+        .assert_rejected("5: tokens.issuer is set, but tokens.database is not");
     let found = file("[tokens]\ndatabase = \"sqlite:///t.db\"\n").problems(&[]);
     for (at, missing) in ["key_ring_file", "issuer", "audience"].iter().enumerate() {
         assert!(
