@@ -106,11 +106,11 @@ async fn tokens_verify_with_the_published_keys() {
     let set = jwks(&issuer).await;
     assert_eq!(set.keys.len(), 3);
     for alg in DevAlg::ALL {
-        let answer = post(&issuer, "/token", &format!("alg={}", alg.name())).await;
-        assert_eq!(answer.status, StatusCode::OK, "{}", answer.body);
-        assert!(verifies(&answer.body, &set), "{alg:?}");
+        let response = post(&issuer, "/token", &format!("alg={}", alg.name())).await;
+        assert_eq!(response.status, StatusCode::OK, "{}", response.body);
+        assert!(verifies(&response.body, &set), "{alg:?}");
 
-        let (message, signature) = answer.body.rsplit_once('.').unwrap();
+        let (message, signature) = response.body.rsplit_once('.').unwrap();
         assert!(
             !verifies(&format!("{message}x.{signature}"), &set),
             "{alg:?}: changes must be detected"
@@ -230,11 +230,16 @@ async fn invalid_fields_are_named_without_their_values() {
         ("role=secret", "role is not a field"),
         ("a%0Ab=secret", "a\\nb is not a field"),
     ] {
-        let answer = post(&issuer, "/token", form).await;
-        assert_eq!(answer.status, StatusCode::BAD_REQUEST, "{form}");
-        assert!(answer.headers[CONTENT_TYPE].to_str().unwrap().starts_with("text/plain"));
-        assert!(answer.body.starts_with(field), "{form}: {}", answer.body);
-        assert!(!answer.body.contains("secret"), "{form}: {}", answer.body);
+        let response = post(&issuer, "/token", form).await;
+        assert_eq!(response.status, StatusCode::BAD_REQUEST, "{form}");
+        assert!(
+            response.headers[CONTENT_TYPE]
+                .to_str()
+                .unwrap()
+                .starts_with("text/plain")
+        );
+        assert!(response.body.starts_with(field), "{form}: {}", response.body);
+        assert!(!response.body.contains("secret"), "{form}: {}", response.body);
     }
     assert_eq!(post(&issuer, "/token", "ttl=86400").await.status, StatusCode::OK);
 }
@@ -263,11 +268,11 @@ async fn json_is_returned_if_accepted() {
     assert_eq!(plain.headers["cache-control"], "no-store");
 
     let request = Request::post("/token").header(ACCEPT, "text/html, application/json;q=0.9");
-    let answer = send(&issuer, request.body(Body::empty()).unwrap()).await;
-    let body: HashMap<String, Value> = serde_json::from_str(&answer.body).unwrap();
+    let response = send(&issuer, request.body(Body::empty()).unwrap()).await;
+    let body: HashMap<String, Value> = serde_json::from_str(&response.body).unwrap();
     assert_eq!(body["token_type"], "Bearer");
     assert_eq!(body["expires_in"], 3_600);
-    assert_eq!(answer.headers["cache-control"], "no-store");
+    assert_eq!(response.headers["cache-control"], "no-store");
     assert!(verifies(body["access_token"].as_str().unwrap(), &jwks(&issuer).await));
 }
 
@@ -278,9 +283,9 @@ async fn rotation_replaces_all_keys() {
     let old_token = issuer.issue(&DevClaims::default(), DevAlg::Es256).unwrap();
     let old_set = get(&issuer, "/jwks").await;
 
-    let answer = post(&issuer, "/rotate", "").await;
-    assert_eq!(answer.status, StatusCode::OK);
-    let new_kids: Vec<_> = answer.body.lines().map(str::to_owned).collect();
+    let response = post(&issuer, "/rotate", "").await;
+    assert_eq!(response.status, StatusCode::OK);
+    let new_kids: Vec<_> = response.body.lines().map(str::to_owned).collect();
     assert_eq!(new_kids, issuer.kids());
     for kid in &old_kids {
         assert!(!new_kids.contains(kid), "{kid} is still in use");

@@ -85,18 +85,18 @@ mod tests {
         let app = Router::new()
             .fallback(|| async { "answered" })
             .layer(from_fn_with_state(startup.clone(), while_starting));
-        let ask = async |path: &str| {
+        let status_of = async |path: &str| {
             let request = Request::get(path).body(Body::empty()).unwrap();
             app.clone().oneshot(request).await.unwrap().status().as_u16()
         };
-        assert_eq!([ask("/livez").await, ask("/metrics").await], [200, 200]);
-        let mut question = pin!(ask("/verify"));
-        let waits = poll_fn(|context| Poll::Ready(question.as_mut().poll(context).is_pending())).await;
+        assert_eq!([status_of("/livez").await, status_of("/metrics").await], [200, 200]);
+        let mut waiting_request = pin!(status_of("/verify"));
+        let waits = poll_fn(|context| Poll::Ready(waiting_request.as_mut().poll(context).is_pending())).await;
         assert!(waits, "an answer without the revocations");
         startup.serving.cancel();
-        assert_eq!(question.await, 200);
-        assert_eq!(ask("/readyz").await, 503, "the keys are not there yet");
+        assert_eq!(waiting_request.await, 200);
+        assert_eq!(status_of("/readyz").await, 503, "the keys are not there yet");
         startup.ended.cancel();
-        assert_eq!(ask("/readyz").await, 200);
+        assert_eq!(status_of("/readyz").await, 200);
     }
 }

@@ -72,8 +72,8 @@ async fn sign_in(router: &Router, credential: &str) -> Option<[(&'static str, St
     let page = ("x-authmesh-page", "1".to_owned());
     let request = Request::post("/v1/session").header(page.0, &page.1);
     let body = Body::from(json!({ "credential": credential }).to_string());
-    let answer = router.clone().oneshot(request.body(body).unwrap()).await.unwrap();
-    let cookie = answer.headers().get("set-cookie")?.to_str().unwrap().to_owned();
+    let response = router.clone().oneshot(request.body(body).unwrap()).await.unwrap();
+    let cookie = response.headers().get("set-cookie")?.to_str().unwrap().to_owned();
     Some([("cookie", cookie.split(';').next().unwrap().to_owned()), page])
 }
 
@@ -102,8 +102,8 @@ async fn a_removed_operator_loses_all_rights() {
     assert_eq!(all().await, [200, 401, 401, 401]);
 
     let trouble = async || {
-        let answer = call(&router, "GET", "/v1/health", &ann, "").await;
-        json_body(answer).await["files"][0]["trouble"].clone()
+        let response = call(&router, "GET", "/v1/health", &ann, "").await;
+        json_body(response).await["files"][0]["trouble"].clone()
     };
     assert_eq!(trouble().await, Value::Null);
     operators
@@ -166,8 +166,9 @@ pub(super) async fn issuer_with_private_authority() -> String {
                 continue;
             };
             let _ = stream.read(&mut [0; 4096]).await;
-            let answer = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 11\r\n\r\n{\"keys\":[]}";
-            let _ = stream.write_all(answer.as_bytes()).await;
+            let response =
+                "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 11\r\n\r\n{\"keys\":[]}";
+            let _ = stream.write_all(response.as_bytes()).await;
             let _ = stream.shutdown().await;
         }
     });

@@ -112,7 +112,7 @@ impl World {
 
     /// The status for a request that a proxy describes with all its parts.
     async fn code_for(&self, token: Option<&str>, method: &str, host: &str, uri: &str) -> u16 {
-        self.code(token, &complete(method, host, uri)).await
+        self.code(token, &proxy_headers(method, host, uri)).await
     }
 
     async fn metrics(&self) -> String {
@@ -188,7 +188,7 @@ async fn verify(forward: &Router, token: Option<&str>, headers: &[(&str, &str)])
 }
 
 /// The headers of a proxy that sends all parts of the request.
-fn complete<'a>(method: &'a str, host: &'a str, uri: &'a str) -> [(&'static str, &'a str); 3] {
+fn proxy_headers<'a>(method: &'a str, host: &'a str, uri: &'a str) -> [(&'static str, &'a str); 3] {
     [
         ("X-Forwarded-Method", method),
         ("X-Forwarded-Host", host),

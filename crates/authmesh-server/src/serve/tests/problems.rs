@@ -51,7 +51,7 @@ struct Conditions {
     is_collector_down: bool,
     clock_lead_seconds: u64,
     is_jwks_down: bool,
-    has_discovery_a_slash: bool,
+    has_trailing_slash_in_discovery: bool,
     introspection: Response,
     rechecks: Response,
 }
@@ -102,7 +102,7 @@ const CASES: &[Case] = &[
     ("keys_missing", "no route", Traffic::NoneSinceStart, |c| c.is_jwks_down = true),
     ("keys_refresh_failing", "trusted for another", Traffic::KeyRefreshes, |c| c.is_jwks_down = true),
     ("key_store_failing", "no route", Traffic::NoneSinceStart, |c| c.is_key_store_down = true),
-    ("issuer_mismatch", "discovery document", Traffic::NoneSinceStart, |c| c.has_discovery_a_slash = true),
+    ("issuer_mismatch", "discovery document", Traffic::NoneSinceStart, |c| c.has_trailing_slash_in_discovery = true),
     ("credentials_rejected", "no route", Traffic::NoneSinceStart, |c| c.rechecks = Response::Fails(UpstreamFault::Configuration)),
     ("provider_failing", "no route", Traffic::NoneSinceStart, |c| c.introspection = Response::Fails(UpstreamFault::Unreachable)),
     // Anyone can cause these two with invalid tokens.
@@ -145,7 +145,10 @@ impl KeySource for Mock<FixedKeys> {
     }
 
     fn other_issuer_name(&self) -> Option<String> {
-        self.0.lock().has_discovery_a_slash.then(|| "the same/".to_owned())
+        self.0
+            .lock()
+            .has_trailing_slash_in_discovery
+            .then(|| "the same/".to_owned())
     }
 }
 
@@ -273,7 +276,7 @@ impl Destination for Mock<()> {
 }
 
 /// The surroundings of a node and of a second member of its cluster.
-struct Surroundings {
+struct Environment {
     conditions: Arc<Mutex<Conditions>>,
     started: (Instant, Unix),
     redis: Arc<Cluster>,
@@ -283,7 +286,7 @@ struct Surroundings {
     tls_key: KeyPair,
 }
 
-impl Surroundings {
+impl Environment {
     fn new() -> Self {
         // The nodes' clocks start ahead of the issuer's, so that every token needs a recheck.
         let (started, hub) = ((Instant::now(), now() + 300), Hub::new());
@@ -356,7 +359,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    async fn start(around: &Surroundings) -> Self {
+    async fn start(environment: &Environment) -> Self {
         let bind = async || tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         // `doctor` fetches the JWKS itself.
         let issuer_listener = bind().await;
@@ -371,26 +374,26 @@ impl Fixture {
             fetch_jwks(&issuer).await,
         );
         let ring = || KeyRing::new([1; 32], [[2; 32]]).unwrap();
-        let redis = || Arc::clone(&around.redis);
+        let redis = || Arc::clone(&environment.redis);
         let builder = |name, index: usize| {
             let builder = AuthMesh::builder().name(name).key_ring(ring());
             builder
-                .join_through(Arc::new(around.mock(redis())), redis(), redis(), redis())
-                .gossip(Arc::clone(&around.gossip[index]) as _)
+                .join_through(Arc::new(environment.mock(redis())), redis(), redis(), redis())
+                .gossip(Arc::clone(&environment.gossip[index]) as _)
         };
         let (rules, keys) = (Rules::for_audiences(["dev-api"]), || FixedKeys::new(jwks.clone()));
         let mut recheck_rules = UpstreamRules::recheck_every(RECHECK_LIFETIME);
         // The rechecks of a single token fall behind long before they open the circuit breaker.
         recheck_rules.failures = 20;
-        let provider = |select: SelectResponse| Arc::new(around.mock(select));
-        let table = Table::new(around.mock(MemoryStore::default())).ring(ring());
-        let table = table.clock(Arc::new(Mock(Arc::default(), around.started)));
+        let provider = |select: SelectResponse| Arc::new(environment.mock(select));
+        let table = Table::new(environment.mock(MemoryStore::default())).ring(ring());
+        let table = table.clock(Arc::new(Mock(Arc::default(), environment.started)));
         let mesh = builder("a", 0)
-            .clock(Arc::new(around.mock(around.started)))
+            .clock(Arc::new(environment.mock(environment.started)))
             .mark_cap(10)
-            .publish_keys(Arc::new(around.mock(())))
-            .snapshot(around.path("state/marks"))
-            .issuer(issuer_url, Arc::new(around.mock(keys())), rules.clone())
+            .publish_keys(Arc::new(environment.mock(())))
+            .snapshot(environment.path("state/marks"))
+            .issuer(issuer_url, Arc::new(environment.mock(keys())), rules.clone())
             .recheck(issuer_url, provider(|c| c.rechecks), recheck_rules)
             .upstream(
                 PARTNER,
@@ -401,12 +404,16 @@ impl Fixture {
             .meter(metrics.meter());
         let mesh = mesh.start().await.unwrap();
         let member = builder("b", 1)
-            .clock(Arc::new(Mock(Arc::default(), around.started)))
+            .clock(Arc::new(Mock(Arc::default(), environment.started)))
             .issuer("https://other.test", Arc::new(keys()), rules);
         let (member, tokens) = (member.start().await.unwrap(), table.on(&mesh).await.unwrap());
-        let password_file = WatchedFile::new("redis.password_file", around.path("password"), "password", (), |path| {
-            read_password(path).map(drop)
-        });
+        let password_file = WatchedFile::new(
+            "redis.password_file",
+            environment.path("password"),
+            "password",
+            (),
+            |path| read_password(path).map(drop),
+        );
         files.watch(password_file, |()| Ok(()));
 
         let (forward_listener, admin_listener) = (bind().await, bind().await);
@@ -415,7 +422,7 @@ impl Fixture {
             "admin.listen = \"{address}\"\ndanger.allow_http = true\n\
              [[issuers]]\nurl = \"{issuer_url}\"\naudience = \"x\"\n"
         );
-        std::fs::write(around.path("authmesh.toml"), config).unwrap();
+        std::fs::write(environment.path("authmesh.toml"), config).unwrap();
         let settings = ForwardSettings::for_dev(&mesh, &[]);
         let node = Node {
             sign_out: SignOutService::new(mesh, Some(tokens.clone()), Providers::default()),
@@ -427,22 +434,22 @@ impl Fixture {
             admin: admin_router(node.sign_out.clone(), admin_access(CREDENTIAL), files.clone()),
             node: RunningNode::start(node, sockets, settings.unwrap(), Limits::default()),
             admin_url: format!("http://{address}"),
-            config_file: around.path("authmesh.toml").display().to_string(),
+            config_file: environment.path("authmesh.toml").display().to_string(),
             token: issuer.issue(&DevClaims::default(), DevAlg::Es256).unwrap(),
             issuer,
             member,
             tokens,
             metrics,
             files,
-            conditions: Arc::clone(&around.conditions),
+            conditions: Arc::clone(&environment.conditions),
             lines: LineQueue::default(),
             exporters: Arc::new(Exporters::none()),
         }
     }
 
     /// Starts the part of the server that has problems of this kind. Its threads and waits would slow down other cases.
-    async fn start_part(&mut self, around: &Surroundings, kind: &'static ProblemKind) {
-        let (mesh, path) = (self.node.mesh.clone(), around.path("watched.toml"));
+    async fn start_part(&mut self, environment: &Environment, kind: &'static ProblemKind) {
+        let (mesh, path) = (self.node.mesh.clone(), environment.path("watched.toml"));
         let started_with = Config::load(Some(&path), std::iter::empty()).unwrap();
         match kind.name {
             "restart_needed" => {
@@ -459,7 +466,7 @@ impl Fixture {
                 Arc::new(certificate.unwrap()).watch(&self.files, &mesh);
             }
             "audit_file_failing" | "log_lines_dropped" => {
-                let (lines, destination) = (self.lines.clone(), around.mock(()));
+                let (lines, destination) = (self.lines.clone(), environment.mock(()));
                 std::thread::spawn(move || lines.write_to(destination));
                 watch_queue(&mesh, self.files.stop_token(), kind, self.lines.clone());
             }
@@ -569,7 +576,7 @@ impl Fixture {
 }
 
 async fn check(kind: &'static ProblemKind, (name, cause, traffic, fault): Case, log: &CapturedLog) {
-    let around = Surroundings::new();
+    let environment = Environment::new();
     let is_since_start = [
         Traffic::NoneSinceStart,
         Traffic::OpaqueSinceStart,
@@ -577,10 +584,10 @@ async fn check(kind: &'static ProblemKind, (name, cause, traffic, fault): Case, 
     ]
     .contains(&traffic);
     if is_since_start {
-        around.change(fault);
+        environment.change(fault);
     }
-    let mut fixture = Fixture::start(&around).await;
-    fixture.start_part(&around, kind).await;
+    let mut fixture = Fixture::start(&environment).await;
+    fixture.start_part(&environment, kind).await;
     // Waiting for the log shows that the node finds the problem without being asked.
     let until_logged = async |traffic, level: &[&str], part: &str| {
         let is_match = |line: &String| line.contains(part) && level.iter().any(|level| line.contains(level));
@@ -596,14 +603,14 @@ async fn check(kind: &'static ProblemKind, (name, cause, traffic, fault): Case, 
     sleep(Duration::from_secs(5)).await;
     if !is_since_start {
         assert_eq!(log.with("problem="), Vec::<String>::new(), "a healthy start");
-        around.change(fault);
+        environment.change(fault);
     }
     until_logged(traffic, &[" WARN ", " ERROR "], cause).await;
     // The second member has the same problems with Redis and gossip, and may have logged them first.
     sleep(Duration::from_secs(2)).await;
     assert_eq!(fixture.views(kind, cause).await, [true; 6], "{name}:\n{}", log.text());
 
-    around.change(|_| {});
+    environment.change(|_| {});
     until_logged(traffic, &[" INFO "], "").await;
     for step in 0..1000 {
         if fixture.node.mesh.health().problems.is_empty() {

@@ -18,11 +18,11 @@ struct Fixture {
 
 impl Fixture {
     async fn open() -> Self {
-        Self::beside(|builder| builder).await
+        Self::with_builder(|builder| builder).await
     }
 
     /// A node that has token records, and what `more` adds.
-    async fn beside(more: impl FnOnce(Builder) -> Builder) -> Self {
+    async fn with_builder(more: impl FnOnce(Builder) -> Builder) -> Self {
         let table = Table::new(MemoryStore::default()).ring(KeyRing::new([1; 32], [[2; 32]]).unwrap());
         let mesh = AuthMesh::builder().tokens(&table, ISSUER, "orders-api");
         let mesh = more(mesh).start().await.unwrap();
@@ -39,9 +39,9 @@ impl Fixture {
 
     async fn key(&self, scopes: &[&str]) -> String {
         let order = json!({ "kind": "api-key", "owner": "a-service", "scopes": scopes });
-        let (status, made) = send(&self.operators, "POST", "/v1/tokens", order.to_string()).await;
-        assert_eq!(status, 201, "{made}");
-        made["value"].as_str().unwrap().to_owned()
+        let (status, created) = send(&self.operators, "POST", "/v1/tokens", order.to_string()).await;
+        assert_eq!(status, 201, "{created}");
+        created["value"].as_str().unwrap().to_owned()
     }
 
     async fn call(&self, key: &str, method: &str, path: &str, body: &Value) -> (u16, Value) {
@@ -58,7 +58,7 @@ impl Fixture {
 }
 
 /// What a schema of the document describes.
-fn described(document: &Value, schema: &str) -> Value {
+fn schema_fields(document: &Value, schema: &str) -> Value {
     document["components"]["schemas"][schema]["properties"].clone()
 }
 
@@ -143,10 +143,10 @@ async fn only_operators_give_power_over_tokens() {
         assert_eq!(call(credential, "/v1/tokens", &order).await, 401);
     }
     // No one can end the keys that sign.
-    let ender = apis.key(&["tokens:end"]).await;
+    let revoker = apis.key(&["tokens:end"]).await;
     for query in ["", "&kind=signing-key"] {
         let path = format!("/v1/tokens?owner={ISSUER}{query}");
-        assert_eq!(apis.call(&ender, "DELETE", &path, &json!({})).await.0, 400, "{path}");
+        assert_eq!(apis.call(&revoker, "DELETE", &path, &json!({})).await.0, 400, "{path}");
     }
     apis.mesh.shutdown().await;
 }
@@ -331,7 +331,7 @@ async fn the_document_describes_the_api() {
     let access = json!({ "audience": "orders-api" });
     let order = json!({ "kind": "session", "owner": "a", "scopes": ["x"], "label": "x", "data": 1, "access": access });
     let (_, session) = apis.call(&key, "POST", "/v1/tokens", &order).await;
-    let record = described(&document, "Record");
+    let record = schema_fields(&document, "Record");
     let issued = BTreeSet::from(["value", "access_token", "expires_in"]);
     assert_eq!(names(&session), &names(&record) | &issued);
     for (path, methods) in document["paths"].as_object().unwrap() {
@@ -343,9 +343,9 @@ async fn the_document_describes_the_api() {
                 let detail = problem["detail"].as_str().unwrap();
                 assert!(!detail.contains("unknown field"), "{method} {path}: {problem}");
             }
-            let (status, answer) = apis.call(&key, &method.to_uppercase(), path, &json!(1)).await;
+            let (status, response) = apis.call(&key, &method.to_uppercase(), path, &json!(1)).await;
             assert!(
-                status != 405 && !answer["type"].to_string().contains("/not-found"),
+                status != 405 && !response["type"].to_string().contains("/not-found"),
                 "{method} {path}"
             );
             assert!(
@@ -400,7 +400,7 @@ async fn requests_without_an_issuer_are_for_the_identity_provider() {
 
     let provider = DevIssuer::with_shared_keys(super::ISSUER);
     let keys = Arc::new(FixedKeys::new(fetch_jwks(&provider).await));
-    let apis = Fixture::beside(|builder| {
+    let apis = Fixture::with_builder(|builder| {
         builder.issuer(super::ISSUER, keys, authmesh_core::Rules::for_audiences(["dev-api"]))
     });
     let apis = apis.await;

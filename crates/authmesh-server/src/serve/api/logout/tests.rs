@@ -18,7 +18,7 @@ const ISSUER: &str = "https://login.example.com";
 const FORM: &str = "application/x-www-form-urlencoded";
 const EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
 
-const AMPLE: Budget = Budget {
+const LARGE_BUDGET: Budget = Budget {
     connections: 8,
     concurrent: 8,
     per_second: 1000,
@@ -108,16 +108,16 @@ impl LogoutFixture {
         let response = self.app.clone().oneshot(request).await.unwrap();
         let (parts, body) = response.into_parts();
         let body = body.collect().await.unwrap().to_bytes();
-        let answer = LogoutResponse {
+        let response = LogoutResponse {
             status: parts.status.as_u16(),
             headers: parts.headers,
             body: serde_json::from_slice(&body).unwrap_or(Value::Null),
         };
-        assert_eq!(answer.headers[CACHE_CONTROL], "no-store", "{}", answer.body);
-        if answer.status != 200 {
-            assert!(answer.body["error"].is_string() && answer.body["error_description"].is_string());
+        assert_eq!(response.headers[CACHE_CONTROL], "no-store", "{}", response.body);
+        if response.status != 200 {
+            assert!(response.body["error"].is_string() && response.body["error_description"].is_string());
         }
-        answer
+        response
     }
 
     async fn post(&self, body: impl Into<HttpBody>) -> LogoutResponse {
@@ -145,13 +145,13 @@ impl hyper::body::Body for StalledBody {
 
 #[tokio::test]
 async fn logout_tokens_are_idempotent() {
-    let world = LogoutFixture::new(AMPLE).await;
+    let world = LogoutFixture::new(LARGE_BUDGET).await;
     let (own, other) = (world.access_token("s1"), world.access_token("s2"));
     world.mesh.verifier().verify(&own).await.unwrap();
     let token = world.logout_token("s1");
     for _ in 0..2 {
-        let answer = world.log_out(&token).await;
-        assert_eq!((answer.status, &answer.body), (200, &Value::Null));
+        let response = world.log_out(&token).await;
+        assert_eq!((response.status, &response.body), (200, &Value::Null));
     }
     // Unknown parameters are ignored (section 2.5).
     assert_eq!(world.post(format!("x=1&logout_token={token}&y")).await.status, 200);
@@ -167,7 +167,7 @@ async fn logout_tokens_are_idempotent() {
 
 #[tokio::test]
 async fn invalid_logout_requests_are_refused() {
-    let world = LogoutFixture::new(AMPLE).await;
+    let world = LogoutFixture::new(LARGE_BUDGET).await;
     let token = world.logout_token("s1");
     let form = |body: String| (Some(FORM), body);
     for (content, body) in [
@@ -182,13 +182,13 @@ async fn invalid_logout_requests_are_refused() {
         (Some("text/plain"), format!("logout_token={token}")),
         (Some("application/json"), json!({ "logout_token": token }).to_string()),
     ] {
-        let answer = world.send(Method::POST, PATH, content, body.clone()).await;
+        let response = world.send(Method::POST, PATH, content, body.clone()).await;
         assert_eq!(
-            (answer.status, &answer.body["error"]),
+            (response.status, &response.body["error"]),
             (400, &json!("invalid_request")),
             "{body}"
         );
-        let described = answer.body["error_description"].as_str().unwrap();
+        let described = response.body["error_description"].as_str().unwrap();
         assert!(!described.contains(&token), "{described}");
     }
     // Queries appear in logs, so tokens there are refused.
@@ -199,7 +199,7 @@ async fn invalid_logout_requests_are_refused() {
 
 #[tokio::test]
 async fn only_the_logout_path_exists() {
-    let world = LogoutFixture::new(AMPLE).await;
+    let world = LogoutFixture::new(LARGE_BUDGET).await;
     for path in [
         "/",
         "/verify",
@@ -215,15 +215,15 @@ async fn only_the_logout_path_exists() {
         );
     }
     for method in [Method::GET, Method::PUT, Method::DELETE, Method::OPTIONS] {
-        let answer = world.send(method, PATH, None, "").await;
-        assert_eq!(answer.status, 405);
-        assert_eq!(answer.headers[ALLOW], "POST");
+        let response = world.send(method, PATH, None, "").await;
+        assert_eq!(response.status, 405);
+        assert_eq!(response.headers[ALLOW], "POST");
     }
 }
 
 #[tokio::test]
 async fn long_bodies_are_refused() {
-    let world = LogoutFixture::new(AMPLE).await;
+    let world = LogoutFixture::new(LARGE_BUDGET).await;
     let with = |bytes: usize| format!("logout_token={}", "x".repeat(bytes - "logout_token=".len()));
     assert_eq!(world.post(with(BODY_LIMIT)).await.status, 400);
     assert_eq!(world.post(with(BODY_LIMIT + 1)).await.status, 413);
@@ -231,7 +231,11 @@ async fn long_bodies_are_refused() {
 
 #[tokio::test]
 async fn missing_bodies_time_out_and_free_their_slot() {
-    let world = LogoutFixture::new(Budget { concurrent: 1, ..AMPLE }).await;
+    let world = LogoutFixture::new(Budget {
+        concurrent: 1,
+        ..LARGE_BUDGET
+    })
+    .await;
     assert_eq!(world.post(HttpBody::new(StalledBody)).await.status, 408);
     assert_eq!(world.log_out(&world.logout_token("s1")).await.status, 200);
 }
@@ -241,16 +245,16 @@ async fn requests_beyond_the_budget_get_429() {
     let budget = Budget {
         per_second: 1,
         burst: 2,
-        ..AMPLE
+        ..LARGE_BUDGET
     };
     let world = LogoutFixture::new(budget).await;
     let token = world.logout_token("s1");
     // Invalid requests count, too.
     assert_eq!(world.log_out("garbage").await.status, 400);
     assert_eq!(world.log_out(&token).await.status, 200);
-    let answer = world.log_out(&token).await;
+    let response = world.log_out(&token).await;
     assert_eq!(
-        (answer.status, answer.headers[RETRY_AFTER].to_str().unwrap()),
+        (response.status, response.headers[RETRY_AFTER].to_str().unwrap()),
         (429, "1")
     );
     // Requests with a wrong method are not counted.
@@ -259,18 +263,18 @@ async fn requests_beyond_the_budget_get_429() {
 
 #[tokio::test]
 async fn logout_gets_503_while_the_log_is_unavailable() {
-    let world = LogoutFixture::new(AMPLE).await;
+    let world = LogoutFixture::new(LARGE_BUDGET).await;
     let own = world.access_token("s1");
     world.mesh.verifier().verify(&own).await.unwrap();
     let token = world.logout_token("s1");
     world.cluster.set_up(false);
     for _ in 0..2 {
-        let answer = world.log_out(&token).await;
+        let response = world.log_out(&token).await;
         assert_eq!(
-            (answer.status, &answer.body["error"]),
+            (response.status, &response.body["error"]),
             (503, &json!("temporarily_unavailable"))
         );
-        assert_eq!(answer.headers[RETRY_AFTER], "1");
+        assert_eq!(response.headers[RETRY_AFTER], "1");
     }
     // The logout is in force on this node anyway.
     let refused = world.mesh.verifier().verify(&own).await.unwrap_err();
@@ -287,9 +291,9 @@ async fn logout_gets_503_while_the_log_is_unavailable() {
 
 #[tokio::test]
 async fn logout_gets_503_while_keys_are_unavailable() {
-    let world = LogoutFixture::with(AMPLE, false).await;
-    let answer = world.log_out(&world.logout_token("s1")).await;
-    assert_eq!(answer.status, 503);
-    assert!(answer.headers[RETRY_AFTER].to_str().unwrap().parse::<u64>().unwrap() >= 1);
+    let world = LogoutFixture::with(LARGE_BUDGET, false).await;
+    let response = world.log_out(&world.logout_token("s1")).await;
+    assert_eq!(response.status, 503);
+    assert!(response.headers[RETRY_AFTER].to_str().unwrap().parse::<u64>().unwrap() >= 1);
     assert_eq!((world.source.fetches() > 0, world.mesh.stats().marks), (true, 0));
 }

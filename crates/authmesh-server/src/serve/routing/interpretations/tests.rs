@@ -18,7 +18,7 @@ fn rule(path: &[u8]) -> usize {
 }
 
 /// The result of all interpretations.
-fn agree<T: PartialEq>(path: &str, evaluate: impl Fn(&[u8]) -> T) -> Result<T, &'static str> {
+fn common_result<T: PartialEq>(path: &str, evaluate: impl Fn(&[u8]) -> T) -> Result<T, &'static str> {
     let mut all = results(path, evaluate)?;
     let last = all.pop().unwrap();
     if all.is_empty() { Ok(last) } else { Err("several") }
@@ -70,7 +70,7 @@ fn ordinary_paths_match_one_rule() {
         ("/public/./a/../logo.png", 1),
         ("/orders//7", 3),
     ] {
-        assert_eq!(agree(path, rule), Ok(expected), "{path}");
+        assert_eq!(common_result(path, rule), Ok(expected), "{path}");
     }
 }
 
@@ -109,13 +109,13 @@ fn ambiguous_paths_are_refused() {
         "/public/%C0%AE%c0%ae/admin",
         "/public%E0%80%AF..%e0%80%afadmin",
     ] {
-        assert_eq!(agree(path, rule), Err(AMBIGUOUS), "{path}");
+        assert_eq!(common_result(path, rule), Err(AMBIGUOUS), "{path}");
     }
 }
 
 #[test]
 fn malicious_paths_are_refused_quickly() {
-    let begun = Instant::now();
+    let started = Instant::now();
     for part in [
         "/..;/%2F",
         "%2F..%5C",
@@ -128,18 +128,18 @@ fn malicious_paths_are_refused_quickly() {
         for length in [100, 1_000, 60_000] {
             let path = format!("/{}", part.repeat(length / part.len()));
             let evaluated = Cell::new(0);
-            let _ = agree(&path, |interpretation| {
+            let _ = common_result(&path, |interpretation| {
                 evaluated.set(evaluated.get() + interpretation.len());
             });
             assert!(evaluated.get() <= MAX_TOTAL_BYTES + path.len(), "{part}");
         }
     }
     // With exponential effort, this would not finish.
-    assert!(begun.elapsed() < Duration::from_secs(20));
+    assert!(started.elapsed() < Duration::from_secs(20));
 }
 
 /// Decodes every escape once, except for the given characters.
-fn percent(path: &str, except: &str) -> String {
+fn decode_except(path: &str, except: &str) -> String {
     let Some((before, rest)) = path.split_once('%') else {
         return path.to_owned();
     };
@@ -147,23 +147,31 @@ fn percent(path: &str, except: &str) -> String {
         .get(..2)
         .filter(|code| code.bytes().all(|digit| digit.is_ascii_hexdigit()));
     match code.map(|code| char::from(u8::from_str_radix(code, 16).unwrap())) {
-        Some(c) if !except.contains(c) => format!("{before}{c}{}", percent(&rest[2..], except)),
-        Some(_) => format!("{before}%{}{}", &rest[..2].to_uppercase(), percent(&rest[2..], except)),
-        None => format!("{before}%{}", percent(rest, except)),
+        Some(c) if !except.contains(c) => format!("{before}{c}{}", decode_except(&rest[2..], except)),
+        Some(_) => format!(
+            "{before}%{}{}",
+            &rest[..2].to_uppercase(),
+            decode_except(&rest[2..], except)
+        ),
+        None => format!("{before}%{}", decode_except(rest, except)),
     }
 }
 
-fn parameters_off(path: &str) -> String {
+fn strip_parameters(path: &str) -> String {
     let segments = path.split('/').map(|segment| segment.split(';').next().unwrap());
     segments.collect::<Vec<_>>().join("/")
 }
 
-fn one_slash(path: &str) -> String {
+fn collapse_slashes(path: &str) -> String {
     let shorter = path.replace("//", "/");
-    if shorter == path { shorter } else { one_slash(&shorter) }
+    if shorter == path {
+        shorter
+    } else {
+        collapse_slashes(&shorter)
+    }
 }
 
-fn dots(path: &str) -> String {
+fn resolve_dots(path: &str) -> String {
     let mut out: Vec<&str> = Vec::new();
     for segment in path.split('/').skip(1) {
         match segment {
@@ -183,26 +191,39 @@ fn dots(path: &str) -> String {
 type ServerModel = (&'static str, fn(&str) -> String);
 
 const SERVERS: &[ServerModel] = &[
-    ("Tomcat", |path| dots(&one_slash(&percent(&parameters_off(path), "")))),
+    ("Tomcat", |path| {
+        resolve_dots(&collapse_slashes(&decode_except(&strip_parameters(path), "")))
+    }),
     ("Tomcat, encodedSolidusHandling=passthrough", |path| {
-        dots(&one_slash(&percent(&parameters_off(path), "/")))
+        resolve_dots(&collapse_slashes(&decode_except(&strip_parameters(path), "/")))
     }),
     ("Tomcat, ALLOW_BACKSLASH", |path| {
-        dots(&one_slash(&percent(&parameters_off(path), "").replace('\\', "/")))
+        resolve_dots(&collapse_slashes(
+            &decode_except(&strip_parameters(path), "").replace('\\', "/"),
+        ))
     }),
-    ("Jetty", |path| dots(&percent(&parameters_off(path), ""))),
-    ("nginx", |path| dots(&one_slash(&percent(path, "")))),
-    ("nginx, merge_slashes off", |path| dots(&percent(path, ""))),
-    ("IIS", |path| dots(&one_slash(&percent(path, "").replace('\\', "/")))),
-    ("Kestrel", |path| dots(&percent(path, "/"))),
-    ("a framework that matches the raw path", |path| percent(path, "")),
+    ("Jetty", |path| {
+        resolve_dots(&decode_except(&strip_parameters(path), ""))
+    }),
+    ("nginx", |path| {
+        resolve_dots(&collapse_slashes(&decode_except(path, "")))
+    }),
+    ("nginx, merge_slashes off", |path| {
+        resolve_dots(&decode_except(path, ""))
+    }),
+    ("IIS", |path| {
+        resolve_dots(&collapse_slashes(&decode_except(path, "").replace('\\', "/")))
+    }),
+    ("Kestrel", |path| resolve_dots(&decode_except(path, "/"))),
+    ("a framework that matches the raw path", |path| decode_except(path, "")),
     ("Node, new URL(..).pathname", |path| {
         let base = reqwest::Url::parse("http://service").unwrap();
-        base.join(path).map_or("/".into(), |url| percent(url.path(), ""))
+        base.join(path).map_or("/".into(), |url| decode_except(url.path(), ""))
     }),
     ("Node that serves files", |path| {
         let base = reqwest::Url::parse("http://service").unwrap();
-        base.join(path).map_or("/".into(), |url| dots(&percent(url.path(), "")))
+        base.join(path)
+            .map_or("/".into(), |url| resolve_dots(&decode_except(url.path(), "")))
     }),
 ];
 
@@ -210,9 +231,11 @@ const SERVERS: &[ServerModel] = &[
 const PROXIES: &[ServerModel] = &[
     ("none", str::to_owned),
     ("Envoy, normalize_path and merge_slashes", |path| {
-        one_slash(&dots(&path.replace('\\', "/")))
+        collapse_slashes(&resolve_dots(&path.replace('\\', "/")))
     }),
-    ("nginx that sends $uri", |path| dots(&one_slash(&percent(path, "")))),
+    ("nginx that sends $uri", |path| {
+        resolve_dots(&collapse_slashes(&decode_except(path, "")))
+    }),
 ];
 
 proptest! {
@@ -224,12 +247,12 @@ proptest! {
         "admin", "admin", "public", "a", "b", "%61", "%2561", "%25", "%", "?", "%3F", "%23", "%00", "%0A", "%20", "%F6", "+", "0",
     ]), 0..9)) {
         let path = format!("/{}", parts.concat().replace('?', ""));
-        if let Ok(met) = results(&path, rule) {
+        if let Ok(matched) = results(&path, rule) {
             for (proxy, send) in PROXIES {
                 for (server, read) in SERVERS {
                     let sent = send(&path);
                     let read = read(&sent);
-                    prop_assert!(met.contains(&rule(read.as_bytes())), "{} is {:?} for {} behind {}", path, read, server, proxy);
+                    prop_assert!(matched.contains(&rule(read.as_bytes())), "{} is {:?} for {} behind {}", path, read, server, proxy);
                 }
             }
         }
@@ -239,6 +262,6 @@ proptest! {
     fn plain_paths_have_one_reading(path in "(/[a-zA-Z0-9_~:@!$&'()*+,=-]{1,8}){1,6}/?", parse_escape in any::<bool>()) {
         let spelling = if parse_escape { path.replace('a', "%61") } else { path.clone() };
         let read = |interpretation: &[u8]| interpretation.to_vec();
-        prop_assert_eq!(agree(&spelling, read), Ok(path.into_bytes()));
+        prop_assert_eq!(common_result(&spelling, read), Ok(path.into_bytes()));
     }
 }

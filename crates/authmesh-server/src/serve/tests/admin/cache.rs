@@ -13,8 +13,8 @@ async fn the_cache_can_be_turned_off_for_some_time() {
     let outcomes = async || {
         let mut outcomes = Vec::new();
         for _ in 0..3 {
-            let answer = world.verify(Some(&token), &[]).await;
-            outcomes.push(answer.headers()["x-authmesh-outcome"].to_str().unwrap().to_owned());
+            let response = world.verify(Some(&token), &[]).await;
+            outcomes.push(response.headers()["x-authmesh-outcome"].to_str().unwrap().to_owned());
         }
         outcomes
     };

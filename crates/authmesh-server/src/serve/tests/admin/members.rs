@@ -155,8 +155,8 @@ async fn only_unreachable_members_can_be_forgotten() {
         (format!("/v1/members/{b}?force=1"), 400),
         (format!("/v1/members/{b}?really=true"), 400),
     ] {
-        let (answered, problem) = delete(path.clone()).await;
-        assert_eq!(answered, status, "{path}: {problem}");
+        let (actual_status, problem) = delete(path.clone()).await;
+        assert_eq!(actual_status, status, "{path}: {problem}");
     }
     nodes.eventually(|health| health["gossip"]["members"] == 2).await;
 
@@ -164,9 +164,9 @@ async fn only_unreachable_members_can_be_forgotten() {
     for node in [0, 1] {
         nodes.wait_for(node, |health| health["status"] == "blind").await;
     }
-    let (status, answer) = delete(format!("/v1/members/{c}?force=true")).await;
-    assert_eq!(status, 200, "{answer}");
-    assert_eq!(answer["forgotten"], json!({ "node": "c", "incarnation": c }));
+    let (status, response) = delete(format!("/v1/members/{c}?force=true")).await;
+    assert_eq!(status, 200, "{response}");
+    assert_eq!(response["forgotten"], json!({ "node": "c", "incarnation": c }));
     for node in [0, 1] {
         let recovered = |health: &Value| health["coherent"] == true && health["gossip"]["members"] == 1;
         nodes.wait_for(node, recovered).await;

@@ -4,12 +4,12 @@ use crate::serve::api::admin;
 use crate::serve::tests::*;
 
 /// Says where a value differs from its schema.
-fn differs(document: &Value, schema: &Value, value: &Value) -> Option<String> {
+fn find_mismatch(document: &Value, schema: &Value, value: &Value) -> Option<String> {
     if let Some(path) = schema["$ref"].as_str() {
-        return differs(document, document.pointer(path.trim_start_matches('#')).unwrap(), value);
+        return find_mismatch(document, document.pointer(path.trim_start_matches('#')).unwrap(), value);
     }
     if let Some(any) = schema["oneOf"].as_array() {
-        let all: Option<Vec<_>> = any.iter().map(|one| differs(document, one, value)).collect();
+        let all: Option<Vec<_>> = any.iter().map(|one| find_mismatch(document, one, value)).collect();
         return all.map(|all| all.join(", or "));
     }
     let kind = match value {
@@ -44,11 +44,14 @@ fn differs(document: &Value, schema: &Value, value: &Value) -> Option<String> {
             .get(name)
             .or_else(|| schema.get("additionalProperties"));
         let described = described.or_else(|| schema["properties"].is_null().then_some(&Value::Null));
-        let problem = described.map_or_else(|| Some("unknown".to_owned()), |one| differs(document, one, member));
+        let problem = described.map_or_else(
+            || Some("unknown".to_owned()),
+            |one| find_mismatch(document, one, member),
+        );
         problem.map(|problem| format!("{name}: {problem}"))
     });
     let elements = value.as_array().into_iter().flatten();
-    let elements = elements.map(|element| differs(document, &schema["items"], element));
+    let elements = elements.map(|element| find_mismatch(document, &schema["items"], element));
     members.chain(elements).flatten().next()
 }
 
@@ -84,11 +87,11 @@ async fn answers_are_as_the_document_says() {
     requests.extend(read.map(|(path, _)| (path.as_str(), "", Value::Null)));
     for (path, query, body) in requests {
         let method = if body.is_null() { "GET" } else { "POST" };
-        let (status, answer) = world.admin(method, &format!("{path}{query}"), &body.to_string()).await;
-        assert_eq!(status, 200, "{path}: {answer}");
+        let (status, response) = world.admin(method, &format!("{path}{query}"), &body.to_string()).await;
+        assert_eq!(status, 200, "{path}: {response}");
         let content = &paths[path][&method.to_lowercase()]["responses"]["200"]["content"];
         let schema = &content.as_object().unwrap().values().next().unwrap()["schema"];
-        assert_eq!(differs(&document, schema, &answer), None, "{path}: {answer}");
+        assert_eq!(find_mismatch(&document, schema, &response), None, "{path}: {response}");
     }
 }
 
@@ -98,11 +101,11 @@ async fn every_path_of_the_document_exists() {
     let document = world.get("/openapi.json").await.1;
     for (path, methods) in document["paths"].as_object().unwrap() {
         for method in methods.as_object().unwrap().keys() {
-            let (_, answer) = world.admin(&method.to_uppercase(), path, "not json").await;
+            let (_, response) = world.admin(&method.to_uppercase(), path, "not json").await;
             // An unknown member also gets 404, but with a different type.
             for unknown in ["not-found", "method-not-allowed"] {
                 let unknown = format!("{}{unknown}", authmesh_tower::rejection::PREFIX);
-                assert_ne!(answer["type"], unknown, "{method} {path}");
+                assert_ne!(response["type"], unknown, "{method} {path}");
             }
         }
     }

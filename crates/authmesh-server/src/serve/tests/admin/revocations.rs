@@ -279,9 +279,9 @@ async fn headers_contain_the_cache_level() {
     let world = World::new(&[]).await;
     let token = world.token("alice", "read");
     for level in ["source", "l1", "l1"] {
-        let answer = world.verify(Some(&token), &[]).await;
-        assert_eq!(header(&answer, "X-Authmesh-Level"), level);
-        assert_eq!(header(&answer, "X-Authmesh-Key-Generation"), "1");
+        let response = world.verify(Some(&token), &[]).await;
+        assert_eq!(header(&response, "X-Authmesh-Level"), level);
+        assert_eq!(header(&response, "X-Authmesh-Key-Generation"), "1");
     }
 }
 

@@ -21,11 +21,11 @@ const UNKNOWN_USER: (StatusCode, &str) = (StatusCode::NOT_FOUND, r#"{"error":"Us
 #[derive(Clone)]
 struct MockSignOutProvider {
     issuer: DevIssuer,
-    asked: Arc<Mutex<Vec<(String, String)>>>,
+    calls: Arc<Mutex<Vec<(String, String)>>>,
 }
 
 async fn end(State(provider): State<MockSignOutProvider>, Path(subject): Path<String>) -> (StatusCode, &'static str) {
-    let answer = match subject.as_str() {
+    let response = match subject.as_str() {
         "nobody" | "zo%C3%AB" => UNKNOWN_USER,
         "hidden" => (StatusCode::NOT_FOUND, "404 page not found"),
         "\"ann\"" => (StatusCode::BAD_REQUEST, ""),
@@ -41,8 +41,8 @@ async fn end(State(provider): State<MockSignOutProvider>, Path(subject): Path<St
         ..DevClaims::default()
     };
     let refreshed = provider.issuer.issue(&claims, DevAlg::Es256).unwrap();
-    provider.asked.lock().unwrap().push((subject, refreshed));
-    answer
+    provider.calls.lock().unwrap().push((subject, refreshed));
+    response
 }
 
 async fn with_provider() -> (World, Router, MockSignOutProvider) {
@@ -53,7 +53,7 @@ async fn with_limits(limits: CallLimits) -> (World, Router, MockSignOutProvider)
     let world = World::new(&[]).await;
     let provider = MockSignOutProvider {
         issuer: world.issuer.clone(),
-        asked: Arc::default(),
+        calls: Arc::default(),
     };
     let app = Router::new()
         .route("/users/{subject}/logout", post(end))
@@ -127,9 +127,13 @@ async fn the_other_sessions_are_terminated_and_the_excluded_one_stays() {
         sid: Some("phone".into()),
         ..DevClaims::default()
     };
-    let of_phone = world.issue(&claims);
+    let phone_token = world.issue(&claims);
     for (body, outcome, remaining) in [
-        (json!({ "subject": "ann", "except_token": of_phone }), "ended", "phone"),
+        (
+            json!({ "subject": "ann", "except_token": phone_token }),
+            "ended",
+            "phone",
+        ),
         (
             json!({ "subject": "bob", "except_token": world.token("bob", "read") }),
             "not asked: the session of the excluded token is not known",
@@ -220,7 +224,7 @@ async fn a_token_that_was_refreshed_meanwhile_is_revoked_too() {
         (200, &json!({ "state": "ended" })),
         "{receipt}"
     );
-    let (subject, refreshed) = provider.asked.lock().unwrap().remove(0);
+    let (subject, refreshed) = provider.calls.lock().unwrap().remove(0);
     assert_eq!(subject, "slow");
     for token in [first, refreshed] {
         assert_eq!(world.code(Some(&token), &[]).await, 401);
@@ -261,18 +265,21 @@ async fn a_receipt_says_what_became_of_the_sessions() {
     ] {
         let (status, receipt) = send(&admin, "POST", REVOCATIONS, body.to_string()).await;
         assert_eq!((status, &receipt["state"]), (200, &json!("committed")), "{receipt}");
-        let said = &receipt["provider"];
-        assert_eq!(said["state"], state, "{body}: {receipt}");
-        assert!(said["reason"].as_str().unwrap().contains(reason), "{body}: {receipt}");
+        let outcome = &receipt["provider"];
+        assert_eq!(outcome["state"], state, "{body}: {receipt}");
+        assert!(
+            outcome["reason"].as_str().unwrap().contains(reason),
+            "{body}: {receipt}"
+        );
     }
-    let asked: Vec<String> = provider
-        .asked
+    let calls: Vec<String> = provider
+        .calls
         .lock()
         .unwrap()
         .iter()
         .map(|(subject, _)| subject.clone())
         .collect();
-    assert_eq!(asked, ["mallory", "nobody", "hidden"]);
+    assert_eq!(calls, ["mallory", "nobody", "hidden"]);
     for body in [json!({ "subject": "a", "provider": false }), json!({ "jti": "j1" })] {
         let (_, receipt) = send(&admin, "POST", REVOCATIONS, body.to_string()).await;
         assert_eq!(receipt.get("provider"), None, "{receipt}");
@@ -295,7 +302,7 @@ async fn a_list_is_revoked_first_and_then_ended_at_the_provider() {
         (&json!(4), &json!(true)),
         "{done}"
     );
-    assert!(provider.asked.lock().unwrap().is_empty());
+    assert!(provider.calls.lock().unwrap().is_empty());
     let (status, ended) = send(&admin, "POST", "/v1/revocations/bulk?provider=true", list).await;
     assert_eq!(
         (status, &ended["done"], &ended["unknown"], &ended["failed"]),
@@ -344,7 +351,7 @@ async fn a_batch_is_finished_in_the_background() {
     assert_eq!(states, ["pending"; 3]);
     assert!(audit_line(&log, "ann").await.contains("result=\"ended\""));
     assert!(audit_line(&log, "mallory").await.contains("error=\"403"));
-    let (subjects, refreshed): (Vec<_>, Vec<_>) = provider.asked.lock().unwrap().iter().cloned().unzip();
+    let (subjects, refreshed): (Vec<_>, Vec<_>) = provider.calls.lock().unwrap().iter().cloned().unzip();
     assert_eq!(subjects, ["mallory", "mallory", "slow", "ann"]);
     assert_eq!(world.code(Some(&refreshed[2]), &[]).await, 401, "the second revocation");
 }
@@ -377,7 +384,7 @@ async fn a_pending_sign_out_expires_and_frees_its_place() {
     let (_world, admin, provider) = with_limits(limits).await;
     provider_states(&admin, &["silent", "ann"]).await;
     assert!(audit_line(&log, "ann").await.contains("expired"));
-    assert!(provider.asked.lock().unwrap().is_empty());
+    assert!(provider.calls.lock().unwrap().is_empty());
     assert_eq!(provider_states(&admin, &["ben"]).await, ["pending"]);
 }
 
@@ -390,7 +397,7 @@ async fn the_next_users_wait_for_the_providers_rate_limit() {
     let (_, progress) = send(&admin, "POST", "/v1/revocations/bulk?provider=true", list).await;
     assert_eq!(progress["done"], 0, "{progress}");
     assert!(progress["reason"].as_str().unwrap().contains("rate limit"));
-    assert!(provider.asked.lock().unwrap().is_empty());
+    assert!(provider.calls.lock().unwrap().is_empty());
 }
 
 #[tokio::test]
@@ -403,8 +410,8 @@ async fn the_provider_is_asked_for_every_form_of_an_id() {
     ] {
         let (_, receipt) = send(&admin, "POST", REVOCATIONS, json!({ "subject": given }).to_string()).await;
         assert_eq!(receipt["provider"]["state"], state, "{given}: {receipt}");
-        let asked = provider.asked.lock().unwrap();
-        assert!(asked.iter().any(|(subject, _)| subject == meant), "{given}");
+        let calls = provider.calls.lock().unwrap();
+        assert!(calls.iter().any(|(subject, _)| subject == meant), "{given}");
     }
 }
 

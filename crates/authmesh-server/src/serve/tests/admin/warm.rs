@@ -21,8 +21,8 @@ async fn warmed_tokens_are_cache_hits() {
     let refused = results["refused"].as_object().unwrap().values();
     let refused: u64 = refused.map(|it| it.as_u64().unwrap()).sum();
     assert_eq!((refused, &results["unanswered"]), (3, &json!({})), "{results}");
-    let answer = world.verify(Some(&alice), &[]).await;
-    assert_eq!(answer.headers()["x-authmesh-outcome"], "hit");
+    let response = world.verify(Some(&alice), &[]).await;
+    assert_eq!(response.headers()["x-authmesh-outcome"], "hit");
 }
 
 #[tokio::test]

@@ -42,8 +42,8 @@ async fn the_admin_api_names_no_revoked_user() {
     let (_, revocations) = world.get("/v1/marks").await;
     assert!(revocations.to_string().contains("laptop stolen"), "{revocations}");
     for path in ["marks", "misses", "stats", "history", "health", "members"] {
-        let (status, answer) = world.get(&format!("/v1/{path}")).await;
+        let (status, response) = world.get(&format!("/v1/{path}")).await;
         assert_eq!(status, 200, "{path}");
-        assert!(!answer.to_string().contains("alice-of-acme"), "{path}: {answer}");
+        assert!(!response.to_string().contains("alice-of-acme"), "{path}: {response}");
     }
 }

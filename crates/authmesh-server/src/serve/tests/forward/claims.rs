@@ -14,7 +14,7 @@ impl World {
     }
 
     async fn at(&self, path: &str, claims: Value) -> Response<Body> {
-        self.verify(Some(&self.token_with(claims)), &complete("GET", "x", path))
+        self.verify(Some(&self.token_with(claims)), &proxy_headers("GET", "x", path))
             .await
     }
 }
@@ -151,7 +151,10 @@ async fn any_text_in_a_claim_stays_text() {
         let shown: String = text.chars().take(20).collect();
         if *text == long {
             assert_eq!(
-                service.ask("/introspect", &format!("token={token}")).await.status(),
+                service
+                    .post_form("/introspect", &format!("token={token}"))
+                    .await
+                    .status(),
                 413
             );
         } else {
@@ -184,8 +187,8 @@ async fn any_text_in_a_claim_stays_text() {
     for (at, text) in texts.iter().enumerate() {
         let claim = format!("tenant={text}");
         let order = json!({ "claims": [claim], "confirm": claim });
-        let (code, answer) = world.revoke(order).await;
-        assert_eq!(code, if *text == long { 400 } else { 200 }, "{answer}");
+        let (code, response) = world.revoke(order).await;
+        assert_eq!(code, if *text == long { 400 } else { 200 }, "{response}");
         for (other, token) in tokens.iter().enumerate().filter(|(other, _)| texts[*other] != long) {
             let active = service.introspect(token).await["active"] == true;
             assert_eq!(active, other > at, "{text:?}");

@@ -49,13 +49,13 @@ impl Service {
     }
 
     /// Sends a form with the right credentials.
-    pub(super) async fn ask(&self, path: &str, body: &str) -> Response<Body> {
+    pub(super) async fn post_form(&self, path: &str, body: &str) -> Response<Body> {
         let credentials = format!("&client_id=billing&client_secret={}", self.secret);
         self.send(path, &[], &(body.to_owned() + &credentials)).await
     }
 
     pub(super) async fn introspect(&self, token: &str) -> Value {
-        let response = self.ask("/introspect", &format!("token={token}")).await;
+        let response = self.post_form("/introspect", &format!("token={token}")).await;
         assert_eq!(response.status(), 200);
         json_body(response).await
     }
@@ -108,8 +108,8 @@ async fn only_clients_with_their_secret_get_answers() {
             assert_eq!(header(&response, "Cache-Control"), "no-store");
             let challenge = header(&response, "WWW-Authenticate").to_owned();
             assert_eq!(challenge.starts_with("Basic"), status == 401, "{challenge}");
-            let answer = json_body(response).await;
-            assert_eq!(answer["active"] == true, status == 200, "{answer}");
+            let body = json_body(response).await;
+            assert_eq!(body["active"] == true, status == 200, "{body}");
         }
     }
     let json = [("Authorization", &*good), ("Content-Type", "application/json")];
@@ -142,16 +142,16 @@ async fn active_tokens_have_their_claims_for_a_minute() {
         ..DevClaims::default()
     };
     let token = service.world.issue(&claims);
-    let answer = service.introspect(&token).await;
+    let body = service.introspect(&token).await;
     let now = crate::serve::tests::now();
     assert_eq!(
-        [&answer["active"], &answer["iss"], &answer["sub"], &answer["scope"]],
+        [&body["active"], &body["iss"], &body["sub"], &body["scope"]],
         [&json!(true), &json!(ISSUER), &json!(claims.sub), &json!("read write")],
     );
-    assert_eq!(answer["tenant"], "acme", "a named claim");
-    let (exp, end) = (answer["exp"].as_u64().unwrap(), answer["token_exp"].as_u64().unwrap());
-    assert!((now + 55..=now + 60).contains(&exp) && end > exp, "{answer}");
-    assert!(exp > answer["iat"].as_u64().unwrap());
+    assert_eq!(body["tenant"], "acme", "a named claim");
+    let (exp, end) = (body["exp"].as_u64().unwrap(), body["token_exp"].as_u64().unwrap());
+    assert!((now + 55..=now + 60).contains(&exp) && end > exp, "{body}");
+    assert!(exp > body["iat"].as_u64().unwrap());
 
     service
         .world
@@ -178,9 +178,9 @@ async fn a_response_has_client_id_if_the_token_names_a_client() {
             ..DevClaims::default()
         };
         let token = service.world.issue(&claims);
-        let answer = service.introspect(&token).await;
+        let body = service.introspect(&token).await;
         assert_eq!(
-            (&answer["active"], &answer["client_id"]),
+            (&body["active"], &body["client_id"]),
             (&json!(true), &expected),
             "{more}"
         );
@@ -194,21 +194,21 @@ async fn clients_revoke_access_tokens_only() {
     let spared = service.world.token("alice", "write");
     for _ in 0..2 {
         let revoked = service
-            .ask("/revoke", &format!("token={token}&token_type_hint=refresh_token"))
+            .post_form("/revoke", &format!("token={token}&token_type_hint=refresh_token"))
             .await;
         assert_eq!(revoked.status(), 200, "the hint is only a hint");
         assert_eq!(service.world.code(Some(&token), &[]).await, 401);
     }
     assert_eq!(service.world.code(Some(&spared), &[]).await, 200);
-    let of_another = "eyJhbGciOiJFUzI1NiJ9.eyJpc3MiOiJodHRwczovL2EiLCJleHAiOjQxMDI0NDQ4MDB9.AAAA";
-    for token in ["opaque", "a.b.c", "%00", of_another] {
+    let foreign_token = "eyJhbGciOiJFUzI1NiJ9.eyJpc3MiOiJodHRwczovL2EiLCJleHAiOjQxMDI0NDQ4MDB9.AAAA";
+    for token in ["opaque", "a.b.c", "%00", foreign_token] {
         for hint in ["", "&token_type_hint=access_token", "&token_type_hint=unknown"] {
-            let answer = service.ask("/revoke", &format!("token={token}{hint}")).await;
-            assert_eq!(answer.status(), 200, "{token} {hint}");
+            let body = service.post_form("/revoke", &format!("token={token}{hint}")).await;
+            assert_eq!(body.status(), 200, "{token} {hint}");
         }
     }
     let refused = service
-        .ask("/revoke", "token=opaque&token_type_hint=refresh_token")
+        .post_form("/revoke", "token=opaque&token_type_hint=refresh_token")
         .await;
     assert_eq!(refused.status(), 400, "it would go on at its issuer");
     assert_eq!(json_body(refused).await["error"], "unsupported_token_type");
@@ -223,7 +223,7 @@ async fn clients_revoke_no_tokens_for_other_services() {
         ..DevClaims::default()
     };
     let token = service.world.issue(&claims);
-    let refused = service.ask("/revoke", &format!("token={token}")).await;
+    let refused = service.post_form("/revoke", &format!("token={token}")).await;
     assert_eq!(refused.status(), 400);
     assert_eq!(json_body(refused).await["error"], "unauthorized_client");
     assert_eq!(
@@ -251,24 +251,24 @@ async fn waiting_ends_with_the_token() {
     while !world.metrics().await.contains("authmesh_waiting{node=\"n1\"} 4096\n") {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    let full = service.ask("/introspect", &wait).await;
+    let full = service.post_form("/introspect", &wait).await;
     assert_eq!((full.status().as_u16(), header(&full, "Retry-After")), (503, "1"));
     assert_eq!(service.introspect(&token).await["active"], true, "others get answers");
 
     service.world.mesh.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
-    for answer in all {
-        assert_eq!(json_body(answer.await.unwrap()).await, json!({ "active": false }));
+    for body in all {
+        assert_eq!(json_body(body.await.unwrap()).await, json!({ "active": false }));
     }
     assert!(world.metrics().await.contains("authmesh_waiting{node=\"n1\"} 0\n"));
     // Requests about tokens that have ended do not wait.
     assert_eq!(
-        json_body(service.ask("/introspect", &wait).await).await,
+        json_body(service.post_form("/introspect", &wait).await).await,
         json!({ "active": false })
     );
 
     let token = service.world.token("bob", "read");
     let body = format!("token={token}&wait=300");
     let stopping = async { service.world.mesh.begin_shutdown() };
-    let (held, ()) = tokio::join!(service.ask("/introspect", &body), stopping);
+    let (held, ()) = tokio::join!(service.post_form("/introspect", &body), stopping);
     assert_eq!(json_body(held).await["active"], true, "another node can be asked");
 }

@@ -56,10 +56,10 @@ async fn check_with(forward: &Router, body: Vec<u8>, metadata: &[(&str, &str)]) 
         request = request.header(*name, *value);
     }
     let request = request.body(Body::from(body)).unwrap();
-    answer(forward.clone().oneshot(request).await.unwrap()).await
+    decode_response(forward.clone().oneshot(request).await.unwrap()).await
 }
 
-pub(crate) async fn answer(response: Response<Body>) -> CheckResponse {
+pub(crate) async fn decode_response(response: Response<Body>) -> CheckResponse {
     assert_eq!(response.status(), 200);
     let body = response.into_body().collect().await.unwrap();
     assert_eq!(body.trailers().unwrap()["grpc-status"], "0");
@@ -111,13 +111,13 @@ async fn a_gateway_that_shows_all_headers_removes_only_those_that_are_there() {
     let all = [("x-authmesh-headers", "all")];
     let none = check_with(&world.forward, rpc(get("shop.example", "/", &forged[..1]), ""), &all).await;
     assert_eq!(removed(none), Vec::<Bytes>::new());
-    let those = check_with(&world.forward, rpc(get("shop.example", "/", &forged), ""), &all).await;
+    let with_all_headers = check_with(&world.forward, rpc(get("shop.example", "/", &forged), ""), &all).await;
     assert_eq!(
-        removed(those),
+        removed(with_all_headers),
         ["x-auth-email", "x-original-url", "x_auth.subject", "x_rewrite-url"]
     );
-    let unsure = check(&world.forward, rpc(get("shop.example", "/", &forged), "")).await;
-    assert!(removed(unsure).len() > 20);
+    let with_some_headers = check(&world.forward, rpc(get("shop.example", "/", &forged), "")).await;
+    assert!(removed(with_some_headers).len() > 20);
 }
 
 #[tokio::test]
@@ -210,8 +210,8 @@ async fn overridden_methods_count_for_envoy_too() {
         ("/orders", &[token, ("x-http-method-override", "DELETE")], 403),
         ("/orders?_method=delete", &[token], 403),
     ] {
-        let answer = check(&world.forward, rpc(get("shop.example", path, headers), "")).await;
-        assert_eq!(status(&answer), expected, "{path} {headers:?}");
+        let response = check(&world.forward, rpc(get("shop.example", path, headers), "")).await;
+        assert_eq!(status(&response), expected, "{path} {headers:?}");
     }
 }
 
@@ -258,9 +258,9 @@ async fn unclear_messages_are_refused() {
         ("an invalid name", with(|http| http.headers.push(header("a b", "")))),
         ("no request", framed(&[])),
         ("no frame", Vec::new()),
-        ("two frames", [&*complete, &complete].concat()),
+        ("two frames", [&*complete, &proxy_headers].concat()),
         ("cut off", complete[..complete.len() - 1].to_vec()),
-        ("cut off within", framed(&complete[5..complete.len() - 1])),
+        ("cut off within", framed(&proxy_headers[5..complete.len() - 1])),
         ("compressed", compressed),
         ("too long", framed(&vec![0; 2 << 20])),
     ];

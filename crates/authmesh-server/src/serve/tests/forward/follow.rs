@@ -118,26 +118,26 @@ fn revocations(messages: &[Value]) -> Vec<&Value> {
 
 #[tokio::test]
 async fn only_followers_with_their_secret_get_the_stream() {
-    let followed = FollowFixture::new().await;
-    let client = followed.world.mesh.client_secret("orders-api");
+    let fixture = FollowFixture::new().await;
+    let client = fixture.world.mesh.client_secret("orders-api");
     for (path, name, secret, status) in [
-        ("/follow?v=1", "orders-api", &*followed.secret, 200),
+        ("/follow?v=1", "orders-api", &*fixture.secret, 200),
         ("/follow?v=1", "orders-api", &client, 401),
         ("/follow?v=1", "orders-api", "", 401),
-        ("/follow?v=1", "stock-api", &followed.secret, 401),
-        ("/follow?v=1", "unknown", &followed.secret, 401),
-        ("/follow", "orders-api", &followed.secret, 400),
-        ("/follow?v=2", "orders-api", &followed.secret, 400),
+        ("/follow?v=1", "stock-api", &fixture.secret, 401),
+        ("/follow?v=1", "unknown", &fixture.secret, 401),
+        ("/follow", "orders-api", &fixture.secret, 400),
+        ("/follow?v=2", "orders-api", &fixture.secret, 400),
     ] {
-        let response = followed.get(path, name, secret).await;
+        let response = fixture.get(path, name, secret).await;
         assert_eq!(response.status(), status, "{path} {name}");
         assert_eq!(header(&response, "WWW-Authenticate").is_empty(), status != 401);
     }
     // A follower is not an OAuth client.
-    let secret = followed.world.mesh.follower_secret("stock-api");
+    let secret = fixture.world.mesh.follower_secret("stock-api");
     let body = format!("token=x&client_id=stock-api&client_secret={secret}");
     let form = [("Content-Type", "application/x-www-form-urlencoded")];
-    let response = call(&followed.world.forward, "POST", "/introspect", &form, &body).await;
+    let response = call(&fixture.world.forward, "POST", "/introspect", &form, &body).await;
     assert_eq!(response.status(), 401);
     let without = World::new(&[]).await;
     let response = call(&without.forward, "GET", "/follow?v=1", &[], "").await;
@@ -148,9 +148,9 @@ async fn only_followers_with_their_secret_get_the_stream() {
 /// Anyone with the follower secret can compute hashed names, as SECURITY.md says.
 #[tokio::test]
 async fn a_follower_can_test_whether_a_user_was_signed_out() {
-    let followed = FollowFixture::new().await;
-    followed.world.mesh.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
-    let messages = followed.follow().await.until_lease().await;
+    let fixture = FollowFixture::new().await;
+    fixture.world.mesh.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
+    let messages = fixture.follow().await.until_lease().await;
     let key = URL_SAFE_NO_PAD.decode(messages[0]["key"].as_str().unwrap()).unwrap();
     let names: Vec<String> = ["alice", "bob"]
         .map(|guess| {
@@ -171,13 +171,13 @@ async fn a_follower_can_test_whether_a_user_was_signed_out() {
 
 #[tokio::test]
 async fn a_lease_comes_after_all_revocations_and_news_at_once() {
-    let followed = FollowFixture::new().await;
-    let mesh = &followed.world.mesh;
+    let fixture = FollowFixture::new().await;
+    let mesh = &fixture.world.mesh;
     let subjects = (0..1200).map(|n| Subject::new(ISSUER, format!("user{n}")));
     for part in subjects.collect::<Vec<_>>().chunks(1000) {
         mesh.revoke_all(part.to_vec()).await.unwrap();
     }
-    let mut stream = followed.follow().await;
+    let mut stream = fixture.follow().await;
     let first = stream.until_lease().await;
     assert_eq!(revocations(&first).len(), 1200);
     assert_eq!(first[0]["key"].as_str().unwrap().len(), 43);
@@ -199,31 +199,31 @@ async fn a_lease_comes_after_all_revocations_and_news_at_once() {
         .await
         .unwrap();
     mesh.revoke(Session::new(ISSUER, "s2")).await.unwrap();
-    let mut news = Vec::new();
-    while revocations(&news).len() < 3 {
-        news.extend(stream.until_lease().await);
+    let mut updates = Vec::new();
+    while revocations(&updates).len() < 3 {
+        updates.extend(stream.until_lease().await);
     }
-    let conditions: Vec<String> = revocations(&news)
+    let conditions: Vec<String> = revocations(&updates)
         .iter()
         .map(|revocation| revocation[3].as_str().unwrap_or("").chars().take(1).collect())
         .collect();
     assert_eq!(conditions, ["+", "-", ""]);
     assert!(
-        news.iter().any(|message| message["claims"] == json!(["/org"])),
-        "{news:?}"
+        updates.iter().any(|message| message["claims"] == json!(["/org"])),
+        "{updates:?}"
     );
 
     mesh.begin_shutdown();
     while stream.next().await.is_some() {}
-    let response = followed.get("/follow?v=1", "orders-api", &followed.secret).await;
+    let response = fixture.get("/follow?v=1", "orders-api", &fixture.secret).await;
     assert_eq!(response.status(), 503);
 }
 
 #[tokio::test]
 async fn the_names_of_a_verified_token_are_those_of_the_stream() {
-    let followed = FollowFixture::new().await;
-    let token = followed.world.token("alice", "read write");
-    let plain = followed.verify(json!({ "token": token, "a_later_field": 1 })).await;
+    let fixture = FollowFixture::new().await;
+    let token = fixture.world.token("alice", "read write");
+    let plain = fixture.verify(json!({ "token": token, "a_later_field": 1 })).await;
     assert_eq!((&plain["active"], &plain["stale"]), (&json!(true), &json!(false)));
     assert_eq!(
         (&plain["claims"]["scope"], &plain["iat"]),
@@ -233,14 +233,14 @@ async fn the_names_of_a_verified_token_are_those_of_the_stream() {
         plain["claims"]["exp"].as_u64() > Some(crate::serve::tests::now() + 61),
         "{plain}"
     );
-    let with_claim = followed
+    let with_claim = fixture
         .verify(json!({ "token": token, "claim_pointers": ["/aud"] }))
         .await;
 
-    let mesh = &followed.world.mesh;
+    let mesh = &fixture.world.mesh;
     mesh.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
     mesh.revoke(Claim::new(ISSUER, "/aud", "dev-api")).await.unwrap();
-    let messages = followed.follow().await.until_lease().await;
+    let messages = fixture.follow().await.until_lease().await;
     assert_eq!(plain["key"], messages[0]["key"]);
     let matches = |response: &Value| {
         let names = response["names"].as_array().unwrap();
@@ -250,7 +250,7 @@ async fn the_names_of_a_verified_token_are_those_of_the_stream() {
             .count()
     };
     assert_eq!((matches(&plain), matches(&with_claim)), (1, 2));
-    let revoked = followed.verify(json!({ "token": token })).await;
+    let revoked = fixture.verify(json!({ "token": token })).await;
     assert_eq!(
         (&revoked["active"], &revoked["reason"]),
         (&json!(false), &json!("revoked"))
@@ -259,34 +259,34 @@ async fn the_names_of_a_verified_token_are_those_of_the_stream() {
 
 #[tokio::test]
 async fn tokens_for_other_audiences_and_bound_tokens_are_invalid() {
-    let followed = FollowFixture::new().await;
-    let elsewhere = followed.world.issue(&DevClaims {
+    let fixture = FollowFixture::new().await;
+    let elsewhere = fixture.world.issue(&DevClaims {
         aud: "another-api".into(),
         ..DevClaims::default()
     });
     assert_eq!(
-        followed.verify(json!({ "token": elsewhere })).await["reason"],
+        fixture.verify(json!({ "token": elsewhere })).await["reason"],
         "wrong_audience"
     );
-    let (status, refusal) = followed.sign_out(json!({ "token": elsewhere })).await;
+    let (status, refusal) = fixture.sign_out(json!({ "token": elsewhere })).await;
     assert_eq!(status, 400, "{refusal}");
 
     let binding = json!({ "jkt": URL_SAFE_NO_PAD.encode([7; 32]) });
-    let bound = followed.world.issue(&DevClaims {
+    let bound = fixture.world.issue(&DevClaims {
         more: [("cnf".to_owned(), binding)].into_iter().collect(),
         ..DevClaims::default()
     });
-    let response = followed.verify(json!({ "token": bound })).await;
+    let response = fixture.verify(json!({ "token": bound })).await;
     assert!(
         response["description"].as_str().unwrap().contains("forward auth"),
         "{response}"
     );
-    assert_eq!(followed.sign_out(json!({ "token": bound })).await.0, 200);
+    assert_eq!(fixture.sign_out(json!({ "token": bound })).await.0, 200);
 }
 
 #[tokio::test]
 async fn a_refused_request_of_a_follower_names_its_cause() {
-    let followed = FollowFixture::new().await;
+    let fixture = FollowFixture::new().await;
     let (verify, sign_out) = ("/follow/verify", "/follow/sign-out");
     let too_large = json!({ "token": "x".repeat(1 << 20) }).to_string();
     let many_pointers = json!({ "token": "x", "claim_pointers": vec!["/a"; 1025] }).to_string();
@@ -329,33 +329,33 @@ async fn a_refused_request_of_a_follower_names_its_cause() {
             "`issuer`",
         ),
     ] {
-        let (status, response) = followed.post(path, name, body).await;
+        let (status, response) = fixture.post(path, name, body).await;
         assert_eq!(status, expected_status, "{path} {name} {cause}: {response}");
         assert!(
             response["error_description"].as_str().unwrap().contains(cause),
             "{response}"
         );
     }
-    assert!(revocations(&followed.follow().await.until_lease().await).is_empty());
+    assert!(revocations(&fixture.follow().await.until_lease().await).is_empty());
 }
 
 #[tokio::test]
 async fn a_sign_out_returns_its_revocations_and_names_the_follower() {
-    let followed = FollowFixture::new().await;
-    let token = followed.world.token("alice", "");
-    let (status, response) = followed.sign_out(json!({ "subject": "alice", "why": "left" })).await;
+    let fixture = FollowFixture::new().await;
+    let token = fixture.world.token("alice", "");
+    let (status, response) = fixture.sign_out(json!({ "subject": "alice", "why": "left" })).await;
     assert_eq!((status, &response["receipt"]["state"]), (200, &json!("committed")));
-    assert_eq!(followed.world.code(Some(&token), &[]).await, 401);
-    let messages = followed.follow().await.until_lease().await;
+    assert_eq!(fixture.world.code(Some(&token), &[]).await, 401);
+    let messages = fixture.follow().await.until_lease().await;
     assert_eq!(
         (&response["marks"], &response["key"]),
         (&json!(revocations(&messages)), &messages[0]["key"])
     );
-    let listed = followed.world.mesh.marks(authmesh_core::MarkQuery::default()).marks;
+    let listed = fixture.world.mesh.marks(authmesh_core::MarkQuery::default()).marks;
     assert_eq!((&*listed[0].by, &*listed[0].why), ("follower orders-api", "left"));
 
     // A token that is already revoked can be signed out again, as a retry does.
-    let (status, response) = followed.sign_out(json!({ "token": token })).await;
+    let (status, response) = fixture.sign_out(json!({ "token": token })).await;
     assert_eq!(
         (status, response["marks"].as_array().unwrap().len()),
         (200, 2),

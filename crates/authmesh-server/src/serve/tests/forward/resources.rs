@@ -17,7 +17,7 @@ async fn refusals_name_the_metadata_of_the_resource() {
     let url = "https://api.example/.well-known/oauth-protected-resource/mcp";
     let reader = world.token("alice", "read");
     for (token, status) in [(None, 401), (Some("x"), 401), (Some(&*reader), 403)] {
-        let refused = world.verify(token, &complete("POST", "api.example", "/mcp")).await;
+        let refused = world.verify(token, &proxy_headers("POST", "api.example", "/mcp")).await;
         assert_eq!(refused.status(), status);
         let challenge = header(&refused, "WWW-Authenticate");
         assert!(
@@ -25,7 +25,7 @@ async fn refusals_name_the_metadata_of_the_resource() {
             "{challenge}"
         );
     }
-    let elsewhere = world.verify(None, &complete("GET", "api.example", "/")).await;
+    let elsewhere = world.verify(None, &proxy_headers("GET", "api.example", "/")).await;
     assert!(!header(&elsewhere, "WWW-Authenticate").contains("resource_metadata"));
 
     let get = async |method: &str, path: &str| {

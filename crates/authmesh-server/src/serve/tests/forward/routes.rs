@@ -175,7 +175,7 @@ async fn ambiguous_paths_are_refused_if_rules_differ() {
     let world = World::new(&routes).await;
     let reader = world.token("r", "read");
     let response = world
-        .verify(Some(&reader), &complete("GET", "x", "/public/..;/admin"))
+        .verify(Some(&reader), &proxy_headers("GET", "x", "/public/..;/admin"))
         .await;
     assert_eq!(response.status().as_u16(), 400);
     let detail = json_body(response).await["detail"].to_string();
@@ -195,8 +195,8 @@ async fn ambiguous_paths_are_refused_if_rules_differ() {
 
     let undecided = World::new(&[("ROUTES_0_PATH", "/"), ("ROUTES_0_SCOPES", "read")]).await;
     for headers in [
-        &complete("GET", "x", "/..%2F..;/%5C")[..],
-        &complete("OPTIONS", "x", "*"),
+        &proxy_headers("GET", "x", "/..%2F..;/%5C")[..],
+        &proxy_headers("OPTIONS", "x", "*"),
         &[],
     ] {
         let reader = undecided.token("r", "read");
@@ -351,12 +351,12 @@ async fn overridden_methods_need_the_same_token() {
         assert_eq!(world.code(Some(&writer), &request).await, 200, "{request:?}");
     }
     let preflight = [
-        &complete("OPTIONS", "x", "/orders/7")[..],
+        &proxy_headers("OPTIONS", "x", "/orders/7")[..],
         &[("Access-Control-Request-Method", "DELETE")],
     ];
     assert_eq!(world.code(None, &preflight.concat()).await, 200);
     let disguised = [
-        &complete("OPTIONS", "x", "/orders/7")[..],
+        &proxy_headers("OPTIONS", "x", "/orders/7")[..],
         &[("X-HTTP-Method", "DELETE")],
     ];
     assert_eq!(world.code(None, &disguised.concat()).await, 401);
@@ -424,8 +424,8 @@ async fn the_valid_one_of_several_tokens_counts() {
     };
     let (old, stranger, again) = (expired("alice"), expired("bob"), world.token("alice", "write"));
     let bob = world.token("bob", "");
-    let of_another = "s%3Ak3.Zx";
-    let ask = async |header: Option<&str>, cookies: &[&str]| {
+    let foreign_cookie = "s%3Ak3.Zx";
+    let request_with = async |header: Option<&str>, cookies: &[&str]| {
         let cookies: Vec<_> = cookies.iter().map(|value| format!("session={value}")).collect();
         let response = world.verify(header, &[("Cookie", &cookies.join("; "))]).await;
         (
@@ -437,25 +437,35 @@ async fn the_valid_one_of_several_tokens_counts() {
     for cookies in [
         &[&*old, &alice][..],
         &[&alice, &old],
-        &[&stranger, of_another, &alice],
+        &[&stranger, foreign_cookie, &alice],
         &["k3Zx", &alice],
         &["eyJhbGciOiJkaXIiLCJlbmMiOiJBMjU2R0NNIn0..a.b.c", &alice],
         &[&alice, &again],
     ] {
-        assert_eq!(ask(None, cookies).await, is_alice, "{cookies:?}");
+        assert_eq!(request_with(None, cookies).await, is_alice, "{cookies:?}");
     }
-    for cookies in [&[&*old][..], &[&stranger], &[of_another], &[&old, &alice], &[&again]] {
-        assert_eq!(ask(Some(&alice), cookies).await, is_alice, "{cookies:?}");
+    for cookies in [
+        &[&*old][..],
+        &[&stranger],
+        &[foreign_cookie],
+        &[&old, &alice],
+        &[&again],
+    ] {
+        assert_eq!(request_with(Some(&alice), cookies).await, is_alice, "{cookies:?}");
     }
     for (header, cookies, expected) in [
-        (None, &[of_another][..], 401),
+        (None, &[foreign_cookie][..], 401),
         (None, &[&*old, &stranger], 401),
         (Some(&*old), &[&*alice], 401),
         (None, &[&alice, &bob], 400),
         (Some(&alice), &[&old, &bob], 400),
         (None, &["a", "b", "c", "d", &alice], 400),
     ] {
-        assert_eq!(ask(header, cookies).await.0, expected, "{header:?} {cookies:?}");
+        assert_eq!(
+            request_with(header, cookies).await.0,
+            expected,
+            "{header:?} {cookies:?}"
+        );
     }
 }
 
@@ -473,7 +483,7 @@ async fn gateways_may_append_the_path_of_the_request() {
     ])
     .await;
     let bearer = format!("Bearer {}", world.token("r", "read"));
-    let ask = async |method: &str, host: &str, target: &str, headers: &[(&str, &str)]| {
+    let request_with = async |method: &str, host: &str, target: &str, headers: &[(&str, &str)]| {
         let headers = [&[("Host", host)], headers].concat();
         let response = call(&world.forward, method, &format!("/verify{target}"), &headers, "").await;
         response.status().as_u16()
@@ -514,7 +524,7 @@ async fn gateways_may_append_the_path_of_the_request() {
         ),
     ] {
         assert_eq!(
-            ask(method, host, target, headers).await,
+            request_with(method, host, target, headers).await,
             expected,
             "{method} {host} {target} {headers:?}"
         );

@@ -32,9 +32,9 @@ async fn idle_connections_end_only_if_others_need_their_places() {
         "a request is open"
     );
     drop(request);
-    let answered = Instant::now();
+    let responded_at = Instant::now();
     assert_eq!(activity.wait_for_close(&permits).await, CloseMode::AfterRequests);
-    assert!(answered.elapsed() >= Duration::from_secs(10));
+    assert!(responded_at.elapsed() >= Duration::from_secs(10));
 }
 
 /// Clients of HTTP/2 may connect before they have a request.

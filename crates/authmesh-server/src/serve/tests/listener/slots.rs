@@ -10,7 +10,7 @@ use crate::serve::listener::slots::{ConnectionPermits, OverflowPermit, serve_ove
 use crate::serve::tests::forward::ext_authz;
 use crate::serve::tests::*;
 
-async fn ask(permits: &Arc<ConnectionPermits>, permit: &OverflowPermit, path: &str) -> Response<Body> {
+async fn send_request(permits: &Arc<ConnectionPermits>, permit: &OverflowPermit, path: &str) -> Response<Body> {
     let app = Router::new().fallback(|| async { "answered" });
     let app = app.layer(from_fn_with_state(
         Arc::clone(permits),
@@ -34,17 +34,17 @@ async fn extra_places_are_for_health_checks_until_a_connection_ends() {
     let next = async || permits.next().await.unwrap().overflow().cloned();
     let permit = next().await.unwrap();
     for (path, status) in [("/livez", 200), ("/verify", 503)] {
-        let response = ask(&permits, &permit, path).await;
+        let response = send_request(&permits, &permit, path).await;
         assert_eq!(response.status(), status, "{path}");
         assert_eq!(response.headers()[CONNECTION], "close", "{path}");
     }
     // Gateways can be configured to let requests pass after a gRPC error.
-    let refused = ext_authz::answer(ask(&permits, &permit, forward::ext_authz::PATH).await).await;
+    let refused = ext_authz::decode_response(send_request(&permits, &permit, forward::ext_authz::PATH).await).await;
     assert_eq!(refused.denied_response.unwrap().status.unwrap().code, 503);
 
     drop(only);
     for _ in 0..2 {
-        let response = ask(&permits, &permit, "/verify").await;
+        let response = send_request(&permits, &permit, "/verify").await;
         assert_eq!(response.status(), 200);
         assert!(!response.headers().contains_key(CONNECTION));
     }

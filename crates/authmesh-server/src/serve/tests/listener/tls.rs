@@ -77,7 +77,7 @@ impl TlsFixture {
     }
 
     /// The certificate that a new connection gets.
-    async fn presented(&self) -> Vec<u8> {
+    async fn served_certificate(&self) -> Vec<u8> {
         let response = client()
             .get(format!("https://{}/livez", self.address))
             .send()
@@ -98,7 +98,7 @@ fn client() -> reqwest::Client {
 #[tokio::test]
 async fn a_certificate_is_replaced_only_by_a_usable_one() {
     let mut tls = TlsFixture::start(&[]).await;
-    let (first, new_key) = (tls.presented().await, KeyPair::generate().unwrap());
+    let (first, new_key) = (tls.served_certificate().await, KeyPair::generate().unwrap());
     let renewed = certificate(&new_key, VALID);
     for (content, cause) in [
         (String::new(), "contains no certificate"),
@@ -110,12 +110,12 @@ async fn a_certificate_is_replaced_only_by_a_usable_one() {
         ),
     ] {
         tls.cert_file.replace(&content).await;
-        assert_eq!(tls.presented().await, first, "{cause}");
+        assert_eq!(tls.served_certificate().await, first, "{cause}");
         let causes = causes(&tls.node.mesh, "file_unusable");
         assert!(matches!(&causes[..], [only] if only.contains(cause)), "{causes:?}");
     }
     tls.key_file.replace(&new_key.serialize_pem()).await;
-    assert_eq!(tls.presented().await, renewed.der().to_vec());
+    assert_eq!(tls.served_certificate().await, renewed.der().to_vec());
     assert_eq!(causes(&tls.node.mesh, "file_unusable"), [""; 0]);
 
     // The next restart would fail, so a broken key is a problem even if the certificate has not changed.
@@ -133,7 +133,7 @@ async fn stalled_handshakes_hold_up_no_one_and_time_out() {
         stream.write_all(start).await.unwrap();
         stalled.push(stream);
     }
-    tls.presented().await;
+    tls.served_certificate().await;
     let error = stalled[0].try_read(&mut [0]).unwrap_err();
     assert_eq!(
         error.kind(),

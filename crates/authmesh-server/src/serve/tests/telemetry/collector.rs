@@ -13,7 +13,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use super::super::files::issuer_with_private_authority;
 use super::super::logs::CapturedLog;
 use super::super::{World, serve, subscribe};
-use super::double::MockCollector;
+use super::mocks::MockCollector;
 use crate::config::Config;
 use crate::serve::Metrics;
 use crate::serve::observe::telemetry::Exporters;
@@ -107,8 +107,8 @@ async fn slow_collectors_delay_neither_requests_nor_the_stop() {
     collector.bodies("traces").await;
     for at in 0..50 {
         let token = world.token(&format!("user-{at}"), "read");
-        let answer = tokio::time::timeout(LIMIT, world.verify(Some(&token), &[])).await;
-        assert_eq!(answer.expect("requests do not wait for the collector").status(), 200);
+        let response = tokio::time::timeout(LIMIT, world.verify(Some(&token), &[])).await;
+        assert_eq!(response.expect("requests do not wait for the collector").status(), 200);
     }
     assert!(
         !flush.is_finished(),

@@ -18,7 +18,7 @@ use opentelemetry_proto::tonic::metrics::v1::metric::Data;
 use prost::Message as _;
 
 use super::super::{DevAlg, DevClaims, DevIssuer, ISSUER, config, fetch_jwks, service_for, verify};
-use super::double::{CLIENT_SECRET, MockCollector, MockIntrospection, OPAQUE};
+use super::mocks::{CLIENT_SECRET, MockCollector, MockIntrospection, OPAQUE};
 use crate::manual::{cell, check_generated};
 use crate::serve::api::forward;
 use crate::serve::observe::telemetry::Exporters;

@@ -1,7 +1,7 @@
 //! Tests the traces and metrics of a running node.
 
 pub(super) mod collector;
-mod double;
 mod metrics;
+mod mocks;
 mod traces;
 mod trail;

@@ -10,7 +10,7 @@ use opentelemetry::trace::{SpanId, SpanKind};
 use opentelemetry_sdk::trace::SpanData;
 
 use super::super::{CREDENTIAL, DevAlg, DevClaims, DevIssuer, config, send, service_for, verify};
-use super::double::{CLIENT_SECRET, MockIntrospection, OPAQUE, SUBJECT, SpanStore};
+use super::mocks::{CLIENT_SECRET, MockIntrospection, OPAQUE, SUBJECT, SpanStore};
 use crate::serve::api::forward;
 use crate::serve::node::mesh;
 use crate::serve::{ForwardSettings, IssuerClients, Limits, Metrics, WatchedFiles, admin_api};

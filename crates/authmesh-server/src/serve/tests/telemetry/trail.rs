@@ -12,7 +12,7 @@ use tower::ServiceExt as _;
 use tracing_subscriber::layer::SubscriberExt as _;
 
 use super::super::{CREDENTIAL, World, config, names, subscribe};
-use super::double::MockCollector;
+use super::mocks::MockCollector;
 use crate::config::Config;
 use crate::manual::pages;
 use crate::serve::Metrics;
@@ -49,8 +49,8 @@ async fn the_trail_says_what_whom_why_by_whom_and_from_where() {
         .header("Authorization", format!("Bearer {CREDENTIAL}"))
         .extension(PeerAddr("10.0.0.9:51234".parse().unwrap()))
         .body(Body::from(order.to_string()));
-    let answer = world.admin.clone().oneshot(request.unwrap()).await.unwrap();
-    assert_eq!(answer.status(), 200);
+    let response = world.admin.clone().oneshot(request.unwrap()).await.unwrap();
+    assert_eq!(response.status(), 200);
     let from = [("X-Forwarded-For", "203.0.113.7")];
     assert_eq!(world.code(Some("eyJ.not.a-token"), &from).await, 401);
     world.mesh.shutdown().await;

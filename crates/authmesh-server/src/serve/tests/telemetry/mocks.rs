@@ -62,28 +62,29 @@ pub(super) struct MockCollector {
 }
 
 #[derive(Clone)]
-struct Intake {
+struct CollectorState {
     bodies: watch::Sender<Vec<(&'static str, Bytes)>>,
-    may_answer: watch::Receiver<bool>,
+    may_respond: watch::Receiver<bool>,
 }
 
-impl Intake {
+impl CollectorState {
     async fn take(mut self, what: &'static str, body: Bytes) {
         self.bodies.send_modify(|bodies| bodies.push((what, body)));
-        self.may_answer.wait_for(|may| *may).await.unwrap();
+        self.may_respond.wait_for(|may| *may).await.unwrap();
     }
 }
 
 impl MockCollector {
     /// Starts a collector that responds either immediately or only after [`release`](Self::release).
     pub(super) async fn start(immediately: bool) -> Self {
-        let (respond, may_answer) = watch::channel(immediately);
+        let (respond, may_respond) = watch::channel(immediately);
         let (sender, bodies) = watch::channel(Vec::new());
-        let intake = Intake {
+        let intake = CollectorState {
             bodies: sender,
-            may_answer,
+            may_respond,
         };
-        let take = |what: &'static str| post(move |State(intake): State<Intake>, body: Bytes| intake.take(what, body));
+        let take =
+            |what: &'static str| post(move |State(intake): State<CollectorState>, body: Bytes| intake.take(what, body));
         let app = Router::new()
             .route("/v1/traces", take("traces"))
             .route("/v1/metrics", take("metrics"))
