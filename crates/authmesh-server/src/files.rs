@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_leave_files_for_the_node() {
+    fn connection_limits_reserve_file_descriptors_for_the_node() {
         for files in [0, 1, 64, 256, 1024, 4096, 65_536, 1 << 20, usize::MAX] {
             for listeners in 0..=4 {
                 let ConnectionLimits {

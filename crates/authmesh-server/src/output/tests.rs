@@ -76,7 +76,7 @@ fn long(first: char) -> String {
 }
 
 #[test]
-fn lines_that_do_not_fit_are_counted_where_they_are_missing() {
+fn dropped_lines_are_reported_at_the_gap() {
     let reader = Reader::new();
     let push = |kind, first| reader.queue.push(kind, long(first).as_bytes());
     for first in ['1', '2', '3', '4'] {
@@ -117,7 +117,7 @@ fn the_last_gap_is_reported_without_a_further_line() {
 }
 
 #[test]
-fn what_cannot_be_written_is_returned() {
+fn lines_that_cannot_be_written_are_handed_back() {
     let reader = Reader::new();
     for line in ["one", "two", "three"] {
         assert!(reader.queue.push(LineKind::Audit, line.as_bytes()));
@@ -150,7 +150,7 @@ impl io::Write for Disk<'_> {
 }
 
 #[test]
-fn a_line_never_continues_a_torn_one() {
+fn line_after_a_partial_write_starts_on_a_new_line() {
     let free = Cell::new(6);
     let mut disk = Appender::new(Disk(Vec::new(), &free));
     disk.append(b"one\n").unwrap();

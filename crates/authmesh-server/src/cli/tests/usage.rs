@@ -132,7 +132,7 @@ fn wrong_usage_gives_exit_code_2() {
 }
 
 #[test]
-fn tokens_in_arguments_are_refused_and_hidden() {
+fn tokens_in_arguments_are_rejected_and_hidden() {
     let (_folder, keys) = key_file();
     let token = token(&claims());
     let with_value = format!("--token={token}");

@@ -60,7 +60,7 @@ fn long_lists_of_problems_are_shortened() {
 }
 
 #[test]
-fn deep_nesting_is_refused() {
+fn deep_nesting_is_rejected() {
     let text = format!("{MINIMAL}typ = {}{}\n", "[".repeat(100_000), "]".repeat(100_000));
     assert!(!Setup::new(text).problems(&[]).is_empty());
 }

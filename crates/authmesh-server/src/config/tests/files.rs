@@ -25,7 +25,7 @@ fn invalid_utf8_is_reported_with_its_line() {
 }
 
 #[test]
-fn large_files_are_refused() {
+fn large_files_are_rejected() {
     Setup::new("#".repeat((1 << 20) + 1))
         .assert_rejected_exactly(" the configuration file is larger than 1048576 bytes.");
 }
@@ -61,7 +61,7 @@ fn admin_credential_is_read_from_its_file() {
 }
 
 #[test]
-fn refused_credential_files_are_not_shown() {
+fn rejected_credential_files_are_not_shown() {
     for (content, part) in [
         (&b"hunter2"[..], "whose content is shorter than 16 bytes"),
         (b"  \n", "whose content is empty"),

@@ -31,7 +31,7 @@ fn empty_variables_count_as_not_set() {
 }
 
 #[test]
-fn an_empty_variable_opens_no_route() {
+fn empty_variable_does_not_weaken_a_route() {
     let path = ("AUTHMESH_ROUTES_0_PATH", "/admin");
     for key in ["ROLES_ANY", "ROLES_ALL", "SCOPES", "SCOPES_ANY", "CLAIMS", "AUDIENCE"] {
         let name = format!("AUTHMESH_ROUTES_0_{key}");
@@ -161,7 +161,7 @@ fn words_in_variables_may_be_in_upper_case() {
 
 /// `docker run --env-file` passes on everything after the equals sign.
 #[test]
-fn comments_in_variables_are_refused() {
+fn comments_in_variables_are_rejected() {
     for (name, value) in [
         ("AUTHMESH_ISSUERS_0_AUDIENCE", "a, b # ours"),
         ("AUTHMESH_ISSUERS_0_AUDIENCE", "\"a\" # ours"),
@@ -191,7 +191,7 @@ fn a_file_without_operators_is_named() {
 }
 
 #[test]
-fn values_that_could_never_match_are_refused() {
+fn values_that_could_never_match_are_rejected() {
     for (given, part) in [
         (
             "orders-api billing-api",
@@ -225,7 +225,7 @@ fn values_that_could_never_match_are_refused() {
 }
 
 #[test]
-fn placeholders_are_refused_as_secrets() {
+fn placeholders_are_rejected_as_secrets() {
     for given in [
         "${AUTHMESH_ADMIN_TOKEN}",
         "{{ .Values.adminToken }}",
@@ -281,7 +281,7 @@ fn typographic_characters_are_explained() {
 }
 
 #[test]
-fn invalid_certificate_files_are_refused() {
+fn invalid_certificate_files_are_rejected() {
     let key = PEM
         .split_once("-----BEGIN PRIVATE")
         .map(|(_, key)| format!("-----BEGIN PRIVATE{key}"))

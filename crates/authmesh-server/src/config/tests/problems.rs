@@ -139,7 +139,7 @@ fn issuers_are_checked() {
 
 /// A user who sets one limit should not have to adjust the related ones.
 #[test]
-fn defaults_give_way_to_what_is_set() {
+fn defaults_adjust_to_related_settings() {
     let seconds = |text: &str| -> Vec<u64> {
         let issuer = load(text).config.issuers.remove(0);
         let (http, keys) = (issuer.http, issuer.keys.policy);
@@ -257,7 +257,7 @@ fn listeners_are_checked() {
 }
 
 #[test]
-fn credentials_are_refused_in_the_file() {
+fn credentials_are_rejected_in_the_file() {
     let found = file("[admin]\ntoken = \"hunter2hunter2hunter2\"").problems(&[]);
     assert_one(
         &found,

@@ -245,7 +245,7 @@ async fn invalid_fields_are_named_without_their_values() {
 }
 
 #[tokio::test]
-async fn other_bodies_and_large_bodies_are_refused() {
+async fn other_bodies_and_large_bodies_are_rejected() {
     let issuer = issuer();
     let json = Request::post("/token")
         .header(CONTENT_TYPE, "application/json")
@@ -298,7 +298,7 @@ async fn rotation_replaces_all_keys() {
 }
 
 #[tokio::test]
-async fn key_set_supports_conditional_requests() {
+async fn jwks_supports_conditional_requests() {
     let issuer = issuer();
     let first = get(&issuer, "/jwks").await;
     assert_eq!(first.headers[CONTENT_TYPE], "application/jwk-set+json");
@@ -361,7 +361,7 @@ fn debug_output_has_no_claims_or_keys() {
 }
 
 #[tokio::test]
-async fn a_refresh_token_works_until_its_user_is_ended() {
+async fn refresh_token_works_until_its_user_is_revoked() {
     let issuer = issuer();
     let post = |path: &str, body: &str| {
         let form = "application/x-www-form-urlencoded";

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_health_checks_are_answered_before_the_revocations_are_loaded() {
+    async fn only_health_checks_are_served_before_the_revocations_are_loaded() {
         let startup = Startup::default();
         let app = Router::new()
             .fallback(|| async { "answered" })

@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_its_own_wakers_count() {
+    async fn future_is_polled_only_after_its_own_waker_fires() {
         let (polls, ready) = (Cell::new(0), Notify::new());
         let mut notified = pin!(ready.notified());
         let rare = poll_on_wake(poll_fn(|cx| {

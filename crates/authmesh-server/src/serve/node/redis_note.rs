@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_node_is_told_which_revocations_exist_and_where() {
+    fn note_records_the_revocations_and_their_servers_for_the_next_start() {
         let folder = tempfile::tempdir().unwrap();
         let first = note(folder.path(), "redis://Old.example.com,redis://two.example.com:7000");
         assert_eq!(awaited(&first), None, "there is no note");
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_note_ends_with_the_revocations_of_its_servers() {
+    fn note_expires_with_the_revocations_of_its_servers() {
         let folder = tempfile::tempdir().unwrap();
         let old = note(folder.path(), "redis://old.example.com");
         let new = note(folder.path(), "redis://new.example.com");
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_or_forgotten_note_is_no_obstacle() {
+    fn damaged_or_old_note_does_not_block_the_start() {
         let folder = tempfile::tempdir().unwrap();
         let node = note(folder.path(), "redis://new.example.com");
         fs::write(&node.path, "{\"cluster\":").unwrap();
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn notes_are_where_programs_keep_their_state() {
+    fn notes_are_in_the_xdg_state_directory() {
         let at = |set: &[(&str, &str)]| {
             let found = state_dir(|name| {
                 set.iter()

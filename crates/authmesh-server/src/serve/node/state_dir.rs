@@ -257,7 +257,7 @@ mod tests {
     use crate::config::tests::config_with;
 
     #[test]
-    fn a_single_node_uses_the_folder_that_it_has() {
+    fn single_node_uses_its_state_directory() {
         let folder = tempfile::tempdir().unwrap();
         let mut first = config_with(&[]);
         apply_defaults_in(&mut first, Some(folder.path())).unwrap();
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unusable_folder_without_a_snapshot_is_no_obstacle() {
+    fn unusable_directory_without_a_snapshot_does_not_block_the_start() {
         let folder = tempfile::tempdir().unwrap();
         let broken = folder.path().join("broken");
         fs::create_dir(&broken).unwrap();
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_volume_or_a_state_directory_is_a_place() {
+    fn state_is_stored_only_in_a_volume_or_a_state_directory() {
         let mount = |at: &str, kind: &str| format!("36 35 98:0 /data {at} rw,noatime master:1 - {kind} /dev/sda1 rw\n");
         let place = |given: Option<&str>, mounts: &str| find_state_dir(given.map(OsStr::new), mounts);
         let volume = Some(PathBuf::from(VOLUME));

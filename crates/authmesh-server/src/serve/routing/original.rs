@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn contradicting_headers_are_refused() {
+    fn contradicting_headers_are_rejected() {
         let both = |a, b| original(&[("x-forwarded-uri", a), ("x-original-uri", b)]);
         assert_eq!(both("/a", "/b"), Err(CONTRADICTION));
         for (a, b) in [("/a", "/a"), ("/a", ""), ("", "/a"), (" /a", "/a ")] {

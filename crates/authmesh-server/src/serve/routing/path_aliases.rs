@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_of_the_same_action_are_covered() {
+    fn prefix_covers_the_aliases_of_its_path() {
         for (route, path, expected) in [
             ("/admin", "/admin/users", CASE_SENSITIVE | IGNORING_CASE),
             ("/admin", "/ADMIN/users", IGNORING_CASE),
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_in_a_path_pass_the_rest_on() {
+    fn path_after_a_script_name_is_an_alias() {
         for (path, expected) in [
             ("/index.php/admin/users", &["/admin/users", "/index/admin/users"][..]),
             ("/shop/Index.PHP/admin", &["/shop/admin", "/shop/Index/admin"]),

@@ -200,7 +200,7 @@ async fn the_bearer_token_for_introspection_can_be_replaced() {
 }
 
 #[tokio::test]
-async fn an_issuer_can_get_a_new_authority() {
+async fn ca_file_of_an_issuer_can_be_replaced() {
     let root = include_str!("../../../../authmesh-oidc/tests/tls/root.pem");
     let (url, files) = (issuer_with_private_authority().await, WatchedFiles::default());
     let mut file = MountedFile::new(include_str!("../../config/tests/certificate.pem"));

@@ -199,7 +199,7 @@ async fn wrong_admin_credentials_are_logged_with_a_limit() {
 }
 
 #[tokio::test]
-async fn refused_tokens_are_logged_by_reason_but_not_shown() {
+async fn rejected_tokens_are_logged_by_reason_but_not_shown() {
     let (log, _guard) = CapturedLog::begin();
     let world = World::new(&[]).await;
     let claims = DevClaims {

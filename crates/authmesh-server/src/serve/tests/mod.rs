@@ -318,7 +318,7 @@ async fn cookies_are_only_read_if_configured() {
 }
 
 #[tokio::test]
-async fn only_sensitive_routes_refuse_requests_while_blind() {
+async fn only_sensitive_routes_reject_requests_while_blind() {
     let world = World::new(&[("ROUTES_0_PATH", "/pay"), ("ROUTES_0_SENSITIVE", "true")]).await;
     let token = world.token("alice", "read");
     let pay = [("X-Forwarded-Uri", "/pay")];

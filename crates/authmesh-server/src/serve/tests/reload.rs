@@ -134,7 +134,7 @@ async fn a_route_that_needs_a_new_issuer_changes_nothing() {
 }
 
 #[tokio::test]
-async fn clients_come_and_go() {
+async fn clients_can_be_added_and_removed() {
     let mut node = ReloadFixture::new(true).await;
     assert_eq!(node.introspect("billing").await, 404);
     node.change("server.clients = \"billing=dev-api\"").await;

@@ -124,7 +124,7 @@ async fn a_link_is_shown_and_then_used_once() {
 
 /// Otherwise a service that makes keys for its users could make one that signs tokens for anyone.
 #[tokio::test]
-async fn only_operators_give_power_over_tokens() {
+async fn only_operators_grant_token_scopes() {
     let apis = Fixture::open().await;
     let key = apis.key(&["tokens:issue"]).await;
     let call = async |key: &str, path, body: &Value| apis.call(key, "POST", path, body).await.0;
@@ -435,7 +435,7 @@ async fn operators_find_tokens_that_no_one_uses() {
 }
 
 #[tokio::test]
-async fn what_operators_revoke_ends_its_records() {
+async fn revocation_by_an_operator_also_revokes_token_records() {
     let apis = Fixture::open().await;
     let api_keys = format!("{ISSUER}/api-keys");
     let make = async |kind: &str, owner: &str| {
@@ -479,7 +479,7 @@ async fn what_operators_revoke_ends_its_records() {
 
 /// Without Redis, no other node can have the table.
 #[tokio::test]
-async fn a_node_without_the_table_names_the_command_that_ends_records() {
+async fn node_without_the_table_names_the_command_that_revokes_records() {
     let keys = Arc::new(authmesh_core::memory::FixedKeys::new(r#"{"keys":[]}"#));
     let rules = authmesh_core::Rules::for_audiences(["orders-api"]);
     let mesh = AuthMesh::builder().issuer(ISSUER, keys, rules).start().await.unwrap();
@@ -521,7 +521,7 @@ async fn the_client_of_a_signed_token_is_the_service() {
 }
 
 #[tokio::test]
-async fn operators_make_a_restored_table_safe() {
+async fn operators_secure_a_restored_table() {
     let apis = Fixture::open().await;
     let make = async |kind: &str| {
         let order = json!({ "kind": kind, "owner": "alice" });
@@ -551,7 +551,7 @@ async fn operators_make_a_restored_table_safe() {
 }
 
 #[tokio::test]
-async fn a_link_that_ends_more_than_sessions_needs_the_scope_to_end_tokens() {
+async fn link_that_revokes_more_than_sessions_needs_the_scope_to_revoke_tokens() {
     let apis = Fixture::open().await;
     for (scopes, ends, status) in [
         (&["tokens:link"][..], "session", 201),

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_steady_once_no_request_passes_between_them() {
+    fn rejections_are_steady_once_no_request_is_accepted_between_them() {
         let mut series = Series::default();
         let responses = [(10, 200), (20, 401), (40, 302), (30, 204), (50, 503), (60, 401)];
         for (sent_at, status) in responses {
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_always_or_never_passes_has_one_time_only() {
+    fn token_that_is_always_or_never_accepted_has_only_one_time() {
         let (mut always, mut never) = (Series::default(), Series::default());
         for sent_at in 0..500 {
             always.add(ms(sent_at * 10), ProbeResult::Accepted);

@@ -620,7 +620,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_right_numbers_of_a_long_list_may_look_rounded() {
+    fn a_few_intact_ids_of_a_long_list_may_look_rounded() {
         let ids = |rounded: usize| -> String {
             let id = |n| match n < rounded {
                 true => format!("{}000000\n", 108_312_345_678_901_u64 + n as u64),

@@ -59,14 +59,14 @@ fn doctor_fails_if_a_proxy_hides_a_sign_out_request() {
 }
 
 #[test]
-fn refused_admin_credentials_are_a_warning() {
+fn rejected_admin_credentials_are_a_warning() {
     let refused = json!({ "title": "admin-credential", "detail": "wrong" });
     let found = findings(401, &refused);
     assert!(found[0].starts_with("warn ") && found[0].contains("wrong"), "{found:?}");
 }
 
 #[test]
-fn doctor_adds_no_judgement_to_the_problems_of_a_node() {
+fn doctor_reports_the_problems_of_a_node_unchanged() {
     let problem = |severity| {
         json!({ "kind": "new_kind", "subject": "x", "severity": severity, "for_seconds": 90, "summary": "it fails",
                 "cause": "refused", "remedy": "Fix it." })

@@ -218,7 +218,7 @@ fn url_option_overrides_the_variable() {
 }
 
 #[test]
-fn invalid_urls_are_refused_without_repeating_them() {
+fn invalid_urls_are_rejected_without_repeating_them() {
     for url in [
         "127.0.0.1:8500",
         "ftp://127.0.0.1",

@@ -14,7 +14,7 @@ fn health(url: &str) -> CommandOutput {
 }
 
 #[test]
-fn health_is_the_answer_of_readyz() {
+fn health_reports_the_response_of_readyz() {
     for (status, exit, stdout) in [
         (200, Exit::Success, "ready\n"),
         (503, Exit::CheckFailed, ""),

@@ -44,7 +44,7 @@ fn valid_tokens_are_accepted() {
 }
 
 #[test]
-fn refusals_have_specific_codes() {
+fn rejections_have_specific_codes() {
     let (_folder, keys) = key_file();
     let good = claims();
     let no_kid = sign_bytes(&json!({ "alg": "EdDSA" }), good.to_string().as_bytes());
@@ -203,7 +203,7 @@ fn jws_only_prints_the_unchanged_payload() {
 }
 
 #[test]
-fn unusable_key_sets_give_no_verdict() {
+fn unusable_jwks_gives_no_verdict() {
     let missing = "no-such-folder/keys.json";
     verify(missing, &[])
         .run()

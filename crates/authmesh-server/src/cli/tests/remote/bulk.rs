@@ -109,7 +109,7 @@ fn summary(line: usize) -> String {
 }
 
 #[test]
-fn a_file_is_revoked_after_one_question() {
+fn list_is_revoked_after_one_prompt() {
     let node = TestNode::start(10_000, []);
     let (_folder, list) = file("leavers.txt", format!("# left in May\n\n{}user-7\n", users(2_500)));
     let revoke = node.revoke(&[&list, "--why", "left", "--by", "jo"]);
@@ -138,7 +138,7 @@ fn a_file_is_revoked_after_one_question() {
 }
 
 #[test]
-fn values_of_a_table_are_revoked_as_what_they_are() {
+fn values_of_a_table_are_revoked_as_the_given_kind_of_id() {
     let node = TestNode::start(10, []);
     let table = "sep=;\r\nname;\"Session ID\"\r\n\"Doe; Jane\";s1\r\nJohn;s2\r\n;;\r\n";
     let output = node
@@ -276,7 +276,7 @@ fn progress_of_another_cluster_does_not_count() {
 }
 
 #[test]
-fn outages_are_waited_for_with_patience() {
+fn outages_are_retried_until_the_timeout() {
     let busy = r#"{"title":"Service Unavailable","detail":"too many statements wait"}"#;
     let node = TestNode::start(10_000, [(1, 503, busy), (3, 502, ""), (4, 503, busy)]);
     let output = node.revoke(&["-", "--yes"]).stdin(users(2_000)).run();
@@ -296,7 +296,7 @@ fn outages_are_waited_for_with_patience() {
 }
 
 #[test]
-fn refused_lines_are_named_and_the_others_revoked() {
+fn rejected_lines_are_named_and_the_others_revoked() {
     let rejection =
         r#"{"type":"https://authmesh.dev/problems/bad-value","title":"Bad Request","detail":"it is odd","at":1}"#;
     let node = TestNode::start(10, [(1, 400, rejection)]);
@@ -354,7 +354,7 @@ fn damaged_rows_are_reported_and_the_others_revoked() {
 }
 
 #[test]
-fn nothing_is_revoked_without_room_or_from_an_invalid_file() {
+fn nothing_is_revoked_without_capacity_or_from_an_invalid_file() {
     let node = TestNode::start(100, []);
     let full = node.revoke(&["-", "--yes"]).stdin(users(101)).run();
     full.assert_error("room for 100 more revocations, and the list needs 101")
@@ -430,7 +430,7 @@ fn a_thousand_values_take_one_request() {
 }
 
 #[test]
-fn the_provider_is_asked_after_all_are_revoked() {
+fn provider_is_called_after_all_ids_are_revoked() {
     let revoked = r#"{"committed":3,"everywhere":3,"missing":[],"doubtful":0,"provider":true}"#;
     let part = r#"{"done":1,"unknown":0}"#;
     let busy = r#"{"done":0,"unknown":0,"reason":"429"}"#;

@@ -6,7 +6,7 @@ use crate::cli::common::io::Exit;
 use crate::cli::tests::stub::Stub;
 
 #[test]
-fn clearing_says_how_far_it_has_come() {
+fn clear_reports_its_commit_state() {
     for (state, exit, says) in [
         ("committed", Exit::Success, "cleared the token cache on all nodes\n"),
         (

@@ -120,7 +120,7 @@ fn entries_revoked_plus_entries_reported_equal_entries_given() {
 }
 
 #[test]
-fn a_member_of_both_a_group_and_its_users_needs_a_choice() {
+fn column_in_both_a_row_and_its_nested_list_is_ambiguous() {
     let node = TestNode::start(10, []);
     let group = json!({ "id": "g1", "members": [{ "id": "u1" }] });
     let nested = json!({ "id": "g1", "members": { "edges": [{ "node": { "id": "u1" } }] } });
@@ -164,7 +164,7 @@ fn pages_that_failed_or_are_missing_are_reported() {
 }
 
 #[test]
-fn joined_tables_with_different_headers_are_refused() {
+fn joined_tables_with_different_headers_are_rejected() {
     let node = TestNode::start(10, []);
     for text in [
         "user_id,manager_id\nu1,m1\nmanager_id,user_id\nm2,u2\n",

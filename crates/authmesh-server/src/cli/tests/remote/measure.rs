@@ -125,7 +125,7 @@ fn a_command_can_revoke_and_gets_the_token() {
 }
 
 #[test]
-fn an_address_that_shows_nothing_is_refused() {
+fn url_that_cannot_show_a_revocation_is_rejected() {
     let (server, revoked) = service();
     revoked.lock().unwrap().insert("former-token".into(), 0);
     let orders = format!("{}/orders", server.url);
@@ -169,7 +169,7 @@ fn an_address_that_shows_nothing_is_refused() {
 }
 
 #[test]
-fn a_revocation_that_a_node_refuses_is_no_measurement() {
+fn a_revocation_that_a_node_rejects_is_no_measurement() {
     let (server, _) = service();
     let refusing = crate::cli::tests::stub::Stub::start(&[(
         "/v1/revocations",

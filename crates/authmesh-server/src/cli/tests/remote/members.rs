@@ -141,7 +141,7 @@ fn ambiguous_names_require_an_incarnation() {
 }
 
 #[test]
-fn refusals_of_the_node_are_shown() {
+fn rejections_of_the_node_are_shown() {
     // The member became live between the two requests.
     for status in [404, 409] {
         let problem = json!({ "title": "Conflict", "detail": "the member is live" });
@@ -165,7 +165,7 @@ fn refusals_of_the_node_are_shown() {
 
 /// Without Redis, a partitioned member looks like a crashed one.
 #[test]
-fn without_redis_a_second_question_names_the_risk() {
+fn without_redis_a_second_prompt_names_the_risk() {
     let stub = |redis: &str| {
         let forgotten = json!({ "forgotten": { "node": "c", "incarnation": C } });
         Stub::start(&[

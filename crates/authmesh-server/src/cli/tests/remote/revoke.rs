@@ -144,7 +144,7 @@ fn receipts_can_be_printed_as_json() {
 }
 
 #[test]
-fn options_for_a_file_are_refused_without_one() {
+fn options_for_a_file_are_rejected_without_one() {
     for option in [
         ["--as", "session"],
         ["--column", "id"],
@@ -303,7 +303,7 @@ fn broad_revocations_need_confirmation() {
 }
 
 #[test]
-fn repeated_requests_for_confirmation_are_refusals() {
+fn repeated_requests_for_confirmation_are_rejections() {
     let problem = json!({ "type": "x", "title": "Conflict", "detail": "again", "confirm": "c1", "verdicts": 1 });
     let stub = Stub::start(&[(PATH, 409, problem.to_string())]);
     let output = authmesh(&["revoke", "--client", "c1"])
@@ -422,7 +422,7 @@ fn excepted_token_comes_from_a_file_and_is_hidden() {
 }
 
 #[test]
-fn refusals_and_outages_have_different_exit_codes() {
+fn rejections_and_outages_have_different_exit_codes() {
     let token = token(&claims());
     let problem = |detail: &str| json!({ "type": "x", "title": "Refused", "detail": detail }).to_string();
     for (status, body, exit, says) in [
@@ -468,7 +468,7 @@ fn refusals_and_outages_have_different_exit_codes() {
 }
 
 #[test]
-fn a_name_that_no_token_has_is_doubted() {
+fn id_that_matches_no_token_causes_a_warning() {
     let doubt = "`sub` of this issuer is a UUID; you gave an e-mail address. Probably no token matches";
     let stub = node(json!({ "likely": false, "doubt": doubt, "verdicts": 0 }));
     let args = ["revoke", "--subject", "ann@example.com"];

@@ -28,7 +28,7 @@ fn a_rotation_names_nodes_that_have_not_confirmed_it() {
 }
 
 #[test]
-fn a_restored_table_is_made_safe_with_the_audit_trail() {
+fn restored_table_is_secured_with_the_audit_trail() {
     let done = json!({ "links": 2, "next": null, "api_keys": 1 }).to_string();
     let stub = Stub::start(&[(RESTORED, 200, done.clone())]);
     let output = stub.run(&["tokens", "restored"]);
@@ -72,7 +72,7 @@ fn an_import_names_the_line_that_is_not_utf_8() {
 }
 
 #[test]
-fn an_import_refuses_a_file_by_its_size() {
+fn an_import_rejects_a_file_by_its_size() {
     let file = tempfile::NamedTempFile::new().unwrap();
     file.as_file().set_len(257 << 20).unwrap();
     let output = Stub::start(&[]).run(&["tokens", "import", file.path().to_str().unwrap()]);

@@ -23,7 +23,7 @@ fn warmed() -> String {
 }
 
 #[test]
-fn key_sets_are_fetched_and_failures_listed() {
+fn jwks_are_fetched_and_failures_listed() {
     let stub = Stub::start(&[(KEYS, 200, keys(true))]);
     let output = stub.run(&["warm"]);
     output.assert_output(Exit::Success, "keys     2 of 2 JWKS fetched\n");
@@ -76,7 +76,7 @@ fn unchecked_tokens_give_exit_code_1() {
 }
 
 #[test]
-fn invalid_lists_are_refused_before_sending() {
+fn invalid_lists_are_rejected_before_sending() {
     let stub = Stub::start(&[]);
     let warm = |stdin: &str| authmesh(&["warm", "--tokens", "-"]).at(&stub.url).stdin(stdin).run();
     let output = warm("good\nse cret\n");

@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_of_other_matchers_are_refused() {
+    fn paths_of_other_matchers_are_rejected() {
         for text in [
             "/a/*",
             "/a/**",

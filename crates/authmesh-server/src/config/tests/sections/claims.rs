@@ -3,7 +3,7 @@
 use crate::config::tests::*;
 
 #[test]
-fn claims_have_names_and_places() {
+fn claims_have_names_and_json_pointers() {
     let text = "claims = [\"tenant=/org_id\", \"roles=/https:~1~1shop.example~1roles\"]\n";
     let loaded = load(text);
     let claims = &loaded.config.issuers[0].claims;

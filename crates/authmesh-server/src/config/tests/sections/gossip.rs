@@ -83,7 +83,7 @@ fn gossip_needs_a_shared_key_ring() {
 }
 
 #[test]
-fn gossip_settings_without_effect_are_refused() {
+fn gossip_settings_without_effect_are_rejected() {
     setup("expect = 3").assert_rejected("7: gossip.expect is set, but gossip is disabled");
     setup("seeds = \"a:1\"").assert_rejected("7: gossip.seeds is set, but gossip is disabled");
     setup("bind = \"\"\nadvertise = \"10.0.0.7:7946\"")
@@ -94,7 +94,7 @@ fn gossip_settings_without_effect_are_refused() {
 }
 
 #[test]
-fn contradicting_gossip_settings_are_refused() {
+fn contradicting_gossip_settings_are_rejected() {
     let with = |more: &str| {
         setup(&format!(
             "bind = \"127.0.0.1:7946\"\nseeds = \"a:1\"\nexpect = 3\n{more}"

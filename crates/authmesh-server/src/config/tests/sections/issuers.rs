@@ -41,7 +41,7 @@ fn key_settings_match_the_sdk() {
 }
 
 #[test]
-fn contradicting_key_settings_are_refused() {
+fn contradicting_key_settings_are_rejected() {
     file("[issuers.keys]\nattempts = 2\nlifetime_ceiling = \"48h\"\nmax_trust_age = \"24h\"").assert_rejected(
         "7: issuers[0].keys.max_trust_age must be longer than lifetime_ceiling: a JWKS would stop being trusted",
     );
@@ -223,7 +223,7 @@ fn sign_out_settings_that_cannot_work_cause_a_warning() {
 }
 
 #[test]
-fn contradicting_upstream_settings_are_refused() {
+fn contradicting_upstream_settings_are_rejected() {
     for (more, expected) in [
         (
             "soft_timeout = \"20s\"\nhard_timeout = \"10s\"",

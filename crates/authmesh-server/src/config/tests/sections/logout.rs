@@ -41,7 +41,7 @@ fn logout_can_be_enabled_by_file_and_variables() {
 }
 
 #[test]
-fn listener_without_clients_is_refused() {
+fn listener_without_clients_is_rejected() {
     file("[logout]\nlisten = \"127.0.0.1:1\"")
         .assert_rejected("5: logout.listen is set, but no issuer has logout.client_ids");
     // An invalid list is reported only once.

@@ -77,7 +77,7 @@ fn redis_can_be_configured_by_variables() {
 }
 
 #[test]
-fn credentials_in_urls_are_refused_and_hidden() {
+fn credentials_in_urls_are_rejected_and_hidden() {
     for url in ["redis://:s3cret@h", "rediss://node:s3cret@h:1/0", "redis://s3cret@h"] {
         let found = setup(&format!("url = \"{url}\"\n")).problems(&[]);
         assert_one(&found, "authmesh.toml:7: redis.url[0] has a user name or password");
@@ -94,7 +94,7 @@ fn redis_needs_a_shared_key_ring() {
 }
 
 #[test]
-fn redis_settings_without_effect_are_refused() {
+fn redis_settings_without_effect_are_rejected() {
     setup("prefix = \"p\"\nusername = \"node\"").assert_rejected("8: redis.username is set, but redis.url is not");
     setup("url = []\npassword_file = \"password\"")
         .assert_rejected("8: redis.password_file is set, but redis.url is not");

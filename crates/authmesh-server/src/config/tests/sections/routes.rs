@@ -61,7 +61,7 @@ fn shares_are_numbers_with_or_without_quotes() {
 }
 
 #[test]
-fn routes_that_can_never_match_are_refused() {
+fn routes_that_can_never_match_are_rejected() {
     let second = |first: &str, later: &str| format!("[[routes]]\n{first}\n[[routes]]\n{later}\n");
     for (first, later) in [
         ("path = \"/\"", "path = \"/admin\""),
@@ -96,7 +96,7 @@ fn routes_that_can_never_match_are_refused() {
 }
 
 #[test]
-fn conditions_of_other_matchers_are_refused() {
+fn conditions_of_other_matchers_are_rejected() {
     for path in ["/users/:id", "/(a|b)"] {
         file(&format!("[[routes]]\npath = \"{path}\"")).assert_rejected("5: routes[0].path is a pattern");
     }

@@ -32,7 +32,7 @@ fn token_records_can_replace_issuers() {
 }
 
 #[test]
-fn contradictions_are_refused() {
+fn contradictions_are_rejected() {
     setup("listen = \"127.0.0.1:8400\"\n").assert_rejected("9: tokens.listen is the same port as server.listen");
     setup("prefix = \"Acme\"\n").assert_rejected("9: tokens.prefix may contain only lower-case letters");
     setup("algorithm = \"HS256\"\n").assert_rejected("9: tokens.algorithm");
@@ -52,7 +52,7 @@ fn contradictions_are_refused() {
 }
 
 #[test]
-fn a_database_elsewhere_must_prove_who_it_is() {
+fn remote_database_requires_certificate_verification() {
     let at = |host: &str| {
         let text = REQUIRED.replace("127.0.0.1", host);
         file(&text).with("ring", "keys").warnings(&[])

@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn outages_and_refusals_are_counted_separately() {
+    fn outages_and_rejections_are_counted_separately() {
         let mut results = WarmResponse::default();
         results.add(Ok(()));
         results.add(Err(VerifyError::Inactive));

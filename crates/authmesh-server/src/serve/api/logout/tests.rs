@@ -166,7 +166,7 @@ async fn logout_tokens_are_idempotent() {
 }
 
 #[tokio::test]
-async fn invalid_logout_requests_are_refused() {
+async fn invalid_logout_requests_are_rejected() {
     let world = LogoutFixture::new(LARGE_BUDGET).await;
     let token = world.logout_token("s1");
     let form = |body: String| (Some(FORM), body);
@@ -222,7 +222,7 @@ async fn only_the_logout_path_exists() {
 }
 
 #[tokio::test]
-async fn long_bodies_are_refused() {
+async fn long_bodies_are_rejected() {
     let world = LogoutFixture::new(LARGE_BUDGET).await;
     let with = |bytes: usize| format!("logout_token={}", "x".repeat(bytes - "logout_token=".len()));
     assert_eq!(world.post(with(BODY_LIMIT)).await.status, 400);
@@ -230,7 +230,7 @@ async fn long_bodies_are_refused() {
 }
 
 #[tokio::test]
-async fn missing_bodies_time_out_and_free_their_slot() {
+async fn missing_bodies_time_out_and_release_their_permit() {
     let world = LogoutFixture::new(Budget {
         concurrent: 1,
         ..LARGE_BUDGET

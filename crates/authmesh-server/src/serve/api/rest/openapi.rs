@@ -356,7 +356,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn comments_lose_what_only_rust_has() {
+    fn rust_syntax_is_removed_from_descriptions() {
         for (comment, expected) in [
             (
                 "See [`Limit`](crate::Limit),\nor `None`.\n\nMore for Rust.",

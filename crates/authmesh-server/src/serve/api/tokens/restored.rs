@@ -45,7 +45,7 @@ mod tests {
     const ID: &str = "0197c5e1-2a00-8f3c-9d1e-52b0a4c6e7f8";
 
     #[test]
-    fn lines_name_the_keys_that_were_ended() {
+    fn revoked_keys_are_parsed_from_audit_lines() {
         let owner = |owner: &str| EndedEarlier::Owner {
             owner: owner.into(),
             at: 1_797_916_468,

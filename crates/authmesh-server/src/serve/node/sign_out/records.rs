@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shell_reads_an_argument_as_it_is() {
+    fn quoted_argument_survives_the_shell() {
         for (text, written) in [
             ("alice@example.com", "alice@example.com"),
             ("", "''"),

@@ -75,7 +75,7 @@ fn ordinary_paths_match_one_rule() {
 }
 
 #[test]
-fn ambiguous_paths_are_refused() {
+fn ambiguous_paths_are_rejected() {
     for path in [
         "///x/admin",
         "/public#/../admin",
@@ -114,7 +114,7 @@ fn ambiguous_paths_are_refused() {
 }
 
 #[test]
-fn malicious_paths_are_refused_quickly() {
+fn malicious_paths_are_rejected_quickly() {
     let started = Instant::now();
     for part in [
         "/..;/%2F",
@@ -259,7 +259,7 @@ proptest! {
     }
 
     #[test]
-    fn plain_paths_have_one_reading(path in "(/[a-zA-Z0-9_~:@!$&'()*+,=-]{1,8}){1,6}/?", parse_escape in any::<bool>()) {
+    fn plain_paths_have_one_interpretation(path in "(/[a-zA-Z0-9_~:@!$&'()*+,=-]{1,8}){1,6}/?", parse_escape in any::<bool>()) {
         let spelling = if parse_escape { path.replace('a', "%61") } else { path.clone() };
         let read = |interpretation: &[u8]| interpretation.to_vec();
         prop_assert_eq!(common_result(&spelling, read), Ok(path.into_bytes()));

@@ -79,7 +79,7 @@ async fn a_session_counts_only_for_the_status_page() {
 }
 
 #[tokio::test]
-async fn a_wrong_credential_is_told_from_a_missing_one() {
+async fn wrong_and_missing_credentials_are_distinguished() {
     let (_, router) = with_operators().await;
     for (headers, start) in [
         (&[][..], "the admin API requires"),
@@ -108,7 +108,7 @@ async fn only_the_check_of_the_sign_in_page_is_not_audited() {
 }
 
 #[tokio::test]
-async fn the_page_brings_only_its_own_files() {
+async fn status_page_serves_only_its_own_files() {
     let (_, router) = with_operators().await;
     let page = call(&router, "GET", "/", &[], "").await;
     let policy = page.headers()["content-security-policy"].to_str().unwrap().to_owned();

@@ -98,7 +98,7 @@ async fn invalid_bulk_requests_revoke_nothing() {
 }
 
 #[tokio::test]
-async fn problems_that_pass_say_when_to_try_again() {
+async fn transient_problems_say_when_to_retry() {
     let world = World::new(&[]).await;
     world.mesh.shutdown().await;
     let refused = world.mesh.revoke(Subject::new(ISSUER, "alice")).await;

@@ -119,7 +119,7 @@ async fn receipts_list_confirming_and_missing_members() {
 }
 
 #[tokio::test]
-async fn invalid_deadlines_are_refused() {
+async fn invalid_deadlines_are_rejected() {
     let nodes = Nodes::start(1).await;
     for wrong in [json!(-1), json!(60.5), json!(1e300), json!("2s")] {
         let order = json!({ "subject": "alice", "deadline_seconds": wrong });
@@ -174,7 +174,7 @@ async fn only_unreachable_members_can_be_forgotten() {
 }
 
 #[tokio::test]
-async fn a_page_of_members_begins_with_the_worst() {
+async fn page_of_members_begins_with_the_least_healthy() {
     let nodes = Nodes::start(3).await;
     let list = async |query: &str| {
         let (status, list) = nodes.send(0, "GET", &format!("/v1/members{query}"), Value::Null).await;

@@ -28,7 +28,7 @@ async fn observations_report_what_they_compared() {
 }
 
 #[tokio::test]
-async fn invalid_observations_are_refused() {
+async fn invalid_observations_are_rejected() {
     let world = World::new(&[]).await;
     for body in [
         r#"{"sample": 1001}"#,

@@ -56,7 +56,7 @@ fn find_mismatch(document: &Value, schema: &Value, value: &Value) -> Option<Stri
 }
 
 #[tokio::test]
-async fn answers_are_as_the_document_says() {
+async fn responses_match_the_openapi_document() {
     let world = World::new(&[]).await;
     let (token, other) = (world.token("alice", "read"), world.token("bob", "read"));
     assert_eq!(world.code(Some(&token), &[]).await, 200);

@@ -286,7 +286,7 @@ async fn headers_contain_the_cache_level() {
 }
 
 #[tokio::test]
-async fn names_are_read_as_people_paste_them() {
+async fn ids_are_read_as_people_paste_them() {
     let world = World::new(&[]).await;
     for (who, body) in [
         ("ann", json!({ "subject": "ann\r" })),
@@ -344,7 +344,7 @@ async fn only_an_empty_id_or_a_whole_token_is_rejected() {
 }
 
 #[tokio::test]
-async fn an_exact_id_is_revoked_in_no_other_form() {
+async fn exact_id_is_revoked_in_no_other_spelling() {
     let world = World::new(&[]).await;
     let (_, receipt) = world.revoke(json!({ "subject": "%61nn", "exact": true })).await;
     assert!(receipt.get("warning").is_none(), "{receipt}");
@@ -353,7 +353,7 @@ async fn an_exact_id_is_revoked_in_no_other_form() {
 }
 
 #[tokio::test]
-async fn a_receipt_doubts_a_name_that_no_token_has() {
+async fn receipt_warns_about_an_id_that_matches_no_token() {
     let world = World::new(&[]).await;
     let order = |name: &str| json!({ "subject": name });
     let (_, early) = world.revoke(order("ann@example.com")).await;

@@ -292,7 +292,7 @@ async fn a_receipt_says_what_became_of_the_sessions() {
 }
 
 #[tokio::test]
-async fn a_list_is_revoked_first_and_then_ended_at_the_provider() {
+async fn list_is_revoked_before_its_sessions_are_terminated_at_the_provider() {
     let (_world, admin, provider) = with_provider().await;
     let list =
         json!([{ "subject": "a" }, { "subject": "nobody" }, { "subject": "mallory" }, { "subject": "b" }]).to_string();
@@ -357,7 +357,7 @@ async fn a_batch_is_finished_in_the_background() {
 }
 
 #[tokio::test]
-async fn pending_sign_outs_overflow_and_end_with_the_node() {
+async fn pending_sign_outs_are_abandoned_on_overflow_and_at_shutdown() {
     let (log, _guard) = CapturedLog::begin();
     let limits = CallLimits {
         max_pending: 2,
@@ -374,7 +374,7 @@ async fn pending_sign_outs_overflow_and_end_with_the_node() {
 }
 
 #[tokio::test]
-async fn a_pending_sign_out_expires_and_frees_its_place() {
+async fn pending_sign_out_expires_and_leaves_the_queue() {
     let (log, _guard) = CapturedLog::begin();
     let limits = CallLimits {
         max_pending: 2,
@@ -401,7 +401,7 @@ async fn the_next_users_wait_for_the_providers_rate_limit() {
 }
 
 #[tokio::test]
-async fn the_provider_is_asked_for_every_form_of_an_id() {
+async fn provider_is_called_for_every_spelling_of_an_id() {
     let (_, admin, provider) = with_provider().await;
     for (given, meant, state) in [
         ("zo%C3%AB", "zoë", "ended"),
@@ -416,7 +416,7 @@ async fn the_provider_is_asked_for_every_form_of_an_id() {
 }
 
 #[tokio::test]
-async fn the_audit_log_does_not_call_a_failure_a_sign_out() {
+async fn audit_trail_does_not_record_a_failure_as_a_sign_out() {
     let (log, _guard) = CapturedLog::begin();
     let (_, admin, _) = with_provider().await;
     send(&admin, "POST", REVOCATIONS, json!({ "subject": "mallory" }).to_string()).await;

@@ -11,7 +11,7 @@ async fn text(router: &Router, path: &str) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn the_port_for_proxies_tells_nothing_without_a_token() {
+async fn forward_auth_listener_reveals_nothing_without_a_token() {
     let world = World::new(&[]).await;
     let token = world.token("alice", "read");
     let own = world.verify(Some(&token), &[]).await;

@@ -66,7 +66,7 @@ fn basic(name: &str, secret: &str) -> String {
 }
 
 #[tokio::test]
-async fn only_clients_with_their_secret_get_answers() {
+async fn only_clients_with_their_secret_are_served() {
     let service = Service::new().await;
     let token = service.world.token("alice", "read");
     let secret = &*service.secret;
@@ -234,7 +234,7 @@ async fn clients_revoke_no_tokens_for_other_services() {
 }
 
 #[tokio::test]
-async fn waiting_ends_with_the_token() {
+async fn long_poll_returns_when_the_token_becomes_invalid() {
     let service = Service::new().await;
     let token = service.world.token("alice", "read");
     let wait = format!("token={token}&wait=300");

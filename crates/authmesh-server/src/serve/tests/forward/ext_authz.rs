@@ -91,7 +91,7 @@ pub(super) fn status(response: &CheckResponse) -> i32 {
 
 /// Only the gateway can set this metadata, because the client's headers are inside the message.
 #[tokio::test]
-async fn a_gateway_that_shows_all_headers_removes_only_those_that_are_there() {
+async fn gateway_that_forwards_all_headers_removes_only_those_present() {
     let world = World::new(&[]).await;
     let bearer = format!("Bearer {}", world.token("alice", "read"));
     let forged = [
@@ -216,7 +216,7 @@ async fn overridden_methods_count_for_envoy_too() {
 }
 
 #[tokio::test]
-async fn unclear_messages_are_refused() {
+async fn unclear_messages_are_rejected() {
     let world = World::new(&[]).await;
     let bearer = format!("Bearer {}", world.token("alice", "read"));
     let own = [
@@ -341,7 +341,7 @@ async fn gateways_may_forward_the_certificate_in_the_header_of_envoy() {
 }
 
 #[tokio::test]
-async fn envoy_answers_with_the_metadata_of_resources() {
+async fn envoy_responds_with_the_metadata_of_resources() {
     let resource = ("ROUTES_0_RESOURCE", "https://api.example/mcp");
     let world = World::new(&[("ROUTES_0_PATH", "/mcp"), resource]).await;
     let path = "/.well-known/oauth-protected-resource/mcp";

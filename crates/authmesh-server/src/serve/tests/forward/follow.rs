@@ -170,7 +170,7 @@ async fn a_follower_can_test_whether_a_user_was_signed_out() {
 }
 
 #[tokio::test]
-async fn a_lease_comes_after_all_revocations_and_news_at_once() {
+async fn lease_follows_all_revocations_and_updates_arrive_immediately() {
     let fixture = FollowFixture::new().await;
     let mesh = &fixture.world.mesh;
     let subjects = (0..1200).map(|n| Subject::new(ISSUER, format!("user{n}")));
@@ -285,7 +285,7 @@ async fn tokens_for_other_audiences_and_bound_tokens_are_invalid() {
 }
 
 #[tokio::test]
-async fn a_refused_request_of_a_follower_names_its_cause() {
+async fn a_rejected_request_of_a_follower_names_its_cause() {
     let fixture = FollowFixture::new().await;
     let (verify, sign_out) = ("/follow/verify", "/follow/sign-out");
     let too_large = json!({ "token": "x".repeat(1 << 20) }).to_string();

@@ -5,7 +5,7 @@ use crate::serve::tests::*;
 const MCP: &str = "https://api.example/mcp";
 
 #[tokio::test]
-async fn refusals_name_the_metadata_of_the_resource() {
+async fn rejections_name_the_metadata_of_the_resource() {
     let world = World::new(&[
         ("ROUTES_0_PATH", "/mcp"),
         ("ROUTES_0_SCOPES", "tools"),

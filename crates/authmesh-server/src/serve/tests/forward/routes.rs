@@ -33,7 +33,7 @@ async fn missing_methods_do_not_relax_rules() {
 }
 
 #[tokio::test]
-async fn head_is_judged_as_get_unless_a_route_names_it() {
+async fn head_is_treated_as_get_unless_a_route_names_it() {
     let world = World::new(&[
         ("ROUTES_0_PATH", "/status"),
         ("ROUTES_0_METHODS", "GET"),
@@ -87,7 +87,7 @@ async fn head_is_judged_as_get_unless_a_route_names_it() {
 }
 
 #[tokio::test]
-async fn parameters_in_a_path_need_the_tokens_of_both_readings() {
+async fn path_with_parameters_must_satisfy_the_rules_of_both_interpretations() {
     let world = World::new(&[
         ("ROUTES_0_PATH", "/orders"),
         ("ROUTES_0_SCOPES", "read"),
@@ -162,7 +162,7 @@ async fn spelling_of_a_host_cannot_bypass_its_rule() {
 }
 
 #[tokio::test]
-async fn ambiguous_paths_are_refused_if_rules_differ() {
+async fn ambiguous_paths_are_rejected_if_rules_differ() {
     let routes = [
         ("ROUTES_0_PATH", "/admin"),
         ("ROUTES_0_SCOPES", "admin"),
@@ -214,7 +214,7 @@ async fn ambiguous_paths_are_refused_if_rules_differ() {
 }
 
 #[tokio::test]
-async fn other_addresses_of_an_action_need_the_same_token() {
+async fn aliases_of_a_path_need_the_same_token() {
     let routes = [
         ("ROUTES_0_PATH", "/admin"),
         ("ROUTES_0_SCOPES", "admin"),
@@ -289,7 +289,7 @@ async fn other_addresses_of_an_action_need_the_same_token() {
 }
 
 #[tokio::test]
-async fn public_routes_do_not_open_other_addresses_of_protected_ones() {
+async fn public_routes_do_not_expose_aliases_of_protected_paths() {
     let world = World::new(&[
         ("ROUTES_0_PATH", "/admin"),
         ("ROUTES_0_SCOPES", "admin"),

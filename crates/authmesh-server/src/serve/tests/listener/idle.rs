@@ -14,7 +14,7 @@ use crate::serve::tests::*;
 const HOUR: Duration = Duration::from_secs(3600);
 
 #[tokio::test(start_paused = true)]
-async fn idle_connections_end_only_if_others_need_their_places() {
+async fn idle_connections_are_closed_only_if_others_need_their_permits() {
     let limits = Limits {
         connections: 2,
         ..Limits::default()
@@ -39,7 +39,7 @@ async fn idle_connections_end_only_if_others_need_their_places() {
 
 /// Clients of HTTP/2 may connect before they have a request.
 #[tokio::test(start_paused = true)]
-async fn a_request_that_begins_must_go_on() {
+async fn incomplete_first_request_times_out() {
     let permits = ConnectionPermits::new(&Limits::default());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     for (begin, end) in [("GET /ver", Some(CloseMode::Now)), ("PRI * HTTP/2.0\r\n", None)] {
@@ -60,7 +60,7 @@ async fn a_request_that_begins_must_go_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_hour_passes_before_a_kept_connection_ends() {
+async fn keep_alive_connection_stays_open_for_an_hour() {
     let permits = ConnectionPermits::new(&Limits::default());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();

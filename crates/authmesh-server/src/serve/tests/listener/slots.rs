@@ -22,7 +22,7 @@ async fn send_request(permits: &Arc<ConnectionPermits>, permit: &OverflowPermit,
 }
 
 #[tokio::test]
-async fn extra_places_are_for_health_checks_until_a_connection_ends() {
+async fn overflow_permits_serve_only_health_checks_until_a_connection_closes() {
     let limits = Limits {
         connections: 1,
         overflow_wait: Duration::ZERO,

@@ -31,7 +31,7 @@ fn settings(more: &[(&str, &str)]) -> Config {
 }
 
 #[tokio::test]
-async fn the_trail_says_what_whom_why_by_whom_and_from_where() {
+async fn audit_trail_records_action_target_reason_author_and_address() {
     let (collector, folder) = (MockCollector::start(true).await, tempfile::tempdir().unwrap());
     let path = folder.path().join("audit.jsonl");
     let config = settings(&[
