@@ -15,7 +15,7 @@
 // The layers, from the top, each with its modules. A module imports only from those after it. `cargo xtask lint` reads this list.
 //   output:   print, describe, shape
 //   load:     build, resolve, order, file, env
-//   checks:   all, empty_variables, cache_api, certificates, claims, clients, routes, gossip, tokens, tls, redis, issuers, common
+//   checks:   all, empty_vars, cache_api, certificates, claims, clients, routes, gossip, tokens, tls, redis, issuers, common
 //   settings: typed, operators, preset, catalog, table, fields
 //   engine:   declare, value_map, inputs, alias, schema, kind, value
 //   base:     secret, rules, source, problem, units, suggest
@@ -44,7 +44,7 @@ mod checks {
     pub(crate) mod claims;
     pub(crate) mod clients;
     pub(crate) mod common;
-    pub(crate) mod empty_variables;
+    pub(crate) mod empty_vars;
     pub(crate) mod gossip;
     pub(crate) mod issuers;
     pub(crate) mod redis;
@@ -170,7 +170,7 @@ impl Config {
         env::collect(&env, &mut inputs, &mut problems, &mut warnings);
 
         let values = resolve::resolve(&inputs, &env, source_file.as_ref(), &mut problems);
-        checks::empty_variables::check(&inputs, &values, &mut problems, &mut warnings);
+        checks::empty_vars::check(&inputs, &values, &mut problems, &mut warnings);
         let effective = values.effective();
         let operators = settings::operators::read(&values, &mut problems);
         let admin_token = checks::all::run(&values, !operators.is_empty(), &mut problems, &mut warnings);

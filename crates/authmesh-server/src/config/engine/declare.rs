@@ -96,7 +96,8 @@ macro_rules! settings {
                 path: $section,
                 doc: concat!($($about),*).trim_ascii_start(),
                 settings: &[$(
-                    settings!(@row ($section, $field, $($doc),+) Fallback::SdkDefault(|| $sdk.$field.to_variable()), $kind),
+                    settings!(@row ($section, $field, $($doc),+)
+                        Fallback::SdkDefault(|| $sdk.$field.to_variable()), $kind),
                 )+],
             };
         }

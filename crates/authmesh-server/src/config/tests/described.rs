@@ -175,7 +175,9 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn patterns_reject_everything_that_a_node_rejects(pieces in prop::collection::vec(prop::sample::select(PIECES), 0..6)) {
+    fn patterns_reject_everything_that_a_node_rejects(
+        pieces in prop::collection::vec(prop::sample::select(PIECES), 0..6),
+    ) {
         thread_local!(static ALL: Vec<StringConstraints> = all_constraints());
         let text = pieces.concat();
         ALL.with(|all| {

@@ -151,7 +151,9 @@ pub(crate) async fn serve<F: FastPath>(
                 let close = poll_on_wake(async {
                     tokio::select! {
                         () = permit_expiry.as_mut() => CloseMode::Now,
-                        () = async { stop.cancelled().await; activity.wait_for_shutdown().await }, if !is_closing => CloseMode::AfterRequests,
+                        () = async { stop.cancelled().await; activity.wait_for_shutdown().await }, if !is_closing => {
+                            CloseMode::AfterRequests
+                        }
                         close = activity.wait_for_close(&permits) => close,
                     }
                 });

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use authmesh_core::AuthMesh;
 
-use crate::config::{Config, Effective, LoadedConfig, Source, file_content};
+use crate::config::{Config, EffectiveSetting, LoadedConfig, Source, file_content};
 use crate::serve::api::forward::ForwardState;
 use crate::serve::base::problems::RESTART_NEEDED;
 use crate::serve::base::reload::{FileContent, WatchedFile, WatchedFiles};
@@ -90,7 +90,7 @@ impl PartialEq for ComparableConfig {
 
 impl FileContent for ComparableConfig {}
 
-fn values(settings: &[Effective]) -> BTreeMap<&str, &str> {
+fn values(settings: &[EffectiveSetting]) -> BTreeMap<&str, &str> {
     let values = settings
         .iter()
         .filter_map(|entry| Some((&*entry.setting, entry.value.as_deref()?)));
@@ -104,7 +104,7 @@ fn is_reloadable(setting: &str) -> bool {
 }
 
 /// Lists the changed settings that are not reloadable. Omits defaults, which change only with a setting in the file.
-fn settings_that_need_a_restart(old: &[Effective], new: &[Effective]) -> Option<String> {
+fn settings_that_need_a_restart(old: &[EffectiveSetting], new: &[EffectiveSetting]) -> Option<String> {
     let (old_values, new_values) = (values(old), values(new));
     let in_file = new
         .iter()

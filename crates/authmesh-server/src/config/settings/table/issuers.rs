@@ -70,7 +70,8 @@ settings! {
         pub required_claims: Vec<String> = Fixed(""), list("claim names", 0, 64, rules::claim_name);
         /// Named claims for use in routes and headers. An entry maps a name to a JSON pointer into the token, such as
         /// "tenant=/org_id". An entry replaces the preset's claim of the same name.
-        pub claims: Vec<(String, String)> = Fixed(""), list("claims, each \"name=/pointer\",", 0, 32, rules::named_claim);
+        pub claims: Vec<(String, String)> = Fixed(""),
+            list("claims, each \"name=/pointer\",", 0, 32, rules::named_claim);
         /// Whether tokens must be bound to a key (DPoP) or to a client certificate (mutual TLS), which makes a stolen
         /// token useless. If false, unbound tokens are accepted as bearer tokens.
         pub require_bound: bool = Fixed("false"), ValueKind::Bool;

@@ -105,8 +105,7 @@ impl LogoutFixture {
             request = request.header(CONTENT_TYPE, content);
         }
         let request = request.body(body.into()).unwrap();
-        let response = self.app.clone().oneshot(request).await.unwrap();
-        let (parts, body) = response.into_parts();
+        let (parts, body) = self.app.clone().oneshot(request).await.unwrap().into_parts();
         let body = body.collect().await.unwrap().to_bytes();
         let response = LogoutResponse {
             status: parts.status.as_u16(),

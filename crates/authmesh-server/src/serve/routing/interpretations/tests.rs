@@ -252,14 +252,20 @@ proptest! {
                 for (server, read) in SERVERS {
                     let sent = send(&path);
                     let read = read(&sent);
-                    prop_assert!(matched.contains(&rule(read.as_bytes())), "{} is {:?} for {} behind {}", path, read, server, proxy);
+                    prop_assert!(
+                        matched.contains(&rule(read.as_bytes())),
+                        "{} is {:?} for {} behind {}", path, read, server, proxy
+                    );
                 }
             }
         }
     }
 
     #[test]
-    fn plain_paths_have_one_interpretation(path in "(/[a-zA-Z0-9_~:@!$&'()*+,=-]{1,8}){1,6}/?", parse_escape in any::<bool>()) {
+    fn plain_paths_have_one_interpretation(
+        path in "(/[a-zA-Z0-9_~:@!$&'()*+,=-]{1,8}){1,6}/?",
+        parse_escape in any::<bool>(),
+    ) {
         let spelling = if parse_escape { path.replace('a', "%61") } else { path.clone() };
         let read = |interpretation: &[u8]| interpretation.to_vec();
         prop_assert_eq!(common_result(&spelling, read), Ok(path.into_bytes()));

@@ -108,8 +108,8 @@ async fn only_clients_with_their_secret_are_served() {
             assert_eq!(header(&response, "Cache-Control"), "no-store");
             let challenge = header(&response, "WWW-Authenticate").to_owned();
             assert_eq!(challenge.starts_with("Basic"), status == 401, "{challenge}");
-            let body = json_body(response).await;
-            assert_eq!(body["active"] == true, status == 200, "{body}");
+            let result = json_body(response).await;
+            assert_eq!(result["active"] == true, status == 200, "{result}");
         }
     }
     let json = [("Authorization", &*good), ("Content-Type", "application/json")];
@@ -203,8 +203,8 @@ async fn clients_revoke_access_tokens_only() {
     let foreign_token = "eyJhbGciOiJFUzI1NiJ9.eyJpc3MiOiJodHRwczovL2EiLCJleHAiOjQxMDI0NDQ4MDB9.AAAA";
     for token in ["opaque", "a.b.c", "%00", foreign_token] {
         for hint in ["", "&token_type_hint=access_token", "&token_type_hint=unknown"] {
-            let body = service.post_form("/revoke", &format!("token={token}{hint}")).await;
-            assert_eq!(body.status(), 200, "{token} {hint}");
+            let response = service.post_form("/revoke", &format!("token={token}{hint}")).await;
+            assert_eq!(response.status(), 200, "{token} {hint}");
         }
     }
     let refused = service
@@ -256,8 +256,8 @@ async fn long_poll_returns_when_the_token_becomes_invalid() {
     assert_eq!(service.introspect(&token).await["active"], true, "others get answers");
 
     service.world.mesh.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
-    for body in all {
-        assert_eq!(json_body(body.await.unwrap()).await, json!({ "active": false }));
+    for poll in all {
+        assert_eq!(json_body(poll.await.unwrap()).await, json!({ "active": false }));
     }
     assert!(world.metrics().await.contains("authmesh_waiting{node=\"n1\"} 0\n"));
     // Requests about tokens that have ended do not wait.

@@ -258,9 +258,9 @@ async fn unclear_messages_are_rejected() {
         ("an invalid name", with(|http| http.headers.push(header("a b", "")))),
         ("no request", framed(&[])),
         ("no frame", Vec::new()),
-        ("two frames", [&*complete, &proxy_headers].concat()),
+        ("two frames", [&*complete, &complete].concat()),
         ("cut off", complete[..complete.len() - 1].to_vec()),
-        ("cut off within", framed(&proxy_headers[5..complete.len() - 1])),
+        ("cut off within", framed(&complete[5..complete.len() - 1])),
         ("compressed", compressed),
         ("too long", framed(&vec![0; 2 << 20])),
     ];

@@ -255,7 +255,7 @@ async fn aliases_of_a_path_need_the_same_token() {
         "/Reports.json",
         "/docs/internal",
     ] {
-        let request = complete("GET", "x", uri);
+        let request = proxy_headers("GET", "x", uri);
         assert_eq!(world.code(Some(&reader), &request).await, 403, "{uri}");
         assert_eq!(world.code(Some(&admin), &request).await, 200, "{uri}");
         assert_eq!(world.code(None, &request).await, 401, "{uri}");
@@ -277,7 +277,7 @@ async fn aliases_of_a_path_need_the_same_token() {
         ("GET", "/administrator.json", 200),
         ("GET", "/v1.1/admin", 200),
     ] {
-        let request = complete(method, "x", uri);
+        let request = proxy_headers(method, "x", uri);
         assert_eq!(world.code(Some(&reader), &request).await, expected, "{method} {uri}");
     }
 
@@ -329,14 +329,14 @@ async fn overridden_methods_need_the_same_token() {
         world.token("d", "delete"),
         world.token("b", "write delete"),
     );
-    let post = complete("POST", "x", "/orders/7");
+    let post = proxy_headers("POST", "x", "/orders/7");
     let with_header = |name, value| [&post[..], &[(name, value)]].concat();
     for request in [
         with_header("X-HTTP-Method-Override", "DELETE"),
         with_header("X-HTTP-Method", "delete"),
         with_header("X_Method_Override", "DELETE"),
-        complete("POST", "x", "/orders/7?_method=delete").to_vec(),
-        complete("POST", "x", "/orders/7?page=2&%5fmethod=DELETE").to_vec(),
+        proxy_headers("POST", "x", "/orders/7?_method=delete").to_vec(),
+        proxy_headers("POST", "x", "/orders/7?page=2&%5fmethod=DELETE").to_vec(),
     ] {
         for (token, expected) in [(&writer, 403), (&deleter, 403), (&both, 200)] {
             assert_eq!(world.code(Some(token), &request).await, expected, "{request:?}");

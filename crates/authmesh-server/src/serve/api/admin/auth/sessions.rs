@@ -66,7 +66,8 @@ pub(crate) async fn sign_in(
         audit::log_rejected_sign_in(&app.node.mesh, address.as_deref());
         return Err(unauthorized("the credential is not an admin credential of this node"));
     };
-    tracing::info!(target: "authmesh::audit", by = caller.name().unwrap_or("admin"), from = address, "signed in to the status page");
+    tracing::info!(target: "authmesh::audit", by = caller.name().unwrap_or("admin"), from = address,
+        "signed in to the status page");
     Ok((cookie_headers(set_cookie), Json(SessionResponse::new(&app, caller))))
 }
 
