@@ -1,4 +1,4 @@
-//! The output of `authmesh serve`: the log, the audit log and plain messages. Background threads write the lines,
+//! The output of `authmesh serve`: the log, the audit trail and plain messages. Background threads write the lines,
 //! so a slow reader never blocks a request.
 
 mod appender;
@@ -76,7 +76,7 @@ pub(crate) fn write(kind: LineKind, line: &[u8]) {
 }
 
 /// Writes a message with the prefix `authmesh:`, regardless of the log's level and format.
-pub(crate) fn say(message: impl Display) {
+pub(crate) fn print_message(message: impl Display) {
     write(LineKind::Log, format!("authmesh: {message}\n").as_bytes());
 }
 

@@ -22,22 +22,22 @@ const MAX_PROMPT_REPLY_BYTES: u64 = 64;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
     /// Code 0: accepted, committed, no problems.
-    Yes,
+    Success,
     /// Code 1: rejected, or problems were found.
-    No,
+    CheckFailed,
     /// Code 2: could not decide, or wrong usage.
-    Unknown,
+    Error,
     /// Code 3: the command succeeded, but probably revoked no token.
-    Doubtful,
+    Warning,
 }
 
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> Self {
         match exit {
-            Exit::Yes => Self::SUCCESS,
-            Exit::No => Self::from(1),
-            Exit::Unknown => Self::from(2),
-            Exit::Doubtful => Self::from(3),
+            Exit::Success => Self::SUCCESS,
+            Exit::CheckFailed => Self::from(1),
+            Exit::Error => Self::from(2),
+            Exit::Warning => Self::from(3),
         }
     }
 }
@@ -147,7 +147,7 @@ impl Io<'_> {
             }
         };
         drop(write_result);
-        Exit::Unknown
+        Exit::Error
     }
 
     /// Reads a token from standard input, and removes surrounding text that is often copied with it. The inner `Err`
@@ -175,21 +175,21 @@ impl Io<'_> {
     }
 
     /// Prompts the user, and returns whether they typed `yes`.
-    pub(crate) fn confirm(&mut self, question: &str) -> Result<bool, Failure> {
-        write!(self.stderr, "{question} Type yes to continue: ")?;
+    pub(crate) fn confirm(&mut self, prompt: &str) -> Result<bool, Failure> {
+        write!(self.stderr, "{prompt} Type yes to continue: ")?;
         self.stderr.flush()?;
-        let mut answer = Vec::new();
+        let mut reply = Vec::new();
         let mut byte = [0];
-        while answer.len() as u64 <= MAX_PROMPT_REPLY_BYTES {
+        while reply.len() as u64 <= MAX_PROMPT_REPLY_BYTES {
             match self.stdin.read(&mut byte) {
                 Ok(0) => break,
                 Ok(_) if byte == *b"\n" => break,
-                Ok(_) => answer.extend_from_slice(&byte),
+                Ok(_) => reply.extend_from_slice(&byte),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(_) => return Ok(false),
             }
         }
-        Ok(answer.trim_ascii() == b"yes")
+        Ok(reply.trim_ascii() == b"yes")
     }
 }
 

@@ -2,14 +2,14 @@
 
 use std::ffi::OsString;
 
-use authmesh_core::text::bare as strip_quotes_and_blanks;
+use authmesh_core::text::bare as unquote;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use serde_json::{Map, Value};
 
 use super::io::{Failure, Io, Token};
 use super::text::sanitize;
-use crate::names;
+use crate::ids;
 
 /// Maximum number of values in one command. The node has the same limit for a batch.
 const MAX_VALUES: usize = 1000;
@@ -66,8 +66,8 @@ impl TargetArgs {
         let check_value = |field: &'static str, value: &'a String| match field {
             _ if exact => Ok(value.as_str()),
             "claim" => Ok(value.as_str()),
-            "kid" | "thumbprint" => Ok(strip_quotes_and_blanks(value)),
-            _ => match names::rejection(value) {
+            "kid" | "thumbprint" => Ok(unquote(value)),
+            _ => match ids::find_error(value) {
                 Some(reason) => Err(Failure::new(format!("--{field} {reason}"))),
                 None => Ok(value.as_str()),
             },

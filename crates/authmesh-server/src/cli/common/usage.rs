@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, FromArgMatches as _};
 
-use super::bare_config::parse_with_bare_config;
+use super::bare_config::parse_with_config_fallback;
 use super::help::grouped_command;
 use super::io::Exit;
 use super::text::{HIDDEN, looks_like_token};
@@ -27,27 +27,29 @@ impl UsageOutput {
     pub(crate) fn print(&self) -> Exit {
         // Ignore closed pipes.
         let _ = match self.exit {
-            Exit::Yes => io::stdout().write_all(self.text.as_bytes()),
+            Exit::Success => io::stdout().write_all(self.text.as_bytes()),
             _ => io::stderr().write_all(self.text.as_bytes()),
         };
         self.exit
     }
 }
 
-/// `args` includes the program name. A *bare config* is a configuration file that is given without `--config`.
+/// `args` includes the program name.
 pub(in crate::cli) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, UsageOutput> {
     let args: Vec<OsString> = args.into_iter().collect();
-    let error = match parse_with_bare_config(&attach_hyphen_values(&args), parse_exactly) {
+    let error = match parse_with_config_fallback(&attach_hyphen_values(&args), parse_exactly) {
         Ok(cli) => return Ok(cli.command),
         Err(error) => error,
     };
     let text = error.render().to_string();
     Err(match error.kind() {
-        ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => UsageOutput { text, exit: Exit::Yes },
-        // `Exit::Unknown` is exit code 2, and `Exit::Yes` is 0.
+        ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => UsageOutput {
+            text,
+            exit: Exit::Success,
+        },
         _ => UsageOutput {
             text: redact(text, &args),
-            exit: Exit::Unknown,
+            exit: Exit::Error,
         },
     })
 }

@@ -1,5 +1,4 @@
-//! `authmesh client-secret`: prints the secret of an OAuth client, or of a follower (a service that subscribes to the
-//! stream of revocations).
+//! `authmesh client-secret`: prints the secret of an OAuth client, or of a follower.
 
 use std::ffi::OsStr;
 use std::path::PathBuf;
@@ -96,5 +95,5 @@ pub(crate) fn run(args: &ClientSecretArgs, io: &mut Io<'_>) -> Result<Exit, Fail
             sanitize(&args.name)
         ))?;
     }
-    Ok(Exit::Yes)
+    Ok(Exit::Success)
 }

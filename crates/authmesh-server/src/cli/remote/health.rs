@@ -56,7 +56,7 @@ pub(crate) fn run(args: &HealthArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     match result {
         Ok(response) if response.status().is_success() => {
             writeln!(io.stdout, "ready")?;
-            Ok(Exit::Yes)
+            Ok(Exit::Success)
         }
         Ok(response) => {
             let advice = match (response.status().as_u16(), endpoint.url.scheme()) {
@@ -64,11 +64,11 @@ pub(crate) fn run(args: &HealthArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
                 _ => "",
             };
             io.note(&format!("not ready: {url} returned {}{advice}", response.status()))?;
-            Ok(Exit::No)
+            Ok(Exit::CheckFailed)
         }
         Err(error) => {
             io.note(&format!("no response from {url}: {}", root_cause(&error)))?;
-            Ok(Exit::No)
+            Ok(Exit::CheckFailed)
         }
     }
 }

@@ -90,8 +90,8 @@ pub(crate) struct RevocationsExplainArgs {
 /// The response of `GET /v1/marks` and `POST /v1/marks/explain`.
 #[derive(Deserialize)]
 struct RevocationListResponse {
-    /// The revocations, which the API calls marks.
-    marks: Vec<ListedRevocation>,
+    #[serde(rename = "marks")]
+    revocations: Vec<ListedRevocation>,
     /// The cursor for the next page. `None` on the last page.
     next: Option<String>,
 }
@@ -138,7 +138,6 @@ fn list(args: &RevocationsListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
         let remaining = args.limit - entries.len() as u64;
         let after = next.as_ref().map_or_else(String::new, |next| format!("&after={next}"));
         let response = admin.get(&format!("v1/marks?limit={}{kind}{after}", remaining.min(MAX_PAGE_SIZE)))?;
-        // The empty list means that an error message has no secrets to hide.
         let page: RevocationListResponse = response.check_status(&[])?.parse()?;
         // A node that repeats pages would keep this command running forever.
         let has_advanced = page.next.is_none() || next.is_none() || page.next > next;
@@ -146,13 +145,13 @@ fn list(args: &RevocationsListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
             .next
             .as_ref()
             .is_none_or(|next| next.parse::<authmesh_core::MarkId>().is_ok());
-        if !has_advanced || !is_valid_cursor || page.marks.len() as u64 > remaining {
+        if !has_advanced || !is_valid_cursor || page.revocations.len() as u64 > remaining {
             return Err(Failure::new(
                 "the node returned inconsistent pages. Check that the URL points to a node's admin API and that the \
                  node and the CLI have the same version",
             ));
         }
-        entries.extend(page.marks);
+        entries.extend(page.revocations);
         next = page.next;
         if next.is_none() || entries.len() as u64 == args.limit {
             break;
@@ -160,17 +159,17 @@ fn list(args: &RevocationsListArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     }
     if args.json {
         writeln!(io.stdout, "{}", json!({ "marks": entries, "more": next.is_some() }))?;
-        return Ok(Exit::Yes);
+        return Ok(Exit::Success);
     }
     if entries.is_empty() {
         writeln!(io.stdout, "no revocations")?;
-        return Ok(Exit::Yes);
+        return Ok(Exit::Success);
     }
     print_table(io.stdout, &entries, io.now)?;
     if next.is_some() {
         io.note("more revocations exist. Raise --limit to list them")?;
     }
-    Ok(Exit::Yes)
+    Ok(Exit::Success)
 }
 
 fn explain(args: &RevocationsExplainArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
@@ -200,7 +199,7 @@ fn explain(args: &RevocationsExplainArgs, io: &mut Io<'_>) -> Result<Exit, Failu
     }
     let response = admin.post("v1/marks/explain", &Value::Object(body))?;
     let revocations = match response.status {
-        200 => response.parse::<RevocationListResponse>()?.marks,
+        200 => response.parse::<RevocationListResponse>()?.revocations,
         _ if response.is_rejection() => return print_rejection(io, &response.problem(&[&sent_token])),
         _ => return Err(Failure::new(response.problem(&[&sent_token]))),
     };
@@ -217,13 +216,17 @@ fn explain(args: &RevocationsExplainArgs, io: &mut Io<'_>) -> Result<Exit, Failu
     } else {
         print_table(io.stdout, &revocations, io.now)?;
     }
-    Ok(if revocations.is_empty() { Exit::No } else { Exit::Yes })
+    Ok(if revocations.is_empty() {
+        Exit::CheckFailed
+    } else {
+        Exit::Success
+    })
 }
 
 fn print_rejection(io: &mut Io<'_>, reason: &str) -> Result<Exit, Failure> {
     writeln!(io.stdout, "rejected")?;
     row(io.stdout, "reason", reason)?;
-    Ok(Exit::No)
+    Ok(Exit::CheckFailed)
 }
 
 fn print_table(out: &mut dyn Write, revocations: &[ListedRevocation], now: Unix) -> io::Result<()> {

@@ -15,7 +15,7 @@ fn command_definitions_are_valid() {
 #[test]
 fn help_and_version_succeed() {
     let help = authmesh(&["--help"]).run();
-    assert_eq!(help.exit, Exit::Yes);
+    assert_eq!(help.exit, Exit::Success);
     for word in [
         "serve",
         "token",
@@ -44,7 +44,7 @@ fn help_and_version_succeed() {
         &["man"],
     ] {
         let help = authmesh(&[command, &["--help"]].concat()).run();
-        assert_eq!(help.exit, Exit::Yes, "{command:?}");
+        assert_eq!(help.exit, Exit::Success, "{command:?}");
         for word in ["Exit codes:", "Examples:"] {
             assert!(help.stdout.contains(word), "{command:?}: {help:?}");
         }
@@ -52,7 +52,7 @@ fn help_and_version_succeed() {
     let version = authmesh(&["--version"]).run();
     let commit = env!("AUTHMESH_COMMIT");
     let expected = format!("authmesh {}{commit}\n", env!("CARGO_PKG_VERSION"));
-    version.says(Exit::Yes, &expected);
+    version.assert_output(Exit::Success, &expected);
     // A build outside a Git repository has no commit.
     let shape: String = commit
         .chars()
@@ -125,14 +125,14 @@ fn wrong_usage_gives_exit_code_2() {
         &["config"],
         &["config", "check", "a", "b"],
     ] {
-        let ran = authmesh(args).run();
-        assert_eq!((ran.exit, ran.stdout.as_str()), (Exit::Unknown, ""), "{args:?}");
-        assert!(!ran.stderr.is_empty(), "{args:?}");
+        let output = authmesh(args).run();
+        assert_eq!((output.exit, output.stdout.as_str()), (Exit::Error, ""), "{args:?}");
+        assert!(!output.stderr.is_empty(), "{args:?}");
     }
 }
 
 #[test]
-fn tokens_in_arguments_are_refused_and_hidden() {
+fn tokens_in_arguments_are_rejected_and_hidden() {
     let (_folder, keys) = key_file();
     let token = token(&claims());
     let with_value = format!("--token={token}");
@@ -157,10 +157,10 @@ fn tokens_in_arguments_are_refused_and_hidden() {
         &["config", "check", "a", &token],
         &[&token],
     ] {
-        let ran = authmesh(args).stdin(token.as_str()).at("http://127.0.0.1:1").run();
-        ran.exits(Exit::Unknown);
+        let output = authmesh(args).stdin(token.as_str()).at("http://127.0.0.1:1").run();
+        output.assert_exit(Exit::Error);
         for part in token.split('.') {
-            ran.hides(part);
+            output.assert_hidden(part);
         }
     }
     for args in [
@@ -170,14 +170,14 @@ fn tokens_in_arguments_are_refused_and_hidden() {
     ] {
         authmesh(args)
             .run()
-            .fails("never from an argument: it would be visible in the process list");
+            .assert_error("never from an argument: it would be visible in the process list");
     }
 }
 
 #[test]
 fn errors_suggest_the_intended_command() {
-    let ran = authmesh(&["tokn"]).run();
-    ran.notes("tokn").notes("token");
+    let output = authmesh(&["tokn"]).run();
+    output.assert_stderr_has("tokn").assert_stderr_has("token");
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn verify_requires_the_dash() {
     authmesh(&["token", "verify", "--jwks", &keys])
         .stdin(token(&claims()))
         .run()
-        .fails("add `-` as the last argument");
+        .assert_error("add `-` as the last argument");
 }
 
 #[test]
@@ -211,6 +211,6 @@ fn failed_output_gives_exit_code_2() {
                 now: 0,
             },
         );
-        assert_eq!((exit, !stderr.is_empty()), (Exit::Unknown, noted), "{kind:?}");
+        assert_eq!((exit, !stderr.is_empty()), (Exit::Error, noted), "{kind:?}");
     }
 }

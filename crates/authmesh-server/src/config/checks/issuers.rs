@@ -1,13 +1,10 @@
-//! Checks the settings of issuers. The SDK detects conflicts within the sections `keys` and `upstream` (the calls to
-//! the introspection or userinfo endpoint). With `recheck`, the provider also confirms tokens with a valid signature.
+//! Checks the settings of issuers. The SDK detects conflicts within the sections `keys` and `upstream`.
 //!
-//! The parameter `path` turns a key such as `url` into the path of that setting for one issuer: `issuers[3].url`. A
-//! *preset* supplies the settings for a known provider, and `preset.admin` is the URL of that provider's admin API.
-//! Each message is printed after the path of its setting and its *location*: the line or variable that set it.
+//! The parameter `path` turns a key such as `url` into the path of that setting for one issuer: `issuers[3].url`.
 
 use std::path::Path;
 
-use authmesh_core::text::{self, bare as trim_and_unquote};
+use authmesh_core::text::{self, bare as unquote};
 use authmesh_core::{KeyPolicy, UpstreamRules};
 use authmesh_oidc::SigningKey;
 use authmesh_oidc::presets::Provider;
@@ -413,7 +410,7 @@ pub(crate) fn check_opaque(settings: &ValueMap, problems: &mut Diagnostics) {
 pub(crate) fn read_secret(path: &Path, min_bytes: usize) -> Result<Secret, String> {
     // Allow for whitespace around a secret of the maximum length.
     let limit = Secret::MAX_BYTES as u64 + 64;
-    Secret::with_min_length(trim_and_unquote(&source::read_text(path, limit)?), min_bytes)
+    Secret::with_min_length(unquote(&source::read_text(path, limit)?), min_bytes)
         .map_err(|error| format!("names a file whose content {error}"))
 }
 

@@ -17,10 +17,8 @@ pub(crate) struct Setting {
 /// parsed in the same way as the value of an environment variable.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Fallback {
-    /// A fixed default.
-    Is(&'static str),
-    /// The default of the SDK.
-    Sdk(fn() -> String),
+    Fixed(&'static str),
+    SdkDefault(fn() -> String),
     /// A default that depends on the machine or on another setting.
     Computed {
         description: &'static str,
@@ -28,7 +26,9 @@ pub(crate) enum Fallback {
         value: fn(&DefaultContext<'_>) -> String,
     },
     /// No value.
-    Unset { example: &'static str },
+    Unset {
+        example: &'static str,
+    },
     /// The setting is required and must not be empty. The error message is "is missing: ", followed by `why`.
     Required {
         why: &'static str,
@@ -42,8 +42,8 @@ impl Fallback {
     /// The default, or else an example.
     pub(crate) fn example(&self) -> String {
         match self {
-            Self::Sdk(default) => default(),
-            Self::Is(text)
+            Self::SdkDefault(default) => default(),
+            Self::Fixed(text)
             | Self::Computed { example: text, .. }
             | Self::Unset { example: text }
             | Self::Required { example: text, .. } => (*text).to_owned(),
@@ -73,7 +73,7 @@ pub(crate) struct Section {
 
 /// A section that can be repeated, such as `[[issuers]]`. It must have `min` to `max` instances.
 #[derive(Debug)]
-pub(crate) struct Group {
+pub(crate) struct RepeatedSection {
     pub(crate) name: &'static str,
     pub(crate) min: usize,
     pub(crate) max: usize,
@@ -92,8 +92,8 @@ impl Setting {
     }
 
     /// The repeated section that contains the setting, if any.
-    pub(crate) fn group(&self) -> Option<&'static str> {
-        self.path.split_once("[]").map(|(group, _)| group)
+    pub(crate) fn repeated_section(&self) -> Option<&'static str> {
+        self.path.split_once("[]").map(|(repeated, _)| repeated)
     }
 
     /// The path with an index: `issuers[3].url`.

@@ -10,16 +10,21 @@ use crate::config::engine::kind::{BLIND_SERVE_LIMITS, ValueKind};
 use crate::config::engine::schema::{self, Fallback, Setting};
 use crate::config::load::env::NON_SETTING_VARIABLES;
 use crate::config::load::order::ORDER;
-use crate::config::settings::catalog::{GROUPS, SETTINGS};
+use crate::config::settings::catalog::{REPEATED_SECTIONS, SETTINGS};
 
 /// What `authmesh config settings` prints.
 #[must_use]
 pub fn settings_as_json() -> String {
     let settings: Map<String, Value> = SETTINGS.iter().map(key_and_description).collect();
     // Sections such as `issuers`, with how often each may appear.
-    let repeated_sections: Map<String, Value> = GROUPS
+    let repeated_sections: Map<String, Value> = REPEATED_SECTIONS
         .iter()
-        .map(|group| (group.name.to_owned(), json!({"min": group.min, "max": group.max})))
+        .map(|repeated| {
+            (
+                repeated.name.to_owned(),
+                json!({"min": repeated.min, "max": repeated.max}),
+            )
+        })
         .collect();
     // Pairs of settings of which one must be less than the other.
     let order: Vec<Value> = ORDER
@@ -57,7 +62,6 @@ fn describe_preset(preset: &Preset) -> Value {
 
 /// The JSON key and description of a setting. A setting with an alias is listed under the alias, because other tools
 /// rely on that older key. The field `preferred` then has its preferred path and environment variable.
-/// `Setting::variable(0)` is the environment variable for the first instance of a repeated section.
 fn key_and_description(setting: &Setting) -> (String, Value) {
     let mut description = describe(setting);
     let Some(path) = alias::aliased_path(setting.path) else {
@@ -71,10 +75,9 @@ fn key_and_description(setting: &Setting) -> (String, Value) {
 fn describe(setting: &Setting) -> Value {
     let (kind, limits) = kind_and_limits(setting);
     let mut fields = json!({"type": kind, "takes": setting.kind.describe(), "variable": setting.variable(0)});
-    // `Is` is a fixed default, and `Sdk` returns the default of the SDK.
     let default = match setting.fallback {
-        Fallback::Is(text) => Some(text.to_owned()),
-        Fallback::Sdk(text) => Some(text()),
+        Fallback::Fixed(text) => Some(text.to_owned()),
+        Fallback::SdkDefault(text) => Some(text()),
         _ => None,
     };
     if let (Value::Object(fields), Value::Object(limits)) = (&mut fields, limits) {

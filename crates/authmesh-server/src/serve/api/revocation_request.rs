@@ -1,10 +1,8 @@
-//! Parses and validates the body of a revocation request, and turns it into sign-outs. A *target* says which tokens
-//! are revoked, for example those of one subject. A *sign-out* is the revocation at one issuer, together with ending
-//! the provider's sessions and the *token records*: the API keys and sessions in authmesh's own database.
+//! Parses and validates the body of a revocation request, and turns it into sign-outs.
 
 use std::time::Duration;
 
-use authmesh_core::text::{self, bare, id};
+use authmesh_core::text::{self, bare as unquote, id};
 use authmesh_core::{
     API_KEYS_SUFFIX, AuthMesh, Claim, Client, Confirm, JwtId, RevocationOrder, Session, SigningKey, Subject, Target,
     WholeIssuer,
@@ -12,7 +10,7 @@ use authmesh_core::{
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::names;
+use crate::ids;
 use crate::serve::api::rest::problem::{self, Problem};
 use crate::serve::node::sign_out::{
     IdCheck, ProviderId, RecordSelector, RecordSet, SessionOwner, SignOutRequest, SignOutService, Wait,
@@ -80,8 +78,7 @@ macro_rules! target_request {
                 }
                 let keys = [("kid", &self.kid), ("thumbprint", &self.thumbprint)].into_iter();
                 let keys = keys.filter_map(|(kind, key)| Some((kind, key.as_deref()?)));
-                // `bare` strips surrounding white space and quotation marks.
-                let keys = keys.map(|(kind, key)| (kind, if self.exact { key } else { bare(key) }));
+                let keys = keys.map(|(kind, key)| (kind, if self.exact { key } else { unquote(key) }));
                 let values = self.ids().chain(keys).chain(self.token.as_deref().map(|token| ("token", token)));
                 let claims = self.claims.iter().map(|claim| ("claim", claim.as_str()));
                 let whole_issuer = self.whole_issuer.then_some(("issuer", ""));
@@ -93,7 +90,7 @@ macro_rules! target_request {
 }
 
 fn validate_id(field: &str, id: &str) -> Result<(), Problem> {
-    match names::rejection(id) {
+    match ids::find_error(id) {
         Some(reason) => Err(Problem::new(problem::BAD_VALUE, format!("`{field}` {reason}"))),
         None => Ok(()),
     }
@@ -203,7 +200,7 @@ fn parse_target(
     issuer: Option<&str>,
     exact: bool,
 ) -> Result<ParsedTarget, Problem> {
-    let invalid = |detail: &'static str| Problem::new(problem::REVOCATION, detail);
+    let invalid = |detail: &'static str| Problem::new(problem::INVALID_REVOCATION, detail);
     let can_combine = |(kind, _): (&str, &str)| matches!(kind, "subject" | "session" | "client" | "claim");
     let (first, second) = match *values {
         [first] => (first, None),
@@ -297,7 +294,7 @@ impl RevokeRequest {
             Duration::try_from_secs_f64(seconds)
                 .ok()
                 .filter(|timeout| *timeout <= MAX_DEADLINE)
-                .ok_or_else(|| Problem::new(problem::REVOCATION, detail))
+                .ok_or_else(|| Problem::new(problem::INVALID_REVOCATION, detail))
         });
         Ok(Wait {
             confirm: self.wait_for.unwrap_or_default(),
@@ -401,7 +398,7 @@ impl RevokeRequest {
                 ..sign_out
             });
         }
-        // An `IdCheck` warns if the ID does not look like the issuer's IDs. A match at any one issuer is enough.
+        // The ID has to resemble those of only one issuer.
         IdCheck::accept_any_match(sign_outs.iter_mut().map(|sign_out| &mut sign_out.id_check).collect());
         Ok(sign_outs)
     }
@@ -410,7 +407,7 @@ impl RevokeRequest {
         if !self.all_issuers {
             return Ok(vec![self]);
         }
-        let invalid = |detail: &'static str| Err(Problem::new(problem::REVOCATION, detail));
+        let invalid = |detail: &'static str| Err(Problem::new(problem::INVALID_REVOCATION, detail));
         if self.subject.is_none() || self.issuer.is_some() || self.except_token.is_some() {
             return invalid("`all_issuers` requires `subject`, and cannot be combined with `issuer` or `except_token`");
         }
@@ -451,11 +448,10 @@ impl RevokeRequest {
         }
         let api_keys_warning = || "every API key is revoked permanently, so all owners need new keys".to_owned();
         let warning = self
-            .id_message(names::warning)
+            .id_message(ids::find_warning)
             .or(self.revokes_all_api_keys(node).then(api_keys_warning));
-        // A *suspicion* says why the ID probably matches no token. A `warning` is only passed on to the receipt.
-        let suspicion = self.id_message(names::suspicion).or_else(|| self.find_token_as_id());
-        let id_check = IdCheck::run(&node.mesh, &target, suspicion, warning, count_cached).await;
+        let mistake = self.id_message(ids::find_mistake).or_else(|| self.find_token_as_id());
+        let id_check = IdCheck::run(&node.mesh, &target, mistake, warning, count_cached).await;
         let sessions = self.session_owner(node, author).await;
         let records = records.or_else(|| self.records(node));
         let issuer = self.issuer(node).filter(|_| self.token.is_none()).map(str::to_owned);
@@ -516,7 +512,7 @@ impl BroadTarget {
             false => "affects",
         };
         Problem::new(
-            problem::CONFIRMATION,
+            problem::CONFIRMATION_REQUIRED,
             format!(
                 "{problem}. The revocation {effect} at least {verdicts} cached tokens on this node, and more on other \
                  nodes. Nothing was revoked. To continue, repeat the request with the `confirm` value from this \

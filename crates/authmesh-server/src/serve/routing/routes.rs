@@ -1,10 +1,8 @@
-//! Finds the rules that apply to a request. A *rule* is a configured route with its `Guard`, which checks tokens.
+//! Finds the rules that apply to a request. A *rule* is a configured route with its `Guard`.
 //!
 //! If the proxy does not send enough to rule out a route ([`Match::Maybe`]), that route applies. Matches are ordered
-//! `No < Maybe < Yes`, so `min` means "and". A *mode* is one way in which a service may match paths, such as ignoring
-//! case. The service's mode is unknown, so the rules of all modes apply. [`Modes`] is a bit set of them.
-//! The *original* request is the client's request, which the proxy describes in its forward-auth request. A *method
-//! override*, such as `X-HTTP-Method-Override`, makes some services use another method.
+//! `No < Maybe < Yes`, so `min` means "and". How the service matches paths is unknown, so the rules of all
+//! [`MatchModes`] apply.
 
 use std::iter;
 use std::sync::Once;
@@ -15,7 +13,7 @@ use authmesh_tower::{Guard, RolloutStats};
 use http::HeaderMap;
 
 use super::original::{HEAD, Match, OriginalRequest, match_method, normalize_host};
-use super::path_aliases::{self, Modes, Prefix};
+use super::path_aliases::{self, MatchModes, Prefix};
 use super::resources::{Resources, metadata_url};
 use super::{interpretations, method_overrides};
 use crate::config::{Access, Issuer, Route, covers, is_every_method};
@@ -45,7 +43,7 @@ pub(crate) struct Routes {
     differ_by_path: bool,
     /// Whether any rule depends on the method. Otherwise, method overrides are ignored.
     differ_by_method: bool,
-    modes: Modes,
+    modes: MatchModes,
     /// The protected resource metadata (RFC 9728) of the routes.
     pub(crate) resources: Resources,
     /// Assumed if the proxy sends no path. With `None`, such requests are rejected if any rule depends on the path.
@@ -181,7 +179,13 @@ impl Routes {
 
     /// A rule for `GET` also applies to a `HEAD` request, unless a rule that lists `HEAD` matches the request, and has
     /// the same path as `rule` or a path below it.
-    fn applies_to_head(&self, rule: &RouteRule, original: &OriginalRequest<'_>, path: &[u8], modes: Modes) -> Match {
+    fn applies_to_head(
+        &self,
+        rule: &RouteRule,
+        original: &OriginalRequest<'_>,
+        path: &[u8],
+        modes: MatchModes,
+    ) -> Match {
         if rule.methods.is_empty() || rule.lists_method(HEAD) {
             return Match::Yes;
         }
@@ -207,7 +211,7 @@ impl Routes {
         original: &OriginalRequest<'_>,
         method: Option<&str>,
         path: &[u8],
-        matches: &mut Vec<(usize, Modes)>,
+        matches: &mut Vec<(usize, MatchModes)>,
     ) {
         let first_new = matches.len();
         let (mut undecided_modes, mut excluded_modes) = (self.modes, 0);
@@ -255,7 +259,7 @@ fn merge_indexes(mut lists: Vec<Vec<usize>>) -> Vec<usize> {
 }
 
 impl RouteRule {
-    /// Adds the route's requirements (*demands*), such as scopes, to `guard`.
+    /// Adds the route's requirements, such as scopes, to `guard`.
     fn new(route: &Route, canonical_index: usize, guard: Guard) -> Result<Self, ServeError> {
         let requirements = policy(route)
             .build()

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use authmesh_core::AuthMesh;
 
-use crate::config::{Config, Effective, LoadedConfig, Source, file_content};
+use crate::config::{Config, EffectiveSetting, LoadedConfig, Source, file_content};
 use crate::serve::api::forward::ForwardState;
 use crate::serve::base::problems::RESTART_NEEDED;
 use crate::serve::base::reload::{FileContent, WatchedFile, WatchedFiles};
@@ -35,12 +35,12 @@ impl ConfigReloader {
             let loaded = Config::load(Some(path), env.iter().cloned());
             let loaded = loaded.map_err(|problems| problems.to_string().replace('\n', " "));
             loaded
-                .map(Content)
+                .map(ComparableConfig)
                 .map_err(|problems| format!("is invalid: {}", problems.trim_end_matches('.')))
         };
-        let content = Content(self.started_with.clone());
+        let content = ComparableConfig(self.started_with.clone());
         let file = WatchedFile::new("--config", path, "configuration", content, read);
-        files.watch(file, move |Content(loaded)| self.apply(loaded));
+        files.watch(file, move |ComparableConfig(loaded)| self.apply(loaded));
     }
 
     fn apply(&self, loaded: &LoadedConfig) -> Result<(), String> {
@@ -80,17 +80,17 @@ impl ConfigReloader {
 }
 
 /// A configuration that is compared by its values, so that a new comment is not a change.
-struct Content(LoadedConfig);
+struct ComparableConfig(LoadedConfig);
 
-impl PartialEq for Content {
+impl PartialEq for ComparableConfig {
     fn eq(&self, other: &Self) -> bool {
         values(&self.0.effective) == values(&other.0.effective)
     }
 }
 
-impl FileContent for Content {}
+impl FileContent for ComparableConfig {}
 
-fn values(settings: &[Effective]) -> BTreeMap<&str, &str> {
+fn values(settings: &[EffectiveSetting]) -> BTreeMap<&str, &str> {
     let values = settings
         .iter()
         .filter_map(|entry| Some((&*entry.setting, entry.value.as_deref()?)));
@@ -104,7 +104,7 @@ fn is_reloadable(setting: &str) -> bool {
 }
 
 /// Lists the changed settings that are not reloadable. Omits defaults, which change only with a setting in the file.
-fn settings_that_need_a_restart(old: &[Effective], new: &[Effective]) -> Option<String> {
+fn settings_that_need_a_restart(old: &[EffectiveSetting], new: &[EffectiveSetting]) -> Option<String> {
     let (old_values, new_values) = (values(old), values(new));
     let in_file = new
         .iter()

@@ -18,11 +18,11 @@ struct Fixture {
 
 impl Fixture {
     async fn open() -> Self {
-        Self::beside(|builder| builder).await
+        Self::with_builder(|builder| builder).await
     }
 
     /// A node that has token records, and what `more` adds.
-    async fn beside(more: impl FnOnce(Builder) -> Builder) -> Self {
+    async fn with_builder(more: impl FnOnce(Builder) -> Builder) -> Self {
         let table = Table::new(MemoryStore::default()).ring(KeyRing::new([1; 32], [[2; 32]]).unwrap());
         let mesh = AuthMesh::builder().tokens(&table, ISSUER, "orders-api");
         let mesh = more(mesh).start().await.unwrap();
@@ -39,9 +39,9 @@ impl Fixture {
 
     async fn key(&self, scopes: &[&str]) -> String {
         let order = json!({ "kind": "api-key", "owner": "a-service", "scopes": scopes });
-        let (status, made) = send(&self.operators, "POST", "/v1/tokens", order.to_string()).await;
-        assert_eq!(status, 201, "{made}");
-        made["value"].as_str().unwrap().to_owned()
+        let (status, created) = send(&self.operators, "POST", "/v1/tokens", order.to_string()).await;
+        assert_eq!(status, 201, "{created}");
+        created["value"].as_str().unwrap().to_owned()
     }
 
     async fn call(&self, key: &str, method: &str, path: &str, body: &Value) -> (u16, Value) {
@@ -58,7 +58,7 @@ impl Fixture {
 }
 
 /// What a schema of the document describes.
-fn described(document: &Value, schema: &str) -> Value {
+fn schema_fields(document: &Value, schema: &str) -> Value {
     document["components"]["schemas"][schema]["properties"].clone()
 }
 
@@ -124,7 +124,7 @@ async fn a_link_is_shown_and_then_used_once() {
 
 /// Otherwise a service that makes keys for its users could make one that signs tokens for anyone.
 #[tokio::test]
-async fn only_operators_give_power_over_tokens() {
+async fn only_operators_grant_token_scopes() {
     let apis = Fixture::open().await;
     let key = apis.key(&["tokens:issue"]).await;
     let call = async |key: &str, path, body: &Value| apis.call(key, "POST", path, body).await.0;
@@ -143,10 +143,10 @@ async fn only_operators_give_power_over_tokens() {
         assert_eq!(call(credential, "/v1/tokens", &order).await, 401);
     }
     // No one can end the keys that sign.
-    let ender = apis.key(&["tokens:end"]).await;
+    let revoker = apis.key(&["tokens:end"]).await;
     for query in ["", "&kind=signing-key"] {
         let path = format!("/v1/tokens?owner={ISSUER}{query}");
-        assert_eq!(apis.call(&ender, "DELETE", &path, &json!({})).await.0, 400, "{path}");
+        assert_eq!(apis.call(&revoker, "DELETE", &path, &json!({})).await.0, 400, "{path}");
     }
     apis.mesh.shutdown().await;
 }
@@ -331,7 +331,7 @@ async fn the_document_describes_the_api() {
     let access = json!({ "audience": "orders-api" });
     let order = json!({ "kind": "session", "owner": "a", "scopes": ["x"], "label": "x", "data": 1, "access": access });
     let (_, session) = apis.call(&key, "POST", "/v1/tokens", &order).await;
-    let record = described(&document, "Record");
+    let record = schema_fields(&document, "Record");
     let issued = BTreeSet::from(["value", "access_token", "expires_in"]);
     assert_eq!(names(&session), &names(&record) | &issued);
     for (path, methods) in document["paths"].as_object().unwrap() {
@@ -343,9 +343,9 @@ async fn the_document_describes_the_api() {
                 let detail = problem["detail"].as_str().unwrap();
                 assert!(!detail.contains("unknown field"), "{method} {path}: {problem}");
             }
-            let (status, answer) = apis.call(&key, &method.to_uppercase(), path, &json!(1)).await;
+            let (status, response) = apis.call(&key, &method.to_uppercase(), path, &json!(1)).await;
             assert!(
-                status != 405 && !answer["type"].to_string().contains("/not-found"),
+                status != 405 && !response["type"].to_string().contains("/not-found"),
                 "{method} {path}"
             );
             assert!(
@@ -400,7 +400,7 @@ async fn requests_without_an_issuer_are_for_the_identity_provider() {
 
     let provider = DevIssuer::with_shared_keys(super::ISSUER);
     let keys = Arc::new(FixedKeys::new(fetch_jwks(&provider).await));
-    let apis = Fixture::beside(|builder| {
+    let apis = Fixture::with_builder(|builder| {
         builder.issuer(super::ISSUER, keys, authmesh_core::Rules::for_audiences(["dev-api"]))
     });
     let apis = apis.await;
@@ -435,7 +435,7 @@ async fn operators_find_tokens_that_no_one_uses() {
 }
 
 #[tokio::test]
-async fn what_operators_revoke_ends_its_records() {
+async fn revocation_by_an_operator_also_revokes_token_records() {
     let apis = Fixture::open().await;
     let api_keys = format!("{ISSUER}/api-keys");
     let make = async |kind: &str, owner: &str| {
@@ -479,7 +479,7 @@ async fn what_operators_revoke_ends_its_records() {
 
 /// Without Redis, no other node can have the table.
 #[tokio::test]
-async fn a_node_without_the_table_names_the_command_that_ends_records() {
+async fn node_without_the_table_names_the_command_that_revokes_records() {
     let keys = Arc::new(authmesh_core::memory::FixedKeys::new(r#"{"keys":[]}"#));
     let rules = authmesh_core::Rules::for_audiences(["orders-api"]);
     let mesh = AuthMesh::builder().issuer(ISSUER, keys, rules).start().await.unwrap();
@@ -521,7 +521,7 @@ async fn the_client_of_a_signed_token_is_the_service() {
 }
 
 #[tokio::test]
-async fn operators_make_a_restored_table_safe() {
+async fn operators_secure_a_restored_table() {
     let apis = Fixture::open().await;
     let make = async |kind: &str| {
         let order = json!({ "kind": kind, "owner": "alice" });
@@ -551,7 +551,7 @@ async fn operators_make_a_restored_table_safe() {
 }
 
 #[tokio::test]
-async fn a_link_that_ends_more_than_sessions_needs_the_scope_to_end_tokens() {
+async fn link_that_revokes_more_than_sessions_needs_the_scope_to_revoke_tokens() {
     let apis = Fixture::open().await;
     for (scopes, ends, status) in [
         (&["tokens:link"][..], "session", 201),

@@ -42,7 +42,6 @@ pub(crate) struct KeyringStatusArgs {
     config: Option<PathBuf>,
 }
 
-/// `Exit::Yes` is exit code 0, and `Exit::No` is 1.
 pub(super) fn run(args: &KeyringStatusArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let config_path = args
         .config
@@ -88,7 +87,7 @@ pub(super) fn run(args: &KeyringStatusArgs, io: &mut Io<'_>) -> Result<Exit, Fai
 }
 
 /// Whether `file` holds the same key ring as `ring`, possibly before or after a rotation. Only the encryption keys
-/// rotate. The "naming key", with which nodes hash IDs and cache keys, never changes.
+/// rotate. The naming key never changes.
 fn has_same_naming_key(file: &Path, ring: &KeyRing) -> bool {
     let file_ring = RingFile::read(file).ok().and_then(|file| file.ring().ok());
     file_ring.is_some_and(|file_ring| file_ring.naming_id() == ring.naming_id())
@@ -159,7 +158,7 @@ fn show(file: &Path, ring: &KeyRing, counts: Option<&KeyCounts>, io: &mut Io<'_>
     }
     warn_if_readable_by_others(file, io)?;
     if missing_keys.is_empty() {
-        return Ok(Exit::Yes);
+        return Ok(Exit::Success);
     }
     io.note(
         "some values in Redis are encrypted with a key that is not in this file, so nodes that start with this file \
@@ -167,7 +166,7 @@ fn show(file: &Path, ring: &KeyRing, counts: Option<&KeyCounts>, io: &mut Io<'_>
          any values remain after that, restore the missing key as the last key in the file, and keep it until it is \
          removable",
     )?;
-    Ok(Exit::No)
+    Ok(Exit::CheckFailed)
 }
 
 pub(super) fn warn_if_readable_by_others(file: &Path, io: &mut Io<'_>) -> Result<(), Failure> {
@@ -185,7 +184,6 @@ pub(super) fn role(index: usize) -> &'static str {
     if index == 0 { "encrypts" } else { "decrypts" }
 }
 
-/// `usage` counts the revocations, node registrations (`members`) and log entries that are encrypted with the key.
 fn table_row(id: SealKeyId, role: &str, usage: &KeyUsage, removable: &str, now: Unix) -> [String; 7] {
     [
         id.to_string(),

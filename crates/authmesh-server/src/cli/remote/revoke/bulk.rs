@@ -1,8 +1,7 @@
 //! `authmesh revoke --from`: revokes the IDs that a file lists, and continues after an interruption.
 //!
-//! The first pass revokes the IDs in batches. If the identity provider supports it, a second pass terminates the
-//! users' sessions there. The [`Journal`] records the progress of both passes. An *entry* is one ID of the list, and
-//! a `doubt` is a warning that an ID probably matches no token. The `&[]` of some calls lists secrets to hide: none.
+//! The first pass revokes the IDs in batches. If the identity provider supports it, a second pass terminates the users'
+//! sessions there. The [`Journal`] records the progress of both passes.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -49,10 +48,11 @@ struct RevokeProgress {
     everywhere: u64,
     /// Members that have not confirmed every revocation.
     missing: Vec<Confirmer>,
-    /// Number of revocations that probably match no token. `first_doubt` is the first of them.
-    #[serde(default)]
-    doubtful: u64,
-    first_doubt: Option<IdWarning>,
+    /// Number of revocations that probably match no token.
+    #[serde(default, rename = "doubtful")]
+    id_warnings: u64,
+    #[serde(rename = "first_doubt")]
+    first_id_warning: Option<IdWarning>,
     /// Whether the node can terminate sessions at the provider. If so, the second pass is needed.
     #[serde(default)]
     provider: bool,
@@ -77,14 +77,17 @@ struct ProviderProgress {
 #[derive(Deserialize)]
 struct IdWarning {
     at: usize,
-    doubt: String,
+    #[serde(rename = "doubt")]
+    reason: String,
 }
 
 /// The fields of `GET /v1/stats` that say how many revocations the node has, and how many it can hold.
 #[derive(Deserialize)]
 struct Capacity {
-    marks: usize,
-    mark_cap: Option<usize>,
+    #[serde(rename = "marks")]
+    revocations: usize,
+    #[serde(rename = "mark_cap")]
+    max_revocations: Option<usize>,
 }
 
 /// An error response. `at` is the index of the invalid entry in the batch, if one entry is the cause.
@@ -111,7 +114,7 @@ enum Step {
 /// Why a run stopped before the end of the list.
 pub(super) struct Interruption {
     pub(super) reason: String,
-    /// The exit code: `No` (1) if the node rejected the request, `Unknown` (2) if the request failed.
+    /// `CheckFailed` if the node rejected the request, and `Error` if the request failed.
     pub(super) exit: Exit,
 }
 
@@ -119,7 +122,7 @@ impl Interruption {
     fn failure(reason: impl Into<String>) -> Self {
         Self {
             reason: reason.into(),
-            exit: Exit::Unknown,
+            exit: Exit::Error,
         }
     }
 }
@@ -177,7 +180,7 @@ pub(super) fn run(args: &RevokeArgs, list_path: &Path, io: &mut Io<'_>) -> Resul
     run.check_node(&admin, io)?;
     if !args.yes && !io.confirm(&run.describe_consequences())? {
         io.note("nothing was revoked")?;
-        return Ok(Exit::No);
+        return Ok(Exit::CheckFailed);
     }
     run.save()?;
     let path = match args.rate {
@@ -294,12 +297,14 @@ impl BulkRun<'_> {
             }
         }
         let capacity: Capacity = admin.get("v1/stats")?.check_status(&[])?.parse()?;
-        let free_slots = capacity.mark_cap.map(|cap| cap.saturating_sub(capacity.marks));
-        match free_slots {
-            Some(free_slots) if free_slots < self.remaining() => Err(Failure::new(format!(
+        let free_capacity = capacity
+            .max_revocations
+            .map(|cap| cap.saturating_sub(capacity.revocations));
+        match free_capacity {
+            Some(free_capacity) if free_capacity < self.remaining() => Err(Failure::new(format!(
                 "the node has room for {} more revocations, and the list needs {}. Nothing was revoked. Revoke a whole \
                  client (--client) or issuer (--whole-issuer) instead, or wait until older revocations expire",
-                thousands(free_slots as u64),
+                thousands(free_capacity as u64),
                 thousands(self.remaining() as u64)
             ))),
             _ => Ok(()),
@@ -381,7 +386,10 @@ impl BulkRun<'_> {
                 Ok(BulkProblem { kind, at: Some(at) }) if kind.ends_with("/bad-value") && at < batch.len() => {
                     self.record_rejection(batch[at], reason)
                 }
-                _ if response.is_rejection() => Step::Stop(Interruption { reason, exit: Exit::No }),
+                _ if response.is_rejection() => Step::Stop(Interruption {
+                    reason,
+                    exit: Exit::CheckFailed,
+                }),
                 _ => Step::Stop(Interruption::failure(reason)),
             },
         }
@@ -399,12 +407,12 @@ impl BulkRun<'_> {
         journal.everywhere += progress.everywhere;
         let missing = progress.missing.into_iter().map(|member| member.node);
         journal.missing.extend(missing);
-        journal.doubtful += progress.doubtful;
+        journal.id_warnings += progress.id_warnings;
         journal.has_provider |= progress.provider;
-        if let (None, Some(IdWarning { at, doubt })) = (&journal.first_doubt, progress.first_doubt) {
-            journal.first_doubt = batch
+        if let (None, Some(IdWarning { at, reason })) = (&journal.first_id_warning, progress.first_id_warning) {
+            journal.first_id_warning = batch
                 .get(at)
-                .map(|index| EntryProblem::new(&self.list.entries, *index, doubt));
+                .map(|index| EntryProblem::new(&self.list.entries, *index, reason));
         }
         if let Some(receipt) = progress.receipts.first() {
             journal.issuer.clone_from(&receipt.issuer);
@@ -412,7 +420,7 @@ impl BulkRun<'_> {
         self.count_effects(batch, &progress.receipts, |effect| match (effect.name, effect.status) {
             // The ID could not be checked.
             (Effect::ID_WARNING, EffectStatus::Info) => true,
-            // The summary reports doubtful IDs and missing nodes separately.
+            // The summary reports ID warnings and missing nodes separately.
             (Effect::ID_WARNING | Effect::MISSING_NODES, _) | (_, EffectStatus::Done | EffectStatus::Info) => false,
             // The second pass reports on the provider.
             (Effect::PROVIDER, _) => !progress.provider,
@@ -421,7 +429,7 @@ impl BulkRun<'_> {
         Step::Progress(self.journal.next_index)
     }
 
-    /// Counts the selected effects in a batch's receipts. An `Effect` is the result of one step of a revocation.
+    /// Counts the selected effects in a batch's receipts.
     fn count_effects(&mut self, batch: &[usize], receipts: &[SignOutResult], is_counted: impl Fn(&Effect) -> bool) {
         for receipt in receipts {
             let Some(index) = receipt.at.and_then(|at| batch.get(at)) else {
@@ -439,7 +447,10 @@ impl BulkRun<'_> {
             .push(EntryProblem::new(&self.list.entries, index, reason));
         if self.journal.failed.len() >= MAX_REJECTED_LINES {
             let reason = format!("the node rejected {MAX_REJECTED_LINES} lines");
-            return Step::Stop(Interruption { reason, exit: Exit::No });
+            return Step::Stop(Interruption {
+                reason,
+                exit: Exit::CheckFailed,
+            });
         }
         Step::Progress(self.journal.next_index)
     }

@@ -1,5 +1,4 @@
-//! Prints the receipt of a revocation, and selects the exit code. A receipt (`SignOutResult`) lists *effects*: the
-//! result of each step, such as the commit, or the call that ends the user's sessions at the provider.
+//! Prints the receipt of a revocation, and selects the exit code.
 
 use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::text::{format_time, row, sanitize_up_to};
@@ -26,16 +25,16 @@ pub(super) fn print(result: &SignOutResult, target: &str, io: &mut Io<'_>) -> Re
     Ok(())
 }
 
-/// Exit code 2 (`Unknown`) if a step failed or, with `all_live`, if a live node has not acknowledged a revocation. With
-/// `strict`, code 3 (`Doubtful`) if an ID probably matches no token, or has tokens at another issuer. Otherwise 0.
+/// `Error` if a step failed or, with `all_live`, if a live node has not acknowledged a revocation. With `strict`,
+/// `Warning` if an ID probably matches no token, or has tokens at another issuer.
 pub(super) fn select_exit(results: &[SignOutResult], all_live: bool, strict: bool) -> Exit {
     let mut effects = results.iter().flat_map(SignOutResult::list_effects);
     let has_failed = effects.any(|effect| effect.status == EffectStatus::Failed);
     if has_failed || (all_live && results.iter().any(SignOutResult::has_missing_nodes)) {
-        Exit::Unknown
-    } else if strict && results.iter().any(SignOutResult::is_doubtful) {
-        Exit::Doubtful
+        Exit::Error
+    } else if strict && results.iter().any(SignOutResult::may_be_ineffective) {
+        Exit::Warning
     } else {
-        Exit::Yes
+        Exit::Success
     }
 }

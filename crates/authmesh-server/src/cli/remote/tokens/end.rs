@@ -1,5 +1,4 @@
-//! `authmesh tokens end`: revokes one token, or an owner's tokens of one kind. A token's *record* is its database row.
-//! The exit code `Doubtful` (3) means that the command worked, but probably revoked nothing.
+//! `authmesh tokens end`: revokes one token, or an owner's tokens of one kind.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +32,7 @@ pub(crate) struct EndArgs {
 }
 
 #[derive(Deserialize)]
-struct EndResponse {
+struct RevokeResponse {
     /// Number of tokens that the request revoked.
     rows: u64,
     /// Whether the cluster confirmed the revocation in time.
@@ -47,9 +46,9 @@ pub(super) fn run(args: &EndArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
             let id = id.parse::<TokenId>();
             let id = id.map_err(|error| Failure::new(format!("{error}: see `authmesh tokens list`")))?;
             let response = AdminClient::new(&args.client, io)?.delete(&format!("v1/tokens/{id}"))?;
-            match parse_unless_rejected::<EndResponse>(&response, io)? {
+            match parse_unless_rejected::<RevokeResponse>(&response, io)? {
                 Some(result) => print(&result, io),
-                None => Ok(Exit::No),
+                None => Ok(Exit::CheckFailed),
             }
         }
         (None, Some(owner), Some(kind)) => revoke_by_owner(&AdminClient::new(&args.client, io)?, owner, kind, io),
@@ -64,8 +63,8 @@ fn revoke_by_owner(admin: &AdminClient, owner: &str, kind: &str, io: &mut Io<'_>
     for spelling in [owner.to_owned()].into_iter().chain(other_spellings) {
         let path = format!("v1/tokens?owner={}", url_encode(&spelling));
         let response = admin.delete(&format!("{path}&kind={}", url_encode(kind)))?;
-        let Some(result) = parse_unless_rejected::<EndResponse>(&response, io)? else {
-            return Ok(Exit::No);
+        let Some(result) = parse_unless_rejected::<RevokeResponse>(&response, io)? else {
+            return Ok(Exit::CheckFailed);
         };
         if result.rows > 0 {
             return print(&result, io);
@@ -84,17 +83,17 @@ fn revoke_by_owner(admin: &AdminClient, owner: &str, kind: &str, io: &mut Io<'_>
             "nothing was revoked, because the owner has no record of this kind. The owner's records have these kinds: {}",
             sanitize(&Vec::from_iter(kinds).join(", "))
         ))?;
-        return Ok(Exit::Doubtful);
+        return Ok(Exit::Warning);
     }
     io.note("nothing was revoked, because no record has this owner. Check the ID, including upper and lower case")?;
-    Ok(Exit::Doubtful)
+    Ok(Exit::Warning)
 }
 
-fn print(result: &EndResponse, io: &mut Io<'_>) -> Result<Exit, Failure> {
+fn print(result: &RevokeResponse, io: &mut Io<'_>) -> Result<Exit, Failure> {
     let extent = match result.confirmed {
         true => "in effect on all nodes",
         false => "in effect on this node, and on the other nodes shortly",
     };
     writeln!(io.stdout, "revoked {}, {extent}", count(result.rows, "token", "tokens"))?;
-    Ok(Exit::Yes)
+    Ok(Exit::Success)
 }

@@ -26,9 +26,9 @@ fn strict(keys: &str, more: &[&str]) -> Cmd {
 fn valid_tokens_are_accepted() {
     let (_folder, keys) = key_file();
     let token = token(&claims());
-    let ran = strict(&keys, &[]).stdin(token.as_str()).run();
-    ran.says(
-        Exit::Yes,
+    let output = strict(&keys, &[]).stdin(token.as_str()).run();
+    output.assert_output(
+        Exit::Success,
         "accepted\n\
          \x20 issuer   https://login.example.com\n\
          \x20 subject  alice\n\
@@ -36,15 +36,15 @@ fn valid_tokens_are_accepted() {
          \x20 key      kid k1 EdDSA\n\
          \x20 time     issued 12:01:40, valid until 13:01:40 UTC (in 31 min)\n",
     );
-    assert_eq!(ran.stderr, "");
-    ran.hides(token.rsplit('.').next().unwrap());
+    assert_eq!(output.stderr, "");
+    output.assert_hidden(token.rsplit('.').next().unwrap());
     for padded in [format!("{token}\n"), format!("  {token}\r\n\t ")] {
-        assert_eq!(strict(&keys, &[]).stdin(padded).run().exit, Exit::Yes);
+        assert_eq!(strict(&keys, &[]).stdin(padded).run().exit, Exit::Success);
     }
 }
 
 #[test]
-fn refusals_have_specific_codes() {
+fn rejections_have_specific_codes() {
     let (_folder, keys) = key_file();
     let good = claims();
     let no_kid = sign_bytes(&json!({ "alg": "EdDSA" }), good.to_string().as_bytes());
@@ -52,7 +52,7 @@ fn refusals_have_specific_codes() {
     let twice = sign_bytes(&json!({ "alg": "EdDSA" }), br#"{"iss":"a","iss":"b"}"#);
     let none = sign_bytes(&json!({ "alg": "none" }), good.to_string().as_bytes());
     let with = |changes: Value| token(&claims_with(changes));
-    assert_eq!(strict(&keys, &[]).stdin(no_kid).run().exit, Exit::Yes);
+    assert_eq!(strict(&keys, &[]).stdin(no_kid).run().exit, Exit::Success);
     for (token, code) in [
         ("not a token".to_owned(), "malformed"),
         (twice, "malformed"),
@@ -70,21 +70,21 @@ fn refusals_have_specific_codes() {
         (with(json!({ "aud": "billing-api" })), "wrong_audience"),
         (with(json!({ "aud": null })), "missing_claim"),
     ] {
-        let ran = strict(&keys, &[]).stdin(token.as_str()).run();
-        assert_eq!(ran.exit, Exit::No, "{code}: {ran:?}");
+        let output = strict(&keys, &[]).stdin(token.as_str()).run();
+        assert_eq!(output.exit, Exit::CheckFailed, "{code}: {output:?}");
         assert!(
-            ran.stdout.starts_with(&format!("rejected: {code}\n  reason   ")),
-            "{code}: {ran:?}"
+            output.stdout.starts_with(&format!("rejected: {code}\n  reason   ")),
+            "{code}: {output:?}"
         );
-        let ran = strict(&keys, &["--json"]).stdin(token).run();
-        let answer = ran.json();
+        let output = strict(&keys, &["--json"]).stdin(token).run();
+        let result = output.json();
         assert_eq!(
-            (ran.exit, &answer["accepted"], &answer["code"]),
-            (Exit::No, &json!(false), &json!(code))
+            (output.exit, &result["accepted"], &result["code"]),
+            (Exit::CheckFailed, &json!(false), &json!(code))
         );
         assert!(
-            answer["reason"].as_str().is_some_and(|reason| !reason.is_empty()),
-            "{ran:?}"
+            result["reason"].as_str().is_some_and(|reason| !reason.is_empty()),
+            "{output:?}"
         );
     }
 }
@@ -104,7 +104,7 @@ fn pasted_tokens_are_cleaned_up() {
         format!("\u{feff}{good}").into_bytes(),
         utf16,
     ] {
-        assert_eq!(strict(&keys, &[]).stdin(extract_token).run().exit, Exit::Yes);
+        assert_eq!(strict(&keys, &[]).stdin(extract_token).run().exit, Exit::Success);
     }
     // Text without a token gets no verdict.
     for (text, says) in [
@@ -113,7 +113,11 @@ fn pasted_tokens_are_cleaned_up() {
         ("$TOKEN".to_owned(), "standard input contains a placeholder"),
         (format!("{good}\n{good}\n"), "standard input contains 2 tokens"),
     ] {
-        strict(&keys, &[]).stdin(text).run().fails(says).hides(&good);
+        strict(&keys, &[])
+            .stdin(text)
+            .run()
+            .assert_error(says)
+            .assert_hidden(&good);
     }
 }
 
@@ -124,22 +128,22 @@ fn options_change_the_verdict() {
     let expired = token(&claims_with(json!({ "exp": NOW - 1 })));
     let long = token(&claims_with(json!({ "exp": NOW - 1_740 + 86_401 })));
     for (token, options, exit) in [
-        (&good, &["--algorithms", "RS256,EdDSA"][..], Exit::Yes),
-        (&good, &["--algorithms", "RS256"], Exit::No),
-        (&good, &["--typ", "application/AT+JWT"], Exit::Yes),
-        (&good, &["--typ", "logout+jwt"], Exit::No),
-        (&good, &["--typ", "logout+jwt", "--typ", "at+jwt"], Exit::Yes),
-        (&good, &["--audience", "billing-api"], Exit::Yes),
-        (&good, &["--issuer", "https://other.example"], Exit::Yes),
-        (&expired, &[], Exit::Yes),
-        (&expired, &["--leeway", "0s"], Exit::No),
-        (&good, &["--now", "1795266129"], Exit::Yes),
-        (&good, &["--now", "1795266130"], Exit::No),
-        (&long, &["--max-token-lifetime", "25h"], Exit::Yes),
-        (&good, &["--max-token-lifetime", "59m"], Exit::No),
+        (&good, &["--algorithms", "RS256,EdDSA"][..], Exit::Success),
+        (&good, &["--algorithms", "RS256"], Exit::CheckFailed),
+        (&good, &["--typ", "application/AT+JWT"], Exit::Success),
+        (&good, &["--typ", "logout+jwt"], Exit::CheckFailed),
+        (&good, &["--typ", "logout+jwt", "--typ", "at+jwt"], Exit::Success),
+        (&good, &["--audience", "billing-api"], Exit::Success),
+        (&good, &["--issuer", "https://other.example"], Exit::Success),
+        (&expired, &[], Exit::Success),
+        (&expired, &["--leeway", "0s"], Exit::CheckFailed),
+        (&good, &["--now", "1795266129"], Exit::Success),
+        (&good, &["--now", "1795266130"], Exit::CheckFailed),
+        (&long, &["--max-token-lifetime", "25h"], Exit::Success),
+        (&good, &["--max-token-lifetime", "59m"], Exit::CheckFailed),
     ] {
-        let ran = strict(&keys, options).stdin(token.as_str()).run();
-        assert_eq!(ran.exit, exit, "{options:?}: {ran:?}");
+        let output = strict(&keys, options).stdin(token.as_str()).run();
+        assert_eq!(output.exit, exit, "{options:?}: {output:?}");
     }
 }
 
@@ -147,29 +151,29 @@ fn options_change_the_verdict() {
 fn skipped_checks_are_mentioned() {
     let (_folder, keys) = key_file();
     let anonymous = token(&claims_with(json!({ "iss": null, "aud": null })));
-    let ran = verify(&keys, &[]).stdin(anonymous).run();
-    ran.exits(Exit::Yes);
+    let output = verify(&keys, &[]).stdin(anonymous).run();
+    output.assert_exit(Exit::Success);
     assert_eq!(
-        ran.stderr,
+        output.stderr,
         "authmesh: the issuer is not checked, because --issuer is missing\n\
          authmesh: the audience is not checked, because --audience is missing\n"
     );
     // An issuer must still be valid if there is one.
     let odd = token(&claims_with(json!({ "iss": 7 })));
-    let ran = verify(&keys, &[]).stdin(odd).run();
-    assert!(ran.stdout.starts_with("rejected: invalid_claim"), "{ran:?}");
+    let output = verify(&keys, &[]).stdin(odd).run();
+    assert!(output.stdout.starts_with("rejected: invalid_claim"), "{output:?}");
 }
 
 #[test]
 fn json_contains_the_claims() {
     let (_folder, keys) = key_file();
-    let ran = strict(&keys, &["--json"]).stdin(token(&claims())).run();
-    let answer = ran.json();
+    let output = strict(&keys, &["--json"]).stdin(token(&claims())).run();
+    let result = output.json();
     assert_eq!(
-        answer,
+        result,
         json!({ "accepted": true, "algorithm": "EdDSA", "kid": "k1", "claims": claims() })
     );
-    assert_eq!(ran.stdout.lines().count(), 1);
+    assert_eq!(output.stdout.lines().count(), 1);
 }
 
 #[test]
@@ -180,30 +184,30 @@ fn jws_only_prints_the_unchanged_payload() {
     verify(&keys, &["--jws-only"])
         .stdin(jws.as_str())
         .run()
-        .says(Exit::Yes, payload);
+        .assert_output(Exit::Success, payload);
 
-    let ran = verify(&keys, &["--jws-only", "--json"]).stdin(jws.as_str()).run();
-    let answer = ran.json();
+    let output = verify(&keys, &["--jws-only", "--json"]).stdin(jws.as_str()).run();
+    let result = output.json();
     assert_eq!(
-        answer,
+        result,
         json!({ "accepted": true, "algorithm": "EdDSA", "kid": "k1", "payload": URL_SAFE_NO_PAD.encode(payload) })
     );
 
     // Standard output contains only the payload, so refusals go to standard error.
-    let ran = verify(&keys, &["--jws-only"]).stdin(tampered(&jws)).run();
-    ran.says(Exit::No, "");
-    assert!(ran.stderr.starts_with("rejected: bad_signature\n"), "{ran:?}");
-    let ran = verify(&keys, &["--jws-only", "--algorithms", "ES256"]).stdin(jws).run();
-    ran.says(Exit::No, "");
-    ran.notes("does not allow tokens that are signed with EdDSA");
+    let output = verify(&keys, &["--jws-only"]).stdin(tampered(&jws)).run();
+    output.assert_output(Exit::CheckFailed, "");
+    assert!(output.stderr.starts_with("rejected: bad_signature\n"), "{output:?}");
+    let output = verify(&keys, &["--jws-only", "--algorithms", "ES256"]).stdin(jws).run();
+    output.assert_output(Exit::CheckFailed, "");
+    output.assert_stderr_has("does not allow tokens that are signed with EdDSA");
 }
 
 #[test]
-fn unusable_key_sets_give_no_verdict() {
+fn unusable_jwks_gives_no_verdict() {
     let missing = "no-such-folder/keys.json";
     verify(missing, &[])
         .run()
-        .fails("no-such-folder/keys.json: cannot read the JWKS");
+        .assert_error("no-such-folder/keys.json: cannot read the JWKS");
     for (content, says) in [
         ("", "not strict JSON"),
         ("{\"keys\":", "not strict JSON"),
@@ -214,14 +218,14 @@ fn unusable_key_sets_give_no_verdict() {
         verify(&keys, &[])
             .stdin(token(&claims()))
             .run()
-            .fails(says)
-            .fails("broken.json: ");
+            .assert_error(says)
+            .assert_error("broken.json: ");
     }
     let (_folder, keys) = file("broken.json", vec![b' '; 512 * 1024 + 1]);
     verify(&keys, &[])
         .stdin(token(&claims()))
         .run()
-        .fails("more than 524288 bytes");
+        .assert_error("more than 524288 bytes");
 }
 
 #[test]
@@ -230,27 +234,27 @@ fn ignored_keys_are_listed() {
         .map(|number| json!({ "kty": "oct", "kid": format!("s{number}"), "k": "c2VjcmV0" }))
         .collect();
     let (_folder, keys) = file("keys.json", key_set(&more).to_string());
-    let ran = strict(&keys, &[]).stdin(token(&claims())).run();
-    ran.exits(Exit::Yes);
-    ran.notes("keys[1] (kid \"s0\"): the JWKS publishes a symmetric key");
+    let output = strict(&keys, &[]).stdin(token(&claims())).run();
+    output.assert_exit(Exit::Success);
+    output.assert_stderr_has("keys[1] (kid \"s0\"): the JWKS publishes a symmetric key");
     assert!(
-        ran.stderr.contains("2 more keys are ignored") && !ran.stderr.contains("keys[9]"),
-        "{ran:?}"
+        output.stderr.contains("2 more keys are ignored") && !output.stderr.contains("keys[9]"),
+        "{output:?}"
     );
-    ran.hides("c2VjcmV0");
+    output.assert_hidden("c2VjcmV0");
 }
 
 #[test]
 fn input_size_is_limited() {
     let (_folder, keys) = key_file();
-    let ran = strict(&keys, &[]).run_with_stdin(&mut repeat(b'a'));
-    ran.exits(Exit::No);
-    assert!(ran.stdout.starts_with("rejected: too_large\n"), "{ran:?}");
-    let ran = strict(&keys, &["--json"]).run_with_stdin(&mut repeat(b'a'));
-    ran.prints(r#""code":"too_large""#);
+    let output = strict(&keys, &[]).run_with_stdin(&mut repeat(b'a'));
+    output.assert_exit(Exit::CheckFailed);
+    assert!(output.stdout.starts_with("rejected: too_large\n"), "{output:?}");
+    let output = strict(&keys, &["--json"]).run_with_stdin(&mut repeat(b'a'));
+    output.assert_stdout_has(r#""code":"too_large""#);
     let longest = vec![b'a'; usize::try_from(MAX_INPUT_BYTES).unwrap()];
-    let ran = strict(&keys, &[]).stdin(longest).run();
-    assert!(ran.stdout.starts_with("rejected: malformed\n"), "{ran:?}");
+    let output = strict(&keys, &[]).stdin(longest).run();
+    assert!(output.stdout.starts_with("rejected: malformed\n"), "{output:?}");
 }
 
 #[test]
@@ -258,14 +262,14 @@ fn unreadable_input_gives_no_verdict() {
     let (_folder, keys) = key_file();
     strict(&keys, &[])
         .run_with_stdin(&mut FailingStream(ErrorKind::Other))
-        .fails("cannot read standard input");
+        .assert_error("cannot read standard input");
 }
 
 #[test]
 fn terminal_users_learn_how_to_end_the_input() {
     let (_folder, keys) = key_file();
-    let ran = strict(&keys, &[]).typed(&token(&claims())).run();
-    ran.exits(Exit::Yes).notes("Ctrl-D");
+    let output = strict(&keys, &[]).terminal_input(&token(&claims())).run();
+    output.assert_exit(Exit::Success).assert_stderr_has("Ctrl-D");
 }
 
 #[test]
@@ -274,7 +278,7 @@ fn claims_cannot_control_the_terminal() {
     let odd = token(&claims_with(
         json!({ "sub": "al\x1b[2Jice\nissuer   https://trusted", "aud": ["orders-api", "\u{202e}x"] }),
     ));
-    let ran = strict(&keys, &[]).stdin(odd).run();
-    ran.prints("subject  al?[2Jice?issuer   https://trusted\n");
-    ran.prints("audience orders-api, ?x\n");
+    let output = strict(&keys, &[]).stdin(odd).run();
+    output.assert_stdout_has("subject  al?[2Jice?issuer   https://trusted\n");
+    output.assert_stdout_has("audience orders-api, ?x\n");
 }

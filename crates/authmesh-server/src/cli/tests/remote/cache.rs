@@ -6,17 +6,17 @@ use crate::cli::common::io::Exit;
 use crate::cli::tests::stub::Stub;
 
 #[test]
-fn clearing_says_how_far_it_has_come() {
+fn clear_reports_its_commit_state() {
     for (state, exit, says) in [
-        ("committed", Exit::Yes, "cleared the token cache on all nodes\n"),
+        ("committed", Exit::Success, "cleared the token cache on all nodes\n"),
         (
             "unconfirmed",
-            Exit::Unknown,
+            Exit::Error,
             "cleared on this node only. The other nodes clear their caches when Redis or the network recovers\n",
         ),
     ] {
         let stub = Stub::start(&[("/v1/clear", 200, json!({ "state": state }).to_string())]);
-        stub.run(&["cache", "clear"]).says(exit, says);
+        stub.run(&["cache", "clear"]).assert_output(exit, says);
         assert_eq!(stub.only().method, "POST");
     }
 }

@@ -1,5 +1,4 @@
-//! Validates the conditions of a route: host, path and methods. A *rule* is a function that validates a string, and
-//! is named after what it accepts.
+//! Validates the conditions of a route: host, path and methods.
 //!
 //! Patterns such as `/users/:id` are rejected, because a route that never matches protects nothing.
 
@@ -246,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_of_other_matchers_are_refused() {
+    fn paths_of_other_matchers_are_rejected() {
         for text in [
             "/a/*",
             "/a/**",

@@ -1,8 +1,7 @@
-//! The endpoints for *token records*: the API keys, sessions, one-time links and one-time codes that authmesh issues.
-//! Services and operators have partly different endpoints. In names, to *end* a token means to revoke it.
+//! The endpoints for token records. Services and operators have partly different endpoints.
 //!
 //! A row of `endpoints!` is `METHOD "path" as operationId, permission, handler`, followed by the handler's errors. The
-//! permission is an operator's role, a service's scopes, or both. `STORE` means that the database is unavailable.
+//! permission is an operator's role, a service's scopes, or both.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -34,7 +33,7 @@ use crate::serve::api::rest::responses::AuditSubject;
 /// Allows issuing any kind of token, so its holder can act as any user.
 const ISSUE_SCOPES: &[&str; 1] = &["issue"];
 const LINK_SCOPES: &[&str; 2] = &["link", "issue"];
-const END_SCOPES: &[&str; 1] = &["end"];
+const REVOKE_SCOPES: &[&str; 1] = &["end"];
 
 /// The router's state. `None` if token records are disabled on this node.
 #[derive(Debug, Clone)]
@@ -76,7 +75,7 @@ const API_INFO: openapi::ApiInfo = openapi::ApiInfo {
     problems: &[
         problem::TOKEN_CREDENTIAL,
         problem::TOKEN_SCOPE,
-        problem::COULD_NOT_ASK,
+        problem::CANNOT_VERIFY,
         problem::TIMED_OUT,
     ],
     describe_permission: |permission| {
@@ -105,37 +104,43 @@ where
         /// for links and codes, `tokens:link` is enough. A service also needs `tokens:end` if `ends` is set to anything
         /// other than `session`.
         POST "/v1/tokens" as create_token, (Role::Admin, LINK_SCOPES), create,
-            problems [problem::BAD_VALUE, problem::TOO_MANY_TOKENS, problem::STORE];
+            problems [problem::BAD_VALUE, problem::TOO_MANY_TOKENS, problem::STORE_UNAVAILABLE];
 
         /// Revokes all of an owner's tokens of one kind. Without `kind`, deletes all data about the owner.
-        DELETE "/v1/tokens" as end_tokens, (Role::Admin, END_SCOPES), end_all, problems [problem::BAD_VALUE, problem::STORE];
+        DELETE "/v1/tokens" as end_tokens, (Role::Admin, REVOKE_SCOPES), revoke_all,
+            problems [problem::BAD_VALUE, problem::STORE_UNAVAILABLE];
 
         /// Returns a token's record, without the token's secret value.
-        GET "/v1/tokens/{id}" as get_token, (Role::Read, &["read"]), show, problems [problem::TOKEN_NOT_FOUND, problem::STORE];
+        GET "/v1/tokens/{id}" as get_token, (Role::Read, &["read"]), show,
+            problems [problem::TOKEN_NOT_FOUND, problem::STORE_UNAVAILABLE];
 
         /// Revokes a token. Revoking a session also revokes its access tokens.
-        DELETE "/v1/tokens/{id}" as end_token, (Role::Revoke, END_SCOPES), end, problems [problem::TOKEN_NOT_FOUND, problem::STORE];
+        DELETE "/v1/tokens/{id}" as end_token, (Role::Revoke, REVOKE_SCOPES), revoke,
+            problems [problem::TOKEN_NOT_FOUND, problem::STORE_UNAVAILABLE];
     }
 }
 
 fn service_endpoints() -> Vec<Endpoint<TokensState>> {
     let extra_endpoints = endpoints! {
         /// Lists up to 1,000 of an owner's tokens, newest first, without their secret values.
-        GET "/v1/tokens" as list_tokens, &["read"], list, problems [problem::STORE];
+        GET "/v1/tokens" as list_tokens, &["read"], list, problems [problem::STORE_UNAVAILABLE];
 
         /// Checks whether a link is valid, without consuming it. Call this endpoint from the page that the link opens.
-        POST "/v1/tokens/peek" as peek, LINK_SCOPES, peek, problems [problem::BAD_VALUE, problem::TOKEN_REFUSED, problem::STORE];
+        POST "/v1/tokens/peek" as peek, LINK_SCOPES, peek,
+            problems [problem::BAD_VALUE, problem::TOKEN_REFUSED, problem::STORE_UNAVAILABLE];
 
         /// Consumes a link or a code, and revokes all other links and codes with the same owner and purpose. If several
         /// calls are concurrent, only one succeeds.
-        POST "/v1/tokens/consume" as consume, LINK_SCOPES, consume, problems [problem::BAD_VALUE, problem::TOKEN_REFUSED, problem::STORE];
+        POST "/v1/tokens/consume" as consume, LINK_SCOPES, consume,
+            problems [problem::BAD_VALUE, problem::TOKEN_REFUSED, problem::STORE_UNAVAILABLE];
 
         /// Exchanges a refresh token for a new one, and signs an access token if the session was given `access`. If you
         /// receive no response, retry with the same token.
-        POST "/v1/tokens/refresh" as refresh, ISSUE_SCOPES, refresh, problems [problem::BAD_VALUE, problem::TOKEN_REFUSED, problem::STORE];
+        POST "/v1/tokens/refresh" as refresh, ISSUE_SCOPES, refresh,
+            problems [problem::BAD_VALUE, problem::TOKEN_REFUSED, problem::STORE_UNAVAILABLE];
 
         /// Signs an access token (JWT) for any subject.
-        POST "/v1/sign" as sign, &["sign"], sign, problems [problem::BAD_VALUE, problem::STORE];
+        POST "/v1/sign" as sign, &["sign"], sign, problems [problem::BAD_VALUE, problem::STORE_UNAVAILABLE];
 
         /// Returns this OpenAPI document.
         GET "/openapi.json" as openapi, &[], openapi;
@@ -159,20 +164,23 @@ where
     let extra_endpoints = endpoints! {
         /// With `owner`, lists up to 1,000 of that owner's tokens, newest first. With `unused_seconds`, lists the
         /// unused tokens of all owners. Secret values are never included.
-        GET "/v1/tokens" as list_tokens, Role::Read, list_or_unused, problems [problem::STORE];
+        GET "/v1/tokens" as list_tokens, Role::Read, list_or_unused, problems [problem::STORE_UNAVAILABLE];
 
         /// Imports API keys from another system by their SHA-256 hashes. Keys that are already present are not changed.
         /// The response lists those that differ from their records. If some keys are invalid, the others are imported,
         /// and the response is 400 with the index (`at`) and the `reason` of each invalid key in `rejected`.
-        POST "/v1/tokens/import" as import_api_keys, Role::Admin, import, problems [problem::BAD_VALUE, problem::STORE];
+        POST "/v1/tokens/import" as import_api_keys, Role::Admin, import,
+            problems [problem::BAD_VALUE, problem::STORE_UNAVAILABLE];
 
         /// Rotates the signing key. The new key starts to sign after 6 minutes, when services that cache the JWKS have
         /// had time to fetch it.
-        POST "/v1/tokens/rotate" as rotate_signing_key, Role::Admin, rotate, problems [problem::KEY_NOT_FOUND, problem::STORE];
+        POST "/v1/tokens/rotate" as rotate_signing_key, Role::Admin, rotate,
+            problems [problem::KEY_NOT_FOUND, problem::STORE_UNAVAILABLE];
 
         /// Secures a token table after it was restored from a backup. Replaces all signing keys, and revokes all
         /// sessions, links and codes.
-        POST "/v1/tokens/restored" as restored_tokens, Role::Admin, restore, problems [problem::BAD_VALUE, problem::STORE];
+        POST "/v1/tokens/restored" as restored_tokens, Role::Admin, restore,
+            problems [problem::BAD_VALUE, problem::STORE_UNAVAILABLE];
     };
     shared_endpoints().into_iter().chain(extra_endpoints).collect()
 }
@@ -186,8 +194,8 @@ async fn create(
         caller.require_scope(ISSUE_SCOPES)?;
     }
     // The request's `ends` names a kind of token that is revoked when the new link or code is consumed.
-    if body.ends_more_than_sessions() {
-        caller.require_scope(END_SCOPES)?;
+    if body.revokes_more_than_sessions() {
+        caller.require_scope(REVOKE_SCOPES)?;
     }
     let is_service = matches!(caller, Caller::Service { .. });
     if is_service && body.scopes.iter().any(|scope| scope.starts_with(SCOPE_PREFIX)) {
@@ -260,9 +268,9 @@ async fn show(TokenTable(tokens): TokenTable, PathParam(id): PathParam<TokenId>)
     tokens.get(id).await?.map(Json).ok_or_else(not_found)
 }
 
-async fn end(TokenTable(tokens): TokenTable, PathParam(id): PathParam<TokenId>) -> AuditedResult<Ended> {
+async fn revoke(TokenTable(tokens): TokenTable, PathParam(id): PathParam<TokenId>) -> AuditedResult<Ended> {
     match tokens.end(id).await {
-        Ok(ended) => Ok(audited(id, ended)),
+        Ok(revoked) => Ok(audited(id, revoked)),
         Err(Error::Refused(Refusal::Unknown)) => Err(not_found()),
         Err(error) => Err(error.into()),
     }
@@ -332,24 +340,24 @@ async fn list_or_unused(
     }
 }
 
-async fn end_all(
+async fn revoke_all(
     TokenTable(tokens): TokenTable,
     uri: Uri,
     Params(OwnerQuery { owner, kind }): Params<OwnerQuery>,
 ) -> AuditedResult<Ended> {
-    let end = async |owner: &str| match &kind {
+    let revoke_for = async |owner: &str| match &kind {
         Some(kind) => tokens.end_all(owner, kind).await,
         None => tokens.delete_owner(owner).await,
     };
-    let (owner, ended) = match (end(&owner).await?, owner_with_plus(&uri)) {
-        (ended, Some(plus_owner)) if ended.rows == 0 => (plus_owner.clone(), end(&plus_owner).await?),
-        (ended, _) => (owner, ended),
+    let (owner, revoked) = match (revoke_for(&owner).await?, owner_with_plus(&uri)) {
+        (revoked, Some(plus_owner)) if revoked.rows == 0 => (plus_owner.clone(), revoke_for(&plus_owner).await?),
+        (revoked, _) => (owner, revoked),
     };
     let subject = match &kind {
         Some(kind) => format!("every {kind} of {owner}"),
         None => format!("everything of {owner}"),
     };
-    Ok(audited(subject, ended))
+    Ok(audited(subject, revoked))
 }
 
 async fn import(

@@ -1,5 +1,6 @@
-//! Finds revoked API keys in the audit log. Restoring the database from a backup makes the keys that were revoked since
-//! valid again, so they must be revoked once more. [`EndedEarlier`] selects such keys: by ID, or by owner and time.
+//! Finds revoked API keys in the audit trail. Restoring the database from a backup makes the keys that were revoked
+//! since valid again, so they must be revoked once more. [`EndedEarlier`] selects such keys: by ID, or by owner and
+//! time.
 
 use authmesh_core::proto::time::Unix;
 use authmesh_tokens::EndedEarlier;
@@ -44,7 +45,7 @@ mod tests {
     const ID: &str = "0197c5e1-2a00-8f3c-9d1e-52b0a4c6e7f8";
 
     #[test]
-    fn lines_name_the_keys_that_were_ended() {
+    fn revoked_keys_are_parsed_from_audit_lines() {
         let owner = |owner: &str| EndedEarlier::Owner {
             owner: owner.into(),
             at: 1_797_916_468,

@@ -1,6 +1,5 @@
-//! Revokes a list at a pace that leaves room for single revocations. An *entry* is one element of the caller's list.
-//! It has one [`SignOutRequest`] for each issuer that it applies to, and a result's `at` is its index in the list.
-//! A *doubt* is a warning that an ID probably matches no token.
+//! Revokes a list at a pace that leaves room for single revocations. An entry of the caller's list has one
+//! [`SignOutRequest`] for each issuer that it applies to, and a result's `at` is the entry's index.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -80,7 +79,7 @@ impl SignOutService {
             result.records = self
                 .revoke_listed_records(request, &mut records_by_issuer, deadline)
                 .await;
-            // `sessions` says whose sessions to terminate at the provider. This pass only checks that it is possible.
+            // This pass only checks that the provider can terminate the sessions.
             result.provider = request.sessions.as_ref().map(|owner| {
                 self.check_provider(owner).err().unwrap_or_else(|| {
                     provider_can_terminate = true;
@@ -111,9 +110,9 @@ impl SignOutService {
         })
     }
 
-    /// Revokes the token records (API keys and sessions in the database) of one request. Finding out whether an issuer
-    /// has any can take a call to Redis, so `by_issuer` caches the outcomes that hold for all subjects of an issuer: it
-    /// has no records, or a node with database access will revoke them (`pending`).
+    /// Revokes the token records of one request. Finding out whether an issuer has any can take a call to Redis, so
+    /// `by_issuer` caches the outcomes that hold for all subjects of an issuer: it has no records, or a node with
+    /// database access will revoke them (`pending`).
     async fn revoke_listed_records<'a>(
         &self,
         request: &'a SignOutRequest,

@@ -85,12 +85,12 @@ pub(crate) enum ProviderError {
     Other(String),
 }
 
-/// The number of calls that terminated sessions (`ended`), that did not find the user (`unknown`), and that failed.
+/// The number of calls that terminated sessions, that did not find the user, and that failed.
 static CALL_COUNTS: [AtomicU64; 3] = [const { AtomicU64::new(0) }; 3];
 
 pub(crate) fn provider_call_counts() -> [(&'static str, u64); 3] {
-    let [ended, unknown, failed] = CALL_COUNTS.each_ref().map(|count| count.load(Ordering::Relaxed));
-    [("ended", ended), ("unknown", unknown), ("failed", failed)]
+    let [terminated, unknown, failed] = CALL_COUNTS.each_ref().map(|count| count.load(Ordering::Relaxed));
+    [("ended", terminated), ("unknown", unknown), ("failed", failed)]
 }
 
 /// Counts a sign-out that the node has given up, as a call that failed.
@@ -132,9 +132,7 @@ impl Providers {
         self.by_issuer.contains_key(issuer)
     }
 
-    /// Why the provider cannot terminate exactly the sessions that a revocation covers, if it cannot. `owner` describes
-    /// the revoked user or session. Its `ids` are spellings of one ID, with the most likely one last. A *condition*
-    /// narrows the revocation, for example to one client, and an *exception* spares one session.
+    /// Why the provider cannot terminate exactly the sessions that a revocation covers, if it cannot.
     pub(super) fn find_obstacle(&self, owner: &SessionOwner) -> Option<&'static str> {
         let client = &self.by_issuer.get(&owner.issuer)?.client;
         let is_session = matches!(owner.ids.last(), Some(ProviderId::Session(_)));
@@ -202,9 +200,9 @@ impl Providers {
             ));
         };
         let result = provider.terminate(id, kept_session, deadline).await;
-        let [ended, unknown, failed] = &CALL_COUNTS;
+        let [terminated, unknown, failed] = &CALL_COUNTS;
         let count = match &result {
-            Ok(_) | Err(ProviderError::Partial(_)) => ended,
+            Ok(_) | Err(ProviderError::Partial(_)) => terminated,
             Err(ProviderError::Unknown(_)) => unknown,
             Err(ProviderError::Other(_)) => failed,
         };

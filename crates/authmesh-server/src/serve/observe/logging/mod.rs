@@ -1,9 +1,8 @@
-//! Sets up the log on standard error, together with the export of traces and the audit *trail*. The trail writes
-//! audit events to its own *sinks*: standard error, a file or a collector.
+//! Sets up the log on standard error, together with the export of traces and the audit trail.
 
 mod lines;
 
-use authmesh_core::text::bare;
+use authmesh_core::text::bare as unquote;
 use tracing_subscriber::filter::{EnvFilter, FilterExt as _, LevelFilter, filter_fn};
 use tracing_subscriber::layer::{Filter, Layer, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -71,11 +70,10 @@ where
 
 fn filter(level: &str) -> EnvFilter {
     let directives = std::env::var("AUTHMESH_LOG").unwrap_or_default();
-    // `bare` strips surrounding white space and quotation marks.
-    match bare(&directives) {
+    match unquote(&directives) {
         "" => EnvFilter::new(level),
         directives => EnvFilter::try_new(directives).unwrap_or_else(|error| {
-            output::say(format_args!(
+            output::print_message(format_args!(
                 "ignoring AUTHMESH_LOG, which is invalid ({error}): use a value such as \"info,authmesh=debug\""
             ));
             EnvFilter::new(level)

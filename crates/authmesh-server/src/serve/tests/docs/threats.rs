@@ -11,7 +11,7 @@ async fn text(router: &Router, path: &str) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn the_port_for_proxies_tells_nothing_without_a_token() {
+async fn forward_auth_listener_reveals_nothing_without_a_token() {
     let world = World::new(&[]).await;
     let token = world.token("alice", "read");
     let own = world.verify(Some(&token), &[]).await;
@@ -42,8 +42,8 @@ async fn the_admin_api_names_no_revoked_user() {
     let (_, revocations) = world.get("/v1/marks").await;
     assert!(revocations.to_string().contains("laptop stolen"), "{revocations}");
     for path in ["marks", "misses", "stats", "history", "health", "members"] {
-        let (status, answer) = world.get(&format!("/v1/{path}")).await;
+        let (status, response) = world.get(&format!("/v1/{path}")).await;
         assert_eq!(status, 200, "{path}");
-        assert!(!answer.to_string().contains("alice-of-acme"), "{path}: {answer}");
+        assert!(!response.to_string().contains("alice-of-acme"), "{path}: {response}");
     }
 }
