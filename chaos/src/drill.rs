@@ -1,5 +1,4 @@
-//! Runs one scenario (a "drill"): starts its processes and load, injects faults, and takes measurements (*figures*).
-//! The *history* records requests and faults, and the checker then searches it for violated guarantees (*rules*).
+//! Runs one scenario: starts its processes and load, injects faults, takes measurements, and checks the history.
 
 use std::any::Any;
 use std::future::{Future, poll_fn};
@@ -16,7 +15,7 @@ use crate::history::{Event, EventKind, Recorder, Verdict};
 use crate::load::Load;
 use crate::world::{Shape, World};
 
-/// The coherence lease: how long a node stays coherent after it last proved that it has every revocation.
+/// The duration of a node's lease.
 pub const LEASE: Duration = Duration::from_secs(3);
 /// How long the load runs before the first fault, so that nodes fetch the JWKS and fill their caches.
 const WARM_UP: Duration = Duration::from_secs(2);
@@ -25,7 +24,7 @@ const WARM_UP: Duration = Duration::from_secs(2);
 /// and 0.5 s for the request itself on a busy machine.
 pub const MAX_BLIND_TIME: Duration = Duration::from_millis(7_100);
 
-/// How many times a scenario is tried while it is "not staged", meaning that its intended fault did not happen.
+/// How many times a scenario is tried while it is [`Status::NotStaged`].
 pub const MAX_ATTEMPTS: usize = 3;
 
 #[derive(Debug)]
@@ -57,18 +56,17 @@ pub struct Figure {
     pub promise: bool,
 }
 
-// Names of the figures that every scenario reports.
+// Names of the measurements that every scenario reports.
 const UNANSWERED: &str = "requests on ordinary routes without a verdict";
 const MEMORY: &str = "memory growth of a node";
 const FILES: &str = "additional open files of a node";
 
 impl Figure {
-    /// Whether every scenario reports this figure.
+    /// Whether every scenario reports this measurement.
     pub fn is_common(&self) -> bool {
         [UNANSWERED, MEMORY, FILES].contains(&self.name.as_str())
     }
 
-    /// Whether the value is within its limit.
     pub fn met(&self) -> bool {
         self.limit.is_none_or(|limit| self.value <= limit)
     }
@@ -77,11 +75,8 @@ impl Figure {
 /// A member of the cluster, as reported by a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Identifies one run of a process.
     pub incarnation: String,
-    /// Whether the member is the reporting node itself.
     pub this: bool,
-    /// Whether SWIM considers it alive.
     pub found: bool,
     /// Whether Redis or SWIM show a sign of life. Remains true for about 35 s after the member dies.
     pub live: bool,
@@ -90,7 +85,7 @@ pub struct Member {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultProof {
     pub fault: String,
-    /// Evidence that it happened. Empty if it did not.
+    /// Empty if the fault did not happen.
     pub proof: String,
 }
 
@@ -118,7 +113,7 @@ impl Outcome {
         self.findings.violations.is_empty()
     }
 
-    /// What the run proves. A violation counts even if the intended fault did not happen.
+    /// What the outcome proves. A violation counts even if the intended fault did not happen.
     pub fn status(&self) -> Status {
         if !self.passed() {
             Status::Broke
@@ -132,7 +127,7 @@ impl Outcome {
     }
 }
 
-/// What a run of a scenario proves.
+/// What the outcome of a scenario proves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
     /// The fault happened, and no rule was violated.
@@ -146,7 +141,7 @@ pub enum Status {
 }
 
 /// Runs a scenario again while its fault could not be staged, up to [`MAX_ATTEMPTS`] times in all. Returns the last
-/// outcome. A run with a violation is never repeated.
+/// outcome. An attempt with a violation is never repeated.
 pub fn run_until_staged(mut attempt: impl FnMut() -> Outcome) -> Outcome {
     let mut outcome = attempt();
     for _ in 1..MAX_ATTEMPTS {
@@ -159,13 +154,11 @@ pub fn run_until_staged(mut attempt: impl FnMut() -> Outcome) -> Outcome {
     outcome
 }
 
-/// A running scenario.
 #[derive(Debug)]
 pub struct Drill {
     /// The processes and their network.
     pub world: World,
     pub load: Load,
-    /// The seeded random number generator.
     pub dice: Dice,
     /// Records the history.
     pub recorder: Recorder,
@@ -272,7 +265,7 @@ impl Drill {
         }
     }
 
-    /// Records that a fault is over, with proof that it happened. With an empty proof, the scenario is not staged:
+    /// Records that a fault is over, with evidence that it happened. With empty evidence, the scenario is not staged:
     /// without a fault, it tests nothing.
     pub fn end_fault(&mut self, fault: Fault, proof: impl Into<String>) {
         let (name, proof) = (fault.name, proof.into());
@@ -307,7 +300,7 @@ impl Drill {
         }
     }
 
-    /// Adds a figure with an optional performance goal. Missing it is reported but is no violation.
+    /// Adds a measurement with an optional performance goal. Missing it is reported but is no violation.
     pub fn figure(&mut self, name: &str, value: f64, unit: &str, limit: Option<f64>) {
         self.add_figure(name, value, unit, limit, false);
     }
@@ -457,7 +450,7 @@ impl Drill {
         members.map(parse_member).collect()
     }
 
-    /// The ID of a node's current run, which changes at each restart. Empty if the node does not respond.
+    /// Empty if the node does not respond.
     pub async fn incarnation(&self, node: usize) -> String {
         let members = self.members(node).await;
         let this = members.into_iter().find(|member| member.this);
@@ -538,7 +531,6 @@ impl Drill {
         self.world.heal().await;
         self.world.until_healthy().await;
         self.outcome.healed_in = u64::try_from(heal_start.elapsed().as_millis()).unwrap_or(u64::MAX);
-        // Sets the rates of revocations and of changes to cached data to zero.
         self.load.revocations(0).changes(0);
         // A node may claim to be coherent until its lease ends, even if it has missed something. So wait that long.
         self.wait(LEASE + Duration::from_millis(500)).await;

@@ -1,7 +1,7 @@
 //! The history of requests and responses, from which the checker decides whether the guarantees were kept.
 //!
 //! The start and end of each operation come from one monotonic clock. An operation without a response may or may not
-//! have taken effect: its outcome is *unknown*, not a failure.
+//! have taken effect: its outcome is unknown, not a failure.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

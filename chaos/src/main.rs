@@ -1,6 +1,4 @@
 //! The command line of `cargo xtask chaos`: runs the selected scenarios, prints their results and writes the report.
-//! A scenario is *staged* if its fault really happened, and it *held* if it violated no guarantee. A `Drill` is one run
-//! of a scenario, and a *figure* is a measurement with an optional goal.
 
 #![forbid(unsafe_code)]
 #![allow(clippy::expect_used)]

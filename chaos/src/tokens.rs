@@ -1,4 +1,4 @@
-//! Users of several issuers with their sessions and tokens, and *bad* tokens, which no node should accept.
+//! Users of several issuers with their sessions and tokens, and invalid tokens.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ const MAX_REVOKED_IN_LOAD: usize = 100;
 /// Longer than any run.
 const LIFETIME_SECS: u64 = 6 * 3_600;
 
-/// All tokens of one scenario. The *load* is its background traffic, and [`Dice`] is a seeded random generator.
+/// All tokens of one scenario.
 #[derive(Debug)]
 pub struct Tokens {
     idps: Vec<Arc<IdpDouble>>,
@@ -92,7 +92,7 @@ impl Tokens {
         }
     }
 
-    /// Creates a token of a new user of the first issuer. The token is *reserved*: the load does not use it.
+    /// Creates a token of a new user of the first issuer.
     pub fn issue_reserved(&self) -> TokenId {
         let subject = self.next_subject();
         self.issue(0, subject, 1, json!({}), Kind::Reserved)
@@ -110,8 +110,8 @@ impl Tokens {
         state.subject_count
     }
 
-    /// Creates bad tokens: expired, for another service, from an unknown issuer, and with a wrong signature. They are
-    /// recorded with subject 0 and session 0, which no user has.
+    /// Creates invalid tokens: expired, for another service, from an unknown issuer, and with a wrong signature. They
+    /// are recorded with subject 0 and session 0, which no user has.
     pub fn add_bad_tokens(&self) {
         let now = unix_now();
         let expired = json!({"iat": now - 7_200, "exp": now - 3_600});
@@ -169,12 +169,11 @@ impl Tokens {
         token
     }
 
-    /// The encoded token.
     pub fn text(&self, token: TokenId) -> Arc<str> {
         Arc::clone(&self.state.lock().all[token as usize].text)
     }
 
-    /// A random token for the load: mostly valid ones, some revoked ones, a few bad ones.
+    /// A random token for the load: mostly valid ones, some revoked ones, a few invalid ones.
     pub fn any(&self, dice: &mut Dice) -> TokenId {
         let state = self.state.lock();
         let revoked: Vec<TokenId> = state.revoked.iter().copied().collect();

@@ -112,7 +112,6 @@ pub struct World {
     /// The database whose records the embedded nodes cache.
     pub database: Database,
     pub shape: Shape,
-    /// Records the scenario's events, in which the *checker* later looks for violated guarantees.
     recorder: Recorder,
     /// For each node that is down: since when, and whether its process has ended (`true`) or is frozen.
     down: Vec<Option<(Instant, bool)>>,
@@ -218,7 +217,6 @@ impl World {
         self.shape.nodes + redis_node
     }
 
-    /// The proxy through which the nodes gossip.
     pub fn mesh(&self) -> &Mesh {
         self.gossip_proxy.as_ref().expect("the shape asks for Network::Proxy")
     }
@@ -241,7 +239,7 @@ impl World {
         }
     }
 
-    /// Number of packets from nodes to Redis that the kernel rejected, as proof that [`World::refuse_redis`] worked.
+    /// Number of packets from nodes to Redis that the kernel rejected, as evidence that [`World::refuse_redis`] worked.
     pub fn refused_by_redis(&self) -> u64 {
         let pairs =
             (0..self.shape.nodes).flat_map(|node| (0..REDIS_NODES).map(move |n| (node, self.redis_namespace(n))));
@@ -304,7 +302,6 @@ impl World {
             proxy.everywhere().heal();
         }
         for idp in &self.idps {
-            // `Prompt`: responds normally, without delay.
             idp.behave(MockBehavior::Prompt);
             idp.up().await;
         }

@@ -1,4 +1,4 @@
-//! Runs a fleet: several authmesh processes, which tests can kill, suspend and restart separately.
+//! Runs several authmesh processes, which tests can kill, suspend and restart separately.
 
 use std::fmt;
 use std::fs::File;
@@ -80,7 +80,7 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Starts all nodes and waits until they listen. Use [`Fleet::ready`] to wait until they are *ready*.
+    /// Starts all nodes and waits until they listen. Use [`Fleet::ready`] to wait until they are ready.
     ///
     /// `config` returns the configuration of a node, which usually starts with [`NodeSite::base_config`].
     pub async fn start(place: impl Into<Place>, config: impl Fn(&NodeSite) -> String) -> Self {

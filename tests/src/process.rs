@@ -341,7 +341,7 @@ struct SpawnRequest {
 }
 
 /// Spawns the process from a thread that exists as long as the test process. The kernel sends the parent-death signal
-/// when the *thread* that forked ends, which may be earlier for threads of the test runner.
+/// when the forking thread ends, not its process, and threads of the test runner may end earlier.
 fn spawn_from_permanent_thread(command: Command) -> std::io::Result<Child> {
     static SPAWNER: LazyLock<Sender<SpawnRequest>> = LazyLock::new(|| {
         let (sender, requests) = channel::<SpawnRequest>();

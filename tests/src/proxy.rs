@@ -1,10 +1,10 @@
 //! A proxy between the gossip ports of several nodes on loopback, which can duplicate, reorder, delay, record and inject
 //! datagrams. [`netns`](crate::netns) can lose them.
 //!
-//! Members of a gossip cluster exchange their addresses, so the proxy must own the *advertised* address of each member.
+//! Members of a gossip cluster exchange their addresses, so the proxy must own the advertised address of each member.
 //! Nodes of a [`Mesh`] bind [`Node::bind`], which other nodes do not know, and advertise [`Node::advertise`], which
 //! belongs to the proxy. Each node has a separate IP address in 127.0.0.0/8, by which the proxy recognizes it. The
-//! proxy forwards data *from the advertised address of the sender*, so responses also pass through the proxy:
+//! proxy forwards data from the advertised address of the sender, so responses also pass through the proxy:
 //!
 //! ```text
 //!   a.bind ──▶ b.advertise (the proxy) ┄┄ fault? ┄┄ a.advertise (the proxy) ──▶ b.bind
@@ -78,7 +78,7 @@ pub struct Tally {
 
 type SharedState = Arc<Mutex<MeshState>>;
 
-/// A link is one direction between two nodes: the indexes of its sender and its receiver.
+/// The indexes of the sender and the receiver.
 type LinkId = (usize, usize);
 
 #[derive(Debug)]

@@ -1,7 +1,5 @@
-//! Checks a *history*, the recorded requests and responses of a run, against the guarantees of authmesh. All times are
-//! microseconds since the run began: `from` is when a request was sent, and `to` is when its response arrived.
-//! Here a `Verdict` is a node's response about a token, where `Refused` is a rejection for another reason than
-//! revocation, and `Unknown` is no response. A `Scope` is what a revocation covers.
+//! Checks a [`history`](crate::history) against the guarantees of authmesh. All times are microseconds since the
+//! scenario began.
 //!
 //! | rule | violated if |
 //! | --- | --- |
@@ -116,7 +114,6 @@ struct Revocation {
 
 impl Revocation {
     fn is_committed(&self) -> bool {
-        // `SingleCopy`: committed, but confirmed by neither a Redis replica nor a second node.
         matches!(self.receipt, Receipt::Committed | Receipt::SingleCopy)
     }
 }

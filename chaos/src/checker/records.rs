@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{Bounds, Downtimes, Findings, ViolationLog, seconds};
 use crate::history::{Event, EventKind, RecordId, micros};
 
-/// A completed change of a record at a node. `from` and `to` are the times of request and response, in microseconds.
+/// A completed change of a record at a node.
 struct Change {
     from: u64,
     to: u64,
@@ -60,7 +60,6 @@ impl RecordChecker<'_> {
         }
         let was_killed = self.downtimes.was_killed(change.node, change.from, read_at);
         let is_own_change = change.node == node && !was_killed;
-        // `blindness` is the longest time for which a node may miss a committed change.
         let is_overdue = change.committed && read_at - change.to > micros(self.bounds.blindness);
         // An uncommitted change is lost if its node is killed.
         let is_after_recovery = self.recovered_at.is_some_and(|at| read_at > at) && (change.committed || !was_killed);

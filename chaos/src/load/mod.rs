@@ -1,8 +1,5 @@
 //! The background traffic of a scenario: verifications, revocations, changes of cached database records and health
 //! checks. All of it is recorded in the history, which is later checked against the guarantees.
-//!
-//! An `Answer` is an HTTP response, `Dice` is a seeded random generator, and a `Scope` says which tokens a revocation
-//! covers. A `TokenId` is the history's number for a token, whose *text* is the string that a client sends.
 
 mod records;
 mod storm;
@@ -49,7 +46,6 @@ const MAX_BATCH: usize = 1_000;
 const MAX_SWEEP_REQUESTS: usize = 8_000;
 const SWEEP_CONCURRENCY: usize = 8;
 
-/// A client for one node. Here a `Verdict` is only the outcome of a verification, and a `Receipt` that of a revocation.
 #[derive(Clone, Debug)]
 pub struct Caller {
     node: usize,

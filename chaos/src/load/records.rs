@@ -1,5 +1,4 @@
-//! Changes and reads records of the mock database, through the nodes that cache them. A [`Caller`] is the HTTP
-//! client for one node, and [`Dice`] is a seeded random generator.
+//! Changes and reads records of the mock database, through the nodes that cache them.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,4 @@
-//! A *storm*: sends revocations at a fixed rate, whether or not the nodes keep up.
+//! Sends revocations at a fixed rate, whether or not the nodes keep up.
 
 use std::ops::Add;
 use std::sync::Arc;
@@ -47,7 +47,6 @@ impl Add for StormCounts {
 impl Load {
     /// Sends revocations at this total rate for `time`, spread evenly over all nodes, and waits for the last response.
     pub async fn storm(&self, per_second: u32, time: Duration) -> StormCounts {
-        // There is one HTTP client (*caller*) for each node.
         let nodes = self.shared.callers.len();
         let gap = Duration::from_secs((BATCH_SIZE * nodes) as u64) / per_second;
         let mut senders = JoinSet::new();
@@ -98,7 +97,7 @@ async fn send_batch(shared: &LoadState, node: usize, batch_index: usize) -> Stor
         .revoke_all(RESPONSE_TIMEOUT, &bodies.iter().collect::<Vec<_>>())
         .await;
     let end = Instant::now();
-    // Only the revocations of users with tokens go into the history for the checker. `scope` says what was revoked.
+    // Only the revocations of users with tokens go into the history for the checker.
     for ((_token, scope, _body), &receipt) in users.into_iter().zip(&receipts) {
         let event = EventKind::Revoke { scope, receipt };
         shared.recorder.between(began, end, Some(node), event);

@@ -1,6 +1,4 @@
-//! The report as a Markdown table. A scenario *held* if it passed, *broke* if it violated a guarantee, and is *not
-//! staged* if its fault did not happen. A *proof* is the evidence that a fault happened, and a *figure* is a
-//! measurement.
+//! The report as a Markdown table.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,4 @@
-//! Writes the results as `report.json` and `report.md`. A scenario is *not staged* if its fault did not happen.
+//! Writes the results as `report.json` and `report.md`.
 
 mod markdown;
 
@@ -26,9 +26,7 @@ pub struct Row {
     pub name: String,
     /// A description of the fault that it injects.
     pub fault: String,
-    /// The expected behaviour.
     pub holds: String,
-    /// Duration in milliseconds.
     pub took: u64,
     pub outcome: Outcome,
 }
@@ -67,7 +65,7 @@ impl Report {
         self.rows.iter().filter(|row| row.outcome.status() == status).count()
     }
 
-    /// One line that counts the scenarios that passed ("held"), failed ("broke"), were not staged, or were skipped.
+    /// One line that counts the scenarios by their status.
     pub fn totals(&self) -> String {
         let mut line = format!("{} of {} held", self.count(Status::Held), self.rows.len());
         for (status, label) in [

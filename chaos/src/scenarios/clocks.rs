@@ -43,7 +43,6 @@ pub(super) fn scenarios() -> Vec<Scenario> {
     )]
 }
 
-/// The `drill` is the running scenario. Its `count` and `time` record a value with its limit, and `check` asserts.
 async fn clocks(drill: &mut Drill) {
     let began = Instant::now();
     let mut counts = ResponseCounts::default();
@@ -54,7 +53,6 @@ async fn clocks(drill: &mut Drill) {
     ];
     for round in 0..shifts.len() {
         let fault = drill.begin_fault("three clocks are wrong in different ways");
-        // Shows that the fault happened. With an empty proof, the run does not count.
         let mut proof = Vec::new();
         let mut watchers = JoinSet::new();
         // Node 0 keeps the correct time. The other nodes get each shift in turn.

@@ -1,8 +1,4 @@
-//! Faults of the network between the nodes. Each node has its own network namespace (*space*), in which the kernel
-//! drops packets; `affected_packets` counts them.
-//!
-//! A `Drill` is a running scenario, and a `Shape` describes its cluster. `drill.time` and `drill.count` report a value
-//! with its limit. `end_fault` takes the evidence (*proof*) that the fault happened, which every valid run needs.
+//! Faults of the network between the nodes. Each node has its own network namespace, in which the kernel drops packets.
 
 use std::time::{Duration, Instant};
 
@@ -73,7 +69,6 @@ async fn lose_packets(drill: &mut Drill) {
     let (lost, refused) = (lost_packets(drill), drill.world.refused_by_redis());
     let proof = format!("{lost} packets lost, {refused} refused");
     drill.end_fault(fault, proof_if(lost > 0 && refused > 0, proof));
-    // The 1.0 quantile (the maximum) of the times that revocations needed to reach all nodes.
     let worst = findings.propagation_at(1.0).unwrap_or_default();
     let limit = Duration::from_secs(5);
     drill.time("from the request to the last node, worst", worst, Some(limit));
@@ -110,7 +105,6 @@ async fn cut_one_direction(drill: &mut Drill) {
     drill.end_fault(fault, proof_if(lost > 0, format!("{lost} packets were lost")));
     drill.count("times that a node declared a living one dead", declared_dead, 0);
     let limit = Duration::from_secs(10);
-    // A node's *view* is its list of the cluster's members.
     drill.time("until all views agreed", recovery_time, Some(limit));
 }
 

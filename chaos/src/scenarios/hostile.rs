@@ -1,6 +1,4 @@
-//! Attacks on the gossip network and in Redis. `world.mesh()` is the proxy that carries the gossip. A `Drill` is a
-//! running scenario, and `dice` is its random number generator. `stats` sums a counter over all nodes. `end_fault`
-//! takes evidence that the fault happened, and `figure` reports a measurement.
+//! Attacks on the gossip network and in Redis.
 
 use std::time::Duration;
 
@@ -66,7 +64,6 @@ async fn forge_packets(drill: &mut Drill) {
     }
     drill.wait(Duration::from_secs(1)).await;
     let mut refused = 0;
-    // `unopened` packets failed to decrypt, and `limited` ones exceeded a rate limit.
     for counter in ["unopened", "limited", "malformed", "replayed"] {
         refused += drill.stats(&format!("/gossip/counts/{counter}")).await;
     }
@@ -151,7 +148,6 @@ async fn tamper_with_redis(drill: &mut Drill) {
         drill.wait(Duration::from_secs(4)).await;
         drill.end_fault(fault, proof_if(changed > 0, format!("{changed} keys were changed")));
     }
-    // `unopened` counts the values that failed to decrypt.
     let alarms = drill.stats("/counts/unopened").await;
     drill.check(alarms > 0, "alarm", || {
         "no node reported a value that it could not decrypt".to_owned()

@@ -1,11 +1,4 @@
-//! The identity provider is slow, unavailable or wrong, or rotates its keys. On the mock provider (`idp`),
-//! `rotate(true)` adds a signing key and keeps the old ones, and `Prompt` is its normal behavior. A `Verdict` here is a
-//! node's response: accepted, rejected or unavailable.
-//!
-//! A `Drill` is a running scenario, and a `Shape` describes its cluster. `drill.time` and `drill.count` report a value,
-//! whose limit is their last argument. `excuse_errors` allows 503s throughout a scenario. The background `load`
-//! does not use *reserved* tokens, and its `verifications` and `revocations` set rates per second. A `caller` is the
-//! HTTP client for one node. `end_fault` takes the evidence (*proof*) that the fault really happened.
+//! The identity provider is slow, unavailable or wrong, or rotates its keys.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -180,7 +173,6 @@ async fn cold_start(drill: &mut Drill) {
         }
     }
     for node in 0..nodes {
-        // Does not wait until the node is ready.
         drill.world.restart_unready(node).await;
     }
     drill.world.until_healthy().await;
@@ -269,7 +261,6 @@ async fn fetcher_killed(drill: &mut Drill) {
     drill.wait(Duration::from_secs(2)).await;
     let idp = Arc::clone(&drill.world.idps[0]);
     let fetches_before = idp.jwks_requests();
-    // The provider delays its responses until its behavior is changed.
     idp.behave(MockBehavior::Held);
     idp.rotate(true);
     let token = drill.load.tokens().issue_reserved();

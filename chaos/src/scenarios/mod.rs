@@ -27,7 +27,7 @@ mod redis;
 use crate::drill::Scenario;
 
 /// Declares a scenario: its number in the report, its name, the fault, the expected behaviour, a function that returns
-/// its settings ([`Shape`](crate::world::Shape)), and the function that runs it.
+/// its [`Shape`](crate::world::Shape), and the function that runs it.
 macro_rules! scenario {
     ($number:literal, $name:literal, $fault:literal, $expected:literal, $shape:expr, $run:path) => {
         $crate::drill::Scenario {

@@ -1,7 +1,4 @@
-//! Authmesh nodes are starved of CPU time, restarted, or replaced. An *incarnation* is the ID of one run of a node.
-//!
-//! A `Drill` runs one scenario on a cluster whose settings are a `Shape`. Its `count`, `figure` and `time` report a
-//! value and its limit. `end_fault` takes a *proof*: a text that shows that the fault happened, and is empty otherwise.
+//! Authmesh nodes are starved of CPU time, restarted, or replaced.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -141,7 +138,6 @@ async fn reuse_address(drill: &mut Drill) {
     let wait = drill.until(goal, Duration::from_secs(60), async || {
         for node in 0..nodes {
             let members = drill.members(node).await;
-            // `this` is the node itself, and `found` means that SWIM considers the member alive.
             let live_members: Vec<_> = members.iter().filter(|member| member.this || member.found).collect();
             if live_members.len() != nodes || live_members.iter().any(|member| member.incarnation == old_id) {
                 return false;
@@ -152,7 +148,7 @@ async fn reuse_address(drill: &mut Drill) {
     wait.await;
     let is_new = old_id != new_id && !old_id.is_empty();
     drill.end_fault(fault, proof_if(is_new, format!("incarnation {old_id} became {new_id}")));
-    // Each node renews its membership record in Redis every 10 s.
+    // Each node renews its registration in Redis every 10 s.
     let limit = Duration::from_secs(10);
     drill.time("until no node knew the old one", restarted_at.elapsed(), Some(limit));
 }

@@ -1,7 +1,4 @@
-//! Messages are lost, duplicated, too many, or too large. A *statement* is the wire message of a revocation, a
-//! *bell* is its Redis pub/sub notification, and a *note* is its field `why` or `by`. `world.mesh()` is the proxy that
-//! carries the gossip. A [`Drill`] is a running scenario, a [`Shape`] is its cluster's setup, and a *proof* shows that
-//! a fault took effect.
+//! Messages are lost, duplicated, too many, or too large.
 
 use std::time::{Duration, Instant};
 
@@ -82,7 +79,6 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 }
 
 async fn drop_notifications(drill: &mut Drill) {
-    // A relay is a TCP proxy in front of one Redis node, which can drop the notifications.
     let mut relays = Vec::new();
     let host = drill.world.namespaces().host().into();
     for n in 0..REDIS_NODES {
@@ -116,7 +112,6 @@ async fn drop_notifications(drill: &mut Drill) {
 /// Revokes a user, lets the user log in again, and revokes the user again. Returns the datagrams of the first
 /// revocation, which covers fewer tokens. When they are replayed, they must not undo the second revocation.
 async fn revoke_twice(drill: &Drill) -> Vec<(Links, Vec<Vec<u8>>)> {
-    // `scope` tells the checker what the revocation covers, and `body` is the request.
     let (user, scope, body) = drill.load.tokens().user_to_revoke();
     drill.load.revoke(0, scope, &body).await;
     drill.wait(Duration::from_millis(300)).await;
@@ -276,7 +271,6 @@ async fn large_statements(drill: &mut Drill) {
 }
 
 async fn storm(drill: &mut Drill) {
-    // Lowers the background traffic, in requests per second.
     drill.load.verifications(10).revocations(1);
     let fault = drill.begin_fault("10,000 statements per second in total");
     let (began, time) = (Instant::now(), Duration::from_secs(10));

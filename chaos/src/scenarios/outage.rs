@@ -1,9 +1,4 @@
-//! Redis is unavailable for a long time. To *forget* a dead member is to remove it from the cluster, so that the other
-//! nodes stop waiting for it.
-//!
-//! The `drill` is the running scenario. Its `count` and `time` record a value with its limit, and `check` asserts.
-//! `end_fault` takes a proof that the fault happened. A [`Verdict`] is a node's response about a token.
-//! A `Shape` holds the settings of the cluster, and `Network::Kernel` puts each process into a network namespace.
+//! Redis is unavailable for a long time.
 
 use std::time::{Duration, Instant};
 
@@ -58,7 +53,6 @@ async fn redis_down(drill: &mut Drill) {
     let (findings, refused) = (drill.findings_since(began), drill.world.refused_by_redis());
     drill.end_fault(fault, proof_if(refused > 0, format!("{refused} packets were refused")));
     drill.time("blind during the fault", drill.blind_for(began), Some(Duration::ZERO));
-    // `propagation` has, for each revocation, the time until the last node rejected the token.
     let p99 = findings.propagation_at(0.99).unwrap_or_default();
     let limit = Duration::from_secs(1);
     drill.time("from the request to the last node, p99", p99, Some(limit));
@@ -68,7 +62,6 @@ async fn redis_down(drill: &mut Drill) {
 }
 
 async fn member_dead(drill: &mut Drill) {
-    // The background load never revokes a reserved token.
     let (victim, valid_token) = (drill.world.shape.nodes - 1, drill.load.tokens().issue_reserved());
     drill.load.verify_at(0, valid_token).await;
     let fault = drill.begin_fault("Redis refuses connections, and a node is killed");

@@ -1,5 +1,4 @@
-//! Random combinations of faults, chosen by the seed. A [`Drill`] is a running scenario, its `dice` is a seeded random
-//! generator (`throw` returns 0 to 1), its `world` holds the processes under test, and a [`Shape`] is their setup.
+//! Random combinations of faults, chosen by the seed.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +16,6 @@ pub(super) fn scenarios() -> Vec<Scenario> {
         real_issuer: true,
         ..Shape::default()
     };
-    // The number in the report, the name, the fault, the expected behaviour, the setup, and the function to run.
     vec![scenario!(
         "32",
         "random",

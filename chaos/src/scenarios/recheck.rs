@@ -1,6 +1,4 @@
-//! A user is disabled at the provider, which tells no one. Nodes find out by *rechecks*: they periodically confirm each
-//! JWT with the provider. A `Drill` runs one scenario on a cluster whose settings are a `Shape`. `drill.time`
-//! reports a duration with its limit, and `end_fault` takes the evidence (*proof*) that the fault happened.
+//! A user is disabled at the provider, which tells no one. Nodes must find out by rechecking its tokens.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

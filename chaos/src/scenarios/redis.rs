@@ -1,8 +1,4 @@
-//! Scenarios in which Redis loses nodes, writes, or all data. A `Drill` is a running scenario, and a `Shape` describes
-//! its cluster. `drill.time` reports a duration with its goal. The methods of `drill.load` set requests per second.
-//! Each process can have its own network namespace; that of an authmesh node has the node's index. A *proof* is
-//! evidence that a fault happened; without one, the scenario is *not staged* and tests nothing. `drill.check` takes a
-//! condition and the name of the rule that it tests, and `drill.dice` is the seeded random number generator.
+//! Scenarios in which Redis loses nodes, writes, or all data.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +11,6 @@ use crate::world::{Network, Shape};
 /// On an idle machine, a failover takes at most 2.6 s.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Each scenario has a number, a name, a fault, an expected result, a cluster shape and a function that runs it.
 pub(super) fn scenarios() -> Vec<Scenario> {
     let in_namespaces = || Shape::on(Network::Kernel);
     vec![
@@ -124,7 +119,8 @@ async fn control(drill: &mut Drill) {
     });
 }
 
-/// Waits until another Redis node becomes the primary of a slot, and returns it. A timeout means "not staged".
+/// Waits until another Redis node becomes the primary of a hash slot, and returns it. After a timeout, the scenario is
+/// not staged.
 async fn await_failover(drill: &mut Drill, slot: u16, old_primary: usize) -> Option<usize> {
     let began = Instant::now();
     while began.elapsed() < FAILOVER_TIMEOUT {
@@ -336,7 +332,7 @@ async fn lost_writes(drill: &mut Drill) {
     if acknowledged < 5_000 {
         drill.not_staged(format!("only {acknowledged} revocations were committed"));
     } else if lost_bytes > 0 {
-        // The first node that detects the loss restarts the log. The other nodes may only notice (adopt) that restart.
+        // The first node that detects the loss starts a new epoch. The other nodes may only adopt it.
         let detections = drill.stats("/counts/lost_writes").await + drill.stats("/counts/adoptions").await;
         drill.check(detections > 0, "noticed", || {
             "no node noticed the lost writes".to_owned()
@@ -373,7 +369,6 @@ async fn isolate_primary(drill: &mut Drill) {
 }
 
 async fn cut_l2_connections(drill: &mut Drill) {
-    // `changes` are writes to application data that the nodes cache in L2.
     drill.load.verifications(10).changes(16);
     let fault = drill.begin_fault("connections of the cluster client are cut one after the other");
     let (began, mut cuts, mut dice) = (Instant::now(), 0, drill.dice.clone());

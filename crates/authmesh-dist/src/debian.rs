@@ -8,8 +8,7 @@ use crate::{Result, read};
 
 const CONFIG_PATH: &str = "etc/authmesh/authmesh.toml";
 
-/// Builds the `.deb` file. `source` describes the source tree, `program` is the compiled binary, and `documents` are
-/// its man pages, shell completions, sample configuration and licenses.
+/// Builds the `.deb` file.
 pub(crate) fn package(source: &Source, program: &Program, documents: &Documents) -> Result<Vec<u8>> {
     let files = installed_files(source, program, documents)?;
     let mut control = Tree::default();

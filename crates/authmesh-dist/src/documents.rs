@@ -1,4 +1,4 @@
-//! Documents that ship with the `authmesh` binary (the *program*): man pages, completions, settings and licences.
+//! Documents that ship with the `authmesh` binary: man pages, completions, settings and licences.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,12 +16,12 @@ pub(crate) struct Documents {
     pub(crate) completions: BTreeMap<&'static str, Vec<u8>>,
     /// A configuration file that lists all settings with their defaults.
     pub(crate) settings: String,
-    /// The licences of authmesh and of all crates in the program.
+    /// The licences of authmesh and of all crates in the binary.
     pub(crate) licenses: String,
 }
 
 impl Documents {
-    /// `programs` are the builds for each architecture. Runs one to generate the documents, and collects the licences.
+    /// Runs one of the binaries to generate the documents, and collects the licences.
     pub(crate) fn generate(source: &Source, programs: &[Program]) -> Result<Self> {
         let temp_dir_error = |error| Error(format!("could not use a temporary folder: {error}"));
         let folder = tempfile::tempdir().map_err(temp_dir_error)?;

@@ -80,8 +80,7 @@ const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 const CONFIG_TYPE: &str = "application/vnd.oci.image.config.v1+json";
 const LAYER_TYPE: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
 
-/// Builds the image `name`. `source` describes the source tree, `programs` has the binary for each architecture, and
-/// `documents` supplies the licenses.
+/// Builds the image `name`, with one binary for each architecture.
 pub(crate) fn build(source: &Source, programs: &[Program], documents: &Documents, name: &str) -> Result<Image> {
     let mut layout = Layout::default();
     let labels = labels(source)?;

@@ -1,4 +1,4 @@
-//! Builds the static `authmesh` binary (the *program*), or reads a prebuilt one.
+//! Builds the static `authmesh` binary, or reads a prebuilt one.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -41,7 +41,7 @@ impl Architecture {
     }
 }
 
-/// Builds the program for this machine from a checkout, linked statically to glibc (docs/design/decisions/0021).
+/// Builds the binary for this machine from a checkout, linked statically to glibc (docs/design/decisions/0021).
 pub(crate) fn build(source: &Source) -> Result<Program> {
     let host = match (env::consts::OS, env::consts::ARCH) {
         ("linux", "x86_64") => Architecture::X86_64,
@@ -100,7 +100,7 @@ pub(crate) fn build(source: &Source) -> Result<Program> {
     open(&source.target_dir.join(target).join("dist/authmesh"))
 }
 
-/// Reads prebuilt programs, at most one for each architecture.
+/// Reads prebuilt binaries, at most one for each architecture.
 pub(crate) fn read_all(paths: &[PathBuf]) -> Result<Vec<Program>> {
     let mut files = Vec::new();
     for path in paths {
@@ -131,7 +131,7 @@ pub(crate) fn read_all(paths: &[PathBuf]) -> Result<Vec<Program>> {
     Ok(programs)
 }
 
-/// Finds the programs at any depth of a folder. Makes them executable, because a downloaded file loses that permission.
+/// Finds the binaries at any depth of a folder. Makes them executable, because a downloaded file loses that permission.
 fn find_programs(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder)? {
@@ -156,7 +156,7 @@ fn open(path: &Path) -> Result<Program> {
     })
 }
 
-/// Runs whichever of the programs is for this machine.
+/// Runs whichever of the binaries is for this machine.
 pub(crate) fn run(programs: &[Program], arguments: &[&str]) -> Result<String> {
     let native_program = programs
         .iter()

@@ -61,7 +61,7 @@ struct Dependency {
 
 #[derive(Debug, Deserialize)]
 struct DependencyKind {
-    /// `dev` or `build`. `None` for a normal dependency, which is linked into the program.
+    /// `dev` or `build`. `None` for a normal dependency, which is linked into the binary.
     kind: Option<String>,
 }
 
@@ -158,7 +158,7 @@ impl Source {
 }
 
 impl Graph {
-    /// The packages whose code is in the program, by ID, each with the IDs of its own dependencies.
+    /// The packages whose code is in the binary, by ID, each with the IDs of its own dependencies.
     pub(crate) fn linked_packages(&self) -> Result<BTreeMap<&str, (&Package, Vec<&str>)>> {
         let packages: BTreeMap<&str, &Package> = self.packages.iter().map(|p| (p.id.as_str(), p)).collect();
         let nodes: BTreeMap<&str, &Node> = self.resolve.nodes.iter().map(|n| (n.id.as_str(), n)).collect();

@@ -1,4 +1,4 @@
-//! Builds and runs the benchmarks, and merges their measured values (*figures*) into one report.
+//! Builds and runs the benchmarks, and merges their figures into one report.
 
 use std::env;
 use std::fs::{self, File};
@@ -17,7 +17,7 @@ use crate::workspace::{Bench, Workspace};
 use crate::{Error, Exit, Result};
 
 const MAX_REPORT_BYTES: u64 = 4 * 1024 * 1024;
-/// The commit of the *reference server*. The benchmark `fleet` states its goals as ratios to that server's results.
+/// The commit of the reference server, against whose results the benchmark `fleet` states its goals.
 const FLEET_REFERENCE_COMMIT: &str = "5c3da4aac703c146292e3a6f34fe36a17bd309a4";
 /// The environment variable with the reference server's path. If the user sets it, no reference server is built.
 const REFERENCE_VARIABLE: &str = "AUTHMESH_PREVIOUS_BIN";

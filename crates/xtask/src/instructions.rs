@@ -1,7 +1,7 @@
 //! Counts the CPU instructions of a cache hit with callgrind. Unlike a timing, the count does not depend on other load.
 //!
-//! The program `hit-probe` causes hits in the L1 cache, and `door-probe` causes them through each endpoint ("door") of
-//! the server. Neither count includes the start-up.
+//! The program `hit-probe` causes hits in the L1 cache, and `door-probe` causes them through each endpoint of the
+//! server. Neither count includes the start-up.
 
 use std::fs;
 use std::path::Path;

@@ -7,7 +7,7 @@ use crate::rules::{self, Finding};
 use crate::steps::Outcome;
 use crate::workspace::Workspace;
 
-/// The *roots*: the files that declare layers. A layer is a group of modules, written as a `mod NAME { ... }` block.
+/// The files that declare layers, each as a `mod NAME { ... }` block.
 const ROOT_FILES: [&str; 3] = [
     "crates/authmesh-core/src/lib.rs",
     "crates/authmesh-server/src/serve/mod.rs",

@@ -1,4 +1,4 @@
-//! Draws benchmark results (*figures*) as SVG bar charts that are readable on light and dark pages.
+//! Draws the figures of benchmarks as SVG bar charts that are readable on light and dark pages.
 
 use std::fmt::Write as _;
 use std::fs;

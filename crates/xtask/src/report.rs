@@ -1,4 +1,4 @@
-//! Merges and prints benchmark results. A *figure* is one measured value, optionally with a reference and a goal.
+//! Merges and prints the figures of benchmarks.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -20,6 +20,7 @@ struct BenchReport {
     figures: Vec<Figure>,
 }
 
+/// One measured value, optionally with a reference and a goal.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Figure {

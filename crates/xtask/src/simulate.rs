@@ -51,7 +51,7 @@ pub(crate) enum Scenario {
     MonthOfKeys,
     /// A simulated month of API keys in a database.
     MonthOfRecords,
-    /// Some minutes of rechecks (confirming JWTs with the provider in the background) while the provider fails.
+    /// Some minutes of rechecks while the provider fails.
     Rechecks,
 }
 

@@ -55,7 +55,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
         let mut model_checker = tools.cargo(workspace);
         run_command(model_checker.args(arguments).env("AUTHMESH_EXPLORE", "full")).into()
     });
-    // The simulation's *controls* inject defects on purpose, to show that its checks notice them.
+    // The simulation's control tests inject defects on purpose, to show that its checks notice them.
     steps.run(
         "optimized",
         "tests that only optimized builds run, such as the simulation's controls",

@@ -1,7 +1,7 @@
 //! Runs test programs in parallel, and reports their progress and results.
 //!
-//! `cargo test` builds all test programs (test binaries) first, and then runs one at a time. Many of ours wait for
-//! servers and timers, so running them concurrently, while the others still compile, uses the machine better.
+//! `cargo test` builds all test programs first, and then runs one at a time. Many of ours wait for servers and timers,
+//! so running them concurrently, while the others still compile, uses the machine better.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};

@@ -9,12 +9,12 @@
 //! the requests for key sets and discovery documents. All crates run at the same time, with the same load and their
 //! default settings, unless the row says otherwise. The phases are:
 //!
-//! 1. *Start*: 64 concurrent callers at each node.
-//! 2. *Slow refresh*: a call at each node every 100 ms, mostly with new tokens, while the provider takes 2 s to respond
+//! 1. Start: 64 concurrent callers at each node.
+//! 2. Slow refresh: a call at each node every 100 ms, mostly with new tokens, while the provider takes 2 s to respond
 //!    and limits the lifetime of key sets with `max-age=30`. After a sixth of the time, the provider adds a key, and
-//!    each node receives a token that it signed. Calls with the old key that take at least 1 s count as *waiting*.
-//! 3. *Rotation* with overlap: each node receives a token of the new key every 100 ms until it accepts one.
-//! 4. *Flood*: 640 calls per second with unknown keys, and after 10 s a real rotation.
+//!    each node receives a token that it signed. Calls with the old key that take at least 1 s count as waiting.
+//! 3. Rotation with overlap: each node receives a token of the new key every 100 ms until it accepts one.
+//! 4. Flood: 640 calls per second with unknown keys, and after 10 s a real rotation.
 //!
 //! Calls per hour are calculated from the refreshes per hour with the default lifetime, the measured calls per refresh,
 //! and the measured calls of one rotation. `--part long` observes the rotation for 620 s, because one crate looks for

@@ -1,6 +1,4 @@
 //! Tests how a channel's log starts a new epoch (`Log::mint`), which is a compare-and-set on its current epoch.
-//!
-//! An epoch is a random ID, `incarnation` in the log's head. It is replaced after a loss of writes.
 
 use authmesh_proto::ident::{ChannelId, Digest, Epoch, Nonce};
 use authmesh_proto::log::Payload;

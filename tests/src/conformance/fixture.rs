@@ -1,7 +1,4 @@
 //! Names, commits and values for the suites. All nonces and digests are unique.
-//!
-//! The log has 64 channels. A channel's head describes its newest log entry, and its epoch is a random ID that changes
-//! after a loss of writes. A statement is the payload of a log entry.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -81,7 +78,7 @@ pub(super) fn revocation_commit(channel: ChannelId, revocation: &StoredMark) -> 
     commit(channel, Effect::Mark(revocation.clone()), *b"an encrypted revocation")
 }
 
-/// The digest of a channel's table: the XOR of the digests of its revocations.
+/// The root digest of a table with these revocations.
 pub(super) fn root<'a>(revocations: impl IntoIterator<Item = &'a StoredMark>) -> Digest {
     revocations
         .into_iter()

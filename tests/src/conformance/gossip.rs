@@ -1,5 +1,4 @@
-//! Tests the contract of [`Gossip`]: membership, broadcasts of items, and requests to one node (`ask` for short ones,
-//! `pull` for long ones).
+//! Tests the contract of [`Gossip`]: membership, broadcasts of items, and requests to one node.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -195,7 +194,7 @@ pub async fn open(factory: &dyn GossipFactory, nodes: usize) -> Vec<GossipMember
     members
 }
 
-/// Returns what `peer` knows about `other`.
+/// Returns what `member` knows about `other`.
 fn view_of_member(member: &GossipMember, other: &GossipMember) -> GossipPeer {
     let seen = member.known_members.iter().find(|seen| seen.origin == other.origin);
     seen.cloned().expect("the nodes know each other")

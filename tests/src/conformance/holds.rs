@@ -1,5 +1,4 @@
-//! Tests holds. A writer puts an L2 cache entry on hold while it updates the source, so that no node stores a stale
-//! value. A drop is an invalidation.
+//! Tests holds, which keep nodes from storing a stale value in L2 during a write.
 
 use authmesh_core::ports::{HoldOutcome, LeaseOutcome};
 use authmesh_proto::ident::{EntryName, Nonce};

@@ -1,4 +1,4 @@
-//! Tests the contract of [`KeySource`], which fetches a JWKS (the document) from an identity provider (the upstream).
+//! Tests the contract of [`KeySource`], which fetches a JWKS from an identity provider.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Tests single-flight locks. A node needs the lock to store a value in an L2 cache entry, and a nonce identifies its
-//! holder. A drop (an invalidation) or a new epoch of the entry's channel ends the lock.
+//! Tests single-flight locks. A node needs the lock to store a value in L2. An invalidation or a new epoch of the
+//! entry's channel ends the lock.
 
 use std::time::Instant;
 

@@ -1,7 +1,4 @@
 //! Tests the contract of [`Log`](authmesh_core::ports::Log), the revocation log.
-//!
-//! Each channel has a log and a table of revocations, whose digest is the root. The table is split into buckets by the
-//! hour in which a revocation expires. A statement is the payload of a log entry, and a drop invalidates a cache entry.
 
 use authmesh_core::ports::{Commit, Committed, Effect, LogSlice, MarkTable, PortError, StoredMark};
 use authmesh_proto::ident::{CHANNELS, ChannelId, Digest, Nonce, Position, StreamId};

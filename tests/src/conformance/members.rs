@@ -1,5 +1,5 @@
-//! Tests the contract of [`Members`](authmesh_core::ports::Members): the registry in which each node announces itself
-//! with an encrypted record, and publishes its statistics ("figures").
+//! Tests the contract of [`Members`](authmesh_core::ports::Members), where each node keeps its registration and its
+//! statistics.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

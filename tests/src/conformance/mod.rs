@@ -1,4 +1,4 @@
-//! Conformance suites. A port is a trait such as [`Log`], and an adapter is an implementation of it.
+//! Conformance suites for the adapters of ports such as [`Log`].
 //!
 //! There is one suite per port of [`authmesh::ports`](authmesh_core::ports). Before each check, a suite gets an empty
 //! cluster from a factory. It only uses the ports, so all adapters must pass the same checks. [`Abilities`] describes
@@ -26,7 +26,7 @@
 //! | [`key_source`] | [`KeySource`](authmesh_core::ports::KeySource): fetches of key sets |
 //!
 //! Failed checks panic with their name. Checks wait with a timeout ([`Abilities::patience`]). They only wait for a
-//! fixed time to verify that something does *not* happen.
+//! fixed time to verify that something does not happen.
 
 pub mod bus;
 mod epochs;

@@ -57,7 +57,7 @@ async fn members(State(mesh): MeshState) -> Result<Json<Value>, StatusCode> {
     Ok(Json(json!({ "members": members })))
 }
 
-/// Removes a dead member. An *incarnation* is the ID of one run of a node.
+/// Removes a dead member.
 async fn forget_member(State(mesh): MeshState, Path(incarnation): Path<String>) -> StatusCode {
     match mesh.forget_member(&incarnation).await {
         Ok(true) => StatusCode::OK,
@@ -91,7 +91,7 @@ struct RevokeRequest {
     subject: Option<String>,
     session: Option<String>,
     token: Option<String>,
-    /// The reason, for the audit trail.
+    /// The reason, for the audit log.
     why: Option<String>,
     /// Who requested the revocation.
     by: Option<String>,

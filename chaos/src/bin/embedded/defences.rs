@@ -1,9 +1,8 @@
-//! Disables individual *defences* (mechanisms that keep revocations from being lost), so that tests can show that the
-//! chaos suite detects a broken node.
+//! Disables individual mechanisms that keep revocations from being lost, so that tests can show that the chaos suite
+//! detects a broken node.
 //!
 //! The product has no switches for defences. Instead, wrappers around the node's Redis and gossip adapters hide the
-//! events that a defence would react to. A *bell* is a pub/sub notification, and `Ask` and `Pull` are gossip requests.
-//! `Faults` holds the rules by which a `Faulty` wrapper drops or alters an adapter's calls.
+//! events that a defence would react to.
 
 use std::str::FromStr;
 use std::sync::Arc;
@@ -28,7 +27,7 @@ enum Defence {
     AntiEntropy,
     /// A node subscribes again after a broken connection, and reads what it missed.
     Resubscribe,
-    /// Nodes poll the newest position (the *head*) of each log, so they notice lost notifications.
+    /// Nodes poll the head of each log, so they notice lost notifications.
     PollHeads,
     /// When Redis has lost revocations, nodes commit them again.
     Recommit,
@@ -116,8 +115,7 @@ fn disable(defence: Defence, faults: &Faults, has_broken: &Arc<AtomicBool>) {
     }
 }
 
-/// Rewrites a member's gossip response, so that it reports no revocations. A *statement* is the wire message of a
-/// revocation. `FullSync` and `Buckets` are pages of a full sync.
+/// Rewrites a member's gossip response, so that it reports no revocations.
 fn hide_revocations(bytes: &mut Vec<u8>) {
     let Ok(mut answer) = Response::decode(bytes) else {
         return;

@@ -79,7 +79,7 @@ async fn serve(config: PathBuf) -> Result<ExitCode, Box<dyn Error>> {
         result = async { axum::serve(listener, service).await } => { result?; ExitCode::SUCCESS }
         result = async { axum::serve(admin_listener, admin_api).await } => { result?; ExitCode::SUCCESS }
         _ = sigterm.recv() => ExitCode::SUCCESS,
-        // Like the server, exit once the cluster has removed (forgotten) this node: it can never be coherent again.
+        // Like the server, exit once the cluster has forgotten this node: it can never be coherent again.
         () = until_forgotten(&mesh) => ExitCode::from(3),
     };
     mesh.shutdown().await;
