@@ -7,7 +7,7 @@ use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use authmesh_tests::dice::Dice;
+use authmesh_tests::rng::Rng;
 use serde::{Deserialize, Serialize};
 
 use crate::checker::{self, Bounds, Findings};
@@ -159,7 +159,7 @@ pub struct Drill {
     /// The processes and their network.
     pub world: World,
     pub load: Load,
-    pub dice: Dice,
+    pub rng: Rng,
     /// Records the history.
     pub recorder: Recorder,
     /// How long the scenario with random faults runs, in minutes. Other scenarios ignore it.
@@ -231,7 +231,7 @@ impl Drill {
             world,
             load,
             // The 3 is arbitrary. It makes this generator independent of others with the same seed.
-            dice: Dice::new(seed, &[3]),
+            rng: Rng::new(seed, &[3]),
             recorder,
             minutes,
             outcome: Outcome::default(),

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Instant, UNIX_EPOCH};
 
-use authmesh_tests::dice::Dice;
 use authmesh_tests::forge::with_broken_signature;
 use authmesh_tests::idp::{Idp, Order};
 use authmesh_tests::idp_double::IdpDouble;
+use authmesh_tests::rng::Rng;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -174,21 +174,21 @@ impl Tokens {
     }
 
     /// A random token for the load: mostly valid ones, some revoked ones, a few invalid ones.
-    pub fn any(&self, dice: &mut Dice) -> TokenId {
+    pub fn any(&self, rng: &mut Rng) -> TokenId {
         let state = self.state.lock();
         let revoked: Vec<TokenId> = state.revoked.iter().copied().collect();
-        match dice.throw() {
-            chance if chance < 0.05 && !state.bad.is_empty() => *dice.choose(&state.bad),
-            chance if chance < 0.25 && !revoked.is_empty() => *dice.choose(&revoked),
-            _ => *dice.choose(&state.valid),
+        match rng.sample() {
+            chance if chance < 0.05 && !state.bad.is_empty() => *rng.choose(&state.bad),
+            chance if chance < 0.25 && !revoked.is_empty() => *rng.choose(&revoked),
+            _ => *rng.choose(&state.valid),
         }
     }
 
     /// Picks a subject, session or token to revoke, and removes its tokens from the valid ones. Returns what it picked,
     /// one of those tokens, and the body of the revocation request.
-    pub fn pick_victim(&self, dice: &mut Dice) -> (Scope, TokenId, Value) {
+    pub fn pick_victim(&self, rng: &mut Rng) -> (Scope, TokenId, Value) {
         let mut state = self.state.lock();
-        let token = *dice.choose(&state.valid);
+        let token = *rng.choose(&state.valid);
         let Token {
             text,
             subject,
@@ -199,7 +199,7 @@ impl Tokens {
             (None, Some(idp)) => idp.issuer(),
             _ => self.idps[issuer].issuer(),
         };
-        let (scope, body) = match dice.below(3) {
+        let (scope, body) = match rng.below(3) {
             0 => (
                 Scope::Subject(subject),
                 json!({"issuer": issuer, "subject": subject_name(subject)}),

@@ -91,10 +91,10 @@ fn figures(quick: bool) -> Vec<Figure> {
     let clock = SystemClock;
     let verdict = spacious.try_hit(&tokens[0]).unwrap().unwrap().verdict;
 
-    let mut scatter = Scatter::new(0x9e37_79b9_7f4a_7c15);
+    let mut rng = Scatter::new(0x9e37_79b9_7f4a_7c15);
     let mut times: [Vec<f64>; 5] = Default::default();
     for round in 0..rounds + rounds / 10 {
-        let some: Vec<usize> = (0..BATCH).map(|_| scatter.below(KEYS)).collect();
+        let some: Vec<usize> = (0..BATCH).map(|_| rng.below(KEYS)).collect();
         let of_tokens: Vec<String> = some.iter().map(|n| tokens[*n].clone()).collect();
         let of_cached: Vec<String> = some
             .iter()
@@ -144,12 +144,12 @@ fn throughput(cache: &Cache<String>, keys: &[String], threads: usize, time: Dura
             .map(|thread| {
                 let begin = &begin;
                 scope.spawn(move || {
-                    let (mut scatter, mut hits) = (Scatter::new(thread as u64 + 1), 0_u64);
+                    let (mut rng, mut hits) = (Scatter::new(thread as u64 + 1), 0_u64);
                     begin.wait();
                     let from = Instant::now();
                     while from.elapsed() < time {
                         for _ in 0..BATCH {
-                            cache_hit(cache, &keys[scatter.below(keys.len())]);
+                            cache_hit(cache, &keys[rng.below(keys.len())]);
                         }
                         hits += BATCH as u64;
                     }

@@ -124,15 +124,15 @@ struct Tally {
 async fn load(nodes: &[AuthMesh], tokens: &[Arc<str>], per_step: usize, time: Duration) -> Tally {
     let verifiers: Vec<Verifier> = nodes.iter().map(AuthMesh::verifier).collect();
     let (began, mut requests, mut tally) = (Instant::now(), JoinSet::new(), Tally::default());
-    let mut scatter = Scatter::new(time.as_secs() | 1);
+    let mut rng = Scatter::new(time.as_secs() | 1);
     let mut count = |(is_ok, wait): (bool, Duration)| {
         tally.failed += u64::from(!is_ok);
         tally.waited += u64::from(!wait.is_zero());
     };
     while began.elapsed() < time {
         for _ in 0..per_step {
-            let verifier = &verifiers[scatter.below(nodes.len())];
-            let token = &tokens[scatter.below(tokens.len())];
+            let verifier = &verifiers[rng.below(nodes.len())];
+            let token = &tokens[rng.below(tokens.len())];
             if let Some(result) = verifier.try_hit(token.as_bytes()) {
                 count((result.is_ok(), Duration::ZERO));
                 continue;

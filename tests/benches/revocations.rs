@@ -113,10 +113,10 @@ fn ring() -> KeyRing {
     KeyRing::new([1; 32], [[2; 32]]).unwrap()
 }
 
-fn some_revocation(scatter: &mut Scatter, n: usize, now: Now, notes: Notes) -> Revocation {
+fn some_revocation(rng: &mut Scatter, n: usize, now: Now, notes: Notes) -> Revocation {
     let mut scope = [0; 16];
-    scope[..8].copy_from_slice(&scatter.next().to_be_bytes());
-    scope[8..].copy_from_slice(&scatter.next().to_be_bytes());
+    scope[..8].copy_from_slice(&rng.next().to_be_bytes());
+    scope[8..].copy_from_slice(&rng.next().to_be_bytes());
     Revocation {
         key: RevocationKey::from(ScopeId(scope)),
         kind: ScopeKind::Subject,
@@ -136,11 +136,11 @@ fn some_revocation(scatter: &mut Scatter, n: usize, now: Now, notes: Notes) -> R
 
 /// Creates a table of revocations. Also returns the time per revocation in nanoseconds, by batch.
 fn filled(count: usize, notes: Notes, namer: &Namer) -> (RevocationTable, Vec<f64>) {
-    let (mut revocations, mut scatter) = (RevocationTable::new(count), Scatter::new(0x9e37_79b9_7f4a_7c15));
+    let (mut revocations, mut rng) = (RevocationTable::new(count), Scatter::new(0x9e37_79b9_7f4a_7c15));
     let (now, mut times) = (SystemClock.now(), Vec::with_capacity(count / BATCH + 1));
     for first in (0..count).step_by(BATCH) {
         let some = first..count.min(first + BATCH);
-        let batch: Vec<Revocation> = some.map(|n| some_revocation(&mut scatter, n, now, notes)).collect();
+        let batch: Vec<Revocation> = some.map(|n| some_revocation(&mut rng, n, now, notes)).collect();
         let size = batch.len() as f64;
         let begin = Instant::now();
         for revocation in batch {
@@ -229,19 +229,19 @@ fn table(effort: &Effort) -> Vec<Figure> {
     let tokens: Vec<Checked> = (0..effort.tokens).map(token).collect();
     let scopes = tokens[0].scopes.iter().len() as f64;
     let now = SystemClock.now();
-    let mut scatter = Scatter::new(7);
+    let mut rng = Scatter::new(7);
     let digested: Vec<Revocation> = (0..BATCH)
-        .map(|n| some_revocation(&mut scatter, n, now, Notes::Shared))
+        .map(|n| some_revocation(&mut rng, n, now, Notes::Shared))
         .collect();
 
     let (mut unchanged, mut full, mut hot, mut digests) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for _ in 0..effort.rounds {
-        let some: Vec<&Checked> = (0..BATCH).map(|_| &tokens[scatter.below(tokens.len())]).collect();
+        let some: Vec<&Checked> = (0..BATCH).map(|_| &tokens[rng.below(tokens.len())]).collect();
         let check = |token: &&Checked| {
             assert!(revocations.check(black_box(&token.scopes)).is_none());
         };
         full.push(per_item(&some, check) / scopes);
-        let few: Vec<&Checked> = (0..BATCH).map(|_| &tokens[scatter.below(HOT)]).collect();
+        let few: Vec<&Checked> = (0..BATCH).map(|_| &tokens[rng.below(HOT)]).collect();
         hot.push(per_item(&few, check) / scopes);
         // Repeat the checks, because reading the clock takes longer than a few of them.
         let again = [(); PASSES];

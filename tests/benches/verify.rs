@@ -127,11 +127,11 @@ fn hits(verifier: &Verifier, issuer: &Issuer, hot: &[String], many: &[String], e
         black_box(data.claims);
     };
 
-    let (mut warm, mut scatter) = (Warm::new(), Scatter::new(0x9e37_79b9_7f4a_7c15));
+    let (mut warm, mut rng) = (Warm::new(), Scatter::new(0x9e37_79b9_7f4a_7c15));
     let (mut of_hot, mut of_many, mut of_checks) = (Vec::new(), Vec::new(), Vec::new());
     // The first rounds do not count. They warm up the processor and finish the cache's maintenance after it was filled.
     for round in 0..effort.rounds + effort.rounds / 10 {
-        let mut from = |set: &[String], count: usize| (0..count).map(|_| scatter.below(set.len())).collect::<Vec<_>>();
+        let mut from = |set: &[String], count: usize| (0..count).map(|_| rng.below(set.len())).collect::<Vec<_>>();
         let (some_hot, some, few) = (from(hot, BATCH), from(many, BATCH), from(hot, CHECKS));
         let hot_time = per_item(warm.load(some_hot.iter().map(|n| &hot[*n])), |token| {
             hit(verifier, token)
@@ -172,12 +172,12 @@ fn throughput(verifier: &Verifier, hot: &[String], threads: usize, time: Duratio
             .map(|thread| {
                 let begin = &begin;
                 scope.spawn(move || {
-                    let (mut warm, mut scatter) = (Warm::new(), Scatter::new(thread as u64 + 1));
+                    let (mut warm, mut rng) = (Warm::new(), Scatter::new(thread as u64 + 1));
                     let (mut hits, mut spent) = (0_u64, Duration::ZERO);
                     begin.wait();
                     let end = Instant::now() + time;
                     while Instant::now() < end {
-                        let some: Vec<usize> = (0..BATCH).map(|_| scatter.below(hot.len())).collect();
+                        let some: Vec<usize> = (0..BATCH).map(|_| rng.below(hot.len())).collect();
                         let tokens = warm.load(some.iter().map(|n| &hot[*n]));
                         let from = Instant::now();
                         tokens.iter().for_each(|token| hit(verifier, token));

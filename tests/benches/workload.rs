@@ -134,14 +134,14 @@ async fn measure(time: Duration) -> Vec<Figure> {
     let nodes: Arc<[AuthMesh]> = nodes.into();
     let users = Arc::new(Mutex::new(Users::default()));
 
-    let (popular, mut scatter) = (Zipf::over(USERS), Scatter::new(20));
+    let (popular, mut rng) = (Zipf::over(USERS), Scatter::new(20));
     let begin = Instant::now();
     let mut sessions = JoinSet::new();
     while begin.elapsed() < time {
-        sleep(exponential(&mut scatter, BETWEEN_SESSIONS)).await;
-        let user = popular.pick(&mut scatter);
+        sleep(exponential(&mut rng, BETWEEN_SESSIONS)).await;
+        let user = popular.pick(&mut rng);
         let (nodes, users, clock) = (Arc::clone(&nodes), Arc::clone(&users), Arc::clone(&clock));
-        sessions.spawn(session(user, nodes, users, clock, Scatter::new(scatter.next() | 1)));
+        sessions.spawn(session(user, nodes, users, clock, Scatter::new(rng.next() | 1)));
         while sessions.try_join_next().is_some() {}
     }
     sessions.abort_all();
@@ -173,9 +173,9 @@ async fn session(
     nodes: Arc<[AuthMesh]>,
     users: Arc<Mutex<Users>>,
     clock: Arc<RuntimeClock>,
-    mut scatter: Scatter,
+    mut rng: Scatter,
 ) {
-    let end = Instant::now() + exponential(&mut scatter, SESSION);
+    let end = Instant::now() + exponential(&mut rng, SESSION);
     while Instant::now() < end {
         let issued_at = {
             let (mut users, now) = (users.lock().unwrap(), clock.now().wall);
@@ -188,7 +188,7 @@ async fn session(
         };
         let token = format!("user-{user}@{issued_at}");
         for _ in 0..CALLS {
-            let answer = nodes[scatter.below(NODES)].verifier().answer(&token).await;
+            let answer = nodes[rng.below(NODES)].verifier().answer(&token).await;
             let level = answer.expect("the token is valid").level;
             let mut users = users.lock().unwrap();
             let counts = users.counts.entry(user).or_default();
@@ -199,18 +199,18 @@ async fn session(
                 _ => {}
             }
         }
-        sleep(exponential(&mut scatter, PAGE)).await;
+        sleep(exponential(&mut rng, PAGE)).await;
     }
 }
 
 /// Returns an exponentially distributed time with this mean in seconds.
-fn exponential(scatter: &mut Scatter, mean: f64) -> Duration {
-    Duration::from_secs_f64(-mean * (1.0 - share(scatter)).ln())
+fn exponential(rng: &mut Scatter, mean: f64) -> Duration {
+    Duration::from_secs_f64(-mean * (1.0 - share(rng)).ln())
 }
 
 /// Returns a random number from 0 to below 1.
-fn share(scatter: &mut Scatter) -> f64 {
-    (scatter.next() >> 11) as f64 / (1_u64 << 53) as f64
+fn share(rng: &mut Scatter) -> f64 {
+    (rng.next() >> 11) as f64 / (1_u64 << 53) as f64
 }
 
 /// Selects users by Zipf's law: the n-th user comes 1/n as often as the first.
@@ -226,8 +226,8 @@ impl Zipf {
         Self(sums.collect())
     }
 
-    fn pick(&self, scatter: &mut Scatter) -> usize {
-        let place = share(scatter) * self.0.last().expect("there are users");
+    fn pick(&self, rng: &mut Scatter) -> usize {
+        let place = share(rng) * self.0.last().expect("there are users");
         self.0.partition_point(|sum| *sum <= place).min(self.0.len() - 1)
     }
 }

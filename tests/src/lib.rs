@@ -19,7 +19,7 @@
 //! | [`mod@proxy`] | a proxy that duplicates, reorders, records and injects datagrams between nodes |
 //! | [`netns`] | network namespaces with faults by iptables, if the system allows them |
 //! | [`dev`] | the binary under test in development mode, with the commands that it prints |
-//! | [`dice`] | reproducible random numbers |
+//! | [`rng`] | reproducible random numbers |
 //! | [`redis_cluster`] | a Redis Cluster with six nodes and faults |
 //! | [`release`] | the results of `cargo xtask dist`, and a Debian system to install them on |
 //! | [`packages`] | the installed packages for Node.js and Python, and services that use a package |
@@ -53,7 +53,6 @@ pub mod chart;
 pub mod client;
 pub mod conformance;
 pub mod dev;
-pub mod dice;
 pub mod envoy;
 pub mod fleet;
 pub mod gateway;
@@ -74,6 +73,7 @@ pub mod redis_cluster;
 pub mod redis_server;
 pub mod release;
 pub mod rivals;
+pub mod rng;
 pub mod spellings;
 pub mod stack;
 pub mod tools;

@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::runtime::Runtime;
 
-use crate::dice::Dice;
+use crate::rng::Rng;
 
 /// Maximum number of recorded datagrams per link. Older ones are deleted.
 pub const MAX_CAPTURED: usize = 256;
@@ -97,7 +97,7 @@ struct LinkState {
     held_back: Option<Vec<u8>>,
     /// Recorded datagrams, if enabled.
     captured: Option<VecDeque<Vec<u8>>>,
-    rng: Dice,
+    rng: Rng,
 }
 
 /// Probabilities per datagram, and the maximum random delay.
@@ -265,7 +265,7 @@ impl MeshState {
                     tally: Tally::default(),
                     held_back: None,
                     captured: None,
-                    rng: Dice::new(self.seed, &[link_id.0 as u64, link_id.1 as u64]),
+                    rng: Rng::new(self.seed, &[link_id.0 as u64, link_id.1 as u64]),
                 };
                 self.links.insert(link_id, link);
             }
@@ -290,9 +290,9 @@ impl LinkState {
             captured.push_back(datagram.to_vec());
         }
         // Always draw the same number of random values, so that faults do not affect each other.
-        let is_duplicated = self.rng.throw() < self.faults.duplication;
-        let is_reordered = self.rng.throw() < self.faults.reordering;
-        let delays = [(); 3].map(|()| self.faults.jitter.mul_f64(self.rng.throw()));
+        let is_duplicated = self.rng.sample() < self.faults.duplication;
+        let is_reordered = self.rng.sample() < self.faults.reordering;
+        let delays = [(); 3].map(|()| self.faults.jitter.mul_f64(self.rng.sample()));
         if is_reordered && self.held_back.is_none() {
             self.tally.reordered += 1;
             self.held_back = Some(datagram.to_vec());

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use authmesh_tests::authmesh::ADMIN_TOKEN;
 use authmesh_tests::client::{Answer, Client, Method, REQUEST_TIMEOUT, RequestBuilder, http, try_send};
-use authmesh_tests::dice::Dice;
+use authmesh_tests::rng::Rng;
 use serde_json::{Value, json};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
@@ -230,23 +230,23 @@ impl Load {
         self
     }
 
-    /// Starts all tasks. Each gets its own [`Dice`], derived from the seed and a task number.
+    /// Starts all tasks. Each gets its own [`Rng`], derived from the seed and a task number.
     pub fn start(&mut self, seed: u64) {
         for node in 0..self.shared.callers.len() {
-            let dice = Dice::new(seed, &[1, node as u64]);
-            self.tasks.spawn(verify_loop(Arc::clone(&self.shared), node, dice));
+            let rng = Rng::new(seed, &[1, node as u64]);
+            self.tasks.spawn(verify_loop(Arc::clone(&self.shared), node, rng));
             self.tasks.spawn(health_check_loop(Arc::clone(&self.shared), node));
         }
         self.tasks
-            .spawn(revoke_loop(Arc::clone(&self.shared), Dice::new(seed, &[2])));
+            .spawn(revoke_loop(Arc::clone(&self.shared), Rng::new(seed, &[2])));
         for node in self.shared.caching_nodes.clone() {
-            let dice = Dice::new(seed, &[4, node as u64]);
+            let rng = Rng::new(seed, &[4, node as u64]);
             self.tasks
-                .spawn(records::read_loop(Arc::clone(&self.shared), node, dice));
+                .spawn(records::read_loop(Arc::clone(&self.shared), node, rng));
         }
         if !self.shared.caching_nodes.is_empty() {
-            let dice = Dice::new(seed, &[5]);
-            self.tasks.spawn(records::change_loop(Arc::clone(&self.shared), dice));
+            let rng = Rng::new(seed, &[5]);
+            self.tasks.spawn(records::change_loop(Arc::clone(&self.shared), rng));
         }
     }
 
@@ -282,8 +282,8 @@ impl Load {
 
     /// Revokes a random user, session or token at a node. Returns one of the revoked tokens and the receipt. Background
     /// tasks poll all nodes until they reject that token.
-    pub async fn revoke_at(&self, node: usize, dice: &mut Dice) -> (TokenId, Receipt) {
-        revoke_one(&self.shared, node, dice).await
+    pub async fn revoke_at(&self, node: usize, rng: &mut Rng) -> (TokenId, Receipt) {
+        revoke_one(&self.shared, node, rng).await
     }
 
     /// Sends a revocation that [`Tokens::user_to_revoke`] has prepared to a node, and records it in the history.
@@ -348,14 +348,14 @@ impl Load {
     }
 }
 
-async fn verify_loop(shared: Arc<LoadState>, node: usize, mut dice: Dice) {
+async fn verify_loop(shared: Arc<LoadState>, node: usize, mut rng: Rng) {
     let mut running = shared.running.subscribe();
     let limit = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
     let mut in_flight = JoinSet::new();
     while *running.borrow_and_update() {
         if let Ok(permit) = Arc::clone(&limit).try_acquire_owned() {
-            let token = shared.tokens.any(&mut dice);
-            let (sensitive, text) = (dice.throw() < SENSITIVE_SHARE, shared.tokens.text(token));
+            let token = shared.tokens.any(&mut rng);
+            let (sensitive, text) = (rng.sample() < SENSITIVE_SHARE, shared.tokens.text(token));
             let caller = shared.callers[node].clone();
             in_flight.spawn(async move {
                 caller.verify(token, &text, sensitive).await;
@@ -382,16 +382,16 @@ async fn health_check_loop(shared: Arc<LoadState>, node: usize) {
 }
 
 /// Sends revocations at random nodes, without waiting for the previous ones.
-async fn revoke_loop(shared: Arc<LoadState>, mut dice: Dice) {
+async fn revoke_loop(shared: Arc<LoadState>, mut rng: Rng) {
     let mut running = shared.running.subscribe();
     let mut in_flight = JoinSet::new();
     while *running.borrow_and_update() {
         let pause = shared.revoke_pause_micros.load(Ordering::Relaxed);
         if pause > 0 {
-            let (shared, node) = (Arc::clone(&shared), dice.below(shared.callers.len()));
-            let mut dice = Dice::new(dice.number(), &[]);
+            let (shared, node) = (Arc::clone(&shared), rng.below(shared.callers.len()));
+            let mut rng = Rng::new(rng.next_u64(), &[]);
             in_flight.spawn(async move {
-                revoke_one(&shared, node, &mut dice).await;
+                revoke_one(&shared, node, &mut rng).await;
             });
         }
         while in_flight.try_join_next().is_some() {}
@@ -401,8 +401,8 @@ async fn revoke_loop(shared: Arc<LoadState>, mut dice: Dice) {
     in_flight.join_all().await;
 }
 
-async fn revoke_one(shared: &Arc<LoadState>, node: usize, dice: &mut Dice) -> (TokenId, Receipt) {
-    let (scope, token, body) = shared.tokens.pick_victim(dice);
+async fn revoke_one(shared: &Arc<LoadState>, node: usize, rng: &mut Rng) -> (TokenId, Receipt) {
+    let (scope, token, body) = shared.tokens.pick_victim(rng);
     while shared.tokens.valid_count() < MIN_VALID_TOKENS {
         shared.tokens.add_user().await;
     }

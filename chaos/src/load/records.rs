@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use authmesh_tests::client::try_send;
-use authmesh_tests::dice::Dice;
+use authmesh_tests::rng::Rng;
 use tokio::task::JoinSet;
 
 use super::{Caller, IDLE_PAUSE_MICROS, LoadState, VERIFY_TIMEOUT, wait};
@@ -45,24 +45,24 @@ impl Caller {
     }
 }
 
-pub(super) async fn read_loop(shared: Arc<LoadState>, node: usize, mut dice: Dice) {
+pub(super) async fn read_loop(shared: Arc<LoadState>, node: usize, mut rng: Rng) {
     let mut running = shared.running.subscribe();
     while *running.borrow_and_update() {
-        shared.callers[node].read(dice.below(RECORDS)).await;
+        shared.callers[node].read(rng.below(RECORDS)).await;
         wait(&mut running, READ_INTERVAL).await;
     }
 }
 
 /// Changes random records at random nodes, without waiting for the previous changes.
-pub(super) async fn change_loop(shared: Arc<LoadState>, mut dice: Dice) {
+pub(super) async fn change_loop(shared: Arc<LoadState>, mut rng: Rng) {
     let mut running = shared.running.subscribe();
     let mut in_flight = JoinSet::new();
     while *running.borrow_and_update() {
         // A pause of 0 turns the changes off. The loop then only polls for a new value.
         let pause = shared.change_pause_micros.load(Ordering::Relaxed);
         if pause > 0 {
-            let caller = dice.choose(&shared.callers[shared.caching_nodes.clone()]).clone();
-            let record = dice.below(RECORDS);
+            let caller = rng.choose(&shared.callers[shared.caching_nodes.clone()]).clone();
+            let record = rng.below(RECORDS);
             in_flight.spawn(async move { caller.change(record).await });
         }
         while in_flight.try_join_next().is_some() {}

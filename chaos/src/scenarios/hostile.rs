@@ -51,14 +51,14 @@ async fn forge_packets(drill: &mut Drill) {
     // Includes lengths around the smallest and the largest valid datagram.
     let lengths = [0, 1, 133, 134, 700, 1_400, 1_401, 9_000];
     for length in lengths.into_iter().cycle().take(2_000) {
-        let noise = drill.dice.bytes(length);
-        let to = drill.world.proxy_addresses[drill.dice.below(drill.world.proxy_addresses.len())].bind;
+        let noise = drill.rng.bytes(length);
+        let to = drill.world.proxy_addresses[drill.rng.below(drill.world.proxy_addresses.len())].bind;
         // A full buffer drops the packet, like a real network.
         let _ = socket.send_to(&noise, to).await;
     }
     for datagram in &captured {
         let mut altered = datagram.clone();
-        let index = drill.dice.below(altered.len());
+        let index = drill.rng.below(altered.len());
         altered[index] ^= 1;
         links.inject(&altered);
     }

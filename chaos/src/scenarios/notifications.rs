@@ -155,9 +155,9 @@ async fn duplicate_datagrams(drill: &mut Drill) {
         }
         let captured = all_links.captured();
         for _ in 0..20 {
-            let datagram = drill.dice.choose(&captured).clone();
+            let datagram = drill.rng.choose(&captured).clone();
             let places = &drill.world.proxy_addresses;
-            let (to, from) = (drill.dice.below(places.len()), drill.dice.below(places.len()));
+            let (to, from) = (drill.rng.below(places.len()), drill.rng.below(places.len()));
             if to != from {
                 drill.world.mesh().one_way(places[from], places[to]).inject(&datagram);
             }
@@ -251,7 +251,7 @@ async fn large_statements(drill: &mut Drill) {
             }
             accepted += size;
             for node in 0..drill.world.shape.nodes {
-                let token = *drill.dice.choose(&tokens);
+                let token = *drill.rng.choose(&tokens);
                 let goal = format!("node {node} knows one of {size} statements with notes of {length} bytes");
                 drill
                     .until(&goal, Duration::from_secs(20), async || {

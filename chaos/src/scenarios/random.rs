@@ -77,16 +77,16 @@ async fn random(drill: &mut Drill) {
     drill.excuse_errors();
     let (began, time) = (Instant::now(), Duration::from_secs_f64(drill.minutes * 60.0));
     while began.elapsed() < time {
-        let fault_count = 1 + drill.dice.below(3);
+        let fault_count = 1 + drill.rng.below(3);
         let mut faults = Vec::new();
         for _ in 0..fault_count {
-            let choice = *drill.dice.choose(&ALL_FAULTS);
+            let choice = *drill.rng.choose(&ALL_FAULTS);
             faults.push((drill.begin_fault(&format!("{choice:?}")), inject(drill, choice).await));
-            let pause = 200 + drill.dice.below(3_000);
+            let pause = 200 + drill.rng.below(3_000);
             drill.wait(Duration::from_millis(pause.try_into().unwrap_or(0))).await;
         }
         // Sometimes the faults last so long that an isolated node must have become blind.
-        if drill.dice.throw() < 0.3 {
+        if drill.rng.sample() < 0.3 {
             drill.wait(MAX_BLIND_TIME + LEASE).await;
         }
         // Ends all faults.
@@ -94,7 +94,7 @@ async fn random(drill: &mut Drill) {
         for (fault, description) in faults {
             drill.end_fault(fault, description);
         }
-        if drill.dice.throw() < 0.5 {
+        if drill.rng.sample() < 0.5 {
             drill.world.until_healthy().await;
         }
     }
@@ -103,8 +103,8 @@ async fn random(drill: &mut Drill) {
 /// Injects a fault and describes it.
 async fn inject(drill: &mut Drill, kind: FaultKind) -> String {
     let nodes = drill.world.shape.nodes;
-    let (node, peer_offset) = (drill.dice.below(nodes), drill.dice.below(nodes));
-    let redis_node = drill.dice.below(REDIS_NODES);
+    let (node, peer_offset) = (drill.rng.below(nodes), drill.rng.below(nodes));
+    let redis_node = drill.rng.below(REDIS_NODES);
     let world = &mut drill.world;
     match kind {
         FaultKind::KillRedis => {

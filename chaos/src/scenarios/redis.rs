@@ -354,10 +354,10 @@ async fn isolate_primary(drill: &mut Drill) {
     let minority = [0, drill.world.redis_namespace(primary)];
     let majority: Vec<usize> = (0..namespaces.count()).filter(|n| !minority.contains(n)).collect();
     namespaces.partition(&minority, &majority);
-    let mut dice = drill.dice.clone();
+    let mut rng = drill.rng.clone();
     let mut accepted = 0;
     for _ in 0..10 {
-        let (_, receipt) = drill.load.revoke_at(0, &mut dice).await;
+        let (_, receipt) = drill.load.revoke_at(0, &mut rng).await;
         accepted += usize::from(receipt != crate::history::Receipt::Refused);
     }
     drill.wait(Duration::from_secs(5)).await;
@@ -371,18 +371,18 @@ async fn isolate_primary(drill: &mut Drill) {
 async fn cut_l2_connections(drill: &mut Drill) {
     drill.load.verifications(10).changes(16);
     let fault = drill.begin_fault("connections of the cluster client are cut one after the other");
-    let (began, mut cuts, mut dice) = (Instant::now(), 0, drill.dice.clone());
+    let (began, mut cuts, mut rng) = (Instant::now(), 0, drill.rng.clone());
     let redis = drill.world.redis();
     let primaries = redis.primaries().await;
     while cuts < 50 && began.elapsed() < Duration::from_secs(20) {
-        let node = *dice.choose(&primaries);
+        let node = *rng.choose(&primaries);
         let clients = redis.cli(node, &["CLIENT", "LIST"]).await.unwrap();
         let clients = clients
             .lines()
             .filter(|client| client.contains(" name=authmesh-values "));
         let ids: Vec<&str> = clients.filter_map(|client| client.split(['=', ' ']).nth(1)).collect();
         if !ids.is_empty() {
-            let id: &str = ids[dice.below(ids.len())];
+            let id: &str = ids[rng.below(ids.len())];
             let reply = redis.cli(node, &["CLIENT", "KILL", "ID", id]).await;
             cuts += usize::from(reply.is_ok_and(|count| count.trim() == "1"));
         }

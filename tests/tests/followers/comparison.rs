@@ -7,8 +7,8 @@ use authmesh_core::jose::Algorithm;
 use authmesh_core::ports::UpstreamError;
 use authmesh_core::{Claim, Client, JwtId, RevocationOrder, Session, SigningKey, Subject, Target, Token, WholeIssuer};
 use authmesh_testkit::{TestIssuer, TestMesh, forge};
-use authmesh_tests::dice::Dice;
 use authmesh_tests::process::run;
+use authmesh_tests::rng::Rng;
 use serde_json::{Value, json};
 
 use super::Packages;
@@ -18,57 +18,57 @@ const TOKENS: usize = 1000;
 const PATTERN: &str = "https://{tenant}.example.com/v2/{realm}";
 
 /// A value that several tokens have, or none.
-fn name(dice: &mut Dice, kind: &str, count: usize) -> Value {
+fn name(rng: &mut Rng, kind: &str, count: usize) -> Value {
     // Often missing, so that what takes its place is compared too.
-    match (dice.below(4), dice.below(count)) {
+    match (rng.below(4), rng.below(count)) {
         (0, _) => Value::Null,
         (_, 0) => json!(format!("{kind}, \u{e9}\"\\\u{1f600}")),
         (_, number) => json!(format!("{kind}{number}")),
     }
 }
 
-fn token(dice: &mut Dice, issuer: &TestIssuer) -> String {
-    let issued_at = issuer.now() - dice.below(7200) as u64;
-    let role = |dice: &mut Dice| {
-        dice.choose(&[json!("admin"), json!("user"), json!(7), json!(true), json!([1])])
+fn token(rng: &mut Rng, issuer: &TestIssuer) -> String {
+    let issued_at = issuer.now() - rng.below(7200) as u64;
+    let role = |rng: &mut Rng| {
+        rng.choose(&[json!("admin"), json!("user"), json!(7), json!(true), json!([1])])
             .clone()
     };
-    let member = |dice: &mut Dice| {
-        dice.choose(&[json!({ "id": "7" }), json!(0), json!(false), Value::Null])
+    let member = |rng: &mut Rng| {
+        rng.choose(&[json!({ "id": "7" }), json!(0), json!(false), Value::Null])
             .clone()
     };
-    let roles = match dice.below(4) {
-        0 => json!([role(dice), role(dice)]),
-        1 => role(dice),
-        2 => json!({ "admin": member(dice), "true": member(dice) }),
+    let roles = match rng.below(4) {
+        0 => json!([role(rng), role(rng)]),
+        1 => role(rng),
+        2 => json!({ "admin": member(rng), "true": member(rng) }),
         _ => Value::Null,
     };
     // More than a day cannot be revoked.
-    let lifetime = *dice.choose(&[7300, 20_000, 86_400, 86_401]);
+    let lifetime = *rng.choose(&[7300, 20_000, 86_400, 86_401]);
     let claims = json!({
-        "iat": issued_at, "exp": issued_at + lifetime, "sub": name(dice, "user", 150), "sid": name(dice, "session", 300),
-        "jti": name(dice, "token", 500), "client_id": name(dice, "client", 12), "azp": name(dice, "client", 12),
-        "cid": name(dice, "client", 12), "oid": name(dice, "user", 150), "roles": roles, "org": { "a/b": [name(dice, "org", 30)] },
+        "iat": issued_at, "exp": issued_at + lifetime, "sub": name(rng, "user", 150), "sid": name(rng, "session", 300),
+        "jti": name(rng, "token", 500), "client_id": name(rng, "client", 12), "azp": name(rng, "client", 12),
+        "cid": name(rng, "client", 12), "oid": name(rng, "user", 150), "roles": roles, "org": { "a/b": [name(rng, "org", 30)] },
     });
     issuer.mint().claims(claims).sign()
 }
 
 /// Something that a token has, or could have.
-fn target(dice: &mut Dice, issuer: &str, token: &str, deep: bool) -> Target {
+fn target(rng: &mut Rng, issuer: &str, token: &str, deep: bool) -> Target {
     let claims = forge::claims(token);
     let value = |name: &str| claims[name].as_str().unwrap_or("user5").to_owned();
-    match dice.below(if deep { 12 } else { 5 }) {
+    match rng.below(if deep { 12 } else { 5 }) {
         0 => Session::new(issuer, value("sid")).into(),
-        1 => Client::new(issuer, value(["client_id", "azp", "cid"][dice.below(3)])).into(),
+        1 => Client::new(issuer, value(["client_id", "azp", "cid"][rng.below(3)])).into(),
         2 => Claim::new(issuer, "/org/a~1b", claims["org"]["a/b"][0].as_str().unwrap_or("org5")).into(),
-        3 => Claim::new(issuer, "/roles", *dice.choose(&["admin", "7", "true"])).into(),
-        4 | 5 => Subject::new(issuer, value(if dice.below(2) == 0 { "sub" } else { "oid" })).into(),
+        3 => Claim::new(issuer, "/roles", *rng.choose(&["admin", "7", "true"])).into(),
+        4 | 5 => Subject::new(issuer, value(if rng.below(2) == 0 { "sub" } else { "oid" })).into(),
         6 => JwtId::new(issuer, value("jti")).into(),
         7 => Token::new(token).into(),
         8 => SigningKey::kid(issuer, forge::header(token)["kid"].as_str().unwrap()).into(),
         9 => WholeIssuer::new(issuer).into(),
         _ => {
-            let (one, other) = (target(dice, issuer, token, false), target(dice, issuer, token, false));
+            let (one, other) = (target(rng, issuer, token, false), target(rng, issuer, token, false));
             one.only(other)
         }
     }
@@ -76,7 +76,7 @@ fn target(dice: &mut Dice, issuer: &str, token: &str, deep: bool) -> Target {
 
 #[tokio::test(start_paused = true)]
 async fn the_packages_judge_as_a_node_does() {
-    let mut dice = Dice::new(20, &[]);
+    let mut rng = Rng::new(20, &[]);
     let first = TestIssuer::new();
     let others: Vec<TestIssuer> = [
         "https://other.example",
@@ -107,8 +107,8 @@ async fn the_packages_judge_as_a_node_does() {
         if round == TOKENS / 2 {
             issuers.iter().for_each(|issuer| issuer.rotate_to(Algorithm::ES256));
         }
-        let issuer = dice.choose(&issuers);
-        tokens.push(token(&mut dice, issuer));
+        let issuer = rng.choose(&issuers);
+        tokens.push(token(&mut rng, issuer));
     }
     let stranger = TestIssuer::named("https://c.example.com/v2/..", issuers[0].clock());
     tokens.push(stranger.token("alice"));
@@ -126,17 +126,17 @@ async fn the_packages_judge_as_a_node_does() {
     let mut counts = [0, 0];
     for _ in 0..REVOCATIONS {
         let (index, issuer) = loop {
-            let index = dice.below(TOKENS);
+            let index = rng.below(TOKENS);
             let claims = forge::claims(&tokens[index]);
             // Only tokens that are still valid can be revoked by themselves.
             if node.verifier().verify(&tokens[index]).await.is_ok() {
                 break (index, claims["iss"].as_str().unwrap().to_owned());
             }
         };
-        let target = target(&mut dice, &issuer, &tokens[index], true);
-        let mut order = RevocationOrder::new(target).not_before(issuers[0].now() - dice.below(7200) as u64);
-        if dice.below(6) == 0 {
-            order = order.except_session(format!("session{}", dice.below(300)));
+        let target = target(&mut rng, &issuer, &tokens[index], true);
+        let mut order = RevocationOrder::new(target).not_before(issuers[0].now() - rng.below(7200) as u64);
+        if rng.below(6) == 0 {
+            order = order.except_session(format!("session{}", rng.below(300)));
         }
         // Some combinations make no sense, and are refused.
         let _ = node.revoke_all([order]).await;

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use authmesh_tests::authmesh::{Authmesh, NodeSettings};
-use authmesh_tests::dice::Dice;
 use authmesh_tests::eventually;
 use authmesh_tests::fleet::key_ring;
 use authmesh_tests::idp::Order;
 use authmesh_tests::proxy::{Mesh, Node};
+use authmesh_tests::rng::Rng;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpStream, UdpSocket};
@@ -64,7 +64,7 @@ async fn invalid_messages_are_counted_and_ignored() {
     let link = mesh.one_way(nodes[1], target);
     let revocations = world.stats(0).await["marks"].as_u64().unwrap();
     let load = world.load(1, Duration::from_millis(150), "/refund", good);
-    let mut noise = Dice::new(8, &[]);
+    let mut noise = Rng::new(8, &[]);
 
     // Send random datagrams of different lengths, including oversized ones, from outside.
     let before = counts(&world).await;

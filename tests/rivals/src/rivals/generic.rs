@@ -22,10 +22,10 @@ const MOKA: &str = "moka, get";
 const QUICK: &str = "quick_cache, get";
 
 fn each<'a>(name: &'static str, keys: &'a [String], work: impl Fn(&str) -> u64 + Sync + 'a) -> Turn<'a> {
-    Turn::new(name, move |scatter| {
+    Turn::new(name, move |rng| {
         let keys: Vec<(&str, u64)> = (0..BATCH)
             .map(|_| {
-                let n = scatter.below(keys.len());
+                let n = rng.below(keys.len());
                 (keys[n].as_str(), n as u64)
             })
             .collect();

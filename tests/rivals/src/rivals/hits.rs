@@ -26,11 +26,11 @@ const AUTHORIZER: &str = "jwt-authorizer, RS256";
 const TOWER: &str = "tower-oauth2-resource-server, RS256";
 
 /// Copies random tokens of a set, so that they are in the processor's cache, like tokens from a socket.
-fn some(set: &[String], count: usize, scatter: &mut Scatter) -> Vec<Vec<u8>> {
+fn some(set: &[String], count: usize, rng: &mut Scatter) -> Vec<Vec<u8>> {
     (0..count)
         .map(|_| {
             let mut token = Vec::with_capacity(TOKEN_BYTES + 1);
-            token.extend_from_slice(set[scatter.below(set.len())].as_bytes());
+            token.extend_from_slice(set[rng.below(set.len())].as_bytes());
             token
         })
         .collect()
@@ -38,8 +38,8 @@ fn some(set: &[String], count: usize, scatter: &mut Scatter) -> Vec<Vec<u8>> {
 
 /// A turn that calls `work` for random tokens.
 fn each<'a>(name: &'static str, set: &'a [String], count: usize, work: impl Fn(&[u8]) + Sync + 'a) -> Turn<'a> {
-    Turn::new(name, move |scatter| {
-        let tokens = some(set, count, scatter);
+    Turn::new(name, move |rng| {
+        let tokens = some(set, count, rng);
         let begin = Begin::now();
         tokens.iter().for_each(|token| work(token));
         Batch {
@@ -86,8 +86,8 @@ pub(crate) fn measure(effort: &Effort) -> Vec<Figure> {
             let token = std::str::from_utf8(token).expect("a token is text");
             black_box(ready(authorizer.check_auth(token)).expect("the token is valid"));
         }),
-        Turn::new(TOWER, |scatter| {
-            let tokens = some(&hot, CHECKS, scatter);
+        Turn::new(TOWER, |rng| {
+            let tokens = some(&hot, CHECKS, rng);
             Batch {
                 operations: CHECKS,
                 spent: through(&service, &tokens),

@@ -78,14 +78,14 @@ pub(crate) fn load(
 async fn drive(address: SocketAddr, requests: Rc<[Vec<u8>]>, seed: u64, end: Instant) -> Vec<u32> {
     let mut connection = TcpStream::connect(address).await.expect("the server listens");
     connection.set_nodelay(true).expect("a TCP socket");
-    let (mut scatter, mut times, mut buffer) = (Scatter::new(seed), Vec::new(), vec![0; 4_096]);
+    let (mut rng, mut times, mut buffer) = (Scatter::new(seed), Vec::new(), vec![0; 4_096]);
     loop {
         let begin = Instant::now();
         if begin >= end {
             return times;
         }
         connection
-            .write_all(&requests[scatter.below(requests.len())])
+            .write_all(&requests[rng.below(requests.len())])
             .await
             .expect("the server reads");
         let mut length = 0;

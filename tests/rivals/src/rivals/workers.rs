@@ -97,14 +97,14 @@ pub(crate) fn take_turns(turns: &[Turn<'_>], cycles: usize, time: Duration, runt
             let (barrier, times) = (&barrier, &times);
             scope.spawn(move || {
                 let _entered = runtime.enter();
-                let mut scatter = Scatter::new(0x9e37_79b9_7f4a_7c15 + thread as u64);
+                let mut rng = Scatter::new(0x9e37_79b9_7f4a_7c15 + thread as u64);
                 // The first cycle does not count. It fills caches and finishes their maintenance.
                 for cycle in 0..=cycles {
                     for (turn, times) in turns.iter().zip(times) {
                         for threads in 1..=THREADS {
                             barrier.wait();
                             if thread < threads {
-                                let spent = work(turn, &mut scatter, time);
+                                let spent = work(turn, &mut rng, time);
                                 let mut times = times[threads - 1].lock().unwrap();
                                 times.resize_with(cycles + 1, Vec::new);
                                 times[cycle].push(spent);
@@ -138,15 +138,15 @@ pub(crate) fn take_turns(turns: &[Turn<'_>], cycles: usize, time: Duration, runt
 }
 
 /// Measures the elapsed time and the processor time per operation, in nanoseconds.
-fn work(turn: &Turn<'_>, scatter: &mut Scatter, time: Duration) -> [f64; 2] {
+fn work(turn: &Turn<'_>, rng: &mut Scatter, time: Duration) -> [f64; 2] {
     // Warm up the processor's cache again after the previous candidate.
     for _ in 0..4 {
-        (turn.batch)(scatter);
+        (turn.batch)(rng);
     }
     let end = Instant::now() + time;
     let (mut operations, mut clock, mut processor) = (0, Duration::ZERO, Duration::ZERO);
     while operations == 0 || Instant::now() < end {
-        let batch = (turn.batch)(scatter);
+        let batch = (turn.batch)(rng);
         operations += batch.operations;
         clock += batch.spent.clock;
         processor += batch.spent.processor;
