@@ -8,7 +8,7 @@
 //! | module | contains |
 //! | --- | --- |
 //! | [`scenarios`] | the faults |
-//! | [`drill`] | one run of a scenario, with its measurements |
+//! | [`runner`] | runs one scenario, and takes its measurements |
 //! | [`world`] | the processes and the network of one scenario |
 //! | [`load`], [`tokens`] | requests, revocations, users |
 //! | [`database`] | the records that services cache |
@@ -23,11 +23,11 @@
 
 pub mod checker;
 pub mod database;
-pub mod drill;
 pub mod history;
 pub mod load;
 pub mod relay;
 pub mod report;
+pub mod runner;
 pub mod scenarios;
 pub mod shift;
 pub mod tokens;

@@ -10,9 +10,9 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use authmesh_chaos::checker::Violation;
-use authmesh_chaos::drill::{Drill, Outcome, Scenario, Status, panic_message, run_until_staged};
 use authmesh_chaos::history::Recorder;
 use authmesh_chaos::report::{Report, Row};
+use authmesh_chaos::runner::{Outcome, RunningScenario, Scenario, Status, panic_message, run_until_staged};
 use authmesh_chaos::scenarios;
 use clap::Parser;
 
@@ -127,7 +127,7 @@ fn run(scenario: &Scenario, options: &Options, label: &str) -> Outcome {
     let recorder = Recorder::default();
     let work = async {
         tokio::select! {
-            outcome = Drill::run(scenario, options.seed, options.minutes, recorder.clone()) => outcome,
+            outcome = RunningScenario::run(scenario, options.seed, options.minutes, recorder.clone()) => outcome,
             () = progress(label, &recorder) => unreachable!("the progress display never ends"),
         }
     };

@@ -11,8 +11,8 @@
 
 use std::time::{Duration, Instant};
 
-use authmesh_chaos::drill::{Drill, Scenario};
 use authmesh_chaos::history::{EventKind, Recorder, Verdict};
+use authmesh_chaos::runner::{RunningScenario, Scenario};
 use authmesh_chaos::world::{Network, Shape};
 use authmesh_tests::redis_cluster::NODES;
 
@@ -26,7 +26,7 @@ macro_rules! scenario {
             fault: "",
             expected: "",
             shape: $shape,
-            run: |drill| Box::pin($run(drill)),
+            run: |scenario| Box::pin($run(scenario)),
         }
     };
 }
@@ -34,7 +34,7 @@ macro_rules! scenario {
 /// Asserts that the checker finds one of these violations in a scenario, and no others: a cluster that fails for another
 /// reason proves nothing.
 async fn assert_finds(scenario: Scenario, rules: &[&str]) {
-    let outcome = Drill::run(&scenario, SEED, 0.0, Recorder::default()).await;
+    let outcome = RunningScenario::run(&scenario, SEED, 0.0, Recorder::default()).await;
     if !outcome.skipped.is_empty() {
         authmesh_tests::tools::missing(&outcome.skipped);
     }
@@ -54,19 +54,19 @@ async fn assert_finds(scenario: Scenario, rules: &[&str]) {
 
 const LOSS_RULES: &[&str] = &["revoked", "disagreement", "regression", "stale-record", "figure"];
 
-async fn split(drill: &mut Drill) {
-    let fault = drill.begin_fault("a partition separates two nodes from the other two");
-    drill.world.namespaces().partition(&[0, 1], &[2, 3]);
-    drill.load.revocations(40);
-    drill.wait(Duration::from_secs(1)).await;
+async fn split(scenario: &mut RunningScenario) {
+    let fault = scenario.begin_fault("a partition separates two nodes from the other two");
+    scenario.world.namespaces().partition(&[0, 1], &[2, 3]);
+    scenario.load.revocations(40);
+    scenario.wait(Duration::from_secs(1)).await;
     // Long enough that the nodes no longer repeat their last statements, and short enough that they do not declare each
     // other dead.
-    drill.load.revocations(0);
-    drill.wait(Duration::from_millis(2_500)).await;
-    let lost = drill.world.namespaces().affected_packets(0, 2);
-    drill.world.namespaces().heal();
-    drill.end_fault(fault, format!("{lost} packets were lost"));
-    drill.excuse_errors();
+    scenario.load.revocations(0);
+    scenario.wait(Duration::from_millis(2_500)).await;
+    let lost = scenario.world.namespaces().affected_packets(0, 2);
+    scenario.world.namespaces().heal();
+    scenario.end_fault(fault, format!("{lost} packets were lost"));
+    scenario.excuse_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -81,25 +81,25 @@ async fn without_anti_entropy_a_partition_loses_revocations() {
     assert_finds(scenario!(shape, split), LOSS_RULES).await;
 }
 
-async fn failover(drill: &mut Drill) {
+async fn failover(scenario: &mut RunningScenario) {
     // Let all revocations finish first: the frozen heads must not be older than the log, or nodes would notice.
-    drill.load.revocations(0);
-    drill.wait(Duration::from_secs(3)).await;
-    let redis = drill.world.redis();
-    let fault = drill.begin_fault("a primary is killed");
+    scenario.load.revocations(0);
+    scenario.wait(Duration::from_secs(3)).await;
+    let redis = scenario.world.redis();
+    let fault = scenario.begin_fault("a primary is killed");
     let primary = redis.primary_of(0).await;
     redis.kill(primary);
     let what = "a replica has taken over";
-    drill
+    scenario
         .until(what, Duration::from_secs(30), async || {
             redis.primary_of(0).await != primary
         })
         .await;
-    drill.end_fault(fault, format!("node {primary}"));
-    drill.world.until_healthy().await;
+    scenario.end_fault(fault, format!("node {primary}"));
+    scenario.world.until_healthy().await;
     // Revoke at the node that still gets notifications, because a node knows its own revocations anyway.
-    drill.load.revoke_many(0, 100, Duration::from_secs(2)).await;
-    drill.excuse_errors();
+    scenario.load.revoke_many(0, 100, Duration::from_secs(2)).await;
+    scenario.excuse_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -114,26 +114,26 @@ async fn without_subscribing_again_a_node_misses_revocations() {
     assert_finds(scenario!(shape, failover), LOSS_RULES).await;
 }
 
-async fn wipe(drill: &mut Drill) {
-    let doomed = drill.load.tokens().issue_reserved();
-    drill.load.revocations(20);
-    drill.wait(Duration::from_secs(2)).await;
-    drill.load.revocations(0);
-    drill.wait(Duration::from_secs(4)).await;
-    let fault = drill.begin_fault("Redis is killed and restarts without data, then all nodes restart");
-    (0..NODES).for_each(|n| drill.world.redis().kill(n));
-    drill.world.redis().revive().await;
-    drill.world.until_healthy().await;
-    drill.wait(Duration::from_secs(4)).await;
-    (0..drill.world.shape.nodes).for_each(|node| drill.world.kill(node));
-    for node in 0..drill.world.shape.nodes {
-        drill.world.restart_unready(node).await;
+async fn wipe(scenario: &mut RunningScenario) {
+    let doomed = scenario.load.tokens().issue_reserved();
+    scenario.load.revocations(20);
+    scenario.wait(Duration::from_secs(2)).await;
+    scenario.load.revocations(0);
+    scenario.wait(Duration::from_secs(4)).await;
+    let fault = scenario.begin_fault("Redis is killed and restarts without data, then all nodes restart");
+    (0..NODES).for_each(|n| scenario.world.redis().kill(n));
+    scenario.world.redis().revive().await;
+    scenario.world.until_healthy().await;
+    scenario.wait(Duration::from_secs(4)).await;
+    (0..scenario.world.shape.nodes).for_each(|node| scenario.world.kill(node));
+    for node in 0..scenario.world.shape.nodes {
+        scenario.world.restart_unready(node).await;
     }
-    drill.world.until_healthy().await;
-    let verdict = drill.load.verify_at(0, doomed).await;
-    drill.end_fault(fault, format!("a good token got the verdict {verdict:?}"));
+    scenario.world.until_healthy().await;
+    let verdict = scenario.load.verify_at(0, doomed).await;
+    scenario.end_fault(fault, format!("a good token got the verdict {verdict:?}"));
     assert_eq!(verdict, Verdict::Accepted);
-    drill.excuse_errors();
+    scenario.excuse_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -148,20 +148,20 @@ async fn without_committing_again_an_emptied_redis_forgets() {
     assert_finds(scenario!(shape, wipe), LOSS_RULES).await;
 }
 
-async fn change_without_invalidation(drill: &mut Drill) {
-    drill.load.changes(0);
+async fn change_without_invalidation(scenario: &mut RunningScenario) {
+    scenario.load.changes(0);
     // Every node now has the record in its cache.
-    drill.load.sweep(&drill.world.fleet.running()).await;
-    let fault = drill.begin_fault("the database changes without any invalidation");
+    scenario.load.sweep(&scenario.world.fleet.running()).await;
+    let fault = scenario.begin_fault("the database changes without any invalidation");
     let asked = Instant::now();
-    let version = drill.world.database.change(0);
+    let version = scenario.world.database.change(0);
     let changed = EventKind::Changed {
         record: 0,
         version,
         committed: true,
     };
-    drill.recorder.since(asked, Some(0), changed);
-    drill.end_fault(fault, format!("record 0 has version {version:?}"));
+    scenario.recorder.since(asked, Some(0), changed);
+    scenario.end_fault(fault, format!("record 0 has version {version:?}"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,8 +1,8 @@
 //! Short scenarios (about 20 s each) that run with the other tests. They ignore performance goals, because promises
 //! must hold even on a busy machine.
 
-use authmesh_chaos::drill::{Drill, run_until_staged};
 use authmesh_chaos::history::Recorder;
+use authmesh_chaos::runner::{RunningScenario, run_until_staged};
 use authmesh_chaos::scenarios;
 use tokio::runtime::Runtime;
 
@@ -12,8 +12,8 @@ fn assert_passes(name: &str) {
     let all = scenarios::all();
     let scenario = all.iter().find(|scenario| scenario.name == name).unwrap();
     let outcome = run_until_staged(|| {
-        let drill = Drill::run(scenario, SEED, 0.5, Recorder::default());
-        Runtime::new().unwrap().block_on(drill)
+        let running = RunningScenario::run(scenario, SEED, 0.5, Recorder::default());
+        Runtime::new().unwrap().block_on(running)
     });
     if !outcome.skipped.is_empty() {
         authmesh_tests::tools::missing(&outcome.skipped);

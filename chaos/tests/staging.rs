@@ -1,9 +1,9 @@
 //! A scenario whose fault did not happen is repeated, and counts neither as held nor as a violation.
 
 use authmesh_chaos::checker::Violation;
-use authmesh_chaos::drill::{Drill, MAX_ATTEMPTS, Outcome, Scenario, Status, run_until_staged};
 use authmesh_chaos::history::Recorder;
 use authmesh_chaos::report::{Report, Row};
+use authmesh_chaos::runner::{MAX_ATTEMPTS, Outcome, RunningScenario, Scenario, Status, run_until_staged};
 use authmesh_chaos::world::Shape;
 
 const WITHOUT_PROOF: Scenario = Scenario {
@@ -16,10 +16,10 @@ const WITHOUT_PROOF: Scenario = Scenario {
         embedded: 1,
         ..Shape::default()
     },
-    run: |drill| {
+    run: |scenario| {
         Box::pin(async move {
-            let fault = drill.begin_fault("packets vanish");
-            drill.end_fault(fault, "");
+            let fault = scenario.begin_fault("packets vanish");
+            scenario.end_fault(fault, "");
         })
     },
 };
@@ -42,7 +42,7 @@ fn not_staged_with_violation() -> Outcome {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fault_without_proof_is_reported_as_not_staged() {
-    let outcome = Drill::run(&WITHOUT_PROOF, 1, 0.0, Recorder::default()).await;
+    let outcome = RunningScenario::run(&WITHOUT_PROOF, 1, 0.0, Recorder::default()).await;
     assert_eq!(outcome.status(), Status::NotStaged, "{:?}", outcome.findings.violations);
     let mut report = Report::default();
     report.rows.push(Row::new(&WITHOUT_PROOF, 0, outcome));

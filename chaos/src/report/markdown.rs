@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::{Report, Row, format_duration};
-use crate::drill::{Figure, Status};
+use crate::runner::{Figure, Status};
 
 pub(super) fn page(report: &Report) -> String {
     let mut page = format!(

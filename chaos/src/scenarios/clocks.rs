@@ -12,8 +12,8 @@ use serde_json::json;
 use tokio::task::JoinSet;
 
 use super::scenario;
-use crate::drill::{Drill, Scenario};
 use crate::load::Caller;
+use crate::runner::{RunningScenario, Scenario};
 use crate::shift::Shift;
 use crate::world::Shape;
 
@@ -43,7 +43,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
     )]
 }
 
-async fn clocks(drill: &mut Drill) {
+async fn clocks(scenario: &mut RunningScenario) {
     let began = Instant::now();
     let mut counts = ResponseCounts::default();
     let shifts = [
@@ -52,54 +52,58 @@ async fn clocks(drill: &mut Drill) {
         Shift::Jumping(SKEW_SECS),
     ];
     for round in 0..shifts.len() {
-        let fault = drill.begin_fault("three clocks are wrong in different ways");
+        let fault = scenario.begin_fault("three clocks are wrong in different ways");
         let mut proof = Vec::new();
         let mut watchers = JoinSet::new();
         // Node 0 keeps the correct time. The other nodes get each shift in turn.
-        for (index, node) in (1..drill.world.shape.nodes).enumerate() {
+        for (index, node) in (1..scenario.world.shape.nodes).enumerate() {
             let shift = shifts[(index + round) % shifts.len()];
-            let node_time = drill.load.caller(node).set_clock(shift).await;
+            let node_time = scenario.load.caller(node).set_clock(shift).await;
             proof.extend(node_time.map(|node_time| format!("node {node}: {shift} s, it shows {node_time}")));
-            let tokens = timed_tokens(drill);
-            watchers.spawn(check_lifetimes(drill.load.caller(node).clone(), tokens));
+            let tokens = timed_tokens(scenario);
+            watchers.spawn(check_lifetimes(scenario.load.caller(node).clone(), tokens));
         }
         counts = watchers.join_all().await.into_iter().fold(counts, ResponseCounts::add);
         let are_all_set = proof.len() == shifts.len();
-        drill.end_fault(fault, if are_all_set { proof.join("; ") } else { String::new() });
+        scenario.end_fault(fault, if are_all_set { proof.join("; ") } else { String::new() });
     }
     // In the last round, node 2 is ahead, and nodes 1 and 3 are behind or jump.
     let name = "tokens still accepted after a revocation right after their issue";
     for (nodes, clock_kind) in [([0, 2], "are right or ahead"), ([1, 3], "are behind or jump")] {
-        let accepted = revoke_fresh_tokens(drill, &nodes).await;
-        drill.count(&format!("{name}, with clocks that {clock_kind}"), accepted.into(), 0);
+        let accepted = revoke_fresh_tokens(scenario, &nodes).await;
+        scenario.count(&format!("{name}, with clocks that {clock_kind}"), accepted.into(), 0);
     }
     // The clocks stay wrong until the end, and in the final check all nodes must still agree.
     let correct = counts.correct;
-    drill.count("tokens refused during their lifetime", counts.false_rejects, 0);
-    drill.count("tokens accepted outside their lifetime", counts.false_accepts, 0);
-    drill.check(correct > 1_000, "load", || {
+    scenario.count("tokens refused during their lifetime", counts.false_rejects, 0);
+    scenario.count("tokens accepted outside their lifetime", counts.false_accepts, 0);
+    scenario.check(correct > 1_000, "load", || {
         format!("only {correct} answers at the limits of a lifetime")
     });
-    drill.time("blind during the fault", drill.blind_for(began), Some(Duration::ZERO));
-    let findings = drill.findings_since(began);
-    drill.check(findings.revocations > 50, "load", || {
+    scenario.time(
+        "blind during the fault",
+        scenario.blind_for(began),
+        Some(Duration::ZERO),
+    );
+    let findings = scenario.findings_since(began);
+    scenario.check(findings.revocations > 50, "load", || {
         format!("only {} revocations", findings.revocations)
     });
     let p99 = findings.propagation_at(0.99).unwrap_or_default();
-    drill.time("from the request to the last node, p99", p99, None);
+    scenario.time("from the request to the last node, p99", p99, None);
 }
 
 /// Issues 20 tokens and revokes them at once, through these nodes in turn. Returns how many of them the node with the
 /// correct clock still accepts.
-async fn revoke_fresh_tokens(drill: &Drill, nodes: &[usize]) -> u32 {
-    let (idp, reference_node, mut accepted_tokens) = (&drill.world.idps[0], drill.load.caller(0), Vec::new());
+async fn revoke_fresh_tokens(scenario: &RunningScenario, nodes: &[usize]) -> u32 {
+    let (idp, reference_node, mut accepted_tokens) = (&scenario.world.idps[0], scenario.load.caller(0), Vec::new());
     for number in 0..20 {
         let (node, name) = (nodes[number % nodes.len()], format!("fresh-{}-{number}", nodes[0]));
         let token = idp.token(&name);
         // Puts the token into the reference node's cache.
         reference_node.status(&token).await;
         let body = json!({"issuer": idp.issuer(), "subject": name});
-        drill.load.caller(node).revoke(&body).await;
+        scenario.load.caller(node).revoke(&body).await;
         accepted_tokens.push(token);
     }
     let revoked_at = Instant::now();
@@ -109,7 +113,7 @@ async fn revoke_fresh_tokens(drill: &Drill, nodes: &[usize]) -> u32 {
                 accepted_tokens.push(token);
             }
         }
-        drill.wait(Duration::from_millis(20)).await;
+        scenario.wait(Duration::from_millis(20)).await;
     }
     accepted_tokens.len().try_into().unwrap_or(u32::MAX)
 }
@@ -128,14 +132,14 @@ impl TimedToken {
 }
 
 /// Tokens whose lifetime begins or ends during the test.
-fn timed_tokens(drill: &Drill) -> Vec<TimedToken> {
+fn timed_tokens(scenario: &RunningScenario) -> Vec<TimedToken> {
     let now = real_time().as_secs();
     // `nbf` and `exp`, in seconds from now.
     let lifetimes = [(2, 5), (4, 7), (0, 3), (5, 600)];
     let tokens = lifetimes.map(|(from, to)| (now + from, now + to));
     let issue_token = |(nbf, exp)| {
         let claims = json!({"iat": now, "nbf": nbf, "exp": exp});
-        let token = drill.world.idps[0].token_with(claims);
+        let token = scenario.world.idps[0].token_with(claims);
         TimedToken { token, nbf, exp }
     };
     tokens.map(issue_token).into()

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::scenario;
-use crate::drill::{Drill, LEASE, Scenario, proof_if};
+use crate::runner::{LEASE, RunningScenario, Scenario, proof_if};
 use crate::world::{Network, Shape};
 
 pub(super) fn scenarios() -> Vec<Scenario> {
@@ -44,89 +44,89 @@ pub(super) fn scenarios() -> Vec<Scenario> {
     ]
 }
 
-pub(super) fn node_pairs(drill: &Drill) -> Vec<(usize, usize)> {
-    let nodes = drill.world.shape.nodes;
+pub(super) fn node_pairs(scenario: &RunningScenario) -> Vec<(usize, usize)> {
+    let nodes = scenario.world.shape.nodes;
     let pairs_from = |from| (0..nodes).filter(move |to| *to != from).map(move |to| (from, to));
     (0..nodes).flat_map(pairs_from).collect()
 }
 
-fn lost_packets(drill: &Drill) -> u64 {
-    node_pairs(drill)
+fn lost_packets(scenario: &RunningScenario) -> u64 {
+    node_pairs(scenario)
         .into_iter()
-        .map(|(from, to)| drill.world.namespaces().affected_packets(from, to))
+        .map(|(from, to)| scenario.world.namespaces().affected_packets(from, to))
         .sum()
 }
 
-async fn lose_packets(drill: &mut Drill) {
-    let fault = drill.begin_fault("Redis refuses connections, and 30 % of the packets between nodes are lost");
+async fn lose_packets(scenario: &mut RunningScenario) {
+    let fault = scenario.begin_fault("Redis refuses connections, and 30 % of the packets between nodes are lost");
     let began = Instant::now();
-    drill.world.refuse_redis();
-    for (from, to) in node_pairs(drill) {
-        drill.world.namespaces().lose(from, to, 0.3);
+    scenario.world.refuse_redis();
+    for (from, to) in node_pairs(scenario) {
+        scenario.world.namespaces().lose(from, to, 0.3);
     }
-    drill.wait(Duration::from_secs(12)).await;
-    let findings = drill.findings_since(began);
-    let (lost, refused) = (lost_packets(drill), drill.world.refused_by_redis());
+    scenario.wait(Duration::from_secs(12)).await;
+    let findings = scenario.findings_since(began);
+    let (lost, refused) = (lost_packets(scenario), scenario.world.refused_by_redis());
     let proof = format!("{lost} packets lost, {refused} refused");
-    drill.end_fault(fault, proof_if(lost > 0 && refused > 0, proof));
+    scenario.end_fault(fault, proof_if(lost > 0 && refused > 0, proof));
     let worst = findings.propagation_at(1.0).unwrap_or_default();
     let limit = Duration::from_secs(5);
-    drill.time("from the request to the last node, worst", worst, Some(limit));
+    scenario.time("from the request to the last node, worst", worst, Some(limit));
 }
 
-async fn partition(drill: &mut Drill) {
-    let fault = drill.begin_fault("Redis refuses connections, and a partition splits the nodes into halves");
-    drill.world.refuse_redis();
-    let nodes: Vec<usize> = (0..drill.world.shape.nodes).collect();
+async fn partition(scenario: &mut RunningScenario) {
+    let fault = scenario.begin_fault("Redis refuses connections, and a partition splits the nodes into halves");
+    scenario.world.refuse_redis();
+    let nodes: Vec<usize> = (0..scenario.world.shape.nodes).collect();
     let (left, right) = nodes.split_at(nodes.len() / 2);
-    drill.world.namespaces().partition(left, right);
-    drill.wait(Duration::from_secs(30)).await;
-    let (lost, refused) = (lost_packets(drill), drill.world.refused_by_redis());
-    drill.world.namespaces().heal();
+    scenario.world.namespaces().partition(left, right);
+    scenario.wait(Duration::from_secs(30)).await;
+    let (lost, refused) = (lost_packets(scenario), scenario.world.refused_by_redis());
+    scenario.world.namespaces().heal();
     // `heal` has also restored Redis. Cut it off again, so that the nodes must find each other by gossip.
-    drill.world.refuse_redis();
-    let recovery_time = drill.world.until_healthy().await;
+    scenario.world.refuse_redis();
+    let recovery_time = scenario.world.until_healthy().await;
     let proof = format!("{lost} packets lost, {refused} refused");
-    drill.end_fault(fault, proof_if(lost > 0 && refused > 0, proof));
-    drill.time("until all were coherent, still without Redis", recovery_time, None);
+    scenario.end_fault(fault, proof_if(lost > 0 && refused > 0, proof));
+    scenario.time("until all were coherent, still without Redis", recovery_time, None);
 }
 
-async fn cut_one_direction(drill: &mut Drill) {
-    let fault = drill.begin_fault("packets from node 0 to node 1 are lost");
-    drill.world.namespaces().cut_one_way(0, 1);
+async fn cut_one_direction(scenario: &mut RunningScenario) {
+    let fault = scenario.begin_fault("packets from node 0 to node 1 are lost");
+    scenario.world.namespaces().cut_one_way(0, 1);
     let (began, mut declared_dead) = (Instant::now(), 0);
     while began.elapsed() < Duration::from_secs(15) {
-        declared_dead += drill.count_declared_dead().await;
-        drill.wait(Duration::from_millis(250)).await;
+        declared_dead += scenario.count_declared_dead().await;
+        scenario.wait(Duration::from_millis(250)).await;
     }
-    let lost = drill.world.namespaces().affected_packets(0, 1);
-    drill.world.namespaces().heal();
-    let recovery_time = drill.world.until_healthy().await;
-    drill.end_fault(fault, proof_if(lost > 0, format!("{lost} packets were lost")));
-    drill.count("times that a node declared a living one dead", declared_dead, 0);
+    let lost = scenario.world.namespaces().affected_packets(0, 1);
+    scenario.world.namespaces().heal();
+    let recovery_time = scenario.world.until_healthy().await;
+    scenario.end_fault(fault, proof_if(lost > 0, format!("{lost} packets were lost")));
+    scenario.count("times that a node declared a living one dead", declared_dead, 0);
     let limit = Duration::from_secs(10);
-    drill.time("until all views agreed", recovery_time, Some(limit));
+    scenario.time("until all views agreed", recovery_time, Some(limit));
 }
 
-async fn isolate_node(drill: &mut Drill) {
-    let node = drill.world.shape.nodes - 1;
-    let fault = drill.begin_fault("one node is cut off");
+async fn isolate_node(scenario: &mut RunningScenario) {
+    let node = scenario.world.shape.nodes - 1;
+    let fault = scenario.begin_fault("one node is cut off");
     let began = Instant::now();
-    for space in (0..drill.world.namespaces().count()).filter(|space| *space != node) {
-        drill.world.namespaces().cut(node, space);
+    for space in (0..scenario.world.namespaces().count()).filter(|space| *space != node) {
+        scenario.world.namespaces().cut(node, space);
     }
     // The links were cut one by one, so the node is isolated only from now on.
     let isolated_at = Instant::now();
-    drill.wait(Duration::from_secs(10)).await;
-    let lost = drill.world.namespaces().affected_packets(node, 0);
-    let coherent_for = drill.coherent_for(node, began).saturating_sub(isolated_at - began);
-    drill.world.namespaces().heal();
-    let recovery_time = drill.world.until_healthy().await;
-    drill.end_fault(fault, proof_if(lost > 0, format!("{lost} packets to node 0 were lost")));
+    scenario.wait(Duration::from_secs(10)).await;
+    let lost = scenario.world.namespaces().affected_packets(node, 0);
+    let coherent_for = scenario.coherent_for(node, began).saturating_sub(isolated_at - began);
+    scenario.world.namespaces().heal();
+    let recovery_time = scenario.world.until_healthy().await;
+    scenario.end_fault(fault, proof_if(lost > 0, format!("{lost} packets to node 0 were lost")));
     let limit = LEASE + Duration::from_secs(1);
-    drill.check(coherent_for <= limit, "lease", || {
+    scenario.check(coherent_for <= limit, "lease", || {
         format!("it claimed to be coherent {coherent_for:?} after it was cut off")
     });
-    drill.time("time that it still served sensitive routes", coherent_for, Some(limit));
-    drill.time("until all were coherent", recovery_time, None);
+    scenario.time("time that it still served sensitive routes", coherent_for, Some(limit));
+    scenario.time("until all were coherent", recovery_time, None);
 }

@@ -9,7 +9,7 @@ use authmesh_tests::tools;
 use tokio::net::UdpSocket;
 
 use super::scenario;
-use crate::drill::{Drill, Scenario, proof_if};
+use crate::runner::{RunningScenario, Scenario, proof_if};
 use crate::world::{Network, Shape};
 
 const ATTACK_SCRIPT: &str = include_str!("attack.lua");
@@ -38,41 +38,41 @@ pub(super) fn scenarios() -> Vec<Scenario> {
     ]
 }
 
-async fn forge_packets(drill: &mut Drill) {
+async fn forge_packets(scenario: &mut RunningScenario) {
     // Records the datagrams between all nodes.
-    let links = drill.world.mesh().everywhere();
+    let links = scenario.world.mesh().everywhere();
     links.capture();
-    drill.wait(Duration::from_secs(2)).await;
+    scenario.wait(Duration::from_secs(2)).await;
     let captured = links.captured();
 
-    let fault = drill.begin_fault("noise from outside, and altered packets from members' own addresses");
-    let members = drill.stats("/gossip/members").await;
+    let fault = scenario.begin_fault("noise from outside, and altered packets from members' own addresses");
+    let members = scenario.stats("/gossip/members").await;
     let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a socket");
     // Includes lengths around the smallest and the largest valid datagram.
     let lengths = [0, 1, 133, 134, 700, 1_400, 1_401, 9_000];
     for length in lengths.into_iter().cycle().take(2_000) {
-        let noise = drill.rng.bytes(length);
-        let to = drill.world.proxy_addresses[drill.rng.below(drill.world.proxy_addresses.len())].bind;
+        let noise = scenario.rng.bytes(length);
+        let to = scenario.world.proxy_addresses[scenario.rng.below(scenario.world.proxy_addresses.len())].bind;
         // A full buffer drops the packet, like a real network.
         let _ = socket.send_to(&noise, to).await;
     }
     for datagram in &captured {
         let mut altered = datagram.clone();
-        let index = drill.rng.below(altered.len());
+        let index = scenario.rng.below(altered.len());
         altered[index] ^= 1;
         links.inject(&altered);
     }
-    drill.wait(Duration::from_secs(1)).await;
+    scenario.wait(Duration::from_secs(1)).await;
     let mut refused = 0;
     for counter in ["unopened", "limited", "malformed", "replayed"] {
-        refused += drill.stats(&format!("/gossip/counts/{counter}")).await;
+        refused += scenario.stats(&format!("/gossip/counts/{counter}")).await;
     }
-    drill.end_fault(fault, proof_if(refused > 0, format!("{refused} packets were refused")));
+    scenario.end_fault(fault, proof_if(refused > 0, format!("{refused} packets were refused")));
 
-    let fault = drill.begin_fault("a node with another key ring tries to join");
+    let fault = scenario.begin_fault("a node with another key ring tries to join");
     let folder = tempfile::tempdir().expect("a scratch folder");
     let foreign_ring = key_ring(folder.path());
-    let seeds: Vec<String> = drill
+    let seeds: Vec<String> = scenario
         .world
         .proxy_addresses
         .iter()
@@ -87,31 +87,31 @@ async fn forge_packets(drill: &mut Drill) {
         unready: true,
         ..NodeSettings::default()
     };
-    let foreign_node = Authmesh::start_with_settings(&drill.world.idps[0].issuer(), settings).await;
-    drill.wait(Duration::from_secs(5)).await;
-    let members_after = drill.stats("/gossip/members").await;
-    drill.check(members_after == members, "foreign", || {
+    let foreign_node = Authmesh::start_with_settings(&scenario.world.idps[0].issuer(), settings).await;
+    scenario.wait(Duration::from_secs(5)).await;
+    let members_after = scenario.stats("/gossip/members").await;
+    scenario.check(members_after == members, "foreign", || {
         format!("the nodes counted {members} members before and {members_after} now")
     });
     drop(foreign_node);
-    drill.end_fault(fault, "it ran for 5 s with every node as a seed");
+    scenario.end_fault(fault, "it ran for 5 s with every node as a seed");
 
-    let fault = drill.begin_fault("the key ring rotates under load");
-    let file = drill.world.folder().join("keyring").to_string_lossy().into_owned();
+    let fault = scenario.begin_fault("the key ring rotates under load");
+    let file = scenario.world.folder().join("keyring").to_string_lossy().into_owned();
     let old_ids = key_ids(&file);
     run_keyring_command(&["generate", "--add", "--standby", &file]);
-    drill.wait(KEY_RING_RELOAD_WAIT).await;
+    scenario.wait(KEY_RING_RELOAD_WAIT).await;
     let new_id = key_ids(&file)
         .into_iter()
         .find(|key| !old_ids.contains(key))
         .expect("a new key");
     run_keyring_command(&["promote", &new_id, &file]);
-    drill.wait(KEY_RING_RELOAD_WAIT).await;
+    scenario.wait(KEY_RING_RELOAD_WAIT).await;
     // Replays datagrams that were encrypted with the old key.
     for datagram in links.captured().iter().take(50) {
         links.inject(datagram);
     }
-    drill.end_fault(fault, format!("{new_id} seals now, {} only opens", old_ids.join(", ")));
+    scenario.end_fault(fault, format!("{new_id} seals now, {} only opens", old_ids.join(", ")));
 }
 
 fn run_keyring_command(arguments: &[&str]) -> String {
@@ -128,15 +128,15 @@ fn key_ids(file: &str) -> Vec<String> {
         .collect()
 }
 
-async fn tamper_with_redis(drill: &mut Drill) {
+async fn tamper_with_redis(scenario: &mut RunningScenario) {
     // Fills the logs and tables with 20 revocations per second, and then returns to the default rate.
-    drill.load.revocations(20);
-    drill.wait(Duration::from_secs(3)).await;
-    drill.load.revocations(4);
+    scenario.load.revocations(20);
+    scenario.wait(Duration::from_secs(3)).await;
+    scenario.load.revocations(4);
     for attack in ["replay", "forge", "withhold"] {
-        let fault = drill.begin_fault(attack);
+        let fault = scenario.begin_fault(attack);
         let mut changed = 0;
-        let redis = drill.world.redis();
+        let redis = scenario.world.redis();
         for n in redis.primaries().await {
             // Attacks every seventh key of each primary.
             let keys = redis.cli(n, &["KEYS", "*"]).await.unwrap();
@@ -145,13 +145,13 @@ async fn tamper_with_redis(drill: &mut Drill) {
                 changed += reply.trim().parse::<u64>().unwrap_or(0);
             }
         }
-        drill.wait(Duration::from_secs(4)).await;
-        drill.end_fault(fault, proof_if(changed > 0, format!("{changed} keys were changed")));
+        scenario.wait(Duration::from_secs(4)).await;
+        scenario.end_fault(fault, proof_if(changed > 0, format!("{changed} keys were changed")));
     }
-    let alarms = drill.stats("/counts/unopened").await;
-    drill.check(alarms > 0, "alarm", || {
+    let alarms = scenario.stats("/counts/unopened").await;
+    scenario.check(alarms > 0, "alarm", || {
         "no node reported a value that it could not decrypt".to_owned()
     });
     let alarms = f64::from(u32::try_from(alarms).unwrap_or(u32::MAX));
-    drill.figure("values that nodes could not decrypt", alarms, "", None);
+    scenario.figure("values that nodes could not decrypt", alarms, "", None);
 }

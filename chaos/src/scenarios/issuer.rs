@@ -7,8 +7,8 @@ use authmesh_tests::idp_double::MockBehavior;
 use tokio::task::JoinSet;
 
 use super::scenario;
-use crate::drill::{Drill, Scenario, proof_if};
 use crate::history::{TokenId, Verdict};
+use crate::runner::{RunningScenario, Scenario, proof_if};
 use crate::world::{Network, Shape};
 
 /// Keys are trusted for 20 s and fetched every 5 s.
@@ -81,86 +81,86 @@ pub(super) fn scenarios() -> Vec<Scenario> {
     ]
 }
 
-async fn verify_everywhere(drill: &Drill, token: TokenId) -> Vec<Verdict> {
+async fn verify_everywhere(scenario: &RunningScenario, token: TokenId) -> Vec<Verdict> {
     let mut verdicts = Vec::new();
-    for node in drill.world.fleet.running() {
-        verdicts.push(drill.load.verify_at(node, token).await);
+    for node in scenario.world.fleet.running() {
+        verdicts.push(scenario.load.verify_at(node, token).await);
     }
     verdicts
 }
 
-async fn is_accepted_everywhere(drill: &Drill, token: TokenId) -> bool {
-    let verdicts = verify_everywhere(drill, token).await;
+async fn is_accepted_everywhere(scenario: &RunningScenario, token: TokenId) -> bool {
+    let verdicts = verify_everywhere(scenario, token).await;
     verdicts.iter().all(|verdict| *verdict == Verdict::Accepted)
 }
 
-async fn provider_fails(drill: &mut Drill) {
-    let valid_token = drill.load.tokens().issue_reserved();
-    let errors_before = drill.findings().errors;
-    let idp = Arc::clone(&drill.world.idps[0]);
+async fn provider_fails(scenario: &mut RunningScenario) {
+    let valid_token = scenario.load.tokens().issue_reserved();
+    let errors_before = scenario.findings().errors;
+    let idp = Arc::clone(&scenario.world.idps[0]);
     let began = Instant::now();
     for (name, mock_behavior) in [
         ("500 to every request", MockBehavior::Failing(500)),
         ("no answer", MockBehavior::Silent),
     ] {
-        let (fault, fetches_before, since) = (drill.begin_fault(name), idp.jwks_requests(), Instant::now());
+        let (fault, fetches_before, since) = (scenario.begin_fault(name), idp.jwks_requests(), Instant::now());
         idp.behave(mock_behavior);
         // Move on as soon as one fetch has failed. More failures would lengthen the nodes' backoff, and no node would
         // fetch during the next fault.
         while idp.jwks_requests() == fetches_before && since.elapsed() < Duration::from_secs(7) {
-            drill.wait(Duration::from_millis(100)).await;
+            scenario.wait(Duration::from_millis(100)).await;
         }
-        drill.wait(Duration::from_millis(500)).await;
+        scenario.wait(Duration::from_millis(500)).await;
         let fetches = idp.jwks_requests() - fetches_before;
-        drill.end_fault(fault, proof_if(fetches > 0, format!("{fetches} requests")));
+        scenario.end_fault(fault, proof_if(fetches > 0, format!("{fetches} requests")));
     }
     // The keys were fetched up to 5 s before `began`, so they become too old 15 to 20 s after it.
     let time_until = |second| Duration::from_secs(second).saturating_sub(began.elapsed());
-    drill.wait(time_until(12)).await;
-    let errors = drill.findings().errors - errors_before;
-    drill.check(
+    scenario.wait(time_until(12)).await;
+    let errors = scenario.findings().errors - errors_before;
+    scenario.check(
         errors == 0 && began.elapsed() < Duration::from_secs(15),
         "served",
         || format!("{errors} errors before the keys were too old"),
     );
-    drill.excuse_errors();
-    let fault = drill.begin_fault("every connection is refused until the keys are too old");
+    scenario.excuse_errors();
+    let fault = scenario.begin_fault("every connection is refused until the keys are too old");
     idp.down().await;
-    drill.wait(time_until(22)).await;
-    let verdicts = verify_everywhere(drill, valid_token).await;
-    drill.end_fault(fault, "its port is closed");
+    scenario.wait(time_until(22)).await;
+    let verdicts = verify_everywhere(scenario, valid_token).await;
+    scenario.end_fault(fault, "its port is closed");
     let all_unavailable = verdicts.iter().all(|verdict| *verdict == Verdict::Unavailable);
-    drill.check(all_unavailable, "trust-age", || {
+    scenario.check(all_unavailable, "trust-age", || {
         format!("nodes with expired keys answered {verdicts:?}")
     });
     idp.behave(MockBehavior::Prompt);
     idp.up().await;
-    let recovery = drill.until("good tokens are accepted again", Duration::from_secs(60), async || {
-        is_accepted_everywhere(drill, valid_token).await
+    let recovery = scenario.until("good tokens are accepted again", Duration::from_secs(60), async || {
+        is_accepted_everywhere(scenario, valid_token).await
     });
     let recovery_time = recovery.await;
-    drill.time("until all nodes accepted tokens again", recovery_time, None);
+    scenario.time("until all nodes accepted tokens again", recovery_time, None);
 }
 
-async fn cold_start(drill: &mut Drill) {
-    let valid_token = drill.load.tokens().issue_reserved();
-    let nodes = drill.world.shape.nodes;
-    drill.excuse_errors();
-    for idp in &drill.world.idps {
+async fn cold_start(scenario: &mut RunningScenario) {
+    let valid_token = scenario.load.tokens().issue_reserved();
+    let nodes = scenario.world.shape.nodes;
+    scenario.excuse_errors();
+    for idp in &scenario.world.idps {
         idp.down().await;
     }
-    let fault = drill.begin_fault("a node starts while the providers are down");
-    drill.world.kill(nodes - 1);
-    drill.world.restart(nodes - 1).await;
-    let verdict = drill.load.verify_at(nodes - 1, valid_token).await;
-    drill.check(verdict == Verdict::Accepted, "from-l2", || {
+    let fault = scenario.begin_fault("a node starts while the providers are down");
+    scenario.world.kill(nodes - 1);
+    scenario.world.restart(nodes - 1).await;
+    let verdict = scenario.load.verify_at(nodes - 1, valid_token).await;
+    scenario.check(verdict == Verdict::Accepted, "from-l2", || {
         format!("a restarted node answered {verdict:?}")
     });
-    drill.end_fault(fault, "the providers' ports are closed");
+    scenario.end_fault(fault, "the providers' ports are closed");
 
-    let fault = drill.begin_fault("all nodes start, and L2 contains no keys");
-    (0..nodes).for_each(|node| drill.world.kill(node));
-    let redis = drill.world.redis();
+    let fault = scenario.begin_fault("all nodes start, and L2 contains no keys");
+    (0..nodes).for_each(|node| scenario.world.kill(node));
+    let redis = scenario.world.redis();
     // L2 values are Redis strings. The revocations have other types, and stay.
     let mut deletions = 0;
     for primary in redis.primaries().await {
@@ -173,53 +173,53 @@ async fn cold_start(drill: &mut Drill) {
         }
     }
     for node in 0..nodes {
-        drill.world.restart_unready(node).await;
+        scenario.world.restart_unready(node).await;
     }
-    drill.world.until_healthy().await;
-    let verdicts = verify_everywhere(drill, valid_token).await;
+    scenario.world.until_healthy().await;
+    let verdicts = verify_everywhere(scenario, valid_token).await;
     let proof = format!("{deletions} values in L2 were deleted");
-    drill.end_fault(fault, proof_if(deletions > 0, proof));
+    scenario.end_fault(fault, proof_if(deletions > 0, proof));
     let all_unavailable = verdicts.iter().all(|verdict| *verdict == Verdict::Unavailable);
-    drill.check(all_unavailable, "unverified", || {
+    scenario.check(all_unavailable, "unverified", || {
         format!("nodes without keys answered {verdicts:?}")
     });
 }
 
-async fn rotation(drill: &mut Drill) {
-    drill.load.verifications(5).revocations(0);
-    drill.wait(Duration::from_secs(3)).await;
-    let idp = Arc::clone(&drill.world.idps[0]);
+async fn rotation(scenario: &mut RunningScenario) {
+    scenario.load.verifications(5).revocations(0);
+    scenario.wait(Duration::from_secs(3)).await;
+    let idp = Arc::clone(&scenario.world.idps[0]);
     let fetches_before = idp.jwks_requests();
-    let fault = drill.begin_fault("the provider signs with a new key");
+    let fault = scenario.begin_fault("the provider signs with a new key");
     idp.rotate(true);
-    let token = drill.load.tokens().issue_reserved();
+    let token = scenario.load.tokens().issue_reserved();
     let (began, mut requests, is_sensitive) = (Instant::now(), JoinSet::new(), false);
-    for node in 0..drill.world.shape.nodes {
+    for node in 0..scenario.world.shape.nodes {
         for _ in 0..8 {
-            let (caller, text) = (drill.load.caller(node).clone(), drill.load.tokens().text(token));
+            let (caller, text) = (scenario.load.caller(node).clone(), scenario.load.tokens().text(token));
             requests.spawn(async move { caller.verify(token, &text, is_sensitive).await });
         }
     }
     let verdicts = requests.join_all().await;
     let duration = began.elapsed();
-    drill.wait(Duration::from_secs(3)).await;
+    scenario.wait(Duration::from_secs(3)).await;
     let accepted = verdicts.iter().filter(|verdict| **verdict == Verdict::Accepted).count();
-    drill.end_fault(fault, format!("the new key is {}", idp.kid()));
-    drill.check(accepted == verdicts.len(), "rotation", || {
+    scenario.end_fault(fault, format!("the new key is {}", idp.kid()));
+    scenario.check(accepted == verdicts.len(), "rotation", || {
         format!("only {accepted} of {} were accepted at once", verdicts.len())
     });
-    drill.count("requests for the key set", idp.jwks_requests() - fetches_before, 1);
-    drill.time("until the last of 128 requests was answered", duration, None);
+    scenario.count("requests for the key set", idp.jwks_requests() - fetches_before, 1);
+    scenario.time("until the last of 128 requests was answered", duration, None);
 }
 
-async fn bogus_kids(drill: &mut Drill) {
-    drill.load.revocations(1).verifications(20);
-    let idp = Arc::clone(&drill.world.idps[0]);
-    let (fetches_before, nodes, began) = (idp.jwks_requests(), drill.world.shape.nodes, Instant::now());
-    let fault = drill.begin_fault("tokens with unknown key IDs");
+async fn bogus_kids(scenario: &mut RunningScenario) {
+    scenario.load.revocations(1).verifications(20);
+    let idp = Arc::clone(&scenario.world.idps[0]);
+    let (fetches_before, nodes, began) = (idp.jwks_requests(), scenario.world.shape.nodes, Instant::now());
+    let fault = scenario.begin_fault("tokens with unknown key IDs");
     let mut flood = JoinSet::new();
     for worker in 0..16 {
-        let (idp, caller) = (Arc::clone(&idp), drill.load.caller(worker % nodes).clone());
+        let (idp, caller) = (Arc::clone(&idp), scenario.load.caller(worker % nodes).clone());
         flood.spawn(async move {
             let (mut sent, mut accepted) = (0_u64, 0_u64);
             for number in (worker..BOGUS_TOKENS).step_by(16) {
@@ -233,11 +233,11 @@ async fn bogus_kids(drill: &mut Drill) {
             (sent, accepted)
         });
     }
-    drill.wait(Duration::from_secs(5)).await;
+    scenario.wait(Duration::from_secs(5)).await;
     idp.rotate(true);
-    let token = drill.load.tokens().issue_reserved();
-    let rollout = drill.until("every node accepts the new key", Duration::from_secs(60), async || {
-        is_accepted_everywhere(drill, token).await
+    let token = scenario.load.tokens().issue_reserved();
+    let rollout = scenario.until("every node accepts the new key", Duration::from_secs(60), async || {
+        is_accepted_everywhere(scenario, token).await
     });
     let rollout_time = rollout.await;
     let (sent, accepted) = flood
@@ -246,38 +246,38 @@ async fn bogus_kids(drill: &mut Drill) {
         .into_iter()
         .fold((0, 0), |sum, counts| (sum.0 + counts.0, sum.1 + counts.1));
     let time = began.elapsed();
-    drill.end_fault(fault, format!("{sent} tokens in {} s", time.as_secs()));
-    drill.count("forged tokens accepted", accepted, 0);
+    scenario.end_fault(fault, format!("{sent} tokens in {} s", time.as_secs()));
+    scenario.count("forged tokens accepted", accepted, 0);
     // Each node may fetch the JWKS in a burst of ten, and then once every 10 s. The rotation adds one fetch.
     let budget = u64::try_from(nodes).unwrap_or(0) * (10 + time.as_secs() / 10 + 1) + 1;
-    drill.count("requests for the key set", idp.jwks_requests() - fetches_before, budget);
+    scenario.count("requests for the key set", idp.jwks_requests() - fetches_before, budget);
     let limit = Duration::from_secs(2);
-    drill.time("until every node accepted the new key", rollout_time, Some(limit));
-    drill.excuse_errors();
+    scenario.time("until every node accepted the new key", rollout_time, Some(limit));
+    scenario.excuse_errors();
 }
 
-async fn fetcher_killed(drill: &mut Drill) {
-    drill.load.revocations(0).verifications(10);
-    drill.wait(Duration::from_secs(2)).await;
-    let idp = Arc::clone(&drill.world.idps[0]);
+async fn fetcher_killed(scenario: &mut RunningScenario) {
+    scenario.load.revocations(0).verifications(10);
+    scenario.wait(Duration::from_secs(2)).await;
+    let idp = Arc::clone(&scenario.world.idps[0]);
     let fetches_before = idp.jwks_requests();
     idp.behave(MockBehavior::Held);
     idp.rotate(true);
-    let token = drill.load.tokens().issue_reserved();
+    let token = scenario.load.tokens().issue_reserved();
     let (mut requests, is_sensitive) = (JoinSet::new(), false);
-    for node in 0..drill.world.shape.nodes {
-        let (caller, text) = (drill.load.caller(node).clone(), drill.load.tokens().text(token));
+    for node in 0..scenario.world.shape.nodes {
+        let (caller, text) = (scenario.load.caller(node).clone(), scenario.load.tokens().text(token));
         requests.spawn(async move { (node, caller.verify(token, &text, is_sensitive).await, Instant::now()) });
     }
     idp.wait_for_jwks_requests(fetches_before + 1, Duration::from_secs(20))
         .await;
     // Each node has its own network namespace, so the source address of the last request identifies it.
     let fetcher_ip = idp.asked().last().map(|request| request.by);
-    let victim =
-        (0..drill.world.shape.nodes).find(|node| Some(drill.world.namespaces().address(*node).into()) == fetcher_ip);
+    let victim = (0..scenario.world.shape.nodes)
+        .find(|node| Some(scenario.world.namespaces().address(*node).into()) == fetcher_ip);
     let victim = victim.expect("one of the nodes asked");
-    let fault = drill.begin_fault("the node that fetches keys for all is killed");
-    drill.world.kill(victim);
+    let fault = scenario.begin_fault("the node that fetches keys for all is killed");
+    scenario.world.kill(victim);
     let killed_at = Instant::now();
     idp.behave(MockBehavior::Prompt);
     let answers = requests.join_all().await;
@@ -287,23 +287,23 @@ async fn fetcher_killed(drill: &mut Drill) {
         .filter(|(_, verdict, _)| *verdict != Verdict::Accepted)
         .map(|(node, verdict, _)| (node, verdict))
         .collect();
-    drill.check(rejections.is_empty(), "successor", || {
+    scenario.check(rejections.is_empty(), "successor", || {
         format!("nodes that waited answered {rejections:?}")
     });
     let longest_wait = survivors
         .map(|(.., at)| at.saturating_duration_since(killed_at))
         .max()
         .unwrap_or_default();
-    drill.wait(Duration::from_secs(2)).await;
-    drill.end_fault(fault, format!("node {victim} had requested the keys"));
-    drill.count("requests for the key set", idp.jwks_requests() - fetches_before, 2);
+    scenario.wait(Duration::from_secs(2)).await;
+    scenario.end_fault(fault, format!("node {victim} had requested the keys"));
+    scenario.count("requests for the key set", idp.jwks_requests() - fetches_before, 2);
     let limit = Duration::from_millis(1_100);
-    drill.time("until the last waiting request was answered", longest_wait, Some(limit));
+    scenario.time("until the last waiting request was answered", longest_wait, Some(limit));
 }
 
-async fn garbage(drill: &mut Drill) {
-    let valid_token = drill.load.tokens().issue_reserved();
-    let idp = Arc::clone(&drill.world.idps[0]);
+async fn garbage(scenario: &mut RunningScenario) {
+    let valid_token = scenario.load.tokens().issue_reserved();
+    let idp = Arc::clone(&scenario.world.idps[0]);
     for (name, mock_behavior) in [
         ("an empty set", MockBehavior::Instead("{\"keys\":[]}")),
         ("an empty body", MockBehavior::Instead("")),
@@ -312,38 +312,38 @@ async fn garbage(drill: &mut Drill) {
         ("10 MiB", MockBehavior::Endless(10 * 1_024 * 1_024)),
         ("always 304", MockBehavior::NotModified),
     ] {
-        let (fault, calls_before) = (drill.begin_fault(name), idp.jwks_requests());
+        let (fault, calls_before) = (scenario.begin_fault(name), idp.jwks_requests());
         idp.behave(mock_behavior);
-        force_refresh(drill, 0, async || idp.jwks_requests() > calls_before).await;
-        let verdicts = verify_everywhere(drill, valid_token).await;
+        force_refresh(scenario, 0, async || idp.jwks_requests() > calls_before).await;
+        let verdicts = verify_everywhere(scenario, valid_token).await;
         let all_accepted = verdicts.iter().all(|verdict| *verdict == Verdict::Accepted);
-        drill.check(all_accepted, "keys-lost", || {
+        scenario.check(all_accepted, "keys-lost", || {
             format!("after {name}, the nodes answered {verdicts:?}")
         });
-        drill.end_fault(fault, format!("sent {} times", idp.jwks_requests() - calls_before));
+        scenario.end_fault(fault, format!("sent {} times", idp.jwks_requests() - calls_before));
         let calls_before = idp.jwks_requests();
         idp.behave(MockBehavior::Prompt);
-        force_refresh(drill, 0, async || idp.jwks_requests() > calls_before).await;
+        force_refresh(scenario, 0, async || idp.jwks_requests() > calls_before).await;
     }
-    let fault = drill.begin_fault("a node starts while the provider reports another issuer name");
+    let fault = scenario.begin_fault("a node starts while the provider reports another issuer name");
     idp.set_discovery_issuer(Some("https://elsewhere.test"));
-    let (node, calls_before) = (drill.world.shape.nodes - 1, idp.discoveries());
-    drill.world.kill(node);
-    drill.world.restart(node).await;
-    force_refresh(drill, node, async || idp.discoveries() > calls_before).await;
-    let verdict = drill.load.verify_at(node, valid_token).await;
-    drill.check(verdict == Verdict::Accepted, "keys-lost", || {
+    let (node, calls_before) = (scenario.world.shape.nodes - 1, idp.discoveries());
+    scenario.world.kill(node);
+    scenario.world.restart(node).await;
+    force_refresh(scenario, node, async || idp.discoveries() > calls_before).await;
+    let verdict = scenario.load.verify_at(node, valid_token).await;
+    scenario.check(verdict == Verdict::Accepted, "keys-lost", || {
         format!("a restarted node answered {verdict:?}")
     });
     let calls = idp.discoveries() - calls_before;
     idp.set_discovery_issuer(None);
-    drill.end_fault(fault, format!("{calls} requests"));
+    scenario.end_fault(fault, format!("{calls} requests"));
 }
 
 /// Asks a node to refresh its JWKS until the provider gets a request. After a failure, the node backs off first.
-async fn force_refresh(drill: &Drill, node: usize, mut was_called: impl AsyncFnMut() -> bool) {
-    let wait = drill.until("the provider gets a request", Duration::from_secs(60), async || {
-        drill.load.caller(node).post("/v1/keys/refresh").await;
+async fn force_refresh(scenario: &RunningScenario, node: usize, mut was_called: impl AsyncFnMut() -> bool) {
+    let wait = scenario.until("the provider gets a request", Duration::from_secs(60), async || {
+        scenario.load.caller(node).post("/v1/keys/refresh").await;
         was_called().await
     });
     wait.await;

@@ -24,19 +24,19 @@ mod random;
 mod recheck;
 mod redis;
 
-use crate::drill::Scenario;
+use crate::runner::Scenario;
 
 /// Declares a scenario: its number in the report, its name, the fault, the expected behaviour, a function that returns
 /// its [`Shape`](crate::world::Shape), and the function that runs it.
 macro_rules! scenario {
     ($number:literal, $name:literal, $fault:literal, $expected:literal, $shape:expr, $run:path) => {
-        $crate::drill::Scenario {
+        $crate::runner::Scenario {
             number: $number,
             name: $name,
             fault: $fault,
             expected: $expected,
             shape: $shape,
-            run: |drill| Box::pin($run(drill)),
+            run: |scenario| Box::pin($run(scenario)),
         }
     };
 }

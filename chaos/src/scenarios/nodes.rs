@@ -7,7 +7,7 @@ use authmesh_tests::fleet::Program;
 use authmesh_tests::redis_cluster::NODES as REDIS_NODES;
 
 use super::scenario;
-use crate::drill::{Drill, Scenario, proof_if};
+use crate::runner::{RunningScenario, Scenario, proof_if};
 use crate::world::Shape;
 
 pub(super) fn scenarios() -> Vec<Scenario> {
@@ -43,55 +43,58 @@ pub(super) fn scenarios() -> Vec<Scenario> {
     ]
 }
 
-async fn starve_node(drill: &mut Drill) {
-    let victim = drill.world.shape.nodes - 1;
-    let fault = drill.begin_fault("a node repeatedly runs for 10 ms and stops for 190 ms");
+async fn starve_node(scenario: &mut RunningScenario) {
+    let victim = scenario.world.shape.nodes - 1;
+    let fault = scenario.begin_fault("a node repeatedly runs for 10 ms and stops for 190 ms");
     let (began, mut freezes, mut declared_dead) = (Instant::now(), 0, 0);
     while began.elapsed() < Duration::from_secs(10) {
-        drill.world.freeze(victim);
-        let ((), count) = tokio::join!(drill.wait(Duration::from_millis(190)), drill.count_declared_dead());
+        scenario.world.freeze(victim);
+        let ((), count) = tokio::join!(
+            scenario.wait(Duration::from_millis(190)),
+            scenario.count_declared_dead()
+        );
         declared_dead += count;
-        drill.world.thaw(victim);
-        drill.wait(Duration::from_millis(10)).await;
+        scenario.world.thaw(victim);
+        scenario.wait(Duration::from_millis(10)).await;
         freezes += 1;
     }
-    declared_dead += drill.count_declared_dead().await;
-    drill.end_fault(fault, format!("it was stopped {freezes} times"));
-    drill.count("times that a node declared a living one dead", declared_dead, 0);
+    declared_dead += scenario.count_declared_dead().await;
+    scenario.end_fault(fault, format!("it was stopped {freezes} times"));
+    scenario.count("times that a node declared a living one dead", declared_dead, 0);
 }
 
-async fn rolling_restart(drill: &mut Drill) {
-    let (began, reads_before) = (Instant::now(), redis_reads(drill).await);
-    drill.wait(Duration::from_secs(5)).await;
-    let base_rate = per_second(redis_reads(drill).await - reads_before, began);
-    let (began, reads_before) = (Instant::now(), redis_reads(drill).await);
-    let (calls_before, nodes) = (drill.idp_calls(), drill.world.shape.nodes);
+async fn rolling_restart(scenario: &mut RunningScenario) {
+    let (began, reads_before) = (Instant::now(), redis_reads(scenario).await);
+    scenario.wait(Duration::from_secs(5)).await;
+    let base_rate = per_second(redis_reads(scenario).await - reads_before, began);
+    let (began, reads_before) = (Instant::now(), redis_reads(scenario).await);
+    let (calls_before, nodes) = (scenario.idp_calls(), scenario.world.shape.nodes);
     // The first nodes are servers, and the others are services that embed the SDK.
-    let server_count = drill.world.shape.embedded_nodes().start;
-    let fault = drill.begin_fault("each node shuts down and is replaced");
+    let server_count = scenario.world.shape.embedded_nodes().start;
+    let fault = scenario.begin_fault("each node shuts down and is replaced");
     for node in 0..nodes {
         if node < server_count {
             // The node's next start uses the current build.
-            drill.world.fleet.install(node, Program::authmesh());
+            scenario.world.fleet.install(node, Program::authmesh());
         }
-        replace(drill, node).await;
+        replace(scenario, node).await;
     }
     let (mut replaced, mut proof) = (nodes as u64, format!("{nodes} nodes were replaced by the same version"));
     if let Some(previous) = Program::previous() {
         let versions_differ = fs::read(&previous.path).ok() != fs::read(Program::authmesh().path).ok();
-        drill.world.fleet.install(0, previous);
-        replace(drill, 0).await;
+        scenario.world.fleet.install(0, previous);
+        replace(scenario, 0).await;
         replaced += 1;
         let text = format!("{server_count} servers were upgraded from the previous version, and one was downgraded");
         proof = proof_if(versions_differ, text);
     }
-    drill.end_fault(fault, proof);
+    scenario.end_fault(fault, proof);
     // A new node loads both issuers' JWKS from L2, and the cluster revalidates it with one request to each issuer.
-    let calls = drill.idp_calls() - calls_before;
-    drill.count("requests to the providers during the fault", calls, 2 * replaced);
-    let fault_rate = per_second(redis_reads(drill).await - reads_before, began);
-    drill.figure("requests to Redis per second, before", base_rate, "", None);
-    drill.figure(
+    let calls = scenario.idp_calls() - calls_before;
+    scenario.count("requests to the providers during the fault", calls, 2 * replaced);
+    let fault_rate = per_second(redis_reads(scenario).await - reads_before, began);
+    scenario.figure("requests to Redis per second, before", base_rate, "", None);
+    scenario.figure(
         "requests to Redis per second, during the fault",
         fault_rate,
         "",
@@ -100,8 +103,8 @@ async fn rolling_restart(drill: &mut Drill) {
 }
 
 /// How many socket reads the Redis Cluster has done. Pipelined requests count once, and so does a script.
-async fn redis_reads(drill: &Drill) -> u64 {
-    let (redis, mut sum) = (drill.world.redis(), 0);
+async fn redis_reads(scenario: &RunningScenario) -> u64 {
+    let (redis, mut sum) = (scenario.world.redis(), 0);
     for n in 0..REDIS_NODES {
         let stats = redis.cli(n, &["INFO", "stats"]).await.unwrap_or_default();
         let counts = stats
@@ -117,27 +120,27 @@ fn per_second(count: u64, since: Instant) -> f64 {
     (count as f64 / since.elapsed().as_secs_f64()).round()
 }
 
-async fn replace(drill: &mut Drill, node: usize) {
-    drill.world.leave(node).await;
-    drill.wait(Duration::from_secs(1)).await;
-    drill.world.restart(node).await;
-    drill.world.until_healthy().await;
+async fn replace(scenario: &mut RunningScenario, node: usize) {
+    scenario.world.leave(node).await;
+    scenario.wait(Duration::from_secs(1)).await;
+    scenario.world.restart(node).await;
+    scenario.world.until_healthy().await;
 }
 
-async fn reuse_address(drill: &mut Drill) {
-    let victim = drill.world.shape.nodes - 1;
-    let fault = drill.begin_fault("a node is killed, and another starts at its address at once");
-    let old_id = drill.incarnation(victim).await;
-    drill.world.kill(victim);
-    drill.world.restart(victim).await;
+async fn reuse_address(scenario: &mut RunningScenario) {
+    let victim = scenario.world.shape.nodes - 1;
+    let fault = scenario.begin_fault("a node is killed, and another starts at its address at once");
+    let old_id = scenario.incarnation(victim).await;
+    scenario.world.kill(victim);
+    scenario.world.restart(victim).await;
     let restarted_at = Instant::now();
-    drill.world.until_healthy().await;
-    let new_id = drill.incarnation(victim).await;
-    let nodes = drill.world.shape.nodes;
+    scenario.world.until_healthy().await;
+    let new_id = scenario.incarnation(victim).await;
+    let nodes = scenario.world.shape.nodes;
     let goal = "every node knows the new one and not the old one";
-    let wait = drill.until(goal, Duration::from_secs(60), async || {
+    let wait = scenario.until(goal, Duration::from_secs(60), async || {
         for node in 0..nodes {
-            let members = drill.members(node).await;
+            let members = scenario.members(node).await;
             let live_members: Vec<_> = members.iter().filter(|member| member.this || member.found).collect();
             if live_members.len() != nodes || live_members.iter().any(|member| member.incarnation == old_id) {
                 return false;
@@ -147,8 +150,8 @@ async fn reuse_address(drill: &mut Drill) {
     });
     wait.await;
     let is_new = old_id != new_id && !old_id.is_empty();
-    drill.end_fault(fault, proof_if(is_new, format!("incarnation {old_id} became {new_id}")));
+    scenario.end_fault(fault, proof_if(is_new, format!("incarnation {old_id} became {new_id}")));
     // Each node renews its registration in Redis every 10 s.
     let limit = Duration::from_secs(10);
-    drill.time("until no node knew the old one", restarted_at.elapsed(), Some(limit));
+    scenario.time("until no node knew the old one", restarted_at.elapsed(), Some(limit));
 }

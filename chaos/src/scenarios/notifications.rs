@@ -8,10 +8,10 @@ use serde_json::json;
 
 use super::gossip::node_pairs;
 use super::scenario;
-use crate::drill::{Drill, Scenario, proof_if};
 use crate::history::{Receipt, Verdict};
 use crate::load::StormCounts;
 use crate::relay::Relay;
+use crate::runner::{RunningScenario, Scenario, proof_if};
 use crate::shift::TICK;
 use crate::world::{Network, Shape};
 
@@ -78,76 +78,76 @@ pub(super) fn scenarios() -> Vec<Scenario> {
     ]
 }
 
-async fn drop_notifications(drill: &mut Drill) {
+async fn drop_notifications(scenario: &mut RunningScenario) {
     let mut relays = Vec::new();
-    let host = drill.world.namespaces().host().into();
+    let host = scenario.world.namespaces().host().into();
     for n in 0..REDIS_NODES {
-        let redis = drill.world.redis().address(n);
+        let redis = scenario.world.redis().address(n);
         let relay = Relay::start(host, redis).await;
-        for node in 0..drill.world.shape.nodes {
-            drill.world.namespaces().redirect(node, redis, relay.address);
+        for node in 0..scenario.world.shape.nodes {
+            scenario.world.namespaces().redirect(node, redis, relay.address);
         }
         relays.push(relay);
     }
     // Nodes subscribe again, now through the relays.
-    drill.world.redis().client_kill_pubsub().await;
-    drill.wait(Duration::from_secs(2)).await;
-    drill.world.until_healthy().await;
-    let fault = drill.begin_fault("all log notifications are dropped");
+    scenario.world.redis().client_kill_pubsub().await;
+    scenario.wait(Duration::from_secs(2)).await;
+    scenario.world.until_healthy().await;
+    let fault = scenario.begin_fault("all log notifications are dropped");
     let began = Instant::now();
     relays.iter().for_each(|relay| relay.drop_notifications(true));
-    drill.wait(Duration::from_secs(8)).await;
+    scenario.wait(Duration::from_secs(8)).await;
     relays.iter().for_each(|relay| relay.drop_notifications(false));
-    let findings = drill.findings_since(began);
+    let findings = scenario.findings_since(began);
     let dropped: u64 = relays.iter().map(Relay::dropped).sum();
-    drill.end_fault(fault, proof_if(dropped > 0, format!("{dropped} messages were dropped")));
+    scenario.end_fault(fault, proof_if(dropped > 0, format!("{dropped} messages were dropped")));
     let worst = findings.propagation_at(1.0).unwrap_or_default();
     // Nodes poll the newest position of each log once per second, and then read the entries that they have missed.
     let limit = Duration::from_millis(1_500);
-    drill.time("from the request to the last node, worst", worst, Some(limit));
+    scenario.time("from the request to the last node, worst", worst, Some(limit));
     // Dropping the relays closes their connections. New ones go directly to Redis.
-    drill.world.namespaces().heal();
+    scenario.world.namespaces().heal();
 }
 
 /// Revokes a user, lets the user log in again, and revokes the user again. Returns the datagrams of the first
 /// revocation, which covers fewer tokens. When they are replayed, they must not undo the second revocation.
-async fn revoke_twice(drill: &Drill) -> Vec<(Links, Vec<Vec<u8>>)> {
-    let (user, scope, body) = drill.load.tokens().user_to_revoke();
-    drill.load.revoke(0, scope, &body).await;
-    drill.wait(Duration::from_millis(300)).await;
-    let (mesh, places) = (drill.world.mesh(), &drill.world.proxy_addresses);
-    let links = node_pairs(drill).into_iter().map(|(from, to)| {
+async fn revoke_twice(scenario: &RunningScenario) -> Vec<(Links, Vec<Vec<u8>>)> {
+    let (user, scope, body) = scenario.load.tokens().user_to_revoke();
+    scenario.load.revoke(0, scope, &body).await;
+    scenario.wait(Duration::from_millis(300)).await;
+    let (mesh, places) = (scenario.world.mesh(), &scenario.world.proxy_addresses);
+    let links = node_pairs(scenario).into_iter().map(|(from, to)| {
         let link = mesh.one_way(places[from], places[to]);
         let datagrams = link.captured();
         (link, datagrams)
     });
     let old_datagrams = links.collect();
     // The revocation also covers tokens issued in the same second.
-    drill.wait(Duration::from_secs(1)).await;
-    let new_token = drill.load.tokens().log_in_again(user);
+    scenario.wait(Duration::from_secs(1)).await;
+    let new_token = scenario.load.tokens().log_in_again(user);
     // A node's coarse clock may lag by one kernel tick, which would put the token in the future.
-    drill.wait(TICK).await;
-    drill.load.verify_at(0, new_token).await;
-    drill.load.revoke(0, scope, &body).await;
-    for node in 0..drill.world.shape.nodes {
+    scenario.wait(TICK).await;
+    scenario.load.verify_at(0, new_token).await;
+    scenario.load.revoke(0, scope, &body).await;
+    for node in 0..scenario.world.shape.nodes {
         let goal = format!("node {node} refuses the user's new token");
-        drill
+        scenario
             .until(&goal, Duration::from_secs(20), async || {
-                drill.load.verify_at(node, new_token).await == Verdict::Revoked
+                scenario.load.verify_at(node, new_token).await == Verdict::Revoked
             })
             .await;
     }
     old_datagrams
 }
 
-async fn duplicate_datagrams(drill: &mut Drill) {
-    let fault = drill.begin_fault("30 % of the datagrams are duplicated, 30 % reordered, and old ones replayed");
-    let all_links = drill.world.mesh().everywhere();
+async fn duplicate_datagrams(scenario: &mut RunningScenario) {
+    let fault = scenario.begin_fault("30 % of the datagrams are duplicated, 30 % reordered, and old ones replayed");
+    let all_links = scenario.world.mesh().everywhere();
     all_links.capture();
-    let old_datagrams = revoke_twice(drill).await;
+    let old_datagrams = revoke_twice(scenario).await;
     all_links.duplicate(0.3).reorder(0.3).jitter(Duration::from_millis(30));
     for _ in 0..10 {
-        drill.wait(Duration::from_secs(1)).await;
+        scenario.wait(Duration::from_secs(1)).await;
         for (link, datagrams) in &old_datagrams {
             for datagram in datagrams {
                 link.inject(datagram);
@@ -155,24 +155,28 @@ async fn duplicate_datagrams(drill: &mut Drill) {
         }
         let captured = all_links.captured();
         for _ in 0..20 {
-            let datagram = drill.rng.choose(&captured).clone();
-            let places = &drill.world.proxy_addresses;
-            let (to, from) = (drill.rng.below(places.len()), drill.rng.below(places.len()));
+            let datagram = scenario.rng.choose(&captured).clone();
+            let places = &scenario.world.proxy_addresses;
+            let (to, from) = (scenario.rng.below(places.len()), scenario.rng.below(places.len()));
             if to != from {
-                drill.world.mesh().one_way(places[from], places[to]).inject(&datagram);
+                scenario
+                    .world
+                    .mesh()
+                    .one_way(places[from], places[to])
+                    .inject(&datagram);
             }
         }
     }
     let tally = all_links.tally();
-    let refused = drill.stats("/gossip/counts/replayed").await;
-    drill.end_fault(
+    let refused = scenario.stats("/gossip/counts/replayed").await;
+    scenario.end_fault(
         fault,
         format!(
             "{} duplicated, {} reordered, {} replayed; nodes refused {refused} as replays",
             tally.duplicated, tally.reordered, tally.injected
         ),
     );
-    drill.check(refused > 0, "fault", || "no replay was refused".to_owned());
+    scenario.check(refused > 0, "fault", || "no replay was refused".to_owned());
 }
 
 /// Number of subscriber connections at all primaries.
@@ -188,10 +192,10 @@ async fn subscriptions(redis: &RedisCluster) -> usize {
     count
 }
 
-async fn slow_subscriber(drill: &mut Drill) {
-    let (victim, redis) = (drill.world.shape.nodes - 1, drill.world.redis());
+async fn slow_subscriber(scenario: &mut RunningScenario) {
+    let (victim, redis) = (scenario.world.shape.nodes - 1, scenario.world.redis());
     // Smallest possible kernel buffers, so that unread messages pile up in Redis.
-    let spaces = drill.world.namespaces();
+    let spaces = scenario.world.namespaces();
     for space in 0..spaces.count() {
         for name in ["tcp_rmem", "tcp_wmem"] {
             let setting = format!("net.ipv4.{name}=4096 4096 8192");
@@ -208,24 +212,24 @@ async fn slow_subscriber(drill: &mut Drill) {
         redis.cli(n, &command).await.unwrap();
     }
     redis.client_kill_pubsub().await;
-    drill.wait(Duration::from_secs(2)).await;
+    scenario.wait(Duration::from_secs(2)).await;
     let count_before = subscriptions(redis).await;
-    let fault = drill.begin_fault("a node does not read, and Redis disconnects it");
-    drill.world.freeze(victim);
-    drill.load.revoke_many(0, 6_000, Duration::from_secs(2)).await;
-    let count_during = subscriptions(drill.world.redis()).await;
-    drill.world.thaw(victim);
-    let repair_time = drill.world.until_healthy().await;
+    let fault = scenario.begin_fault("a node does not read, and Redis disconnects it");
+    scenario.world.freeze(victim);
+    scenario.load.revoke_many(0, 6_000, Duration::from_secs(2)).await;
+    let count_during = subscriptions(scenario.world.redis()).await;
+    scenario.world.thaw(victim);
+    let repair_time = scenario.world.until_healthy().await;
     let proof = proof_if(
         count_during < count_before,
         format!("the number of subscriptions fell from {count_before} to {count_during}"),
     );
-    drill.end_fault(fault, proof);
-    drill.time("until all were coherent again", repair_time, None);
+    scenario.end_fault(fault, proof);
+    scenario.time("until all were coherent again", repair_time, None);
 }
 
-async fn large_statements(drill: &mut Drill) {
-    let fault = drill.begin_fault("notes of lengths around the limit, in lists of different sizes");
+async fn large_statements(scenario: &mut RunningScenario) {
+    let fault = scenario.begin_fault("notes of lengths around the limit, in lists of different sizes");
     let (mut accepted, mut refused) = (0, 0);
     for length in [
         0,
@@ -239,9 +243,9 @@ async fn large_statements(drill: &mut Drill) {
         for size in [1, 5, 200] {
             let note = "n".repeat(length);
             let extra_fields = json!({"why": note, "by": note});
-            let (receipts, tokens) = drill.load.revoke_list(1, size, &extra_fields).await;
+            let (receipts, tokens) = scenario.load.revoke_list(1, size, &extra_fields).await;
             let are_all_equal = receipts.iter().all(|receipt| *receipt == receipts[0]);
-            drill.check(are_all_equal, "all-or-nothing", || {
+            scenario.check(are_all_equal, "all-or-nothing", || {
                 format!("{size} notes of {length} bytes: {receipts:?}")
             });
             // If the body is far too long, the server closes the connection without a response.
@@ -250,39 +254,39 @@ async fn large_statements(drill: &mut Drill) {
                 continue;
             }
             accepted += size;
-            for node in 0..drill.world.shape.nodes {
-                let token = *drill.rng.choose(&tokens);
+            for node in 0..scenario.world.shape.nodes {
+                let token = *scenario.rng.choose(&tokens);
                 let goal = format!("node {node} knows one of {size} statements with notes of {length} bytes");
-                drill
+                scenario
                     .until(&goal, Duration::from_secs(20), async || {
-                        drill.load.verify_at(node, token).await == Verdict::Revoked
+                        scenario.load.verify_at(node, token).await == Verdict::Revoked
                     })
                     .await;
             }
         }
     }
-    drill.end_fault(
+    scenario.end_fault(
         fault,
         format!("{accepted} were accepted and reached every node, {refused} were refused"),
     );
-    drill.check(refused > 0, "fault", || {
+    scenario.check(refused > 0, "fault", || {
         "no statement was refused as too large".to_owned()
     });
 }
 
-async fn storm(drill: &mut Drill) {
-    drill.load.verifications(10).revocations(1);
-    let fault = drill.begin_fault("10,000 statements per second in total");
+async fn storm(scenario: &mut RunningScenario) {
+    scenario.load.verifications(10).revocations(1);
+    let fault = scenario.begin_fault("10,000 statements per second in total");
     let (began, time) = (Instant::now(), Duration::from_secs(10));
-    let storm = drill.load.storm(10_000, time).await;
+    let storm = scenario.load.storm(10_000, time).await;
     let end = Instant::now();
-    drill.world.until_healthy().await;
+    scenario.world.until_healthy().await;
     let StormCounts {
         offered,
         acknowledged,
         busy,
     } = storm;
-    drill.end_fault(
+    scenario.end_fault(
         fault,
         format!("{offered} statements in 10 s; {busy} of them were refused because too many were pending"),
     );
@@ -292,8 +296,8 @@ async fn storm(drill: &mut Drill) {
     ] {
         #[allow(clippy::cast_precision_loss)]
         let rate = count as f64 / time.as_secs_f64();
-        drill.figure(name, rate.round(), "", None);
+        scenario.figure(name, rate.round(), "", None);
     }
     let limit = Duration::from_secs(2);
-    drill.time("until all were coherent after the storm", end.elapsed(), Some(limit));
+    scenario.time("until all were coherent after the storm", end.elapsed(), Some(limit));
 }

@@ -6,7 +6,7 @@ use authmesh_tests::idp_double::MockBehavior;
 use authmesh_tests::redis_cluster::NODES as REDIS_NODES;
 
 use super::scenario;
-use crate::drill::{Drill, LEASE, MAX_BLIND_TIME, Scenario};
+use crate::runner::{LEASE, MAX_BLIND_TIME, RunningScenario, Scenario};
 use crate::world::{Network, Shape};
 
 pub(super) fn scenarios() -> Vec<Scenario> {
@@ -72,40 +72,45 @@ const ALL_FAULTS: [FaultKind; 15] = [
     FaultKind::Storm,
 ];
 
-async fn random(drill: &mut Drill) {
+async fn random(scenario: &mut RunningScenario) {
     // Allows 503, because several faults together may leave a node without signing keys or revocations.
-    drill.excuse_errors();
-    let (began, time) = (Instant::now(), Duration::from_secs_f64(drill.minutes * 60.0));
+    scenario.excuse_errors();
+    let (began, time) = (Instant::now(), Duration::from_secs_f64(scenario.minutes * 60.0));
     while began.elapsed() < time {
-        let fault_count = 1 + drill.rng.below(3);
+        let fault_count = 1 + scenario.rng.below(3);
         let mut faults = Vec::new();
         for _ in 0..fault_count {
-            let choice = *drill.rng.choose(&ALL_FAULTS);
-            faults.push((drill.begin_fault(&format!("{choice:?}")), inject(drill, choice).await));
-            let pause = 200 + drill.rng.below(3_000);
-            drill.wait(Duration::from_millis(pause.try_into().unwrap_or(0))).await;
+            let choice = *scenario.rng.choose(&ALL_FAULTS);
+            faults.push((
+                scenario.begin_fault(&format!("{choice:?}")),
+                inject(scenario, choice).await,
+            ));
+            let pause = 200 + scenario.rng.below(3_000);
+            scenario
+                .wait(Duration::from_millis(pause.try_into().unwrap_or(0)))
+                .await;
         }
         // Sometimes the faults last so long that an isolated node must have become blind.
-        if drill.rng.sample() < 0.3 {
-            drill.wait(MAX_BLIND_TIME + LEASE).await;
+        if scenario.rng.sample() < 0.3 {
+            scenario.wait(MAX_BLIND_TIME + LEASE).await;
         }
         // Ends all faults.
-        drill.world.heal().await;
+        scenario.world.heal().await;
         for (fault, description) in faults {
-            drill.end_fault(fault, description);
+            scenario.end_fault(fault, description);
         }
-        if drill.rng.sample() < 0.5 {
-            drill.world.until_healthy().await;
+        if scenario.rng.sample() < 0.5 {
+            scenario.world.until_healthy().await;
         }
     }
 }
 
 /// Injects a fault and describes it.
-async fn inject(drill: &mut Drill, kind: FaultKind) -> String {
-    let nodes = drill.world.shape.nodes;
-    let (node, peer_offset) = (drill.rng.below(nodes), drill.rng.below(nodes));
-    let redis_node = drill.rng.below(REDIS_NODES);
-    let world = &mut drill.world;
+async fn inject(scenario: &mut RunningScenario, kind: FaultKind) -> String {
+    let nodes = scenario.world.shape.nodes;
+    let (node, peer_offset) = (scenario.rng.below(nodes), scenario.rng.below(nodes));
+    let redis_node = scenario.rng.below(REDIS_NODES);
+    let world = &mut scenario.world;
     match kind {
         FaultKind::KillRedis => {
             world.redis().kill(redis_node);
@@ -180,7 +185,7 @@ async fn inject(drill: &mut Drill, kind: FaultKind) -> String {
             format!("at {cut_count} nodes of Redis")
         }
         FaultKind::Storm => {
-            let acknowledged = drill.load.revoke_many(node, 500, Duration::from_secs(2)).await;
+            let acknowledged = scenario.load.revoke_many(node, 500, Duration::from_secs(2)).await;
             format!("{acknowledged} of 500 committed at node {node}")
         }
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::scenario;
-use crate::drill::{Drill, Scenario, proof_if};
+use crate::runner::{RunningScenario, Scenario, proof_if};
 use crate::world::Shape;
 
 /// How long the result of a recheck is valid.
@@ -35,61 +35,62 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 }
 
 /// The status with which each running node responds to a token.
-async fn statuses(drill: &Drill, token: &str) -> Vec<u16> {
+async fn statuses(scenario: &RunningScenario, token: &str) -> Vec<u16> {
     let mut statuses = Vec::new();
-    for node in drill.world.fleet.running() {
-        statuses.push(drill.load.caller(node).status(token).await);
+    for node in scenario.world.fleet.running() {
+        statuses.push(scenario.load.caller(node).status(token).await);
     }
     statuses
 }
 
 /// Checks for `time` that every node rejects the token of the disabled user, and accepts that of the other user.
-async fn check_for(drill: &mut Drill, time: Duration, [disabled, enabled]: &[String; 2]) {
+async fn check_for(scenario: &mut RunningScenario, time: Duration, [disabled, enabled]: &[String; 2]) {
     let began = Instant::now();
     while began.elapsed() < time {
         for (token, expected, rule) in [(disabled, 401, "stays-rejected"), (enabled, 200, "served")] {
-            let seen = statuses(drill, token).await;
-            drill.check(seen.iter().all(|status| *status == expected), rule, || {
+            let seen = statuses(scenario, token).await;
+            scenario.check(seen.iter().all(|status| *status == expected), rule, || {
                 format!("nodes answered {seen:?} instead of {expected}")
             });
         }
-        drill.wait(Duration::from_millis(250)).await;
+        scenario.wait(Duration::from_millis(250)).await;
     }
 }
 
-async fn user_disabled(drill: &mut Drill) {
-    let idp = Arc::clone(&drill.world.idps[0]);
+async fn user_disabled(scenario: &mut RunningScenario) {
+    let idp = Arc::clone(&scenario.world.idps[0]);
     let tokens = ["leaver", "colleague"].map(|subject| idp.token_with(json!({"sub": subject, "scope": "openid"})));
-    let all_nodes_respond_with =
-        async |drill: &Drill, status| statuses(drill, &tokens[0]).await.iter().all(|seen| *seen == status);
-    drill.wait(RECHECK_LIFETIME).await;
-    let is_accepted = all_nodes_respond_with(drill, 200).await;
-    drill.check(is_accepted, "served", || "a valid token was rejected".to_owned());
+    let all_nodes_respond_with = async |scenario: &RunningScenario, status| {
+        statuses(scenario, &tokens[0]).await.iter().all(|seen| *seen == status)
+    };
+    scenario.wait(RECHECK_LIFETIME).await;
+    let is_accepted = all_nodes_respond_with(scenario, 200).await;
+    scenario.check(is_accepted, "served", || "a valid token was rejected".to_owned());
 
-    let fault = drill.begin_fault("a user is disabled");
+    let fault = scenario.begin_fault("a user is disabled");
     idp.disable("leaver");
     let goal = "every node rejects the user";
-    let time = drill
+    let time = scenario
         .until(goal, 5 * RECHECK_LIFETIME, async || {
-            all_nodes_respond_with(drill, 401).await
+            all_nodes_respond_with(scenario, 401).await
         })
         .await;
     let limit = RECHECK_LIFETIME + ROUNDING;
-    drill.time("until all nodes rejected the user", time, Some(limit));
-    drill.end_fault(fault, format!("{} rechecks", idp.token_checks()));
+    scenario.time("until all nodes rejected the user", time, Some(limit));
+    scenario.end_fault(fault, format!("{} rechecks", idp.token_checks()));
 
     // Allows 503s for the background load, because the provider is about to stop.
-    drill.excuse_errors();
-    let fault = drill.begin_fault("the provider stops, and a node restarts");
+    scenario.excuse_errors();
+    let fault = scenario.begin_fault("the provider stops, and a node restarts");
     idp.down().await;
-    check_for(drill, 2 * RECHECK_LIFETIME, &tokens).await;
-    drill.world.kill(0);
-    drill.world.restart(0).await;
+    check_for(scenario, 2 * RECHECK_LIFETIME, &tokens).await;
+    scenario.world.kill(0);
+    scenario.world.restart(0).await;
     // The user must stay rejected even after the cached result of the recheck has expired.
-    check_for(drill, 2 * RECHECK_LIFETIME, &tokens).await;
-    let failures = drill.stats("/counts/rechecks_failed").await;
-    drill.end_fault(fault, proof_if(failures > 0, format!("{failures} failed rechecks")));
+    check_for(scenario, 2 * RECHECK_LIFETIME, &tokens).await;
+    let failures = scenario.stats("/counts/rechecks_failed").await;
+    scenario.end_fault(fault, proof_if(failures > 0, format!("{failures} failed rechecks")));
 
     idp.up().await;
-    check_for(drill, 2 * RECHECK_LIFETIME, &tokens).await;
+    check_for(scenario, 2 * RECHECK_LIFETIME, &tokens).await;
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use authmesh_tests::redis_cluster::{NODES, RedisCluster};
 
 use super::scenario;
-use crate::drill::{Drill, Scenario, proof_if};
+use crate::runner::{RunningScenario, Scenario, proof_if};
 use crate::world::{Network, Shape};
 
 /// On an idle machine, a failover takes at most 2.6 s.
@@ -106,31 +106,31 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 }
 
 /// The baseline without a fault. Measures how long revocations take to reach all nodes.
-async fn control(drill: &mut Drill) {
-    drill.wait(Duration::from_secs(10)).await;
-    let findings = drill.findings();
+async fn control(scenario: &mut RunningScenario) {
+    scenario.wait(Duration::from_secs(10)).await;
+    let findings = scenario.findings();
     for (name, fraction, limit) in [("median", 0.5, None), ("p99", 0.99, Some(50))] {
         let time = findings.propagation_at(fraction).unwrap_or_default();
         let limit = limit.map(Duration::from_millis);
-        drill.time(&format!("from the request to the last node, {name}"), time, limit);
+        scenario.time(&format!("from the request to the last node, {name}"), time, limit);
     }
-    drill.check(findings.revocations > 20, "load", || {
+    scenario.check(findings.revocations > 20, "load", || {
         format!("only {} revocations", findings.revocations)
     });
 }
 
 /// Waits until another Redis node becomes the primary of a hash slot, and returns it. After a timeout, the scenario is
 /// not staged.
-async fn await_failover(drill: &mut Drill, slot: u16, old_primary: usize) -> Option<usize> {
+async fn await_failover(scenario: &mut RunningScenario, slot: u16, old_primary: usize) -> Option<usize> {
     let began = Instant::now();
     while began.elapsed() < FAILOVER_TIMEOUT {
-        let primary = drill.world.redis().primary_of(slot).await;
+        let primary = scenario.world.redis().primary_of(slot).await;
         if primary != old_primary {
             return Some(primary);
         }
-        drill.wait(Duration::from_millis(20)).await;
+        scenario.wait(Duration::from_millis(20)).await;
     }
-    drill.not_staged(format!("no replica took over within {FAILOVER_TIMEOUT:?}"));
+    scenario.not_staged(format!("no replica took over within {FAILOVER_TIMEOUT:?}"));
     None
 }
 
@@ -140,42 +140,42 @@ async fn replication_offset(redis: &RedisCluster, node: usize) -> u64 {
     offset.unwrap().trim().parse().unwrap()
 }
 
-async fn kill_primary(drill: &mut Drill) {
-    let fault = drill.begin_fault("a primary is killed");
-    let redis = drill.world.redis();
+async fn kill_primary(scenario: &mut RunningScenario) {
+    let fault = scenario.begin_fault("a primary is killed");
+    let redis = scenario.world.redis();
     let (slot, began) = (0, Instant::now());
     let primary = redis.primary_of(slot).await;
     redis.kill(primary);
-    let Some(new_primary) = await_failover(drill, slot, primary).await else {
+    let Some(new_primary) = await_failover(scenario, slot, primary).await else {
         return;
     };
     let promoted_at = Instant::now();
-    drill.wait(Duration::from_secs(6)).await;
+    scenario.wait(Duration::from_secs(6)).await;
     let failover_ms = (promoted_at - began).as_millis();
     let proof = format!("node {new_primary} took over from node {primary} after {failover_ms} ms");
-    drill.end_fault(fault, proof);
+    scenario.end_fault(fault, proof);
     let limit = Duration::from_millis(100);
-    drill.time("blind after the failover", drill.blind_for(promoted_at), Some(limit));
+    scenario.time("blind after the failover", scenario.blind_for(promoted_at), Some(limit));
 }
 
-async fn promote_replicas(drill: &mut Drill) {
-    let fault = drill.begin_fault("every primary fails over to its replica");
-    let redis = drill.world.redis();
+async fn promote_replicas(scenario: &mut RunningScenario) {
+    let fault = scenario.begin_fault("every primary fails over to its replica");
+    let redis = scenario.world.redis();
     let before = redis.primaries().await;
     for primary in &before {
         let replica = redis.replica_of(*primary).await;
         redis.failover(replica, /* takeover */ false).await;
-        drill.wait(Duration::from_secs(2)).await;
+        scenario.wait(Duration::from_secs(2)).await;
     }
     let after = redis.primaries().await;
     let changed = after.iter().filter(|node| !before.contains(node)).count();
     let proof = format!("the primaries changed from {before:?} to {after:?}");
-    drill.end_fault(fault, proof_if(changed == before.len(), proof));
+    scenario.end_fault(fault, proof_if(changed == before.len(), proof));
 }
 
-async fn move_slots(drill: &mut Drill) {
-    let fault = drill.begin_fault("slots that hold revocations move to another primary");
-    let redis = drill.world.redis();
+async fn move_slots(scenario: &mut RunningScenario) {
+    let fault = scenario.begin_fault("slots that hold revocations move to another primary");
+    let redis = scenario.world.redis();
     let primaries = redis.primaries().await;
     let (mut slots, mut keys) = (0, 0);
     for (turn, from) in primaries.iter().copied().enumerate() {
@@ -192,187 +192,193 @@ async fn move_slots(drill: &mut Drill) {
                 .unwrap();
             keys += count.trim().parse::<usize>().unwrap();
             redis.begin_move(slot, from, to).await;
-            drill.wait(Duration::from_millis(700)).await;
+            scenario.wait(Duration::from_millis(700)).await;
             redis.end_move(slot, from, to).await;
             slots += 1;
         }
     }
-    drill.wait(Duration::from_secs(2)).await;
+    scenario.wait(Duration::from_secs(2)).await;
     let proof = format!("{slots} slots with {keys} keys moved");
-    drill.end_fault(fault, proof_if(keys > 0, proof));
+    scenario.end_fault(fault, proof_if(keys > 0, proof));
 }
 
-async fn freeze_primary(drill: &mut Drill) {
+async fn freeze_primary(scenario: &mut RunningScenario) {
     // An authmesh node logs this when it loses its subscription.
     let log_line = "the pub/sub connection was lost";
-    let lines_before = drill.logged(log_line);
-    let fault = drill.begin_fault("a primary is frozen with open connections");
-    let primary = drill.world.redis().primary_of(0).await;
-    drill.world.redis().pause(primary);
+    let lines_before = scenario.logged(log_line);
+    let fault = scenario.begin_fault("a primary is frozen with open connections");
+    let primary = scenario.world.redis().primary_of(0).await;
+    scenario.world.redis().pause(primary);
     let began = Instant::now();
-    while drill.logged(log_line) == lines_before && began.elapsed() < Duration::from_secs(6) {
-        drill.wait(Duration::from_millis(20)).await;
+    while scenario.logged(log_line) == lines_before && began.elapsed() < Duration::from_secs(6) {
+        scenario.wait(Duration::from_millis(20)).await;
     }
     let detection_time = began.elapsed();
-    drill.wait(Duration::from_secs(6).saturating_sub(detection_time)).await;
-    let was_noticed = drill.logged(log_line) > lines_before;
-    drill.check(was_noticed, "noticed", || "no node noticed within 6 s".to_owned());
-    drill.world.redis().resume(primary);
-    drill.wait(Duration::from_secs(2)).await;
-    drill.end_fault(fault, format!("Redis node {primary} was frozen for 6 s"));
+    scenario
+        .wait(Duration::from_secs(6).saturating_sub(detection_time))
+        .await;
+    let was_noticed = scenario.logged(log_line) > lines_before;
+    scenario.check(was_noticed, "noticed", || "no node noticed within 6 s".to_owned());
+    scenario.world.redis().resume(primary);
+    scenario.wait(Duration::from_secs(2)).await;
+    scenario.end_fault(fault, format!("Redis node {primary} was frozen for 6 s"));
     let limit = Duration::from_millis(600);
-    drill.time("until the first node noticed", detection_time, Some(limit));
+    scenario.time("until the first node noticed", detection_time, Some(limit));
 }
 
-async fn black_hole_primary(drill: &mut Drill) {
+async fn black_hole_primary(scenario: &mut RunningScenario) {
     let baseline_start = Instant::now();
-    drill.wait(Duration::from_secs(4)).await;
-    let baseline = drill.latency(baseline_start, 0.99);
-    let fault = drill.begin_fault("packets from the nodes to one primary vanish");
+    scenario.wait(Duration::from_secs(4)).await;
+    let baseline = scenario.latency(baseline_start, 0.99);
+    let fault = scenario.begin_fault("packets from the nodes to one primary vanish");
     let began = Instant::now();
-    let primary = drill.world.redis().primary_of(0).await;
-    let redis_namespace = drill.world.redis_namespace(primary);
-    for node in 0..drill.world.shape.nodes {
-        drill.world.namespaces().cut(node, redis_namespace);
+    let primary = scenario.world.redis().primary_of(0).await;
+    let redis_namespace = scenario.world.redis_namespace(primary);
+    for node in 0..scenario.world.shape.nodes {
+        scenario.world.namespaces().cut(node, redis_namespace);
     }
-    drill.wait(Duration::from_secs(10)).await;
-    let lost: u64 = (0..drill.world.shape.nodes)
-        .map(|node| drill.world.namespaces().affected_packets(node, redis_namespace))
+    scenario.wait(Duration::from_secs(10)).await;
+    let lost: u64 = (0..scenario.world.shape.nodes)
+        .map(|node| scenario.world.namespaces().affected_packets(node, redis_namespace))
         .sum();
-    let fault_latency = drill.latency(began, 0.99);
-    drill.end_fault(fault, proof_if(lost > 0, format!("{lost} packets vanished")));
-    drill.time("blind during the fault", drill.blind_for(began), Some(Duration::ZERO));
-    drill.time("response time before, p99", baseline, None);
-    drill.time("response time during the fault, p99", fault_latency, Some(baseline * 2));
+    let fault_latency = scenario.latency(began, 0.99);
+    scenario.end_fault(fault, proof_if(lost > 0, format!("{lost} packets vanished")));
+    scenario.time(
+        "blind during the fault",
+        scenario.blind_for(began),
+        Some(Duration::ZERO),
+    );
+    scenario.time("response time before, p99", baseline, None);
+    scenario.time("response time during the fault, p99", fault_latency, Some(baseline * 2));
 }
 
-async fn wipe_redis(drill: &mut Drill) {
-    drill.load.revocations(20);
-    drill.wait(Duration::from_secs(3)).await;
-    drill.load.revocations(2);
-    let fault = drill.begin_fault("all six Redis nodes are killed and restart without data");
-    let redis = drill.world.redis();
+async fn wipe_redis(scenario: &mut RunningScenario) {
+    scenario.load.revocations(20);
+    scenario.wait(Duration::from_secs(3)).await;
+    scenario.load.revocations(2);
+    let fault = scenario.begin_fault("all six Redis nodes are killed and restart without data");
+    let redis = scenario.world.redis();
     for n in 0..NODES {
         redis.kill(n);
     }
-    drill.wait(Duration::from_secs(1)).await;
+    scenario.wait(Duration::from_secs(1)).await;
     redis.revive().await;
     let revived_at = Instant::now();
-    drill.world.until_healthy().await;
+    scenario.world.until_healthy().await;
     let recovery_time = revived_at.elapsed();
-    drill.time(
+    scenario.time(
         "until all nodes were coherent after Redis returned",
         recovery_time,
         None,
     );
-    drill.end_fault(fault, "all six were killed and keep nothing on disk");
-    check_restored(drill).await;
+    scenario.end_fault(fault, "all six were killed and keep nothing on disk");
+    check_restored(scenario).await;
 }
 
 /// Checks that Redis has all revocations again. Then restarts all nodes at once, so that they can only learn the
 /// revocations from Redis.
-async fn check_restored(drill: &mut Drill) {
+async fn check_restored(scenario: &mut RunningScenario) {
     // Nodes commit lost revocations again after a random delay. Wait until a node confirms that Redis has all of them.
     let (began, mut difference) = (Instant::now(), String::new());
     // `authmesh observe` compares a node with Redis. It skips channels under repair, so require that it checked all 64.
     let arguments = ["observe", "--channels", "64", "--sample", "1", "--json"];
     while began.elapsed() < Duration::from_secs(90) {
-        let (code, out, error) = drill.world.fleet.node(1).command(&arguments);
+        let (code, out, error) = scenario.world.fleet.node(1).command(&arguments);
         let report: serde_json::Value = serde_json::from_str(&out).unwrap_or_default();
         difference = out + &error;
         if code == 0 && report["checked"]["channels"] == 64 {
             difference.clear();
             break;
         }
-        drill.wait(Duration::from_millis(100)).await;
+        scenario.wait(Duration::from_millis(100)).await;
     }
-    drill.check(difference.is_empty(), "merged", || {
+    scenario.check(difference.is_empty(), "merged", || {
         format!("Redis lacks revocations after 90 s: {difference}")
     });
-    drill.time("until Redis had every revocation", began.elapsed(), None);
-    let fault = drill.begin_fault("all nodes are killed and restart with the data in Redis");
-    for node in 0..drill.world.shape.nodes {
-        drill.world.kill(node);
+    scenario.time("until Redis had every revocation", began.elapsed(), None);
+    let fault = scenario.begin_fault("all nodes are killed and restart with the data in Redis");
+    for node in 0..scenario.world.shape.nodes {
+        scenario.world.kill(node);
     }
-    for node in 0..drill.world.shape.nodes {
-        drill.world.restart_unready(node).await;
+    for node in 0..scenario.world.shape.nodes {
+        scenario.world.restart_unready(node).await;
     }
-    drill.world.until_healthy().await;
-    drill.end_fault(fault, "all nodes were killed");
+    scenario.world.until_healthy().await;
+    scenario.end_fault(fault, "all nodes were killed");
     // Tolerates 503s, because nodes are still blind right after the restart.
-    drill.excuse_errors();
+    scenario.excuse_errors();
 }
 
-async fn lost_writes(drill: &mut Drill) {
-    drill.load.revocations(1).verifications(10);
-    let redis = drill.world.redis();
+async fn lost_writes(scenario: &mut RunningScenario) {
+    scenario.load.revocations(1).verifications(10);
+    let redis = scenario.world.redis();
     let primary = redis.primary_of(0).await;
     let replica = redis.replica_of(primary).await;
     // By default, a replica does not take over once it has been cut off for about 20 times `cluster-node-timeout`. On a
     // slow machine, the revocations below take that long.
     let any_data_age = ["CONFIG", "SET", "cluster-replica-validity-factor", "0"];
     redis.cli(replica, &any_data_age).await.unwrap();
-    let fault = drill.begin_fault("a primary dies before its replica has received all writes");
+    let fault = scenario.begin_fault("a primary dies before its replica has received all writes");
     let (primary_namespace, replica_namespace) = (
-        drill.world.redis_namespace(primary),
-        drill.world.redis_namespace(replica),
+        scenario.world.redis_namespace(primary),
+        scenario.world.redis_namespace(replica),
     );
-    drill.world.namespaces().cut(primary_namespace, replica_namespace);
-    let acknowledged = drill.load.revoke_many(0, 15_000, Duration::from_secs(10)).await;
+    scenario.world.namespaces().cut(primary_namespace, replica_namespace);
+    let acknowledged = scenario.load.revoke_many(0, 15_000, Duration::from_secs(10)).await;
     let written = replication_offset(redis, primary).await;
     let lost_bytes = written.saturating_sub(replication_offset(redis, replica).await);
     redis.kill(primary);
-    if await_failover(drill, 0, primary).await.is_none() {
+    if await_failover(scenario, 0, primary).await.is_none() {
         return;
     }
-    drill.world.namespaces().heal();
-    drill.wait(Duration::from_secs(5)).await;
+    scenario.world.namespaces().heal();
+    scenario.wait(Duration::from_secs(5)).await;
     let proof = format!("the replica took over without {lost_bytes} bytes of writes");
-    drill.end_fault(fault, proof_if(lost_bytes > 0, proof));
+    scenario.end_fault(fault, proof_if(lost_bytes > 0, proof));
     if acknowledged < 5_000 {
-        drill.not_staged(format!("only {acknowledged} revocations were committed"));
+        scenario.not_staged(format!("only {acknowledged} revocations were committed"));
     } else if lost_bytes > 0 {
         // The first node that detects the loss starts a new epoch. The other nodes may only adopt it.
-        let detections = drill.stats("/counts/lost_writes").await + drill.stats("/counts/adoptions").await;
-        drill.check(detections > 0, "noticed", || {
+        let detections = scenario.stats("/counts/lost_writes").await + scenario.stats("/counts/adoptions").await;
+        scenario.check(detections > 0, "noticed", || {
             "no node noticed the lost writes".to_owned()
         });
     }
-    drill.figure(
+    scenario.figure(
         "revocations committed while the replica was cut off",
         to_f64(acknowledged),
         "",
         None,
     );
-    check_restored(drill).await;
+    check_restored(scenario).await;
 }
 
-async fn isolate_primary(drill: &mut Drill) {
-    let fault = drill.begin_fault("one primary and one authmesh node are cut off from all others");
-    let primary = drill.world.redis().primary_of(0).await;
-    let namespaces = drill.world.namespaces();
-    let minority = [0, drill.world.redis_namespace(primary)];
+async fn isolate_primary(scenario: &mut RunningScenario) {
+    let fault = scenario.begin_fault("one primary and one authmesh node are cut off from all others");
+    let primary = scenario.world.redis().primary_of(0).await;
+    let namespaces = scenario.world.namespaces();
+    let minority = [0, scenario.world.redis_namespace(primary)];
     let majority: Vec<usize> = (0..namespaces.count()).filter(|n| !minority.contains(n)).collect();
     namespaces.partition(&minority, &majority);
-    let mut rng = drill.rng.clone();
+    let mut rng = scenario.rng.clone();
     let mut accepted = 0;
     for _ in 0..10 {
-        let (_, receipt) = drill.load.revoke_at(0, &mut rng).await;
+        let (_, receipt) = scenario.load.revoke_at(0, &mut rng).await;
         accepted += usize::from(receipt != crate::history::Receipt::Refused);
     }
-    drill.wait(Duration::from_secs(5)).await;
+    scenario.wait(Duration::from_secs(5)).await;
     let drops = namespaces.affected_packets(0, 1);
     namespaces.heal();
-    drill.wait(Duration::from_secs(2)).await;
+    scenario.wait(Duration::from_secs(2)).await;
     let proof = format!("the minority accepted {accepted} revocations");
-    drill.end_fault(fault, proof_if(drops > 0, proof));
+    scenario.end_fault(fault, proof_if(drops > 0, proof));
 }
 
-async fn cut_l2_connections(drill: &mut Drill) {
-    drill.load.verifications(10).changes(16);
-    let fault = drill.begin_fault("connections of the cluster client are cut one after the other");
-    let (began, mut cuts, mut rng) = (Instant::now(), 0, drill.rng.clone());
-    let redis = drill.world.redis();
+async fn cut_l2_connections(scenario: &mut RunningScenario) {
+    scenario.load.verifications(10).changes(16);
+    let fault = scenario.begin_fault("connections of the cluster client are cut one after the other");
+    let (began, mut cuts, mut rng) = (Instant::now(), 0, scenario.rng.clone());
+    let redis = scenario.world.redis();
     let primaries = redis.primaries().await;
     while cuts < 50 && began.elapsed() < Duration::from_secs(20) {
         let node = *rng.choose(&primaries);
@@ -386,14 +392,18 @@ async fn cut_l2_connections(drill: &mut Drill) {
             let reply = redis.cli(node, &["CLIENT", "KILL", "ID", id]).await;
             cuts += usize::from(reply.is_ok_and(|count| count.trim() == "1"));
         }
-        drill.wait(Duration::from_millis(50)).await;
+        scenario.wait(Duration::from_millis(50)).await;
     }
-    drill.end_fault(fault, proof_if(cuts > 0, format!("{cuts} connections were cut")));
-    drill.time("blind during the fault", drill.blind_for(began), Some(Duration::ZERO));
-    let hits_before = drill.stats("/counts/cache_l2").await;
-    drill
+    scenario.end_fault(fault, proof_if(cuts > 0, format!("{cuts} connections were cut")));
+    scenario.time(
+        "blind during the fault",
+        scenario.blind_for(began),
+        Some(Duration::ZERO),
+    );
+    let hits_before = scenario.stats("/counts/cache_l2").await;
+    scenario
         .until("nodes find records in L2 again", Duration::from_secs(30), async || {
-            drill.stats("/counts/cache_l2").await > hits_before
+            scenario.stats("/counts/cache_l2").await > hits_before
         })
         .await;
 }

@@ -40,7 +40,7 @@ pub struct Scenario {
     /// The processes and the network that it needs.
     pub shape: fn() -> Shape,
     /// Injects the faults.
-    pub run: fn(&mut Drill) -> ScenarioFuture<'_>,
+    pub run: fn(&mut RunningScenario) -> ScenarioFuture<'_>,
 }
 
 pub type ScenarioFuture<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
@@ -155,7 +155,7 @@ pub fn run_until_staged(mut attempt: impl FnMut() -> Outcome) -> Outcome {
 }
 
 #[derive(Debug)]
-pub struct Drill {
+pub struct RunningScenario {
     /// The processes and their network.
     pub world: World,
     pub load: Load,
@@ -167,7 +167,7 @@ pub struct Drill {
     outcome: Outcome,
     /// The limits that the checker enforces.
     bounds: Bounds,
-    /// Set by [`Drill::excuse_errors`].
+    /// Set by [`RunningScenario::excuse_errors`].
     errors_excused: bool,
     /// Resources of each process before the first fault.
     initial_resources: Vec<Resources>,
@@ -212,10 +212,10 @@ pub fn panic_message(panic: &(dyn Any + Send)) -> String {
         .to_owned()
 }
 
-impl Drill {
+impl RunningScenario {
     /// Starts all processes, runs a scenario and checks its history, even if it panics (for example after a timeout).
-    pub async fn run(scenario: &Scenario, seed: u64, minutes: f64, recorder: Recorder) -> Outcome {
-        let shape = (scenario.shape)();
+    pub async fn run(definition: &Scenario, seed: u64, minutes: f64, recorder: Recorder) -> Outcome {
+        let shape = (definition.shape)();
         let world = match World::start(shape, &recorder, seed).await {
             Ok(world) => world,
             Err(reason) => {
@@ -227,7 +227,7 @@ impl Drill {
         };
         let mut load = Load::new(&world, &recorder).await;
         load.start(seed);
-        let mut drill = Self {
+        let mut scenario = Self {
             world,
             load,
             // The 3 is arbitrary. It makes this generator independent of others with the same seed.
@@ -241,16 +241,16 @@ impl Drill {
             errors_excused: false,
             initial_resources: Vec::new(),
         };
-        drill.wait(WARM_UP).await;
-        drill.initial_resources = drill.resources();
+        scenario.wait(WARM_UP).await;
+        scenario.initial_resources = scenario.resources();
         let run = async {
-            (scenario.run)(&mut drill).await;
-            drill.settle().await;
+            (definition.run)(&mut scenario).await;
+            scenario.settle().await;
         };
         let result = catch_panic(run).await;
         // Wait for pending responses, which belong to the history.
-        drill.load.stop().await;
-        drill.conclude(result)
+        scenario.load.stop().await;
+        scenario.conclude(result)
     }
 
     /// Waits while the load continues.
@@ -358,7 +358,7 @@ impl Drill {
         stats.and_then(|stats| stats.pointer(pointer)?.as_u64()).unwrap_or(0)
     }
 
-    /// The sum of [`Drill::stat`] over all running nodes.
+    /// The sum of [`RunningScenario::stat`] over all running nodes.
     pub async fn stats(&self, pointer: &str) -> u64 {
         let mut sum = 0;
         for node in self.world.fleet.running() {
