@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::checker::{self, Bounds, Findings};
 use crate::history::{Event, EventKind, Recorder, Verdict};
 use crate::load::Load;
-use crate::world::{Shape, World};
+use crate::world::{ClusterSpec, World};
 
 /// The duration of a node's lease.
 pub const LEASE: Duration = Duration::from_secs(3);
@@ -38,7 +38,7 @@ pub struct Scenario {
     /// The expected behaviour.
     pub expected: &'static str,
     /// The processes and the network that it needs.
-    pub shape: fn() -> Shape,
+    pub spec: fn() -> ClusterSpec,
     /// Injects the faults.
     pub run: fn(&mut RunningScenario) -> ScenarioFuture<'_>,
 }
@@ -215,8 +215,8 @@ pub fn panic_message(panic: &(dyn Any + Send)) -> String {
 impl RunningScenario {
     /// Starts all processes, runs a scenario and checks its history, even if it panics (for example after a timeout).
     pub async fn run(definition: &Scenario, seed: u64, minutes: f64, recorder: Recorder) -> Outcome {
-        let shape = (definition.shape)();
-        let world = match World::start(shape, &recorder, seed).await {
+        let spec = (definition.spec)();
+        let world = match World::start(spec, &recorder, seed).await {
             Ok(world) => world,
             Err(reason) => {
                 return Outcome {
@@ -354,7 +354,7 @@ impl RunningScenario {
 
     /// A number from `/v1/stats` of a node, selected by a JSON pointer. 0 if the node does not respond.
     pub async fn stat(&self, node: usize, pointer: &str) -> u64 {
-        let stats = self.load.caller(node).admin("/v1/stats").await;
+        let stats = self.load.client(node).admin("/v1/stats").await;
         stats.and_then(|stats| stats.pointer(pointer)?.as_u64()).unwrap_or(0)
     }
 
@@ -439,7 +439,7 @@ impl RunningScenario {
 
     /// The members that a node knows, including itself.
     pub async fn members(&self, node: usize) -> Vec<Member> {
-        let answer = self.load.caller(node).admin("/v1/members").await.unwrap_or_default();
+        let answer = self.load.client(node).admin("/v1/members").await.unwrap_or_default();
         let members = answer["members"].as_array().into_iter().flatten();
         let parse_member = |member: &serde_json::Value| Member {
             incarnation: member["incarnation"].as_str().unwrap_or_default().to_owned(),
@@ -531,7 +531,7 @@ impl RunningScenario {
         self.world.heal().await;
         self.world.until_healthy().await;
         self.outcome.healed_in = u64::try_from(heal_start.elapsed().as_millis()).unwrap_or(u64::MAX);
-        self.load.revocations(0).changes(0);
+        self.load.set_revocation_rate(0).set_change_rate(0);
         // A node may claim to be coherent until its lease ends, even if it has missed something. So wait that long.
         self.wait(LEASE + Duration::from_millis(500)).await;
         self.world.until_healthy().await;

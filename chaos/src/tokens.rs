@@ -39,12 +39,12 @@ struct State {
     /// Tokens that were not revoked.
     valid: Vec<TokenId>,
     revoked: VecDeque<TokenId>,
-    bad: Vec<TokenId>,
+    invalid: Vec<TokenId>,
 }
 
 #[derive(Clone, Debug)]
 struct Token {
-    text: Arc<str>,
+    encoded: Arc<str>,
     /// The number of the user, from 1.
     subject: u32,
     /// The number of the user's session, from 1.
@@ -59,9 +59,9 @@ enum Kind {
     /// The load verifies it and may revoke it.
     Valid,
     /// Only the scenario uses it.
-    Reserved,
+    OutsideLoad,
     /// The load verifies it, and no node should accept it.
-    Bad,
+    Invalid,
 }
 
 impl Tokens {
@@ -82,8 +82,8 @@ impl Tokens {
         for session in 1..=SESSIONS_PER_USER {
             match &self.real_idp {
                 Some(idp) if issuer == self.idps.len() => {
-                    let text = real_token(idp, subject, session).await;
-                    self.add(&text, issuer, subject, session, Kind::Valid);
+                    let encoded = real_token(idp, subject, session).await;
+                    self.add(&encoded, issuer, subject, session, Kind::Valid);
                 }
                 _ => {
                     self.issue(issuer, subject, session, json!({}), Kind::Valid);
@@ -93,15 +93,15 @@ impl Tokens {
     }
 
     /// Creates a token of a new user of the first issuer.
-    pub fn issue_reserved(&self) -> TokenId {
+    pub fn issue_outside_load(&self) -> TokenId {
         let subject = self.next_subject();
-        self.issue(0, subject, 1, json!({}), Kind::Reserved)
+        self.issue(0, subject, 1, json!({}), Kind::OutsideLoad)
     }
 
     /// Creates another token for the user of `token`, in a new session, as after a new login.
     pub fn log_in_again(&self, token: TokenId) -> TokenId {
         let old = self.state.lock().all[token as usize].clone();
-        self.issue(old.issuer, old.subject, old.session + 1, json!({}), Kind::Reserved)
+        self.issue(old.issuer, old.subject, old.session + 1, json!({}), Kind::OutsideLoad)
     }
 
     fn next_subject(&self) -> u32 {
@@ -112,7 +112,7 @@ impl Tokens {
 
     /// Creates invalid tokens: expired, for another service, from an unknown issuer, and with a wrong signature. They
     /// are recorded with subject 0 and session 0, which no user has.
-    pub fn add_bad_tokens(&self) {
+    pub fn add_invalid_tokens(&self) {
         let now = unix_now();
         let expired = json!({"iat": now - 7_200, "exp": now - 3_600});
         for claims in [
@@ -120,10 +120,10 @@ impl Tokens {
             json!({"aud": "another-api"}),
             json!({"iss": "https://elsewhere.test"}),
         ] {
-            self.issue(0, 0, 0, claims, Kind::Bad);
+            self.issue(0, 0, 0, claims, Kind::Invalid);
         }
         let forged = with_broken_signature(&self.idps[0].token("mallory"));
-        self.add(&forged, 0, 0, 0, Kind::Bad);
+        self.add(&forged, 0, 0, 0, Kind::Invalid);
     }
 
     fn issue(&self, issuer: usize, subject: u32, session: u32, extra_claims: Value, kind: Kind) -> TokenId {
@@ -137,25 +137,25 @@ impl Tokens {
         for (name, value) in extra_claims.as_object().into_iter().flatten() {
             claims[name] = value.clone();
         }
-        let text = self.idps[issuer].token_with(claims);
-        self.add(&text, issuer, subject, session, kind)
+        let encoded = self.idps[issuer].token_with(claims);
+        self.add(&encoded, issuer, subject, session, kind)
     }
 
-    fn add(&self, text: &str, issuer: usize, subject: u32, session: u32, kind: Kind) -> TokenId {
+    fn add(&self, encoded: &str, issuer: usize, subject: u32, session: u32, kind: Kind) -> TokenId {
         let token = {
             let mut state = self.state.lock();
             let token = TokenId::try_from(state.all.len()).unwrap_or(TokenId::MAX);
-            let text = text.into();
+            let encoded = encoded.into();
             state.all.push(Token {
-                text,
+                encoded,
                 subject,
                 session,
                 issuer,
             });
             match kind {
                 Kind::Valid => state.valid.push(token),
-                Kind::Reserved => {}
-                Kind::Bad => state.bad.push(token),
+                Kind::OutsideLoad => {}
+                Kind::Invalid => state.invalid.push(token),
             }
             token
         };
@@ -163,22 +163,22 @@ impl Tokens {
             token,
             subject,
             session,
-            good: kind != Kind::Bad,
+            good: kind != Kind::Invalid,
         };
         self.recorder.since(Instant::now(), None, event);
         token
     }
 
-    pub fn text(&self, token: TokenId) -> Arc<str> {
-        Arc::clone(&self.state.lock().all[token as usize].text)
+    pub fn encoded(&self, token: TokenId) -> Arc<str> {
+        Arc::clone(&self.state.lock().all[token as usize].encoded)
     }
 
     /// A random token for the load: mostly valid ones, some revoked ones, a few invalid ones.
-    pub fn any(&self, rng: &mut Rng) -> TokenId {
+    pub fn pick_for_load(&self, rng: &mut Rng) -> TokenId {
         let state = self.state.lock();
         let revoked: Vec<TokenId> = state.revoked.iter().copied().collect();
         match rng.sample() {
-            chance if chance < 0.05 && !state.bad.is_empty() => *rng.choose(&state.bad),
+            chance if chance < 0.05 && !state.invalid.is_empty() => *rng.choose(&state.invalid),
             chance if chance < 0.25 && !revoked.is_empty() => *rng.choose(&revoked),
             _ => *rng.choose(&state.valid),
         }
@@ -190,7 +190,7 @@ impl Tokens {
         let mut state = self.state.lock();
         let token = *rng.choose(&state.valid);
         let Token {
-            text,
+            encoded,
             subject,
             session,
             issuer,
@@ -208,7 +208,7 @@ impl Tokens {
                 Scope::Session(subject, session),
                 json!({"issuer": issuer, "session": session_name(subject, session)}),
             ),
-            _ => (Scope::Token(token), json!({"token": &*text})),
+            _ => (Scope::Token(token), json!({"token": &*encoded})),
         };
         let candidates = std::mem::take(&mut state.valid);
         let is_covered = |id: &TokenId| {
@@ -230,7 +230,7 @@ impl Tokens {
 
     /// Creates a user that the load does not use, to be revoked next. Returns a token, the scope, and the request body.
     pub fn user_to_revoke(&self) -> (TokenId, Scope, Value) {
-        let token = self.issue_reserved();
+        let token = self.issue_outside_load();
         let subject = self.state.lock().all[token as usize].subject;
         let body = json!({"issuer": self.idps[0].issuer(), "subject": subject_name(subject)});
         (token, Scope::Subject(subject), body)

@@ -43,15 +43,15 @@ pub enum Network {
 
 /// The processes and settings that a scenario needs.
 #[derive(Clone, Debug)]
-pub struct Shape {
+pub struct ClusterSpec {
     pub nodes: usize,
     /// How many authmesh nodes, counted from the last, are services that embed the SDK. The others are servers.
     pub embedded: usize,
     /// Whether the servers run the previous release of authmesh at first, if it is available ([`Program::previous`]).
-    pub previous: bool,
+    pub starts_on_previous_release: bool,
     /// The mechanisms that the embedded nodes disable, such as `anti-entropy`, separated by commas. Tests use this to
     /// show that the suite detects a broken node.
-    pub without: &'static str,
+    pub disabled_defences: &'static str,
     /// Whether there is a Redis Cluster of three primaries and three replicas.
     pub redis: bool,
     pub gossip: bool,
@@ -65,16 +65,16 @@ pub struct Shape {
     /// The clock skew that nodes tolerate for `exp` and `nbf`, in seconds.
     pub leeway: u64,
     /// Additional lines of TOML for the first `[[issuers]]` section of each node's configuration.
-    pub issuer: String,
+    pub issuer_settings: String,
 }
 
-impl Default for Shape {
+impl Default for ClusterSpec {
     fn default() -> Self {
         Self {
             nodes: 4,
             embedded: 2,
-            previous: false,
-            without: "",
+            starts_on_previous_release: false,
+            disabled_defences: "",
             redis: true,
             gossip: true,
             network: Network::Any,
@@ -82,13 +82,13 @@ impl Default for Shape {
             issuers: 2,
             real_issuer: false,
             leeway: 0,
-            issuer: String::new(),
+            issuer_settings: String::new(),
         }
     }
 }
 
-impl Shape {
-    pub fn on(network: Network) -> Self {
+impl ClusterSpec {
+    pub fn with_network(network: Network) -> Self {
         Self {
             network,
             ..Self::default()
@@ -111,7 +111,7 @@ pub struct World {
     pub real_idp: Option<Arc<Idp>>,
     /// The database whose records the embedded nodes cache.
     pub database: Database,
-    pub shape: Shape,
+    pub spec: ClusterSpec,
     recorder: Recorder,
     /// For each node that is down: since when, and whether its process has ended (`true`) or is frozen.
     down: Vec<Option<(Instant, bool)>>,
@@ -126,41 +126,41 @@ pub struct World {
 }
 
 impl World {
-    /// Starts everything and waits until the cluster is healthy. Fails if this machine lacks what the shape needs.
-    pub async fn start(shape: Shape, recorder: &Recorder, seed: u64) -> Result<Self, String> {
-        let namespaces = match (shape.network, Namespaces::available()) {
+    /// Starts everything and waits until the cluster is healthy. Fails if this machine lacks what the spec needs.
+    pub async fn start(spec: ClusterSpec, recorder: &Recorder, seed: u64) -> Result<Self, String> {
+        let namespaces = match (spec.network, Namespaces::available()) {
             (Network::Proxy, _) => None,
             (Network::Kernel, Err(reason)) => return Err(reason),
             (Network::Any, Err(_)) => None,
-            (_, Ok(())) => Some(Arc::new(Namespaces::create(shape.nodes + REDIS_NODES))),
+            (_, Ok(())) => Some(Arc::new(Namespaces::create(spec.nodes + REDIS_NODES))),
         };
         let cluster_lock = lock_test_cluster().await;
         let folder = tempfile::tempdir().expect("a scratch folder");
         let ring = key_ring(folder.path());
-        let redis = match (&namespaces, shape.redis) {
+        let redis = match (&namespaces, spec.redis) {
             (_, false) => None,
-            (Some(namespaces), true) => Some(RedisCluster::start_in(namespaces, shape.nodes).await),
+            (Some(namespaces), true) => Some(RedisCluster::start_in(namespaces, spec.nodes).await),
             (None, true) => Some(RedisCluster::start().await),
         };
         let host = namespaces.as_ref().map_or(Ipv4Addr::LOCALHOST, |all| all.host());
         let mut idps = Vec::new();
-        for _ in 0..shape.issuers {
+        for _ in 0..spec.issuers {
             idps.push(Arc::new(IdpDouble::start_at(Port::reserve_on(host)).await));
         }
-        let real_idp = if shape.real_issuer {
+        let real_idp = if spec.real_issuer {
             Some(Arc::new(Idp::start_on(host).await))
         } else {
             None
         };
         let database = Database::start(host.into()).await;
-        let proxy = (shape.network == Network::Proxy).then(|| Mesh::new(seed));
+        let proxy = (spec.network == Network::Proxy).then(|| Mesh::new(seed));
         let proxy_addresses: Vec<Node> = proxy
             .iter()
-            .flat_map(|proxy| (0..shape.nodes).map(|_| proxy.join()))
+            .flat_map(|proxy| (0..spec.nodes).map(|_| proxy.join()))
             .collect();
         let mut ports = Vec::new();
         // For each node: the address that it binds, and the one that it advertises.
-        let gossip: Vec<(SocketAddr, SocketAddr)> = (0..shape.nodes)
+        let gossip: Vec<(SocketAddr, SocketAddr)> = (0..spec.nodes)
             .map(|index| match (&namespaces, proxy_addresses.get(index)) {
                 (_, Some(addresses)) => (addresses.bind, addresses.advertise),
                 (Some(namespaces), None) => {
@@ -176,12 +176,12 @@ impl World {
         let mut issuers: Vec<String> = idps.iter().map(|idp| idp.issuer()).collect();
         issuers.extend(real_idp.iter().map(|idp| idp.issuer()));
         let ring = ring.to_string_lossy();
-        let config = |node_site: &NodeSite| node_config(&shape, node_site, &issuers, urls.as_deref(), &gossip, &ring);
+        let config = |node_site: &NodeSite| node_config(&spec, node_site, &issuers, urls.as_deref(), &gossip, &ring);
         let placement = match &namespaces {
-            Some(namespaces) => Place::Namespaces(Arc::clone(namespaces), shape.nodes),
-            None => Place::Loopback(shape.nodes),
+            Some(namespaces) => Place::Namespaces(Arc::clone(namespaces), spec.nodes),
+            None => Place::Loopback(spec.nodes),
         };
-        let program = |index| node_program(&shape, index, &database);
+        let program = |index| node_program(&spec, index, &database);
         let fleet = Fleet::start_programs(placement, program, config).await;
         let mut world = Self {
             fleet,
@@ -189,8 +189,8 @@ impl World {
             idps,
             real_idp,
             database,
-            down: vec![None; shape.nodes],
-            shape,
+            down: vec![None; spec.nodes],
+            spec,
             recorder: recorder.clone(),
             namespaces,
             gossip_proxy: proxy,
@@ -205,20 +205,20 @@ impl World {
     }
 
     pub fn redis(&self) -> &RedisCluster {
-        self.redis.as_ref().expect("the shape has a Redis")
+        self.redis.as_ref().expect("the spec has a Redis")
     }
 
     /// The network namespaces: nodes first, then the Redis nodes ([`World::redis_namespace`]).
     pub fn namespaces(&self) -> &Namespaces {
-        self.namespaces.as_ref().expect("the shape asks for Network::Kernel")
+        self.namespaces.as_ref().expect("the spec asks for Network::Kernel")
     }
 
     pub fn redis_namespace(&self, redis_node: usize) -> usize {
-        self.shape.nodes + redis_node
+        self.spec.nodes + redis_node
     }
 
     pub fn mesh(&self) -> &Mesh {
-        self.gossip_proxy.as_ref().expect("the shape asks for Network::Proxy")
+        self.gossip_proxy.as_ref().expect("the spec asks for Network::Proxy")
     }
 
     /// A temporary folder. It contains the cluster's key ring in `keyring`.
@@ -228,7 +228,7 @@ impl World {
 
     /// Cuts all nodes off from Redis: existing connections are reset and new ones refused. Needs [`Network::Kernel`].
     pub fn refuse_redis(&self) {
-        for node in 0..self.shape.nodes {
+        for node in 0..self.spec.nodes {
             self.refuse_redis_to(node);
         }
     }
@@ -242,7 +242,7 @@ impl World {
     /// Number of packets from nodes to Redis that the kernel rejected, as evidence that [`World::refuse_redis`] worked.
     pub fn refused_by_redis(&self) -> u64 {
         let pairs =
-            (0..self.shape.nodes).flat_map(|node| (0..REDIS_NODES).map(move |n| (node, self.redis_namespace(n))));
+            (0..self.spec.nodes).flat_map(|node| (0..REDIS_NODES).map(move |n| (node, self.redis_namespace(n))));
         pairs
             .map(|(node, redis)| self.namespaces().affected_packets(node, redis))
             .sum()
@@ -308,7 +308,7 @@ impl World {
         if let Some(redis) = &self.redis {
             redis.revive().await;
         }
-        for node in 0..self.shape.nodes {
+        for node in 0..self.spec.nodes {
             match self.down[node] {
                 Some((_, true)) => self.restart(node).await,
                 Some((_, false)) => self.thaw(node),
@@ -321,7 +321,7 @@ impl World {
     /// how long it took.
     pub async fn until_healthy(&self) -> Duration {
         let peer_count = self.fleet.running().len() - 1;
-        let has_gossip = self.shape.gossip;
+        let has_gossip = self.spec.gossip;
         let is_ok = |_, answer: &Answer| {
             let health = answer.json();
             health["coherent"] == true && (!has_gossip || health["gossip"]["members"] == peer_count)
@@ -333,13 +333,13 @@ impl World {
 
 impl fmt::Debug for World {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "World({:?})", self.shape)
+        write!(f, "World({:?})", self.spec)
     }
 }
 
-fn node_program(shape: &Shape, index: usize, database: &Database) -> Program {
-    if !shape.embedded_nodes().contains(&index) {
-        let previous = Program::previous().filter(|_| shape.previous);
+fn node_program(spec: &ClusterSpec, index: usize, database: &Database) -> Program {
+    if !spec.embedded_nodes().contains(&index) {
+        let previous = Program::previous().filter(|_| spec.starts_on_previous_release);
         return previous.unwrap_or_else(Program::authmesh);
     }
     let path = tools::built("authmesh-embedded").unwrap_or_else(|missing| {
@@ -347,7 +347,7 @@ fn node_program(shape: &Shape, index: usize, database: &Database) -> Program {
         panic!("{missing} does not exist: build it with `cargo build -p authmesh-chaos`, or run `cargo xtask chaos`")
     });
     let environment = [
-        ("AUTHMESH_CHAOS_WITHOUT", shape.without.to_owned()),
+        ("AUTHMESH_CHAOS_WITHOUT", spec.disabled_defences.to_owned()),
         ("AUTHMESH_CHAOS_DATABASE", database.address.to_string()),
     ];
     let environment = environment.map(|(name, value)| (name.to_owned(), value)).into();
@@ -356,17 +356,17 @@ fn node_program(shape: &Shape, index: usize, database: &Database) -> Program {
 
 /// The configuration of a node. `node_site` has the node's index, addresses and folder.
 fn node_config(
-    shape: &Shape,
+    spec: &ClusterSpec,
     node_site: &NodeSite,
     issuers: &[String],
     redis_urls: Option<&[String]>,
     gossip: &[(SocketAddr, SocketAddr)],
     key_ring_path: &str,
 ) -> String {
-    let leeway = format!("leeway = \"{}s\"\n", shape.leeway);
+    let leeway = format!("leeway = \"{}s\"\n", spec.leeway);
     let mut text = node_site
         .base_config(&issuers[0], "info")
-        .replace("leeway = \"0s\"\n", &format!("{leeway}{}\n", shape.issuer));
+        .replace("leeway = \"0s\"\n", &format!("{leeway}{}\n", spec.issuer_settings));
     for issuer in &issuers[1..] {
         text += &format!("\n[[issuers]]\nurl = \"{issuer}\"\naudience = \"orders-api\"\n{leeway}");
     }
@@ -378,17 +378,17 @@ fn node_config(
     if let Some(urls) = redis_urls {
         text += &format!("\n[redis]\nurl = {urls:?}\n");
     }
-    if shape.gossip {
+    if spec.gossip {
         let (bind, advertise) = gossip[node_site.index];
         let seeds: Vec<String> = gossip.iter().take(2).map(|(_, address)| address.to_string()).collect();
         text += &format!("\n[gossip]\nbind = \"{bind}\"\nadvertise = \"{advertise}\"\nseeds = {seeds:?}\n");
         if redis_urls.is_none() {
             // The number of nodes that must find each other to form a new cluster.
-            text += &format!("expect = {}\n", shape.nodes);
+            text += &format!("expect = {}\n", spec.nodes);
         }
     }
     // `[marks]` is an alias of the section `[revocations]`.
-    if shape.snapshot {
+    if spec.snapshot {
         text += &format!(
             "\n[marks]\nsnapshot = \"{}\"\n",
             node_site.folder().join("marks").display()

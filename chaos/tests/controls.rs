@@ -13,19 +13,19 @@ use std::time::{Duration, Instant};
 
 use authmesh_chaos::history::{EventKind, Recorder, Verdict};
 use authmesh_chaos::runner::{RunningScenario, Scenario};
-use authmesh_chaos::world::{Network, Shape};
+use authmesh_chaos::world::{ClusterSpec, Network};
 use authmesh_tests::redis_cluster::NODES;
 
 const SEED: u64 = 1;
 
 macro_rules! scenario {
-    ($shape:expr, $run:path) => {
+    ($spec:expr, $run:path) => {
         Scenario {
             number: "",
             name: "control",
             fault: "",
             expected: "",
-            shape: $shape,
+            spec: $spec,
             run: |scenario| Box::pin($run(scenario)),
         }
     };
@@ -57,11 +57,11 @@ const LOSS_RULES: &[&str] = &["revoked", "disagreement", "regression", "stale-re
 async fn split(scenario: &mut RunningScenario) {
     let fault = scenario.begin_fault("a partition separates two nodes from the other two");
     scenario.world.namespaces().partition(&[0, 1], &[2, 3]);
-    scenario.load.revocations(40);
+    scenario.load.set_revocation_rate(40);
     scenario.wait(Duration::from_secs(1)).await;
     // Long enough that the nodes no longer repeat their last statements, and short enough that they do not declare each
     // other dead.
-    scenario.load.revocations(0);
+    scenario.load.set_revocation_rate(0);
     scenario.wait(Duration::from_millis(2_500)).await;
     let lost = scenario.world.namespaces().affected_packets(0, 2);
     scenario.world.namespaces().heal();
@@ -71,19 +71,19 @@ async fn split(scenario: &mut RunningScenario) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_anti_entropy_a_partition_loses_revocations() {
-    let shape = || Shape {
+    let spec = || ClusterSpec {
         embedded: 4,
-        without: "anti-entropy",
+        disabled_defences: "anti-entropy",
         redis: false,
         network: Network::Kernel,
-        ..Shape::default()
+        ..ClusterSpec::default()
     };
-    assert_finds(scenario!(shape, split), LOSS_RULES).await;
+    assert_finds(scenario!(spec, split), LOSS_RULES).await;
 }
 
 async fn failover(scenario: &mut RunningScenario) {
     // Let all revocations finish first: the frozen heads must not be older than the log, or nodes would notice.
-    scenario.load.revocations(0);
+    scenario.load.set_revocation_rate(0);
     scenario.wait(Duration::from_secs(3)).await;
     let redis = scenario.world.redis();
     let fault = scenario.begin_fault("a primary is killed");
@@ -104,29 +104,29 @@ async fn failover(scenario: &mut RunningScenario) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_subscribing_again_a_node_misses_revocations() {
-    let shape = || Shape {
+    let spec = || ClusterSpec {
         nodes: 2,
         embedded: 1,
-        without: "subscribing-again,comparing-heads",
+        disabled_defences: "subscribing-again,comparing-heads",
         gossip: false,
-        ..Shape::default()
+        ..ClusterSpec::default()
     };
-    assert_finds(scenario!(shape, failover), LOSS_RULES).await;
+    assert_finds(scenario!(spec, failover), LOSS_RULES).await;
 }
 
 async fn wipe(scenario: &mut RunningScenario) {
-    let doomed = scenario.load.tokens().issue_reserved();
-    scenario.load.revocations(20);
+    let doomed = scenario.load.tokens().issue_outside_load();
+    scenario.load.set_revocation_rate(20);
     scenario.wait(Duration::from_secs(2)).await;
-    scenario.load.revocations(0);
+    scenario.load.set_revocation_rate(0);
     scenario.wait(Duration::from_secs(4)).await;
     let fault = scenario.begin_fault("Redis is killed and restarts without data, then all nodes restart");
     (0..NODES).for_each(|n| scenario.world.redis().kill(n));
     scenario.world.redis().revive().await;
     scenario.world.until_healthy().await;
     scenario.wait(Duration::from_secs(4)).await;
-    (0..scenario.world.shape.nodes).for_each(|node| scenario.world.kill(node));
-    for node in 0..scenario.world.shape.nodes {
+    (0..scenario.world.spec.nodes).for_each(|node| scenario.world.kill(node));
+    for node in 0..scenario.world.spec.nodes {
         scenario.world.restart_unready(node).await;
     }
     scenario.world.until_healthy().await;
@@ -138,18 +138,18 @@ async fn wipe(scenario: &mut RunningScenario) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_committing_again_an_emptied_redis_forgets() {
-    let shape = || Shape {
+    let spec = || ClusterSpec {
         nodes: 2,
         embedded: 2,
-        without: "committing-again",
+        disabled_defences: "committing-again",
         gossip: false,
-        ..Shape::default()
+        ..ClusterSpec::default()
     };
-    assert_finds(scenario!(shape, wipe), LOSS_RULES).await;
+    assert_finds(scenario!(spec, wipe), LOSS_RULES).await;
 }
 
 async fn change_without_invalidation(scenario: &mut RunningScenario) {
-    scenario.load.changes(0);
+    scenario.load.set_change_rate(0);
     // Every node now has the record in its cache.
     scenario.load.sweep(&scenario.world.fleet.running()).await;
     let fault = scenario.begin_fault("the database changes without any invalidation");
@@ -166,11 +166,11 @@ async fn change_without_invalidation(scenario: &mut RunningScenario) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_invalidation_a_changed_record_stays_stale() {
-    let shape = || Shape {
+    let spec = || ClusterSpec {
         nodes: 2,
         embedded: 2,
         redis: false,
-        ..Shape::default()
+        ..ClusterSpec::default()
     };
-    assert_finds(scenario!(shape, change_without_invalidation), &["stale-record"]).await;
+    assert_finds(scenario!(spec, change_without_invalidation), &["stale-record"]).await;
 }

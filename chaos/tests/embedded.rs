@@ -1,7 +1,7 @@
 //! The load and the checker rely on equal responses from the server and from the service that embeds the SDK.
 
 use authmesh_chaos::history::Recorder;
-use authmesh_chaos::world::{Shape, World};
+use authmesh_chaos::world::{ClusterSpec, World};
 use authmesh_tests::client::{Answer, Method};
 use serde_json::{Value, json};
 
@@ -17,13 +17,13 @@ fn relevant(answer: &Answer) -> (u16, Value, bool) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn embedded_service_answers_like_the_server() {
-    let shape = Shape {
+    let spec = ClusterSpec {
         nodes: 2,
         embedded: 1,
         redis: false,
-        ..Shape::default()
+        ..ClusterSpec::default()
     };
-    let world = World::start(shape, &Recorder::default(), 1).await.unwrap();
+    let world = World::start(spec, &Recorder::default(), 1).await.unwrap();
     let (idp, server, service) = (&world.idps[0], world.fleet.node(0), world.fleet.node(1));
     let revoked = idp.token("mallory");
     for (node, order) in [

@@ -4,17 +4,17 @@ use authmesh_chaos::checker::Violation;
 use authmesh_chaos::history::Recorder;
 use authmesh_chaos::report::{Report, Row};
 use authmesh_chaos::runner::{MAX_ATTEMPTS, Outcome, RunningScenario, Scenario, Status, run_until_staged};
-use authmesh_chaos::world::Shape;
+use authmesh_chaos::world::ClusterSpec;
 
 const WITHOUT_PROOF: Scenario = Scenario {
     number: "0",
     name: "without-proof",
     fault: "",
     expected: "",
-    shape: || Shape {
+    spec: || ClusterSpec {
         nodes: 2,
         embedded: 1,
-        ..Shape::default()
+        ..ClusterSpec::default()
     },
     run: |scenario| {
         Box::pin(async move {

@@ -47,7 +47,7 @@ const MAX_SWEEP_REQUESTS: usize = 8_000;
 const SWEEP_CONCURRENCY: usize = 8;
 
 #[derive(Clone, Debug)]
-pub struct Caller {
+pub struct NodeClient {
     node: usize,
     http: Client,
     auth_address: SocketAddr,
@@ -55,12 +55,12 @@ pub struct Caller {
     recorder: Recorder,
 }
 
-impl Caller {
-    pub async fn verify(&self, token: TokenId, text: &str, sensitive: bool) -> Verdict {
+impl NodeClient {
+    pub async fn verify(&self, token: TokenId, encoded: &str, sensitive: bool) -> Verdict {
         // The nodes are configured with `/refund` as a sensitive route.
         let path = if sensitive { "/refund" } else { "/orders" };
         let began = Instant::now();
-        let answer = self.forward_auth(path, text).await;
+        let answer = self.forward_auth(path, encoded).await;
         let verdict = answer.map_or(Verdict::Unknown, |answer| parse_verdict(&answer));
         let event = EventKind::Verify {
             token,
@@ -157,7 +157,7 @@ fn parse_verdict(answer: &Answer) -> Verdict {
 
 #[derive(Debug)]
 struct LoadState {
-    callers: Vec<Caller>,
+    clients: Vec<NodeClient>,
     tokens: Tokens,
     recorder: Recorder,
     /// The pause between verifications at one node.
@@ -181,7 +181,7 @@ pub struct Load {
 impl Load {
     /// Prepares clients and tokens without sending requests yet.
     pub async fn new(world: &World, recorder: &Recorder) -> Self {
-        let caller = |node| Caller {
+        let client = |node| NodeClient {
             node,
             http: http(),
             auth_address: world.fleet.node(node).address(),
@@ -192,15 +192,15 @@ impl Load {
         while tokens.valid_count() < MIN_VALID_TOKENS {
             tokens.add_user().await;
         }
-        tokens.add_bad_tokens();
+        tokens.add_invalid_tokens();
         let shared = LoadState {
-            callers: (0..world.fleet.count()).map(caller).collect(),
+            clients: (0..world.fleet.count()).map(client).collect(),
             tokens,
             recorder: recorder.clone(),
             verify_pause_micros: AtomicU64::new(25_000),
             revoke_pause_micros: AtomicU64::new(250_000),
             change_pause_micros: AtomicU64::new(500_000),
-            caching_nodes: world.shape.embedded_nodes(),
+            caching_nodes: world.spec.embedded_nodes(),
             running: watch::Sender::new(true),
         };
         Self {
@@ -210,21 +210,21 @@ impl Load {
     }
 
     /// Sets the verifications per second at each node. Default: 40.
-    pub fn verifications(&self, per_second: u64) -> &Self {
+    pub fn set_verification_rate(&self, per_second: u64) -> &Self {
         let pause = 1_000_000 / per_second.max(1);
         self.shared.verify_pause_micros.store(pause, Ordering::Relaxed);
         self
     }
 
     /// Sets the revocations per second in the cluster. Default: 4. 0 stops them.
-    pub fn revocations(&self, per_second: u64) -> &Self {
+    pub fn set_revocation_rate(&self, per_second: u64) -> &Self {
         let pause = 1_000_000_u64.checked_div(per_second).unwrap_or(0);
         self.shared.revoke_pause_micros.store(pause, Ordering::Relaxed);
         self
     }
 
     /// Sets the changes of records per second in the cluster. Default: 2. 0 stops them.
-    pub fn changes(&self, per_second: u64) -> &Self {
+    pub fn set_change_rate(&self, per_second: u64) -> &Self {
         let pause = 1_000_000_u64.checked_div(per_second).unwrap_or(0);
         self.shared.change_pause_micros.store(pause, Ordering::Relaxed);
         self
@@ -232,7 +232,7 @@ impl Load {
 
     /// Starts all tasks. Each gets its own [`Rng`], derived from the seed and a task number.
     pub fn start(&mut self, seed: u64) {
-        for node in 0..self.shared.callers.len() {
+        for node in 0..self.shared.clients.len() {
             let rng = Rng::new(seed, &[1, node as u64]);
             self.tasks.spawn(verify_loop(Arc::clone(&self.shared), node, rng));
             self.tasks.spawn(health_check_loop(Arc::clone(&self.shared), node));
@@ -268,10 +268,10 @@ impl Load {
             let (shared, tokens, nodes) = (Arc::clone(&self.shared), Arc::clone(&tokens), nodes.to_vec());
             sweepers.spawn(async move {
                 for (number, token) in tokens.iter().enumerate().skip(sweeper).step_by(SWEEP_CONCURRENCY) {
-                    let text = shared.tokens.text(*token);
+                    let encoded = shared.tokens.encoded(*token);
                     let chosen = number / SWEEP_CONCURRENCY % nodes.len();
                     for node in if uses_one_node { &nodes[chosen..=chosen] } else { &nodes } {
-                        shared.callers[*node].verify(*token, &text, false).await;
+                        shared.clients[*node].verify(*token, &encoded, false).await;
                     }
                 }
             });
@@ -289,7 +289,7 @@ impl Load {
     /// Sends a revocation that [`Tokens::user_to_revoke`] has prepared to a node, and records it in the history.
     pub async fn revoke(&self, node: usize, scope: Scope, body: &Value) -> Receipt {
         let began = Instant::now();
-        let receipt = self.shared.callers[node].revoke(body).await;
+        let receipt = self.shared.clients[node].revoke(body).await;
         let event = EventKind::Revoke { scope, receipt };
         self.shared.recorder.since(began, Some(node), event);
         receipt
@@ -323,7 +323,7 @@ impl Load {
         }
         let bodies: Vec<&Value> = users.iter().map(|(_, _, body)| body).collect();
         let began = Instant::now();
-        let receipts = self.shared.callers[node].revoke_all(REQUEST_TIMEOUT, &bodies).await;
+        let receipts = self.shared.clients[node].revoke_all(REQUEST_TIMEOUT, &bodies).await;
         let end = Instant::now();
         for ((_, scope, _), receipt) in users.iter().zip(&receipts) {
             let (scope, receipt) = (*scope, *receipt);
@@ -335,12 +335,12 @@ impl Load {
 
     /// Verifies a token at a node, on an ordinary route.
     pub async fn verify_at(&self, node: usize, token: TokenId) -> Verdict {
-        let text = self.shared.tokens.text(token);
-        self.shared.callers[node].verify(token, &text, false).await
+        let encoded = self.shared.tokens.encoded(token);
+        self.shared.clients[node].verify(token, &encoded, false).await
     }
 
-    pub fn caller(&self, node: usize) -> &Caller {
-        &self.shared.callers[node]
+    pub fn client(&self, node: usize) -> &NodeClient {
+        &self.shared.clients[node]
     }
 
     pub fn tokens(&self) -> &Tokens {
@@ -354,11 +354,11 @@ async fn verify_loop(shared: Arc<LoadState>, node: usize, mut rng: Rng) {
     let mut in_flight = JoinSet::new();
     while *running.borrow_and_update() {
         if let Ok(permit) = Arc::clone(&limit).try_acquire_owned() {
-            let token = shared.tokens.any(&mut rng);
-            let (sensitive, text) = (rng.sample() < SENSITIVE_SHARE, shared.tokens.text(token));
-            let caller = shared.callers[node].clone();
+            let token = shared.tokens.pick_for_load(&mut rng);
+            let (sensitive, encoded) = (rng.sample() < SENSITIVE_SHARE, shared.tokens.encoded(token));
+            let client = shared.clients[node].clone();
             in_flight.spawn(async move {
-                caller.verify(token, &text, sensitive).await;
+                client.verify(token, &encoded, sensitive).await;
                 drop(permit);
             });
         }
@@ -373,7 +373,7 @@ async fn health_check_loop(shared: Arc<LoadState>, node: usize) {
     let mut running = shared.running.subscribe();
     while *running.borrow_and_update() {
         let began = Instant::now();
-        let health = shared.callers[node].admin("/v1/health").await;
+        let health = shared.clients[node].admin("/v1/health").await;
         let coherent = health.and_then(|health| health["coherent"].as_bool());
         let event = EventKind::HealthCheck { coherent };
         shared.recorder.since(began, Some(node), event);
@@ -388,7 +388,7 @@ async fn revoke_loop(shared: Arc<LoadState>, mut rng: Rng) {
     while *running.borrow_and_update() {
         let pause = shared.revoke_pause_micros.load(Ordering::Relaxed);
         if pause > 0 {
-            let (shared, node) = (Arc::clone(&shared), rng.below(shared.callers.len()));
+            let (shared, node) = (Arc::clone(&shared), rng.below(shared.clients.len()));
             let mut rng = Rng::new(rng.next_u64(), &[]);
             in_flight.spawn(async move {
                 revoke_one(&shared, node, &mut rng).await;
@@ -406,24 +406,29 @@ async fn revoke_one(shared: &Arc<LoadState>, node: usize, rng: &mut Rng) -> (Tok
     while shared.tokens.valid_count() < MIN_VALID_TOKENS {
         shared.tokens.add_user().await;
     }
-    let text = shared.tokens.text(token);
+    let encoded = shared.tokens.encoded(token);
     let began = Instant::now();
-    for node in 0..shared.callers.len() {
+    for node in 0..shared.clients.len() {
         // The task ends by itself, so nothing awaits it.
-        tokio::spawn(poll_until_revoked(Arc::clone(shared), node, token, Arc::clone(&text)));
+        tokio::spawn(poll_until_revoked(
+            Arc::clone(shared),
+            node,
+            token,
+            Arc::clone(&encoded),
+        ));
     }
-    let receipt = shared.callers[node].revoke(&body).await;
+    let receipt = shared.clients[node].revoke(&body).await;
     let event = EventKind::Revoke { scope, receipt };
     shared.recorder.since(began, Some(node), event);
     (token, receipt)
 }
 
 /// Verifies a token at a node until it is rejected as revoked, with growing pauses.
-async fn poll_until_revoked(shared: Arc<LoadState>, node: usize, token: TokenId, text: Arc<str>) {
+async fn poll_until_revoked(shared: Arc<LoadState>, node: usize, token: TokenId, encoded: Arc<str>) {
     let mut running = shared.running.subscribe();
     let (began, mut pause) = (Instant::now(), FIRST_POLL_PAUSE);
     while *running.borrow_and_update() && began.elapsed() < POLL_TIMEOUT {
-        if shared.callers[node].verify(token, &text, false).await == Verdict::Revoked {
+        if shared.clients[node].verify(token, &encoded, false).await == Verdict::Revoked {
             return;
         }
         wait(&mut running, pause).await;

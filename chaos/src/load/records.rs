@@ -8,13 +8,13 @@ use authmesh_tests::client::try_send;
 use authmesh_tests::rng::Rng;
 use tokio::task::JoinSet;
 
-use super::{Caller, IDLE_PAUSE_MICROS, LoadState, VERIFY_TIMEOUT, wait};
+use super::{IDLE_PAUSE_MICROS, LoadState, NodeClient, VERIFY_TIMEOUT, wait};
 use crate::database::RECORDS;
 use crate::history::{EventKind, RecordId};
 
 const READ_INTERVAL: Duration = Duration::from_millis(50);
 
-impl Caller {
+impl NodeClient {
     /// Reads a record through the node's cache and logs the version in the history.
     pub async fn read(&self, record: RecordId) -> Option<u64> {
         let began = Instant::now();
@@ -48,7 +48,7 @@ impl Caller {
 pub(super) async fn read_loop(shared: Arc<LoadState>, node: usize, mut rng: Rng) {
     let mut running = shared.running.subscribe();
     while *running.borrow_and_update() {
-        shared.callers[node].read(rng.below(RECORDS)).await;
+        shared.clients[node].read(rng.below(RECORDS)).await;
         wait(&mut running, READ_INTERVAL).await;
     }
 }
@@ -61,9 +61,9 @@ pub(super) async fn change_loop(shared: Arc<LoadState>, mut rng: Rng) {
         // A pause of 0 turns the changes off. The loop then only polls for a new value.
         let pause = shared.change_pause_micros.load(Ordering::Relaxed);
         if pause > 0 {
-            let caller = rng.choose(&shared.callers[shared.caching_nodes.clone()]).clone();
+            let client = rng.choose(&shared.clients[shared.caching_nodes.clone()]).clone();
             let record = rng.below(RECORDS);
-            in_flight.spawn(async move { caller.change(record).await });
+            in_flight.spawn(async move { client.change(record).await });
         }
         while in_flight.try_join_next().is_some() {}
         let pause = if pause > 0 { pause } else { IDLE_PAUSE_MICROS };
@@ -76,7 +76,7 @@ pub(super) async fn change_loop(shared: Arc<LoadState>, mut rng: Rng) {
 pub(super) async fn sweep(shared: &LoadState, nodes: &[usize]) {
     for node in nodes.iter().filter(|node| shared.caching_nodes.contains(node)) {
         for record in 0..RECORDS {
-            shared.callers[*node].read(record).await;
+            shared.clients[*node].read(record).await;
         }
     }
 }

@@ -47,7 +47,7 @@ impl Add for StormCounts {
 impl Load {
     /// Sends revocations at this total rate for `time`, spread evenly over all nodes, and waits for the last response.
     pub async fn storm(&self, per_second: u32, time: Duration) -> StormCounts {
-        let nodes = self.shared.callers.len();
+        let nodes = self.shared.clients.len();
         let gap = Duration::from_secs((BATCH_SIZE * nodes) as u64) / per_second;
         let mut senders = JoinSet::new();
         for node in 0..nodes {
@@ -93,7 +93,7 @@ async fn send_batch(shared: &LoadState, node: usize, batch_index: usize) -> Stor
             .map(|n| json!({"issuer": issuer, "subject": format!("other-{node}-{batch_index}-{n}")})),
     );
     let began = Instant::now();
-    let receipts = shared.callers[node]
+    let receipts = shared.clients[node]
         .revoke_all(RESPONSE_TIMEOUT, &bodies.iter().collect::<Vec<_>>())
         .await;
     let end = Instant::now();

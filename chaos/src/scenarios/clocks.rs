@@ -12,10 +12,10 @@ use serde_json::json;
 use tokio::task::JoinSet;
 
 use super::scenario;
-use crate::load::Caller;
+use crate::load::NodeClient;
 use crate::runner::{RunningScenario, Scenario};
 use crate::shift::Shift;
-use crate::world::Shape;
+use crate::world::ClusterSpec;
 
 const SKEW_SECS: i64 = 300;
 /// The tolerance for a token's `nbf` and `exp`.
@@ -28,17 +28,17 @@ const WATCH_DURATION: Duration = Duration::from_secs(9);
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn scenarios() -> Vec<Scenario> {
-    let shape = || Shape {
+    let spec = || ClusterSpec {
         embedded: 3,
         leeway: LEEWAY_SECS,
-        ..Shape::default()
+        ..ClusterSpec::default()
     };
     vec![scenario!(
         "28",
         "clocks",
         "clocks are 5 min ahead, 5 min behind, or jump",
         "the nodes use the time of Redis and the issuer",
-        shape,
+        spec,
         clocks
     )]
 }
@@ -56,12 +56,12 @@ async fn clocks(scenario: &mut RunningScenario) {
         let mut proof = Vec::new();
         let mut watchers = JoinSet::new();
         // Node 0 keeps the correct time. The other nodes get each shift in turn.
-        for (index, node) in (1..scenario.world.shape.nodes).enumerate() {
+        for (index, node) in (1..scenario.world.spec.nodes).enumerate() {
             let shift = shifts[(index + round) % shifts.len()];
-            let node_time = scenario.load.caller(node).set_clock(shift).await;
+            let node_time = scenario.load.client(node).set_clock(shift).await;
             proof.extend(node_time.map(|node_time| format!("node {node}: {shift} s, it shows {node_time}")));
             let tokens = timed_tokens(scenario);
-            watchers.spawn(check_lifetimes(scenario.load.caller(node).clone(), tokens));
+            watchers.spawn(check_lifetimes(scenario.load.client(node).clone(), tokens));
         }
         counts = watchers.join_all().await.into_iter().fold(counts, ResponseCounts::add);
         let are_all_set = proof.len() == shifts.len();
@@ -96,14 +96,14 @@ async fn clocks(scenario: &mut RunningScenario) {
 /// Issues 20 tokens and revokes them at once, through these nodes in turn. Returns how many of them the node with the
 /// correct clock still accepts.
 async fn revoke_fresh_tokens(scenario: &RunningScenario, nodes: &[usize]) -> u32 {
-    let (idp, reference_node, mut accepted_tokens) = (&scenario.world.idps[0], scenario.load.caller(0), Vec::new());
+    let (idp, reference_node, mut accepted_tokens) = (&scenario.world.idps[0], scenario.load.client(0), Vec::new());
     for number in 0..20 {
         let (node, name) = (nodes[number % nodes.len()], format!("fresh-{}-{number}", nodes[0]));
         let token = idp.token(&name);
         // Puts the token into the reference node's cache.
         reference_node.status(&token).await;
         let body = json!({"issuer": idp.issuer(), "subject": name});
-        scenario.load.caller(node).revoke(&body).await;
+        scenario.load.client(node).revoke(&body).await;
         accepted_tokens.push(token);
     }
     let revoked_at = Instant::now();
@@ -164,7 +164,7 @@ impl ResponseCounts {
 }
 
 /// Verifies tokens at a node repeatedly, and checks each response against the real time.
-async fn check_lifetimes(node: Caller, tokens: Vec<TimedToken>) -> ResponseCounts {
+async fn check_lifetimes(node: NodeClient, tokens: Vec<TimedToken>) -> ResponseCounts {
     let (began, mut counts) = (Instant::now(), ResponseCounts::default());
     while began.elapsed() < WATCH_DURATION {
         for token in &tokens {

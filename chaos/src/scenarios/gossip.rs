@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use super::scenario;
 use crate::runner::{LEASE, RunningScenario, Scenario, proof_if};
-use crate::world::{Network, Shape};
+use crate::world::{ClusterSpec, Network};
 
 pub(super) fn scenarios() -> Vec<Scenario> {
-    let in_namespaces = || Shape::on(Network::Kernel);
+    let in_namespaces = || ClusterSpec::with_network(Network::Kernel);
     vec![
         scenario!(
             "14",
@@ -45,7 +45,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 }
 
 pub(super) fn node_pairs(scenario: &RunningScenario) -> Vec<(usize, usize)> {
-    let nodes = scenario.world.shape.nodes;
+    let nodes = scenario.world.spec.nodes;
     let pairs_from = |from| (0..nodes).filter(move |to| *to != from).map(move |to| (from, to));
     (0..nodes).flat_map(pairs_from).collect()
 }
@@ -77,7 +77,7 @@ async fn lose_packets(scenario: &mut RunningScenario) {
 async fn partition(scenario: &mut RunningScenario) {
     let fault = scenario.begin_fault("Redis refuses connections, and a partition splits the nodes into halves");
     scenario.world.refuse_redis();
-    let nodes: Vec<usize> = (0..scenario.world.shape.nodes).collect();
+    let nodes: Vec<usize> = (0..scenario.world.spec.nodes).collect();
     let (left, right) = nodes.split_at(nodes.len() / 2);
     scenario.world.namespaces().partition(left, right);
     scenario.wait(Duration::from_secs(30)).await;
@@ -109,7 +109,7 @@ async fn cut_one_direction(scenario: &mut RunningScenario) {
 }
 
 async fn isolate_node(scenario: &mut RunningScenario) {
-    let node = scenario.world.shape.nodes - 1;
+    let node = scenario.world.spec.nodes - 1;
     let fault = scenario.begin_fault("one node is cut off");
     let began = Instant::now();
     for space in (0..scenario.world.namespaces().count()).filter(|space| *space != node) {

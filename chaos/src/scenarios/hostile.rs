@@ -10,14 +10,14 @@ use tokio::net::UdpSocket;
 
 use super::scenario;
 use crate::runner::{RunningScenario, Scenario, proof_if};
-use crate::world::{Network, Shape};
+use crate::world::{ClusterSpec, Network};
 
 const ATTACK_SCRIPT: &str = include_str!("attack.lua");
 /// Longer than nodes take to notice a changed key ring file.
 const KEY_RING_RELOAD_WAIT: Duration = Duration::from_secs(6);
 
 pub(super) fn scenarios() -> Vec<Scenario> {
-    let through_proxy = || Shape::on(Network::Proxy);
+    let through_proxy = || ClusterSpec::with_network(Network::Proxy);
     vec![
         scenario!(
             "21",
@@ -32,7 +32,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "redis-attacked",
             "an attacker forges, replays and deletes in Redis",
             "only cache misses and alarms",
-            Shape::default,
+            ClusterSpec::default,
             tamper_with_redis
         ),
     ]
@@ -130,9 +130,9 @@ fn key_ids(file: &str) -> Vec<String> {
 
 async fn tamper_with_redis(scenario: &mut RunningScenario) {
     // Fills the logs and tables with 20 revocations per second, and then returns to the default rate.
-    scenario.load.revocations(20);
+    scenario.load.set_revocation_rate(20);
     scenario.wait(Duration::from_secs(3)).await;
-    scenario.load.revocations(4);
+    scenario.load.set_revocation_rate(4);
     for attack in ["replay", "forge", "withhold"] {
         let fault = scenario.begin_fault(attack);
         let mut changed = 0;

@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use super::scenario;
 use crate::history::{TokenId, Verdict};
 use crate::runner::{RunningScenario, Scenario, proof_if};
-use crate::world::{Network, Shape};
+use crate::world::{ClusterSpec, Network};
 
 /// Keys are trusted for 20 s and fetched every 5 s.
 const SHORT_TRUST_SETTINGS: &str = "[issuers.keys]\nmax_trust_age = \"20s\"\nsoft_lifetime = \"5s\"\nlifetime_floor = \"1s\"\n\
@@ -18,17 +18,17 @@ const BOGUS_TOKENS: usize = 100_000;
 
 pub(super) fn scenarios() -> Vec<Scenario> {
     // `embedded: 0` runs only servers, because the test service that embeds the SDK does not support these settings.
-    let short_trust = || Shape {
-        issuer: SHORT_TRUST_SETTINGS.to_owned(),
+    let short_trust = || ClusterSpec {
+        issuer_settings: SHORT_TRUST_SETTINGS.to_owned(),
         embedded: 0,
-        ..Shape::default()
+        ..ClusterSpec::default()
     };
-    let large_cluster = || Shape {
+    let large_cluster = || ClusterSpec {
         nodes: 16,
         issuers: 1,
-        ..Shape::default()
+        ..ClusterSpec::default()
     };
-    let with_address_per_node = || Shape::on(Network::Kernel);
+    let with_address_per_node = || ClusterSpec::with_network(Network::Kernel);
     vec![
         scenario!(
             "22",
@@ -43,7 +43,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "idp-down-cold-start",
             "nodes start while the provider is down",
             "keys come from L2 or a peer, else 503",
-            Shape::default,
+            ClusterSpec::default,
             cold_start
         ),
         scenario!(
@@ -59,7 +59,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "bogus-kids",
             "100,000 unknown key IDs during a rotation",
             "few fetches, and the rotation is noticed",
-            Shape::default,
+            ClusterSpec::default,
             bogus_kids
         ),
         scenario!(
@@ -75,7 +75,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "idp-answers-garbage",
             "the provider sends invalid key sets",
             "the last good keys remain in use",
-            Shape::default,
+            ClusterSpec::default,
             garbage
         ),
     ]
@@ -95,7 +95,7 @@ async fn is_accepted_everywhere(scenario: &RunningScenario, token: TokenId) -> b
 }
 
 async fn provider_fails(scenario: &mut RunningScenario) {
-    let valid_token = scenario.load.tokens().issue_reserved();
+    let valid_token = scenario.load.tokens().issue_outside_load();
     let errors_before = scenario.findings().errors;
     let idp = Arc::clone(&scenario.world.idps[0]);
     let began = Instant::now();
@@ -143,8 +143,8 @@ async fn provider_fails(scenario: &mut RunningScenario) {
 }
 
 async fn cold_start(scenario: &mut RunningScenario) {
-    let valid_token = scenario.load.tokens().issue_reserved();
-    let nodes = scenario.world.shape.nodes;
+    let valid_token = scenario.load.tokens().issue_outside_load();
+    let nodes = scenario.world.spec.nodes;
     scenario.excuse_errors();
     for idp in &scenario.world.idps {
         idp.down().await;
@@ -186,18 +186,21 @@ async fn cold_start(scenario: &mut RunningScenario) {
 }
 
 async fn rotation(scenario: &mut RunningScenario) {
-    scenario.load.verifications(5).revocations(0);
+    scenario.load.set_verification_rate(5).set_revocation_rate(0);
     scenario.wait(Duration::from_secs(3)).await;
     let idp = Arc::clone(&scenario.world.idps[0]);
     let fetches_before = idp.jwks_requests();
     let fault = scenario.begin_fault("the provider signs with a new key");
     idp.rotate(true);
-    let token = scenario.load.tokens().issue_reserved();
+    let token = scenario.load.tokens().issue_outside_load();
     let (began, mut requests, is_sensitive) = (Instant::now(), JoinSet::new(), false);
-    for node in 0..scenario.world.shape.nodes {
+    for node in 0..scenario.world.spec.nodes {
         for _ in 0..8 {
-            let (caller, text) = (scenario.load.caller(node).clone(), scenario.load.tokens().text(token));
-            requests.spawn(async move { caller.verify(token, &text, is_sensitive).await });
+            let (client, encoded) = (
+                scenario.load.client(node).clone(),
+                scenario.load.tokens().encoded(token),
+            );
+            requests.spawn(async move { client.verify(token, &encoded, is_sensitive).await });
         }
     }
     let verdicts = requests.join_all().await;
@@ -213,18 +216,18 @@ async fn rotation(scenario: &mut RunningScenario) {
 }
 
 async fn bogus_kids(scenario: &mut RunningScenario) {
-    scenario.load.revocations(1).verifications(20);
+    scenario.load.set_revocation_rate(1).set_verification_rate(20);
     let idp = Arc::clone(&scenario.world.idps[0]);
-    let (fetches_before, nodes, began) = (idp.jwks_requests(), scenario.world.shape.nodes, Instant::now());
+    let (fetches_before, nodes, began) = (idp.jwks_requests(), scenario.world.spec.nodes, Instant::now());
     let fault = scenario.begin_fault("tokens with unknown key IDs");
     let mut flood = JoinSet::new();
     for worker in 0..16 {
-        let (idp, caller) = (Arc::clone(&idp), scenario.load.caller(worker % nodes).clone());
+        let (idp, client) = (Arc::clone(&idp), scenario.load.client(worker % nodes).clone());
         flood.spawn(async move {
             let (mut sent, mut accepted) = (0_u64, 0_u64);
             for number in (worker..BOGUS_TOKENS).step_by(16) {
                 let token = idp.token_of_unknown_kid(&format!("bogus-{number}"));
-                accepted += u64::from(caller.status(&token).await == 200);
+                accepted += u64::from(client.status(&token).await == 200);
                 sent += 1;
                 if began.elapsed() > Duration::from_secs(60) {
                     break;
@@ -235,7 +238,7 @@ async fn bogus_kids(scenario: &mut RunningScenario) {
     }
     scenario.wait(Duration::from_secs(5)).await;
     idp.rotate(true);
-    let token = scenario.load.tokens().issue_reserved();
+    let token = scenario.load.tokens().issue_outside_load();
     let rollout = scenario.until("every node accepts the new key", Duration::from_secs(60), async || {
         is_accepted_everywhere(scenario, token).await
     });
@@ -257,23 +260,26 @@ async fn bogus_kids(scenario: &mut RunningScenario) {
 }
 
 async fn fetcher_killed(scenario: &mut RunningScenario) {
-    scenario.load.revocations(0).verifications(10);
+    scenario.load.set_revocation_rate(0).set_verification_rate(10);
     scenario.wait(Duration::from_secs(2)).await;
     let idp = Arc::clone(&scenario.world.idps[0]);
     let fetches_before = idp.jwks_requests();
     idp.behave(MockBehavior::Held);
     idp.rotate(true);
-    let token = scenario.load.tokens().issue_reserved();
+    let token = scenario.load.tokens().issue_outside_load();
     let (mut requests, is_sensitive) = (JoinSet::new(), false);
-    for node in 0..scenario.world.shape.nodes {
-        let (caller, text) = (scenario.load.caller(node).clone(), scenario.load.tokens().text(token));
-        requests.spawn(async move { (node, caller.verify(token, &text, is_sensitive).await, Instant::now()) });
+    for node in 0..scenario.world.spec.nodes {
+        let (client, encoded) = (
+            scenario.load.client(node).clone(),
+            scenario.load.tokens().encoded(token),
+        );
+        requests.spawn(async move { (node, client.verify(token, &encoded, is_sensitive).await, Instant::now()) });
     }
     idp.wait_for_jwks_requests(fetches_before + 1, Duration::from_secs(20))
         .await;
     // Each node has its own network namespace, so the source address of the last request identifies it.
     let fetcher_ip = idp.asked().last().map(|request| request.by);
-    let victim = (0..scenario.world.shape.nodes)
+    let victim = (0..scenario.world.spec.nodes)
         .find(|node| Some(scenario.world.namespaces().address(*node).into()) == fetcher_ip);
     let victim = victim.expect("one of the nodes asked");
     let fault = scenario.begin_fault("the node that fetches keys for all is killed");
@@ -302,7 +308,7 @@ async fn fetcher_killed(scenario: &mut RunningScenario) {
 }
 
 async fn garbage(scenario: &mut RunningScenario) {
-    let valid_token = scenario.load.tokens().issue_reserved();
+    let valid_token = scenario.load.tokens().issue_outside_load();
     let idp = Arc::clone(&scenario.world.idps[0]);
     for (name, mock_behavior) in [
         ("an empty set", MockBehavior::Instead("{\"keys\":[]}")),
@@ -327,7 +333,7 @@ async fn garbage(scenario: &mut RunningScenario) {
     }
     let fault = scenario.begin_fault("a node starts while the provider reports another issuer name");
     idp.set_discovery_issuer(Some("https://elsewhere.test"));
-    let (node, calls_before) = (scenario.world.shape.nodes - 1, idp.discoveries());
+    let (node, calls_before) = (scenario.world.spec.nodes - 1, idp.discoveries());
     scenario.world.kill(node);
     scenario.world.restart(node).await;
     force_refresh(scenario, node, async || idp.discoveries() > calls_before).await;
@@ -343,7 +349,7 @@ async fn garbage(scenario: &mut RunningScenario) {
 /// Asks a node to refresh its JWKS until the provider gets a request. After a failure, the node backs off first.
 async fn force_refresh(scenario: &RunningScenario, node: usize, mut was_called: impl AsyncFnMut() -> bool) {
     let wait = scenario.until("the provider gets a request", Duration::from_secs(60), async || {
-        scenario.load.caller(node).post("/v1/keys/refresh").await;
+        scenario.load.client(node).post("/v1/keys/refresh").await;
         was_called().await
     });
     wait.await;

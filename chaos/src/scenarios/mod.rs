@@ -27,15 +27,15 @@ mod redis;
 use crate::runner::Scenario;
 
 /// Declares a scenario: its number in the report, its name, the fault, the expected behaviour, a function that returns
-/// its [`Shape`](crate::world::Shape), and the function that runs it.
+/// its [`ClusterSpec`](crate::world::ClusterSpec), and the function that runs it.
 macro_rules! scenario {
-    ($number:literal, $name:literal, $fault:literal, $expected:literal, $shape:expr, $run:path) => {
+    ($number:literal, $name:literal, $fault:literal, $expected:literal, $spec:expr, $run:path) => {
         $crate::runner::Scenario {
             number: $number,
             name: $name,
             fault: $fault,
             expected: $expected,
-            shape: $shape,
+            spec: $spec,
             run: |scenario| Box::pin($run(scenario)),
         }
     };

@@ -8,7 +8,7 @@ use authmesh_tests::redis_cluster::NODES as REDIS_NODES;
 
 use super::scenario;
 use crate::runner::{RunningScenario, Scenario, proof_if};
-use crate::world::Shape;
+use crate::world::ClusterSpec;
 
 pub(super) fn scenarios() -> Vec<Scenario> {
     vec![
@@ -17,7 +17,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "starved",
             "a node gets hardly any CPU time for 10 s",
             "no node is declared dead",
-            Shape::default,
+            ClusterSpec::default,
             starve_node
         ),
         scenario!(
@@ -25,10 +25,9 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "rolling-restart",
             "every node is replaced in turn",
             "no errors and no load spikes",
-            || Shape {
-                // The servers start with the previous release, if it is available.
-                previous: true,
-                ..Shape::default()
+            || ClusterSpec {
+                starts_on_previous_release: true,
+                ..ClusterSpec::default()
             },
             rolling_restart
         ),
@@ -37,14 +36,14 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "address-reused",
             "a new node takes the address of a dead one",
             "the dead node disappears",
-            Shape::default,
+            ClusterSpec::default,
             reuse_address
         ),
     ]
 }
 
 async fn starve_node(scenario: &mut RunningScenario) {
-    let victim = scenario.world.shape.nodes - 1;
+    let victim = scenario.world.spec.nodes - 1;
     let fault = scenario.begin_fault("a node repeatedly runs for 10 ms and stops for 190 ms");
     let (began, mut freezes, mut declared_dead) = (Instant::now(), 0, 0);
     while began.elapsed() < Duration::from_secs(10) {
@@ -68,9 +67,9 @@ async fn rolling_restart(scenario: &mut RunningScenario) {
     scenario.wait(Duration::from_secs(5)).await;
     let base_rate = per_second(redis_reads(scenario).await - reads_before, began);
     let (began, reads_before) = (Instant::now(), redis_reads(scenario).await);
-    let (calls_before, nodes) = (scenario.idp_calls(), scenario.world.shape.nodes);
+    let (calls_before, nodes) = (scenario.idp_calls(), scenario.world.spec.nodes);
     // The first nodes are servers, and the others are services that embed the SDK.
-    let server_count = scenario.world.shape.embedded_nodes().start;
+    let server_count = scenario.world.spec.embedded_nodes().start;
     let fault = scenario.begin_fault("each node shuts down and is replaced");
     for node in 0..nodes {
         if node < server_count {
@@ -128,7 +127,7 @@ async fn replace(scenario: &mut RunningScenario, node: usize) {
 }
 
 async fn reuse_address(scenario: &mut RunningScenario) {
-    let victim = scenario.world.shape.nodes - 1;
+    let victim = scenario.world.spec.nodes - 1;
     let fault = scenario.begin_fault("a node is killed, and another starts at its address at once");
     let old_id = scenario.incarnation(victim).await;
     scenario.world.kill(victim);
@@ -136,7 +135,7 @@ async fn reuse_address(scenario: &mut RunningScenario) {
     let restarted_at = Instant::now();
     scenario.world.until_healthy().await;
     let new_id = scenario.incarnation(victim).await;
-    let nodes = scenario.world.shape.nodes;
+    let nodes = scenario.world.spec.nodes;
     let goal = "every node knows the new one and not the old one";
     let wait = scenario.until(goal, Duration::from_secs(60), async || {
         for node in 0..nodes {

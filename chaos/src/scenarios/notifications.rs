@@ -13,26 +13,26 @@ use crate::load::StormCounts;
 use crate::relay::Relay;
 use crate::runner::{RunningScenario, Scenario, proof_if};
 use crate::shift::TICK;
-use crate::world::{Network, Shape};
+use crate::world::{ClusterSpec, Network};
 
 /// The longest `why` or `by` of a revocation that authmesh accepts.
 const MAX_NOTE_BYTES: usize = 256;
 
 pub(super) fn scenarios() -> Vec<Scenario> {
-    let redis_only = || Shape {
+    let redis_only = || ClusterSpec {
         network: Network::Kernel,
         gossip: false,
-        ..Shape::default()
+        ..ClusterSpec::default()
     };
-    let through_proxy = || Shape::on(Network::Proxy);
-    let gossip_only = || Shape {
+    let through_proxy = || ClusterSpec::with_network(Network::Proxy);
+    let gossip_only = || ClusterSpec {
         redis: false,
-        ..Shape::default()
+        ..ClusterSpec::default()
     };
     // The service that embeds the SDK is a debug build and would distort the measurement.
-    let servers_only = || Shape {
+    let servers_only = || ClusterSpec {
         embedded: 0,
-        ..Shape::default()
+        ..ClusterSpec::default()
     };
     vec![
         scenario!(
@@ -84,7 +84,7 @@ async fn drop_notifications(scenario: &mut RunningScenario) {
     for n in 0..REDIS_NODES {
         let redis = scenario.world.redis().address(n);
         let relay = Relay::start(host, redis).await;
-        for node in 0..scenario.world.shape.nodes {
+        for node in 0..scenario.world.spec.nodes {
             scenario.world.namespaces().redirect(node, redis, relay.address);
         }
         relays.push(relay);
@@ -129,7 +129,7 @@ async fn revoke_twice(scenario: &RunningScenario) -> Vec<(Links, Vec<Vec<u8>>)> 
     scenario.wait(TICK).await;
     scenario.load.verify_at(0, new_token).await;
     scenario.load.revoke(0, scope, &body).await;
-    for node in 0..scenario.world.shape.nodes {
+    for node in 0..scenario.world.spec.nodes {
         let goal = format!("node {node} refuses the user's new token");
         scenario
             .until(&goal, Duration::from_secs(20), async || {
@@ -193,7 +193,7 @@ async fn subscriptions(redis: &RedisCluster) -> usize {
 }
 
 async fn slow_subscriber(scenario: &mut RunningScenario) {
-    let (victim, redis) = (scenario.world.shape.nodes - 1, scenario.world.redis());
+    let (victim, redis) = (scenario.world.spec.nodes - 1, scenario.world.redis());
     // Smallest possible kernel buffers, so that unread messages pile up in Redis.
     let spaces = scenario.world.namespaces();
     for space in 0..spaces.count() {
@@ -254,7 +254,7 @@ async fn large_statements(scenario: &mut RunningScenario) {
                 continue;
             }
             accepted += size;
-            for node in 0..scenario.world.shape.nodes {
+            for node in 0..scenario.world.spec.nodes {
                 let token = *scenario.rng.choose(&tokens);
                 let goal = format!("node {node} knows one of {size} statements with notes of {length} bytes");
                 scenario
@@ -275,7 +275,7 @@ async fn large_statements(scenario: &mut RunningScenario) {
 }
 
 async fn storm(scenario: &mut RunningScenario) {
-    scenario.load.verifications(10).revocations(1);
+    scenario.load.set_verification_rate(10).set_revocation_rate(1);
     let fault = scenario.begin_fault("10,000 statements per second in total");
     let (began, time) = (Instant::now(), Duration::from_secs(10));
     let storm = scenario.load.storm(10_000, time).await;

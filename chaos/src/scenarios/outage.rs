@@ -5,17 +5,17 @@ use std::time::{Duration, Instant};
 use super::scenario;
 use crate::history::Verdict;
 use crate::runner::{RunningScenario, Scenario, proof_if};
-use crate::world::{Network, Shape};
+use crate::world::{ClusterSpec, Network};
 
 /// A starting node that cannot load the revocations rejects all requests for at least this long.
 const MIN_STARTUP_WAIT: Duration = Duration::from_secs(9);
 
 pub(super) fn scenarios() -> Vec<Scenario> {
-    let in_namespaces = || Shape::on(Network::Kernel);
-    let with_snapshots = || Shape {
+    let in_namespaces = || ClusterSpec::with_network(Network::Kernel);
+    let with_snapshots = || ClusterSpec {
         network: Network::Kernel,
         snapshot: true,
-        ..Shape::default()
+        ..ClusterSpec::default()
     };
     vec![
         scenario!(
@@ -66,7 +66,10 @@ async fn redis_down(scenario: &mut RunningScenario) {
 }
 
 async fn member_dead(scenario: &mut RunningScenario) {
-    let (victim, valid_token) = (scenario.world.shape.nodes - 1, scenario.load.tokens().issue_reserved());
+    let (victim, valid_token) = (
+        scenario.world.spec.nodes - 1,
+        scenario.load.tokens().issue_outside_load(),
+    );
     scenario.load.verify_at(0, valid_token).await;
     let fault = scenario.begin_fault("Redis refuses connections, and a node is killed");
     scenario.world.refuse_redis();
@@ -74,9 +77,14 @@ async fn member_dead(scenario: &mut RunningScenario) {
     let goal = "the other nodes are blind";
     let wait = scenario.until(goal, Duration::from_secs(20), async || {
         // A blind node returns 503 on a sensitive route.
-        let text = scenario.load.tokens().text(valid_token);
+        let encoded = scenario.load.tokens().encoded(valid_token);
         let is_sensitive = true;
-        scenario.load.caller(0).verify(valid_token, &text, is_sensitive).await == Verdict::Unavailable
+        scenario
+            .load
+            .client(0)
+            .verify(valid_token, &encoded, is_sensitive)
+            .await
+            == Verdict::Unavailable
     });
     let time_to_blind = wait.await;
     let verdict = scenario.load.verify_at(0, valid_token).await;
@@ -102,10 +110,10 @@ async fn member_dead(scenario: &mut RunningScenario) {
 }
 
 async fn all_restarted(scenario: &mut RunningScenario) {
-    let nodes = scenario.world.shape.nodes;
+    let nodes = scenario.world.spec.nodes;
     scenario.wait(Duration::from_secs(3)).await;
     // Revocations of the last second may not be on disk yet, so stop revoking first.
-    scenario.load.revocations(0);
+    scenario.load.set_revocation_rate(0);
     scenario.wait(Duration::from_secs(2)).await;
     let fault = scenario.begin_fault("Redis refuses connections, and all nodes are killed and restarted");
     // 503s and missing responses are expected while all nodes are down.

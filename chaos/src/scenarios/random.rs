@@ -7,21 +7,21 @@ use authmesh_tests::redis_cluster::NODES as REDIS_NODES;
 
 use super::scenario;
 use crate::runner::{LEASE, MAX_BLIND_TIME, RunningScenario, Scenario};
-use crate::world::{Network, Shape};
+use crate::world::{ClusterSpec, Network};
 
 pub(super) fn scenarios() -> Vec<Scenario> {
-    let shape = || Shape {
+    let spec = || ClusterSpec {
         network: Network::Kernel,
         snapshot: true,
         real_issuer: true,
-        ..Shape::default()
+        ..ClusterSpec::default()
     };
     vec![scenario!(
         "32",
         "random",
         "random combinations of all faults",
         "all invariants",
-        shape,
+        spec,
         random
     )]
 }
@@ -107,7 +107,7 @@ async fn random(scenario: &mut RunningScenario) {
 
 /// Injects a fault and describes it.
 async fn inject(scenario: &mut RunningScenario, kind: FaultKind) -> String {
-    let nodes = scenario.world.shape.nodes;
+    let nodes = scenario.world.spec.nodes;
     let (node, peer_offset) = (scenario.rng.below(nodes), scenario.rng.below(nodes));
     let redis_node = scenario.rng.below(REDIS_NODES);
     let world = &mut scenario.world;

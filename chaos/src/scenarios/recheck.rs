@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::scenario;
 use crate::runner::{RunningScenario, Scenario, proof_if};
-use crate::world::Shape;
+use crate::world::ClusterSpec;
 
 /// How long the result of a recheck is valid.
 const RECHECK_LIFETIME: Duration = Duration::from_secs(4);
@@ -16,20 +16,20 @@ const ROUNDING: Duration = Duration::from_secs(1);
 
 pub(super) fn scenarios() -> Vec<Scenario> {
     // All nodes are servers (`embedded: 0`), because the test service that embeds the SDK does not support rechecks.
-    let shape = || Shape {
-        issuer: format!(
+    let spec = || ClusterSpec {
+        issuer_settings: format!(
             "recheck = \"userinfo\"\n[issuers.upstream]\nlifetime = \"{}s\"\nbackoff_ceiling = \"2s\"",
             RECHECK_LIFETIME.as_secs()
         ),
         embedded: 0,
-        ..Shape::default()
+        ..ClusterSpec::default()
     };
     vec![scenario!(
         "34",
         "user-disabled",
         "a user is disabled, then the provider stops and a node restarts",
         "only that user is rejected, also in the outage",
-        shape,
+        spec,
         user_disabled
     )]
 }
@@ -38,7 +38,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 async fn statuses(scenario: &RunningScenario, token: &str) -> Vec<u16> {
     let mut statuses = Vec::new();
     for node in scenario.world.fleet.running() {
-        statuses.push(scenario.load.caller(node).status(token).await);
+        statuses.push(scenario.load.client(node).status(token).await);
     }
     statuses
 }

@@ -6,22 +6,22 @@ use authmesh_tests::redis_cluster::{NODES, RedisCluster};
 
 use super::scenario;
 use crate::runner::{RunningScenario, Scenario, proof_if};
-use crate::world::{Network, Shape};
+use crate::world::{ClusterSpec, Network};
 
 /// On an idle machine, a failover takes at most 2.6 s.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn scenarios() -> Vec<Scenario> {
-    let in_namespaces = || Shape::on(Network::Kernel);
+    let in_namespaces = || ClusterSpec::with_network(Network::Kernel);
     vec![
         scenario!(
             "1",
             "control",
             "no fault",
             "revocations reach all nodes quickly",
-            || Shape {
+            || ClusterSpec {
                 real_issuer: true,
-                ..Shape::default()
+                ..ClusterSpec::default()
             },
             control
         ),
@@ -30,7 +30,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "primary-killed",
             "a primary is killed",
             "requests succeed, and nodes subscribe again",
-            Shape::default,
+            ClusterSpec::default,
             kill_primary
         ),
         scenario!(
@@ -38,7 +38,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "graceful-failover",
             "replicas are promoted",
             "nothing is lost",
-            Shape::default,
+            ClusterSpec::default,
             promote_replicas
         ),
         scenario!(
@@ -46,7 +46,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "slot-migration",
             "slots move under traffic",
             "nothing is lost",
-            Shape::default,
+            ClusterSpec::default,
             move_slots
         ),
         scenario!(
@@ -54,7 +54,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "primary-stopped",
             "a primary is frozen for 6 s",
             "nodes notice",
-            Shape::default,
+            ClusterSpec::default,
             freeze_primary
         ),
         scenario!(
@@ -70,7 +70,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "redis-wiped",
             "all of Redis restarts empty",
             "nodes restore all revocations",
-            Shape::default,
+            ClusterSpec::default,
             wipe_redis
         ),
         scenario!(
@@ -94,11 +94,11 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "value-connections-cut",
             "connections for cached values are cut while 16 nodes read and write",
             "no node is blind, and L2 is used again",
-            || Shape {
+            || ClusterSpec {
                 nodes: 16,
                 embedded: 16,
                 issuers: 1,
-                ..Shape::default()
+                ..ClusterSpec::default()
             },
             cut_l2_connections
         ),
@@ -234,11 +234,11 @@ async fn black_hole_primary(scenario: &mut RunningScenario) {
     let began = Instant::now();
     let primary = scenario.world.redis().primary_of(0).await;
     let redis_namespace = scenario.world.redis_namespace(primary);
-    for node in 0..scenario.world.shape.nodes {
+    for node in 0..scenario.world.spec.nodes {
         scenario.world.namespaces().cut(node, redis_namespace);
     }
     scenario.wait(Duration::from_secs(10)).await;
-    let lost: u64 = (0..scenario.world.shape.nodes)
+    let lost: u64 = (0..scenario.world.spec.nodes)
         .map(|node| scenario.world.namespaces().affected_packets(node, redis_namespace))
         .sum();
     let fault_latency = scenario.latency(began, 0.99);
@@ -253,9 +253,9 @@ async fn black_hole_primary(scenario: &mut RunningScenario) {
 }
 
 async fn wipe_redis(scenario: &mut RunningScenario) {
-    scenario.load.revocations(20);
+    scenario.load.set_revocation_rate(20);
     scenario.wait(Duration::from_secs(3)).await;
-    scenario.load.revocations(2);
+    scenario.load.set_revocation_rate(2);
     let fault = scenario.begin_fault("all six Redis nodes are killed and restart without data");
     let redis = scenario.world.redis();
     for n in 0..NODES {
@@ -297,10 +297,10 @@ async fn check_restored(scenario: &mut RunningScenario) {
     });
     scenario.time("until Redis had every revocation", began.elapsed(), None);
     let fault = scenario.begin_fault("all nodes are killed and restart with the data in Redis");
-    for node in 0..scenario.world.shape.nodes {
+    for node in 0..scenario.world.spec.nodes {
         scenario.world.kill(node);
     }
-    for node in 0..scenario.world.shape.nodes {
+    for node in 0..scenario.world.spec.nodes {
         scenario.world.restart_unready(node).await;
     }
     scenario.world.until_healthy().await;
@@ -310,7 +310,7 @@ async fn check_restored(scenario: &mut RunningScenario) {
 }
 
 async fn lost_writes(scenario: &mut RunningScenario) {
-    scenario.load.revocations(1).verifications(10);
+    scenario.load.set_revocation_rate(1).set_verification_rate(10);
     let redis = scenario.world.redis();
     let primary = redis.primary_of(0).await;
     let replica = redis.replica_of(primary).await;
@@ -375,7 +375,7 @@ async fn isolate_primary(scenario: &mut RunningScenario) {
 }
 
 async fn cut_l2_connections(scenario: &mut RunningScenario) {
-    scenario.load.verifications(10).changes(16);
+    scenario.load.set_verification_rate(10).set_change_rate(16);
     let fault = scenario.begin_fault("connections of the cluster client are cut one after the other");
     let (began, mut cuts, mut rng) = (Instant::now(), 0, scenario.rng.clone());
     let redis = scenario.world.redis();
