@@ -172,15 +172,15 @@ fn summary(label: &str, outcome: &Outcome, duration: Duration) -> String {
     } else {
         ""
     };
-    let verdict = match outcome.status() {
-        Status::Held => "held",
-        Status::Broke => "BROKE",
+    let result = match outcome.status() {
+        Status::Passed => "held",
+        Status::Violated => "BROKE",
         Status::NotStaged => return format!("{clear_line}{label}  NOT STAGED: {}\n", outcome.not_staged),
         Status::Skipped => return format!("{clear_line}{label}  skipped: {}\n", outcome.skipped),
     };
     let findings = &outcome.findings;
     let mut text = format!(
-        "{clear_line}{label}  {verdict} in {} s: {} answers, {} revocations, {} changed records, healthy again after {} ms\n",
+        "{clear_line}{label}  {result} in {} s: {} answers, {} revocations, {} changed records, healthy again after {} ms\n",
         duration.as_secs(),
         findings.verifications,
         findings.revocations,
@@ -188,17 +188,20 @@ fn summary(label: &str, outcome: &Outcome, duration: Duration) -> String {
         outcome.healed_in,
     );
     for fault in &outcome.faults {
-        text += &format!("      fault   {}: {}\n", fault.fault, fault.proof);
+        text += &format!("      fault   {}: {}\n", fault.fault, fault.evidence);
     }
-    for figure in &outcome.figures {
-        let limit = figure
-            .limit
-            .map(|limit| format!(" (at most {limit}{})", if figure.met() { "" } else { ": missed" }));
+    for measurement in &outcome.measurements {
+        let limit = measurement.limit.map(|limit| {
+            format!(
+                " (at most {limit}{})",
+                if measurement.is_within_limit() { "" } else { ": missed" }
+            )
+        });
         text += &format!(
             "      figure  {}: {} {}{}\n",
-            figure.name,
-            figure.value,
-            figure.unit,
+            measurement.name,
+            measurement.value,
+            measurement.unit,
             limit.unwrap_or_default()
         );
     }

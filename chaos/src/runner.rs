@@ -46,14 +46,15 @@ pub struct Scenario {
 pub type ScenarioFuture<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Figure {
+pub struct Measurement {
     pub name: String,
     pub value: f64,
     pub unit: String,
     /// The largest value that meets the goal, if there is one.
     pub limit: Option<f64>,
     /// Whether the limit is guaranteed. Otherwise it is a performance goal, which a busy machine may miss.
-    pub promise: bool,
+    #[serde(rename = "promise")]
+    pub is_guaranteed: bool,
 }
 
 // Names of the measurements that every scenario reports.
@@ -61,13 +62,13 @@ const UNANSWERED: &str = "requests on ordinary routes without a verdict";
 const MEMORY: &str = "memory growth of a node";
 const FILES: &str = "additional open files of a node";
 
-impl Figure {
+impl Measurement {
     /// Whether every scenario reports this measurement.
     pub fn is_common(&self) -> bool {
         [UNANSWERED, MEMORY, FILES].contains(&self.name.as_str())
     }
 
-    pub fn met(&self) -> bool {
+    pub fn is_within_limit(&self) -> bool {
         self.limit.is_none_or(|limit| self.value <= limit)
     }
 }
@@ -83,10 +84,11 @@ pub struct Member {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FaultProof {
+pub struct FaultEvidence {
     pub fault: String,
     /// Empty if the fault did not happen.
-    pub proof: String,
+    #[serde(rename = "proof")]
+    pub evidence: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -98,8 +100,9 @@ pub struct Outcome {
     pub not_staged: String,
     /// Violations that the checker or the scenario itself found, and statistics.
     pub findings: Findings,
-    pub faults: Vec<FaultProof>,
-    pub figures: Vec<Figure>,
+    pub faults: Vec<FaultEvidence>,
+    #[serde(rename = "figures")]
+    pub measurements: Vec<Measurement>,
     /// JWKS and discovery requests that reached the identity providers.
     pub idp_calls: u64,
     /// Milliseconds from the end of the last fault until the cluster was healthy.
@@ -116,13 +119,13 @@ impl Outcome {
     /// What the outcome proves. A violation counts even if the intended fault did not happen.
     pub fn status(&self) -> Status {
         if !self.passed() {
-            Status::Broke
+            Status::Violated
         } else if !self.skipped.is_empty() {
             Status::Skipped
         } else if !self.not_staged.is_empty() {
             Status::NotStaged
         } else {
-            Status::Held
+            Status::Passed
         }
     }
 }
@@ -131,9 +134,9 @@ impl Outcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
     /// The fault happened, and no rule was violated.
-    Held,
+    Passed,
     /// A rule was violated.
-    Broke,
+    Violated,
     /// No rule was violated, but the fault did not happen.
     NotStaged,
     /// The machine cannot run the scenario.
@@ -167,8 +170,8 @@ pub struct RunningScenario {
     outcome: Outcome,
     /// The limits that the checker enforces.
     bounds: Bounds,
-    /// Set by [`RunningScenario::excuse_errors`].
-    errors_excused: bool,
+    /// Set by [`RunningScenario::tolerate_errors`].
+    tolerates_errors: bool,
     /// Resources of each process before the first fault.
     initial_resources: Vec<Resources>,
 }
@@ -180,9 +183,9 @@ struct Resources {
     files: u64,
 }
 
-/// Returns `proof` if the fault happened, else an empty string.
-pub fn proof_if(happened: bool, proof: String) -> String {
-    if happened { proof } else { String::new() }
+/// Returns `evidence` if the fault happened, else an empty string.
+pub fn evidence_if(happened: bool, evidence: String) -> String {
+    if happened { evidence } else { String::new() }
 }
 
 /// A fault in progress.
@@ -238,7 +241,7 @@ impl RunningScenario {
             bounds: Bounds {
                 blindness: MAX_BLIND_TIME,
             },
-            errors_excused: false,
+            tolerates_errors: false,
             initial_resources: Vec::new(),
         };
         scenario.wait(WARM_UP).await;
@@ -267,27 +270,27 @@ impl RunningScenario {
 
     /// Records that a fault is over, with evidence that it happened. With empty evidence, the scenario is not staged:
     /// without a fault, it tests nothing.
-    pub fn end_fault(&mut self, fault: Fault, proof: impl Into<String>) {
-        let (name, proof) = (fault.name, proof.into());
-        if proof.is_empty() {
-            self.not_staged(format!("{name}: the fault did not happen"));
+    pub fn end_fault(&mut self, fault: Fault, evidence: impl Into<String>) {
+        let (name, evidence) = (fault.name, evidence.into());
+        if evidence.is_empty() {
+            self.set_not_staged(format!("{name}: the fault did not happen"));
         }
-        self.outcome.faults.push(FaultProof {
+        self.outcome.faults.push(FaultEvidence {
             fault: name.clone(),
-            proof,
+            evidence,
         });
         self.recorder.since(fault.began, None, EventKind::Fault { name });
     }
 
     /// Records that the intended fault did not happen, for a reason outside of authmesh. Keeps the first reason.
-    pub fn not_staged(&mut self, reason: String) {
+    pub fn set_not_staged(&mut self, reason: String) {
         if self.outcome.not_staged.is_empty() {
             self.outcome.not_staged = reason;
         }
     }
 
     /// Reports a violation that the scenario itself found.
-    pub fn violation(&mut self, rule: &str, what: String) {
+    pub fn report_violation(&mut self, rule: &str, what: String) {
         self.outcome.findings.violations.push(checker::Violation {
             rule: rule.to_owned(),
             what,
@@ -296,46 +299,46 @@ impl RunningScenario {
 
     pub fn check(&mut self, is_ok: bool, rule: &str, describe: impl FnOnce() -> String) {
         if !is_ok {
-            self.violation(rule, describe());
+            self.report_violation(rule, describe());
         }
     }
 
     /// Adds a measurement with an optional performance goal. Missing it is reported but is no violation.
-    pub fn figure(&mut self, name: &str, value: f64, unit: &str, limit: Option<f64>) {
-        self.add_figure(name, value, unit, limit, false);
+    pub fn record_value(&mut self, name: &str, value: f64, unit: &str, limit: Option<f64>) {
+        self.add_measurement(name, value, unit, limit, false);
     }
 
     /// Adds a duration, rounded to 0.1 ms, with an optional performance goal.
-    pub fn time(&mut self, name: &str, value: Duration, limit: Option<Duration>) {
+    pub fn record_duration(&mut self, name: &str, value: Duration, limit: Option<Duration>) {
         let ms = |time: Duration| (time.as_secs_f64() * 10_000.0).round() / 10.0;
-        self.add_figure(name, ms(value), "ms", limit.map(ms), false);
+        self.add_measurement(name, ms(value), "ms", limit.map(ms), false);
     }
 
     /// Adds a count with a limit that is guaranteed, even on a busy machine.
     #[allow(clippy::cast_precision_loss)]
-    pub fn count(&mut self, name: &str, value: u64, limit: u64) {
-        self.add_figure(name, value as f64, "", Some(limit as f64), true);
+    pub fn record_count(&mut self, name: &str, value: u64, limit: u64) {
+        self.add_measurement(name, value as f64, "", Some(limit as f64), true);
     }
 
-    fn add_figure(&mut self, name: &str, value: f64, unit: &str, limit: Option<f64>, is_guaranteed: bool) {
+    fn add_measurement(&mut self, name: &str, value: f64, unit: &str, limit: Option<f64>, is_guaranteed: bool) {
         let (name, unit) = (name.to_owned(), unit.to_owned());
-        let figure = Figure {
+        let measurement = Measurement {
             name,
             value,
             unit,
             limit,
-            promise: is_guaranteed,
+            is_guaranteed,
         };
-        if is_guaranteed && !figure.met() {
-            let (name, limit) = (&figure.name, limit.unwrap_or_default());
-            self.violation("figure", format!("{name}: {value}, but at most {limit} is promised"));
+        if is_guaranteed && !measurement.is_within_limit() {
+            let (name, limit) = (&measurement.name, limit.unwrap_or_default());
+            self.report_violation("figure", format!("{name}: {value}, but at most {limit} is promised"));
         }
-        self.outcome.figures.push(figure);
+        self.outcome.measurements.push(measurement);
     }
 
     /// Tolerates 503s and missing responses on non-sensitive routes, for faults that make verification impossible.
-    pub fn excuse_errors(&mut self) {
-        self.errors_excused = true;
+    pub fn tolerate_errors(&mut self) {
+        self.tolerates_errors = true;
     }
 
     /// Waits for a condition and returns how long it took. After `deadline`, panics with the description `goal`.
@@ -430,7 +433,7 @@ impl RunningScenario {
     }
 
     /// How often a text occurs in the logs of all nodes.
-    pub fn logged(&mut self, text: &str) -> usize {
+    pub fn count_in_logs(&mut self, text: &str) -> usize {
         let nodes = 0..self.world.fleet.count();
         nodes
             .map(|node| self.world.fleet.node_mut(node).process().log().matches(text).count())
@@ -520,8 +523,8 @@ impl RunningScenario {
             .map(|(before, now)| now.files.saturating_sub(before.files))
             .max();
         if let (Some(memory), Some(files)) = (memory, files) {
-            self.figure(MEMORY, memory as f64, "MiB", Some(64.0));
-            self.figure(FILES, files as f64, "", Some(64.0));
+            self.record_value(MEMORY, memory as f64, "MiB", Some(64.0));
+            self.record_value(FILES, files as f64, "", Some(64.0));
         }
     }
 
@@ -544,7 +547,7 @@ impl RunningScenario {
     fn conclude(mut self, result: Result<(), String>) -> Outcome {
         let is_complete = result.is_ok();
         if let Err(message) = result {
-            self.violation("ended", message);
+            self.report_violation("ended", message);
         }
         let history = self.recorder.events();
         let mut findings = checker::check(&history, &self.bounds);
@@ -552,11 +555,11 @@ impl RunningScenario {
         self.outcome.findings = findings;
         // Requests that got 503 or no response.
         let errors = self.outcome.findings.errors as u64;
-        if self.errors_excused || !is_complete {
+        if self.tolerates_errors || !is_complete {
             #[allow(clippy::cast_precision_loss)]
-            self.figure(UNANSWERED, errors as f64, "", None);
+            self.record_value(UNANSWERED, errors as f64, "", None);
         } else {
-            self.count(UNANSWERED, errors, 0);
+            self.record_count(UNANSWERED, errors, 0);
         }
         if is_complete {
             self.report_growth();
@@ -565,7 +568,7 @@ impl RunningScenario {
         self.outcome.history = history;
         if !self.outcome.passed() {
             let logs = self.world.fleet.write_logs();
-            self.violation("logs", format!("the nodes' logs are in {}", logs.display()));
+            self.report_violation("logs", format!("the nodes' logs are in {}", logs.display()));
         }
         self.outcome
     }

@@ -66,7 +66,7 @@ async fn split(scenario: &mut RunningScenario) {
     let lost = scenario.world.namespaces().affected_packets(0, 2);
     scenario.world.namespaces().heal();
     scenario.end_fault(fault, format!("{lost} packets were lost"));
-    scenario.excuse_errors();
+    scenario.tolerate_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -99,7 +99,7 @@ async fn failover(scenario: &mut RunningScenario) {
     scenario.world.until_healthy().await;
     // Revoke at the node that still gets notifications, because a node knows its own revocations anyway.
     scenario.load.revoke_many(0, 100, Duration::from_secs(2)).await;
-    scenario.excuse_errors();
+    scenario.tolerate_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -133,7 +133,7 @@ async fn wipe(scenario: &mut RunningScenario) {
     let verdict = scenario.load.verify_at(0, doomed).await;
     scenario.end_fault(fault, format!("a good token got the verdict {verdict:?}"));
     assert_eq!(verdict, Verdict::Accepted);
-    scenario.excuse_errors();
+    scenario.tolerate_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,4 +1,4 @@
-//! Short scenarios (about 20 s each) that run with the other tests. They ignore performance goals, because promises
+//! Short scenarios (about 20 s each) that run with the other tests. They ignore performance goals, because guarantees
 //! must hold even on a busy machine.
 
 use authmesh_chaos::history::Recorder;

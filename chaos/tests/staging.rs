@@ -1,4 +1,4 @@
-//! A scenario whose fault did not happen is repeated, and counts neither as held nor as a violation.
+//! A scenario whose fault did not happen is repeated, and counts neither as passed nor as a violation.
 
 use authmesh_chaos::checker::Violation;
 use authmesh_chaos::history::Recorder;
@@ -6,7 +6,7 @@ use authmesh_chaos::report::{Report, Row};
 use authmesh_chaos::runner::{MAX_ATTEMPTS, Outcome, RunningScenario, Scenario, Status, run_until_staged};
 use authmesh_chaos::world::ClusterSpec;
 
-const WITHOUT_PROOF: Scenario = Scenario {
+const WITHOUT_EVIDENCE: Scenario = Scenario {
     number: "0",
     name: "without-proof",
     fault: "",
@@ -42,10 +42,10 @@ fn not_staged_with_violation() -> Outcome {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fault_without_proof_is_reported_as_not_staged() {
-    let outcome = RunningScenario::run(&WITHOUT_PROOF, 1, 0.0, Recorder::default()).await;
+    let outcome = RunningScenario::run(&WITHOUT_EVIDENCE, 1, 0.0, Recorder::default()).await;
     assert_eq!(outcome.status(), Status::NotStaged, "{:?}", outcome.findings.violations);
     let mut report = Report::default();
-    report.rows.push(Row::new(&WITHOUT_PROOF, 0, outcome));
+    report.rows.push(Row::new(&WITHOUT_EVIDENCE, 0, outcome));
     assert_eq!(report.totals(), "0 of 1 held, 1 not staged");
     assert_eq!(report.exit_code(), 3);
     let folder = tempfile::tempdir().unwrap();
@@ -55,7 +55,7 @@ async fn a_fault_without_proof_is_reported_as_not_staged() {
 
     report
         .rows
-        .push(Row::new(&WITHOUT_PROOF, 0, not_staged_with_violation()));
+        .push(Row::new(&WITHOUT_EVIDENCE, 0, not_staged_with_violation()));
     assert_eq!(report.totals(), "0 of 2 held, 1 broke, 1 not staged");
     assert_eq!(report.exit_code(), 1);
 }
@@ -63,9 +63,13 @@ async fn a_fault_without_proof_is_reported_as_not_staged() {
 #[test]
 fn only_runs_that_prove_nothing_are_repeated() {
     for (outcomes, attempts, status) in [
-        (vec![Outcome::default(), not_staged()], 1, Status::Held),
-        (vec![not_staged(), Outcome::default(), not_staged()], 2, Status::Held),
-        (vec![not_staged_with_violation(), Outcome::default()], 1, Status::Broke),
+        (vec![Outcome::default(), not_staged()], 1, Status::Passed),
+        (vec![not_staged(), Outcome::default(), not_staged()], 2, Status::Passed),
+        (
+            vec![not_staged_with_violation(), Outcome::default()],
+            1,
+            Status::Violated,
+        ),
         (vec![not_staged(); MAX_ATTEMPTS + 1], MAX_ATTEMPTS, Status::NotStaged),
     ] {
         let mut made = 0;

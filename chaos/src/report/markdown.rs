@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::{Report, Row, format_duration};
-use crate::runner::{Figure, Status};
+use crate::runner::{Measurement, Status};
 
 pub(super) fn page(report: &Report) -> String {
     let mut page = format!(
@@ -17,11 +17,11 @@ pub(super) fn page(report: &Report) -> String {
             "| {} | {} | {} | {} | {} | {} | {} |",
             row.number,
             escape_cell(&row.fault),
-            proofs(row),
+            evidence(row),
             result(row),
             row.outcome.findings.errors,
             revocations(row),
-            figures(row)
+            measurements(row)
         );
     }
     page
@@ -30,10 +30,10 @@ pub(super) fn page(report: &Report) -> String {
 fn result(row: &Row) -> String {
     let outcome = &row.outcome;
     match outcome.status() {
-        Status::Held => "held".to_owned(),
+        Status::Passed => "held".to_owned(),
         Status::Skipped => format!("skipped: {}", escape_cell(&outcome.skipped)),
         Status::NotStaged => format!("**not staged**: {}", escape_cell(&outcome.not_staged)),
-        Status::Broke => {
+        Status::Violated => {
             let violations = outcome.findings.violations.iter();
             let rules: Vec<&str> = violations.map(|violation| violation.rule.as_str()).collect();
             format!("**broke**: {}", rules.join(", "))
@@ -41,14 +41,18 @@ fn result(row: &Row) -> String {
     }
 }
 
-fn proofs(row: &Row) -> String {
+fn evidence(row: &Row) -> String {
     let faults = &row.outcome.faults;
-    let mut proofs: Vec<String> = faults.iter().take(4).map(|fault| escape_cell(&fault.proof)).collect();
-    let omitted = faults.len() - proofs.len();
+    let mut evidence: Vec<String> = faults
+        .iter()
+        .take(4)
+        .map(|fault| escape_cell(&fault.evidence))
+        .collect();
+    let omitted = faults.len() - evidence.len();
     if omitted > 0 {
-        proofs.push(format!("and {omitted} more"));
+        evidence.push(format!("and {omitted} more"));
     }
-    proofs.join("; ")
+    evidence.join("; ")
 }
 
 fn revocations(row: &Row) -> String {
@@ -59,20 +63,33 @@ fn revocations(row: &Row) -> String {
 }
 
 /// Lists the scenario's measurements. Those that every scenario reports are listed only if they exceed their limit.
-fn figures(row: &Row) -> String {
-    let is_shown = |figure: &&Figure| !figure.is_common() || !figure.met();
-    let all: Vec<String> = row.outcome.figures.iter().filter(is_shown).map(figure).collect();
+fn measurements(row: &Row) -> String {
+    let is_shown = |measurement: &&Measurement| !measurement.is_common() || !measurement.is_within_limit();
+    let all: Vec<String> = row
+        .outcome
+        .measurements
+        .iter()
+        .filter(is_shown)
+        .map(format_measurement)
+        .collect();
     all.join("<br>")
 }
 
-fn figure(figure: &Figure) -> String {
-    let limit = figure
-        .limit
-        .map(|limit| format!(" (at most {limit}{})", if figure.met() { "" } else { ": **missed**" }));
-    let value = format!("{} {}", figure.value, figure.unit);
+fn format_measurement(measurement: &Measurement) -> String {
+    let limit = measurement.limit.map(|limit| {
+        format!(
+            " (at most {limit}{})",
+            if measurement.is_within_limit() {
+                ""
+            } else {
+                ": **missed**"
+            }
+        )
+    });
+    let value = format!("{} {}", measurement.value, measurement.unit);
     format!(
         "{}: {}{}",
-        escape_cell(&figure.name),
+        escape_cell(&measurement.name),
         value.trim_end(),
         limit.unwrap_or_default()
     )

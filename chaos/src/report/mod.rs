@@ -26,8 +26,10 @@ pub struct Row {
     pub name: String,
     /// A description of the fault that it injects.
     pub fault: String,
-    pub holds: String,
-    pub took: u64,
+    #[serde(rename = "holds")]
+    pub expected: String,
+    #[serde(rename = "took")]
+    pub duration_millis: u64,
     pub outcome: Outcome,
 }
 
@@ -40,13 +42,13 @@ fn format_duration(seconds: f64) -> String {
 }
 
 impl Row {
-    pub fn new(scenario: &Scenario, took: u64, outcome: Outcome) -> Self {
+    pub fn new(scenario: &Scenario, duration_millis: u64, outcome: Outcome) -> Self {
         Self {
             number: scenario.number.to_owned(),
             name: scenario.name.to_owned(),
             fault: scenario.fault.to_owned(),
-            holds: scenario.expected.to_owned(),
-            took,
+            expected: scenario.expected.to_owned(),
+            duration_millis,
             outcome,
         }
     }
@@ -67,9 +69,9 @@ impl Report {
 
     /// One line that counts the scenarios by their status.
     pub fn totals(&self) -> String {
-        let mut line = format!("{} of {} held", self.count(Status::Held), self.rows.len());
+        let mut line = format!("{} of {} held", self.count(Status::Passed), self.rows.len());
         for (status, label) in [
-            (Status::Broke, "broke"),
+            (Status::Violated, "broke"),
             (Status::NotStaged, "not staged"),
             (Status::Skipped, "skipped"),
         ] {
@@ -82,7 +84,7 @@ impl Report {
 
     /// 1 if a guarantee was violated, else 3 if a scenario was not staged, else 0.
     pub fn exit_code(&self) -> u8 {
-        match (self.count(Status::Broke), self.count(Status::NotStaged)) {
+        match (self.count(Status::Violated), self.count(Status::NotStaged)) {
             (1.., _) => 1,
             (0, 1..) => 3,
             (0, 0) => 0,

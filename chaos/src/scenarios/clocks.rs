@@ -53,34 +53,41 @@ async fn clocks(scenario: &mut RunningScenario) {
     ];
     for round in 0..shifts.len() {
         let fault = scenario.begin_fault("three clocks are wrong in different ways");
-        let mut proof = Vec::new();
+        let mut evidence = Vec::new();
         let mut watchers = JoinSet::new();
         // Node 0 keeps the correct time. The other nodes get each shift in turn.
         for (index, node) in (1..scenario.world.spec.nodes).enumerate() {
             let shift = shifts[(index + round) % shifts.len()];
             let node_time = scenario.load.client(node).set_clock(shift).await;
-            proof.extend(node_time.map(|node_time| format!("node {node}: {shift} s, it shows {node_time}")));
+            evidence.extend(node_time.map(|node_time| format!("node {node}: {shift} s, it shows {node_time}")));
             let tokens = timed_tokens(scenario);
             watchers.spawn(check_lifetimes(scenario.load.client(node).clone(), tokens));
         }
         counts = watchers.join_all().await.into_iter().fold(counts, ResponseCounts::add);
-        let are_all_set = proof.len() == shifts.len();
-        scenario.end_fault(fault, if are_all_set { proof.join("; ") } else { String::new() });
+        let are_all_set = evidence.len() == shifts.len();
+        scenario.end_fault(
+            fault,
+            if are_all_set {
+                evidence.join("; ")
+            } else {
+                String::new()
+            },
+        );
     }
     // In the last round, node 2 is ahead, and nodes 1 and 3 are behind or jump.
     let name = "tokens still accepted after a revocation right after their issue";
     for (nodes, clock_kind) in [([0, 2], "are right or ahead"), ([1, 3], "are behind or jump")] {
         let accepted = revoke_fresh_tokens(scenario, &nodes).await;
-        scenario.count(&format!("{name}, with clocks that {clock_kind}"), accepted.into(), 0);
+        scenario.record_count(&format!("{name}, with clocks that {clock_kind}"), accepted.into(), 0);
     }
     // The clocks stay wrong until the end, and in the final check all nodes must still agree.
     let correct = counts.correct;
-    scenario.count("tokens refused during their lifetime", counts.false_rejects, 0);
-    scenario.count("tokens accepted outside their lifetime", counts.false_accepts, 0);
+    scenario.record_count("tokens refused during their lifetime", counts.false_rejects, 0);
+    scenario.record_count("tokens accepted outside their lifetime", counts.false_accepts, 0);
     scenario.check(correct > 1_000, "load", || {
         format!("only {correct} answers at the limits of a lifetime")
     });
-    scenario.time(
+    scenario.record_duration(
         "blind during the fault",
         scenario.blind_for(began),
         Some(Duration::ZERO),
@@ -90,7 +97,7 @@ async fn clocks(scenario: &mut RunningScenario) {
         format!("only {} revocations", findings.revocations)
     });
     let p99 = findings.propagation_at(0.99).unwrap_or_default();
-    scenario.time("from the request to the last node, p99", p99, None);
+    scenario.record_duration("from the request to the last node, p99", p99, None);
 }
 
 /// Issues 20 tokens and revokes them at once, through these nodes in turn. Returns how many of them the node with the

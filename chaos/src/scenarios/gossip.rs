@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::scenario;
-use crate::runner::{LEASE, RunningScenario, Scenario, proof_if};
+use crate::runner::{LEASE, RunningScenario, Scenario, evidence_if};
 use crate::world::{ClusterSpec, Network};
 
 pub(super) fn scenarios() -> Vec<Scenario> {
@@ -67,11 +67,11 @@ async fn lose_packets(scenario: &mut RunningScenario) {
     scenario.wait(Duration::from_secs(12)).await;
     let findings = scenario.findings_since(began);
     let (lost, refused) = (lost_packets(scenario), scenario.world.refused_by_redis());
-    let proof = format!("{lost} packets lost, {refused} refused");
-    scenario.end_fault(fault, proof_if(lost > 0 && refused > 0, proof));
+    let evidence = format!("{lost} packets lost, {refused} refused");
+    scenario.end_fault(fault, evidence_if(lost > 0 && refused > 0, evidence));
     let worst = findings.propagation_at(1.0).unwrap_or_default();
     let limit = Duration::from_secs(5);
-    scenario.time("from the request to the last node, worst", worst, Some(limit));
+    scenario.record_duration("from the request to the last node, worst", worst, Some(limit));
 }
 
 async fn partition(scenario: &mut RunningScenario) {
@@ -86,9 +86,9 @@ async fn partition(scenario: &mut RunningScenario) {
     // `heal` has also restored Redis. Cut it off again, so that the nodes must find each other by gossip.
     scenario.world.refuse_redis();
     let recovery_time = scenario.world.until_healthy().await;
-    let proof = format!("{lost} packets lost, {refused} refused");
-    scenario.end_fault(fault, proof_if(lost > 0 && refused > 0, proof));
-    scenario.time("until all were coherent, still without Redis", recovery_time, None);
+    let evidence = format!("{lost} packets lost, {refused} refused");
+    scenario.end_fault(fault, evidence_if(lost > 0 && refused > 0, evidence));
+    scenario.record_duration("until all were coherent, still without Redis", recovery_time, None);
 }
 
 async fn cut_one_direction(scenario: &mut RunningScenario) {
@@ -102,10 +102,10 @@ async fn cut_one_direction(scenario: &mut RunningScenario) {
     let lost = scenario.world.namespaces().affected_packets(0, 1);
     scenario.world.namespaces().heal();
     let recovery_time = scenario.world.until_healthy().await;
-    scenario.end_fault(fault, proof_if(lost > 0, format!("{lost} packets were lost")));
-    scenario.count("times that a node declared a living one dead", declared_dead, 0);
+    scenario.end_fault(fault, evidence_if(lost > 0, format!("{lost} packets were lost")));
+    scenario.record_count("times that a node declared a living one dead", declared_dead, 0);
     let limit = Duration::from_secs(10);
-    scenario.time("until all views agreed", recovery_time, Some(limit));
+    scenario.record_duration("until all views agreed", recovery_time, Some(limit));
 }
 
 async fn isolate_node(scenario: &mut RunningScenario) {
@@ -122,11 +122,14 @@ async fn isolate_node(scenario: &mut RunningScenario) {
     let coherent_for = scenario.coherent_for(node, began).saturating_sub(isolated_at - began);
     scenario.world.namespaces().heal();
     let recovery_time = scenario.world.until_healthy().await;
-    scenario.end_fault(fault, proof_if(lost > 0, format!("{lost} packets to node 0 were lost")));
+    scenario.end_fault(
+        fault,
+        evidence_if(lost > 0, format!("{lost} packets to node 0 were lost")),
+    );
     let limit = LEASE + Duration::from_secs(1);
     scenario.check(coherent_for <= limit, "lease", || {
         format!("it claimed to be coherent {coherent_for:?} after it was cut off")
     });
-    scenario.time("time that it still served sensitive routes", coherent_for, Some(limit));
-    scenario.time("until all were coherent", recovery_time, None);
+    scenario.record_duration("time that it still served sensitive routes", coherent_for, Some(limit));
+    scenario.record_duration("until all were coherent", recovery_time, None);
 }

@@ -9,7 +9,7 @@ use authmesh_tests::tools;
 use tokio::net::UdpSocket;
 
 use super::scenario;
-use crate::runner::{RunningScenario, Scenario, proof_if};
+use crate::runner::{RunningScenario, Scenario, evidence_if};
 use crate::world::{ClusterSpec, Network};
 
 const ATTACK_SCRIPT: &str = include_str!("attack.lua");
@@ -67,7 +67,10 @@ async fn forge_packets(scenario: &mut RunningScenario) {
     for counter in ["unopened", "limited", "malformed", "replayed"] {
         refused += scenario.stats(&format!("/gossip/counts/{counter}")).await;
     }
-    scenario.end_fault(fault, proof_if(refused > 0, format!("{refused} packets were refused")));
+    scenario.end_fault(
+        fault,
+        evidence_if(refused > 0, format!("{refused} packets were refused")),
+    );
 
     let fault = scenario.begin_fault("a node with another key ring tries to join");
     let folder = tempfile::tempdir().expect("a scratch folder");
@@ -146,12 +149,12 @@ async fn tamper_with_redis(scenario: &mut RunningScenario) {
             }
         }
         scenario.wait(Duration::from_secs(4)).await;
-        scenario.end_fault(fault, proof_if(changed > 0, format!("{changed} keys were changed")));
+        scenario.end_fault(fault, evidence_if(changed > 0, format!("{changed} keys were changed")));
     }
     let alarms = scenario.stats("/counts/unopened").await;
     scenario.check(alarms > 0, "alarm", || {
         "no node reported a value that it could not decrypt".to_owned()
     });
     let alarms = f64::from(u32::try_from(alarms).unwrap_or(u32::MAX));
-    scenario.figure("values that nodes could not decrypt", alarms, "", None);
+    scenario.record_value("values that nodes could not decrypt", alarms, "", None);
 }

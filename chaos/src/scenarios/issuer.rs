@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 
 use super::scenario;
 use crate::history::{TokenId, Verdict};
-use crate::runner::{RunningScenario, Scenario, proof_if};
+use crate::runner::{RunningScenario, Scenario, evidence_if};
 use crate::world::{ClusterSpec, Network};
 
 /// Keys are trusted for 20 s and fetched every 5 s.
@@ -112,7 +112,7 @@ async fn provider_fails(scenario: &mut RunningScenario) {
         }
         scenario.wait(Duration::from_millis(500)).await;
         let fetches = idp.jwks_requests() - fetches_before;
-        scenario.end_fault(fault, proof_if(fetches > 0, format!("{fetches} requests")));
+        scenario.end_fault(fault, evidence_if(fetches > 0, format!("{fetches} requests")));
     }
     // The keys were fetched up to 5 s before `began`, so they become too old 15 to 20 s after it.
     let time_until = |second| Duration::from_secs(second).saturating_sub(began.elapsed());
@@ -123,7 +123,7 @@ async fn provider_fails(scenario: &mut RunningScenario) {
         "served",
         || format!("{errors} errors before the keys were too old"),
     );
-    scenario.excuse_errors();
+    scenario.tolerate_errors();
     let fault = scenario.begin_fault("every connection is refused until the keys are too old");
     idp.down().await;
     scenario.wait(time_until(22)).await;
@@ -139,13 +139,13 @@ async fn provider_fails(scenario: &mut RunningScenario) {
         is_accepted_everywhere(scenario, valid_token).await
     });
     let recovery_time = recovery.await;
-    scenario.time("until all nodes accepted tokens again", recovery_time, None);
+    scenario.record_duration("until all nodes accepted tokens again", recovery_time, None);
 }
 
 async fn cold_start(scenario: &mut RunningScenario) {
     let valid_token = scenario.load.tokens().issue_outside_load();
     let nodes = scenario.world.spec.nodes;
-    scenario.excuse_errors();
+    scenario.tolerate_errors();
     for idp in &scenario.world.idps {
         idp.down().await;
     }
@@ -177,8 +177,8 @@ async fn cold_start(scenario: &mut RunningScenario) {
     }
     scenario.world.until_healthy().await;
     let verdicts = verify_everywhere(scenario, valid_token).await;
-    let proof = format!("{deletions} values in L2 were deleted");
-    scenario.end_fault(fault, proof_if(deletions > 0, proof));
+    let evidence = format!("{deletions} values in L2 were deleted");
+    scenario.end_fault(fault, evidence_if(deletions > 0, evidence));
     let all_unavailable = verdicts.iter().all(|verdict| *verdict == Verdict::Unavailable);
     scenario.check(all_unavailable, "unverified", || {
         format!("nodes without keys answered {verdicts:?}")
@@ -211,8 +211,8 @@ async fn rotation(scenario: &mut RunningScenario) {
     scenario.check(accepted == verdicts.len(), "rotation", || {
         format!("only {accepted} of {} were accepted at once", verdicts.len())
     });
-    scenario.count("requests for the key set", idp.jwks_requests() - fetches_before, 1);
-    scenario.time("until the last of 128 requests was answered", duration, None);
+    scenario.record_count("requests for the key set", idp.jwks_requests() - fetches_before, 1);
+    scenario.record_duration("until the last of 128 requests was answered", duration, None);
 }
 
 async fn bogus_kids(scenario: &mut RunningScenario) {
@@ -250,13 +250,13 @@ async fn bogus_kids(scenario: &mut RunningScenario) {
         .fold((0, 0), |sum, counts| (sum.0 + counts.0, sum.1 + counts.1));
     let time = began.elapsed();
     scenario.end_fault(fault, format!("{sent} tokens in {} s", time.as_secs()));
-    scenario.count("forged tokens accepted", accepted, 0);
+    scenario.record_count("forged tokens accepted", accepted, 0);
     // Each node may fetch the JWKS in a burst of ten, and then once every 10 s. The rotation adds one fetch.
     let budget = u64::try_from(nodes).unwrap_or(0) * (10 + time.as_secs() / 10 + 1) + 1;
-    scenario.count("requests for the key set", idp.jwks_requests() - fetches_before, budget);
+    scenario.record_count("requests for the key set", idp.jwks_requests() - fetches_before, budget);
     let limit = Duration::from_secs(2);
-    scenario.time("until every node accepted the new key", rollout_time, Some(limit));
-    scenario.excuse_errors();
+    scenario.record_duration("until every node accepted the new key", rollout_time, Some(limit));
+    scenario.tolerate_errors();
 }
 
 async fn fetcher_killed(scenario: &mut RunningScenario) {
@@ -302,9 +302,9 @@ async fn fetcher_killed(scenario: &mut RunningScenario) {
         .unwrap_or_default();
     scenario.wait(Duration::from_secs(2)).await;
     scenario.end_fault(fault, format!("node {victim} had requested the keys"));
-    scenario.count("requests for the key set", idp.jwks_requests() - fetches_before, 2);
+    scenario.record_count("requests for the key set", idp.jwks_requests() - fetches_before, 2);
     let limit = Duration::from_millis(1_100);
-    scenario.time("until the last waiting request was answered", longest_wait, Some(limit));
+    scenario.record_duration("until the last waiting request was answered", longest_wait, Some(limit));
 }
 
 async fn garbage(scenario: &mut RunningScenario) {

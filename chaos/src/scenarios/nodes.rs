@@ -7,7 +7,7 @@ use authmesh_tests::fleet::Program;
 use authmesh_tests::redis_cluster::NODES as REDIS_NODES;
 
 use super::scenario;
-use crate::runner::{RunningScenario, Scenario, proof_if};
+use crate::runner::{RunningScenario, Scenario, evidence_if};
 use crate::world::ClusterSpec;
 
 pub(super) fn scenarios() -> Vec<Scenario> {
@@ -59,7 +59,7 @@ async fn starve_node(scenario: &mut RunningScenario) {
     }
     declared_dead += scenario.count_declared_dead().await;
     scenario.end_fault(fault, format!("it was stopped {freezes} times"));
-    scenario.count("times that a node declared a living one dead", declared_dead, 0);
+    scenario.record_count("times that a node declared a living one dead", declared_dead, 0);
 }
 
 async fn rolling_restart(scenario: &mut RunningScenario) {
@@ -78,22 +78,22 @@ async fn rolling_restart(scenario: &mut RunningScenario) {
         }
         replace(scenario, node).await;
     }
-    let (mut replaced, mut proof) = (nodes as u64, format!("{nodes} nodes were replaced by the same version"));
+    let (mut replaced, mut evidence) = (nodes as u64, format!("{nodes} nodes were replaced by the same version"));
     if let Some(previous) = Program::previous() {
         let versions_differ = fs::read(&previous.path).ok() != fs::read(Program::authmesh().path).ok();
         scenario.world.fleet.install(0, previous);
         replace(scenario, 0).await;
         replaced += 1;
         let text = format!("{server_count} servers were upgraded from the previous version, and one was downgraded");
-        proof = proof_if(versions_differ, text);
+        evidence = evidence_if(versions_differ, text);
     }
-    scenario.end_fault(fault, proof);
+    scenario.end_fault(fault, evidence);
     // A new node loads both issuers' JWKS from L2, and the cluster revalidates it with one request to each issuer.
     let calls = scenario.idp_calls() - calls_before;
-    scenario.count("requests to the providers during the fault", calls, 2 * replaced);
+    scenario.record_count("requests to the providers during the fault", calls, 2 * replaced);
     let fault_rate = per_second(redis_reads(scenario).await - reads_before, began);
-    scenario.figure("requests to Redis per second, before", base_rate, "", None);
-    scenario.figure(
+    scenario.record_value("requests to Redis per second, before", base_rate, "", None);
+    scenario.record_value(
         "requests to Redis per second, during the fault",
         fault_rate,
         "",
@@ -149,8 +149,11 @@ async fn reuse_address(scenario: &mut RunningScenario) {
     });
     wait.await;
     let is_new = old_id != new_id && !old_id.is_empty();
-    scenario.end_fault(fault, proof_if(is_new, format!("incarnation {old_id} became {new_id}")));
+    scenario.end_fault(
+        fault,
+        evidence_if(is_new, format!("incarnation {old_id} became {new_id}")),
+    );
     // Each node renews its registration in Redis every 10 s.
     let limit = Duration::from_secs(10);
-    scenario.time("until no node knew the old one", restarted_at.elapsed(), Some(limit));
+    scenario.record_duration("until no node knew the old one", restarted_at.elapsed(), Some(limit));
 }

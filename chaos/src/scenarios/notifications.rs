@@ -11,7 +11,7 @@ use super::scenario;
 use crate::history::{Receipt, Verdict};
 use crate::load::StormCounts;
 use crate::relay::Relay;
-use crate::runner::{RunningScenario, Scenario, proof_if};
+use crate::runner::{RunningScenario, Scenario, evidence_if};
 use crate::shift::TICK;
 use crate::world::{ClusterSpec, Network};
 
@@ -100,11 +100,14 @@ async fn drop_notifications(scenario: &mut RunningScenario) {
     relays.iter().for_each(|relay| relay.drop_notifications(false));
     let findings = scenario.findings_since(began);
     let dropped: u64 = relays.iter().map(Relay::dropped).sum();
-    scenario.end_fault(fault, proof_if(dropped > 0, format!("{dropped} messages were dropped")));
+    scenario.end_fault(
+        fault,
+        evidence_if(dropped > 0, format!("{dropped} messages were dropped")),
+    );
     let worst = findings.propagation_at(1.0).unwrap_or_default();
     // Nodes poll the newest position of each log once per second, and then read the entries that they have missed.
     let limit = Duration::from_millis(1_500);
-    scenario.time("from the request to the last node, worst", worst, Some(limit));
+    scenario.record_duration("from the request to the last node, worst", worst, Some(limit));
     // Dropping the relays closes their connections. New ones go directly to Redis.
     scenario.world.namespaces().heal();
 }
@@ -220,12 +223,12 @@ async fn slow_subscriber(scenario: &mut RunningScenario) {
     let count_during = subscriptions(scenario.world.redis()).await;
     scenario.world.thaw(victim);
     let repair_time = scenario.world.until_healthy().await;
-    let proof = proof_if(
+    let evidence = evidence_if(
         count_during < count_before,
         format!("the number of subscriptions fell from {count_before} to {count_during}"),
     );
-    scenario.end_fault(fault, proof);
-    scenario.time("until all were coherent again", repair_time, None);
+    scenario.end_fault(fault, evidence);
+    scenario.record_duration("until all were coherent again", repair_time, None);
 }
 
 async fn large_statements(scenario: &mut RunningScenario) {
@@ -296,8 +299,8 @@ async fn storm(scenario: &mut RunningScenario) {
     ] {
         #[allow(clippy::cast_precision_loss)]
         let rate = count as f64 / time.as_secs_f64();
-        scenario.figure(name, rate.round(), "", None);
+        scenario.record_value(name, rate.round(), "", None);
     }
     let limit = Duration::from_secs(2);
-    scenario.time("until all were coherent after the storm", end.elapsed(), Some(limit));
+    scenario.record_duration("until all were coherent after the storm", end.elapsed(), Some(limit));
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::scenario;
 use crate::history::Verdict;
-use crate::runner::{RunningScenario, Scenario, proof_if};
+use crate::runner::{RunningScenario, Scenario, evidence_if};
 use crate::world::{ClusterSpec, Network};
 
 /// A starting node that cannot load the revocations rejects all requests for at least this long.
@@ -51,15 +51,18 @@ async fn redis_down(scenario: &mut RunningScenario) {
     let began = Instant::now();
     scenario.wait(Duration::from_secs(60)).await;
     let (findings, refused) = (scenario.findings_since(began), scenario.world.refused_by_redis());
-    scenario.end_fault(fault, proof_if(refused > 0, format!("{refused} packets were refused")));
-    scenario.time(
+    scenario.end_fault(
+        fault,
+        evidence_if(refused > 0, format!("{refused} packets were refused")),
+    );
+    scenario.record_duration(
         "blind during the fault",
         scenario.blind_for(began),
         Some(Duration::ZERO),
     );
     let p99 = findings.propagation_at(0.99).unwrap_or_default();
     let limit = Duration::from_secs(1);
-    scenario.time("from the request to the last node, p99", p99, Some(limit));
+    scenario.record_duration("from the request to the last node, p99", p99, Some(limit));
     scenario.check(findings.propagation.len() > 50, "load", || {
         format!("only {} revocations", findings.propagation.len())
     });
@@ -104,9 +107,12 @@ async fn member_dead(scenario: &mut RunningScenario) {
         format!("`members forget {name}` exited with {code}: {stdout}{stderr}")
     });
     let recovery_time = scenario.world.until_healthy().await;
-    scenario.end_fault(fault, proof_if(refused > 0, format!("{refused} packets were refused")));
-    scenario.time("until the other nodes were blind", time_to_blind, None);
-    scenario.time("until they were coherent after it was forgotten", recovery_time, None);
+    scenario.end_fault(
+        fault,
+        evidence_if(refused > 0, format!("{refused} packets were refused")),
+    );
+    scenario.record_duration("until the other nodes were blind", time_to_blind, None);
+    scenario.record_duration("until they were coherent after it was forgotten", recovery_time, None);
 }
 
 async fn all_restarted(scenario: &mut RunningScenario) {
@@ -117,7 +123,7 @@ async fn all_restarted(scenario: &mut RunningScenario) {
     scenario.wait(Duration::from_secs(2)).await;
     let fault = scenario.begin_fault("Redis refuses connections, and all nodes are killed and restarted");
     // 503s and missing responses are expected while all nodes are down.
-    scenario.excuse_errors();
+    scenario.tolerate_errors();
     scenario.world.refuse_redis();
     (0..nodes).for_each(|node| scenario.world.kill(node));
     // `MIN_STARTUP_WAIT` counts from the first start, because the first node may serve before the last one runs.
@@ -131,13 +137,16 @@ async fn all_restarted(scenario: &mut RunningScenario) {
     scenario.wait(Duration::from_secs(5)).await;
     let served = scenario.accepted_since(serving_since);
     let refused = scenario.world.refused_by_redis();
-    scenario.end_fault(fault, proof_if(refused > 0, format!("{refused} packets were refused")));
-    scenario.count("tokens accepted within 9 s of the first start", accepted, 0);
+    scenario.end_fault(
+        fault,
+        evidence_if(refused > 0, format!("{refused} packets were refused")),
+    );
+    scenario.record_count("tokens accepted within 9 s of the first start", accepted, 0);
     scenario.check(served > 0, "serve", || {
         "no node accepted a token during the outage".into()
     });
     // Removes the network faults, so that Redis is reachable again.
     scenario.world.namespaces().heal();
     let recovery_time = scenario.world.until_healthy().await;
-    scenario.time("until all were coherent after Redis returned", recovery_time, None);
+    scenario.record_duration("until all were coherent after Redis returned", recovery_time, None);
 }

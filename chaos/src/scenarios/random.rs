@@ -74,7 +74,7 @@ const ALL_FAULTS: [FaultKind; 15] = [
 
 async fn random(scenario: &mut RunningScenario) {
     // Allows 503, because several faults together may leave a node without signing keys or revocations.
-    scenario.excuse_errors();
+    scenario.tolerate_errors();
     let (began, time) = (Instant::now(), Duration::from_secs_f64(scenario.minutes * 60.0));
     while began.elapsed() < time {
         let fault_count = 1 + scenario.rng.below(3);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::scenario;
-use crate::runner::{RunningScenario, Scenario, proof_if};
+use crate::runner::{RunningScenario, Scenario, evidence_if};
 use crate::world::ClusterSpec;
 
 /// How long the result of a recheck is valid.
@@ -76,11 +76,11 @@ async fn user_disabled(scenario: &mut RunningScenario) {
         })
         .await;
     let limit = RECHECK_LIFETIME + ROUNDING;
-    scenario.time("until all nodes rejected the user", time, Some(limit));
+    scenario.record_duration("until all nodes rejected the user", time, Some(limit));
     scenario.end_fault(fault, format!("{} rechecks", idp.token_checks()));
 
     // Allows 503s for the background load, because the provider is about to stop.
-    scenario.excuse_errors();
+    scenario.tolerate_errors();
     let fault = scenario.begin_fault("the provider stops, and a node restarts");
     idp.down().await;
     check_for(scenario, 2 * RECHECK_LIFETIME, &tokens).await;
@@ -89,7 +89,7 @@ async fn user_disabled(scenario: &mut RunningScenario) {
     // The user must stay rejected even after the cached result of the recheck has expired.
     check_for(scenario, 2 * RECHECK_LIFETIME, &tokens).await;
     let failures = scenario.stats("/counts/rechecks_failed").await;
-    scenario.end_fault(fault, proof_if(failures > 0, format!("{failures} failed rechecks")));
+    scenario.end_fault(fault, evidence_if(failures > 0, format!("{failures} failed rechecks")));
 
     idp.up().await;
     check_for(scenario, 2 * RECHECK_LIFETIME, &tokens).await;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use authmesh_tests::redis_cluster::{NODES, RedisCluster};
 
 use super::scenario;
-use crate::runner::{RunningScenario, Scenario, proof_if};
+use crate::runner::{RunningScenario, Scenario, evidence_if};
 use crate::world::{ClusterSpec, Network};
 
 /// On an idle machine, a failover takes at most 2.6 s.
@@ -112,7 +112,7 @@ async fn control(scenario: &mut RunningScenario) {
     for (name, fraction, limit) in [("median", 0.5, None), ("p99", 0.99, Some(50))] {
         let time = findings.propagation_at(fraction).unwrap_or_default();
         let limit = limit.map(Duration::from_millis);
-        scenario.time(&format!("from the request to the last node, {name}"), time, limit);
+        scenario.record_duration(&format!("from the request to the last node, {name}"), time, limit);
     }
     scenario.check(findings.revocations > 20, "load", || {
         format!("only {} revocations", findings.revocations)
@@ -130,7 +130,7 @@ async fn await_failover(scenario: &mut RunningScenario, slot: u16, old_primary: 
         }
         scenario.wait(Duration::from_millis(20)).await;
     }
-    scenario.not_staged(format!("no replica took over within {FAILOVER_TIMEOUT:?}"));
+    scenario.set_not_staged(format!("no replica took over within {FAILOVER_TIMEOUT:?}"));
     None
 }
 
@@ -152,10 +152,10 @@ async fn kill_primary(scenario: &mut RunningScenario) {
     let promoted_at = Instant::now();
     scenario.wait(Duration::from_secs(6)).await;
     let failover_ms = (promoted_at - began).as_millis();
-    let proof = format!("node {new_primary} took over from node {primary} after {failover_ms} ms");
-    scenario.end_fault(fault, proof);
+    let evidence = format!("node {new_primary} took over from node {primary} after {failover_ms} ms");
+    scenario.end_fault(fault, evidence);
     let limit = Duration::from_millis(100);
-    scenario.time("blind after the failover", scenario.blind_for(promoted_at), Some(limit));
+    scenario.record_duration("blind after the failover", scenario.blind_for(promoted_at), Some(limit));
 }
 
 async fn promote_replicas(scenario: &mut RunningScenario) {
@@ -169,8 +169,8 @@ async fn promote_replicas(scenario: &mut RunningScenario) {
     }
     let after = redis.primaries().await;
     let changed = after.iter().filter(|node| !before.contains(node)).count();
-    let proof = format!("the primaries changed from {before:?} to {after:?}");
-    scenario.end_fault(fault, proof_if(changed == before.len(), proof));
+    let evidence = format!("the primaries changed from {before:?} to {after:?}");
+    scenario.end_fault(fault, evidence_if(changed == before.len(), evidence));
 }
 
 async fn move_slots(scenario: &mut RunningScenario) {
@@ -198,32 +198,32 @@ async fn move_slots(scenario: &mut RunningScenario) {
         }
     }
     scenario.wait(Duration::from_secs(2)).await;
-    let proof = format!("{slots} slots with {keys} keys moved");
-    scenario.end_fault(fault, proof_if(keys > 0, proof));
+    let evidence = format!("{slots} slots with {keys} keys moved");
+    scenario.end_fault(fault, evidence_if(keys > 0, evidence));
 }
 
 async fn freeze_primary(scenario: &mut RunningScenario) {
     // An authmesh node logs this when it loses its subscription.
     let log_line = "the pub/sub connection was lost";
-    let lines_before = scenario.logged(log_line);
+    let lines_before = scenario.count_in_logs(log_line);
     let fault = scenario.begin_fault("a primary is frozen with open connections");
     let primary = scenario.world.redis().primary_of(0).await;
     scenario.world.redis().pause(primary);
     let began = Instant::now();
-    while scenario.logged(log_line) == lines_before && began.elapsed() < Duration::from_secs(6) {
+    while scenario.count_in_logs(log_line) == lines_before && began.elapsed() < Duration::from_secs(6) {
         scenario.wait(Duration::from_millis(20)).await;
     }
     let detection_time = began.elapsed();
     scenario
         .wait(Duration::from_secs(6).saturating_sub(detection_time))
         .await;
-    let was_noticed = scenario.logged(log_line) > lines_before;
+    let was_noticed = scenario.count_in_logs(log_line) > lines_before;
     scenario.check(was_noticed, "noticed", || "no node noticed within 6 s".to_owned());
     scenario.world.redis().resume(primary);
     scenario.wait(Duration::from_secs(2)).await;
     scenario.end_fault(fault, format!("Redis node {primary} was frozen for 6 s"));
     let limit = Duration::from_millis(600);
-    scenario.time("until the first node noticed", detection_time, Some(limit));
+    scenario.record_duration("until the first node noticed", detection_time, Some(limit));
 }
 
 async fn black_hole_primary(scenario: &mut RunningScenario) {
@@ -242,14 +242,14 @@ async fn black_hole_primary(scenario: &mut RunningScenario) {
         .map(|node| scenario.world.namespaces().affected_packets(node, redis_namespace))
         .sum();
     let fault_latency = scenario.latency(began, 0.99);
-    scenario.end_fault(fault, proof_if(lost > 0, format!("{lost} packets vanished")));
-    scenario.time(
+    scenario.end_fault(fault, evidence_if(lost > 0, format!("{lost} packets vanished")));
+    scenario.record_duration(
         "blind during the fault",
         scenario.blind_for(began),
         Some(Duration::ZERO),
     );
-    scenario.time("response time before, p99", baseline, None);
-    scenario.time("response time during the fault, p99", fault_latency, Some(baseline * 2));
+    scenario.record_duration("response time before, p99", baseline, None);
+    scenario.record_duration("response time during the fault, p99", fault_latency, Some(baseline * 2));
 }
 
 async fn wipe_redis(scenario: &mut RunningScenario) {
@@ -266,7 +266,7 @@ async fn wipe_redis(scenario: &mut RunningScenario) {
     let revived_at = Instant::now();
     scenario.world.until_healthy().await;
     let recovery_time = revived_at.elapsed();
-    scenario.time(
+    scenario.record_duration(
         "until all nodes were coherent after Redis returned",
         recovery_time,
         None,
@@ -295,7 +295,7 @@ async fn check_restored(scenario: &mut RunningScenario) {
     scenario.check(difference.is_empty(), "merged", || {
         format!("Redis lacks revocations after 90 s: {difference}")
     });
-    scenario.time("until Redis had every revocation", began.elapsed(), None);
+    scenario.record_duration("until Redis had every revocation", began.elapsed(), None);
     let fault = scenario.begin_fault("all nodes are killed and restart with the data in Redis");
     for node in 0..scenario.world.spec.nodes {
         scenario.world.kill(node);
@@ -306,7 +306,7 @@ async fn check_restored(scenario: &mut RunningScenario) {
     scenario.world.until_healthy().await;
     scenario.end_fault(fault, "all nodes were killed");
     // Tolerates 503s, because nodes are still blind right after the restart.
-    scenario.excuse_errors();
+    scenario.tolerate_errors();
 }
 
 async fn lost_writes(scenario: &mut RunningScenario) {
@@ -333,10 +333,10 @@ async fn lost_writes(scenario: &mut RunningScenario) {
     }
     scenario.world.namespaces().heal();
     scenario.wait(Duration::from_secs(5)).await;
-    let proof = format!("the replica took over without {lost_bytes} bytes of writes");
-    scenario.end_fault(fault, proof_if(lost_bytes > 0, proof));
+    let evidence = format!("the replica took over without {lost_bytes} bytes of writes");
+    scenario.end_fault(fault, evidence_if(lost_bytes > 0, evidence));
     if acknowledged < 5_000 {
-        scenario.not_staged(format!("only {acknowledged} revocations were committed"));
+        scenario.set_not_staged(format!("only {acknowledged} revocations were committed"));
     } else if lost_bytes > 0 {
         // The first node that detects the loss starts a new epoch. The other nodes may only adopt it.
         let detections = scenario.stats("/counts/lost_writes").await + scenario.stats("/counts/adoptions").await;
@@ -344,7 +344,7 @@ async fn lost_writes(scenario: &mut RunningScenario) {
             "no node noticed the lost writes".to_owned()
         });
     }
-    scenario.figure(
+    scenario.record_value(
         "revocations committed while the replica was cut off",
         to_f64(acknowledged),
         "",
@@ -370,8 +370,8 @@ async fn isolate_primary(scenario: &mut RunningScenario) {
     let drops = namespaces.affected_packets(0, 1);
     namespaces.heal();
     scenario.wait(Duration::from_secs(2)).await;
-    let proof = format!("the minority accepted {accepted} revocations");
-    scenario.end_fault(fault, proof_if(drops > 0, proof));
+    let evidence = format!("the minority accepted {accepted} revocations");
+    scenario.end_fault(fault, evidence_if(drops > 0, evidence));
 }
 
 async fn cut_l2_connections(scenario: &mut RunningScenario) {
@@ -394,8 +394,8 @@ async fn cut_l2_connections(scenario: &mut RunningScenario) {
         }
         scenario.wait(Duration::from_millis(50)).await;
     }
-    scenario.end_fault(fault, proof_if(cuts > 0, format!("{cuts} connections were cut")));
-    scenario.time(
+    scenario.end_fault(fault, evidence_if(cuts > 0, format!("{cuts} connections were cut")));
+    scenario.record_duration(
         "blind during the fault",
         scenario.blind_for(began),
         Some(Duration::ZERO),
