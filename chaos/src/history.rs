@@ -46,10 +46,10 @@ pub enum EventKind {
         /// Whether the route is sensitive, so that blind nodes must return 503.
         sensitive: bool,
         #[serde(rename = "said")]
-        verdict: Verdict,
+        decision: Decision,
     },
     /// A node was asked to revoke something.
-    Revoke { scope: Scope, receipt: Receipt },
+    Revoke { scope: Scope, receipt: ReceiptState },
     /// A node was asked to change a record of the mock database, and to invalidate it in all caches.
     Changed {
         record: RecordId,
@@ -84,7 +84,7 @@ pub enum EventKind {
 /// A node's response about a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Verdict {
+pub enum Decision {
     Accepted,
     /// Accepted by a node that reported that it was blind.
     AcceptedBlind,
@@ -111,7 +111,7 @@ pub enum Scope {
 /// A node's response to a revocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Receipt {
+pub enum ReceiptState {
     /// Committed, and confirmed by a Redis replica or a second node.
     Committed,
     /// Committed, but confirmed by neither a Redis replica nor a second node, so a single failure could lose it.
@@ -144,26 +144,26 @@ impl Default for Recorder {
 
 impl Recorder {
     /// Records an event that began at `from` and ends now.
-    pub fn since(&self, from: Instant, node: Option<usize>, kind: EventKind) {
-        self.between(from, Instant::now(), node, kind);
+    pub fn record_since(&self, from: Instant, node: Option<usize>, kind: EventKind) {
+        self.record_between(from, Instant::now(), node, kind);
     }
 
-    pub fn between(&self, from: Instant, to: Instant, node: Option<usize>, kind: EventKind) {
+    pub fn record_between(&self, from: Instant, to: Instant, node: Option<usize>, kind: EventKind) {
         let mut events = self.events.lock();
         assert!(
             events.len() < MAX_EVENTS,
             "more than {MAX_EVENTS} events in one history"
         );
         events.push(Event {
-            from: self.moment(from),
-            to: self.moment(to),
+            from: self.micros_at(from),
+            to: self.micros_at(to),
             node,
             what: kind,
         });
     }
 
     /// Converts an instant to microseconds since the beginning of the history.
-    pub fn moment(&self, instant: Instant) -> u64 {
+    pub fn micros_at(&self, instant: Instant) -> u64 {
         micros(instant - self.began)
     }
 
@@ -178,12 +178,12 @@ impl Recorder {
     /// Number of verifications, and how many of them got 503 or no response.
     pub fn progress(&self) -> (usize, usize) {
         let events = self.events.lock();
-        let verdicts = events.iter().filter_map(|event| match &event.what {
-            EventKind::Verify { verdict, .. } => Some(verdict),
+        let decisions = events.iter().filter_map(|event| match &event.what {
+            EventKind::Verify { decision, .. } => Some(decision),
             _ => None,
         });
-        verdicts.fold((0, 0), |(total, failures), verdict| {
-            let is_unanswered = matches!(verdict, Verdict::Unavailable | Verdict::Unknown);
+        decisions.fold((0, 0), |(total, failures), decision| {
+            let is_unanswered = matches!(decision, Decision::Unavailable | Decision::Unknown);
             (total + 1, failures + usize::from(is_unanswered))
         })
     }

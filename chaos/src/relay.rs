@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn frames_are_measured_only_when_complete() {
-        for whole in [
+        for frame in [
             "+OK\r\n",
             "$5\r\nab\r\nc\r\n",
             "$-1\r\n",
@@ -138,12 +138,12 @@ mod tests {
             "*0\r\n",
             ">3\r\n$8\r\nsmessage\r\n$1\r\nc\r\n$1\r\nm\r\n",
         ] {
-            let more = format!("{whole}+NEXT\r\n");
-            assert_eq!(frame_len(more.as_bytes(), MAX_DEPTH), Some(whole.len()), "{whole:?}");
+            let more = format!("{frame}+NEXT\r\n");
+            assert_eq!(frame_len(more.as_bytes(), MAX_DEPTH), Some(frame.len()), "{frame:?}");
             assert_eq!(
-                frame_len(&whole.as_bytes()[..whole.len() - 1], MAX_DEPTH),
+                frame_len(&frame.as_bytes()[..frame.len() - 1], MAX_DEPTH),
                 None,
-                "{whole:?}"
+                "{frame:?}"
             );
         }
     }

@@ -11,7 +11,7 @@ use authmesh_tests::rng::Rng;
 use serde::{Deserialize, Serialize};
 
 use crate::checker::{self, Bounds, Findings};
-use crate::history::{Event, EventKind, Recorder, Verdict};
+use crate::history::{Decision, Event, EventKind, Recorder};
 use crate::load::Load;
 use crate::world::{ClusterSpec, World};
 
@@ -22,7 +22,7 @@ const WARM_UP: Duration = Duration::from_secs(2);
 /// How long a node may accept a revoked token without reporting that it is blind. The sum of the lease (3 s), the
 /// longest Redis failover (2.6 s with a node timeout of 1 s), the interval at which nodes compare log positions (1 s),
 /// and 0.5 s for the request itself on a busy machine.
-pub const MAX_BLIND_TIME: Duration = Duration::from_millis(7_100);
+pub const MAX_STALENESS: Duration = Duration::from_millis(7_100);
 
 /// How many times a scenario is tried while it is [`Status::NotStaged`].
 pub const MAX_ATTEMPTS: usize = 3;
@@ -76,9 +76,9 @@ impl Measurement {
 /// A member of the cluster, as reported by a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    pub incarnation: String,
-    pub this: bool,
-    pub found: bool,
+    pub origin: String,
+    pub is_self: bool,
+    pub is_alive_in_swim: bool,
     /// Whether Redis or SWIM show a sign of life. Remains true for about 35 s after the member dies.
     pub live: bool,
 }
@@ -239,7 +239,7 @@ impl RunningScenario {
             minutes,
             outcome: Outcome::default(),
             bounds: Bounds {
-                blindness: MAX_BLIND_TIME,
+                max_staleness: MAX_STALENESS,
             },
             tolerates_errors: false,
             initial_resources: Vec::new(),
@@ -279,7 +279,7 @@ impl RunningScenario {
             fault: name.clone(),
             evidence,
         });
-        self.recorder.since(fault.began, None, EventKind::Fault { name });
+        self.recorder.record_since(fault.began, None, EventKind::Fault { name });
     }
 
     /// Records that the intended fault did not happen, for a reason outside of authmesh. Keeps the first reason.
@@ -372,7 +372,7 @@ impl RunningScenario {
 
     /// The quantile `fraction` (0 to 1) of the response times since an instant. Event times are in microseconds.
     pub fn latency(&self, since: Instant, fraction: f64) -> Duration {
-        let since = self.recorder.moment(since);
+        let since = self.recorder.micros_at(since);
         let mut latencies: Vec<u64> = Vec::new();
         for event in self.recorder.events() {
             if event.from >= since && matches!(event.what, EventKind::Verify { .. }) {
@@ -385,11 +385,11 @@ impl RunningScenario {
 
     /// Time from `since` until the last 503 on a sensitive route, which shows a blind node. Zero if there was none.
     pub fn blind_for(&self, since: Instant) -> Duration {
-        let since = self.recorder.moment(since);
+        let since = self.recorder.micros_at(since);
         let failed_at = |event: &Event| match event.what {
             EventKind::Verify {
                 sensitive: true,
-                verdict: Verdict::Unavailable,
+                decision: Decision::Unavailable,
                 ..
             } => Some(event.from.checked_sub(since)?),
             _ => None,
@@ -399,11 +399,11 @@ impl RunningScenario {
 
     /// Time from `since` until the node last accepted a token on a sensitive route, which only a coherent node does.
     pub fn coherent_for(&self, node: usize, since: Instant) -> Duration {
-        let since = self.recorder.moment(since);
+        let since = self.recorder.micros_at(since);
         let accepted_at = |event: &Event| match event.what {
             EventKind::Verify {
                 sensitive: true,
-                verdict: Verdict::Accepted,
+                decision: Decision::Accepted,
                 ..
             } if event.node == Some(node) => event.to.checked_sub(since),
             _ => None,
@@ -418,13 +418,13 @@ impl RunningScenario {
 
     /// Number of accepted tokens whose requests were sent between two instants, including those at blind nodes.
     pub fn accepted_between(&self, since: Instant, until: Instant) -> u64 {
-        let period = self.recorder.moment(since)..=self.recorder.moment(until);
+        let period = self.recorder.micros_at(since)..=self.recorder.micros_at(until);
         let is_accepted = |event: &&Event| {
             period.contains(&event.from)
                 && matches!(
                     event.what,
                     EventKind::Verify {
-                        verdict: Verdict::Accepted | Verdict::AcceptedBlind,
+                        decision: Decision::Accepted | Decision::AcceptedBlind,
                         ..
                     }
                 )
@@ -445,19 +445,19 @@ impl RunningScenario {
         let answer = self.load.client(node).admin("/v1/members").await.unwrap_or_default();
         let members = answer["members"].as_array().into_iter().flatten();
         let parse_member = |member: &serde_json::Value| Member {
-            incarnation: member["incarnation"].as_str().unwrap_or_default().to_owned(),
-            this: member["this"] == true,
-            found: member["found"] == true,
+            origin: member["incarnation"].as_str().unwrap_or_default().to_owned(),
+            is_self: member["this"] == true,
+            is_alive_in_swim: member["found"] == true,
             live: member["live"] == true,
         };
         members.map(parse_member).collect()
     }
 
     /// Empty if the node does not respond.
-    pub async fn incarnation(&self, node: usize) -> String {
+    pub async fn origin(&self, node: usize) -> String {
         let members = self.members(node).await;
-        let this = members.into_iter().find(|member| member.this);
-        this.map_or_else(String::new, |member| member.incarnation)
+        let own = members.into_iter().find(|member| member.is_self);
+        own.map_or_else(String::new, |member| member.origin)
     }
 
     /// How many members SWIM considers gone, summed over the views of all running nodes.
@@ -467,7 +467,10 @@ impl RunningScenario {
             let members = self.members(node).await;
             // A node that does not respond has no view.
             if !members.is_empty() {
-                let live_count = members.iter().filter(|member| member.this || member.found).count();
+                let live_count = members
+                    .iter()
+                    .filter(|member| member.is_self || member.is_alive_in_swim)
+                    .count();
                 sum += self.world.fleet.count().saturating_sub(live_count) as u64;
             }
         }
@@ -480,7 +483,7 @@ impl RunningScenario {
 
     /// Checks only the events since an instant. Keeps earlier `Issued` events, because the checker needs every token.
     pub fn findings_since(&self, since: Instant) -> Findings {
-        let (since, mut events) = (self.recorder.moment(since), self.recorder.events());
+        let (since, mut events) = (self.recorder.micros_at(since), self.recorder.events());
         events.retain(|event| event.from >= since || matches!(event.what, EventKind::Issued { .. }));
         checker::check(&events, &self.bounds)
     }
@@ -539,7 +542,7 @@ impl RunningScenario {
         self.wait(LEASE + Duration::from_millis(500)).await;
         self.world.until_healthy().await;
         self.load.stop().await;
-        self.recorder.since(Instant::now(), None, EventKind::Recovered);
+        self.recorder.record_since(Instant::now(), None, EventKind::Recovered);
         self.load.sweep(&self.world.fleet.running()).await;
     }
 

@@ -19,7 +19,7 @@ pub enum Shift {
 
 impl Shift {
     /// The shifted Unix time for the real Unix time `real`.
-    pub fn shown(self, real: u64) -> u64 {
+    pub fn apply(self, real: u64) -> u64 {
         match self {
             Self::Steady(seconds) => real.saturating_add_signed(seconds),
             Self::Jumping(seconds) if real.is_multiple_of(2) => real.saturating_add_signed(seconds),
@@ -54,14 +54,14 @@ mod tests {
 
     #[test]
     fn shifts_survive_formatting_and_parsing() {
-        for (shift, text, shown) in [
+        for (shift, text, shifted) in [
             (Shift::Steady(300), "+300", [1_300, 1_301]),
             (Shift::Steady(-300), "-300", [700, 701]),
             (Shift::Jumping(300), "~300", [1_300, 701]),
         ] {
             assert_eq!(shift.to_string(), text);
             assert_eq!(text.parse(), Ok(shift));
-            assert_eq!([1_000, 1_001].map(|real| shift.shown(real)), shown);
+            assert_eq!([1_000, 1_001].map(|real| shift.apply(real)), shifted);
         }
     }
 }

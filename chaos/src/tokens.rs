@@ -165,7 +165,7 @@ impl Tokens {
             session,
             good: kind != Kind::Invalid,
         };
-        self.recorder.since(Instant::now(), None, event);
+        self.recorder.record_since(Instant::now(), None, event);
         token
     }
 

@@ -289,7 +289,8 @@ impl World {
 
     fn record_up(&mut self, node: usize) {
         if let Some((since, killed)) = self.down[node].take() {
-            self.recorder.since(since, Some(node), EventKind::Down { killed });
+            self.recorder
+                .record_since(since, Some(node), EventKind::Down { killed });
         }
     }
 
@@ -320,11 +321,11 @@ impl World {
     /// Waits until the cluster is healthy: every running node is coherent and, with gossip, knows all others. Returns
     /// how long it took.
     pub async fn until_healthy(&self) -> Duration {
-        let peer_count = self.fleet.running().len() - 1;
+        let other_members = self.fleet.running().len() - 1;
         let has_gossip = self.spec.gossip;
         let is_ok = |_, answer: &Answer| {
             let health = answer.json();
-            health["coherent"] == true && (!has_gossip || health["gossip"]["members"] == peer_count)
+            health["coherent"] == true && (!has_gossip || health["gossip"]["members"] == other_members)
         };
         let goal = "every node is coherent and knows all others";
         self.fleet.until_all(goal, "/v1/health", HEALTHY_TIMEOUT, is_ok).await

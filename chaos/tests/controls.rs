@@ -11,7 +11,7 @@
 
 use std::time::{Duration, Instant};
 
-use authmesh_chaos::history::{EventKind, Recorder, Verdict};
+use authmesh_chaos::history::{Decision, EventKind, Recorder};
 use authmesh_chaos::runner::{RunningScenario, Scenario};
 use authmesh_chaos::world::{ClusterSpec, Network};
 use authmesh_tests::redis_cluster::NODES;
@@ -115,7 +115,7 @@ async fn without_subscribing_again_a_node_misses_revocations() {
 }
 
 async fn wipe(scenario: &mut RunningScenario) {
-    let doomed = scenario.load.tokens().issue_outside_load();
+    let valid_token = scenario.load.tokens().issue_outside_load();
     scenario.load.set_revocation_rate(20);
     scenario.wait(Duration::from_secs(2)).await;
     scenario.load.set_revocation_rate(0);
@@ -130,9 +130,9 @@ async fn wipe(scenario: &mut RunningScenario) {
         scenario.world.restart_unready(node).await;
     }
     scenario.world.until_healthy().await;
-    let verdict = scenario.load.verify_at(0, doomed).await;
-    scenario.end_fault(fault, format!("a good token got the verdict {verdict:?}"));
-    assert_eq!(verdict, Verdict::Accepted);
+    let decision = scenario.load.verify_at(0, valid_token).await;
+    scenario.end_fault(fault, format!("a good token got the verdict {decision:?}"));
+    assert_eq!(decision, Decision::Accepted);
     scenario.tolerate_errors();
 }
 
@@ -153,14 +153,14 @@ async fn change_without_invalidation(scenario: &mut RunningScenario) {
     // Every node now has the record in its cache.
     scenario.load.sweep(&scenario.world.fleet.running()).await;
     let fault = scenario.begin_fault("the database changes without any invalidation");
-    let asked = Instant::now();
+    let requested_at = Instant::now();
     let version = scenario.world.database.change(0);
     let changed = EventKind::Changed {
         record: 0,
         version,
         committed: true,
     };
-    scenario.recorder.since(asked, Some(0), changed);
+    scenario.recorder.record_since(requested_at, Some(0), changed);
     scenario.end_fault(fault, format!("record 0 has version {version:?}"));
 }
 

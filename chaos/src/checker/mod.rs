@@ -3,14 +3,14 @@
 //!
 //! | rule | violated if |
 //! | --- | --- |
-//! | `revoked` | a node that claims to be coherent accepts a token more than [`Bounds::blindness`] after its revocation was committed and confirmed by a Redis replica or a second node, or any node accepts it after the cluster has recovered |
+//! | `revoked` | a node that claims to be coherent accepts a token more than [`Bounds::max_staleness`] after its revocation was committed and confirmed by a Redis replica or a second node, or any node accepts it after the cluster has recovered |
 //! | `origin` | the node to which a revocation was submitted accepts the token afterwards |
 //! | `regression` | a node accepts a token that it has rejected as revoked |
 //! | `never-issued` | a node accepts a token that was never validly issued |
 //! | `wronged` | a node rejects a valid token that was not revoked |
 //! | `blind-sensitive` | a blind node accepts a token on a sensitive route |
 //! | `disagreement` | nodes disagree about a token after the cluster has recovered |
-//! | `stale-record` | a node returns an old version of a cached database record more than [`Bounds::blindness`] after the change was committed, or after the cluster has recovered, or after it made the change itself |
+//! | `stale-record` | a node returns an old version of a cached database record more than [`Bounds::max_staleness`] after the change was committed, or after the cluster has recovered, or after it made the change itself |
 
 mod records;
 #[cfg(test)]
@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::history::{Event, EventKind, Receipt, Scope, TokenId, Verdict, micros};
+use crate::history::{Decision, Event, EventKind, ReceiptState, Scope, TokenId, micros};
 
 /// Violations listed per rule. The rest are only counted.
 const MAX_LISTED: usize = 5;
@@ -33,7 +33,7 @@ const MAX_FIRST_CHECK_MICROS: u64 = 250_000;
 pub struct Bounds {
     /// How long after a committed revocation a node may still accept the token without reporting that it is blind. The
     /// same bound applies to old versions of a record.
-    pub blindness: Duration,
+    pub max_staleness: Duration,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,7 +101,7 @@ struct VerifyRequest {
     to: u64,
     node: usize,
     sensitive: bool,
-    verdict: Verdict,
+    decision: Decision,
 }
 
 #[derive(Clone, Copy)]
@@ -109,12 +109,12 @@ struct Revocation {
     from: u64,
     to: u64,
     node: usize,
-    receipt: Receipt,
+    receipt: ReceiptState,
 }
 
 impl Revocation {
     fn is_committed(&self) -> bool {
-        matches!(self.receipt, Receipt::Committed | Receipt::SingleCopy)
+        matches!(self.receipt, ReceiptState::Committed | ReceiptState::SingleCopy)
     }
 }
 
@@ -132,7 +132,7 @@ pub fn check(history: &[Event], bounds: &Bounds) -> Findings {
         if let EventKind::Verify {
             token,
             sensitive,
-            verdict,
+            decision,
         } = event.what
             && let Some(node) = event.node
         {
@@ -141,7 +141,7 @@ pub fn check(history: &[Event], bounds: &Bounds) -> Findings {
                 to: event.to,
                 node,
                 sensitive,
-                verdict,
+                decision,
             });
         }
     }
@@ -200,7 +200,7 @@ fn propagation_time<'a>(
     for request in requests.flatten().filter(|request| request.from >= revocation.from) {
         let (first_request, rejected_at) = nodes.entry(request.node).or_insert((u64::MAX, None));
         *first_request = request.from.min(*first_request);
-        if request.verdict == Verdict::Revoked {
+        if request.decision == Decision::Revoked {
             *rejected_at = Some(rejected_at.map_or(request.to, |earlier| earlier.min(request.to)));
         }
     }
@@ -231,16 +231,16 @@ impl TokenChecker<'_> {
             to,
             node,
             sensitive,
-            verdict,
+            decision,
         } = *request;
-        let is_accepted = matches!(verdict, Verdict::Accepted | Verdict::AcceptedBlind);
-        self.findings.blind += usize::from(verdict == Verdict::AcceptedBlind);
+        let is_accepted = matches!(decision, Decision::Accepted | Decision::AcceptedBlind);
+        self.findings.blind += usize::from(decision == Decision::AcceptedBlind);
         if is_accepted && !self.token.is_good {
             self.violations.add("never-issued", || {
                 format!("node {node} accepted token {} at {}", self.id, seconds(from))
             });
         }
-        if verdict == Verdict::AcceptedBlind && sensitive {
+        if decision == Decision::AcceptedBlind && sensitive {
             self.violations.add("blind-sensitive", || {
                 format!("node {node} accepted token {} at {}", self.id, seconds(from))
             });
@@ -250,7 +250,7 @@ impl TokenChecker<'_> {
         }
         // A revocation that was sent before the response arrived may have caused a rejection.
         let is_valid = self.token.is_good && self.revocations.iter().all(|revocation| revocation.from > to);
-        if is_valid && matches!(verdict, Verdict::Refused | Verdict::Revoked) {
+        if is_valid && matches!(decision, Decision::Refused | Decision::Revoked) {
             self.violations.add("wronged", || {
                 format!(
                     "node {node} refused token {}, which was not revoked, at {}",
@@ -260,7 +260,7 @@ impl TokenChecker<'_> {
             });
         }
         let is_undecided =
-            matches!(verdict, Verdict::Unavailable | Verdict::Unknown) && !self.downtimes.overlaps(node, from, to);
+            matches!(decision, Decision::Unavailable | Decision::Unknown) && !self.downtimes.overlaps(node, from, to);
         if is_valid && is_undecided {
             let counter = if sensitive {
                 &mut self.findings.withheld
@@ -274,22 +274,23 @@ impl TokenChecker<'_> {
     /// Checks that a node did not accept the token too long after a revocation.
     fn check_not_late(&mut self, request: &VerifyRequest) {
         let VerifyRequest {
-            from, node, verdict, ..
+            from, node, decision, ..
         } = *request;
-        let bound = micros(self.bounds.blindness);
+        let bound = micros(self.bounds.max_staleness);
         for revocation in self.revocations {
             let delay = from.saturating_sub(revocation.to);
             let describe = || {
                 let (id, at, revoker) = (self.id, seconds(from), revocation.node);
                 format!(
-                    "node {node} accepted token {id} at {at}, {} after node {revoker} had committed its revocation ({verdict:?})",
+                    "node {node} accepted token {id} at {at}, {} after node {revoker} had committed its revocation ({decision:?})",
                     seconds(delay)
                 )
             };
             if revocation.is_committed() && from > revocation.to {
                 self.findings.oldest_stale = self.findings.oldest_stale.max(delay);
                 // The bound does not apply to `SingleCopy`: only one server has the revocation, and it may be cut off.
-                let is_late = delay > bound && verdict == Verdict::Accepted && revocation.receipt == Receipt::Committed;
+                let is_late =
+                    delay > bound && decision == Decision::Accepted && revocation.receipt == ReceiptState::Committed;
                 if is_late || self.recovered_at.is_some_and(|recovered_at| from > recovered_at) {
                     self.violations.add("revoked", describe);
                     continue;
@@ -298,7 +299,7 @@ impl TokenChecker<'_> {
             let is_at_revoking_node = revocation.node == node
                 && from > revocation.to
                 && !self.downtimes.was_killed(node, revocation.from, from);
-            if is_at_revoking_node && !matches!(revocation.receipt, Receipt::Refused | Receipt::Unknown) {
+            if is_at_revoking_node && !matches!(revocation.receipt, ReceiptState::Refused | ReceiptState::Unknown) {
                 self.violations.add("origin", describe);
             }
         }
@@ -309,11 +310,11 @@ impl TokenChecker<'_> {
         let is_committed = self.revocations.iter().any(Revocation::is_committed);
         let mut rejected_since: BTreeMap<usize, u64> = BTreeMap::new();
         for request in requests {
-            match request.verdict {
-                Verdict::Revoked => {
+            match request.decision {
+                Decision::Revoked => {
                     rejected_since.entry(request.node).or_insert(request.to);
                 }
-                Verdict::Accepted | Verdict::AcceptedBlind => {
+                Decision::Accepted | Decision::AcceptedBlind => {
                     let Some(since) = rejected_since.get(&request.node).filter(|since| **since < request.from) else {
                         continue;
                     };
@@ -338,9 +339,9 @@ impl TokenChecker<'_> {
         let Some(recovered_at) = self.recovered_at else { return };
         let (mut accepting, mut rejecting) = (BTreeSet::new(), BTreeSet::new());
         for request in requests.iter().filter(|request| request.from > recovered_at) {
-            match request.verdict {
-                Verdict::Accepted | Verdict::AcceptedBlind => accepting.insert(request.node),
-                Verdict::Revoked => rejecting.insert(request.node),
+            match request.decision {
+                Decision::Accepted | Decision::AcceptedBlind => accepting.insert(request.node),
+                Decision::Revoked => rejecting.insert(request.node),
                 _ => continue,
             };
         }
@@ -413,7 +414,7 @@ fn revocations(history: &[Event], tokens: &BTreeMap<TokenId, IssuedToken>) -> Ve
         let (EventKind::Revoke { scope, receipt }, Some(node)) = (&event.what, event.node) else {
             continue;
         };
-        if matches!(receipt, Receipt::Refused | Receipt::Busy) {
+        if matches!(receipt, ReceiptState::Refused | ReceiptState::Busy) {
             continue;
         }
         let (subject, session, token_id) = match *scope {

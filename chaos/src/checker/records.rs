@@ -60,7 +60,7 @@ impl RecordChecker<'_> {
         }
         let was_killed = self.downtimes.was_killed(change.node, change.from, read_at);
         let is_own_change = change.node == node && !was_killed;
-        let is_overdue = change.committed && read_at - change.to > micros(self.bounds.blindness);
+        let is_overdue = change.committed && read_at - change.to > micros(self.bounds.max_staleness);
         // An uncommitted change is lost if its node is killed.
         let is_after_recovery = self.recovered_at.is_some_and(|at| read_at > at) && (change.committed || !was_killed);
         is_own_change || is_overdue || is_after_recovery

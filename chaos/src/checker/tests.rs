@@ -5,8 +5,8 @@ use super::*;
 const BOUND: u64 = 7_000_000;
 
 fn findings(history: &[Event]) -> Findings {
-    let blindness = Duration::from_micros(BOUND);
-    check(history, &Bounds { blindness })
+    let max_staleness = Duration::from_micros(BOUND);
+    check(history, &Bounds { max_staleness })
 }
 
 fn broken_rules(history: &[Event]) -> Vec<String> {
@@ -37,7 +37,7 @@ fn issued(token: TokenId, subject: u32, session: u32, good: bool) -> Event {
     )
 }
 
-fn verify(from: u64, node: usize, token: TokenId, verdict: Verdict) -> Event {
+fn verify(from: u64, node: usize, token: TokenId, decision: Decision) -> Event {
     event(
         from,
         from + 10,
@@ -45,12 +45,12 @@ fn verify(from: u64, node: usize, token: TokenId, verdict: Verdict) -> Event {
         EventKind::Verify {
             token,
             sensitive: false,
-            verdict,
+            decision,
         },
     )
 }
 
-fn revoke(from: u64, node: usize, scope: Scope, receipt: Receipt) -> Event {
+fn revoke(from: u64, node: usize, scope: Scope, receipt: ReceiptState) -> Event {
     event(from, from + 100, node, EventKind::Revoke { scope, receipt })
 }
 
@@ -58,12 +58,12 @@ fn revoke(from: u64, node: usize, scope: Scope, receipt: Receipt) -> Event {
 fn timely_revocation_passes_and_is_measured() {
     let history = [
         issued(1, 1, 1, true),
-        verify(10, 0, 1, Verdict::Accepted),
-        revoke(1_000, 0, Scope::Subject(1), Receipt::Committed),
-        verify(1_050, 1, 1, Verdict::Accepted),
-        verify(1_200, 0, 1, Verdict::Revoked),
-        verify(2_000, 1, 1, Verdict::Accepted),
-        verify(5_000, 1, 1, Verdict::Revoked),
+        verify(10, 0, 1, Decision::Accepted),
+        revoke(1_000, 0, Scope::Subject(1), ReceiptState::Committed),
+        verify(1_050, 1, 1, Decision::Accepted),
+        verify(1_200, 0, 1, Decision::Revoked),
+        verify(2_000, 1, 1, Decision::Accepted),
+        verify(5_000, 1, 1, Decision::Revoked),
     ];
     let findings = findings(&history);
     assert_eq!(findings.violations, []);
@@ -76,42 +76,42 @@ fn timely_revocation_passes_and_is_measured() {
 fn unobserved_revocations_are_not_measured() {
     let late = [
         issued(1, 1, 1, true),
-        revoke(1_000, 0, Scope::Subject(1), Receipt::Committed),
-        verify(1_001 + MAX_FIRST_CHECK_MICROS, 1, 1, Verdict::Revoked),
+        revoke(1_000, 0, Scope::Subject(1), ReceiptState::Committed),
+        verify(1_001 + MAX_FIRST_CHECK_MICROS, 1, 1, Decision::Revoked),
     ];
     assert_eq!(findings(&late).propagation, []);
 }
 
 #[test]
 fn revoked_tokens_must_be_refused_after_the_bound() {
-    for (receipt, verdict, rules) in [
-        (Receipt::Committed, Verdict::Accepted, &["revoked"][..]),
+    for (receipt, decision, rules) in [
+        (ReceiptState::Committed, Decision::Accepted, &["revoked"][..]),
         // The only copy may be cut off.
-        (Receipt::SingleCopy, Verdict::Accepted, &[]),
+        (ReceiptState::SingleCopy, Decision::Accepted, &[]),
         // The node reports that it is blind, and the route allows that.
-        (Receipt::Committed, Verdict::AcceptedBlind, &[]),
+        (ReceiptState::Committed, Decision::AcceptedBlind, &[]),
         // Nothing was promised.
-        (Receipt::Unknown, Verdict::Accepted, &[]),
-        (Receipt::Refused, Verdict::Accepted, &[]),
-        (Receipt::Busy, Verdict::Accepted, &[]),
+        (ReceiptState::Unknown, Decision::Accepted, &[]),
+        (ReceiptState::Refused, Decision::Accepted, &[]),
+        (ReceiptState::Busy, Decision::Accepted, &[]),
     ] {
         let history = [
             issued(1, 1, 1, true),
             revoke(1_000, 0, Scope::Token(1), receipt),
-            verify(1_101 + BOUND, 1, 1, verdict),
+            verify(1_101 + BOUND, 1, 1, decision),
         ];
-        assert_eq!(broken_rules(&history), rules, "{receipt:?} {verdict:?}");
+        assert_eq!(broken_rules(&history), rules, "{receipt:?} {decision:?}");
     }
 }
 
 #[test]
 fn blindness_is_no_excuse_after_the_recovery() {
-    for receipt in [Receipt::Committed, Receipt::SingleCopy] {
+    for receipt in [ReceiptState::Committed, ReceiptState::SingleCopy] {
         let history = [
             issued(1, 1, 1, true),
             revoke(1_000, 0, Scope::Session(1, 1), receipt),
             event(2_000, 2_000, 0, EventKind::Recovered),
-            verify(2_001, 1, 1, Verdict::AcceptedBlind),
+            verify(2_001, 1, 1, Decision::AcceptedBlind),
         ];
         assert_eq!(broken_rules(&history), ["revoked"]);
     }
@@ -119,8 +119,8 @@ fn blindness_is_no_excuse_after_the_recovery() {
 
 #[test]
 fn origin_keeps_a_revocation_unless_killed() {
-    let unconfirmed = revoke(1_000, 0, Scope::Token(1), Receipt::Unconfirmed);
-    let accepted = verify(9_000, 0, 1, Verdict::Accepted);
+    let unconfirmed = revoke(1_000, 0, Scope::Token(1), ReceiptState::Unconfirmed);
+    let accepted = verify(9_000, 0, 1, Decision::Accepted);
     let down = |killed| event(2_000, 3_000, 0, EventKind::Down { killed });
     let issued = issued(1, 1, 1, true);
     assert_eq!(
@@ -143,18 +143,18 @@ fn nodes_must_not_forget_a_revocation() {
         [
             issued(1, 1, 1, true),
             revoke(1_000, 0, Scope::Token(1), receipt),
-            verify(2_000, 1, 1, Verdict::Revoked),
+            verify(2_000, 1, 1, Decision::Revoked),
             event(2_100, 2_200, 1, EventKind::Down { killed: true }),
-            verify(3_000, 1, 1, Verdict::AcceptedBlind),
+            verify(3_000, 1, 1, Decision::AcceptedBlind),
         ]
     };
-    assert_eq!(broken_rules(&history(Receipt::Committed)), ["regression"]);
+    assert_eq!(broken_rules(&history(ReceiptState::Committed)), ["regression"]);
     assert_eq!(
-        broken_rules(&history(Receipt::Unknown)),
+        broken_rules(&history(ReceiptState::Unknown)),
         [] as [&str; 0],
         "it was killed, and nothing was promised"
     );
-    let mut alive = history(Receipt::Unknown).to_vec();
+    let mut alive = history(ReceiptState::Unknown).to_vec();
     alive.remove(3);
     assert_eq!(broken_rules(&alive), ["regression"]);
 }
@@ -163,24 +163,24 @@ fn nodes_must_not_forget_a_revocation() {
 fn invalid_tokens_must_never_be_accepted() {
     let history = [
         issued(1, 1, 1, false),
-        verify(10, 0, 1, Verdict::Refused),
-        verify(30, 0, 1, Verdict::AcceptedBlind),
+        verify(10, 0, 1, Decision::Refused),
+        verify(30, 0, 1, Decision::AcceptedBlind),
     ];
     assert_eq!(broken_rules(&history), ["never-issued"]);
 }
 
 #[test]
 fn good_tokens_are_refused_only_if_revoked() {
-    let refused = verify(10, 0, 1, Verdict::Refused);
+    let refused = verify(10, 0, 1, Decision::Refused);
     assert_eq!(broken_rules(&[issued(1, 1, 1, true), refused.clone()]), ["wronged"]);
-    let of_another = revoke(0, 0, Scope::Session(1, 2), Receipt::Committed);
+    let of_another = revoke(0, 0, Scope::Session(1, 2), ReceiptState::Committed);
     assert_eq!(
         broken_rules(&[issued(1, 1, 1, true), of_another, refused.clone()]),
         ["wronged"]
     );
-    let under_way = revoke(15, 0, Scope::Subject(1), Receipt::Unknown);
+    let in_flight = revoke(15, 0, Scope::Subject(1), ReceiptState::Unknown);
     assert_eq!(
-        broken_rules(&[issued(1, 1, 1, true), under_way, refused]),
+        broken_rules(&[issued(1, 1, 1, true), in_flight, refused]),
         [] as [&str; 0]
     );
 }
@@ -190,7 +190,7 @@ fn blind_nodes_must_refuse_sensitive_routes() {
     let verified = EventKind::Verify {
         token: 1,
         sensitive: true,
-        verdict: Verdict::AcceptedBlind,
+        decision: Decision::AcceptedBlind,
     };
     assert_eq!(
         broken_rules(&[issued(1, 1, 1, true), event(5, 6, 0, verified)]),
@@ -200,29 +200,29 @@ fn blind_nodes_must_refuse_sensitive_routes() {
 
 #[test]
 fn recovered_nodes_agree_about_unknown_outcomes() {
-    let history = |verdict| {
+    let history = |decision| {
         [
             issued(1, 1, 1, true),
-            revoke(1_000, 0, Scope::Token(1), Receipt::Unknown),
+            revoke(1_000, 0, Scope::Token(1), ReceiptState::Unknown),
             event(9_000, 9_000, 0, EventKind::Recovered),
-            verify(9_100, 0, 1, Verdict::Revoked),
-            verify(9_100, 1, 1, verdict),
+            verify(9_100, 0, 1, Decision::Revoked),
+            verify(9_100, 1, 1, decision),
         ]
     };
-    assert_eq!(broken_rules(&history(Verdict::Accepted)), ["disagreement"]);
-    assert_eq!(broken_rules(&history(Verdict::Revoked)), [] as [&str; 0]);
-    assert_eq!(broken_rules(&history(Verdict::Unknown)), [] as [&str; 0]);
+    assert_eq!(broken_rules(&history(Decision::Accepted)), ["disagreement"]);
+    assert_eq!(broken_rules(&history(Decision::Revoked)), [] as [&str; 0]);
+    assert_eq!(broken_rules(&history(Decision::Unknown)), [] as [&str; 0]);
 }
 
 #[test]
 fn missing_answers_count_only_while_a_node_runs() {
     let history = [
         issued(1, 1, 1, true),
-        verify(10, 0, 1, Verdict::Unavailable),
+        verify(10, 0, 1, Decision::Unavailable),
         event(100, 200, 0, EventKind::Down { killed: false }),
-        verify(150, 0, 1, Verdict::Unknown),
-        verify(95, 0, 1, Verdict::Unknown),
-        verify(201, 0, 1, Verdict::Unknown),
+        verify(150, 0, 1, Decision::Unknown),
+        verify(95, 0, 1, Decision::Unknown),
+        verify(201, 0, 1, Decision::Unknown),
     ];
     let findings = findings(&history);
     assert_eq!((findings.errors, findings.violations.len()), (2, 0));
@@ -231,7 +231,7 @@ fn missing_answers_count_only_while_a_node_runs() {
 #[test]
 fn long_lists_of_violations_are_shortened() {
     let mut history = vec![issued(1, 1, 1, false)];
-    history.extend((0..100).map(|n| verify(n * 100, 0, 1, Verdict::Accepted)));
+    history.extend((0..100).map(|n| verify(n * 100, 0, 1, Decision::Accepted)));
     let findings = findings(&history);
     assert_eq!(findings.violations.len(), MAX_LISTED + 1);
     assert_eq!(findings.violations.last().unwrap().what, "and 95 more");
@@ -281,8 +281,8 @@ fn nodes_read_their_own_changes_unless_killed() {
     assert_eq!(broken_rules(&history(0, false)), ["stale-record"]);
     assert_eq!(broken_rules(&history(0, true)), [] as [&str; 0]);
     assert_eq!(broken_rules(&history(1, false)), [] as [&str; 0]);
-    let under_way = [changed(1_000, 0, Some(2), true), read(1_050, 0, Some(1))];
-    assert_eq!(broken_rules(&under_way), [] as [&str; 0]);
+    let in_flight = [changed(1_000, 0, Some(2), true), read(1_050, 0, Some(1))];
+    assert_eq!(broken_rules(&in_flight), [] as [&str; 0]);
 }
 
 #[test]

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
-use crate::history::{EventKind, Receipt, Recorder, Scope, TokenId, Verdict};
+use crate::history::{Decision, EventKind, ReceiptState, Recorder, Scope, TokenId};
 use crate::shift::Shift;
 use crate::tokens::Tokens;
 use crate::world::World;
@@ -56,27 +56,27 @@ pub struct NodeClient {
 }
 
 impl NodeClient {
-    pub async fn verify(&self, token: TokenId, encoded: &str, sensitive: bool) -> Verdict {
+    pub async fn verify(&self, token: TokenId, encoded: &str, sensitive: bool) -> Decision {
         // The nodes are configured with `/refund` as a sensitive route.
         let path = if sensitive { "/refund" } else { "/orders" };
         let began = Instant::now();
         let answer = self.forward_auth(path, encoded).await;
-        let verdict = answer.map_or(Verdict::Unknown, |answer| parse_verdict(&answer));
+        let decision = answer.map_or(Decision::Unknown, |answer| parse_decision(&answer));
         let event = EventKind::Verify {
             token,
             sensitive,
-            verdict,
+            decision,
         };
-        self.recorder.since(began, Some(self.node), event);
-        verdict
+        self.recorder.record_since(began, Some(self.node), event);
+        decision
     }
 
-    pub async fn revoke(&self, body: &Value) -> Receipt {
+    pub async fn revoke(&self, body: &Value) -> ReceiptState {
         self.revoke_all(REQUEST_TIMEOUT, &[body]).await[0]
     }
 
     /// Sends several revocations in one request, which takes effect completely or not at all.
-    async fn revoke_all(&self, timeout: Duration, bodies: &[&Value]) -> Vec<Receipt> {
+    async fn revoke_all(&self, timeout: Duration, bodies: &[&Value]) -> Vec<ReceiptState> {
         let request = self.admin_request(Method::POST, "/v1/revocations");
         match try_send(request.timeout(timeout).json(bodies)).await {
             Ok(answer) if answer.status == 200 => {
@@ -84,10 +84,10 @@ impl NodeClient {
                 let receipts = answer["receipts"].as_array().into_iter().flatten();
                 receipts.map(parse_receipt).collect()
             }
-            Ok(answer) if answer.status < 500 => vec![Receipt::Refused; bodies.len()],
-            Ok(answer) if is_busy(&answer) => vec![Receipt::Busy; bodies.len()],
+            Ok(answer) if answer.status < 500 => vec![ReceiptState::Refused; bodies.len()],
+            Ok(answer) if is_busy(&answer) => vec![ReceiptState::Busy; bodies.len()],
             // A node may return 503 after the revocation took effect.
-            _ => vec![Receipt::Unknown; bodies.len()],
+            _ => vec![ReceiptState::Unknown; bodies.len()],
         }
     }
 
@@ -135,23 +135,23 @@ fn is_busy(answer: &Answer) -> bool {
     problem["type"].as_str().is_some_and(|kind| kind.ends_with("/busy"))
 }
 
-fn parse_receipt(receipt: &Value) -> Receipt {
+fn parse_receipt(receipt: &Value) -> ReceiptState {
     match (receipt["state"].as_str(), receipt["single_copy"].as_bool()) {
         // No Redis replica has confirmed the commit, so a failover may lose it.
-        (Some("committed"), Some(true)) => Receipt::SingleCopy,
-        (Some("committed"), _) => Receipt::Committed,
-        _ => Receipt::Unconfirmed,
+        (Some("committed"), Some(true)) => ReceiptState::SingleCopy,
+        (Some("committed"), _) => ReceiptState::Committed,
+        _ => ReceiptState::Unconfirmed,
     }
 }
 
-fn parse_verdict(answer: &Answer) -> Verdict {
+fn parse_decision(answer: &Answer) -> Decision {
     let is_revoked = |problem_type: &str| problem_type.ends_with("/revoked");
     match answer.status {
-        200 if answer.has("x-authmesh-blind-for") => Verdict::AcceptedBlind,
-        200 => Verdict::Accepted,
-        401 if answer.json()["type"].as_str().is_some_and(is_revoked) => Verdict::Revoked,
-        503 => Verdict::Unavailable,
-        _ => Verdict::Refused,
+        200 if answer.has("x-authmesh-blind-for") => Decision::AcceptedBlind,
+        200 => Decision::Accepted,
+        401 if answer.json()["type"].as_str().is_some_and(is_revoked) => Decision::Revoked,
+        503 => Decision::Unavailable,
+        _ => Decision::Refused,
     }
 }
 
@@ -282,16 +282,16 @@ impl Load {
 
     /// Revokes a random user, session or token at a node. Returns one of the revoked tokens and the receipt. Background
     /// tasks poll all nodes until they reject that token.
-    pub async fn revoke_at(&self, node: usize, rng: &mut Rng) -> (TokenId, Receipt) {
+    pub async fn revoke_at(&self, node: usize, rng: &mut Rng) -> (TokenId, ReceiptState) {
         revoke_one(&self.shared, node, rng).await
     }
 
     /// Sends a revocation that [`Tokens::user_to_revoke`] has prepared to a node, and records it in the history.
-    pub async fn revoke(&self, node: usize, scope: Scope, body: &Value) -> Receipt {
+    pub async fn revoke(&self, node: usize, scope: Scope, body: &Value) -> ReceiptState {
         let began = Instant::now();
         let receipt = self.shared.clients[node].revoke(body).await;
         let event = EventKind::Revoke { scope, receipt };
-        self.shared.recorder.since(began, Some(node), event);
+        self.shared.recorder.record_since(began, Some(node), event);
         receipt
     }
 
@@ -306,7 +306,7 @@ impl Load {
             let (receipts, _) = self.revoke_list(node, size, &deadline).await;
             committed += receipts
                 .iter()
-                .filter(|receipt| matches!(receipt, Receipt::Committed | Receipt::SingleCopy))
+                .filter(|receipt| matches!(receipt, ReceiptState::Committed | ReceiptState::SingleCopy))
                 .count();
         }
         committed
@@ -314,7 +314,12 @@ impl Load {
 
     /// Revokes `size` new users in one request, with `extra_fields` in each revocation. Returns the receipts and a
     /// token of each user.
-    pub async fn revoke_list(&self, node: usize, size: usize, extra_fields: &Value) -> (Vec<Receipt>, Vec<TokenId>) {
+    pub async fn revoke_list(
+        &self,
+        node: usize,
+        size: usize,
+        extra_fields: &Value,
+    ) -> (Vec<ReceiptState>, Vec<TokenId>) {
         let mut users: Vec<_> = (0..size).map(|_| self.shared.tokens.user_to_revoke()).collect();
         for (_, _, body) in &mut users {
             for (name, value) in extra_fields.as_object().into_iter().flatten() {
@@ -328,13 +333,13 @@ impl Load {
         for ((_, scope, _), receipt) in users.iter().zip(&receipts) {
             let (scope, receipt) = (*scope, *receipt);
             let event = EventKind::Revoke { scope, receipt };
-            self.shared.recorder.between(began, end, Some(node), event);
+            self.shared.recorder.record_between(began, end, Some(node), event);
         }
         (receipts, users.iter().map(|(token, ..)| *token).collect())
     }
 
     /// Verifies a token at a node, on an ordinary route.
-    pub async fn verify_at(&self, node: usize, token: TokenId) -> Verdict {
+    pub async fn verify_at(&self, node: usize, token: TokenId) -> Decision {
         let encoded = self.shared.tokens.encoded(token);
         self.shared.clients[node].verify(token, &encoded, false).await
     }
@@ -376,7 +381,7 @@ async fn health_check_loop(shared: Arc<LoadState>, node: usize) {
         let health = shared.clients[node].admin("/v1/health").await;
         let coherent = health.and_then(|health| health["coherent"].as_bool());
         let event = EventKind::HealthCheck { coherent };
-        shared.recorder.since(began, Some(node), event);
+        shared.recorder.record_since(began, Some(node), event);
         wait(&mut running, HEALTH_CHECK_INTERVAL).await;
     }
 }
@@ -401,7 +406,7 @@ async fn revoke_loop(shared: Arc<LoadState>, mut rng: Rng) {
     in_flight.join_all().await;
 }
 
-async fn revoke_one(shared: &Arc<LoadState>, node: usize, rng: &mut Rng) -> (TokenId, Receipt) {
+async fn revoke_one(shared: &Arc<LoadState>, node: usize, rng: &mut Rng) -> (TokenId, ReceiptState) {
     let (scope, token, body) = shared.tokens.pick_victim(rng);
     while shared.tokens.valid_count() < MIN_VALID_TOKENS {
         shared.tokens.add_user().await;
@@ -419,7 +424,7 @@ async fn revoke_one(shared: &Arc<LoadState>, node: usize, rng: &mut Rng) -> (Tok
     }
     let receipt = shared.clients[node].revoke(&body).await;
     let event = EventKind::Revoke { scope, receipt };
-    shared.recorder.since(began, Some(node), event);
+    shared.recorder.record_since(began, Some(node), event);
     (token, receipt)
 }
 
@@ -428,7 +433,7 @@ async fn poll_until_revoked(shared: Arc<LoadState>, node: usize, token: TokenId,
     let mut running = shared.running.subscribe();
     let (began, mut pause) = (Instant::now(), FIRST_POLL_PAUSE);
     while *running.borrow_and_update() && began.elapsed() < POLL_TIMEOUT {
-        if shared.clients[node].verify(token, &encoded, false).await == Verdict::Revoked {
+        if shared.clients[node].verify(token, &encoded, false).await == Decision::Revoked {
             return;
         }
         wait(&mut running, pause).await;

@@ -22,7 +22,7 @@ impl NodeClient {
         let answer = try_send(request).await.ok().filter(|answer| answer.status == 200);
         let version = answer.and_then(|answer| answer.body.parse().ok());
         self.recorder
-            .since(began, Some(self.node), EventKind::Read { record, version });
+            .record_since(began, Some(self.node), EventKind::Read { record, version });
         version
     }
 
@@ -37,7 +37,7 @@ impl NodeClient {
             version: answer["version"].as_u64(),
             committed: answer["committed"] == true,
         };
-        self.recorder.since(began, Some(self.node), event);
+        self.recorder.record_since(began, Some(self.node), event);
     }
 
     fn record_url(&self, record: RecordId) -> String {

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::interval;
 
 use super::{Load, LoadState};
-use crate::history::{EventKind, Receipt};
+use crate::history::{EventKind, ReceiptState};
 
 const BATCH_SIZE: usize = 500;
 /// How many revocations per batch concern users with tokens, which are verified afterwards. The rest match no token.
@@ -100,12 +100,12 @@ async fn send_batch(shared: &LoadState, node: usize, batch_index: usize) -> Stor
     // Only the revocations of users with tokens go into the history for the checker.
     for ((_token, scope, _body), &receipt) in users.into_iter().zip(&receipts) {
         let event = EventKind::Revoke { scope, receipt };
-        shared.recorder.between(began, end, Some(node), event);
+        shared.recorder.record_between(began, end, Some(node), event);
     }
-    let count = |kinds: &[Receipt]| receipts.iter().filter(|receipt| kinds.contains(receipt)).count();
+    let count = |kinds: &[ReceiptState]| receipts.iter().filter(|receipt| kinds.contains(receipt)).count();
     StormCounts {
         offered: BATCH_SIZE,
-        acknowledged: count(&[Receipt::Committed, Receipt::SingleCopy]),
-        busy: count(&[Receipt::Busy]),
+        acknowledged: count(&[ReceiptState::Committed, ReceiptState::SingleCopy]),
+        busy: count(&[ReceiptState::Busy]),
     }
 }

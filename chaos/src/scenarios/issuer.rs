@@ -7,7 +7,7 @@ use authmesh_tests::idp_double::MockBehavior;
 use tokio::task::JoinSet;
 
 use super::scenario;
-use crate::history::{TokenId, Verdict};
+use crate::history::{Decision, TokenId};
 use crate::runner::{RunningScenario, Scenario, evidence_if};
 use crate::world::{ClusterSpec, Network};
 
@@ -81,17 +81,17 @@ pub(super) fn scenarios() -> Vec<Scenario> {
     ]
 }
 
-async fn verify_everywhere(scenario: &RunningScenario, token: TokenId) -> Vec<Verdict> {
-    let mut verdicts = Vec::new();
+async fn verify_everywhere(scenario: &RunningScenario, token: TokenId) -> Vec<Decision> {
+    let mut decisions = Vec::new();
     for node in scenario.world.fleet.running() {
-        verdicts.push(scenario.load.verify_at(node, token).await);
+        decisions.push(scenario.load.verify_at(node, token).await);
     }
-    verdicts
+    decisions
 }
 
 async fn is_accepted_everywhere(scenario: &RunningScenario, token: TokenId) -> bool {
-    let verdicts = verify_everywhere(scenario, token).await;
-    verdicts.iter().all(|verdict| *verdict == Verdict::Accepted)
+    let decisions = verify_everywhere(scenario, token).await;
+    decisions.iter().all(|decision| *decision == Decision::Accepted)
 }
 
 async fn provider_fails(scenario: &mut RunningScenario) {
@@ -127,11 +127,11 @@ async fn provider_fails(scenario: &mut RunningScenario) {
     let fault = scenario.begin_fault("every connection is refused until the keys are too old");
     idp.down().await;
     scenario.wait(time_until(22)).await;
-    let verdicts = verify_everywhere(scenario, valid_token).await;
+    let decisions = verify_everywhere(scenario, valid_token).await;
     scenario.end_fault(fault, "its port is closed");
-    let all_unavailable = verdicts.iter().all(|verdict| *verdict == Verdict::Unavailable);
+    let all_unavailable = decisions.iter().all(|decision| *decision == Decision::Unavailable);
     scenario.check(all_unavailable, "trust-age", || {
-        format!("nodes with expired keys answered {verdicts:?}")
+        format!("nodes with expired keys answered {decisions:?}")
     });
     idp.behave(MockBehavior::Prompt);
     idp.up().await;
@@ -152,9 +152,9 @@ async fn cold_start(scenario: &mut RunningScenario) {
     let fault = scenario.begin_fault("a node starts while the providers are down");
     scenario.world.kill(nodes - 1);
     scenario.world.restart(nodes - 1).await;
-    let verdict = scenario.load.verify_at(nodes - 1, valid_token).await;
-    scenario.check(verdict == Verdict::Accepted, "from-l2", || {
-        format!("a restarted node answered {verdict:?}")
+    let decision = scenario.load.verify_at(nodes - 1, valid_token).await;
+    scenario.check(decision == Decision::Accepted, "from-l2", || {
+        format!("a restarted node answered {decision:?}")
     });
     scenario.end_fault(fault, "the providers' ports are closed");
 
@@ -176,12 +176,12 @@ async fn cold_start(scenario: &mut RunningScenario) {
         scenario.world.restart_unready(node).await;
     }
     scenario.world.until_healthy().await;
-    let verdicts = verify_everywhere(scenario, valid_token).await;
+    let decisions = verify_everywhere(scenario, valid_token).await;
     let evidence = format!("{deletions} values in L2 were deleted");
     scenario.end_fault(fault, evidence_if(deletions > 0, evidence));
-    let all_unavailable = verdicts.iter().all(|verdict| *verdict == Verdict::Unavailable);
+    let all_unavailable = decisions.iter().all(|decision| *decision == Decision::Unavailable);
     scenario.check(all_unavailable, "unverified", || {
-        format!("nodes without keys answered {verdicts:?}")
+        format!("nodes without keys answered {decisions:?}")
     });
 }
 
@@ -203,13 +203,16 @@ async fn rotation(scenario: &mut RunningScenario) {
             requests.spawn(async move { client.verify(token, &encoded, is_sensitive).await });
         }
     }
-    let verdicts = requests.join_all().await;
+    let decisions = requests.join_all().await;
     let duration = began.elapsed();
     scenario.wait(Duration::from_secs(3)).await;
-    let accepted = verdicts.iter().filter(|verdict| **verdict == Verdict::Accepted).count();
+    let accepted = decisions
+        .iter()
+        .filter(|decision| **decision == Decision::Accepted)
+        .count();
     scenario.end_fault(fault, format!("the new key is {}", idp.kid()));
-    scenario.check(accepted == verdicts.len(), "rotation", || {
-        format!("only {accepted} of {} were accepted at once", verdicts.len())
+    scenario.check(accepted == decisions.len(), "rotation", || {
+        format!("only {accepted} of {} were accepted at once", decisions.len())
     });
     scenario.record_count("requests for the key set", idp.jwks_requests() - fetches_before, 1);
     scenario.record_duration("until the last of 128 requests was answered", duration, None);
@@ -290,8 +293,8 @@ async fn fetcher_killed(scenario: &mut RunningScenario) {
     let survivors = answers.iter().filter(|(node, ..)| *node != victim);
     let rejections: Vec<_> = survivors
         .clone()
-        .filter(|(_, verdict, _)| *verdict != Verdict::Accepted)
-        .map(|(node, verdict, _)| (node, verdict))
+        .filter(|(_, decision, _)| *decision != Decision::Accepted)
+        .map(|(node, decision, _)| (node, decision))
         .collect();
     scenario.check(rejections.is_empty(), "successor", || {
         format!("nodes that waited answered {rejections:?}")
@@ -321,10 +324,10 @@ async fn garbage(scenario: &mut RunningScenario) {
         let (fault, calls_before) = (scenario.begin_fault(name), idp.jwks_requests());
         idp.behave(mock_behavior);
         force_refresh(scenario, 0, async || idp.jwks_requests() > calls_before).await;
-        let verdicts = verify_everywhere(scenario, valid_token).await;
-        let all_accepted = verdicts.iter().all(|verdict| *verdict == Verdict::Accepted);
+        let decisions = verify_everywhere(scenario, valid_token).await;
+        let all_accepted = decisions.iter().all(|decision| *decision == Decision::Accepted);
         scenario.check(all_accepted, "keys-lost", || {
-            format!("after {name}, the nodes answered {verdicts:?}")
+            format!("after {name}, the nodes answered {decisions:?}")
         });
         scenario.end_fault(fault, format!("sent {} times", idp.jwks_requests() - calls_before));
         let calls_before = idp.jwks_requests();
@@ -337,9 +340,9 @@ async fn garbage(scenario: &mut RunningScenario) {
     scenario.world.kill(node);
     scenario.world.restart(node).await;
     force_refresh(scenario, node, async || idp.discoveries() > calls_before).await;
-    let verdict = scenario.load.verify_at(node, valid_token).await;
-    scenario.check(verdict == Verdict::Accepted, "keys-lost", || {
-        format!("a restarted node answered {verdict:?}")
+    let decision = scenario.load.verify_at(node, valid_token).await;
+    scenario.check(decision == Decision::Accepted, "keys-lost", || {
+        format!("a restarted node answered {decision:?}")
     });
     let calls = idp.discoveries() - calls_before;
     idp.set_discovery_issuer(None);

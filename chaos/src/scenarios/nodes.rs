@@ -129,19 +129,22 @@ async fn replace(scenario: &mut RunningScenario, node: usize) {
 async fn reuse_address(scenario: &mut RunningScenario) {
     let victim = scenario.world.spec.nodes - 1;
     let fault = scenario.begin_fault("a node is killed, and another starts at its address at once");
-    let old_id = scenario.incarnation(victim).await;
+    let old_id = scenario.origin(victim).await;
     scenario.world.kill(victim);
     scenario.world.restart(victim).await;
     let restarted_at = Instant::now();
     scenario.world.until_healthy().await;
-    let new_id = scenario.incarnation(victim).await;
+    let new_id = scenario.origin(victim).await;
     let nodes = scenario.world.spec.nodes;
     let goal = "every node knows the new one and not the old one";
     let wait = scenario.until(goal, Duration::from_secs(60), async || {
         for node in 0..nodes {
             let members = scenario.members(node).await;
-            let live_members: Vec<_> = members.iter().filter(|member| member.this || member.found).collect();
-            if live_members.len() != nodes || live_members.iter().any(|member| member.incarnation == old_id) {
+            let live_members: Vec<_> = members
+                .iter()
+                .filter(|member| member.is_self || member.is_alive_in_swim)
+                .collect();
+            if live_members.len() != nodes || live_members.iter().any(|member| member.origin == old_id) {
                 return false;
             }
         }

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::gossip::node_pairs;
 use super::scenario;
-use crate::history::{Receipt, Verdict};
+use crate::history::{Decision, ReceiptState};
 use crate::load::StormCounts;
 use crate::relay::Relay;
 use crate::runner::{RunningScenario, Scenario, evidence_if};
@@ -136,7 +136,7 @@ async fn revoke_twice(scenario: &RunningScenario) -> Vec<(Links, Vec<Vec<u8>>)> 
         let goal = format!("node {node} refuses the user's new token");
         scenario
             .until(&goal, Duration::from_secs(20), async || {
-                scenario.load.verify_at(node, new_token).await == Verdict::Revoked
+                scenario.load.verify_at(node, new_token).await == Decision::Revoked
             })
             .await;
     }
@@ -252,7 +252,7 @@ async fn large_statements(scenario: &mut RunningScenario) {
                 format!("{size} notes of {length} bytes: {receipts:?}")
             });
             // If the body is far too long, the server closes the connection without a response.
-            if matches!(receipts[0], Receipt::Refused | Receipt::Unknown) {
+            if matches!(receipts[0], ReceiptState::Refused | ReceiptState::Unknown) {
                 refused += size;
                 continue;
             }
@@ -262,7 +262,7 @@ async fn large_statements(scenario: &mut RunningScenario) {
                 let goal = format!("node {node} knows one of {size} statements with notes of {length} bytes");
                 scenario
                     .until(&goal, Duration::from_secs(20), async || {
-                        scenario.load.verify_at(node, token).await == Verdict::Revoked
+                        scenario.load.verify_at(node, token).await == Decision::Revoked
                     })
                     .await;
             }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::scenario;
-use crate::history::Verdict;
+use crate::history::Decision;
 use crate::runner::{RunningScenario, Scenario, evidence_if};
 use crate::world::{ClusterSpec, Network};
 
@@ -87,12 +87,12 @@ async fn member_dead(scenario: &mut RunningScenario) {
             .client(0)
             .verify(valid_token, &encoded, is_sensitive)
             .await
-            == Verdict::Unavailable
+            == Decision::Unavailable
     });
     let time_to_blind = wait.await;
-    let verdict = scenario.load.verify_at(0, valid_token).await;
-    scenario.check(verdict == Verdict::AcceptedBlind, "serve", || {
-        format!("a blind node answered {verdict:?} on an ordinary route")
+    let decision = scenario.load.verify_at(0, valid_token).await;
+    scenario.check(decision == Decision::AcceptedBlind, "serve", || {
+        format!("a blind node answered {decision:?} on an ordinary route")
     });
     let goal = "the other nodes report that it is gone";
     let wait = scenario.until(goal, Duration::from_secs(30), async || {

@@ -6,7 +6,7 @@ use authmesh_tests::idp_double::MockBehavior;
 use authmesh_tests::redis_cluster::NODES as REDIS_NODES;
 
 use super::scenario;
-use crate::runner::{LEASE, MAX_BLIND_TIME, RunningScenario, Scenario};
+use crate::runner::{LEASE, MAX_STALENESS, RunningScenario, Scenario};
 use crate::world::{ClusterSpec, Network};
 
 pub(super) fn scenarios() -> Vec<Scenario> {
@@ -92,7 +92,7 @@ async fn random(scenario: &mut RunningScenario) {
         }
         // Sometimes the faults last so long that an isolated node must have become blind.
         if scenario.rng.sample() < 0.3 {
-            scenario.wait(MAX_BLIND_TIME + LEASE).await;
+            scenario.wait(MAX_STALENESS + LEASE).await;
         }
         // Ends all faults.
         scenario.world.heal().await;
@@ -108,7 +108,7 @@ async fn random(scenario: &mut RunningScenario) {
 /// Injects a fault and describes it.
 async fn inject(scenario: &mut RunningScenario, kind: FaultKind) -> String {
     let nodes = scenario.world.spec.nodes;
-    let (node, peer_offset) = (scenario.rng.below(nodes), scenario.rng.below(nodes));
+    let (node, receiver_offset) = (scenario.rng.below(nodes), scenario.rng.below(nodes));
     let redis_node = scenario.rng.below(REDIS_NODES);
     let world = &mut scenario.world;
     match kind {
@@ -159,8 +159,8 @@ async fn inject(scenario: &mut RunningScenario, kind: FaultKind) -> String {
             format!("30 % of the packets to node {node}")
         }
         FaultKind::OneWay => {
-            let peer = (node + 1 + peer_offset % (nodes - 1)) % nodes;
-            world.namespaces().cut_one_way(node, peer);
+            let receiver = (node + 1 + receiver_offset % (nodes - 1)) % nodes;
+            world.namespaces().cut_one_way(node, receiver);
             format!("from node {node}")
         }
         FaultKind::IdpFails => {

@@ -364,7 +364,7 @@ async fn isolate_primary(scenario: &mut RunningScenario) {
     let mut accepted = 0;
     for _ in 0..10 {
         let (_, receipt) = scenario.load.revoke_at(0, &mut rng).await;
-        accepted += usize::from(receipt != crate::history::Receipt::Refused);
+        accepted += usize::from(receipt != crate::history::ReceiptState::Refused);
     }
     scenario.wait(Duration::from_secs(5)).await;
     let drops = namespaces.affected_packets(0, 1);

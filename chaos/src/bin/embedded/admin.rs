@@ -41,7 +41,7 @@ pub(crate) fn router(mesh: AuthMesh, clock: Arc<ShiftedClock>, credential: &str)
         .route("/v1/health", get(async |State(mesh): MeshState| Json(mesh.health())))
         .route("/v1/stats", get(async |State(mesh): MeshState| Json(mesh.stats())))
         .route("/v1/members", get(members))
-        .route("/v1/members/{incarnation}", delete(forget_member))
+        .route("/v1/members/{origin}", delete(forget_member))
         .route("/v1/revocations", post(revoke))
         .route("/v1/keys/refresh", post(refresh_keys))
         .route("/v1/clock/{shift}", post(set_clock))
@@ -58,8 +58,8 @@ async fn members(State(mesh): MeshState) -> Result<Json<Value>, StatusCode> {
 }
 
 /// Removes a dead member.
-async fn forget_member(State(mesh): MeshState, Path(incarnation): Path<String>) -> StatusCode {
-    match mesh.forget_member(&incarnation).await {
+async fn forget_member(State(mesh): MeshState, Path(origin): Path<String>) -> StatusCode {
+    match mesh.forget_member(&origin).await {
         Ok(true) => StatusCode::OK,
         Ok(false) => StatusCode::NOT_FOUND,
         Err(_) => StatusCode::SERVICE_UNAVAILABLE,

@@ -25,7 +25,7 @@ impl ShiftedClock {
     fn shifted(&self, real: Now) -> Now {
         let shift = *self.0.lock();
         Now {
-            wall: shift.shown(real.wall),
+            wall: shift.apply(real.wall),
             ..real
         }
     }

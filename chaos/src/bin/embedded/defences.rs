@@ -98,8 +98,8 @@ fn disable(defence: Defence, faults: &Faults, has_broken: &Arc<AtomicBool>) {
     match defence {
         Defence::AntiEntropy => {
             faults.on([Op::Ask, Op::Pull]).alter(|_, reply| {
-                if let Reply::Bytes(Ok(answer)) = reply {
-                    hide_revocations(answer);
+                if let Reply::Bytes(Ok(response)) = reply {
+                    hide_revocations(response);
                 }
             });
         }
@@ -117,13 +117,13 @@ fn disable(defence: Defence, faults: &Faults, has_broken: &Arc<AtomicBool>) {
 
 /// Rewrites a member's gossip response, so that it reports no revocations.
 fn hide_revocations(bytes: &mut Vec<u8>) {
-    let Ok(mut answer) = Response::decode(bytes) else {
+    let Ok(mut response) = Response::decode(bytes) else {
         return;
     };
-    match &mut answer {
-        Response::Poll(tell) => {
-            (tell.changes, tell.state.created) = (Some(Vec::new()), 0);
-            tell.statements.clear();
+    match &mut response {
+        Response::Poll(poll) => {
+            (poll.changes, poll.state.created) = (Some(Vec::new()), 0);
+            poll.statements.clear();
         }
         Response::Changes {
             changes, statements, ..
@@ -148,7 +148,7 @@ fn hide_revocations(bytes: &mut Vec<u8>) {
         }
         Response::View { .. } => return,
     }
-    *bytes = answer.encode();
+    *bytes = response.encode();
 }
 
 /// Once the subscription has broken, all logs appear unchanged.

@@ -59,10 +59,10 @@ impl<L: Log> Log for ForgetfulLog<L> {
         &self,
         channel: ChannelId,
         expected: Option<Epoch>,
-        incarnation: Epoch,
+        epoch: Epoch,
         nonce: Nonce,
     ) -> BoxFuture<'_, Result<bool, PortError>> {
-        self.0.mint(channel, expected, incarnation, nonce)
+        self.0.mint(channel, expected, epoch, nonce)
     }
 
     fn purge(&self, channel: ChannelId, elements: Vec<StoredMark>) -> BoxFuture<'_, Result<(), PortError>> {
