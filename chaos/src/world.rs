@@ -12,12 +12,12 @@ use std::time::{Duration, Instant};
 
 use authmesh_tests::authmesh::NodeSite;
 use authmesh_tests::client::Answer;
-use authmesh_tests::fleet::{Fleet, Place, Program, key_ring, turn as lock_test_cluster};
+use authmesh_tests::fleet::{Fleet, Placement, Program, key_ring, turn as lock_test_cluster};
 use authmesh_tests::idp::Idp;
 use authmesh_tests::idp_double::{IdpDouble, MockBehavior};
 use authmesh_tests::netns::Namespaces;
 use authmesh_tests::ports::Port;
-use authmesh_tests::proxy::{Mesh, Node};
+use authmesh_tests::proxy::{GossipProxy, ProxiedNode};
 use authmesh_tests::redis_cluster::{NODES as REDIS_NODES, RedisCluster};
 use authmesh_tests::tools;
 use tempfile::TempDir;
@@ -116,9 +116,9 @@ pub struct World {
     /// For each node that is down: since when, and whether its process has ended (`true`) or is frozen.
     down: Vec<Option<(Instant, bool)>>,
     namespaces: Option<Arc<Namespaces>>,
-    gossip_proxy: Option<Mesh>,
+    gossip_proxy: Option<GossipProxy>,
     /// Each node's addresses in the gossip proxy. Empty without [`Network::Proxy`].
-    pub proxy_addresses: Vec<Node>,
+    pub proxy_addresses: Vec<ProxiedNode>,
     _reserved_ports: Vec<Port>,
     folder: TempDir,
     /// Keeps other test clusters from running at the same time.
@@ -153,8 +153,8 @@ impl World {
             None
         };
         let database = Database::start(host.into()).await;
-        let proxy = (spec.network == Network::Proxy).then(|| Mesh::new(seed));
-        let proxy_addresses: Vec<Node> = proxy
+        let proxy = (spec.network == Network::Proxy).then(|| GossipProxy::new(seed));
+        let proxy_addresses: Vec<ProxiedNode> = proxy
             .iter()
             .flat_map(|proxy| (0..spec.nodes).map(|_| proxy.join()))
             .collect();
@@ -178,8 +178,8 @@ impl World {
         let ring = ring.to_string_lossy();
         let config = |node_site: &NodeSite| node_config(&spec, node_site, &issuers, urls.as_deref(), &gossip, &ring);
         let placement = match &namespaces {
-            Some(namespaces) => Place::Namespaces(Arc::clone(namespaces), spec.nodes),
-            None => Place::Loopback(spec.nodes),
+            Some(namespaces) => Placement::Namespaces(Arc::clone(namespaces), spec.nodes),
+            None => Placement::Loopback(spec.nodes),
         };
         let program = |index| node_program(&spec, index, &database);
         let fleet = Fleet::start_programs(placement, program, config).await;
@@ -217,7 +217,7 @@ impl World {
         self.spec.nodes + redis_node
     }
 
-    pub fn mesh(&self) -> &Mesh {
+    pub fn gossip_proxy(&self) -> &GossipProxy {
         self.gossip_proxy.as_ref().expect("the spec asks for Network::Proxy")
     }
 
@@ -300,7 +300,7 @@ impl World {
             namespaces.heal();
         }
         if let Some(proxy) = &self.gossip_proxy {
-            proxy.everywhere().heal();
+            proxy.all_links().heal();
         }
         for idp in &self.idps {
             idp.behave(MockBehavior::Prompt);

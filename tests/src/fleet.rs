@@ -20,14 +20,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Where the nodes of a fleet run.
 #[derive(Debug)]
-pub enum Place {
+pub enum Placement {
     /// This number of nodes on 127.0.0.1, with separate ports.
     Loopback(usize),
     /// This number of nodes, each in a separate namespace.
     Namespaces(Arc<Namespaces>, usize),
 }
 
-impl From<usize> for Place {
+impl From<usize> for Placement {
     fn from(count: usize) -> Self {
         Self::Loopback(count)
     }
@@ -76,34 +76,34 @@ pub struct Fleet {
     // Dropped before the namespaces, in which the processes run.
     nodes: Vec<(Authmesh, NodeState)>,
     programs: Vec<Program>,
-    spaces: Option<Arc<Namespaces>>,
+    namespaces: Option<Arc<Namespaces>>,
 }
 
 impl Fleet {
     /// Starts all nodes and waits until they listen. Use [`Fleet::ready`] to wait until they are ready.
     ///
     /// `config` returns the configuration of a node, which usually starts with [`NodeSite::base_config`].
-    pub async fn start(place: impl Into<Place>, config: impl Fn(&NodeSite) -> String) -> Self {
-        Self::start_programs(place, |_| Program::authmesh(), config).await
+    pub async fn start(placement: impl Into<Placement>, config: impl Fn(&NodeSite) -> String) -> Self {
+        Self::start_programs(placement, |_| Program::authmesh(), config).await
     }
 
     /// Like [`Fleet::start`]. `program` returns the program for the node with a given number.
     pub async fn start_programs(
-        place: impl Into<Place>,
+        placement: impl Into<Placement>,
         program: impl Fn(usize) -> Program,
         config: impl Fn(&NodeSite) -> String,
     ) -> Self {
-        let (sites, spaces): (Vec<NodeSite>, _) = match place.into() {
-            Place::Loopback(count) => ((0..count).map(NodeSite::on_loopback).collect(), None),
-            Place::Namespaces(spaces, count) => {
-                let sites = (0..count).map(|index| NodeSite::on_ip(index, spaces.address(index).into()));
-                (sites.collect(), Some(spaces))
+        let (sites, namespaces): (Vec<NodeSite>, _) = match placement.into() {
+            Placement::Loopback(count) => ((0..count).map(NodeSite::on_loopback).collect(), None),
+            Placement::Namespaces(namespaces, count) => {
+                let sites = (0..count).map(|index| NodeSite::on_ip(index, namespaces.address(index).into()));
+                (sites.collect(), Some(namespaces))
             }
         };
         let mut fleet = Self {
             nodes: Vec::new(),
             programs: sites.iter().map(|node_site| program(node_site.index)).collect(),
-            spaces,
+            namespaces,
         };
         for node_site in sites {
             let (name, run) = (node_name(node_site.index), fleet.node_command(node_site.index));
@@ -249,8 +249,8 @@ impl Fleet {
 
     fn node_command(&self, index: usize) -> std::process::Command {
         let Program { path, environment } = &self.programs[index];
-        let mut run = match &self.spaces {
-            Some(spaces) => spaces.command(index, path),
+        let mut run = match &self.namespaces {
+            Some(namespaces) => namespaces.command(index, path),
             None => command(path),
         };
         run.envs(environment.iter().map(|(name, value)| (name, value)));

@@ -8,11 +8,11 @@
 //! if let Err(why) = Namespaces::available() {
 //!     authmesh_tests::tools::missing(&why);
 //! }
-//! let spaces = Namespaces::create(3);
-//! spaces.cut_one_way(0, 1);
-//! spaces.lose(1, 2, 0.3);
-//! let shell = spaces.command(0, "sh");
-//! spaces.heal();
+//! let namespaces = Namespaces::create(3);
+//! namespaces.cut_one_way(0, 1);
+//! namespaces.lose(1, 2, 0.3);
+//! let shell = namespaces.command(0, "sh");
+//! namespaces.heal();
 //! ```
 //!
 //! A bridge in a separate namespace, the hub, connects the namespaces. The machine gets one additional interface, which
@@ -62,11 +62,11 @@ impl Namespaces {
         assert!(count <= MAX_NAMESPACES, "at most {MAX_NAMESPACES} namespaces");
         remove_leftovers();
         // From here on, dropping removes everything that exists.
-        let spaces = Self::claim_network(count)?;
+        let namespaces = Self::claim_network(count)?;
         for index in 0..count {
-            let (name, port) = (spaces.name(index), format!("p{index}"));
-            let address = format!("{}/24", spaces.address(index));
-            let hub = spaces.hub();
+            let (name, port) = (namespaces.name(index), format!("p{index}"));
+            let address = format!("{}/24", namespaces.address(index));
+            let hub = namespaces.hub();
             ip(&["netns", "add", &name])?;
             // Create both ends in their final namespace, so that neither can be left behind in the machine's.
             ip(&[
@@ -76,10 +76,10 @@ impl Namespaces {
             ip(&["-n", &name, "addr", "add", &address, "dev", "eth0"])?;
             ip(&["-n", &name, "link", "set", "lo", "up"])?;
             ip(&["-n", &name, "link", "set", "eth0", "up"])?;
-            spaces.iptables(index, &format!("-N {FAULT_CHAIN}"))?;
-            spaces.iptables(index, &format!("-A INPUT -j {FAULT_CHAIN}"))?;
+            namespaces.iptables(index, &format!("-N {FAULT_CHAIN}"))?;
+            namespaces.iptables(index, &format!("-A INPUT -j {FAULT_CHAIN}"))?;
         }
-        Ok(spaces)
+        Ok(namespaces)
     }
 
     /// Finds an unused network, and creates its bridge and the interface of the machine.
@@ -102,12 +102,12 @@ impl Namespaces {
             if routes.lines().any(|route| route_covers(route, host)) {
                 continue;
             }
-            let spaces = Self {
+            let namespaces = Self {
                 name_prefix: format!("{NAME_PREFIX}-{owner}-{start}-{high}-{low}"),
                 network,
                 count,
             };
-            let (hub, interface) = (spaces.hub(), format!("{NAME_PREFIX}-{high}-{low}"));
+            let (hub, interface) = (namespaces.hub(), format!("{NAME_PREFIX}-{high}-{low}"));
             ip(&["netns", "add", &hub])?;
             // The name of this interface reserves the network, because it must be unique.
             let claimed = ip(&[
@@ -122,7 +122,7 @@ impl Namespaces {
             ip(&["-n", &hub, "link", "set", "host", "master", "bridge", "up"])?;
             ip(&["addr", "add", &format!("{host}/24"), "dev", &interface])?;
             ip(&["link", "set", &interface, "up"])?;
-            return Ok(spaces);
+            return Ok(namespaces);
         }
         Err(last_error)
     }
@@ -261,12 +261,12 @@ fn check_support() -> Result<(), String> {
     for program in ["ip", "iptables"] {
         system_program(program).ok_or_else(|| not_installed_message(program))?;
     }
-    let spaces = Namespaces::try_create(1)?;
+    let namespaces = Namespaces::try_create(1)?;
     for rule in [
         "-m statistic --mode random --probability 0.5 -j DROP",
         "-p tcp -j REJECT --reject-with tcp-reset",
     ] {
-        spaces.iptables(0, &format!("-A {FAULT_CHAIN} -s {} {rule}", spaces.host()))?;
+        namespaces.iptables(0, &format!("-A {FAULT_CHAIN} -s {} {rule}", namespaces.host()))?;
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 //! datagrams. [`netns`](crate::netns) can lose them.
 //!
 //! Members of a gossip cluster exchange their addresses, so the proxy must own the advertised address of each member.
-//! Nodes of a [`Mesh`] bind [`Node::bind`], which other nodes do not know, and advertise [`Node::advertise`], which
+//! Nodes of a [`GossipProxy`] bind [`ProxiedNode::bind`], which other nodes do not know, and advertise [`ProxiedNode::advertise`], which
 //! belongs to the proxy. Each node has a separate IP address in 127.0.0.0/8, by which the proxy recognizes it. The
 //! proxy forwards data from the advertised address of the sender, so responses also pass through the proxy:
 //!
@@ -28,7 +28,7 @@ use crate::rng::Rng;
 /// Maximum number of recorded datagrams per link. Older ones are deleted.
 pub const MAX_CAPTURED: usize = 256;
 const MAX_NODES: usize = 100;
-/// The last byte of the address with which a mesh reserves its network.
+/// The last byte of the address with which a proxy reserves its network.
 const CLAIM_OCTET: u8 = 254;
 /// Difference between the last bytes of the bound and the advertised address of a node.
 const ADVERTISED_OFFSET: u8 = 100;
@@ -36,9 +36,9 @@ const ADVERTISED_OFFSET: u8 = 100;
 const PORT_RANGE: std::ops::Range<u16> = 20_000..32_000;
 const MAX_DATAGRAM_BYTES: usize = 65_536;
 
-/// The addresses of a node of a [`Mesh`].
+/// The addresses of a node of a [`GossipProxy`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Node {
+pub struct ProxiedNode {
     index: usize,
     /// The address that the node binds for UDP and TCP. Outgoing connections must also use this IP address.
     pub bind: SocketAddr,
@@ -46,18 +46,18 @@ pub struct Node {
     pub advertise: SocketAddr,
 }
 
-/// Nodes that reach each other only through the proxy.
+/// Its nodes reach each other only through it.
 #[derive(Debug)]
-pub struct Mesh {
+pub struct GossipProxy {
     network: [u8; 2],
     state: SharedState,
-    /// The proxy has its own thread, so that tests may block. `None` only while the mesh is dropped.
+    /// The proxy has its own thread, so that tests may block. `None` only while the proxy is dropped.
     runtime: Option<Runtime>,
     // Reserves the network.
     _claim: TcpListener,
 }
 
-/// Selected directed links of a mesh.
+/// Selected directed links of a proxy.
 #[derive(Clone, Debug)]
 pub struct Links {
     state: SharedState,
@@ -67,7 +67,7 @@ pub struct Links {
 
 /// Counters of links. Tests can verify with them that faults had an effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct LinkCounts {
     /// Duplicated datagrams.
     pub duplicated: u64,
     /// Reordered datagrams.
@@ -76,23 +76,23 @@ pub struct Tally {
     pub injected: u64,
 }
 
-type SharedState = Arc<Mutex<MeshState>>;
+type SharedState = Arc<Mutex<ProxyState>>;
 
 /// The indexes of the sender and the receiver.
 type LinkId = (usize, usize);
 
 #[derive(Debug)]
-struct MeshState {
+struct ProxyState {
     seed: u64,
     /// The nodes, with sockets that send from their advertised addresses.
-    nodes: Vec<(Node, UdpSocket)>,
+    nodes: Vec<(ProxiedNode, UdpSocket)>,
     links: BTreeMap<LinkId, LinkState>,
 }
 
 #[derive(Debug)]
 struct LinkState {
     faults: Faults,
-    tally: Tally,
+    counts: LinkCounts,
     /// A reordered datagram, which is sent after the next one.
     held_back: Option<Vec<u8>>,
     /// Recorded datagrams, if enabled.
@@ -108,8 +108,8 @@ struct Faults {
     jitter: Duration,
 }
 
-impl Mesh {
-    /// Creates a mesh without nodes and faults. Random decisions depend only on the seed, the link, and the number of
+impl GossipProxy {
+    /// Creates a proxy without nodes and faults. Random decisions depend only on the seed, the link, and the number of
     /// its previous datagrams.
     pub fn new(seed: u64) -> Self {
         let (network, claim) = claim_network();
@@ -120,7 +120,7 @@ impl Mesh {
             .build();
         Self {
             network,
-            state: Arc::new(Mutex::new(MeshState {
+            state: Arc::new(Mutex::new(ProxyState {
                 seed,
                 nodes: Vec::new(),
                 links: BTreeMap::new(),
@@ -131,15 +131,15 @@ impl Mesh {
     }
 
     /// Adds a node with a new IP address.
-    pub fn join(&self) -> Node {
+    pub fn join(&self) -> ProxiedNode {
         let mut state = self.state.lock();
         let index = state.nodes.len();
-        assert!(index < MAX_NODES, "a mesh has at most {MAX_NODES} nodes");
+        assert!(index < MAX_NODES, "a proxy has at most {MAX_NODES} nodes");
         let last_octet = u8::try_from(index).expect("MAX_NODES fits") + 1;
         let [bind, advertise] = [last_octet, last_octet + ADVERTISED_OFFSET].map(|last| self.free_address(last));
-        let node = Node { index, bind, advertise };
+        let node = ProxiedNode { index, bind, advertise };
 
-        let runtime = self.runtime.as_ref().expect("the mesh is not dropped");
+        let runtime = self.runtime.as_ref().expect("the proxy is not dropped");
         let _runtime_context = runtime.enter();
         let (udp, tcp) = (UdpSocket::bind(advertise), TcpListener::bind(advertise));
         let (udp, tcp) = (udp.expect("a free address"), tcp.expect("a free address"));
@@ -154,12 +154,12 @@ impl Mesh {
     }
 
     /// All links between the nodes that have joined so far.
-    pub fn everywhere(&self) -> Links {
+    pub fn all_links(&self) -> Links {
         self.links(None)
     }
 
     /// The direction from `from` to `to`.
-    pub fn one_way(&self, from: Node, to: Node) -> Links {
+    pub fn one_way(&self, from: ProxiedNode, to: ProxiedNode) -> Links {
         self.links(Some((from.index, to.index)))
     }
 
@@ -180,7 +180,7 @@ impl Mesh {
     }
 }
 
-impl Drop for Mesh {
+impl Drop for GossipProxy {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             // Waiting would panic in asynchronous tests.
@@ -225,7 +225,7 @@ impl Links {
     /// Sends a datagram on each of these links, with the address of their sender, as an attacker on the network could
     /// do.
     pub fn inject(&self, datagram: &[u8]) -> &Self {
-        self.for_each_link(|link| link.tally.injected += 1);
+        self.for_each_link(|link| link.counts.injected += 1);
         let state = self.state.lock();
         for link_id in state.links.keys().filter(|link_id| self.includes(**link_id)) {
             state.send(*link_id, datagram);
@@ -234,12 +234,12 @@ impl Links {
     }
 
     /// Returns the sum of the counters of these links.
-    pub fn tally(&self) -> Tally {
-        let mut sum = Tally::default();
+    pub fn counts(&self) -> LinkCounts {
+        let mut sum = LinkCounts::default();
         self.for_each_link(|link| {
-            sum.duplicated += link.tally.duplicated;
-            sum.reordered += link.tally.reordered;
-            sum.injected += link.tally.injected;
+            sum.duplicated += link.counts.duplicated;
+            sum.reordered += link.counts.reordered;
+            sum.injected += link.counts.injected;
         });
         sum
     }
@@ -256,13 +256,13 @@ impl Links {
     }
 }
 
-impl MeshState {
-    fn add(&mut self, node: Node, sender: UdpSocket) {
+impl ProxyState {
+    fn add(&mut self, node: ProxiedNode, sender: UdpSocket) {
         for other in 0..=node.index {
             for link_id in [(node.index, other), (other, node.index)] {
                 let link = LinkState {
                     faults: Faults::default(),
-                    tally: Tally::default(),
+                    counts: LinkCounts::default(),
                     held_back: None,
                     captured: None,
                     rng: Rng::new(self.seed, &[link_id.0 as u64, link_id.1 as u64]),
@@ -294,13 +294,13 @@ impl LinkState {
         let is_reordered = self.rng.sample() < self.faults.reordering;
         let delays = [(); 3].map(|()| self.faults.jitter.mul_f64(self.rng.sample()));
         if is_reordered && self.held_back.is_none() {
-            self.tally.reordered += 1;
+            self.counts.reordered += 1;
             self.held_back = Some(datagram.to_vec());
             return Vec::new();
         }
         let mut datagrams = vec![datagram.to_vec()];
         if is_duplicated {
-            self.tally.duplicated += 1;
+            self.counts.duplicated += 1;
             datagrams.push(datagram.to_vec());
         }
         datagrams.extend(self.held_back.take());
@@ -308,7 +308,7 @@ impl LinkState {
     }
 }
 
-/// Reserves a /24 network for a mesh, by listening on its last address.
+/// Reserves a /24 network for a proxy, by listening on its last address.
 fn claim_network() -> ([u8; 2], TcpListener) {
     static ATTEMPTS: AtomicU32 = AtomicU32::new(0);
     for _ in 0..10_000 {

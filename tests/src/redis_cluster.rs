@@ -69,19 +69,19 @@ impl NodeAddresses {
 
     /// The addresses of node `n` in the namespace `index`. The ports are fixed, because nothing else listens there.
     /// Each node has another port, because the port identifies the node.
-    fn in_namespace(spaces: &Arc<Namespaces>, index: usize, n: usize) -> Self {
+    fn in_namespace(namespaces: &Arc<Namespaces>, index: usize, n: usize) -> Self {
         let port = 6_379 + u16::try_from(n).expect("a few nodes");
         Self {
-            address: SocketAddr::from((spaces.address(index), port)),
+            address: SocketAddr::from((namespaces.address(index), port)),
             bus_port: port + 10_000,
-            reservation: Reservation::Namespace(Arc::clone(spaces), index),
+            reservation: Reservation::Namespace(Arc::clone(namespaces), index),
         }
     }
 
     fn command(&self, program: &str) -> Command {
         match &self.reservation {
             Reservation::Ports { .. } => command(program),
-            Reservation::Namespace(spaces, index) => spaces.command(*index, program),
+            Reservation::Namespace(namespaces, index) => namespaces.command(*index, program),
         }
     }
 }
@@ -118,8 +118,8 @@ impl RedisCluster {
     }
 
     /// Like [`start`](Self::start), with node `n` in the network namespace `first + n`.
-    pub async fn start_in(spaces: &Arc<Namespaces>, first: usize) -> Self {
-        Self::start_with(None, |n| NodeAddresses::in_namespace(spaces, first + n, n)).await
+    pub async fn start_in(namespaces: &Arc<Namespaces>, first: usize) -> Self {
+        Self::start_with(None, |n| NodeAddresses::in_namespace(namespaces, first + n, n)).await
     }
 
     /// Like [`start`](Self::start), with mandatory TLS, also between the nodes. Clients need a certificate of the same

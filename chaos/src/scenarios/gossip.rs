@@ -112,8 +112,8 @@ async fn isolate_node(scenario: &mut RunningScenario) {
     let node = scenario.world.spec.nodes - 1;
     let fault = scenario.begin_fault("one node is cut off");
     let began = Instant::now();
-    for space in (0..scenario.world.namespaces().count()).filter(|space| *space != node) {
-        scenario.world.namespaces().cut(node, space);
+    for namespace in (0..scenario.world.namespaces().count()).filter(|namespace| *namespace != node) {
+        scenario.world.namespaces().cut(node, namespace);
     }
     // The links were cut one by one, so the node is isolated only from now on.
     let isolated_at = Instant::now();

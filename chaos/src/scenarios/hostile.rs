@@ -40,7 +40,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 
 async fn forge_packets(scenario: &mut RunningScenario) {
     // Records the datagrams between all nodes.
-    let links = scenario.world.mesh().everywhere();
+    let links = scenario.world.gossip_proxy().all_links();
     links.capture();
     scenario.wait(Duration::from_secs(2)).await;
     let captured = links.captured();

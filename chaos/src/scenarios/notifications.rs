@@ -118,9 +118,9 @@ async fn revoke_twice(scenario: &RunningScenario) -> Vec<(Links, Vec<Vec<u8>>)> 
     let (user, scope, body) = scenario.load.tokens().user_to_revoke();
     scenario.load.revoke(0, scope, &body).await;
     scenario.wait(Duration::from_millis(300)).await;
-    let (mesh, places) = (scenario.world.mesh(), &scenario.world.proxy_addresses);
+    let (gossip_proxy, addresses) = (scenario.world.gossip_proxy(), &scenario.world.proxy_addresses);
     let links = node_pairs(scenario).into_iter().map(|(from, to)| {
-        let link = mesh.one_way(places[from], places[to]);
+        let link = gossip_proxy.one_way(addresses[from], addresses[to]);
         let datagrams = link.captured();
         (link, datagrams)
     });
@@ -145,7 +145,7 @@ async fn revoke_twice(scenario: &RunningScenario) -> Vec<(Links, Vec<Vec<u8>>)> 
 
 async fn duplicate_datagrams(scenario: &mut RunningScenario) {
     let fault = scenario.begin_fault("30 % of the datagrams are duplicated, 30 % reordered, and old ones replayed");
-    let all_links = scenario.world.mesh().everywhere();
+    let all_links = scenario.world.gossip_proxy().all_links();
     all_links.capture();
     let old_datagrams = revoke_twice(scenario).await;
     all_links.duplicate(0.3).reorder(0.3).jitter(Duration::from_millis(30));
@@ -159,24 +159,24 @@ async fn duplicate_datagrams(scenario: &mut RunningScenario) {
         let captured = all_links.captured();
         for _ in 0..20 {
             let datagram = scenario.rng.choose(&captured).clone();
-            let places = &scenario.world.proxy_addresses;
-            let (to, from) = (scenario.rng.below(places.len()), scenario.rng.below(places.len()));
+            let addresses = &scenario.world.proxy_addresses;
+            let (to, from) = (scenario.rng.below(addresses.len()), scenario.rng.below(addresses.len()));
             if to != from {
                 scenario
                     .world
-                    .mesh()
-                    .one_way(places[from], places[to])
+                    .gossip_proxy()
+                    .one_way(addresses[from], addresses[to])
                     .inject(&datagram);
             }
         }
     }
-    let tally = all_links.tally();
+    let counts = all_links.counts();
     let refused = scenario.stats("/gossip/counts/replayed").await;
     scenario.end_fault(
         fault,
         format!(
             "{} duplicated, {} reordered, {} replayed; nodes refused {refused} as replays",
-            tally.duplicated, tally.reordered, tally.injected
+            counts.duplicated, counts.reordered, counts.injected
         ),
     );
     scenario.check(refused > 0, "fault", || "no replay was refused".to_owned());
@@ -198,12 +198,12 @@ async fn subscriptions(redis: &RedisCluster) -> usize {
 async fn slow_subscriber(scenario: &mut RunningScenario) {
     let (victim, redis) = (scenario.world.spec.nodes - 1, scenario.world.redis());
     // Smallest possible kernel buffers, so that unread messages pile up in Redis.
-    let spaces = scenario.world.namespaces();
-    for space in 0..spaces.count() {
+    let namespaces = scenario.world.namespaces();
+    for namespace in 0..namespaces.count() {
         for name in ["tcp_rmem", "tcp_wmem"] {
             let setting = format!("net.ipv4.{name}=4096 4096 8192");
-            let status = spaces
-                .command(space, "sysctl")
+            let status = namespaces
+                .command(namespace, "sysctl")
                 .args(["-q", "-w", &setting])
                 .status()
                 .expect("sysctl runs");

@@ -14,11 +14,11 @@ fn namespaces_are_always_removed() {
     if let Err(why) = Namespaces::available() {
         authmesh_tests::tools::missing(&why);
     }
-    let spaces = Namespaces::create(1);
-    let name = spaces.name(0);
+    let namespaces = Namespaces::create(1);
+    let name = namespaces.name(0);
     assert!(names().contains(&name));
     let panicked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(move || {
-        let _spaces = spaces;
+        let _spaces = namespaces;
         std::panic::resume_unwind(Box::new("a test failed"));
     }));
     assert!(panicked.is_err());

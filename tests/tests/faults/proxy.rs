@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh_tests::proxy::{MAX_CAPTURED, Mesh, Node};
+use authmesh_tests::proxy::{GossipProxy, MAX_CAPTURED, ProxiedNode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, UdpSocket};
 use tokio::time::timeout;
@@ -10,13 +10,13 @@ use tokio::time::timeout;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Peer {
-    node: Node,
+    node: ProxiedNode,
     socket: UdpSocket,
 }
 
 impl Peer {
-    async fn join(mesh: &Mesh) -> Self {
-        let node = mesh.join();
+    async fn join(gossip_proxy: &GossipProxy) -> Self {
+        let node = gossip_proxy.join();
         let socket = UdpSocket::bind(node.bind).await.unwrap();
         Self { node, socket }
     }
@@ -39,9 +39,9 @@ impl Peer {
 
 #[tokio::test]
 async fn datagrams_are_duplicated_and_reordered_until_the_faults_end() {
-    let mesh = Mesh::new(1);
-    let (a, b) = (Peer::join(&mesh).await, Peer::join(&mesh).await);
-    let link = mesh.one_way(a.node, b.node);
+    let gossip_proxy = GossipProxy::new(1);
+    let (a, b) = (Peer::join(&gossip_proxy).await, Peer::join(&gossip_proxy).await);
+    let link = gossip_proxy.one_way(a.node, b.node);
     link.duplicate(1.0);
     a.send("again", &b).await;
     b.expect(&["again", "again"], &a).await;
@@ -54,8 +54,8 @@ async fn datagrams_are_duplicated_and_reordered_until_the_faults_end() {
         a.send(word, &b).await;
     }
     b.expect(&["2", "1", "4", "3"], &a).await;
-    let tally = mesh.everywhere().tally();
-    assert_eq!((tally.duplicated, tally.reordered), (1, 2));
+    let counts = gossip_proxy.all_links().counts();
+    assert_eq!((counts.duplicated, counts.reordered), (1, 2));
 
     link.heal().jitter(Duration::from_millis(200));
     let sent: Vec<String> = (10..40).map(|number| number.to_string()).collect();
@@ -75,9 +75,9 @@ async fn datagrams_are_duplicated_and_reordered_until_the_faults_end() {
 
 #[tokio::test]
 async fn datagrams_can_be_recorded_and_injected() {
-    let mesh = Mesh::new(1);
-    let (a, b) = (Peer::join(&mesh).await, Peer::join(&mesh).await);
-    let link = mesh.one_way(a.node, b.node);
+    let gossip_proxy = GossipProxy::new(1);
+    let (a, b) = (Peer::join(&gossip_proxy).await, Peer::join(&gossip_proxy).await);
+    let link = gossip_proxy.one_way(a.node, b.node);
     a.send("not recorded", &b).await;
     b.expect(&["not recorded"], &a).await;
     link.capture();
@@ -92,13 +92,13 @@ async fn datagrams_can_be_recorded_and_injected() {
     assert_eq!(recorded[0], b"3", "the oldest datagrams must be deleted");
     link.inject(&recorded[0]).inject(b"forged");
     b.expect(&["3", "forged"], &a).await;
-    assert_eq!(link.tally().injected, 2);
+    assert_eq!(link.counts().injected, 2);
 }
 
 #[tokio::test]
 async fn streams_come_from_the_advertised_address() {
-    let mesh = Mesh::new(1);
-    let (a, b) = (mesh.join(), mesh.join());
+    let gossip_proxy = GossipProxy::new(1);
+    let (a, b) = (gossip_proxy.join(), gossip_proxy.join());
     let listener = TcpListener::bind(b.bind).await.unwrap();
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind((a.bind.ip(), 0).into()).unwrap();

@@ -6,7 +6,7 @@ use authmesh_tests::authmesh::{Authmesh, NodeSettings};
 use authmesh_tests::eventually;
 use authmesh_tests::fleet::key_ring;
 use authmesh_tests::idp::Order;
-use authmesh_tests::proxy::{Mesh, Node};
+use authmesh_tests::proxy::{GossipProxy, ProxiedNode};
 use authmesh_tests::rng::Rng;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
@@ -47,10 +47,10 @@ async fn stable_counts(world: &World) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_messages_are_counted_and_ignored() {
-    let mesh = Mesh::new(7);
-    let nodes: Vec<Node> = (0..NODES).map(|_| mesh.join()).collect();
-    let gossip = |place: Node, seed: Node, expect: usize| {
-        let Node { bind, advertise, .. } = place;
+    let gossip_proxy = GossipProxy::new(7);
+    let nodes: Vec<ProxiedNode> = (0..NODES).map(|_| gossip_proxy.join()).collect();
+    let gossip = |place: ProxiedNode, seed: ProxiedNode, expect: usize| {
+        let ProxiedNode { bind, advertise, .. } = place;
         let seed = seed.advertise;
         format!("[gossip]\nbind = \"{bind}\"\nadvertise = \"{advertise}\"\nseeds = [\"{seed}\"]\nexpect = {expect}\n")
     };
@@ -61,7 +61,7 @@ async fn invalid_messages_are_counted_and_ignored() {
     let good = world.idp.token(Order::default()).await;
     let revoked = world.idp.token(Order::default()).await;
     let target = nodes[0];
-    let link = mesh.one_way(nodes[1], target);
+    let link = gossip_proxy.one_way(nodes[1], target);
     let revocations = world.stats(0).await["marks"].as_u64().unwrap();
     let load = world.load(1, Duration::from_millis(150), "/refund", good);
     let mut noise = Rng::new(8, &[]);
@@ -101,7 +101,7 @@ async fn invalid_messages_are_counted_and_ignored() {
     // Oversized and short datagrams are refused before decryption.
     wait_for_increase(&world, "unopened", &before, 2 * recorded.len() as u64).await;
     // Replay datagrams to other nodes.
-    let elsewhere = mesh.one_way(nodes[2], nodes[3]);
+    let elsewhere = gossip_proxy.one_way(nodes[2], nodes[3]);
     elsewhere.capture();
     eventually("the other link has recorded datagrams", async || {
         elsewhere.captured().len() >= 5
@@ -119,7 +119,7 @@ async fn invalid_messages_are_counted_and_ignored() {
         let shared = NodeSettings {
             node: "stranger",
             key_ring: ring.to_str().unwrap(),
-            more: &format!("{name}\n{}", gossip(mesh.join(), target, 2)),
+            more: &format!("{name}\n{}", gossip(gossip_proxy.join(), target, 2)),
             unready: true,
             ..NodeSettings::default()
         };
