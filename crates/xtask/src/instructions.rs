@@ -1,6 +1,6 @@
 //! Counts the CPU instructions of a cache hit with callgrind. Unlike a timing, the count does not depend on other load.
 //!
-//! The program `hit-probe` causes hits in the L1 cache, and `door-probe` causes them through each endpoint of the
+//! The program `hit-probe` causes hits in the L1 cache, and `endpoint-probe` causes them through each endpoint of the
 //! server. Neither count includes the start-up.
 
 use std::fs;
@@ -64,14 +64,14 @@ fn compare_with_limits(counts: &InstructionCounts, limits: &InstructionCounts) -
 }
 
 fn count_endpoint_hits(workspace: &Workspace, tools: &Tools, bins: &BuildArtifacts) -> Result<InstructionCounts> {
-    let mut probe = tools.program(workspace, bins.program("door-probe")?);
+    let mut probe = tools.program(workspace, bins.program("endpoint-probe")?);
     probe
         .current_dir(workspace.target())
         .env("AUTHMESH_BIN", bins.program("authmesh")?);
     let CommandOutput { ok, stdout, stderr } = capture(&mut probe)?;
     match parse_counts(&stdout) {
         Some(counts) if ok => Ok(counts),
-        _ => Err(Error(format!("door-probe failed:\n{stdout}{stderr}"))),
+        _ => Err(Error(format!("endpoint-probe failed:\n{stdout}{stderr}"))),
     }
 }
 

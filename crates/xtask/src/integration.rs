@@ -9,7 +9,7 @@ use crate::{Exit, Result, instructions};
 
 /// Cargo's arguments. `--workspace` makes it use the same features as `cargo xtask test`, so both share their builds.
 /// `harness-parent` is a helper of the tests. The probes cause the cache hits whose instructions are counted:
-/// `hit-probe` directly in L1, and `door-probe` through the server's endpoints.
+/// `hit-probe` directly in L1, and `endpoint-probe` through the server's endpoints.
 pub(crate) const TARGETS: [&str; 11] = [
     "--workspace",
     "--exclude",
@@ -21,7 +21,7 @@ pub(crate) const TARGETS: [&str; 11] = [
     "--test=allocations",
     "--test=weights",
     "--bin=hit-probe",
-    "--bin=door-probe",
+    "--bin=endpoint-probe",
 ];
 
 pub(crate) fn run(workspace: &Workspace, selection: &TestSelection) -> Result<Exit> {

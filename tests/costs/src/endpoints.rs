@@ -2,10 +2,10 @@
 //! them.
 //!
 //! ```text
-//! door-probe [HITS]
+//! endpoint-probe [HITS]
 //! ```
 //!
-//! Prints a line for each door: its name and the instructions. `callgrind.DOOR.out` in the current directory says where they went.
+//! Prints a line for each endpoint: its name and the instructions. `callgrind.ENDPOINT.out` in the current directory says where they went.
 //! Requests are those of the published configurations, one after the other on one connection.
 
 #![forbid(unsafe_code)]
@@ -26,26 +26,26 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::json;
 use tokio::net::TcpStream;
 
-/// Hits of each door, if no argument says another number.
-const HITS: usize = 300;
-/// The least of several rounds counts, because a node also has other work.
+/// Hits per endpoint.
+const DEFAULT_HITS: usize = 300;
+/// The minimum of several rounds counts, because a node also has other work.
 const ROUNDS: usize = 3;
 /// Consecutive hits are for different tokens.
 const TOKENS: usize = 16;
 /// Callgrind writes a file at the beginning of this function, which only a request for an unknown path calls.
-const COUNT: &str = "exec valgrind --tool=callgrind --quiet --callgrind-out-file=callgrind.out \
+const CALLGRIND_COMMAND: &str = "exec valgrind --tool=callgrind --quiet --callgrind-out-file=callgrind.out \
                      --dump-before='*Rejection::not_found*' \"$@\"";
-const CHECK: &str = "/envoy.service.auth.v3.Authorization/Check";
+const GRPC_CHECK_PATH: &str = "/envoy.service.auth.v3.Authorization/Check";
 
 const METHOD: &str = "GET";
 const PATH: &str = "/orders/7?expand=items";
 const HOST: &str = "shop.example.com";
-const AGENT: &str = "Mozilla/5.0 (X11; Linux x86_64; rv:140.0) Gecko/20100101 Firefox/140.0";
+const USER_AGENT: &str = "Mozilla/5.0 (X11; Linux x86_64; rv:140.0) Gecko/20100101 Firefox/140.0";
 
 fn main() {
     let hits = std::env::args()
         .nth(1)
-        .map_or(HITS, |hits| hits.parse().expect("a number of hits"));
+        .map_or(DEFAULT_HITS, |hits| hits.parse().expect("a number of hits"));
     runtime(1).block_on(async {
         let idp = IdpDouble::start().await;
         let tokens: Vec<String> = (0..TOKENS).map(|n| token(&idp, n)).collect();
@@ -70,7 +70,7 @@ fn token(idp: &IdpDouble, n: usize) -> String {
     }))
 }
 
-/// What nginx asks.
+/// The request of nginx.
 fn verify(token: &str) -> Request<Bytes> {
     Request::get("/verify")
         .header("Host", "authmesh")
@@ -79,13 +79,13 @@ fn verify(token: &str) -> Request<Bytes> {
         .header("X-Forwarded-Host", HOST)
         .header("X-Forwarded-Proto", "https")
         .header("X-Forwarded-For", "203.0.113.7")
-        .header("User-Agent", AGENT)
+        .header("User-Agent", USER_AGENT)
         .header("Authorization", format!("Bearer {token}"))
         .body(Bytes::new())
         .unwrap()
 }
 
-/// What Envoy asks, with the headers of a browser.
+/// The request of Envoy, with the headers of a browser.
 fn check(token: &str) -> Request<Bytes> {
     let header = |(name, value): (&str, &str)| {
         let pair = [field(1, name.as_bytes()), field(2, value.as_bytes())].concat();
@@ -103,7 +103,7 @@ fn check(token: &str) -> Request<Bytes> {
         ("authorization", &bearer),
         ("referer", "https://shop.example.com/"),
         ("sec-fetch-mode", "cors"),
-        ("user-agent", AGENT),
+        ("user-agent", USER_AGENT),
         ("x-forwarded-for", "203.0.113.7"),
         ("x-forwarded-proto", "https"),
         ("x-request-id", "5d0b4d1c-8f4a-4a57-9d0c-1f1b3f6a2f10"),
@@ -114,7 +114,7 @@ fn check(token: &str) -> Request<Bytes> {
     }
     let message = field(1, &field(4, &field(2, &http)));
     let length = u32::try_from(message.len()).unwrap().to_be_bytes();
-    Request::post(format!("http://authmesh{CHECK}"))
+    Request::post(format!("http://authmesh{GRPC_CHECK_PATH}"))
         .version(Version::HTTP_2)
         .header("Content-Type", "application/grpc")
         .header("TE", "trailers")
@@ -145,12 +145,12 @@ struct CallgrindNode {
 impl CallgrindNode {
     async fn start(idp: &IdpDouble, server: &str) -> Self {
         Self {
-            node: Authmesh::start_measured(&idp.issuer(), server, COUNT).await,
+            node: Authmesh::start_measured(&idp.issuer(), server, CALLGRIND_COMMAND).await,
             files: 0,
         }
     }
 
-    async fn count(&mut self, door: &str, requests: &[Request<Bytes>], hits: usize) {
+    async fn count(&mut self, endpoint: &str, requests: &[Request<Bytes>], hits: usize) {
         let mut connection = Connection::open(&self.node, requests[0].version()).await;
         // The node may not have its issuer's keys yet.
         while connection.send(requests[0].clone()).await != StatusCode::OK {
@@ -160,28 +160,28 @@ impl CallgrindNode {
         for request in [requests, requests].concat() {
             assert_eq!(connection.send(request).await, StatusCode::OK);
         }
-        let mut least = usize::MAX;
+        let mut minimum = usize::MAX;
         for _ in 0..ROUNDS {
-            self.write().await;
+            self.dump_counts().await;
             for request in requests.iter().cycle().take(hits / ROUNDS) {
                 assert_eq!(connection.send(request.clone()).await, StatusCode::OK);
             }
-            let file = self.write().await;
+            let file = self.dump_counts().await;
             let text = fs::read_to_string(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
             let total = text
                 .lines()
                 .find_map(|line| line.strip_prefix("totals: ")?.trim().parse().ok());
             let total: usize = total.expect("callgrind writes a total");
-            if total < least {
-                least = total;
-                fs::copy(&file, format!("callgrind.{door}.out")).expect("the current directory is writable");
+            if total < minimum {
+                minimum = total;
+                fs::copy(&file, format!("callgrind.{endpoint}.out")).expect("the current directory is writable");
             }
         }
-        println!("{door} {}", least / (hits / ROUNDS));
+        println!("{endpoint} {}", minimum / (hits / ROUNDS));
     }
 
     /// Has callgrind write what it has counted since the last time.
-    async fn write(&mut self) -> PathBuf {
+    async fn dump_counts(&mut self) -> PathBuf {
         assert_eq!(self.node.get("/unknown").await.status, 404);
         self.files += 1;
         self.node
