@@ -88,7 +88,7 @@ pub struct GossipMember {
 
 impl fmt::Debug for GossipMember {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Peer")
+        f.debug_struct("GossipMember")
             .field("origin", &self.origin)
             .finish_non_exhaustive()
     }
@@ -131,10 +131,10 @@ impl GossipMember {
                 _ => {}
             }
             match event {
-                GossipEvent::Asked(mut asked) if self.responds => {
-                    asked.request.reverse();
+                GossipEvent::Asked(mut incoming) if self.responds => {
+                    incoming.request.reverse();
                     // The request may have timed out.
-                    let _ = asked.answer.send(asked.request);
+                    let _ = incoming.answer.send(incoming.request);
                 }
                 event => return event,
             }
@@ -203,10 +203,10 @@ fn view_of_member(member: &GossipMember, other: &GossipMember) -> GossipPeer {
 async fn all_nodes_find_each_other(factory: &dyn GossipFactory) {
     let members = open(factory, 3).await;
     for (n, member) in members.iter().enumerate() {
-        for (other, there) in members.iter().enumerate().filter(|(other, _)| *other != n) {
-            let known = view_of_member(member, there);
+        for (other, other_member) in members.iter().enumerate().filter(|(other, _)| *other != n) {
+            let known = view_of_member(member, other_member);
             assert_eq!(known.name, format!("node-{other}"));
-            assert_eq!(Some(known.address), there.gossip.address());
+            assert_eq!(Some(known.address), other_member.gossip.address());
         }
         assert_eq!(member.gossip.counts().members, 2);
     }
@@ -236,10 +236,10 @@ async fn long_items_and_requests_are_refused(factory: &dyn GossipFactory) {
         matches!(item, GossipEvent::Item(item) if item == b"after it"),
         "the longer item must be refused"
     );
-    let asked = members[0].gossip.ask(&to, vec![1; MAX_SMALL + 1]).await;
-    assert!(matches!(asked, Err(PortError::Refused(_))), "{asked:?}");
-    let pulled = members[0].gossip.pull(&to, vec![1; MAX_LARGE + 1]).await;
-    assert!(matches!(pulled, Err(PortError::Refused(_))), "{pulled:?}");
+    let short = members[0].gossip.ask(&to, vec![1; MAX_SMALL + 1]).await;
+    assert!(matches!(short, Err(PortError::Refused(_))), "{short:?}");
+    let long = members[0].gossip.pull(&to, vec![1; MAX_LARGE + 1]).await;
+    assert!(matches!(long, Err(PortError::Refused(_))), "{long:?}");
 }
 
 async fn requests_get_responses(factory: &dyn GossipFactory) {
@@ -248,19 +248,19 @@ async fn requests_get_responses(factory: &dyn GossipFactory) {
     let client = Arc::clone(&members[0].gossip);
     for length in [0, 1, MAX_SMALL] {
         let request: Vec<u8> = (0..length).map(|n| n as u8).collect();
-        let answer = members[1]
+        let response = members[1]
             .during(client.ask(&to, request.clone()))
             .await
-            .expect("an answer");
-        assert!(answer.iter().rev().eq(&request), "{length}");
+            .expect("a response");
+        assert!(response.iter().rev().eq(&request), "{length}");
     }
     for length in [0, MAX_SMALL + 1, MAX_LARGE] {
         let request: Vec<u8> = (0..length).map(|n| (n % 251) as u8).collect();
-        let answer = members[1]
+        let response = members[1]
             .during(client.pull(&to, request.clone()))
             .await
-            .expect("an answer");
-        assert!(answer.iter().rev().eq(&request), "{length}");
+            .expect("a response");
+        assert!(response.iter().rev().eq(&request), "{length}");
     }
     members[1].responds = false;
     let request = client.ask(&to, b"who am I".to_vec());
@@ -268,17 +268,21 @@ async fn requests_get_responses(factory: &dyn GossipFactory) {
         let event = members[1]
             .until("a request", |event| matches!(event, GossipEvent::Asked(_)))
             .await;
-        let GossipEvent::Asked(asked) = event else {
+        let GossipEvent::Asked(incoming) = event else {
             unreachable!()
         };
-        assert_eq!(asked.request, b"who am I");
+        assert_eq!(incoming.request, b"who am I");
         // Headers of the datagram may need some bytes.
-        assert!((MAX_SMALL - 16..=MAX_SMALL).contains(&asked.limit), "{}", asked.limit);
-        asked
+        assert!(
+            (MAX_SMALL - 16..=MAX_SMALL).contains(&incoming.limit),
+            "{}",
+            incoming.limit
+        );
+        incoming
             .answer
-            .send(asked.from.name.into_bytes())
+            .send(incoming.from.name.into_bytes())
             .expect("the client waits for the response");
-        asked.from.origin
+        incoming.from.origin
     };
     let (answer, from) = tokio::join!(request, response);
     assert_eq!((answer.as_deref(), from), (Ok(&b"node-0"[..]), members[0].origin));
@@ -313,10 +317,10 @@ async fn nodes_can_leave_and_rejoin(factory: &dyn GossipFactory) {
     let mut restarted = GossipMember::open(gossip, "node-2", "conformance").await;
     restarted.company(2).await;
     for member in &mut members[..2] {
-        let there = member.company(2).await;
+        let known_members = member.company(2).await;
         assert!(
-            there.iter().any(|member| member.origin == restarted.origin),
-            "{there:?}"
+            known_members.iter().any(|member| member.origin == restarted.origin),
+            "{known_members:?}"
         );
     }
     // A new run also replaces a node that did not leave.
@@ -331,8 +335,11 @@ async fn nodes_can_leave_and_rejoin(factory: &dyn GossipFactory) {
                 |event| matches!(event, GossipEvent::Up(member) if member.origin == restarted.origin),
             )
             .await;
-        let there = member.company(2).await;
-        assert!(there.iter().all(|member| member.origin != before), "{there:?}");
+        let known_members = member.company(2).await;
+        assert!(
+            known_members.iter().all(|member| member.origin != before),
+            "{known_members:?}"
+        );
     }
 }
 

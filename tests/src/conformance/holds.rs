@@ -13,7 +13,7 @@ pub(super) async fn suite(factory: &dyn ClusterFactory) {
         holds_need_a_log,
         holds_replace_values_and_locks,
         holds_prevent_locks_stores_and_inserts,
-        holds_survive_drops,
+        holds_survive_invalidations,
         holds_expire,
         holders_can_extend_and_shorten_their_hold,
         holds_end_with_their_last_holder,
@@ -94,19 +94,19 @@ async fn holds_prevent_locks_stores_and_inserts(env: TestEnv) {
     env.b.take_lock(name).await;
 }
 
-async fn holds_survive_drops(env: TestEnv) {
+async fn holds_survive_invalidations(env: TestEnv) {
     let c = channel(23);
     env.a.create_log(c).await;
     let (name, other) = (entry_name(c, 1), entry_name(c, 2));
     let holder = nonce();
     hold(&env.a, name, holder).await;
     env.b.fill(other, "v").await;
-    for dropped in [name, other] {
-        env.b.commit(invalidation_commit(dropped)).await;
+    for invalidated in [name, other] {
+        env.b.commit(invalidation_commit(invalidated)).await;
     }
     assert!(is_on_hold(&env.b, name).await);
     assert_eq!(hold(&env.a, name, holder).await, HoldOutcome::Renewed);
-    assert_eq!(env.b.value(other).await, None, "entries without a hold are dropped");
+    assert_eq!(env.b.value(other).await, None, "entries without a hold are invalidated");
 }
 
 async fn holds_expire(env: TestEnv) {

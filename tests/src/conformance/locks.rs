@@ -22,7 +22,7 @@ pub(super) async fn suite(factory: &dyn ClusterFactory) {
         locks_can_replace_a_value_found_invalid,
         locks_replace_outdated_values,
         locks_replace_invalid_bytes,
-        no_stale_fill_after_a_drop,
+        no_stale_fill_after_an_invalidation,
         no_stale_fill_after_a_new_epoch,
         locks_expire,
         renewed_locks_last_longer,
@@ -193,15 +193,15 @@ async fn locks_replace_invalid_bytes(env: TestEnv) {
     }
 }
 
-async fn no_stale_fill_after_a_drop(env: TestEnv) {
+async fn no_stale_fill_after_an_invalidation(env: TestEnv) {
     let (_, head, name) = env.channel_with_log(8).await;
     let stale = env.a.take_lock(name).await;
     env.b.commit(invalidation_commit(name)).await;
-    assert_eq!(env.a.value(name).await, None, "drops also remove locks");
+    assert_eq!(env.a.value(name).await, None, "invalidations also remove locks");
     assert!(!renew(&env.a, name, stale).await);
     assert!(
         !env.a
-            .store_value(name, stale, record(&head, "from before the drop"))
+            .store_value(name, stale, record(&head, "from before the invalidation"))
             .await
     );
     assert_eq!(env.b.value(name).await, None);
@@ -209,11 +209,11 @@ async fn no_stale_fill_after_a_drop(env: TestEnv) {
     let fresh = env.b.take_lock(name).await;
     assert!(
         !env.a
-            .store_value(name, stale, record(&head, "from before the drop"))
+            .store_value(name, stale, record(&head, "from before the invalidation"))
             .await,
         "other locks must not be replaced"
     );
-    let value = record(&head, "from after the drop");
+    let value = record(&head, "from after the invalidation");
     assert!(env.b.store_value(name, fresh, value.clone()).await);
     assert_eq!(env.a.value(name).await, Some(value));
 }

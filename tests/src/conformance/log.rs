@@ -20,8 +20,8 @@ pub async fn suite(factory: &dyn ClusterFactory) {
         empty_and_long_statements_are_refused,
         reads_include_their_start,
         reads_return_at_most_their_limit,
-        drops_only_delete_their_entry,
-        drops_do_not_affect_counters,
+        invalidations_only_delete_their_entry,
+        invalidations_do_not_affect_counters,
         revocations_merge_by_rank_within_hour_and_field,
         hours_in_the_same_bucket_are_separate,
         the_root_is_the_digest_of_the_table,
@@ -29,7 +29,7 @@ pub async fn suite(factory: &dyn ClusterFactory) {
         concurrent_commits_form_one_chain,
         full_logs_only_lose_their_oldest_entries,
         loads_omit_known_revocations,
-        another_seal_changes_nothing_else,
+        resealing_changes_nothing_else,
         merges_delete_expired_revocations_of_the_bucket,
         one_fast_clock_cannot_delete_revocations,
     );
@@ -194,15 +194,15 @@ async fn empty_and_long_statements_are_refused(env: TestEnv) {
             commit(missing, Effect::Mark(revocation(1, 1, 1)), statement),
         ];
         for commit in refused {
-            let answer = env.a.log.commit(commit).await;
-            assert!(matches!(answer, Err(PortError::Refused(_))), "{answer:?}");
+            let result = env.a.log.commit(commit).await;
+            assert!(matches!(result, Err(PortError::Refused(_))), "{result:?}");
         }
     }
     assert_eq!(env.a.heads().await, before);
     assert_eq!(
         env.a.value(name).await,
         Some(value),
-        "refused drops must not delete the value"
+        "refused invalidations must not delete the value"
     );
     assert_eq!(table(&env.a, existing).await.marks, []);
     assert_eq!(table(&env.a, missing).await.marks, []);
@@ -259,26 +259,26 @@ async fn reads_return_at_most_their_limit(env: TestEnv) {
     }
 }
 
-async fn drops_only_delete_their_entry(env: TestEnv) {
+async fn invalidations_only_delete_their_entry(env: TestEnv) {
     let c = channel(8);
     env.a.create_log(c).await;
-    let (dropped, kept) = (entry_name(c, 1), entry_name(c, 2));
-    env.a.fill(dropped, "old").await;
+    let (invalidated, kept) = (entry_name(c, 1), entry_name(c, 2));
+    env.a.fill(invalidated, "old").await;
     let value = env.a.fill(kept, "kept").await;
-    env.b.commit(invalidation_commit(dropped)).await;
-    assert_eq!(env.a.value(dropped).await, None);
+    env.b.commit(invalidation_commit(invalidated)).await;
+    assert_eq!(env.a.value(invalidated).await, None);
     assert_eq!(env.a.value(kept).await, Some(value));
     env.b.commit(revocation_commit(c, &revocation(1, 1, 1))).await;
     assert!(env.a.value(kept).await.is_some(), "revocations do not delete values");
-    let refilled = env.a.fill(dropped, "new").await;
+    let refilled = env.a.fill(invalidated, "new").await;
     assert_eq!(
-        env.b.value(dropped).await,
+        env.b.value(invalidated).await,
         Some(refilled),
-        "dropped entries can be filled again"
+        "invalidated entries can be filled again"
     );
 }
 
-async fn drops_do_not_affect_counters(env: TestEnv) {
+async fn invalidations_do_not_affect_counters(env: TestEnv) {
     let name = entry_name(channel(9), 1);
     let count = async |by| env.a.store.increment(name, by, super::fixture::LONG_TTL).await;
     assert_eq!(count(3).await, Ok(3));
@@ -351,11 +351,11 @@ async fn the_root_is_the_digest_of_the_table(env: TestEnv) {
         let done = env.a.commit(revocation_commit(c, revocation)).await;
         assert_eq!(done.entry.head.root, root(&revocations[..=n]));
     }
-    let dropped = env.a.commit(invalidation_commit(entry_name(c, 1))).await;
+    let invalidated = env.a.commit(invalidation_commit(entry_name(c, 1))).await;
     assert_eq!(
-        dropped.entry.head.root,
+        invalidated.entry.head.root,
         root(&revocations),
-        "drops do not change the root"
+        "invalidations do not change the root"
     );
     assert_eq!(env.b.head(c).await.root, root(&revocations));
 }
@@ -494,7 +494,7 @@ fn revocation_commit_at(channel: ChannelId, revocation: &StoredMark, hour: u64) 
 }
 
 /// Encrypting revocations with a new key must not change their digests, for nodes that still use the previous key.
-async fn another_seal_changes_nothing_else(env: TestEnv) {
+async fn resealing_changes_nothing_else(env: TestEnv) {
     let c = channel(27);
     // The first two revocations are in one bucket, and the third is in another.
     let [first, second, third] = [

@@ -12,9 +12,9 @@ pub async fn suite(factory: &dyn ClusterFactory) {
     checks!(
         TestEnv::new(factory).await,
         new_clusters_have_no_members,
-        announcements_replace_the_record,
-        records_are_sorted_by_id,
-        figures_are_listed_with_their_members,
+        announcements_replace_the_registration,
+        registrations_are_sorted_by_id,
+        statistics_are_listed_with_their_members,
         forgotten_members_can_announce_themselves_again,
         concurrent_announcements_succeed,
         announcements_do_not_create_logs,
@@ -26,11 +26,11 @@ pub async fn suite(factory: &dyn ClusterFactory) {
 
 async fn announce(peer: &Peer, id: &[u8], sealed: &[u8]) {
     let announced = peer.members.announce(id.to_vec(), sealed.to_vec()).await;
-    announced.expect("could not write the record");
+    announced.expect("could not write the registration");
 }
 
 async fn list(peer: &Peer) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let entries = peer.members.list().await.expect("could not read the records");
+    let entries = peer.members.list().await.expect("could not read the registrations");
     entries
         .into_iter()
         .map(|MemberEntry { id, sealed }| (id, sealed))
@@ -49,7 +49,7 @@ async fn announcements_return_the_time(env: TestEnv) {
         let before = seconds().expect("it is after 1970");
         let store_time = env.a.members.announce(b"one".to_vec(), b"1".to_vec()).await;
         let after = seconds().expect("it is after 1970");
-        let store_time = store_time.expect("could not write the record").as_secs();
+        let store_time = store_time.expect("could not write the registration").as_secs();
         assert!(
             (before..=after).contains(&store_time),
             "{store_time} is not in {before}..={after}"
@@ -67,7 +67,7 @@ async fn new_clusters_have_no_members(env: TestEnv) {
     assert_eq!(list(&env.a).await, []);
 }
 
-async fn announcements_replace_the_record(env: TestEnv) {
+async fn announcements_replace_the_registration(env: TestEnv) {
     let every_byte: Vec<u8> = (0..=255).collect();
     let id = [0x00, 0xff, b'\r', b'\n', 0x80];
     announce(&env.a, &id, b"first").await;
@@ -76,20 +76,20 @@ async fn announcements_replace_the_record(env: TestEnv) {
     assert_eq!(
         list(&env.a).await,
         [(id.to_vec(), every_byte)],
-        "the record must be replaced"
+        "the registration must be replaced"
     );
 }
 
-async fn figures_are_listed_with_their_members(env: TestEnv) {
-    let publish = async |peer: &Peer, id: &[u8], figures: &[u8]| {
-        peer.members.publish_figures(id.to_vec(), figures.to_vec()).await
+async fn statistics_are_listed_with_their_members(env: TestEnv) {
+    let publish = async |peer: &Peer, id: &[u8], statistics: &[u8]| {
+        peer.members.publish_figures(id.to_vec(), statistics.to_vec()).await
     };
     publish(&env.a, b"two", b"old").await.expect("could not publish");
     publish(&env.b, b"one", &[0, 0xff, b'\n'])
         .await
         .expect("could not publish");
     publish(&env.a, b"two", b"2").await.expect("could not publish");
-    let listed = env.b.members.figures().await.expect("could not read the figures");
+    let listed = env.b.members.figures().await.expect("could not read the statistics");
     let listed: Vec<_> = listed.into_iter().map(|entry| (entry.id, entry.sealed)).collect();
     assert_eq!(
         listed,
@@ -100,10 +100,10 @@ async fn figures_are_listed_with_their_members(env: TestEnv) {
     );
     let long = publish(&env.a, b"two", &[0; MAX_FIGURES + 1]).await;
     assert!(matches!(long, Err(PortError::Refused(_))), "{long:?}");
-    assert_eq!(list(&env.a).await, [], "figures are no registration");
+    assert_eq!(list(&env.a).await, [], "statistics are no registration");
 }
 
-async fn records_are_sorted_by_id(env: TestEnv) {
+async fn registrations_are_sorted_by_id(env: TestEnv) {
     // IDs are compared as bytes, with prefixes first. This includes the longest ones.
     let mut ids: Vec<Vec<u8>> = vec![
         vec![0x80],

@@ -25,7 +25,7 @@
 //! | [`key_store`] | [`KeyStore`](authmesh_core::ports::KeyStore): names, lifetimes |
 //! | [`key_source`] | [`KeySource`](authmesh_core::ports::KeySource): fetches of key sets |
 //!
-//! Failed checks panic with their name. Checks wait with a timeout ([`Abilities::patience`]). They only wait for a
+//! Failed checks panic with their name. Checks wait with a timeout ([`Abilities::timeout`]). They only wait for a
 //! fixed time to verify that something does not happen.
 
 pub mod bus;
@@ -95,7 +95,7 @@ pub struct Abilities {
     /// Maximum number of replicas that can confirm a commit. Default: 0.
     pub replicas: u32,
     /// Timeout for events that must happen. Default: 20 s, much longer than any adapter needs.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 impl Default for Abilities {
@@ -104,7 +104,7 @@ impl Default for Abilities {
             log_cap: None,
             member_cap: None,
             replicas: 0,
-            patience: Duration::from_secs(20),
+            timeout: Duration::from_secs(20),
         }
     }
 }
@@ -135,11 +135,11 @@ impl TestEnv {
         (channel, head, fixture::entry_name(channel, 1))
     }
 
-    /// Awaits a future, and panics after [`Abilities::patience`].
+    /// Awaits a future, and panics after [`Abilities::timeout`].
     async fn before_timeout<T>(&self, what: &str, future: impl Future<Output = T>) -> T {
-        match tokio::time::timeout(self.abilities.patience, future).await {
+        match tokio::time::timeout(self.abilities.timeout, future).await {
             Ok(value) => value,
-            Err(_) => panic!("{what}: did not happen within {:?}", self.abilities.patience),
+            Err(_) => panic!("{what}: did not happen within {:?}", self.abilities.timeout),
         }
     }
 

@@ -112,7 +112,7 @@ async fn insertions_do_not_replace_values(env: TestEnv) {
     env.a.commit(invalidation_commit(name)).await;
     assert!(
         insert(&env.b, name, &second).await,
-        "dropped values do not prevent insertions"
+        "invalidated values do not prevent insertions"
     );
     assert_eq!(env.a.value(name).await, Some(second));
 }

@@ -15,7 +15,7 @@ pub(super) async fn suite(factory: &dyn ClusterFactory) {
         missing_locks_have_ended,
         waiters_wake_when_a_value_is_stored,
         waiters_wake_when_the_lock_is_released,
-        waiters_wake_when_the_entry_is_dropped,
+        waiters_wake_when_the_entry_is_invalidated,
         waiters_wake_when_a_value_is_inserted,
         waiters_wake_when_the_lock_expires,
         outdated_locks_have_ended,
@@ -84,11 +84,11 @@ async fn waiters_wake_when_the_lock_is_released(env: TestEnv) {
     assert_wakes(&env, "the release", waiter).await;
 }
 
-async fn waiters_wake_when_the_entry_is_dropped(env: TestEnv) {
+async fn waiters_wake_when_the_entry_is_invalidated(env: TestEnv) {
     let name = entry_name(channel(19), 1);
     let (_, waiter) = lock_with_waiter(&env, name).await;
     env.a.commit(invalidation_commit(name)).await;
-    assert_wakes(&env, "the drop", waiter).await;
+    assert_wakes(&env, "the invalidation", waiter).await;
 }
 
 async fn waiters_wake_when_a_value_is_inserted(env: TestEnv) {
