@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use authmesh_tests::authmesh::NodeSite;
 use authmesh_tests::client::Answer;
-use authmesh_tests::fleet::{Fleet, Placement, Program, key_ring, turn as lock_test_cluster};
+use authmesh_tests::fleet::{Fleet, Placement, Program, key_ring, lock_test_cluster};
 use authmesh_tests::idp::Idp;
 use authmesh_tests::idp_double::{IdpDouble, MockBehavior};
 use authmesh_tests::netns::Namespaces;
@@ -303,7 +303,7 @@ impl World {
             proxy.all_links().heal();
         }
         for idp in &self.idps {
-            idp.behave(MockBehavior::Prompt);
+            idp.behave(MockBehavior::Normal);
             idp.up().await;
         }
         if let Some(redis) = &self.redis {

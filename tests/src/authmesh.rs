@@ -323,7 +323,7 @@ impl Authmesh {
     }
 
     /// Posts a form to the forward-auth listener as a client with this name and secret.
-    pub async fn ask(&self, path: &str, client: (&str, &str), form: &[(&str, &str)]) -> Answer {
+    pub async fn post_form(&self, path: &str, client: (&str, &str), form: &[(&str, &str)]) -> Answer {
         let request = self.http.post(self.url(path)).basic_auth(client.0, Some(client.1));
         send(request.form(form)).await
     }

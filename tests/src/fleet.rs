@@ -279,7 +279,7 @@ fn node_name(index: usize) -> String {
 
 /// Waits until no other fleet is running, because fleets would slow each other down. This uses a file lock, because
 /// some test runners start a process for each test. The lock ends when the file is dropped.
-pub async fn turn() -> File {
+pub async fn lock_test_cluster() -> File {
     let folder = tools::target_dir().join("tmp");
     let waiting = tokio::task::spawn_blocking(move || {
         std::fs::create_dir_all(&folder).unwrap();

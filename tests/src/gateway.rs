@@ -138,7 +138,7 @@ impl Gateway {
     }
 
     /// Starts Envoy with another gateway's settings in front of `upstream`. It checks every request with `authmesh`.
-    pub async fn like(setup: &Setup, authmesh: SocketAddr, upstream: SocketAddr) -> Self {
+    pub async fn envoy_with(setup: &Setup, authmesh: SocketAddr, upstream: SocketAddr) -> Self {
         Self::run("Envoy", |scratch, port| {
             envoy_command(scratch, &setup.config(port.address(), authmesh, upstream).to_string())
         })
@@ -168,8 +168,8 @@ impl Gateway {
     }
 
     /// Starts nginx as a no-op auth server, which returns 200 to every request.
-    pub async fn bare_nginx() -> Self {
-        Self::run("Nginx", nginx::bare).await
+    pub async fn noop_nginx() -> Self {
+        Self::run("Nginx", nginx::noop).await
     }
 
     /// Starts the proxy that `make_command` configures for a scratch folder and a port, and waits until it listens.

@@ -101,7 +101,7 @@ pub(crate) fn plain(scratch: &TempDir, port: &Port, upstream: SocketAddr) -> Com
 }
 
 /// Configures nginx as a no-op auth server: the cheapest possible target of `auth_request`.
-pub(crate) fn bare(scratch: &TempDir, port: &Port) -> Command {
+pub(crate) fn noop(scratch: &TempDir, port: &Port) -> Command {
     nginx_command(ALWAYS_200, scratch, port, port.address())
 }
 

@@ -8,7 +8,7 @@ use authmesh_core::ports::{BoxFuture, Gossip, KeySource};
 use authmesh_oidc::{HttpClient, HttpKeySource};
 use authmesh_testkit::{Faulty, Op, TestIssuer};
 use authmesh_tests::conformance::{self, Abilities, ClusterFactory, Peer, gossip, key_source};
-use authmesh_tests::idp_double::{IdpDouble, MockBehavior, Page};
+use authmesh_tests::idp_double::{Endpoint, IdpDouble, MockBehavior};
 
 /// In-memory clusters, without and with inactive fault injection, which must not change anything.
 struct Memory {
@@ -211,7 +211,7 @@ impl key_source::KeyServer for HttpUpstream {
 
     fn publish(&self, document: &[u8]) {
         self.0.publish_instead(document);
-        self.0.behave(MockBehavior::Prompt);
+        self.0.behave(MockBehavior::Normal);
     }
 
     fn take_down(&self) {
@@ -223,8 +223,8 @@ impl key_source::KeyServer for HttpUpstream {
     }
 
     fn bypassed_caches(&self) -> bool {
-        let asked = self.0.asked();
-        let last = asked.iter().rfind(|asked| asked.page == Page::KeySet);
+        let asked = self.0.requests();
+        let last = asked.iter().rfind(|asked| asked.endpoint == Endpoint::Jwks);
         last.is_some_and(|asked| asked.no_cache)
     }
 }

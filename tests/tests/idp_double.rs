@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use authmesh_tests::client::{http, send, try_send};
 use authmesh_tests::forge;
-use authmesh_tests::idp_double::{Edge, IdpDouble, MockBehavior, Page};
+use authmesh_tests::idp_double::{Edge, Endpoint, IdpDouble, MockBehavior};
 use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,17 +36,17 @@ async fn requests_are_recorded() {
         .expect(404, "an unknown path");
     assert_eq!((idp.jwks_requests(), idp.discoveries()), (2, 1));
     let asked: Vec<_> = idp
-        .asked()
+        .requests()
         .into_iter()
-        .map(|asked| (asked.page, asked.no_cache, asked.if_none_match, asked.status))
+        .map(|asked| (asked.endpoint, asked.no_cache, asked.if_none_match, asked.status))
         .collect();
     assert_eq!(
         asked,
         [
-            (Page::Discovery, false, None, 200),
-            (Page::KeySet, false, None, 200),
-            (Page::KeySet, true, Some(tag), 304),
-            (Page::Other, false, None, 404),
+            (Endpoint::Discovery, false, None, 200),
+            (Endpoint::Jwks, false, None, 200),
+            (Endpoint::Jwks, true, Some(tag), 304),
+            (Endpoint::Other, false, None, 404),
         ]
     );
 }
@@ -94,14 +94,14 @@ async fn faults_have_their_documented_effect() {
     let ask = async || send(http().get(idp.jwks_url())).await;
     idp.behave(MockBehavior::Failing(500));
     ask().await.expect(500, "a failure");
-    idp.behave(MockBehavior::TooMany { retry_after: 7 });
+    idp.behave(MockBehavior::RateLimited { retry_after: 7 });
     assert_eq!(ask().await.expect(429, "too many").header("retry-after"), "7");
     idp.behave(MockBehavior::NotModified);
     ask().await.expect(304, "always 304");
-    idp.behave(MockBehavior::OfType("text/html"));
+    idp.behave(MockBehavior::ContentType("text/html"));
     assert_eq!(ask().await.header("content-type"), "text/html");
     idp.headers("Cache-Control: max-age=40\r\n");
-    idp.behave(MockBehavior::Late(Duration::from_millis(300)));
+    idp.behave(MockBehavior::Delayed(Duration::from_millis(300)));
     let begin = Instant::now();
     assert_eq!(ask().await.header("cache-control"), "max-age=40");
     assert!(begin.elapsed() >= Duration::from_millis(300));
@@ -110,7 +110,7 @@ async fn faults_have_their_documented_effect() {
     for manner in [
         MockBehavior::Silent,
         MockBehavior::Dripping(Duration::from_millis(100)),
-        MockBehavior::Held,
+        MockBehavior::Paused,
     ] {
         idp.behave(manner);
         assert!(with_timeout().await.unwrap_err().is_timeout(), "{manner:?}");
@@ -120,11 +120,11 @@ async fn faults_have_their_documented_effect() {
 #[tokio::test]
 async fn delayed_responses_contain_the_current_keys() {
     let idp = IdpDouble::start().await;
-    idp.behave(MockBehavior::Held);
+    idp.behave(MockBehavior::Paused);
     let (seen, ()) = tokio::join!(kids(&idp, false), async {
         idp.wait_for_jwks_requests(1, TIMEOUT).await;
         idp.rotate(false);
-        idp.behave(MockBehavior::Prompt);
+        idp.behave(MockBehavior::Normal);
     });
     assert_eq!(seen, ["key-2"]);
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use authmesh_core::{AuthMesh, KeyPolicy, KeyRing, Rules, VerifyError};
 use authmesh_oidc::{HttpClient, HttpKeySource};
 use authmesh_tests::forge;
-use authmesh_tests::idp_double::{AUDIENCE, Edge, IdpDouble, MockBehavior, Page};
+use authmesh_tests::idp_double::{AUDIENCE, Edge, Endpoint, IdpDouble, MockBehavior};
 use serde_json::json;
 
 /// Timeout, long enough for busy machines.
@@ -160,7 +160,7 @@ async fn fetches_for_unknown_keys_bypass_caches() {
     idp.edge(Edge::Stale);
     idp.rotate(true);
     accepted(&mesh, &idp.token("alice"), |_| false).await;
-    assert!(idp.asked().pop().unwrap().no_cache);
+    assert!(idp.requests().pop().unwrap().no_cache);
 }
 
 /// With several edge caches, refreshes can alternate between the old and the new key set.
@@ -180,8 +180,8 @@ async fn stale_edges_do_not_remove_keys() {
     accepted(&mesh, &idp.token("alice"), |_| false).await;
     let begin = Instant::now();
     let fetches = |no_cache: bool| {
-        let all = idp.asked().into_iter();
-        all.filter(|asked| asked.page == Page::KeySet && asked.no_cache == no_cache)
+        let all = idp.requests().into_iter();
+        all.filter(|asked| asked.endpoint == Endpoint::Jwks && asked.no_cache == no_cache)
             .count()
     };
     let refreshed = || fetches(false);
@@ -247,7 +247,7 @@ async fn failed_fetches_have_no_fallback_keys() {
         MockBehavior::Failing(500),
         MockBehavior::Failing(404),
         MockBehavior::NotModified,
-        MockBehavior::TooMany { retry_after: 1 },
+        MockBehavior::RateLimited { retry_after: 1 },
     ];
     for manner in failures {
         let idp = IdpDouble::start().await;
@@ -264,7 +264,7 @@ async fn failed_fetches_have_no_fallback_keys() {
             assert!(verify(&mesh, &token).await.is_err(), "{manner:?}");
         }
         assert!(could_not_ask(&verify(&mesh, &good).await), "{manner:?}");
-        idp.behave(MockBehavior::Prompt);
+        idp.behave(MockBehavior::Normal);
         accepted(&mesh, &good, is_outage).await;
     }
 }
@@ -323,7 +323,7 @@ async fn new_keys_are_accepted_immediately() {
         // Wait for the minimum time between two fetches, which real rotations also exceed.
         tokio::time::sleep(Duration::from_millis(1_100)).await;
         let before = idp.jwks_requests();
-        idp.behave(MockBehavior::Late(Duration::from_millis(200)));
+        idp.behave(MockBehavior::Delayed(Duration::from_millis(200)));
         idp.rotate(keep_old);
         let callers: Vec<_> = (0..100)
             .map(|n| {
@@ -338,6 +338,6 @@ async fn new_keys_are_accepted_immediately() {
         // Callers must share a fetch. If a key is missing, a second one confirms that.
         let most = if keep_old { 1 } else { 2 };
         assert!((1..=most).contains(&seen), "{seen} requests for 100 callers");
-        idp.behave(MockBehavior::Prompt);
+        idp.behave(MockBehavior::Normal);
     }
 }

@@ -22,7 +22,7 @@ async fn mcp_clients_find_the_issuer_of_a_server() {
     let idp = Idp::start().await;
     let mut authmesh = Authmesh::start(&idp.issuer()).await;
     let provider = json!({"timeout": "10s", "failOpen": false, "statusOnError": "503"});
-    let gateway = Gateway::like(&Setup::istio(&provider), authmesh.address(), port.address()).await;
+    let gateway = Gateway::envoy_with(&Setup::istio(&provider), authmesh.address(), port.address()).await;
     let url = gateway.url("/mcp");
     let route = format!("\n[[routes]]\npath = \"/mcp\"\nscopes = [\"orders:read\"]\nresource = \"{url}\"\n");
     authmesh.reconfigure(&route).await;

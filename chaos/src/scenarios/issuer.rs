@@ -133,7 +133,7 @@ async fn provider_fails(scenario: &mut RunningScenario) {
     scenario.check(all_unavailable, "trust-age", || {
         format!("nodes with expired keys answered {decisions:?}")
     });
-    idp.behave(MockBehavior::Prompt);
+    idp.behave(MockBehavior::Normal);
     idp.up().await;
     let recovery = scenario.until("good tokens are accepted again", Duration::from_secs(60), async || {
         is_accepted_everywhere(scenario, valid_token).await
@@ -267,7 +267,7 @@ async fn fetcher_killed(scenario: &mut RunningScenario) {
     scenario.wait(Duration::from_secs(2)).await;
     let idp = Arc::clone(&scenario.world.idps[0]);
     let fetches_before = idp.jwks_requests();
-    idp.behave(MockBehavior::Held);
+    idp.behave(MockBehavior::Paused);
     idp.rotate(true);
     let token = scenario.load.tokens().issue_outside_load();
     let (mut requests, is_sensitive) = (JoinSet::new(), false);
@@ -281,14 +281,14 @@ async fn fetcher_killed(scenario: &mut RunningScenario) {
     idp.wait_for_jwks_requests(fetches_before + 1, Duration::from_secs(20))
         .await;
     // Each node has its own network namespace, so the source address of the last request identifies it.
-    let fetcher_ip = idp.asked().last().map(|request| request.by);
+    let fetcher_ip = idp.requests().last().map(|request| request.client_ip);
     let victim = (0..scenario.world.spec.nodes)
         .find(|node| Some(scenario.world.namespaces().address(*node).into()) == fetcher_ip);
     let victim = victim.expect("one of the nodes asked");
     let fault = scenario.begin_fault("the node that fetches keys for all is killed");
     scenario.world.kill(victim);
     let killed_at = Instant::now();
-    idp.behave(MockBehavior::Prompt);
+    idp.behave(MockBehavior::Normal);
     let answers = requests.join_all().await;
     let survivors = answers.iter().filter(|(node, ..)| *node != victim);
     let rejections: Vec<_> = survivors
@@ -314,11 +314,11 @@ async fn garbage(scenario: &mut RunningScenario) {
     let valid_token = scenario.load.tokens().issue_outside_load();
     let idp = Arc::clone(&scenario.world.idps[0]);
     for (name, mock_behavior) in [
-        ("an empty set", MockBehavior::Instead("{\"keys\":[]}")),
-        ("an empty body", MockBehavior::Instead("")),
-        ("an empty object", MockBehavior::Instead("{}")),
-        ("an HTML page", MockBehavior::Instead("<html>maintenance</html>")),
-        ("10 MiB", MockBehavior::Endless(10 * 1_024 * 1_024)),
+        ("an empty set", MockBehavior::Body("{\"keys\":[]}")),
+        ("an empty body", MockBehavior::Body("")),
+        ("an empty object", MockBehavior::Body("{}")),
+        ("an HTML page", MockBehavior::Body("<html>maintenance</html>")),
+        ("10 MiB", MockBehavior::Oversized(10 * 1_024 * 1_024)),
         ("always 304", MockBehavior::NotModified),
     ] {
         let (fault, calls_before) = (scenario.begin_fault(name), idp.jwks_requests());
@@ -331,7 +331,7 @@ async fn garbage(scenario: &mut RunningScenario) {
         });
         scenario.end_fault(fault, format!("sent {} times", idp.jwks_requests() - calls_before));
         let calls_before = idp.jwks_requests();
-        idp.behave(MockBehavior::Prompt);
+        idp.behave(MockBehavior::Normal);
         force_refresh(scenario, 0, async || idp.jwks_requests() > calls_before).await;
     }
     let fault = scenario.begin_fault("a node starts while the provider reports another issuer name");

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use authmesh_tests::idp_double::{IdpDouble, MockBehavior, Page, RecordedRequest};
+use authmesh_tests::idp_double::{Endpoint, IdpDouble, MockBehavior, RecordedRequest};
 use serde_json::json;
 
 use crate::Effort;
@@ -165,7 +165,7 @@ pub(crate) async fn run(subject: Subject, effort: Effort) -> Results {
         .await;
     let start_calls = Calls::so_far(&idp);
 
-    idp.behave(MockBehavior::Late(SLOW));
+    idp.behave(MockBehavior::Delayed(SLOW));
     let began = Instant::now();
     let known = load(tokens(&idp), effort.refresh);
     // Some crates fetch keys when the lifetime ends, others when they receive an unknown key. Cause both.
@@ -176,7 +176,7 @@ pub(crate) async fn run(subject: Subject, effort: Effort) -> Results {
         nodes.carry_out(&new).await
     });
     let refresh_calls = calls_per_refresh(&idp, began);
-    idp.behave(MockBehavior::Prompt);
+    idp.behave(MockBehavior::Normal);
     // Pending requests must not count towards the next phase.
     tokio::time::sleep(SLOW).await;
 
@@ -247,10 +247,10 @@ fn tokens(idp: &IdpDouble) -> Vec<String> {
 /// Returns the number of calls since `since`, divided by the number of refreshes.
 fn calls_per_refresh(idp: &IdpDouble, since: Instant) -> Option<f64> {
     let times: Vec<Instant> = idp
-        .asked()
+        .requests()
         .iter()
-        .filter(|asked: &&RecordedRequest| asked.page != Page::Other && asked.at >= since)
-        .map(|asked| asked.at)
+        .filter(|request: &&RecordedRequest| request.endpoint != Endpoint::Other && request.at >= since)
+        .map(|request| request.at)
         .collect();
     let gaps = times.windows(2).filter(|pair| pair[1] - pair[0] > REFRESH_GAP).count();
     (!times.is_empty()).then(|| times.len() as f64 / (gaps + 1) as f64)

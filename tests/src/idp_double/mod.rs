@@ -4,8 +4,8 @@
 //! one byte per second, always responding with "not modified", or using an outdated edge cache. It runs on a separate
 //! thread, so that tests cannot slow it down.
 
-mod answer;
 mod keys;
+mod response;
 mod serve;
 
 use std::collections::HashMap;
@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-pub use self::answer::{Edge, MockBehavior};
 use self::keys::Keys;
+pub use self::response::{Edge, MockBehavior};
 use crate::ports::Port;
 
 /// The audience of all tokens, which matches the basic configuration of [`Authmesh`](crate::authmesh::Authmesh).
@@ -37,9 +37,9 @@ pub struct IdpDouble {
 
 /// An endpoint of the mock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Page {
+pub enum Endpoint {
     /// The JWKS.
-    KeySet,
+    Jwks,
     /// The discovery document.
     Discovery,
     /// The introspection endpoint.
@@ -56,9 +56,9 @@ pub struct RecordedRequest {
     /// When the request's head was received.
     pub at: Instant,
     /// Address of the client.
-    pub by: IpAddr,
+    pub client_ip: IpAddr,
     /// The requested endpoint.
-    pub page: Page,
+    pub endpoint: Endpoint,
     /// Whether the request has `Cache-Control: no-cache`.
     pub no_cache: bool,
     /// Value of `If-None-Match`.
@@ -134,7 +134,7 @@ impl IdpDouble {
                 jwks_requests: 0,
                 discoveries: 0,
             }),
-            behavior: watch::Sender::new(MockBehavior::Prompt),
+            behavior: watch::Sender::new(MockBehavior::Normal),
             desired_state: watch::Sender::new(ListenerState::On),
             listening: watch::Sender::new(false),
             jwks_request_count: watch::Sender::new(0),
@@ -260,7 +260,8 @@ impl IdpDouble {
 
     /// Number of recorded introspection and userinfo requests.
     pub fn token_checks(&self) -> usize {
-        let is_check = |request: &&RecordedRequest| matches!(request.page, Page::Introspection | Page::UserInfo);
+        let is_check =
+            |request: &&RecordedRequest| matches!(request.endpoint, Endpoint::Introspection | Endpoint::UserInfo);
         self.server.state.lock().requests.iter().filter(is_check).count()
     }
 
@@ -294,7 +295,7 @@ impl IdpDouble {
     }
 
     /// Returns all recorded requests in order.
-    pub fn asked(&self) -> Vec<RecordedRequest> {
+    pub fn requests(&self) -> Vec<RecordedRequest> {
         self.server.state.lock().requests.clone()
     }
 
@@ -331,18 +332,18 @@ impl MockServer {
     /// Records a request and returns its number.
     fn record(&self, request: RecordedRequest) -> usize {
         let mut state = self.state.lock();
-        let page = request.page;
+        let endpoint = request.endpoint;
         let number = state.requests.len();
         if number < MAX_RECORDED_REQUESTS {
             state.requests.push(request);
         }
-        match page {
-            Page::KeySet => {
+        match endpoint {
+            Endpoint::Jwks => {
                 state.jwks_requests += 1;
                 self.jwks_request_count.send_replace(state.jwks_requests);
             }
-            Page::Discovery => state.discoveries += 1,
-            Page::Introspection | Page::UserInfo | Page::Other => {}
+            Endpoint::Discovery => state.discoveries += 1,
+            Endpoint::Introspection | Endpoint::UserInfo | Endpoint::Other => {}
         }
         number
     }

@@ -9,8 +9,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
-use super::answer::{MockBehavior, MockResponse, introspection, jwks_response, userinfo};
-use super::{ListenerState, MockServer, Page, RecordedRequest};
+use super::response::{MockBehavior, MockResponse, introspection, jwks_response, userinfo};
+use super::{Endpoint, ListenerState, MockServer, RecordedRequest};
 use crate::raw::read_head;
 
 /// Length of the queue of unaccepted connections, enough for 64 nodes that connect at once.
@@ -65,22 +65,22 @@ async fn accept(listener: TcpListener, server: &Arc<MockServer>) {
 
 /// Serves a connection until the client closes it or it breaks.
 async fn serve(stream: TcpStream, server: Arc<MockServer>) -> Option<()> {
-    let by = stream.peer_addr().ok()?.ip();
+    let client_ip = stream.peer_addr().ok()?.ip();
     let mut stream = BufReader::new(stream);
     loop {
-        let (request, body, authorization) = read(&mut stream, by).await?;
+        let (request, body, authorization) = read(&mut stream, client_ip).await?;
         let number = server.record(request.clone());
-        let reply = match request.page {
-            Page::Introspection if *server.behavior.borrow() == MockBehavior::Prompt => {
+        let reply = match request.endpoint {
+            Endpoint::Introspection if *server.behavior.borrow() == MockBehavior::Normal => {
                 Some(introspection(&server, &body))
             }
-            Page::KeySet | Page::Introspection => jwks_response(&server, &request).await,
-            Page::Discovery => Some(MockResponse::json(
+            Endpoint::Jwks | Endpoint::Introspection => jwks_response(&server, &request).await,
+            Endpoint::Discovery => Some(MockResponse::json(
                 "",
                 discovery(&server.base_url, server.state.lock().issuer_override.as_deref()),
             )),
-            Page::UserInfo => Some(userinfo(&server, &authorization)),
-            Page::Other => Some(MockResponse::new(404, "", String::new())),
+            Endpoint::UserInfo => Some(userinfo(&server, &authorization)),
+            Endpoint::Other => Some(MockResponse::new(404, "", String::new())),
         };
         let Some(reply) = reply else {
             // Wait until the client disconnects.
@@ -108,7 +108,7 @@ async fn send(stream: &mut BufReader<TcpStream>, reply: &MockResponse) -> Option
 }
 
 /// Reads a request, its body and its `Authorization` header.
-async fn read(stream: &mut BufReader<TcpStream>, by: IpAddr) -> Option<(RecordedRequest, String, String)> {
+async fn read(stream: &mut BufReader<TcpStream>, client_ip: IpAddr) -> Option<(RecordedRequest, String, String)> {
     let head = read_head(stream).await?;
     let mut lines = head.trim_end().split("\r\n");
     let target = lines.next()?.split(' ').nth(1)?;
@@ -116,13 +116,13 @@ async fn read(stream: &mut BufReader<TcpStream>, by: IpAddr) -> Option<(Recorded
     let path = target.split('?').next()?;
     let mut request = RecordedRequest {
         at: Instant::now(),
-        by,
-        page: match path {
-            "/jwks" => Page::KeySet,
-            "/introspect" => Page::Introspection,
-            "/.well-known/openid-configuration" => Page::Discovery,
-            "/userinfo" => Page::UserInfo,
-            _ => Page::Other,
+        client_ip,
+        endpoint: match path {
+            "/jwks" => Endpoint::Jwks,
+            "/introspect" => Endpoint::Introspection,
+            "/.well-known/openid-configuration" => Endpoint::Discovery,
+            "/userinfo" => Endpoint::UserInfo,
+            _ => Endpoint::Other,
         },
         no_cache: false,
         if_none_match: None,

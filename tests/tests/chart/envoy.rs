@@ -61,7 +61,7 @@ async fn gateways_built_on_envoy_protect_the_service() {
     let reader = idp.token(Order::default()).await;
     let mut gateways = Vec::new();
     for (name, setup, in_outage) in setups {
-        let gateway = Gateway::like(&setup, authmesh.address(), upstream.address()).await;
+        let gateway = Gateway::envoy_with(&setup, authmesh.address(), upstream.address()).await;
         let post = http().post(gateway.url("/orders?page=2")).bearer_auth(&reader);
         let request = post.header("x-auth-email", "forged").body("an order");
         let seen = send(request).await.seen_upstream();
@@ -111,7 +111,7 @@ async fn refusals_count_although_envoy_lets_failures_pass() {
     idp.down().await;
     let authmesh = Authmesh::start(&idp.issuer()).await;
     let upstream = Upstream::start().await;
-    let gateway = Gateway::like(&Setup::istio(&provider), authmesh.address(), upstream.address()).await;
+    let gateway = Gateway::envoy_with(&Setup::istio(&provider), authmesh.address(), upstream.address()).await;
 
     let post = |bytes| http().post(gateway.url("/orders")).body(vec![b'x'; bytes]);
     send(post(1_000)).await.expect(401, "no token");
@@ -130,7 +130,7 @@ async fn envoy_proves_client_certificates() {
     let idp = IdpDouble::start().await;
     let authmesh = Authmesh::start(&idp.issuer()).await;
     let upstream = Upstream::start().await;
-    let gateway = Gateway::like(&setup, authmesh.address(), upstream.address()).await;
+    let gateway = Gateway::envoy_with(&setup, authmesh.address(), upstream.address()).await;
 
     let read = |path: &std::path::Path| std::fs::read(path).unwrap();
     let pem = String::from_utf8(read(&own.certificate)).unwrap();

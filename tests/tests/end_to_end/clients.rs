@@ -54,13 +54,15 @@ impl World {
     }
 
     async fn ask(&self, path: &str, token: &str) -> Answer {
-        self.node.ask(path, (CLIENT, &self.secret), &[("token", token)]).await
+        self.node
+            .post_form(path, (CLIENT, &self.secret), &[("token", token)])
+            .await
     }
 
     /// Envoy in front of the node, which asks it over gRPC.
     async fn envoy(&self, upstream: &Upstream) -> Gateway {
         let provider = json!({ "timeout": "10s", "failOpen": false, "statusOnError": "500" });
-        Gateway::like(&Setup::istio(&provider), self.node.address(), upstream.address()).await
+        Gateway::envoy_with(&Setup::istio(&provider), self.node.address(), upstream.address()).await
     }
 
     /// What the endpoints say about a token: on an ordinary and on a sensitive route, and at /introspect.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use authmesh_tests::authmesh::NodeSite;
 use authmesh_tests::client::http;
-use authmesh_tests::fleet::{Fleet, Program, turn};
+use authmesh_tests::fleet::{Fleet, Program, lock_test_cluster};
 use authmesh_tests::idp_double::IdpDouble;
 use authmesh_tests::ports::Port;
 use authmesh_tests::process::command;
@@ -183,7 +183,7 @@ async fn fills(fleet: &Fleet, group: &Group, kind: &str, size: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn automatic_memory_fits_into_its_container() {
     let group = Group::new(LIMIT);
-    let _turn = turn().await;
+    let _cluster_lock = lock_test_cluster().await;
     let idp = Arc::new(IdpDouble::start().await);
     let scratch = tempfile::tempdir().unwrap();
     let program = Program {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use authmesh_tests::authmesh::NodeSite;
 use authmesh_tests::client::Answer;
 use authmesh_tests::eventually;
-use authmesh_tests::fleet::{Fleet, Program, key_ring, turn};
+use authmesh_tests::fleet::{Fleet, Program, key_ring, lock_test_cluster};
 use authmesh_tests::idp_double::IdpDouble;
 use authmesh_tests::redis_server::RedisServer;
 use reqwest::Method;
@@ -27,7 +27,7 @@ async fn an_older_node_is_refused_service_rather_than_serving_a_revoked_token() 
     let Some(previous) = Program::previous() else {
         authmesh_tests::tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set");
     };
-    let _turn = turn().await;
+    let _cluster_lock = lock_test_cluster().await;
     let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
     let folder = tempfile::tempdir().unwrap();
     let ring = key_ring(folder.path());

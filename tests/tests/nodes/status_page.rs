@@ -11,7 +11,7 @@ use authmesh_proto::{statement, wire};
 use authmesh_redis::{RedisAdapter, RedisConfig};
 use authmesh_tests::authmesh::{ADMIN_TOKEN, NodeSite};
 use authmesh_tests::client::Answer;
-use authmesh_tests::fleet::{Fleet, key_ring, turn};
+use authmesh_tests::fleet::{Fleet, key_ring, lock_test_cluster};
 use authmesh_tests::idp_double::IdpDouble;
 use authmesh_tests::process::command;
 use authmesh_tests::redis_server::RedisServer;
@@ -92,7 +92,7 @@ async fn pretend(redis: RedisAdapter, sealer: Sealer) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_open_status_page_costs_little_and_stays_responsive() {
     tools::require("chromium");
-    let _turn = turn().await;
+    let _cluster_lock = lock_test_cluster().await;
     let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
     let scratch = tempfile::tempdir().unwrap();
     let ring = key_ring(scratch.path());

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use authmesh_tests::authmesh::NodeSite;
 use authmesh_tests::client::{Answer, http, try_send};
-use authmesh_tests::fleet::{Fleet, key_ring, turn};
+use authmesh_tests::fleet::{Fleet, key_ring, lock_test_cluster};
 use authmesh_tests::idp::Idp;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -22,14 +22,14 @@ pub(crate) struct World {
     pub(crate) fleet: Fleet,
     pub(crate) idp: Idp,
     folder: TempDir,
-    _turn: File,
+    _cluster_lock: File,
 }
 
 impl World {
     /// Starts nodes and waits until they are coherent. `transport` returns the configuration that connects a node to
     /// the others.
     pub(crate) async fn start(size: usize, transport: impl Fn(usize) -> String) -> Self {
-        let turn = turn().await;
+        let cluster_lock = lock_test_cluster().await;
         let idp = Idp::start().await;
         let folder = tempfile::tempdir().unwrap();
         let ring = key_ring(folder.path());
@@ -47,7 +47,7 @@ impl World {
             fleet,
             idp,
             folder,
-            _turn: turn,
+            _cluster_lock: cluster_lock,
         };
         world.coherent().await;
         world

@@ -165,7 +165,7 @@ pub(crate) fn nginx(effort: &Effort) -> Vec<Figure> {
     let (behind, bare, gateways) = runtime.block_on(async {
         let behind = Behind::start().await;
         let (authmesh, service) = (behind.authmesh.address(), behind.service.address);
-        let bare = Gateway::bare_nginx().await;
+        let bare = Gateway::noop_nginx().await;
         let gateways = [
             Gateway::start(Kind::Nginx, bare.address(), service).await,
             Gateway::start(Kind::Nginx, authmesh, service).await,

@@ -43,8 +43,8 @@ enum Breakage {
     Garbage,
 }
 
-const HTML: MockBehavior = MockBehavior::Instead("<!DOCTYPE html><title>Sign in</title>");
-const SHORT_KEY: MockBehavior = MockBehavior::Instead(r#"{"keys":[{"kty":"RSA","n":"AQAB","e":"AQAB"}]}"#);
+const HTML: MockBehavior = MockBehavior::Body("<!DOCTYPE html><title>Sign in</title>");
+const SHORT_KEY: MockBehavior = MockBehavior::Body(r#"{"keys":[{"kty":"RSA","n":"AQAB","e":"AQAB"}]}"#);
 
 /// Each breakage, with what `doctor` says in the modes `Signature` and `Introspection`. `None`: requests work.
 const TABLE: [(Breakage, [Option<&str>; 2]); 16] = [
@@ -66,7 +66,7 @@ const TABLE: [(Breakage, [Option<&str>; 2]); 16] = [
     ),
     (Breakage::Responds(HTML), [Some("not JSON"); 2]),
     (
-        Breakage::Responds(MockBehavior::Instead(r#"{"keys":[]}"#)),
+        Breakage::Responds(MockBehavior::Body(r#"{"keys":[]}"#)),
         [Some("0 keys"), Some("not an introspection response")],
     ),
     (

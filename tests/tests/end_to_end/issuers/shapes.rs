@@ -161,7 +161,10 @@ async fn the_scope_of_an_introspection_response_is_a_string_or_absent() {
         (json!({ "scope": ["a", "b"] }), Some(json!("a b"))),
     ] {
         let form = [("token", &*idp.token_with(claims))];
-        let response = node.ask("/introspect", ("billing", secret.trim()), &form).await.json();
+        let response = node
+            .post_form("/introspect", ("billing", secret.trim()), &form)
+            .await
+            .json();
         assert_eq!(
             (&response["active"], response.get("scope")),
             (&json!(true), expected.as_ref())

@@ -11,27 +11,27 @@ use super::{MockServer, RecordedRequest};
 pub enum MockBehavior {
     /// Respond immediately.
     #[default]
-    Prompt,
+    Normal,
     /// Respond after a delay.
-    Late(Duration),
+    Delayed(Duration),
     /// Wait until the behavior changes, then respond accordingly.
-    Held,
+    Paused,
     /// Never respond, but keep the connection open.
     Silent,
     /// Send the head immediately, and the body with a pause after each byte.
     Dripping(Duration),
     /// Respond with the JWKS and this `Content-Type`.
-    OfType(&'static str),
+    ContentType(&'static str),
     /// Respond with this body instead of the JWKS.
-    Instead(&'static str),
+    Body(&'static str),
     /// Respond with the start of a JWKS, followed by this number of filler bytes.
-    Endless(usize),
+    Oversized(usize),
     /// Always respond with 304.
     NotModified,
     /// Respond with this status and without a JWKS.
     Failing(u16),
     /// Respond with 429 and `Retry-After`.
-    TooMany {
+    RateLimited {
         /// Value of `Retry-After` in seconds.
         retry_after: u32,
     },
@@ -77,19 +77,19 @@ impl MockResponse {
 /// Waits as the current behavior requires, and returns the response for the JWKS. `None` means never to respond.
 pub(super) async fn jwks_response(server: &MockServer, request: &RecordedRequest) -> Option<MockResponse> {
     let mut changes = server.behavior.subscribe();
-    let released = changes.wait_for(|behavior| *behavior != MockBehavior::Held).await;
+    let released = changes.wait_for(|behavior| *behavior != MockBehavior::Paused).await;
     let behavior = *released.ok()?;
     match behavior {
         MockBehavior::Silent => None,
         MockBehavior::Failing(status) => Some(MockResponse::new(status, "", String::new())),
-        MockBehavior::Instead(body) => Some(MockResponse::json("", body.to_owned())),
-        MockBehavior::Endless(bytes) => Some(MockResponse::json("", format!("{{\"keys\":[\"{}", "A".repeat(bytes)))),
+        MockBehavior::Body(body) => Some(MockResponse::json("", body.to_owned())),
+        MockBehavior::Oversized(bytes) => Some(MockResponse::json("", format!("{{\"keys\":[\"{}", "A".repeat(bytes)))),
         MockBehavior::NotModified => Some(MockResponse::new(304, "", String::new())),
-        MockBehavior::TooMany { retry_after } => {
+        MockBehavior::RateLimited { retry_after } => {
             let headers = format!("Retry-After: {retry_after}\r\n");
             Some(MockResponse::new(429, &headers, String::new()))
         }
-        MockBehavior::Late(delay) => {
+        MockBehavior::Delayed(delay) => {
             tokio::time::sleep(delay).await;
             Some(current_jwks(server, request, "application/json"))
         }
@@ -98,8 +98,8 @@ pub(super) async fn jwks_response(server: &MockServer, request: &RecordedRequest
             reply.pause = Some(pause);
             Some(reply)
         }
-        MockBehavior::OfType(content_type) => Some(current_jwks(server, request, content_type)),
-        MockBehavior::Prompt | MockBehavior::Held => Some(current_jwks(server, request, "application/json")),
+        MockBehavior::ContentType(content_type) => Some(current_jwks(server, request, content_type)),
+        MockBehavior::Normal | MockBehavior::Paused => Some(current_jwks(server, request, "application/json")),
     }
 }
 
