@@ -442,8 +442,8 @@ impl RunningScenario {
 
     /// The members that a node knows, including itself.
     pub async fn members(&self, node: usize) -> Vec<Member> {
-        let answer = self.load.client(node).admin("/v1/members").await.unwrap_or_default();
-        let members = answer["members"].as_array().into_iter().flatten();
+        let response = self.load.client(node).admin("/v1/members").await.unwrap_or_default();
+        let members = response["members"].as_array().into_iter().flatten();
         let parse_member = |member: &serde_json::Value| Member {
             origin: member["incarnation"].as_str().unwrap_or_default().to_owned(),
             is_self: member["this"] == true,

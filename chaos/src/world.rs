@@ -323,8 +323,8 @@ impl World {
     pub async fn until_healthy(&self) -> Duration {
         let other_members = self.fleet.running().len() - 1;
         let has_gossip = self.spec.gossip;
-        let is_ok = |_, answer: &Answer| {
-            let health = answer.json();
+        let is_ok = |_, response: &Answer| {
+            let health = response.json();
             health["coherent"] == true && (!has_gossip || health["gossip"]["members"] == other_members)
         };
         let goal = "every node is coherent and knows all others";

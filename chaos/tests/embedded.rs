@@ -6,13 +6,13 @@ use authmesh_tests::client::{Answer, Method};
 use serde_json::{Value, json};
 
 /// The parts of a response that the suite evaluates.
-fn relevant(answer: &Answer) -> (u16, Value, bool) {
-    let problem = if answer.status == 200 {
+fn relevant(response: &Answer) -> (u16, Value, bool) {
+    let problem = if response.status == 200 {
         Value::Null
     } else {
-        answer.json()["type"].clone()
+        response.json()["type"].clone()
     };
-    (answer.status, problem, answer.has("x-authmesh-blind-for"))
+    (response.status, problem, response.has("x-authmesh-blind-for"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -40,8 +40,8 @@ async fn embedded_service_answers_like_the_server() {
     }
     let too_long = json!({"issuer": idp.issuer(), "subject": "eve", "why": "n".repeat(300)});
     for node in [server, service] {
-        let answer = node.admin(Method::POST, "/v1/revocations", Some(&too_long)).await;
-        assert_eq!(answer.status, 400);
+        let response = node.admin(Method::POST, "/v1/revocations", Some(&too_long)).await;
+        assert_eq!(response.status, 400);
         assert_eq!(
             node.admin_as(Some("guessed"), Method::GET, "/v1/health", None)
                 .await
@@ -63,13 +63,13 @@ async fn embedded_service_answers_like_the_server() {
     ];
     for (token, status) in tokens {
         for path in ["/orders", "/refund"] {
-            let answers = [
+            let responses = [
                 server.verify_path(path, &token).await,
                 service.verify_path(path, &token).await,
             ];
-            let [from_server, from_service] = answers.each_ref().map(relevant);
-            assert_eq!(from_server, from_service, "{path}: {answers:?}");
-            assert_eq!(from_server.0, status, "{path}: {answers:?}");
+            let [from_server, from_service] = responses.each_ref().map(relevant);
+            assert_eq!(from_server, from_service, "{path}: {responses:?}");
+            assert_eq!(from_server.0, status, "{path}: {responses:?}");
         }
     }
     // The route requires a scope that the token lacks.

@@ -56,11 +56,11 @@ async fn cache(issuer: &Issuer, keys: &[String]) -> Cache<String> {
 }
 
 fn verify_hit(verifier: &Verifier, token: &str) {
-    let answer = verifier
+    let result = verifier
         .try_hit(black_box(token))
         .expect("the entry is in memory")
         .expect("the token is valid");
-    black_box(answer);
+    black_box(result);
 }
 
 fn cache_hit(cache: &Cache<String>, key: &str) {

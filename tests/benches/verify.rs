@@ -100,12 +100,12 @@ impl Warm {
 }
 
 fn hit(verifier: &Verifier, token: &[u8]) {
-    let answer = verifier
+    let result = verifier
         .try_hit(black_box(token))
         .expect("the verdict is in memory")
         .expect("the token is valid");
-    debug_assert_eq!(answer.outcome, Outcome::Hit);
-    black_box(answer);
+    debug_assert_eq!(result.outcome, Outcome::Hit);
+    black_box(result);
 }
 
 /// The claims that the reference decodes. Fewer claims would not make it noticeably faster.

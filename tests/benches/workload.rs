@@ -188,8 +188,8 @@ async fn session(
         };
         let token = format!("user-{user}@{issued_at}");
         for _ in 0..CALLS {
-            let answer = nodes[rng.below(NODES)].verifier().answer(&token).await;
-            let level = answer.expect("the token is valid").level;
+            let result = nodes[rng.below(NODES)].verifier().answer(&token).await;
+            let level = result.expect("the token is valid").level;
             let mut users = users.lock().unwrap();
             let counts = users.counts.entry(user).or_default();
             counts.calls += 1;

@@ -111,9 +111,9 @@ pub async fn send(request: RequestBuilder) -> Answer {
 
 /// Like [`send`], for requests that may fail.
 pub async fn try_send(request: RequestBuilder) -> reqwest::Result<Answer> {
-    let answer = request.send().await?;
-    let status = answer.status().as_u16();
-    let headers = answer
+    let response = request.send().await?;
+    let status = response.status().as_u16();
+    let headers = response
         .headers()
         .iter()
         .map(|(name, value)| {
@@ -126,6 +126,6 @@ pub async fn try_send(request: RequestBuilder) -> reqwest::Result<Answer> {
     Ok(Answer {
         status,
         headers,
-        body: answer.text().await?,
+        body: response.text().await?,
     })
 }

@@ -42,7 +42,7 @@ pub struct CommandResult {
     /// The printed line.
     pub command: String,
     /// The response.
-    pub answer: Answer,
+    pub response: Answer,
 }
 
 /// Whether a command stores a token in a variable for later commands.
@@ -127,13 +127,13 @@ impl DevOutput {
             output.status
         );
         let stdout = String::from_utf8_lossy(&output.stdout);
-        let answers = stdout.split(SEPARATOR).map(str::trim_start);
+        let responses = stdout.split(SEPARATOR).map(str::trim_start);
         requests
             .into_iter()
-            .zip(answers)
-            .map(|(command, answer)| CommandResult {
+            .zip(responses)
+            .map(|(command, response)| CommandResult {
                 command: command.clone(),
-                answer: crate::raw::parse(answer.as_bytes()),
+                response: crate::raw::parse(response.as_bytes()),
             })
             .collect()
     }

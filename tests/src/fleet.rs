@@ -200,12 +200,12 @@ impl Fleet {
         let mut waiting = self.running();
         loop {
             let mut unsatisfied = Vec::new();
-            let mut answers = String::new();
+            let mut responses = String::new();
             for index in waiting {
-                let answer = self.node(index).try_admin(path, REQUEST_TIMEOUT).await;
-                if !answer.as_ref().is_ok_and(|answer| condition(index, answer)) {
+                let response = self.node(index).try_admin(path, REQUEST_TIMEOUT).await;
+                if !response.as_ref().is_ok_and(|response| condition(index, response)) {
                     unsatisfied.push(index);
-                    answers.push_str(&format!("  node {index}: {answer:?}\n"));
+                    responses.push_str(&format!("  node {index}: {response:?}\n"));
                 }
             }
             if unsatisfied.is_empty() {
@@ -213,7 +213,7 @@ impl Fleet {
             }
             assert!(
                 started.elapsed() < deadline,
-                "not within {} ms: {what}. Other responses to GET {path}:\n{answers}",
+                "not within {} ms: {what}. Other responses to GET {path}:\n{responses}",
                 deadline.as_millis()
             );
             waiting = unsatisfied;

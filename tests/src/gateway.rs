@@ -129,8 +129,8 @@ impl Gateway {
         if kind == Kind::Traefik {
             // Traefik listens before it has loaded its routes.
             eventually("Traefik has its route", async || {
-                let answer = try_send(http().get(gateway.url("/"))).await;
-                answer.is_ok_and(|answer| answer.status != 404)
+                let response = try_send(http().get(gateway.url("/"))).await;
+                response.is_ok_and(|response| response.status != 404)
             })
             .await;
         }

@@ -168,11 +168,11 @@ pub async fn send(server: SocketAddr, line: &str, headers: &[(&str, &str)]) -> T
 /// Sends a request and reads the complete response.
 pub async fn ask(server: SocketAddr, line: &str, headers: &[(&str, &str)]) -> Reply {
     let request = request(line, &[headers, &[("connection", "close")]].concat());
-    let answer = raw::exchange(server, request.as_bytes(), RESPONSE_TIMEOUT).await;
-    let answer = answer.expect("the server responds");
+    let response = raw::exchange(server, request.as_bytes(), RESPONSE_TIMEOUT).await;
+    let response = response.expect("the server responds");
     Reply {
-        status: answer.status,
-        headers: answer.headers,
-        body: answer.body,
+        status: response.status,
+        headers: response.headers,
+        body: response.body,
     }
 }

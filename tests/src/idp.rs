@@ -262,7 +262,7 @@ impl Idp {
         let user = user.map_or_else(String::new, |(subject, session)| {
             format!(":sub={subject}:sid={session}")
         });
-        let answer = client::send(self.http.post(self.port.url("/token")).form(&[
+        let response = client::send(self.http.post(self.port.url("/token")).form(&[
             ("grant_type", "client_credentials"),
             ("client_id", client),
             ("client_secret", &format!("{client}-test-secret")),
@@ -273,9 +273,9 @@ impl Idp {
             ("scope", scope),
         ]))
         .await;
-        match answer.json()["access_token"].as_str() {
-            Some(token) if answer.status == 200 => token.to_owned(),
-            _ => panic!("the identity provider refused {order:?}: {answer:?}"),
+        match response.json()["access_token"].as_str() {
+            Some(token) if response.status == 200 => token.to_owned(),
+            _ => panic!("the identity provider refused {order:?}: {response:?}"),
         }
     }
 
@@ -336,14 +336,14 @@ impl Idp {
         if let Some(order) = order.as_object_mut() {
             order.retain(|_, value| !value.is_null());
         }
-        let answer = client::send(self.http.post(self.control.url("/logout")).json(&order)).await;
-        serde_json::from_value(answer.expect(200, "/logout").json()).expect("a logout request and its response")
+        let response = client::send(self.http.post(self.control.url("/logout")).json(&order)).await;
+        serde_json::from_value(response.expect(200, "/logout").json()).expect("a logout request and its response")
     }
 
     /// Returns the numbers of requests since the start.
     pub async fn counters(&self) -> Counters {
-        let answer = client::send(self.http.get(self.control.url("/counters"))).await;
-        serde_json::from_value(answer.expect(200, "counters").json()).expect("counters")
+        let response = client::send(self.http.get(self.control.url("/counters"))).await;
+        serde_json::from_value(response.expect(200, "counters").json()).expect("counters")
     }
 
     async fn post_control(&self, path: &str, body: Value) {

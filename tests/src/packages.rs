@@ -204,7 +204,7 @@ impl Service {
     pub async fn until(&self, token: &str, status: u16) -> Answer {
         let mut found = None;
         eventually(&format!("{} responds with {status}", self.name), async || {
-            found = Some(self.get(Some(token)).await).filter(|answer| answer.status == status);
+            found = Some(self.get(Some(token)).await).filter(|response| response.status == status);
             found.is_some()
         })
         .await;

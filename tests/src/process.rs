@@ -163,7 +163,7 @@ impl Process {
                 .send()
                 .await
                 .ok()
-                .filter(|answer| answer.status().is_success())
+                .filter(|response| response.status().is_success())
                 .map(drop)
         })
         .await

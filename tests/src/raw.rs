@@ -39,7 +39,7 @@ pub(crate) async fn read_head(stream: &mut BufReader<TcpStream>) -> Option<Strin
 
 /// Sends `request` and reads until the server closes the connection. Returns `None` if there was no response.
 pub async fn exchange(address: SocketAddr, request: &[u8], deadline: Duration) -> Option<Answer> {
-    let answer = tokio::time::timeout(deadline, send_and_read(address, request))
+    let response = tokio::time::timeout(deadline, send_and_read(address, request))
         .await
         .unwrap_or_else(|_| {
             panic!(
@@ -48,25 +48,29 @@ pub async fn exchange(address: SocketAddr, request: &[u8], deadline: Duration) -
             )
         })
         .unwrap_or_else(|error| panic!("{address}: {error}"));
-    if answer.is_empty() { None } else { Some(parse(&answer)) }
+    if response.is_empty() {
+        None
+    } else {
+        Some(parse(&response))
+    }
 }
 
 async fn send_and_read(address: SocketAddr, request: &[u8]) -> Result<Vec<u8>> {
     let (reader, mut writer) = TcpStream::connect(address).await?.into_split();
-    let (mut reader, mut answer) = (reader.take(MAX_RESPONSE_BYTES), Vec::new());
+    let (mut reader, mut response) = (reader.take(MAX_RESPONSE_BYTES), Vec::new());
     // Read and write concurrently, because servers may respond to an invalid request before they have read all of it.
-    let (_, read) = tokio::join!(writer.write_all(request), reader.read_to_end(&mut answer));
+    let (_, read) = tokio::join!(writer.write_all(request), reader.read_to_end(&mut response));
     match read {
         // Closing the connection early causes a reset. The data received before the reset is still valid.
         Err(error) if error.kind() != ErrorKind::ConnectionReset => Err(error),
-        _ if answer.len() as u64 == MAX_RESPONSE_BYTES => Err(Error::other("the response is longer than 1 MiB")),
-        _ => Ok(answer),
+        _ if response.len() as u64 == MAX_RESPONSE_BYTES => Err(Error::other("the response is longer than 1 MiB")),
+        _ => Ok(response),
     }
 }
 
 /// Parses a complete response, which may also come from `curl -i`.
-pub fn parse(answer: &[u8]) -> Answer {
-    let text = String::from_utf8_lossy(answer);
+pub fn parse(response: &[u8]) -> Answer {
+    let text = String::from_utf8_lossy(response);
     let (head, body) = text
         .split_once("\r\n\r\n")
         .unwrap_or_else(|| panic!("not a complete HTTP response: {text:?}"));

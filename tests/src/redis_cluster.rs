@@ -468,8 +468,8 @@ impl RedisCluster {
     }
 
     async fn cli_or_panic(&self, n: usize, arguments: &[&str]) -> String {
-        let answer = self.cli(n, arguments).await;
-        answer.unwrap_or_else(|error| panic!("{arguments:?}: {error}"))
+        let result = self.cli(n, arguments).await;
+        result.unwrap_or_else(|error| panic!("{arguments:?}: {error}"))
     }
 
     async fn id(&self, n: usize) -> String {

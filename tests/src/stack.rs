@@ -68,7 +68,7 @@ impl Stack {
     /// Sends a GET with exactly these header lines through the proxy.
     pub async fn raw(&self, path: &str, lines: &[impl AsRef<[u8]>]) -> Answer {
         let lines: Vec<&[u8]> = lines.iter().map(AsRef::as_ref).collect();
-        let answer = raw::exchange(self.gateway.address(), &raw::get(path, &lines), RAW_REQUEST_TIMEOUT).await;
-        answer.expect("the proxy responds")
+        let response = raw::exchange(self.gateway.address(), &raw::get(path, &lines), RAW_REQUEST_TIMEOUT).await;
+        response.expect("the proxy responds")
     }
 }

@@ -60,8 +60,8 @@ impl NodeClient {
         // The nodes are configured with `/refund` as a sensitive route.
         let path = if sensitive { "/refund" } else { "/orders" };
         let began = Instant::now();
-        let answer = self.forward_auth(path, encoded).await;
-        let decision = answer.map_or(Decision::Unknown, |answer| parse_decision(&answer));
+        let response = self.forward_auth(path, encoded).await;
+        let decision = response.map_or(Decision::Unknown, |response| parse_decision(&response));
         let event = EventKind::Verify {
             token,
             sensitive,
@@ -79,13 +79,13 @@ impl NodeClient {
     async fn revoke_all(&self, timeout: Duration, bodies: &[&Value]) -> Vec<ReceiptState> {
         let request = self.admin_request(Method::POST, "/v1/revocations");
         match try_send(request.timeout(timeout).json(bodies)).await {
-            Ok(answer) if answer.status == 200 => {
-                let answer = answer.json();
-                let receipts = answer["receipts"].as_array().into_iter().flatten();
+            Ok(response) if response.status == 200 => {
+                let response = response.json();
+                let receipts = response["receipts"].as_array().into_iter().flatten();
                 receipts.map(parse_receipt).collect()
             }
-            Ok(answer) if answer.status < 500 => vec![ReceiptState::Refused; bodies.len()],
-            Ok(answer) if is_busy(&answer) => vec![ReceiptState::Busy; bodies.len()],
+            Ok(response) if response.status < 500 => vec![ReceiptState::Refused; bodies.len()],
+            Ok(response) if is_busy(&response) => vec![ReceiptState::Busy; bodies.len()],
             // A node may return 503 after the revocation took effect.
             _ => vec![ReceiptState::Unknown; bodies.len()],
         }
@@ -93,7 +93,9 @@ impl NodeClient {
 
     /// Verifies a token without recording it in the history. Returns the HTTP status, or 0 without a response.
     pub async fn status(&self, token: &str) -> u16 {
-        self.forward_auth("/", token).await.map_or(0, |answer| answer.status)
+        self.forward_auth("/", token)
+            .await
+            .map_or(0, |response| response.status)
     }
 
     /// Calls the forward-auth endpoint for a request to `path`. `None` without a response.
@@ -105,22 +107,22 @@ impl NodeClient {
 
     /// Sends an empty POST to the admin API. Returns the status, or 0 without a response.
     pub async fn post(&self, path: &str) -> u16 {
-        let answer = try_send(self.admin_request(Method::POST, path)).await;
-        answer.map_or(0, |answer| answer.status)
+        let response = try_send(self.admin_request(Method::POST, path)).await;
+        response.map_or(0, |response| response.status)
     }
 
     /// Shifts the clock of a service that embeds the SDK. Returns its new Unix time, or `None` on failure.
     pub async fn set_clock(&self, shift: Shift) -> Option<u64> {
         let request = self.admin_request(Method::POST, &format!("/v1/clock/{shift}"));
-        let answer = try_send(request).await.ok()?;
-        answer.json()["shows"].as_u64()
+        let response = try_send(request).await.ok()?;
+        response.json()["shows"].as_u64()
     }
 
     /// Sends a GET to the admin API. `None` unless it succeeds.
     pub async fn admin(&self, path: &str) -> Option<Value> {
         let request = self.admin_request(Method::GET, path).timeout(ADMIN_TIMEOUT);
-        let answer = try_send(request).await.ok()?;
-        (answer.status == 200).then(|| answer.json())
+        let response = try_send(request).await.ok()?;
+        (response.status == 200).then(|| response.json())
     }
 
     fn admin_request(&self, method: Method, path: &str) -> RequestBuilder {
@@ -130,8 +132,8 @@ impl NodeClient {
 }
 
 /// Whether a node rejected a request because too many revocations are pending. If so, the request had no effect.
-fn is_busy(answer: &Answer) -> bool {
-    let problem: Value = serde_json::from_str(&answer.body).unwrap_or_default();
+fn is_busy(response: &Answer) -> bool {
+    let problem: Value = serde_json::from_str(&response.body).unwrap_or_default();
     problem["type"].as_str().is_some_and(|kind| kind.ends_with("/busy"))
 }
 
@@ -144,12 +146,12 @@ fn parse_receipt(receipt: &Value) -> ReceiptState {
     }
 }
 
-fn parse_decision(answer: &Answer) -> Decision {
+fn parse_decision(response: &Answer) -> Decision {
     let is_revoked = |problem_type: &str| problem_type.ends_with("/revoked");
-    match answer.status {
-        200 if answer.has("x-authmesh-blind-for") => Decision::AcceptedBlind,
+    match response.status {
+        200 if response.has("x-authmesh-blind-for") => Decision::AcceptedBlind,
         200 => Decision::Accepted,
-        401 if answer.json()["type"].as_str().is_some_and(is_revoked) => Decision::Revoked,
+        401 if response.json()["type"].as_str().is_some_and(is_revoked) => Decision::Revoked,
         503 => Decision::Unavailable,
         _ => Decision::Refused,
     }

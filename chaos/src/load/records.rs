@@ -19,8 +19,8 @@ impl NodeClient {
     pub async fn read(&self, record: RecordId) -> Option<u64> {
         let began = Instant::now();
         let request = self.http.get(self.record_url(record)).timeout(VERIFY_TIMEOUT);
-        let answer = try_send(request).await.ok().filter(|answer| answer.status == 200);
-        let version = answer.and_then(|answer| answer.body.parse().ok());
+        let response = try_send(request).await.ok().filter(|response| response.status == 200);
+        let version = response.and_then(|response| response.body.parse().ok());
         self.recorder
             .record_since(began, Some(self.node), EventKind::Read { record, version });
         version
@@ -29,13 +29,13 @@ impl NodeClient {
     /// Changes a record through the node's cache and logs the result in the history.
     pub async fn change(&self, record: RecordId) {
         let began = Instant::now();
-        let answer = try_send(self.http.post(self.record_url(record))).await;
-        let answer = answer.ok().filter(|answer| answer.status == 200);
-        let answer = answer.map(|answer| answer.json()).unwrap_or_default();
+        let response = try_send(self.http.post(self.record_url(record))).await;
+        let response = response.ok().filter(|response| response.status == 200);
+        let response = response.map(|response| response.json()).unwrap_or_default();
         let event = EventKind::Changed {
             record,
-            version: answer["version"].as_u64(),
-            committed: answer["committed"] == true,
+            version: response["version"].as_u64(),
+            committed: response["committed"] == true,
         };
         self.recorder.record_since(began, Some(self.node), event);
     }

@@ -289,8 +289,8 @@ async fn fetcher_killed(scenario: &mut RunningScenario) {
     scenario.world.kill(victim);
     let killed_at = Instant::now();
     idp.behave(MockBehavior::Normal);
-    let answers = requests.join_all().await;
-    let survivors = answers.iter().filter(|(node, ..)| *node != victim);
+    let responses = requests.join_all().await;
+    let survivors = responses.iter().filter(|(node, ..)| *node != victim);
     let rejections: Vec<_> = survivors
         .clone()
         .filter(|(_, decision, _)| *decision != Decision::Accepted)

@@ -28,8 +28,8 @@ type Metric = fn(&Measurement) -> f64;
 /// The guarantees that every fleet must keep: a name, the count, and its maximum.
 const CHECKS: [(&str, Metric, f64); 4] = [
     ("incomplete receipts", |m| m.incomplete_receipts as f64, 0.0),
-    ("late answers", |m| m.late_answers as f64, 0.0),
-    ("answers of blind nodes", |m| m.blind_answers as f64, 0.0),
+    ("late answers", |m| m.late_accepts as f64, 0.0),
+    ("answers of blind nodes", |m| m.blind_responses as f64, 0.0),
     ("JWKS fetches", |m| m.jwks_fetches as f64, 1.0),
 ];
 

@@ -52,9 +52,9 @@ pub(crate) struct Measurement {
     /// Receipts that were not committed, or not confirmed by every node.
     pub(crate) incomplete_receipts: usize,
     /// Responses that accepted a token after the receipt for its revocation.
-    pub(crate) late_answers: usize,
+    pub(crate) late_accepts: usize,
     /// Responses of nodes that could not prove that they have every revocation.
-    pub(crate) blind_answers: usize,
+    pub(crate) blind_responses: usize,
     pub(crate) jwks_fetches: u64,
 }
 
@@ -108,9 +108,9 @@ pub(crate) async fn measure(setup: Setup, server: &Path, effort: Effort) -> Meas
 
     sleep_until(settled_at).await;
     let idle = measure_idle(&mut fleet, &redis, effort.idle_window).await;
-    let mut blind_answers = count_statuses(&fleet, &valid_token, 200).await.blind;
+    let mut blind_responses = count_statuses(&fleet, &valid_token, 200).await.blind;
 
-    let (mut receipt_times, mut incomplete_receipts, mut late_answers) = (Vec::new(), 0, 0);
+    let (mut receipt_times, mut incomplete_receipts, mut late_accepts) = (Vec::new(), 0, 0);
     for n in 0..effort.revocations {
         let subject = format!("user-{n}");
         let token = idp.token(&subject);
@@ -128,16 +128,16 @@ pub(crate) async fn measure(setup: Setup, server: &Path, effort: Effort) -> Meas
             receipt["state"] == "committed" && receipt["missing"] == json!([]) && other_nodes == setup.nodes - 1;
         incomplete_receipts += usize::from(!is_complete);
         let statuses = count_statuses(&fleet, &token, 401).await;
-        late_answers += statuses.accepted;
-        blind_answers += statuses.blind;
+        late_accepts += statuses.accepted;
+        blind_responses += statuses.blind;
     }
     Measurement {
         idle,
         receipt_ms: median(&receipt_times),
         round_trip_ms: redis.measure_round_trip().await,
         incomplete_receipts,
-        late_answers,
-        blind_answers,
+        late_accepts,
+        blind_responses,
         jwks_fetches: idp.jwks_requests(),
     }
 }
@@ -173,11 +173,11 @@ struct StatusCounts {
 async fn count_statuses(fleet: &Fleet, token: &str, expected: u16) -> StatusCounts {
     let mut counts = StatusCounts::default();
     for index in 0..fleet.count() {
-        let answer = fleet.node(index).verify(token).await;
-        match answer.status {
+        let response = fleet.node(index).verify(token).await;
+        match response.status {
             200 => counts.accepted += 1,
             503 => counts.blind += 1,
-            status => assert_eq!(status, expected, "node {index}: {answer:?}"),
+            status => assert_eq!(status, expected, "node {index}: {response:?}"),
         }
     }
     counts

@@ -132,12 +132,12 @@ async fn caller<N: Node>(node: &N, index: usize, work: &Work, begin: Instant) ->
 impl Outcome {
     async fn call<N: Node>(&mut self, node: &N, token: &str, slow: Option<u64>, begin: Instant) -> bool {
         let from = Instant::now();
-        let answer = node.verify(token).await;
+        let result = node.verify(token).await;
         let took = from.elapsed();
         self.calls += 1;
         self.worst = self.worst.max(took.as_secs_f64() * 1e3);
         self.slow += u64::from(slow.is_some_and(|slow| took >= Duration::from_millis(slow)));
-        match answer {
+        match result {
             Ok(()) if self.first.is_empty() => self.first.push(Some(begin.elapsed().as_secs_f64() * 1e3)),
             Ok(()) => {}
             Err(why) => {

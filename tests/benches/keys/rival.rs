@@ -47,17 +47,17 @@ impl Rival {
         let mut lines = BufReader::new(output).lines();
         assert_eq!(lines.next_line().await.unwrap().as_deref(), Some("ready"), "{which}");
         let waiting = Waiting::default();
-        let answers = Arc::clone(&waiting);
+        let responses = Arc::clone(&waiting);
         tokio::spawn(async move {
             while let Ok(Some(line)) = lines.next_line().await {
                 let (number, outcome): (u64, Outcome) = serde_json::from_str(&line).expect("a number and an outcome");
-                if let Some(waiter) = answers.lock().unwrap().remove(&number) {
+                if let Some(waiter) = responses.lock().unwrap().remove(&number) {
                     // The receiver is gone at the end of the run.
                     let _ = waiter.send(outcome);
                 }
             }
             // Dropping the senders ends all pending calls.
-            answers.lock().unwrap().clear();
+            responses.lock().unwrap().clear();
         });
         let input = child.stdin.take().expect("standard input is piped");
         Self {

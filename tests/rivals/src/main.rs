@@ -113,8 +113,8 @@ impl Node for TowerNode {
         let request = Request::builder().header("Authorization", format!("Bearer {token}"));
         let request = request.body(String::new()).expect("a request");
         match self.0.clone().oneshot(request).await {
-            Ok(answer) if answer.status().is_success() => Ok(()),
-            Ok(answer) => Err(answer.status().to_string()),
+            Ok(response) if response.status().is_success() => Ok(()),
+            Ok(response) => Err(response.status().to_string()),
         }
     }
 }

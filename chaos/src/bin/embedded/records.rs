@@ -69,7 +69,7 @@ impl Records {
     async fn query(&self, method: Method, record: &str) -> Result<u64, StatusCode> {
         let url = format!("http://{}/{record}", self.database_address);
         let request = self.http.request(method, url);
-        let answer = try_send(request).await.map_err(|_| StatusCode::BAD_GATEWAY)?;
-        answer.body.parse().map_err(|_| StatusCode::BAD_GATEWAY)
+        let response = try_send(request).await.map_err(|_| StatusCode::BAD_GATEWAY)?;
+        response.body.parse().map_err(|_| StatusCode::BAD_GATEWAY)
     }
 }

@@ -34,12 +34,12 @@ const ALLOWED: [u8; 4] = [0x0a, 0, 0x1a, 0];
 
 /// Prints its address and serves until the process is killed.
 pub(crate) fn serve(which: &str) {
-    let answer = if which == NAMES { naming() } else { ALLOWED.to_vec() };
+    let response = if which == NAMES { naming() } else { ALLOWED.to_vec() };
     runtime(0).block_on(async {
         let incoming = TcpIncoming::bind("127.0.0.1:0".parse().expect("an address")).expect("a port");
         println!("{}", incoming.local_addr().expect("an address"));
         std::io::stdout().flush().expect("could not print the address");
-        let server = Server::builder().add_service(Authorization(answer.into()));
+        let server = Server::builder().add_service(Authorization(response.into()));
         let served = server.serve_with_incoming(incoming.with_nodelay(Some(true)));
         served.await.expect("the server failed");
     });
@@ -84,8 +84,8 @@ impl Service<http::Request<Body>> for Authorization {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let answer = self.0.clone();
-        let check = tower::service_fn(move |_: Request<()>| std::future::ready(Ok(Response::new(answer.clone()))));
+        let response = self.0.clone();
+        let check = tower::service_fn(move |_: Request<()>| std::future::ready(Ok(Response::new(response.clone()))));
         Box::pin(async move { Ok(Grpc::new(OpaqueCodec).unary(check, request).await) })
     }
 }
@@ -112,8 +112,8 @@ impl Encoder for OpaqueCodec {
     type Item = bytes::Bytes;
     type Error = Status;
 
-    fn encode(&mut self, answer: bytes::Bytes, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        bytes::BufMut::put_slice(buffer, &answer);
+    fn encode(&mut self, response: bytes::Bytes, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        bytes::BufMut::put_slice(buffer, &response);
         Ok(())
     }
 }

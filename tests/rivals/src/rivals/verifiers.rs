@@ -47,8 +47,8 @@ pub(crate) fn ready<T>(future: impl Future<Output = T>) -> T {
 }
 
 pub(crate) fn hit(verifier: &Verifier, token: &[u8]) {
-    let answer = verifier.try_hit(black_box(token)).expect("the verdict is in memory");
-    black_box(answer.expect("the token is valid"));
+    let result = verifier.try_hit(black_box(token)).expect("the verdict is in memory");
+    black_box(result.expect("the token is valid"));
 }
 
 pub(crate) fn hit_by_future(verifier: &Verifier, token: &[u8]) {
@@ -224,8 +224,8 @@ pub(crate) fn through(service: &GuardedService, tokens: &[Vec<u8>]) -> TimeCost 
     let requests: Vec<_> = tokens.iter().map(request).collect();
     let begin = Begin::now();
     for (service, request) in requests {
-        let answer = ready(service.oneshot(request)).expect("an answer");
-        assert!(answer.status().is_success(), "{}", answer.status());
+        let result = ready(service.oneshot(request)).expect("an answer");
+        assert!(result.status().is_success(), "{}", result.status());
     }
     begin.elapsed()
 }
