@@ -22,7 +22,7 @@ use authmesh_tests::bench::{self, Figure, Scatter, median, per_item, runtime};
 /// Keys of the generic cache.
 const KEYS: usize = 1_000;
 /// Hits per timed batch.
-const BATCH: usize = 64;
+const BATCH_SIZE: usize = 64;
 
 fn main() -> ExitCode {
     bench::run("hot_path", |options| figures(options.quick))
@@ -94,21 +94,21 @@ fn figures(quick: bool) -> Vec<Figure> {
     let mut rng = Scatter::new(0x9e37_79b9_7f4a_7c15);
     let mut times: [Vec<f64>; 5] = Default::default();
     for round in 0..rounds + rounds / 10 {
-        let some: Vec<usize> = (0..BATCH).map(|_| rng.below(KEYS)).collect();
-        let of_tokens: Vec<String> = some.iter().map(|n| tokens[*n].clone()).collect();
-        let of_cached: Vec<String> = some
+        let indexes: Vec<usize> = (0..BATCH_SIZE).map(|_| rng.below(KEYS)).collect();
+        let token_batch: Vec<String> = indexes.iter().map(|n| tokens[*n].clone()).collect();
+        let cached_batch: Vec<String> = indexes
             .iter()
             .map(|n| cached_tokens[*n % cached_tokens.len()].clone())
             .collect();
-        let of_keys: Vec<String> = some.iter().map(|n| keys[*n].clone()).collect();
+        let key_batch: Vec<String> = indexes.iter().map(|n| keys[*n].clone()).collect();
         let measured = [
-            per_item(&of_tokens, |token| verify_hit(&spacious, token)),
-            per_item(&of_cached, |token| verify_hit(&crowded, token)),
-            per_item(&of_keys, |key| cache_hit(&cache, key)),
-            per_item(&some, |_| {
+            per_item(&token_batch, |token| verify_hit(&spacious, token)),
+            per_item(&cached_batch, |token| verify_hit(&crowded, token)),
+            per_item(&key_batch, |key| cache_hit(&cache, key)),
+            per_item(&indexes, |_| {
                 black_box(clock.now());
             }),
-            per_item(&some, |_| {
+            per_item(&indexes, |_| {
                 black_box(Arc::clone(black_box(&verdict)));
             }),
         ];
@@ -148,10 +148,10 @@ fn throughput(cache: &Cache<String>, keys: &[String], threads: usize, time: Dura
                     begin.wait();
                     let from = Instant::now();
                     while from.elapsed() < time {
-                        for _ in 0..BATCH {
+                        for _ in 0..BATCH_SIZE {
                             cache_hit(cache, &keys[rng.below(keys.len())]);
                         }
-                        hits += BATCH as u64;
+                        hits += BATCH_SIZE as u64;
                     }
                     hits as f64 / from.elapsed().as_secs_f64()
                 })

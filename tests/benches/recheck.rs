@@ -115,19 +115,19 @@ async fn cluster(issuer: &Issuer, provider: &Arc<Provider>, count: usize) -> Vec
 
 /// The results of requests.
 #[derive(Debug, Default)]
-struct Tally {
+struct RequestCounts {
     failed: u64,
     waited: u64,
 }
 
 /// Sends `per_step` requests in each step for `time`, each with a random token to a random node.
-async fn load(nodes: &[AuthMesh], tokens: &[Arc<str>], per_step: usize, time: Duration) -> Tally {
+async fn load(nodes: &[AuthMesh], tokens: &[Arc<str>], per_step: usize, time: Duration) -> RequestCounts {
     let verifiers: Vec<Verifier> = nodes.iter().map(AuthMesh::verifier).collect();
-    let (began, mut requests, mut tally) = (Instant::now(), JoinSet::new(), Tally::default());
+    let (began, mut requests, mut counts) = (Instant::now(), JoinSet::new(), RequestCounts::default());
     let mut rng = Scatter::new(time.as_secs() | 1);
     let mut count = |(is_ok, wait): (bool, Duration)| {
-        tally.failed += u64::from(!is_ok);
-        tally.waited += u64::from(!wait.is_zero());
+        counts.failed += u64::from(!is_ok);
+        counts.waited += u64::from(!wait.is_zero());
     };
     while began.elapsed() < time {
         for _ in 0..per_step {
@@ -149,7 +149,7 @@ async fn load(nodes: &[AuthMesh], tokens: &[Arc<str>], per_step: usize, time: Du
         }
     }
     requests.join_all().await.into_iter().for_each(count);
-    tally
+    counts
 }
 
 fn tokens(issuer: &Issuer, count: usize) -> Vec<Arc<str>> {
@@ -160,12 +160,12 @@ fn tokens(issuer: &Issuer, count: usize) -> Vec<Arc<str>> {
 async fn calls(issuer: &Issuer, lifetimes: u32) -> Vec<Figure> {
     let (tokens, provider) = (tokens(issuer, BUSY_TOKENS), Provider::new(5_000));
     let nodes = cluster(issuer, &provider, 8).await;
-    let tally = load(&nodes, &tokens, BUSY_TOKENS * 8 / 10, LIFETIME * lifetimes).await;
+    let counts = load(&nodes, &tokens, BUSY_TOKENS * 8 / 10, LIFETIME * lifetimes).await;
     let calls = provider.responses() / f64::from(lifetimes) / BUSY_TOKENS as f64;
     vec![
         Figure::new("recheck.calls", calls, "calls per token and lifetime").at_most(1.3),
-        Figure::new("recheck.waits", tally.waited as f64, "requests").at_most(0.0),
-        Figure::new("recheck.failures", tally.failed as f64, "requests").at_most(0.0),
+        Figure::new("recheck.waits", counts.waited as f64, "requests").at_most(0.0),
+        Figure::new("recheck.failures", counts.failed as f64, "requests").at_most(0.0),
     ]
 }
 

@@ -31,16 +31,16 @@ use authmesh_tests::bench::{self, Figure, Scatter, median, per_item, runtime};
 /// Range of the expiry times: the default maximum lifetime of tokens.
 const HOURS: u64 = 24;
 /// Number of tokens in the small working set.
-const HOT: usize = 1_000;
+const HOT_TOKENS: usize = 1_000;
 /// Tokens per timed batch of checks.
-const BATCH: usize = 64;
+const BATCH_SIZE: usize = 64;
 /// Repetitions per timed batch for checks that take only a nanosecond.
 const PASSES: usize = 16;
 /// Argument with which the benchmark starts itself to measure memory in a new process.
-const RESIDENT: &str = "--resident";
+const MEASURE_MEMORY_FLAG: &str = "--resident";
 
 /// The amount of work.
-struct Effort {
+struct RunSize {
     revocations: usize,
     /// Number of tokens to check, each with seven scopes.
     tokens: usize,
@@ -48,13 +48,13 @@ struct Effort {
     joins: usize,
 }
 
-const FULL: Effort = Effort {
+const FULL: RunSize = RunSize {
     revocations: 1_000_000,
     tokens: 200_000,
     rounds: 3_000,
     joins: 5,
 };
-const QUICK: Effort = Effort {
+const QUICK: RunSize = RunSize {
     revocations: 50_000,
     tokens: 10_000,
     rounds: 300,
@@ -63,17 +63,21 @@ const QUICK: Effort = Effort {
 
 fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1);
-    if arguments.next().as_deref() == Some(RESIDENT) {
+    if arguments.next().as_deref() == Some(MEASURE_MEMORY_FLAG) {
         let (count, notes) = (arguments.next().unwrap(), arguments.next().unwrap());
         println!("{}", growth(count.parse().unwrap(), Notes::from_word(&notes)));
         return ExitCode::SUCCESS;
     }
     bench::run("revocations", |options| {
-        let effort = if options.quick { &QUICK } else { &FULL };
+        let run_size = if options.quick { &QUICK } else { &FULL };
         let mut figures = Vec::new();
-        for (name, part) in [("memory", memory as fn(&Effort) -> _), ("table", table), ("join", join)] {
+        for (name, part) in [
+            ("memory", memory as fn(&RunSize) -> _),
+            ("table", table),
+            ("join", join),
+        ] {
             if options.wants(name) {
-                figures.extend(part(effort));
+                figures.extend(part(run_size));
             }
         }
         figures
@@ -86,20 +90,20 @@ enum Notes {
     /// All revocations have the same note.
     Shared,
     /// Each revocation has a different note.
-    Own,
+    Distinct,
 }
 
 impl Notes {
     const fn word(self) -> &'static str {
         match self {
             Self::Shared => "shared",
-            Self::Own => "own",
+            Self::Distinct => "own",
         }
     }
 
     fn from_word(word: &str) -> Self {
         match word {
-            "own" => Self::Own,
+            "own" => Self::Distinct,
             _ => Self::Shared,
         }
     }
@@ -113,7 +117,7 @@ fn ring() -> KeyRing {
     KeyRing::new([1; 32], [[2; 32]]).unwrap()
 }
 
-fn some_revocation(rng: &mut Scatter, n: usize, now: Now, notes: Notes) -> Revocation {
+fn random_revocation(rng: &mut Scatter, n: usize, now: Now, notes: Notes) -> Revocation {
     let mut scope = [0; 16];
     scope[..8].copy_from_slice(&rng.next().to_be_bytes());
     scope[8..].copy_from_slice(&rng.next().to_be_bytes());
@@ -127,7 +131,7 @@ fn some_revocation(rng: &mut Scatter, n: usize, now: Now, notes: Notes) -> Revoc
             by: "accounts-service".into(),
             why: match notes {
                 Notes::Shared => "password changed".into(),
-                Notes::Own => format!("ticket {n:010}"),
+                Notes::Distinct => format!("ticket {n:010}"),
             },
         },
         extension: None,
@@ -135,12 +139,12 @@ fn some_revocation(rng: &mut Scatter, n: usize, now: Now, notes: Notes) -> Revoc
 }
 
 /// Creates a table of revocations. Also returns the time per revocation in nanoseconds, by batch.
-fn filled(count: usize, notes: Notes, namer: &Namer) -> (RevocationTable, Vec<f64>) {
+fn fill_table(count: usize, notes: Notes, namer: &Namer) -> (RevocationTable, Vec<f64>) {
     let (mut revocations, mut rng) = (RevocationTable::new(count), Scatter::new(0x9e37_79b9_7f4a_7c15));
-    let (now, mut times) = (SystemClock.now(), Vec::with_capacity(count / BATCH + 1));
-    for first in (0..count).step_by(BATCH) {
-        let some = first..count.min(first + BATCH);
-        let batch: Vec<Revocation> = some.map(|n| some_revocation(&mut rng, n, now, notes)).collect();
+    let (now, mut times) = (SystemClock.now(), Vec::with_capacity(count / BATCH_SIZE + 1));
+    for first in (0..count).step_by(BATCH_SIZE) {
+        let some = first..count.min(first + BATCH_SIZE);
+        let batch: Vec<Revocation> = some.map(|n| random_revocation(&mut rng, n, now, notes)).collect();
         let size = batch.len() as f64;
         let begin = Instant::now();
         for revocation in batch {
@@ -164,27 +168,27 @@ fn resident() -> u64 {
 fn growth(count: usize, notes: Notes) -> u64 {
     // Allocate one-time costs before the measurement.
     let namer = namer();
-    drop(filled(1, notes, &namer));
+    drop(fill_table(1, notes, &namer));
     let before = resident();
-    let (revocations, times) = filled(count, notes, &namer);
+    let (revocations, times) = fill_table(count, notes, &namer);
     let after = resident();
     black_box(&revocations);
     let own = size_of_val(&times[..]) as u64;
     (after - before).saturating_sub(own)
 }
 
-fn memory(effort: &Effort) -> Vec<Figure> {
+fn memory(run_size: &RunSize) -> Vec<Figure> {
     let each = |notes: Notes| {
         let this = std::env::current_exe().expect("could not get the path of this program");
         let child = Command::new(this)
-            .args([RESIDENT, &effort.revocations.to_string(), notes.word()])
+            .args([MEASURE_MEMORY_FLAG, &run_size.revocations.to_string(), notes.word()])
             .output();
         let output = child.expect("could not start this program again");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         let bytes: f64 = String::from_utf8_lossy(&output.stdout).trim().parse().unwrap();
-        bytes / effort.revocations as f64
+        bytes / run_size.revocations as f64
     };
-    let revocations = effort.revocations;
+    let revocations = run_size.revocations;
     vec![
         Figure::new(
             format!("memory per revocation, {revocations} revocations, one note"),
@@ -194,21 +198,21 @@ fn memory(effort: &Effort) -> Vec<Figure> {
         .at_most(64.0),
         Figure::new(
             format!("memory per revocation, {revocations} revocations with separate notes"),
-            each(Notes::Own),
+            each(Notes::Distinct),
             "bytes",
         ),
     ]
 }
 
 /// The scopes of a verdict, and the revocation counter of their last check.
-struct Checked {
+struct CheckedToken {
     scopes: TokenScopes,
     revocation_counter: AtomicU64,
 }
 
-fn table(effort: &Effort) -> Vec<Figure> {
+fn table(run_size: &RunSize) -> Vec<Figure> {
     let namer = namer();
-    let (revocations, applied) = filled(effort.revocations, Notes::Shared, &namer);
+    let (revocations, applied) = fill_table(run_size.revocations, Notes::Shared, &namer);
     let revocation_counter = RevocationCounter::new();
     let token = |n: usize| {
         let value = |kind: &str| format!("{kind}-{n:08}");
@@ -221,27 +225,27 @@ fn table(effort: &Effort) -> Vec<Figure> {
             (ScopeKind::SigningKey, value("key")),
         ];
         let values = values.iter().map(|(kind, value)| (*kind, value.as_bytes()));
-        Checked {
+        CheckedToken {
             scopes: TokenScopes::new(&namer, ISSUER, Some(0), values),
             revocation_counter: AtomicU64::new(revocation_counter.load()),
         }
     };
-    let tokens: Vec<Checked> = (0..effort.tokens).map(token).collect();
+    let tokens: Vec<CheckedToken> = (0..run_size.tokens).map(token).collect();
     let scopes = tokens[0].scopes.iter().len() as f64;
     let now = SystemClock.now();
     let mut rng = Scatter::new(7);
-    let digested: Vec<Revocation> = (0..BATCH)
-        .map(|n| some_revocation(&mut rng, n, now, Notes::Shared))
+    let digested: Vec<Revocation> = (0..BATCH_SIZE)
+        .map(|n| random_revocation(&mut rng, n, now, Notes::Shared))
         .collect();
 
     let (mut unchanged, mut full, mut hot, mut digests) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    for _ in 0..effort.rounds {
-        let some: Vec<&Checked> = (0..BATCH).map(|_| &tokens[rng.below(tokens.len())]).collect();
-        let check = |token: &&Checked| {
+    for _ in 0..run_size.rounds {
+        let some: Vec<&CheckedToken> = (0..BATCH_SIZE).map(|_| &tokens[rng.below(tokens.len())]).collect();
+        let check = |token: &&CheckedToken| {
             assert!(revocations.check(black_box(&token.scopes)).is_none());
         };
         full.push(per_item(&some, check) / scopes);
-        let few: Vec<&Checked> = (0..BATCH).map(|_| &tokens[rng.below(HOT)]).collect();
+        let few: Vec<&CheckedToken> = (0..BATCH_SIZE).map(|_| &tokens[rng.below(HOT_TOKENS)]).collect();
         hot.push(per_item(&few, check) / scopes);
         // Repeat the checks, because reading the clock takes longer than a few of them.
         let again = [(); PASSES];
@@ -252,14 +256,14 @@ fn table(effort: &Effort) -> Vec<Figure> {
                         token.revocation_counter.load(Ordering::Acquire) == black_box(&revocation_counter).load();
                     assert!(black_box(same));
                 }
-            }) / BATCH as f64,
+            }) / BATCH_SIZE as f64,
         );
         digests.push(per_item(&digested, |revocation| {
             black_box(element_digest(&namer, black_box(revocation)));
         }));
     }
     let (full, hot) = (median(&full), median(&hot));
-    let (among, all) = (effort.revocations, effort.tokens);
+    let (among, all) = (run_size.revocations, run_size.tokens);
     vec![
         Figure::new("check without new revocations", median(&unchanged), "ns").at_most(5.0),
         Figure::new(
@@ -269,7 +273,7 @@ fn table(effort: &Effort) -> Vec<Figure> {
         )
         .at_most(60.0),
         Figure::new(
-            format!("check of a scope against {among} revocations, {HOT} hot tokens"),
+            format!("check of a scope against {among} revocations, {HOT_TOKENS} hot tokens"),
             hot,
             "ns",
         )
@@ -286,15 +290,15 @@ async fn node(cluster: &Arc<Cluster>) -> AuthMesh {
 
 /// Measures the time from the start of a node until it has loaded all revocations of the cluster. The log is in the
 /// same process, so this is only the work of the node itself.
-fn join(effort: &Effort) -> Vec<Figure> {
+fn join(run_size: &RunSize) -> Vec<Figure> {
     let runtime = runtime(2);
     let times: Vec<f64> = runtime.block_on(async {
         let cluster = Arc::new(Cluster::new());
         let first = node(&cluster).await;
-        fill(&first, effort.revocations).await;
+        fill(&first, run_size.revocations).await;
         first.shutdown().await;
         let mut times = Vec::new();
-        for _ in 0..effort.joins {
+        for _ in 0..run_size.joins {
             let begin = Instant::now();
             let joined = node(&cluster).await;
             while !joined.health().coherent {
@@ -305,14 +309,17 @@ fn join(effort: &Effort) -> Vec<Figure> {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
             times.push(begin.elapsed().as_secs_f64());
-            assert_eq!(joined.stats().marks, effort.revocations);
+            assert_eq!(joined.stats().marks, run_size.revocations);
             joined.shutdown().await;
         }
         times
     });
     vec![
         Figure::new(
-            format!("join with {} revocations, log in the same process", effort.revocations),
+            format!(
+                "join with {} revocations, log in the same process",
+                run_size.revocations
+            ),
             median(&times),
             "s",
         )

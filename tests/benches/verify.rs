@@ -28,14 +28,14 @@ use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use serde::Deserialize;
 
 /// Number of tokens in the small working set.
-const HOT: usize = 1_000;
+const HOT_TOKENS: usize = 1_000;
 /// Hits per timed batch. Their tokens fit into the processor's cache with everything else.
-const BATCH: usize = 64;
+const BATCH_SIZE: usize = 64;
 /// Signature checks per timed batch.
-const CHECKS: usize = 8;
+const CHECKS_PER_BATCH: usize = 8;
 
 /// The amount of work.
-struct Effort {
+struct RunSize {
     /// Number of tokens in the large working set.
     cached: usize,
     /// Number of batches per figure.
@@ -44,12 +44,12 @@ struct Effort {
     parallel: Duration,
 }
 
-const FULL: Effort = Effort {
+const FULL: RunSize = RunSize {
     cached: 200_000,
     rounds: 3_000,
     parallel: Duration::from_secs(3),
 };
-const QUICK: Effort = Effort {
+const QUICK: RunSize = RunSize {
     cached: 20_000,
     rounds: 300,
     parallel: Duration::from_millis(300),
@@ -59,10 +59,10 @@ fn main() -> ExitCode {
     bench::run("verify", |options| measure(if options.quick { &QUICK } else { &FULL }))
 }
 
-fn measure(effort: &Effort) -> Vec<Figure> {
+fn measure(run_size: &RunSize) -> Vec<Figure> {
     let issuer = Issuer::new();
-    let hot: Vec<String> = (0..HOT).map(|n| issuer.rs256(n)).collect();
-    let many: Vec<String> = (0..effort.cached).map(|n| issuer.ed25519(n)).collect();
+    let hot: Vec<String> = (0..HOT_TOKENS).map(|n| issuer.rs256(n)).collect();
+    let many: Vec<String> = (0..run_size.cached).map(|n| issuer.ed25519(n)).collect();
 
     // On a single thread, the tasks of the node do not run during the measurements. Hits do not need them.
     let runtime = runtime(0);
@@ -74,18 +74,18 @@ fn measure(effort: &Effort) -> Vec<Figure> {
         verifier
     });
 
-    let mut figures = hits(&verifier, &issuer, &hot, &many, effort);
-    figures.extend(parallel(&verifier, &hot, effort));
-    figures.extend(digests(&hot[0], effort));
+    let mut figures = hits(&verifier, &issuer, &hot, &many, run_size);
+    figures.extend(parallel(&verifier, &hot, run_size));
+    figures.extend(digests(&hot[0], run_size));
     figures
 }
 
 /// A reused buffer for tokens, which stays in the processor's cache.
-struct Warm(Vec<Vec<u8>>);
+struct TokenBuffer(Vec<Vec<u8>>);
 
-impl Warm {
+impl TokenBuffer {
     fn new() -> Self {
-        Self((0..BATCH).map(|_| Vec::with_capacity(TOKEN_BYTES + 1)).collect())
+        Self((0..BATCH_SIZE).map(|_| Vec::with_capacity(TOKEN_BYTES + 1)).collect())
     }
 
     fn load<'a>(&mut self, tokens: impl Iterator<Item = &'a String>) -> &[Vec<u8>] {
@@ -115,7 +115,7 @@ struct Claims {
     sub: String,
 }
 
-fn hits(verifier: &Verifier, issuer: &Issuer, hot: &[String], many: &[String], effort: &Effort) -> Vec<Figure> {
+fn hits(verifier: &Verifier, issuer: &Issuer, hot: &[String], many: &[String], run_size: &RunSize) -> Vec<Figure> {
     let jwk = issuer.rsa_jwk();
     let member = |name: &str| jwk[name].as_str().expect("a member of an RSA key").to_owned();
     let key = DecodingKey::from_rsa_components(&member("n"), &member("e")).expect("an RSA key");
@@ -127,41 +127,47 @@ fn hits(verifier: &Verifier, issuer: &Issuer, hot: &[String], many: &[String], e
         black_box(data.claims);
     };
 
-    let (mut warm, mut rng) = (Warm::new(), Scatter::new(0x9e37_79b9_7f4a_7c15));
-    let (mut of_hot, mut of_many, mut of_checks) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut buffer, mut rng) = (TokenBuffer::new(), Scatter::new(0x9e37_79b9_7f4a_7c15));
+    let (mut hot_times, mut many_times, mut check_times) = (Vec::new(), Vec::new(), Vec::new());
     // The first rounds do not count. They warm up the processor and finish the cache's maintenance after it was filled.
-    for round in 0..effort.rounds + effort.rounds / 10 {
+    for round in 0..run_size.rounds + run_size.rounds / 10 {
         let mut from = |set: &[String], count: usize| (0..count).map(|_| rng.below(set.len())).collect::<Vec<_>>();
-        let (some_hot, some, few) = (from(hot, BATCH), from(many, BATCH), from(hot, CHECKS));
-        let hot_time = per_item(warm.load(some_hot.iter().map(|n| &hot[*n])), |token| {
+        let (some_hot, some, few) = (
+            from(hot, BATCH_SIZE),
+            from(many, BATCH_SIZE),
+            from(hot, CHECKS_PER_BATCH),
+        );
+        let hot_time = per_item(buffer.load(some_hot.iter().map(|n| &hot[*n])), |token| {
             hit(verifier, token)
         });
-        let check_time = per_item(warm.load(few.iter().map(|n| &hot[*n])), check);
-        let many_time = per_item(warm.load(some.iter().map(|n| &many[*n])), |token| hit(verifier, token));
-        if round >= effort.rounds / 10 {
-            of_hot.push(hot_time);
-            of_many.push(many_time);
-            of_checks.push(check_time);
+        let check_time = per_item(buffer.load(few.iter().map(|n| &hot[*n])), check);
+        let many_time = per_item(buffer.load(some.iter().map(|n| &many[*n])), |token| {
+            hit(verifier, token)
+        });
+        if round >= run_size.rounds / 10 {
+            hot_times.push(hot_time);
+            many_times.push(many_time);
+            check_times.push(check_time);
         }
     }
-    let reference = median(&of_checks);
+    let reference = median(&check_times);
     const CHECK: &str = "RS256 by jsonwebtoken on aws-lc-rs";
-    let hot = format!("hit, {HOT} hot tokens of {TOKEN_BYTES} bytes");
+    let hot = format!("hit, {HOT_TOKENS} hot tokens of {TOKEN_BYTES} bytes");
     let uniform = format!("hit, random among {} tokens", many.len());
     vec![
-        Figure::new(hot, median(&of_hot), "ns")
+        Figure::new(hot, median(&hot_times), "ns")
             .faster_than(CHECK, reference)
             .at_least_times(80.0),
-        Figure::new(uniform, median(&of_many), "ns")
+        Figure::new(uniform, median(&many_times), "ns")
             .faster_than(CHECK, reference)
             .at_least_times(15.0),
     ]
 }
 
 /// Compares the hits of two threads with one.
-fn parallel(verifier: &Verifier, hot: &[String], effort: &Effort) -> Vec<Figure> {
-    let alone = throughput(verifier, hot, 1, effort.parallel);
-    let both = throughput(verifier, hot, 2, effort.parallel);
+fn parallel(verifier: &Verifier, hot: &[String], run_size: &RunSize) -> Vec<Figure> {
+    let alone = throughput(verifier, hot, 1, run_size.parallel);
+    let both = throughput(verifier, hot, 2, run_size.parallel);
     vec![Figure::new("hits of 2 threads in total", both, "hits/s").beside("1 thread", alone)]
 }
 
@@ -172,13 +178,13 @@ fn throughput(verifier: &Verifier, hot: &[String], threads: usize, time: Duratio
             .map(|thread| {
                 let begin = &begin;
                 scope.spawn(move || {
-                    let (mut warm, mut rng) = (Warm::new(), Scatter::new(thread as u64 + 1));
+                    let (mut buffer, mut rng) = (TokenBuffer::new(), Scatter::new(thread as u64 + 1));
                     let (mut hits, mut spent) = (0_u64, Duration::ZERO);
                     begin.wait();
                     let end = Instant::now() + time;
                     while Instant::now() < end {
-                        let some: Vec<usize> = (0..BATCH).map(|_| rng.below(hot.len())).collect();
-                        let tokens = warm.load(some.iter().map(|n| &hot[*n]));
+                        let some: Vec<usize> = (0..BATCH_SIZE).map(|_| rng.below(hot.len())).collect();
+                        let tokens = buffer.load(some.iter().map(|n| &hot[*n]));
                         let from = Instant::now();
                         tokens.iter().for_each(|token| hit(verifier, token));
                         spent += from.elapsed();
@@ -197,11 +203,11 @@ fn throughput(verifier: &Verifier, hot: &[String], threads: usize, time: Duratio
 }
 
 /// Compares the digest that identifies tokens in the cache with SHA-256.
-fn digests(token: &str, effort: &Effort) -> Vec<Figure> {
+fn digests(token: &str, run_size: &RunSize) -> Vec<Figure> {
     let keyed = HighwayHasher::new(Key([1, 2, 3, 4]));
-    let tokens = vec![token.as_bytes(); BATCH];
+    let tokens = vec![token.as_bytes(); BATCH_SIZE];
     let (mut highway, mut sha) = (Vec::new(), Vec::new());
-    for _ in 0..effort.rounds {
+    for _ in 0..run_size.rounds {
         highway.push(per_item(&tokens, |token| {
             let mut hasher = keyed.clone();
             hasher.append(black_box(token));

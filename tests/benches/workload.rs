@@ -31,19 +31,15 @@ const NODES: usize = 4;
 /// Number of users. Their activity follows Zipf's law with exponent 1.
 const USERS: usize = 20_000;
 /// Mean time between the starts of two sessions of any users, in seconds.
-const BETWEEN_SESSIONS: f64 = 2.0;
-/// Mean length of a session, in seconds.
-const SESSION: f64 = 600.0;
-/// Mean time per page, in seconds.
-const PAGE: f64 = 20.0;
-/// Calls per page.
-const CALLS: usize = 5;
+const MEAN_SESSION_GAP_SECS: f64 = 2.0;
+const MEAN_SESSION_SECS: f64 = 600.0;
+const MEAN_PAGE_SECS: f64 = 20.0;
+const CALLS_PER_PAGE: usize = 5;
 /// Lifetime of tokens in seconds. Returning users send the same token until it expires.
-const TOKEN: u64 = 3_600;
-/// Response time of the provider.
-const PROVIDER: Duration = Duration::from_millis(40);
+const TOKEN_LIFETIME_SECS: u64 = 3_600;
+const PROVIDER_LATENCY: Duration = Duration::from_millis(40);
 /// Users with at least this number of calls are active.
-const ACTIVE: u64 = 20;
+const MIN_ACTIVE_CALLS: u64 = 20;
 
 fn main() -> ExitCode {
     bench::run("workload", |options| {
@@ -79,14 +75,14 @@ impl TokenSource for Provider {
     fn ask<'a>(&'a self, token: &'a str) -> BoxFuture<'a, Result<TokenState, UpstreamError>> {
         Box::pin(async move {
             self.0.fetch_add(1, Ordering::Relaxed);
-            sleep(PROVIDER).await;
+            sleep(PROVIDER_LATENCY).await;
             let (user, issued_at) = token.split_once('@').expect("a token of this benchmark");
             let issued_at: u64 = issued_at.parse().expect("a time");
             Ok(TokenState::Active(Box::new(ActiveToken {
                 subject: Some(user.to_owned()),
                 audiences: Some(vec!["orders-api".to_owned()]),
                 issued_at: Some(issued_at),
-                expires_at: Some(issued_at + TOKEN),
+                expires_at: Some(issued_at + TOKEN_LIFETIME_SECS),
                 claims: format!(r#"{{"active":true,"sub":"{user}"}}"#).into_bytes(),
                 ..ActiveToken::default()
             })))
@@ -138,7 +134,7 @@ async fn measure(time: Duration) -> Vec<Figure> {
     let begin = Instant::now();
     let mut sessions = JoinSet::new();
     while begin.elapsed() < time {
-        sleep(exponential(&mut rng, BETWEEN_SESSIONS)).await;
+        sleep(exponential(&mut rng, MEAN_SESSION_GAP_SECS)).await;
         let user = popular.pick(&mut rng);
         let (nodes, users, clock) = (Arc::clone(&nodes), Arc::clone(&users), Arc::clone(&clock));
         sessions.spawn(session(user, nodes, users, clock, Scatter::new(rng.next() | 1)));
@@ -147,15 +143,15 @@ async fn measure(time: Duration) -> Vec<Figure> {
     sessions.abort_all();
 
     let users = users.lock().unwrap();
-    let sum = |of: fn(&Counts) -> u64, least: u64| {
-        let counts = users.counts.values().filter(|counts| counts.calls >= least);
+    let sum = |of: fn(&Counts) -> u64, min_calls: u64| {
+        let counts = users.counts.values().filter(|counts| counts.calls >= min_calls);
         counts.map(of).sum::<u64>() as f64
     };
     let calls = sum(|counts| counts.calls, 0);
     let requests = provider.0.load(Ordering::Relaxed) as f64;
-    let active = sum(|counts| counts.calls, ACTIVE);
-    let memory = 100.0 * sum(|counts| counts.l1, ACTIVE) / active;
-    let any = 100.0 * sum(|counts| counts.l1 + counts.l2, ACTIVE) / active;
+    let active = sum(|counts| counts.calls, MIN_ACTIVE_CALLS);
+    let memory = 100.0 * sum(|counts| counts.l1, MIN_ACTIVE_CALLS) / active;
+    let any = 100.0 * sum(|counts| counts.l1 + counts.l2, MIN_ACTIVE_CALLS) / active;
     vec![
         Figure::new("workload: calls per hour", calls, ""),
         Figure::new("workload: share of calls by active users", 100.0 * active / calls, "%"),
@@ -175,19 +171,19 @@ async fn session(
     clock: Arc<RuntimeClock>,
     mut rng: Scatter,
 ) {
-    let end = Instant::now() + exponential(&mut rng, SESSION);
+    let end = Instant::now() + exponential(&mut rng, MEAN_SESSION_SECS);
     while Instant::now() < end {
         let issued_at = {
             let (mut users, now) = (users.lock().unwrap(), clock.now().wall);
             let token = users.tokens.entry(user).or_insert(now);
             // Clients renew their token before it expires.
-            if now + 60 > *token + TOKEN {
+            if now + 60 > *token + TOKEN_LIFETIME_SECS {
                 *token = now;
             }
             *token
         };
         let token = format!("user-{user}@{issued_at}");
-        for _ in 0..CALLS {
+        for _ in 0..CALLS_PER_PAGE {
             let result = nodes[rng.below(NODES)].verifier().answer(&token).await;
             let level = result.expect("the token is valid").level;
             let mut users = users.lock().unwrap();
@@ -199,17 +195,17 @@ async fn session(
                 _ => {}
             }
         }
-        sleep(exponential(&mut rng, PAGE)).await;
+        sleep(exponential(&mut rng, MEAN_PAGE_SECS)).await;
     }
 }
 
 /// Returns an exponentially distributed time with this mean in seconds.
 fn exponential(rng: &mut Scatter, mean: f64) -> Duration {
-    Duration::from_secs_f64(-mean * (1.0 - share(rng)).ln())
+    Duration::from_secs_f64(-mean * (1.0 - sample(rng)).ln())
 }
 
 /// Returns a random number from 0 to below 1.
-fn share(rng: &mut Scatter) -> f64 {
+fn sample(rng: &mut Scatter) -> f64 {
     (rng.next() >> 11) as f64 / (1_u64 << 53) as f64
 }
 
@@ -227,7 +223,7 @@ impl Zipf {
     }
 
     fn pick(&self, rng: &mut Scatter) -> usize {
-        let place = share(rng) * self.0.last().expect("there are users");
+        let place = sample(rng) * self.0.last().expect("there are users");
         self.0.partition_point(|sum| *sum <= place).min(self.0.len() - 1)
     }
 }

@@ -28,7 +28,7 @@ use authmesh_tests::{rivals, tools};
 
 use self::redis::Topology;
 use self::report::Comparison;
-use self::run::{Effort, Measurement};
+use self::run::{Measurement, RunSize};
 
 /// One fleet to measure.
 #[derive(Debug, Clone, Copy)]
@@ -63,7 +63,7 @@ impl Setup {
         self
     }
 
-    const fn effort(&self, is_quick: bool) -> Effort {
+    const fn run_size(&self, is_quick: bool) -> RunSize {
         // A node checks its subscriptions more often for 10 s after its start. It registers every 10 s, and replaces its
         // connections to a single Redis every 25 s.
         let (settling_seconds, window_seconds, revocations) = match self.topology {
@@ -71,7 +71,7 @@ impl Setup {
             Topology::Cluster => (11, 10, 9),
             Topology::Single | Topology::Distant => (11, 25, 9),
         };
-        Effort {
+        RunSize {
             settling_time: Duration::from_secs(settling_seconds),
             idle_window: Duration::from_secs(window_seconds),
             revocations,
@@ -149,7 +149,7 @@ fn measure(options: &Options) -> Result<Vec<Comparison>, String> {
     let compare = |setup: Setup| {
         let reference_server = reference_server.as_deref().filter(|_| setup.has_reference);
         let servers = [Some(server.as_path()), reference_server];
-        let run = |server: Option<&Path>| server.map(|server| try_run(setup, server, setup.effort(options.quick)));
+        let run = |server: Option<&Path>| server.map(|server| try_run(setup, server, setup.run_size(options.quick)));
         let results = match setup.is_small() {
             true => in_parallel(servers, run),
             false => servers.map(run).into(),
@@ -178,9 +178,9 @@ fn in_parallel<T: Send, R: Send>(items: impl IntoIterator<Item = T>, work: impl 
 
 /// Measures one fleet, and prints the result at once. Returns `None` if the harness panics, so that the other fleets
 /// are still measured.
-fn try_run(setup: Setup, server: &Path, effort: Effort) -> Option<Measurement> {
+fn try_run(setup: Setup, server: &Path, run_size: RunSize) -> Option<Measurement> {
     let started_at = Instant::now();
-    let result = std::panic::catch_unwind(|| bench::runtime(1).block_on(run::measure(setup, server, effort))).ok();
+    let result = std::panic::catch_unwind(|| bench::runtime(1).block_on(run::measure(setup, server, run_size))).ok();
     let seconds = started_at.elapsed().as_secs();
     let outcome = result.map_or("FAILED".to_owned(), |measurement| format!("{measurement:.1?}"));
     eprintln!("{} with {}, {seconds} s: {outcome}", setup.name, server.display());

@@ -36,7 +36,7 @@ const CHECKS: [(&str, Metric, f64); 4] = [
 impl Comparison {
     /// Whether all runs finished, and the current server kept its guarantees.
     pub(crate) fn has_passed(&self) -> bool {
-        let keeps_guarantees = |current| CHECKS.iter().all(|(_, count, most)| count(&current) <= *most);
+        let keeps_guarantees = |current| CHECKS.iter().all(|(_, count, limit)| count(&current) <= *limit);
         self.failed_runs == 0 && self.current.is_some_and(keeps_guarantees)
     }
 
@@ -97,7 +97,7 @@ impl Comparison {
                 .at_most(2.5)
         }));
         // Without the reference, because the ratio of two zeros is not a number.
-        figures.extend(CHECKS.map(|(name, count, most)| self.figure(name, "", count(current), None).at_most(most)));
+        figures.extend(CHECKS.map(|(name, count, limit)| self.figure(name, "", count(current), None).at_most(limit)));
         figures
     }
 
@@ -111,13 +111,13 @@ impl Comparison {
             ),
             ("receipt, against no gossip", |m| m.receipt_ms, 2.0),
         ];
-        let figures = goals.into_iter().filter_map(|(name, metric, most)| {
+        let figures = goals.into_iter().filter_map(|(name, metric, limit)| {
             let ratio =
                 |with: Option<Measurement>, without: Option<Measurement>| Some(metric(&with?) / metric(&without?));
             let current = ratio(self.current, without_gossip.current)?;
             let figure = self.figure(name, "times", current, ratio(self.reference, without_gossip.reference));
             Some(match self.setup.nodes {
-                GOAL_NODES => figure.at_most(most),
+                GOAL_NODES => figure.at_most(limit),
                 _ => figure,
             })
         });

@@ -32,7 +32,7 @@ const REVOCATION_INTERVAL: Duration = Duration::from_millis(300);
 static START_LOCK: Mutex<()> = Mutex::const_new(());
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Effort {
+pub(crate) struct RunSize {
     /// How long after the start of the last node the fleet counts as idle.
     pub(crate) settling_time: Duration,
     /// How long the idle fleet is watched. An idle node does some work only every 10 s or 25 s, so a full run watches a
@@ -69,7 +69,7 @@ pub(crate) struct IdleCost {
     pub(crate) node_mib: f64,
 }
 
-pub(crate) async fn measure(setup: Setup, server: &Path, effort: Effort) -> Measurement {
+pub(crate) async fn measure(setup: Setup, server: &Path, run_size: RunSize) -> Measurement {
     let (redis, idp) = (Redis::start(setup.topology).await, IdpDouble::start().await);
     let folder = tempfile::tempdir().expect("a folder for the key ring");
     let ring = key_ring(folder.path());
@@ -99,7 +99,7 @@ pub(crate) async fn measure(setup: Setup, server: &Path, effort: Effort) -> Meas
     };
     let start_guard = START_LOCK.lock().await;
     let mut fleet = Fleet::start_programs(setup.nodes, |_| program.clone(), config).await;
-    let settled_at = Instant::now() + effort.settling_time;
+    let settled_at = Instant::now() + run_size.settling_time;
     fleet.ready(READY_TIMEOUT).await;
     drop(start_guard);
     // Each node needs the JWKS for this. A node that is blind while the others start does not count.
@@ -107,14 +107,14 @@ pub(crate) async fn measure(setup: Setup, server: &Path, effort: Effort) -> Meas
     count_statuses(&fleet, &valid_token, 200).await;
 
     sleep_until(settled_at).await;
-    let idle = measure_idle(&mut fleet, &redis, effort.idle_window).await;
+    let idle = measure_idle(&mut fleet, &redis, run_size.idle_window).await;
     let mut blind_responses = count_statuses(&fleet, &valid_token, 200).await.blind;
 
     let (mut receipt_times, mut incomplete_receipts, mut late_accepts) = (Vec::new(), 0, 0);
-    for n in 0..effort.revocations {
+    for n in 0..run_size.revocations {
         let subject = format!("user-{n}");
         let token = idp.token(&subject);
-        let index = n * setup.nodes / effort.revocations;
+        let index = n * setup.nodes / run_size.revocations;
         sleep(REVOCATION_INTERVAL).await;
         let sent_at = Instant::now();
         let receipt = fleet.node(index).revoke(&json!({ "subject": subject })).await;

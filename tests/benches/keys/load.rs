@@ -31,18 +31,18 @@ pub(crate) enum Work {
         /// Duration.
         millis: u64,
         /// Time between the start of two calls, unless a call takes longer.
-        every: u64,
+        interval_millis: u64,
         /// Calls that take at least this long count as slow.
         slow: u64,
     },
     /// One caller at each node sends requests until one is accepted.
-    First {
+    UntilAccepted {
         /// The token that they send.
         token: String,
         /// Time limit.
-        within: u64,
+        timeout_millis: u64,
         /// Pause after a refusal.
-        every: u64,
+        interval_millis: u64,
     },
 }
 
@@ -52,19 +52,19 @@ pub(crate) struct Outcome {
     /// Number of calls.
     pub(crate) calls: u64,
     /// Calls that were not accepted.
-    pub(crate) refused: u64,
+    pub(crate) rejected: u64,
     /// The reason for one of these refusals.
-    pub(crate) why: Option<String>,
+    pub(crate) rejection_reason: Option<String>,
     /// Calls that took at least `slow`.
     pub(crate) slow: u64,
     /// Duration of the longest call in milliseconds.
-    pub(crate) worst: f64,
+    pub(crate) max_millis: f64,
     /// Milliseconds until the first accepted call, by node.
     pub(crate) first: Vec<Option<f64>>,
 }
 
 /// Puts a load on all nodes at the same time.
-pub(crate) async fn carry_out<N: Node>(nodes: &[Arc<N>], work: &Work) -> Outcome {
+pub(crate) async fn execute<N: Node>(nodes: &[Arc<N>], work: &Work) -> Outcome {
     let mut callers = JoinSet::new();
     let begin = Instant::now();
     for (index, node) in nodes.iter().enumerate() {
@@ -74,7 +74,7 @@ pub(crate) async fn carry_out<N: Node>(nodes: &[Arc<N>], work: &Work) -> Outcome
         };
         for _ in 0..count {
             let (node, work) = (Arc::clone(node), work.clone());
-            callers.spawn(async move { (index, caller(&*node, index, &work, begin).await) });
+            callers.spawn(async move { (index, run_caller(&*node, index, &work, begin).await) });
         }
     }
     let mut sum = Outcome {
@@ -82,13 +82,13 @@ pub(crate) async fn carry_out<N: Node>(nodes: &[Arc<N>], work: &Work) -> Outcome
         ..Outcome::default()
     };
     while let Some(ended) = callers.join_next().await {
-        let Ok((index, one)) = ended else { continue };
-        sum.calls += one.calls;
-        sum.refused += one.refused;
-        sum.slow += one.slow;
-        sum.worst = sum.worst.max(one.worst);
-        sum.why = sum.why.or(one.why);
-        if let Some(Some(first)) = one.first.first() {
+        let Ok((index, part)) = ended else { continue };
+        sum.calls += part.calls;
+        sum.rejected += part.rejected;
+        sum.slow += part.slow;
+        sum.max_millis = sum.max_millis.max(part.max_millis);
+        sum.rejection_reason = sum.rejection_reason.or(part.rejection_reason);
+        if let Some(Some(first)) = part.first.first() {
             let known = sum.first[index].unwrap_or(f64::MAX);
             sum.first[index] = Some(known.min(*first));
         }
@@ -96,37 +96,45 @@ pub(crate) async fn carry_out<N: Node>(nodes: &[Arc<N>], work: &Work) -> Outcome
     sum
 }
 
-async fn caller<N: Node>(node: &N, index: usize, work: &Work, begin: Instant) -> Outcome {
+async fn run_caller<N: Node>(node: &N, index: usize, work: &Work, begin: Instant) -> Outcome {
     /// Numbers all calls, so that concurrent calls use different tokens.
     static CALL: AtomicU64 = AtomicU64::new(0);
-    let mut own = Outcome::default();
+    let mut outcome = Outcome::default();
     match work {
         Work::Burst { token, .. } => {
-            own.call(node, token, None, begin).await;
+            outcome.call(node, token, None, begin).await;
         }
         Work::Load {
             tokens,
             millis,
-            every,
+            interval_millis,
             slow,
         } => {
-            let every = Duration::from_millis(*every);
+            let interval = Duration::from_millis(*interval_millis);
             // Spread the calls over the period. Otherwise, 64 simultaneous calls would only measure the machine.
-            tokio::time::sleep(every.mul_f64(index as f64 / 64.0 % 1.0)).await;
+            tokio::time::sleep(interval.mul_f64(index as f64 / 64.0 % 1.0)).await;
             while begin.elapsed() < Duration::from_millis(*millis) {
                 let number = CALL.fetch_add(1, Ordering::Relaxed) as usize;
                 let from = Instant::now();
-                own.call(node, &tokens[number % tokens.len()], Some(*slow), begin).await;
-                tokio::time::sleep(every.saturating_sub(from.elapsed())).await;
+                outcome
+                    .call(node, &tokens[number % tokens.len()], Some(*slow), begin)
+                    .await;
+                tokio::time::sleep(interval.saturating_sub(from.elapsed())).await;
             }
         }
-        Work::First { token, within, every } => {
-            while !own.call(node, token, None, begin).await && begin.elapsed() < Duration::from_millis(*within) {
-                tokio::time::sleep(Duration::from_millis(*every)).await;
+        Work::UntilAccepted {
+            token,
+            timeout_millis,
+            interval_millis,
+        } => {
+            while !outcome.call(node, token, None, begin).await
+                && begin.elapsed() < Duration::from_millis(*timeout_millis)
+            {
+                tokio::time::sleep(Duration::from_millis(*interval_millis)).await;
             }
         }
     }
-    own
+    outcome
 }
 
 impl Outcome {
@@ -135,14 +143,14 @@ impl Outcome {
         let result = node.verify(token).await;
         let took = from.elapsed();
         self.calls += 1;
-        self.worst = self.worst.max(took.as_secs_f64() * 1e3);
+        self.max_millis = self.max_millis.max(took.as_secs_f64() * 1e3);
         self.slow += u64::from(slow.is_some_and(|slow| took >= Duration::from_millis(slow)));
         match result {
             Ok(()) if self.first.is_empty() => self.first.push(Some(begin.elapsed().as_secs_f64() * 1e3)),
             Ok(()) => {}
-            Err(why) => {
-                self.refused += 1;
-                self.why = Some(why);
+            Err(rejection_reason) => {
+                self.rejected += 1;
+                self.rejection_reason = Some(rejection_reason);
                 return false;
             }
         }

@@ -34,22 +34,22 @@ use std::time::Duration;
 use authmesh_tests::bench::{self, Figure, Options};
 use authmesh_tests::redis_server::RedisServer;
 
-use self::phases::{Results, Subject};
+use self::phases::{Candidate, Results};
 
 /// Duration of the phases.
 #[derive(Clone, Copy)]
-struct Effort {
+struct RunSize {
     refresh: Duration,
     rotation: Duration,
     flood: Duration,
 }
 
-const FULL: Effort = Effort {
+const FULL: RunSize = RunSize {
     refresh: Duration::from_secs(65),
     rotation: Duration::from_secs(65),
     flood: Duration::from_secs(30),
 };
-const QUICK: Effort = Effort {
+const QUICK: RunSize = RunSize {
     refresh: Duration::from_secs(32),
     rotation: Duration::from_secs(5),
     flood: Duration::from_secs(12),
@@ -60,17 +60,17 @@ fn main() -> ExitCode {
 }
 
 fn measure(options: &Options) -> Vec<Figure> {
-    let mut effort = if options.quick { QUICK } else { FULL };
+    let mut run_size = if options.quick { QUICK } else { FULL };
     if options.part.as_deref() == Some("long") {
-        effort.rotation = Duration::from_secs(620);
+        run_size.rotation = Duration::from_secs(620);
     }
     let rivals = rival::build();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let results: Vec<Results> = runtime.expect("a runtime").block_on(async {
         let redis = RedisServer::start(&[]).await;
-        let running: Vec<_> = Subject::all(redis.url(), rivals.as_deref())
+        let running: Vec<_> = Candidate::all(redis.url(), rivals.as_deref())
             .into_iter()
-            .map(|subject| tokio::spawn(phases::run(subject, effort)))
+            .map(|candidate| tokio::spawn(phases::run(candidate, run_size)))
             .collect();
         let mut results = Vec::new();
         for one in running {
@@ -78,6 +78,6 @@ fn measure(options: &Options) -> Vec<Figure> {
         }
         results
     });
-    println!("{}", report::table(&results, effort));
+    println!("{}", report::table(&results, run_size));
     report::figures(&results)
 }

@@ -10,13 +10,13 @@ use authmesh_tests::idp_double::{AUDIENCE, IdpDouble};
 use crate::load::Node;
 
 /// A node with its own HTTP client, like a separate process.
-pub(crate) struct Own {
+pub(crate) struct AuthmeshNode {
     verifier: Verifier,
     _mesh: AuthMesh,
 }
 
 /// Starts nodes that share a Redis, if there is one.
-pub(crate) async fn start(count: usize, idp: &IdpDouble, redis: Option<&str>) -> Vec<Arc<Own>> {
+pub(crate) async fn start(count: usize, idp: &IdpDouble, redis: Option<&str>) -> Vec<Arc<AuthmeshNode>> {
     let ring = KeyRing::new([1; 32], [[2; 32]]).expect("a key ring");
     let mut nodes = Vec::new();
     for index in 0..count {
@@ -32,7 +32,7 @@ pub(crate) async fn start(count: usize, idp: &IdpDouble, redis: Option<&str>) ->
             builder = builder.join(Arc::new(RedisAdapter::lazy(config).expect("an adapter")));
         }
         let mesh = builder.start().await.expect("a node");
-        nodes.push(Arc::new(Own {
+        nodes.push(Arc::new(AuthmeshNode {
             verifier: mesh.verifier(),
             _mesh: mesh,
         }));
@@ -46,7 +46,7 @@ pub(crate) async fn start(count: usize, idp: &IdpDouble, redis: Option<&str>) ->
     nodes
 }
 
-impl Node for Own {
+impl Node for AuthmeshNode {
     async fn verify(&self, token: &str) -> Result<(), String> {
         self.verifier
             .verify(token)

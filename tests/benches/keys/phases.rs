@@ -7,19 +7,19 @@ use std::time::{Duration, Instant};
 use authmesh_tests::idp_double::{Endpoint, IdpDouble, MockBehavior, RecordedRequest};
 use serde_json::json;
 
-use crate::Effort;
-use crate::load::{Outcome, Work, carry_out};
-use crate::own::{self, Own};
+use crate::RunSize;
+use crate::load::{Outcome, Work, execute};
+use crate::own::{self, AuthmeshNode};
 use crate::rival::Rival;
 
 /// Nodes per crate.
 pub(crate) const NODES: usize = 64;
 /// Concurrent callers per node at the start.
-const CALLERS: usize = 64;
+const CALLERS_PER_NODE: usize = 64;
 /// Time between two calls at one node, in milliseconds.
-const EVERY: u64 = 100;
+const CALL_INTERVAL_MILLIS: u64 = 100;
 /// Response time of the provider in the second phase. Calls that take half of it count as waiting.
-const SLOW: Duration = Duration::from_secs(2);
+const PROVIDER_DELAY: Duration = Duration::from_secs(2);
 /// Enough tokens that a node rarely receives the same one twice.
 const TOKENS: usize = 5_000;
 /// Requests with shorter gaps belong to the same refresh, because all nodes start their timers at about the same time.
@@ -27,34 +27,34 @@ const REFRESH_GAP: Duration = Duration::from_secs(8);
 
 /// A crate and its configuration.
 #[derive(Clone, Debug)]
-pub(crate) enum Subject {
+pub(crate) enum Candidate {
     /// authmesh, with the Redis at this URL or without a cluster.
-    Own { redis: Option<String> },
+    Authmesh { redis: Option<String> },
     Rival {
         program: std::path::PathBuf,
-        which: &'static str,
+        crate_name: &'static str,
     },
 }
 
-impl Subject {
+impl Candidate {
     pub(crate) fn all(redis: String, rivals: Option<&Path>) -> Vec<Self> {
-        let own = [Some(redis), None].map(|redis| Self::Own { redis });
+        let own = [Some(redis), None].map(|redis| Self::Authmesh { redis });
         let others = ["jwt-authorizer", "jwt-authorizer-1s", "tower-oauth2-resource-server"];
-        let rival = |program: &Path, which| Self::Rival {
+        let rival = |program: &Path, crate_name| Self::Rival {
             program: program.to_owned(),
-            which,
+            crate_name,
         };
         let others = rivals
             .into_iter()
-            .flat_map(|program| others.map(|which| rival(program, which)));
+            .flat_map(|program| others.map(|crate_name| rival(program, crate_name)));
         own.into_iter().chain(others).collect()
     }
 
     pub(crate) fn name(&self) -> &'static str {
         match self {
-            Self::Own { redis: Some(_) } => "authmesh with Redis",
-            Self::Own { redis: None } => "authmesh without a cluster",
-            Self::Rival { which, .. } => match *which {
+            Self::Authmesh { redis: Some(_) } => "authmesh with Redis",
+            Self::Authmesh { redis: None } => "authmesh without a cluster",
+            Self::Rival { crate_name, .. } => match *crate_name {
                 "jwt-authorizer" => "jwt-authorizer 0.15",
                 "jwt-authorizer-1s" => "jwt-authorizer 0.15, refresh_interval 1 s",
                 _ => "tower-oauth2-resource-server 0.12",
@@ -66,9 +66,9 @@ impl Subject {
     fn refreshes_per_hour(&self) -> f64 {
         match self {
             // `KeyPolicy::soft_lifetime`
-            Self::Own { .. } => 3600.0 / authmesh_core::KeyPolicy::default().soft_lifetime.as_secs_f64(),
+            Self::Authmesh { .. } => 3600.0 / authmesh_core::KeyPolicy::default().soft_lifetime.as_secs_f64(),
             // `jwks_refresh_interval`: 60 s
-            Self::Rival { which, .. } if which.starts_with("tower") => 60.0,
+            Self::Rival { crate_name, .. } if crate_name.starts_with("tower") => 60.0,
             // `RefreshStrategy::KeyNotFound`
             Self::Rival { .. } => 0.0,
         }
@@ -84,14 +84,14 @@ impl Subject {
 /// Numbers of requests to a provider.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Calls {
-    pub(crate) key_sets: u64,
+    pub(crate) jwks: u64,
     pub(crate) discoveries: u64,
 }
 
 impl Calls {
     fn so_far(idp: &IdpDouble) -> Self {
         Self {
-            key_sets: idp.jwks_requests(),
+            jwks: idp.jwks_requests(),
             discoveries: idp.discoveries(),
         }
     }
@@ -99,20 +99,20 @@ impl Calls {
     fn since(idp: &IdpDouble, before: Self) -> Self {
         let now = Self::so_far(idp);
         Self {
-            key_sets: now.key_sets - before.key_sets,
+            jwks: now.jwks - before.jwks,
             discoveries: now.discoveries - before.discoveries,
         }
     }
 
     pub(crate) fn all(self) -> u64 {
-        self.key_sets + self.discoveries
+        self.jwks + self.discoveries
     }
 }
 
 /// The results of one crate.
 #[derive(Clone, Debug)]
 pub(crate) struct Results {
-    pub(crate) subject: Subject,
+    pub(crate) candidate: Candidate,
     pub(crate) start: Outcome,
     pub(crate) start_calls: Calls,
     pub(crate) refresh: Outcome,
@@ -129,62 +129,64 @@ pub(crate) struct Results {
 impl Results {
     /// Calculates the calls in an hour with one rotation.
     pub(crate) fn calls_per_hour(&self) -> f64 {
-        self.subject.refreshes_per_hour() * self.refresh_calls.unwrap_or(0.0) + self.rotation_calls.all() as f64
+        self.candidate.refreshes_per_hour() * self.refresh_calls.unwrap_or(0.0) + self.rotation_calls.all() as f64
     }
 }
 
 enum Nodes {
-    Own(Vec<Arc<Own>>),
+    Authmesh(Vec<Arc<AuthmeshNode>>),
     Rival(Box<Rival>),
 }
 
 impl Nodes {
-    async fn carry_out(&self, work: &Work) -> Outcome {
+    async fn execute(&self, work: &Work) -> Outcome {
         match self {
-            Self::Own(nodes) => carry_out(nodes, work).await,
-            Self::Rival(rival) => rival.carry_out(work).await,
+            Self::Authmesh(nodes) => execute(nodes, work).await,
+            Self::Rival(rival) => rival.execute(work).await,
         }
     }
 }
 
 /// Runs all phases.
-pub(crate) async fn run(subject: Subject, effort: Effort) -> Results {
+pub(crate) async fn run(candidate: Candidate, run_size: RunSize) -> Results {
     let idp = IdpDouble::start().await;
     idp.headers("Cache-Control: max-age=30\r\n");
-    let nodes = match &subject {
-        Subject::Own { redis } => Nodes::Own(own::start(NODES, &idp, redis.as_deref()).await),
-        Subject::Rival { program, which } => Nodes::Rival(Box::new(Rival::start(program, which, NODES, &idp).await)),
+    let nodes = match &candidate {
+        Candidate::Authmesh { redis } => Nodes::Authmesh(own::start(NODES, &idp, redis.as_deref()).await),
+        Candidate::Rival { program, crate_name } => {
+            Nodes::Rival(Box::new(Rival::start(program, crate_name, NODES, &idp).await))
+        }
     };
 
     let token = idp.token("start");
     let start = nodes
-        .carry_out(&Work::Burst {
-            callers: CALLERS,
+        .execute(&Work::Burst {
+            callers: CALLERS_PER_NODE,
             token,
         })
         .await;
     let start_calls = Calls::so_far(&idp);
 
-    idp.behave(MockBehavior::Delayed(SLOW));
+    idp.behave(MockBehavior::Delayed(PROVIDER_DELAY));
     let began = Instant::now();
-    let known = load(tokens(&idp), effort.refresh);
+    let known = load(tokens(&idp), run_size.refresh);
     // Some crates fetch keys when the lifetime ends, others when they receive an unknown key. Cause both.
-    let (refresh, _) = tokio::join!(nodes.carry_out(&known), async {
-        tokio::time::sleep(effort.refresh / 6).await;
+    let (refresh, _) = tokio::join!(nodes.execute(&known), async {
+        tokio::time::sleep(run_size.refresh / 6).await;
         idp.rotate(true);
-        let new = first(idp.token("new"), SLOW * 2);
-        nodes.carry_out(&new).await
+        let new = until_accepted(idp.token("new"), PROVIDER_DELAY * 2);
+        nodes.execute(&new).await
     });
     let refresh_calls = calls_per_refresh(&idp, began);
     idp.behave(MockBehavior::Normal);
     // Pending requests must not count towards the next phase.
-    tokio::time::sleep(SLOW).await;
+    tokio::time::sleep(PROVIDER_DELAY).await;
 
     let before = Calls::so_far(&idp);
     idp.rotate(true);
-    let work = first(idp.token("rotated"), effort.rotation);
-    let rotation = nodes.carry_out(&work).await;
-    let fetches = subject.fetches_unknown_keys();
+    let work = until_accepted(idp.token("rotated"), run_size.rotation);
+    let rotation = nodes.execute(&work).await;
+    let fetches = candidate.fetches_unknown_keys();
     let rotation_calls = if fetches {
         Calls::since(&idp, before)
     } else {
@@ -195,16 +197,16 @@ pub(crate) async fn run(subject: Subject, effort: Effort) -> Results {
     let garbage = (0..TOKENS)
         .map(|n| idp.token_of_unknown_kid(&format!("unknown-{n}")))
         .collect();
-    let work = load(garbage, effort.flood);
-    let (flood, flood_rotation) = tokio::join!(nodes.carry_out(&work), async {
-        tokio::time::sleep(effort.flood / 3).await;
+    let work = load(garbage, run_size.flood);
+    let (flood, flood_rotation) = tokio::join!(nodes.execute(&work), async {
+        tokio::time::sleep(run_size.flood / 3).await;
         idp.rotate(true);
-        let work = first(idp.token("during the flood"), effort.flood * 2 / 3);
-        nodes.carry_out(&work).await
+        let work = until_accepted(idp.token("during the flood"), run_size.flood * 2 / 3);
+        nodes.execute(&work).await
     });
     let flood_calls = Calls::since(&idp, before);
     Results {
-        subject,
+        candidate,
         start,
         start_calls,
         refresh,
@@ -221,16 +223,16 @@ fn load(tokens: Vec<String>, time: Duration) -> Work {
     Work::Load {
         tokens,
         millis: millis(time),
-        every: EVERY,
-        slow: millis(SLOW) / 2,
+        interval_millis: CALL_INTERVAL_MILLIS,
+        slow: millis(PROVIDER_DELAY) / 2,
     }
 }
 
-fn first(token: String, within: Duration) -> Work {
-    Work::First {
+fn until_accepted(token: String, timeout: Duration) -> Work {
+    Work::UntilAccepted {
         token,
-        within: millis(within),
-        every: EVERY,
+        timeout_millis: millis(timeout),
+        interval_millis: CALL_INTERVAL_MILLIS,
     }
 }
 

@@ -2,12 +2,12 @@
 
 use authmesh_tests::bench::{Figure, quantile};
 
-use crate::Effort;
+use crate::RunSize;
 use crate::load::Outcome;
 use crate::phases::{Calls, NODES, Results};
 
 /// Creates a Markdown table of all results.
-pub(crate) fn table(results: &[Results], effort: Effort) -> String {
+pub(crate) fn table(results: &[Results], run_size: RunSize) -> String {
     let columns = [
         "crate",
         "calls at the start: key set + discovery",
@@ -23,42 +23,43 @@ pub(crate) fn table(results: &[Results], effort: Effort) -> String {
         "rotation during the flood: last node",
     ];
     let mut text = format!("\n| {} |\n|{}\n", columns.join(" | "), " --- |".repeat(columns.len()));
-    for one in results {
+    for result in results {
         let cells = [
-            one.subject.name().to_owned(),
-            calls(one.start_calls),
-            one.start.refused.to_string(),
-            one.refresh_calls
+            result.candidate.name().to_owned(),
+            calls(result.start_calls),
+            result.start.rejected.to_string(),
+            result
+                .refresh_calls
                 .map_or("no refresh".into(), |calls| format!("{calls:.1}")),
-            format!("{} of {}", one.refresh.slow, one.refresh.calls),
-            time(one.refresh.worst),
-            format!("{}; {}", time_at(&one.rotation, 0.5), time_at(&one.rotation, 1.0)),
-            format!("{} of {}", one.rotation.refused, one.rotation.calls),
-            calls(one.rotation_calls),
-            format!("{:.0}", one.calls_per_hour()),
-            calls(one.flood_calls),
-            time_at(&one.flood_rotation, 1.0),
+            format!("{} of {}", result.refresh.slow, result.refresh.calls),
+            time(result.refresh.max_millis),
+            format!("{}; {}", time_at(&result.rotation, 0.5), time_at(&result.rotation, 1.0)),
+            format!("{} of {}", result.rotation.rejected, result.rotation.calls),
+            calls(result.rotation_calls),
+            format!("{:.0}", result.calls_per_hour()),
+            calls(result.flood_calls),
+            time_at(&result.flood_rotation, 1.0),
         ];
         text += &format!("| {} |\n", cells.join(" | "));
     }
-    let whys: Vec<String> = results
+    let reasons: Vec<String> = results
         .iter()
-        .flat_map(|one| phases(one).map(|phase| (one, phase)))
-        .filter_map(|(one, (phase, outcome))| {
-            let why = outcome.why.as_ref()?;
+        .flat_map(|result| phases(result).map(|phase| (result, phase)))
+        .filter_map(|(result, (phase, outcome))| {
+            let rejection_reason = outcome.rejection_reason.as_ref()?;
             Some(format!(
-                "{}, {phase}: {} refused, for example: {why}\n",
-                one.subject.name(),
-                outcome.refused
+                "{}, {phase}: {} refused, for example: {rejection_reason}\n",
+                result.candidate.name(),
+                outcome.rejected
             ))
         })
         .collect();
     text + &format!(
         "\n{NODES} nodes per row. Slow refreshes lasted {} s, the rotation at most {} s, and the flood {} s.\n{}",
-        effort.refresh.as_secs(),
-        effort.rotation.as_secs(),
-        effort.flood.as_secs(),
-        whys.concat()
+        run_size.refresh.as_secs(),
+        run_size.rotation.as_secs(),
+        run_size.flood.as_secs(),
+        reasons.concat()
     )
 }
 
@@ -80,7 +81,7 @@ pub(crate) fn figures(results: &[Results]) -> Vec<Figure> {
         .at_most(0.0),
         Figure::new(
             "keys: fetches of the key set for one rotation, 64 nodes",
-            ours.rotation_calls.key_sets as f64,
+            ours.rotation_calls.jwks as f64,
             "calls",
         )
         .at_most(1.0),
@@ -90,21 +91,22 @@ pub(crate) fn figures(results: &[Results]) -> Vec<Figure> {
             "calls",
         ),
     ];
-    for one in results {
+    for result in results {
         let name = format!(
             "keys: time from the rotation to the last node's first success, {}",
-            one.subject.name()
+            result.candidate.name()
         );
         // If a node never accepted the key, the real time is unknown, so there is no figure.
-        if let Some(last) = times(&one.rotation).map(|times| quantile(&times, 1.0)) {
+        if let Some(last) = times(&result.rotation).map(|times| quantile(&times, 1.0)) {
             figures.push(Figure::new(name, last, "ms"));
         }
     }
-    for one in &results[1..] {
-        let name = format!("keys: calls per hour, compared with {}", one.subject.name());
-        let reference: &'static str = one.subject.name();
-        if one.calls_per_hour() > 0.0 {
-            figures.push(Figure::new(name, ours.calls_per_hour(), "calls/h").beside(reference, one.calls_per_hour()));
+    for result in &results[1..] {
+        let name = format!("keys: calls per hour, compared with {}", result.candidate.name());
+        let reference: &'static str = result.candidate.name();
+        if result.calls_per_hour() > 0.0 {
+            figures
+                .push(Figure::new(name, ours.calls_per_hour(), "calls/h").beside(reference, result.calls_per_hour()));
         }
     }
     figures
@@ -112,15 +114,15 @@ pub(crate) fn figures(results: &[Results]) -> Vec<Figure> {
 
 /// Prints the calls for key sets and for discovery.
 fn calls(calls: Calls) -> String {
-    format!("{} + {}", calls.key_sets, calls.discoveries)
+    format!("{} + {}", calls.jwks, calls.discoveries)
 }
 
-fn phases(one: &Results) -> [(&'static str, &Outcome); 4] {
+fn phases(result: &Results) -> [(&'static str, &Outcome); 4] {
     [
-        ("start", &one.start),
-        ("refresh", &one.refresh),
-        ("rotation", &one.rotation),
-        ("flood", &one.flood),
+        ("start", &result.start),
+        ("refresh", &result.refresh),
+        ("rotation", &result.rotation),
+        ("flood", &result.flood),
     ]
 }
 

@@ -33,9 +33,9 @@ pub(crate) struct Rival {
 type Waiting = Arc<Mutex<HashMap<u64, oneshot::Sender<Outcome>>>>;
 
 impl Rival {
-    pub(crate) async fn start(program: &Path, which: &str, nodes: usize, idp: &IdpDouble) -> Self {
+    pub(crate) async fn start(program: &Path, crate_name: &str, nodes: usize, idp: &IdpDouble) -> Self {
         let mut run = command(program);
-        run.args([which, &nodes.to_string(), &idp.issuer(), AUDIENCE]);
+        run.args([crate_name, &nodes.to_string(), &idp.issuer(), AUDIENCE]);
         let mut run = tokio::process::Command::from(run);
         run.stdin(std::process::Stdio::piped())
             .stdout(std::process::Stdio::piped());
@@ -45,7 +45,11 @@ impl Rival {
             .expect("could not start the program with the other crates");
         let output = child.stdout.take().expect("standard output is piped");
         let mut lines = BufReader::new(output).lines();
-        assert_eq!(lines.next_line().await.unwrap().as_deref(), Some("ready"), "{which}");
+        assert_eq!(
+            lines.next_line().await.unwrap().as_deref(),
+            Some("ready"),
+            "{crate_name}"
+        );
         let waiting = Waiting::default();
         let responses = Arc::clone(&waiting);
         tokio::spawn(async move {
@@ -67,7 +71,7 @@ impl Rival {
         }
     }
 
-    pub(crate) async fn carry_out(&self, work: &Work) -> Outcome {
+    pub(crate) async fn execute(&self, work: &Work) -> Outcome {
         let (sender, outcome) = oneshot::channel();
         let mut input = self.input.lock().await;
         input.0 += 1;

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use http::{Request, Response};
 use jwt_authorizer::{Authorizer, JwtAuthorizer, Refresh, RegisteredClaims, Validation};
-use load::{Node, Work, carry_out};
+use load::{Node, Work, execute};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tower::util::BoxCloneSyncService;
 use tower::{Layer as _, ServiceExt as _};
@@ -61,7 +61,7 @@ async fn drive<N: Node>(nodes: Vec<Arc<N>>) {
         let (number, work): (u64, Work) = serde_json::from_str(&line).expect("a number and a load");
         let nodes = Arc::clone(&nodes);
         tokio::spawn(async move {
-            let outcome = carry_out(&nodes, &work).await;
+            let outcome = execute(&nodes, &work).await;
             println!("{}", serde_json::to_string(&(number, outcome)).expect("JSON"));
         });
     }

@@ -7,9 +7,9 @@ use authmesh_core::Namespace;
 use authmesh_tests::bench::issuer::{NO_KEYS, builder};
 use authmesh_tests::bench::{Figure, runtime};
 
-use crate::Effort;
+use crate::RunSize;
 use crate::verifiers::ready;
-use crate::workers::{BATCH, Batch, Begin, Turn, figures, take_turns};
+use crate::workers::{BATCH, Batch, Candidate, Stopwatch, figures, take_turns};
 
 const KEYS: usize = 1_000;
 const LIFETIME: Duration = Duration::from_secs(3_600);
@@ -21,15 +21,15 @@ const BLOCKING: &str = "amalgam-cache, blocking try_get";
 const MOKA: &str = "moka, get";
 const QUICK: &str = "quick_cache, get";
 
-fn each<'a>(name: &'static str, keys: &'a [String], work: impl Fn(&str) -> u64 + Sync + 'a) -> Turn<'a> {
-    Turn::new(name, move |rng| {
+fn candidate<'a>(name: &'static str, keys: &'a [String], work: impl Fn(&str) -> u64 + Sync + 'a) -> Candidate<'a> {
+    Candidate::new(name, move |rng| {
         let keys: Vec<(&str, u64)> = (0..BATCH)
             .map(|_| {
                 let n = rng.below(keys.len());
                 (keys[n].as_str(), n as u64)
             })
             .collect();
-        let begin = Begin::now();
+        let begin = Stopwatch::start();
         for (key, value) in keys {
             assert_eq!(work(black_box(key)), value);
         }
@@ -42,7 +42,7 @@ fn each<'a>(name: &'static str, keys: &'a [String], work: impl Fn(&str) -> u64 +
 
 /// Values are numbers, which are cheap to clone for the other crates. Only amalgam-cache is comparable: moka and
 /// quick_cache are local caches without tags and invalidations by other nodes.
-pub(crate) fn measure(effort: &Effort) -> Vec<Figure> {
+pub(crate) fn measure(run_size: &RunSize) -> Vec<Figure> {
     let keys: Vec<String> = (0..KEYS).map(|n| format!("tenant-00000042:session:{n:040}")).collect();
     assert!(keys.iter().all(|key| key.len() == 64));
     let runtime = runtime(1);
@@ -81,27 +81,27 @@ pub(crate) fn measure(effort: &Effort) -> Vec<Figure> {
         quick.insert(key.clone(), n as u64);
     }
 
-    let turns = [
-        each(HIT, &keys, |key| *ours.try_hit(key).expect("the value is in memory")),
-        each(OURS, &keys, |key| {
+    let candidates = [
+        candidate(HIT, &keys, |key| *ours.try_hit(key).expect("the value is in memory")),
+        candidate(OURS, &keys, |key| {
             *ready(ours.get(key)).expect("the value is in memory")
         }),
-        each(ASYNC, &keys, |key| {
+        candidate(ASYNC, &keys, |key| {
             ready(theirs.try_get(key).into_future())
                 .expect("no error")
                 .expect("the value is in memory")
         }),
-        each(BLOCKING, &keys, |key| {
+        candidate(BLOCKING, &keys, |key| {
             blocking
                 .try_get(key)
                 .execute()
                 .expect("no error")
                 .expect("the value is in memory")
         }),
-        each(QUICK, &keys, |key| quick.get(key).expect("the value is in memory")),
-        each(MOKA, &keys, |key| moka.get(key).expect("the value is in memory")),
+        candidate(QUICK, &keys, |key| quick.get(key).expect("the value is in memory")),
+        candidate(MOKA, &keys, |key| moka.get(key).expect("the value is in memory")),
     ];
-    let rates = take_turns(&turns, effort.cycles, effort.slice, runtime.handle());
+    let rates = take_turns(&candidates, run_size.cycles, run_size.slice, runtime.handle());
     drop(mesh);
     figures("Generic cache, 1,000 keys of 64 characters", &rates, &[ASYNC, BLOCKING])
 }

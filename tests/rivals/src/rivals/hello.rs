@@ -15,7 +15,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use serde_json::Value;
 
-use crate::verifiers::{ByHand, Checker, Moka, resource_server};
+use crate::verifiers::{Checker, HandWrittenCache, Moka, resource_server};
 
 pub(crate) const NONE: &str = "none";
 pub(crate) const AUTHMESH: &str = "authmesh";
@@ -35,7 +35,7 @@ pub(crate) fn serve(which: &str, keys: &str) {
                 hello.layer(mesh.layer())
             }
             BY_HAND => {
-                let cache = Arc::new(ByHand::new(Moka::new(10_000), &keys));
+                let cache = Arc::new(HandWrittenCache::new(Moka::new(10_000), &keys));
                 hello.layer(from_fn(move |mut request: Request, next: Next| {
                     let cache = Arc::clone(&cache);
                     async move {

@@ -20,17 +20,17 @@ pub(crate) struct Load {
     /// In microseconds.
     pub(crate) p99: f64,
     /// Processor time of the server per request, in microseconds.
-    pub(crate) processor: f64,
+    pub(crate) cpu: f64,
     /// Processor time of the server per elapsed time.
     pub(crate) busy: f64,
 }
 
 /// Pins this thread and its future child threads to a processor, if that exists.
-pub(crate) fn stay_on(processor: usize) {
+pub(crate) fn pin_to_cpu(cpu: usize) {
     let mut set = CpuSet::new();
-    set.set(processor);
+    set.set(cpu);
     if sched_setaffinity(None, &set).is_err() {
-        eprintln!("rivals: could not pin a thread to processor {processor}, which does not exist");
+        eprintln!("rivals: could not pin a thread to processor {cpu}, which does not exist");
     }
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn load(
 ) -> Load {
     LocalSet::new().block_on(&runtime(0), async {
         let mut running = JoinSet::new();
-        let (before, begin) = (on_processor(processes), Instant::now());
+        let (before, begin) = (cpu_time(processes), Instant::now());
         for connection in 0..connections {
             let requests = Rc::clone(requests);
             running.spawn_local(drive(address, requests, connection as u64 + 1, begin + time));
@@ -63,12 +63,12 @@ pub(crate) fn load(
         while let Some(times) = running.join_next().await {
             all.extend(times.expect("the connection does not fail"));
         }
-        let (spent, took) = (on_processor(processes) - before, begin.elapsed().as_secs_f64());
+        let (spent, took) = (cpu_time(processes) - before, begin.elapsed().as_secs_f64());
         all.sort_unstable();
         Load {
             per_second: all.len() as f64 / took,
             p99: f64::from(all[all.len() * 99 / 100]) / 1e3,
-            processor: spent * 1e6 / all.len() as f64,
+            cpu: spent * 1e6 / all.len() as f64,
             busy: spent / took,
         }
     })
@@ -108,7 +108,7 @@ async fn drive(address: SocketAddr, requests: Rc<[Vec<u8>]>, seed: u64, end: Ins
 }
 
 /// Returns the total processor time of the processes in seconds.
-fn on_processor(processes: &[u32]) -> f64 {
+fn cpu_time(processes: &[u32]) -> f64 {
     let of_task = |path: std::path::PathBuf| {
         let text = std::fs::read_to_string(path.join("schedstat")).unwrap_or_default();
         text.split(' ')

@@ -10,12 +10,12 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-mod bare;
 mod generic;
 mod hello;
 mod hits;
+mod l2;
 mod load;
-mod shared;
+mod noop;
 mod verifiers;
 mod web;
 mod workers;
@@ -26,7 +26,7 @@ use std::time::Duration;
 use authmesh_tests::{bench, tools};
 
 /// The amount of work.
-pub(crate) struct Effort {
+pub(crate) struct RunSize {
     /// Number of tokens in the large working set.
     tokens: usize,
     /// Number of turns for each candidate.
@@ -41,7 +41,7 @@ pub(crate) struct Effort {
     load: Duration,
 }
 
-const FULL: Effort = Effort {
+const FULL: RunSize = RunSize {
     tokens: 200_000,
     cycles: 25,
     slice: Duration::from_millis(60),
@@ -49,7 +49,7 @@ const FULL: Effort = Effort {
     loads: 10,
     load: Duration::from_secs(1),
 };
-const QUICK: Effort = Effort {
+const QUICK: RunSize = RunSize {
     tokens: 20_000,
     cycles: 3,
     slice: Duration::from_millis(20),
@@ -60,20 +60,20 @@ const QUICK: Effort = Effort {
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    if let [serve, which, keys, processor @ ..] = &arguments[..]
+    if let [serve, which, keys, cpu @ ..] = &arguments[..]
         && serve == "serve"
     {
-        if let [processor] = processor {
-            load::stay_on(processor.parse().expect("the number of a processor"));
+        if let [cpu] = cpu {
+            load::pin_to_cpu(cpu.parse().expect("the number of a processor"));
         }
         match which.as_str() {
-            bare::CHECK | bare::NAMES => bare::serve(which),
+            noop::CHECK | noop::WITH_IDENTITY => noop::serve(which),
             which => hello::serve(which, keys),
         }
         return ExitCode::SUCCESS;
     }
     bench::run("rivals", |options| {
-        let effort = if options.quick { &QUICK } else { &FULL };
+        let run_size = if options.quick { &QUICK } else { &FULL };
         // A missing program ends the run, so look for these two before minutes of measuring.
         if options.wants("nginx") {
             tools::require("nginx");
@@ -83,22 +83,22 @@ fn main() -> ExitCode {
         }
         let mut figures = Vec::new();
         if options.wants("hits") {
-            figures.extend(hits::measure(effort));
+            figures.extend(hits::measure(run_size));
         }
         if options.wants("generic") {
-            figures.extend(generic::measure(effort));
+            figures.extend(generic::measure(run_size));
         }
         if options.wants("redis") {
-            figures.extend(shared::measure(effort));
+            figures.extend(l2::measure(run_size));
         }
         if options.wants("web") {
-            figures.extend(web::services(effort));
+            figures.extend(web::services(run_size));
         }
         if options.wants("nginx") {
-            figures.extend(web::nginx(effort));
+            figures.extend(web::nginx(run_size));
         }
         if options.wants("envoy") {
-            figures.extend(web::envoy(effort));
+            figures.extend(web::envoy(run_size));
         }
         figures
     })

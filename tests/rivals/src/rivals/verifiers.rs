@@ -21,7 +21,7 @@ use tower_oauth2_resource_server::server::OAuth2ResourceServer;
 use tower_oauth2_resource_server::tenant::TenantConfiguration;
 use tower_oauth2_resource_server::validation::ClaimsValidationSpec;
 
-use crate::workers::{Begin, TimeCost};
+use crate::workers::{Stopwatch, TimeCost};
 
 /// The claims that the other crates decode.
 #[derive(Debug, Clone, Deserialize)]
@@ -100,19 +100,19 @@ impl Checker {
     }
 }
 
-/// A cache for [`ByHand`].
+/// A cache for [`HandWrittenCache`].
 pub(crate) trait Store: Send + Sync {
     fn get(&self, key: &[u8; 32]) -> Option<Arc<Claims>>;
     fn put(&self, key: [u8; 32], claims: Arc<Claims>);
 }
 
 /// A careful hand-written cache: the key is the SHA-256 digest of the token, hits check `exp`, and entries expire.
-pub(crate) struct ByHand<S> {
+pub(crate) struct HandWrittenCache<S> {
     store: S,
     checker: Checker,
 }
 
-impl<S: Store> ByHand<S> {
+impl<S: Store> HandWrittenCache<S> {
     pub(crate) fn new(store: S, keys: &Value) -> Self {
         Self {
             store,
@@ -215,14 +215,14 @@ pub(crate) async fn guarded(keys: &Value) -> GuardedService {
 }
 
 /// Measures a batch of requests, without the time to create them.
-pub(crate) fn through(service: &GuardedService, tokens: &[Vec<u8>]) -> TimeCost {
+pub(crate) fn measure_batch(service: &GuardedService, tokens: &[Vec<u8>]) -> TimeCost {
     let request = |token: &Vec<u8>| {
         let token = std::str::from_utf8(token).expect("a token is text");
         let request = Request::builder().header("Authorization", format!("Bearer {token}"));
         (service.clone(), request.body(String::new()).expect("a request"))
     };
     let requests: Vec<_> = tokens.iter().map(request).collect();
-    let begin = Begin::now();
+    let begin = Stopwatch::start();
     for (service, request) in requests {
         let result = ready(service.oneshot(request)).expect("an answer");
         assert!(result.status().is_success(), "{}", result.status());

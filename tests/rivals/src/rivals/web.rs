@@ -12,8 +12,8 @@ use authmesh_tests::gateway::{Gateway, Kind};
 use authmesh_tests::idp_double::IdpDouble;
 
 use crate::hello::{AUTHMESH, BY_HAND, CHECK, NONE, TOWER};
-use crate::load::{Load, load, requests, stay_on};
-use crate::{Effort, bare};
+use crate::load::{Load, load, pin_to_cpu, requests};
+use crate::{RunSize, noop};
 
 /// Number of connections, which is enough to keep the server busy.
 const CONNECTIONS: usize = 32;
@@ -27,11 +27,11 @@ struct Service {
 }
 
 impl Service {
-    fn start(which: &str, keys: &str, processor: Option<usize>) -> Self {
+    fn start(which: &str, keys: &str, cpu: Option<usize>) -> Self {
         let mut run = Command::new(std::env::current_exe().expect("this program"));
         run.args(["serve", which, keys]).stdout(Stdio::piped());
-        if let Some(processor) = processor {
-            run.arg(processor.to_string());
+        if let Some(cpu) = cpu {
+            run.arg(cpu.to_string());
         }
         let mut child = run.spawn().expect("this program starts");
         let mut line = String::new();
@@ -55,9 +55,9 @@ impl Drop for Service {
 }
 
 /// Loads the services in turns. The first cycle does not count.
-fn take_turns<const N: usize>(effort: &Effort, mut turn: impl FnMut(usize) -> Load) -> [Vec<Load>; N] {
+fn take_turns<const N: usize>(run_size: &RunSize, mut turn: impl FnMut(usize) -> Load) -> [Vec<Load>; N] {
     let mut results = [(); N].map(|()| Vec::new());
-    for cycle in 0..=effort.loads {
+    for cycle in 0..=run_size.loads {
         for (n, results) in results.iter_mut().enumerate() {
             let load = turn(n);
             if cycle > 0 {
@@ -68,7 +68,7 @@ fn take_turns<const N: usize>(effort: &Effort, mut turn: impl FnMut(usize) -> Lo
     results
 }
 
-fn middle(results: &[Load], what: impl Fn(&Load) -> f64) -> f64 {
+fn median_of(results: &[Load], what: impl Fn(&Load) -> f64) -> f64 {
     median(&results.iter().map(what).collect::<Vec<f64>>())
 }
 
@@ -84,7 +84,7 @@ fn ratio(results: &[Load], reference: &[Load], what: impl Fn(&Load) -> f64) -> f
 }
 
 /// Measures axum with each middleware. The services and the load run on different processors.
-pub(crate) fn services(effort: &Effort) -> Vec<Figure> {
+pub(crate) fn services(run_size: &RunSize) -> Vec<Figure> {
     const SERVICES: [(&str, &str); 5] = [
         (NONE, "no authentication"),
         (AUTHMESH, "authmesh"),
@@ -100,40 +100,45 @@ pub(crate) fn services(effort: &Effort) -> Vec<Figure> {
     let results: [Vec<Load>; SERVICES.len()] = std::thread::scope(|scope| {
         let (services, tokens) = (&services, &tokens);
         let running = scope.spawn(move || {
-            stay_on(0);
+            pin_to_cpu(0);
             let requests = requests(tokens);
-            take_turns(effort, |n| {
+            take_turns(run_size, |n| {
                 let service = &services[n];
                 load(
                     service.address,
                     &requests,
                     CONNECTIONS,
-                    effort.load,
+                    run_size.load,
                     &[service.child.id()],
                 )
             })
         });
         running.join().expect("the load ends")
     });
-    let mut figures = figures("axum hello", &SERVICES.map(|(_, label)| label), &results, Place::Axum);
+    let mut figures = figures(
+        "axum hello",
+        &SERVICES.map(|(_, label)| label),
+        &results,
+        Frontend::Axum,
+    );
     let ([_, ours, by_hand, ..], rate) = (&results, |load: &Load| load.per_second);
     figures.push(
-        Figure::new("axum hello: authmesh against moka", middle(ours, rate), "requests/s")
-            .share_of(SERVICES[2].1, middle(by_hand, rate), ratio(ours, by_hand, rate))
+        Figure::new("axum hello: authmesh against moka", median_of(ours, rate), "requests/s")
+            .share_of(SERVICES[2].1, median_of(by_hand, rate), ratio(ours, by_hand, rate))
             .at_least_times(1.05),
     );
     figures
 }
 
-/// What a proxy in front of the service asks.
-struct Behind {
+/// The service and the node behind a proxy.
+struct Backend {
     _idp: IdpDouble,
     authmesh: Authmesh,
     service: Service,
     requests: Rc<[Vec<u8>]>,
 }
 
-impl Behind {
+impl Backend {
     async fn start() -> Self {
         let idp = IdpDouble::start().await;
         let authmesh = Authmesh::start_quiet(&idp.issuer()).await;
@@ -147,41 +152,41 @@ impl Behind {
     }
 
     /// Loads the gateway, and counts the processor time of these processes.
-    fn load(&self, effort: &Effort, gateway: &Gateway, processes: &[u32]) -> Load {
-        load(gateway.address(), &self.requests, CONNECTIONS, effort.load, processes)
+    fn load(&self, run_size: &RunSize, gateway: &Gateway, processes: &[u32]) -> Load {
+        load(gateway.address(), &self.requests, CONNECTIONS, run_size.load, processes)
     }
 
     /// The processor time of one process alone for a request of its gateway.
-    fn own<const N: usize>(&self, effort: &Effort, of: [(&Gateway, u32); N]) -> [f64; N] {
-        let own = take_turns::<N>(effort, |n| self.load(effort, of[n].0, &[of[n].1]));
-        own.map(|loads| middle(&loads, |load| load.processor))
+    fn cpu_per_request<const N: usize>(&self, run_size: &RunSize, of: [(&Gateway, u32); N]) -> [f64; N] {
+        let own = take_turns::<N>(run_size, |n| self.load(run_size, of[n].0, &[of[n].1]));
+        own.map(|loads| median_of(&loads, |load| load.cpu))
     }
 }
 
 /// Measures nginx in front of the service: no `auth_request` can be faster than one to another nginx that says 200 to all. No process
 /// is pinned, because there are four.
-pub(crate) fn nginx(effort: &Effort) -> Vec<Figure> {
+pub(crate) fn nginx(run_size: &RunSize) -> Vec<Figure> {
     let runtime = runtime(1);
-    let (behind, bare, gateways) = runtime.block_on(async {
-        let behind = Behind::start().await;
-        let (authmesh, service) = (behind.authmesh.address(), behind.service.address);
-        let bare = Gateway::noop_nginx().await;
+    let (backend, noop, gateways) = runtime.block_on(async {
+        let backend = Backend::start().await;
+        let (authmesh, service) = (backend.authmesh.address(), backend.service.address);
+        let noop = Gateway::noop_nginx().await;
         let gateways = [
-            Gateway::start(Kind::Nginx, bare.address(), service).await,
+            Gateway::start(Kind::Nginx, noop.address(), service).await,
             Gateway::start(Kind::Nginx, authmesh, service).await,
             Gateway::plain_nginx(service).await,
         ];
-        (behind, bare, gateways)
+        (backend, noop, gateways)
     });
-    let asked = [Some(bare.id()), Some(behind.authmesh.id()), None];
-    let results: [Vec<Load>; 3] = take_turns(effort, |n| {
-        let processes = [gateways[n].id(), behind.service.child.id()];
-        let processes: Vec<u32> = processes.into_iter().chain(asked[n]).collect();
-        behind.load(effort, &gateways[n], &processes)
+    let auth_pids = [Some(noop.id()), Some(backend.authmesh.id()), None];
+    let results: [Vec<Load>; 3] = take_turns(run_size, |n| {
+        let processes = [gateways[n].id(), backend.service.child.id()];
+        let processes: Vec<u32> = processes.into_iter().chain(auth_pids[n]).collect();
+        backend.load(run_size, &gateways[n], &processes)
     });
     let labels = ["asking a bare nginx", "authmesh behind auth_request", "nginx alone"];
-    let mut figures = figures("nginx", &labels, &results, Place::Nginx);
-    let [own] = behind.own(effort, [(&gateways[1], behind.authmesh.id())]);
+    let mut figures = figures("nginx", &labels, &results, Frontend::Nginx);
+    let [own] = backend.cpu_per_request(run_size, [(&gateways[1], backend.authmesh.id())]);
     figures.push(Figure::new(
         "nginx: processor time of authmesh alone per request",
         own,
@@ -192,32 +197,32 @@ pub(crate) fn nginx(effort: &Effort) -> Vec<Figure> {
 
 /// Measures Envoy in front of the service: no `ext_authz` can be faster than one to a tonic service that allows all, and none that names
 /// the caller faster than one that always names the same.
-pub(crate) fn envoy(effort: &Effort) -> Vec<Figure> {
+pub(crate) fn envoy(run_size: &RunSize) -> Vec<Figure> {
     let runtime = runtime(1);
-    let bare = [bare::CHECK, bare::NAMES].map(|which| Service::start(which, NO_KEYS, None));
-    let (behind, gateways) = runtime.block_on(async {
-        let behind = Behind::start().await;
-        let (authmesh, service) = (behind.authmesh.address(), behind.service.address);
+    let noop = [noop::CHECK, noop::WITH_IDENTITY].map(|which| Service::start(which, NO_KEYS, None));
+    let (backend, gateways) = runtime.block_on(async {
+        let backend = Backend::start().await;
+        let (authmesh, service) = (backend.authmesh.address(), backend.service.address);
         let gateways = [
-            Gateway::start(Kind::EnvoyGrpc, bare[0].address, service).await,
-            Gateway::start(Kind::EnvoyGrpc, bare[1].address, service).await,
+            Gateway::start(Kind::EnvoyGrpc, noop[0].address, service).await,
+            Gateway::start(Kind::EnvoyGrpc, noop[1].address, service).await,
             Gateway::start(Kind::EnvoyGrpc, authmesh, service).await,
         ];
-        (behind, gateways)
+        (backend, gateways)
     });
-    let asked = [bare[0].child.id(), bare[1].child.id(), behind.authmesh.id()];
-    let results: [Vec<Load>; 3] = take_turns(effort, |n| {
-        let processes = [gateways[n].id(), behind.service.child.id(), asked[n]];
-        behind.load(effort, &gateways[n], &processes)
+    let auth_pids = [noop[0].child.id(), noop[1].child.id(), backend.authmesh.id()];
+    let results: [Vec<Load>; 3] = take_turns(run_size, |n| {
+        let processes = [gateways[n].id(), backend.service.child.id(), auth_pids[n]];
+        backend.load(run_size, &gateways[n], &processes)
     });
     let labels = [
         "asking a bare tonic service",
         "asking one that names the caller",
         "authmesh behind ext_authz",
     ];
-    let mut figures = figures("Envoy", &labels, &results, Place::Envoy);
-    let alone = [(&gateways[1], asked[1]), (&gateways[2], asked[2])];
-    let [least, own] = behind.own(effort, alone);
+    let mut figures = figures("Envoy", &labels, &results, Frontend::Envoy);
+    let alone = [(&gateways[1], auth_pids[1]), (&gateways[2], auth_pids[2])];
+    let [least, own] = backend.cpu_per_request(run_size, alone);
     let labels = [
         "Envoy: processor time of the one that names the caller alone per request",
         "Envoy: processor time of authmesh alone per request",
@@ -233,51 +238,51 @@ pub(crate) fn envoy(effort: &Effort) -> Vec<Figure> {
 
 /// Where the servers are, for the names of the charts.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum Frontend {
     Axum,
     Nginx,
     Envoy,
 }
 
-fn figures(chart: &'static str, labels: &[&'static str], results: &[Vec<Load>], place: Place) -> Vec<Figure> {
-    let (throughput, tail, cost) = match place {
-        Place::Axum => (
+fn figures(chart: &'static str, labels: &[&'static str], results: &[Vec<Load>], frontend: Frontend) -> Vec<Figure> {
+    let (throughput, tail, cost) = match frontend {
+        Frontend::Axum => (
             "axum hello: requests per second",
             "axum hello: p99",
             "axum hello: processor time",
         ),
-        Place::Nginx => ("nginx: requests per second", "nginx: p99", "nginx: processor time"),
-        Place::Envoy => ("Envoy: requests per second", "Envoy: p99", "Envoy: processor time"),
+        Frontend::Nginx => ("nginx: requests per second", "nginx: p99", "nginx: processor time"),
+        Frontend::Envoy => ("Envoy: requests per second", "Envoy: p99", "Envoy: processor time"),
     };
     let mut figures = Vec::new();
     for (label, loads) in labels.iter().zip(results) {
         let rate = |load: &Load| load.per_second;
-        let mut figure =
-            Figure::new(format!("{chart}: {label}"), middle(loads, rate), "requests/s").drawn(throughput, *label, "");
+        let mut figure = Figure::new(format!("{chart}: {label}"), median_of(loads, rate), "requests/s")
+            .drawn(throughput, *label, "");
         if *label != labels[0] {
-            figure = figure.share_of(labels[0], middle(&results[0], rate), ratio(loads, &results[0], rate));
+            figure = figure.share_of(labels[0], median_of(&results[0], rate), ratio(loads, &results[0], rate));
         }
-        if place != Place::Axum && label.starts_with("authmesh") {
+        if frontend != Frontend::Axum && label.starts_with("authmesh") {
             figure = figure.at_least_times(0.9);
         }
         figures.push(figure);
         let p99 = |load: &Load| load.p99;
-        let figure = Figure::new(format!("{chart}: {label}, p99"), middle(loads, p99), "us").drawn(tail, *label, "");
+        let figure = Figure::new(format!("{chart}: {label}, p99"), median_of(loads, p99), "us").drawn(tail, *label, "");
         figures.push(match *label == labels[0] {
             true => figure,
-            false => figure.share_of(labels[0], middle(&results[0], p99), ratio(loads, &results[0], p99)),
+            false => figure.share_of(labels[0], median_of(&results[0], p99), ratio(loads, &results[0], p99)),
         });
-        let processor = |load: &Load| load.processor;
+        let cpu = |load: &Load| load.cpu;
         figures.push(
             Figure::new(
                 format!("{chart}: {label}, processor time per request"),
-                middle(loads, processor),
+                median_of(loads, cpu),
                 "us",
             )
-            .beside(labels[0], middle(&results[0], processor))
+            .beside(labels[0], median_of(&results[0], cpu))
             .drawn(cost, *label, ""),
         );
-        let busy = middle(loads, |load| load.busy) * 100.0;
+        let busy = median_of(loads, |load| load.busy) * 100.0;
         figures.push(Figure::new(
             format!("{chart}: {label}, processor usage"),
             busy,

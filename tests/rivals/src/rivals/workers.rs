@@ -22,21 +22,20 @@ pub(crate) struct TimeCost {
     /// Elapsed time.
     clock: Duration,
     /// Processor time of the thread, which excludes other programs.
-    processor: Duration,
+    cpu: Duration,
 }
 
-/// The start of a measurement.
-pub(crate) struct Begin {
+pub(crate) struct Stopwatch {
     clock: Instant,
-    processor: Duration,
+    cpu: Duration,
 }
 
-impl Begin {
-    pub(crate) fn now() -> Self {
-        let processor = on_processor();
+impl Stopwatch {
+    pub(crate) fn start() -> Self {
+        let cpu = cpu_time();
         Self {
             clock: Instant::now(),
-            processor,
+            cpu,
         }
     }
 
@@ -44,24 +43,24 @@ impl Begin {
         let clock = self.clock.elapsed();
         TimeCost {
             clock,
-            processor: on_processor() - self.processor,
+            cpu: cpu_time() - self.cpu,
         }
     }
 }
 
 /// Returns the processor time of this thread. Reading it costs the same for all candidates.
-fn on_processor() -> Duration {
+fn cpu_time() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
 /// A candidate to measure.
-pub(crate) struct Turn<'a> {
+pub(crate) struct Candidate<'a> {
     pub(crate) name: &'static str,
     batch: Box<dyn Fn(&mut Scatter) -> Batch + Sync + 'a>,
 }
 
-impl<'a> Turn<'a> {
+impl<'a> Candidate<'a> {
     pub(crate) fn new(name: &'static str, batch: impl Fn(&mut Scatter) -> Batch + Sync + 'a) -> Self {
         Self {
             name,
@@ -87,11 +86,11 @@ pub(crate) struct Rate {
 ///
 /// Each cycle measures all candidates, so that changes of the machine's speed affect all of them. The threads are
 /// reused, because some caches have data per thread.
-pub(crate) fn take_turns(turns: &[Turn<'_>], cycles: usize, time: Duration, runtime: &Handle) -> Vec<Rate> {
+pub(crate) fn take_turns(candidates: &[Candidate<'_>], cycles: usize, time: Duration, runtime: &Handle) -> Vec<Rate> {
     const THREADS: usize = 2;
     let barrier = Barrier::new(THREADS);
     // Nanoseconds per operation, by candidate, number of threads, cycle and thread.
-    let times: Vec<[Mutex<Vec<Vec<[f64; 2]>>>; THREADS]> = turns.iter().map(|_| Default::default()).collect();
+    let times: Vec<[Mutex<Vec<Vec<[f64; 2]>>>; THREADS]> = candidates.iter().map(|_| Default::default()).collect();
     std::thread::scope(|scope| {
         for thread in 0..THREADS {
             let (barrier, times) = (&barrier, &times);
@@ -100,11 +99,11 @@ pub(crate) fn take_turns(turns: &[Turn<'_>], cycles: usize, time: Duration, runt
                 let mut rng = Scatter::new(0x9e37_79b9_7f4a_7c15 + thread as u64);
                 // The first cycle does not count. It fills caches and finishes their maintenance.
                 for cycle in 0..=cycles {
-                    for (turn, times) in turns.iter().zip(times) {
+                    for (candidate, times) in candidates.iter().zip(times) {
                         for threads in 1..=THREADS {
                             barrier.wait();
                             if thread < threads {
-                                let spent = work(turn, &mut rng, time);
+                                let spent = work(candidate, &mut rng, time);
                                 let mut times = times[threads - 1].lock().unwrap();
                                 times.resize_with(cycles + 1, Vec::new);
                                 times[cycle].push(spent);
@@ -116,7 +115,7 @@ pub(crate) fn take_turns(turns: &[Turn<'_>], cycles: usize, time: Duration, runt
             });
         }
     });
-    let rates = turns.iter().zip(times).map(|(turn, times)| {
+    let rates = candidates.iter().zip(times).map(|(candidate, times)| {
         // Elapsed time and processor time, by cycle and thread.
         let [alone, both] = times.map(|times| times.into_inner().unwrap().split_off(1));
         let rate = |cycle: &Vec<[f64; 2]>| cycle.iter().map(|[clock, _]| 1.0 / clock).sum::<f64>();
@@ -126,9 +125,9 @@ pub(crate) fn take_turns(turns: &[Turn<'_>], cycles: usize, time: Duration, runt
             .map(|(one, two)| rate(two) / rate(one))
             .collect();
         let both: Vec<f64> = both.iter().map(|cycle| cycle.len() as f64 / rate(cycle)).collect();
-        let alone: Vec<f64> = alone.iter().flatten().map(|[_, processor]| *processor).collect();
+        let alone: Vec<f64> = alone.iter().flatten().map(|[_, cpu]| *cpu).collect();
         Rate {
-            name: turn.name,
+            name: candidate.name,
             alone: median(&alone),
             both: median(&both),
             scaling: median(&scaling),
@@ -138,20 +137,20 @@ pub(crate) fn take_turns(turns: &[Turn<'_>], cycles: usize, time: Duration, runt
 }
 
 /// Measures the elapsed time and the processor time per operation, in nanoseconds.
-fn work(turn: &Turn<'_>, rng: &mut Scatter, time: Duration) -> [f64; 2] {
+fn work(candidate: &Candidate<'_>, rng: &mut Scatter, time: Duration) -> [f64; 2] {
     // Warm up the processor's cache again after the previous candidate.
     for _ in 0..4 {
-        (turn.batch)(rng);
+        (candidate.batch)(rng);
     }
     let end = Instant::now() + time;
-    let (mut operations, mut clock, mut processor) = (0, Duration::ZERO, Duration::ZERO);
+    let (mut operations, mut clock, mut cpu) = (0, Duration::ZERO, Duration::ZERO);
     while operations == 0 || Instant::now() < end {
-        let batch = (turn.batch)(rng);
+        let batch = (candidate.batch)(rng);
         operations += batch.operations;
         clock += batch.spent.clock;
-        processor += batch.spent.processor;
+        cpu += batch.spent.cpu;
     }
-    [clock, processor].map(|spent| spent.as_nanos() as f64 / operations as f64)
+    [clock, cpu].map(|spent| spent.as_nanos() as f64 / operations as f64)
 }
 
 /// Creates the figures of a chart. The first rate is the one of authmesh, which must be faster than each of `rivals`.

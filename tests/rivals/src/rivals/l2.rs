@@ -12,7 +12,7 @@ use authmesh_tests::redis_server::RedisServer;
 use redis::aio::MultiplexedConnection;
 use redis::caching::CacheConfig;
 
-use crate::Effort;
+use crate::RunSize;
 
 /// Typical data about a user, with about 900 bytes of JSON.
 type Value = BTreeMap<String, String>;
@@ -54,7 +54,7 @@ struct Times {
     tracked_hit: Vec<f64>,
 }
 
-pub(crate) fn measure(effort: &Effort) -> Vec<Figure> {
+pub(crate) fn measure(run_size: &RunSize) -> Vec<Figure> {
     let runtime = runtime(2);
     let times = runtime.block_on(async {
         let server = RedisServer::start(&[]).await;
@@ -68,19 +68,19 @@ pub(crate) fn measure(effort: &Effort) -> Vec<Figure> {
         // On a busy machine, fills can lose their lock, so repeat them for missing values.
         let mut names: Vec<String> = Vec::new();
         for _ in 0..5 {
-            for n in 0..effort.reads {
+            for n in 0..run_size.reads {
                 fill.insert_if_absent(key(n), value(n))
                     .await
                     .expect("the value can be stored");
             }
             names = redis::cmd("KEYS").arg("*:e:*").query_async(&mut plain).await.unwrap();
             // Redis also contains the key set of the issuer.
-            if names.len() > effort.reads {
+            if names.len() > run_size.reads {
                 break;
             }
         }
-        assert!(names.len() > effort.reads, "only {} values are in Redis", names.len());
-        names.truncate(effort.reads);
+        assert!(names.len() > run_size.reads, "only {} values are in Redis", names.len());
+        names.truncate(run_size.reads);
         filler.shutdown().await;
         let tracked = redis::Client::open(format!("{}?protocol=resp3", server.url())).unwrap();
         let cached = redis::AsyncConnectionConfig::new().set_cache_config(CacheConfig::new());
@@ -92,7 +92,7 @@ pub(crate) fn measure(effort: &Effort) -> Vec<Figure> {
         let times = tokio::spawn(take_turns(read, plain, tracked, names)).await.unwrap();
         assert_eq!(
             reader.stats().counts.cache_l2,
-            effort.reads as u64,
+            run_size.reads as u64,
             "every first read must be a hit in L2"
         );
         reader.shutdown().await;

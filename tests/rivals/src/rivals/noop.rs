@@ -1,5 +1,5 @@
-//! The least that a gRPC service for `ext_authz` of Envoy can do: a tonic service that allows every request unseen. Another one also names
-//! the caller, always the same, in as many headers as authmesh.
+//! No-op gRPC services for Envoy's `ext_authz`, as baselines. One allows every request without reading it. The other
+//! also sets as many identity headers as authmesh, with fixed values.
 
 use std::convert::Infallible;
 use std::io::Write as _;
@@ -16,9 +16,9 @@ use tonic::{Request, Response, Status};
 use tower::Service;
 
 pub(crate) const CHECK: &str = "tonic";
-pub(crate) const NAMES: &str = "tonic-names";
+pub(crate) const WITH_IDENTITY: &str = "tonic-names";
 
-/// The caller that [`NAMES`] names.
+/// The caller that [`WITH_IDENTITY`] names.
 const CALLER: [(&str, &str); 7] = [
     ("x-auth-subject", "user-00000001"),
     ("x-auth-issuer", "https://login.example.com"),
@@ -34,7 +34,11 @@ const ALLOWED: [u8; 4] = [0x0a, 0, 0x1a, 0];
 
 /// Prints its address and serves until the process is killed.
 pub(crate) fn serve(which: &str) {
-    let response = if which == NAMES { naming() } else { ALLOWED.to_vec() };
+    let response = if which == WITH_IDENTITY {
+        response_with_identity()
+    } else {
+        ALLOWED.to_vec()
+    };
     runtime(0).block_on(async {
         let incoming = TcpIncoming::bind("127.0.0.1:0".parse().expect("an address")).expect("a port");
         println!("{}", incoming.local_addr().expect("an address"));
@@ -56,7 +60,7 @@ fn field(number: u8, content: &[u8]) -> Vec<u8> {
 }
 
 /// A `CheckResponse` that sets headers, each in place of those with its name.
-fn naming() -> Vec<u8> {
+fn response_with_identity() -> Vec<u8> {
     const OVERWRITE: [u8; 2] = [3 << 3, 2];
     let option = |(name, value): &(&str, &str)| {
         let header = [field(1, name.as_bytes()), field(3, value.as_bytes())].concat();
