@@ -1,7 +1,7 @@
 //! The Debian package: an `ar` archive of two compressed tar archives (deb(5)).
 
+use crate::binary::Binary;
 use crate::documents::Documents;
-use crate::program::Program;
 use crate::source::Source;
 use crate::tree::{Tree, gzip};
 use crate::{Result, read};
@@ -9,10 +9,10 @@ use crate::{Result, read};
 const CONFIG_PATH: &str = "etc/authmesh/authmesh.toml";
 
 /// Builds the `.deb` file.
-pub(crate) fn package(source: &Source, program: &Program, documents: &Documents) -> Result<Vec<u8>> {
-    let files = installed_files(source, program, documents)?;
+pub(crate) fn package(source: &Source, binary: &Binary, documents: &Documents) -> Result<Vec<u8>> {
+    let files = installed_files(source, binary, documents)?;
     let mut control = Tree::default();
-    let metadata = control_file(source, program, files.total_bytes().div_ceil(1024));
+    let metadata = control_file(source, binary, files.total_bytes().div_ceil(1024));
     control.add_file("control", metadata.as_bytes());
     control.add_file("conffiles", format!("/{CONFIG_PATH}\n").as_bytes());
     control.add_executable("postinst", include_bytes!("../debian/postinst"));
@@ -28,9 +28,9 @@ pub(crate) fn package(source: &Source, program: &Program, documents: &Documents)
     ))
 }
 
-fn installed_files(source: &Source, program: &Program, documents: &Documents) -> Result<Tree> {
+fn installed_files(source: &Source, binary: &Binary, documents: &Documents) -> Result<Tree> {
     let mut files = Tree::default();
-    files.add_executable("usr/bin/authmesh", &program.bytes);
+    files.add_executable("usr/bin/authmesh", &binary.bytes);
     files.add_file(CONFIG_PATH, include_bytes!("../debian/authmesh.toml"));
     files.add_file(
         "usr/lib/systemd/system/authmesh.service",
@@ -55,7 +55,7 @@ fn installed_files(source: &Source, program: &Program, documents: &Documents) ->
     Ok(files)
 }
 
-fn control_file(source: &Source, program: &Program, installed_kib: usize) -> String {
+fn control_file(source: &Source, binary: &Binary, installed_kib: usize) -> String {
     format!(
         "\
 Package: authmesh
@@ -71,7 +71,7 @@ Description: cluster-aware auth cache
  memory, and revokes them on every node at once.
 ",
         source.version,
-        program.architecture.debian_name()
+        binary.architecture.debian_name()
     )
 }
 

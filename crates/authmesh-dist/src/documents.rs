@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use crate::program::{self, Program};
+use crate::binary::{self, Binary};
 use crate::source::{Package, Source};
 use crate::{Error, Result, read, read_text};
 
@@ -22,10 +22,10 @@ pub(crate) struct Documents {
 
 impl Documents {
     /// Runs one of the binaries to generate the documents, and collects the licences.
-    pub(crate) fn generate(source: &Source, programs: &[Program]) -> Result<Self> {
+    pub(crate) fn generate(source: &Source, binaries: &[Binary]) -> Result<Self> {
         let temp_dir_error = |error| Error(format!("could not use a temporary folder: {error}"));
         let folder = tempfile::tempdir().map_err(temp_dir_error)?;
-        program::run(programs, &["man", &folder.path().to_string_lossy()])?;
+        binary::run(binaries, &["man", &folder.path().to_string_lossy()])?;
         let mut man_pages = BTreeMap::new();
         for entry in fs::read_dir(folder.path()).map_err(temp_dir_error)? {
             let entry = entry.map_err(temp_dir_error)?;
@@ -33,11 +33,11 @@ impl Documents {
         }
         let mut completions = BTreeMap::new();
         for (shell, name) in [("bash", "authmesh"), ("zsh", "_authmesh"), ("fish", "authmesh.fish")] {
-            completions.insert(name, program::run(programs, &["completions", shell])?.into_bytes());
+            completions.insert(name, binary::run(binaries, &["completions", shell])?.into_bytes());
         }
-        let target = programs
+        let target = binaries
             .first()
-            .map(|program| program.architecture.target_triple())
+            .map(|binary| binary.architecture.target_triple())
             .unwrap_or_default();
         let graph = source.dependency_graph(&target)?;
         let packages: Vec<&Package> = graph
@@ -48,7 +48,7 @@ impl Documents {
         Ok(Self {
             man_pages,
             completions,
-            settings: program::run(programs, &["config", "default"])?,
+            settings: binary::run(binaries, &["config", "default"])?,
             licenses: licenses(source, &packages)?,
         })
     }

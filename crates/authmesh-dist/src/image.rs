@@ -6,8 +6,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
+use crate::binary::Binary;
 use crate::documents::Documents;
-use crate::program::Program;
 use crate::source::Source;
 use crate::tree::{Tree, gzip};
 use crate::{Result, sha256};
@@ -21,7 +21,7 @@ pub(crate) const LOCAL_IMAGE_NAME: &str = "localhost/authmesh";
 
 const CONFIG_PATH: &str = "/etc/authmesh/authmesh.toml";
 const CA_BUNDLE_PATH: &str = "/etc/ssl/certs/ca-certificates.crt";
-const PROGRAM_PATH: &str = "/usr/local/bin/authmesh";
+const BINARY_PATH: &str = "/usr/local/bin/authmesh";
 
 /// The configuration in the image. Users replace it with `-v`, or add settings with environment variables.
 const DEFAULT_CONFIG: &str = "\
@@ -81,14 +81,14 @@ const CONFIG_TYPE: &str = "application/vnd.oci.image.config.v1+json";
 const LAYER_TYPE: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
 
 /// Builds the image `name`, with one binary for each architecture.
-pub(crate) fn build(source: &Source, programs: &[Program], documents: &Documents, name: &str) -> Result<Image> {
+pub(crate) fn build(source: &Source, binaries: &[Binary], documents: &Documents, name: &str) -> Result<Image> {
     let mut layout = Layout::default();
     let labels = labels(source)?;
     let (mut manifests, mut docker_manifests) = (Vec::new(), Vec::new());
-    for program in programs {
-        let layer = layer(program, documents).tar(source.timestamp)?;
+    for binary in binaries {
+        let layer = layer(binary, documents).tar(source.timestamp)?;
         let layer_blob = layout.add(LAYER_TYPE, &gzip(&layer)?);
-        let config = config(source, program, &labels, &sha256(&layer))?;
+        let config = config(source, binary, &labels, &sha256(&layer))?;
         let config = layout.add_json(CONFIG_TYPE, &config);
         docker_manifests.push(json!({
             "Config": blob_path(&config),
@@ -99,7 +99,7 @@ pub(crate) fn build(source: &Source, programs: &[Program], documents: &Documents
             "schemaVersion": 2, "mediaType": MANIFEST_TYPE, "config": config, "layers": [layer_blob], "annotations": labels,
         });
         let mut manifest = layout.add_json(MANIFEST_TYPE, &manifest);
-        manifest["platform"] = json!({ "os": "linux", "architecture": program.architecture.debian_name() });
+        manifest["platform"] = json!({ "os": "linux", "architecture": binary.architecture.debian_name() });
         manifests.push(manifest);
     }
     let index = json!({ "schemaVersion": 2, "mediaType": INDEX_TYPE, "manifests": manifests, "annotations": labels });
@@ -138,17 +138,17 @@ fn labels(source: &Source) -> Result<Value> {
     }))
 }
 
-fn config(source: &Source, program: &Program, labels: &Value, layer_digest: &str) -> Result<Value> {
+fn config(source: &Source, binary: &Binary, labels: &Value, layer_digest: &str) -> Result<Value> {
     let nanos_per_second = 1_000_000_000_u64;
     Ok(json!({
         "created": source.rfc3339_timestamp()?,
         "os": "linux",
-        "architecture": program.architecture.debian_name(),
+        "architecture": binary.architecture.debian_name(),
         "config": {
             "User": format!("{USER_ID}:{USER_ID}"),
             // No AUTHMESH_ variables: they would override the configuration.
             "Env": ["PATH=/usr/local/bin", format!("SSL_CERT_FILE={CA_BUNDLE_PATH}")],
-            "Entrypoint": [PROGRAM_PATH],
+            "Entrypoint": [BINARY_PATH],
             "Cmd": ["serve", "--config", CONFIG_PATH],
             "WorkingDir": "/",
             "ExposedPorts": { "8400/tcp": {} },
@@ -156,7 +156,7 @@ fn config(source: &Source, program: &Program, labels: &Value, layer_digest: &str
             "Labels": labels,
             // Only Docker runs this check. Podman ignores it in OCI manifests, and Kubernetes uses probes.
             "Healthcheck": {
-                "Test": ["CMD", PROGRAM_PATH, "health", "--config", CONFIG_PATH],
+                "Test": ["CMD", BINARY_PATH, "health", "--config", CONFIG_PATH],
                 "Interval": 10 * nanos_per_second, "Timeout": 5 * nanos_per_second, "StartPeriod": 30 * nanos_per_second, "Retries": 3,
             },
         },
@@ -165,7 +165,7 @@ fn config(source: &Source, program: &Program, labels: &Value, layer_digest: &str
     }))
 }
 
-fn layer(program: &Program, documents: &Documents) -> Tree {
+fn layer(binary: &Binary, documents: &Documents) -> Tree {
     let mut files = Tree::default();
     let mut add_text = |path: &str, text: &str| files.add_file(path.trim_start_matches('/'), text.as_bytes());
     add_text(CONFIG_PATH, DEFAULT_CONFIG);
@@ -180,7 +180,7 @@ fn layer(program: &Program, documents: &Documents) -> Tree {
     // A static binary supports only these two ways to resolve a host.
     add_text("etc/nsswitch.conf", "hosts: files dns\n");
     add_text("usr/share/doc/authmesh/copyright", &documents.licenses);
-    files.add_executable(PROGRAM_PATH.trim_start_matches('/'), &program.bytes);
+    files.add_executable(BINARY_PATH.trim_start_matches('/'), &binary.bytes);
     files.add_folder("var/lib/authmesh", 0o700, USER_ID);
     files
 }

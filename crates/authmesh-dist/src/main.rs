@@ -2,7 +2,7 @@
 //!
 //! | module | what it makes |
 //! | --- | --- |
-//! | [`program`] | the static `authmesh` binary, unless a prebuilt one is given |
+//! | [`binary`] | the static `authmesh` binary, unless a prebuilt one is given |
 //! | [`documents`] | manual pages, shell completions and licence texts |
 //! | [`debian`] | the Debian package |
 //! | [`image`] | the container image |
@@ -15,12 +15,12 @@
 //! Builds are reproducible: timestamps come from the commit, and owners and order are fixed.
 #![forbid(unsafe_code)]
 
+mod binary;
 mod chart;
 mod clients;
 mod debian;
 mod documents;
 mod image;
-mod program;
 mod sbom;
 mod source;
 mod tree;
@@ -33,8 +33,8 @@ use std::process::{Command, ExitCode};
 use clap::Parser;
 use sha2::{Digest as _, Sha256};
 
+use crate::binary::Binary;
 use crate::documents::Documents;
-use crate::program::Program;
 use crate::source::Source;
 use crate::tree::Tree;
 
@@ -103,33 +103,33 @@ fn run(options: &Options) -> Result<()> {
         clients::add(&source, &mut artifacts)?;
         return artifacts.write_checksums();
     }
-    let programs = if options.program.is_empty() {
-        vec![program::build(&source)?]
+    let binaries = if options.program.is_empty() {
+        vec![binary::build(&source)?]
     } else {
-        program::read_all(&options.program)?
+        binary::read_all(&options.program)?
     };
-    let documents = Documents::generate(&source, &programs)?;
+    let documents = Documents::generate(&source, &binaries)?;
     let mut artifacts = Artifacts::new(&out)?;
     clients::add(&source, &mut artifacts)?;
     let version = &source.version;
-    for program in &programs {
-        let name = format!("authmesh-{version}-{}-linux", program.architecture.rust_name());
+    for binary in &binaries {
+        let name = format!("authmesh-{version}-{}-linux", binary.architecture.rust_name());
         artifacts.add(
             &format!("{name}.tar.gz"),
-            &archive(&name, program, &documents)?.tar_gz(source.timestamp)?,
+            &archive(&name, binary, &documents)?.tar_gz(source.timestamp)?,
         )?;
-        let package = debian::package(&source, program, &documents)?;
+        let package = debian::package(&source, binary, &documents)?;
         artifacts.add(
-            &format!("authmesh_{version}_{}.deb", program.architecture.debian_name()),
+            &format!("authmesh_{version}_{}.deb", binary.architecture.debian_name()),
             &package,
         )?;
-        let sbom = sbom::generate(&source, program.architecture)?;
+        let sbom = sbom::generate(&source, binary.architecture)?;
         artifacts.add(&format!("{name}.cdx.json"), sbom.as_bytes())?;
     }
     let image_name = options.image.as_deref();
     let image = image::build(
         &source,
-        &programs,
+        &binaries,
         &documents,
         image_name.unwrap_or(image::LOCAL_IMAGE_NAME),
     )?;
@@ -139,10 +139,10 @@ fn run(options: &Options) -> Result<()> {
     artifacts.write_checksums()
 }
 
-/// The content of the tarball: the program with its documents, for systems that cannot use the Debian package.
-fn archive(folder: &str, program: &Program, documents: &Documents) -> Result<Tree> {
+/// The content of the tarball: the binary with its documents, for systems that cannot use the Debian package.
+fn archive(folder: &str, binary: &Binary, documents: &Documents) -> Result<Tree> {
     let mut tree = Tree::default();
-    tree.add_executable(&format!("{folder}/authmesh"), &program.bytes);
+    tree.add_executable(&format!("{folder}/authmesh"), &binary.bytes);
     for (name, page) in &documents.man_pages {
         tree.add_file(&format!("{folder}/man/{name}"), page);
     }

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::program::Architecture;
+use crate::binary::Architecture;
 use crate::source::{Package, Source};
 use crate::{Error, Result, read_text, run_for_stdout};
 
@@ -14,12 +14,12 @@ pub(crate) fn generate(source: &Source, architecture: Architecture) -> Result<St
     let checksums = checksums(&read_text(&source.root.join("Cargo.lock"))?);
     let mut components = vec![standard_library(source)?, glibc()?];
     let mut dependencies = Vec::new();
-    let mut program = Value::Null;
+    let mut binary = Value::Null;
     for (package, dependency_ids) in graph.linked_packages()?.into_values() {
         let component = component(package, &checksums);
         dependencies.push(json!({ "ref": package.id, "dependsOn": dependency_ids }));
         if package.name == "authmesh-server" {
-            program = component;
+            binary = component;
         } else {
             components.push(component);
         }
@@ -28,7 +28,7 @@ pub(crate) fn generate(source: &Source, architecture: Architecture) -> Result<St
         "bomFormat": "CycloneDX",
         "specVersion": "1.5",
         "version": 1,
-        "metadata": { "timestamp": source.rfc3339_timestamp()?, "component": program },
+        "metadata": { "timestamp": source.rfc3339_timestamp()?, "component": binary },
         "components": components,
         "dependencies": dependencies,
     });

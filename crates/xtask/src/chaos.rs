@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::shell;
-use crate::tools::{Need, Tools};
+use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
 use crate::{Error, Exit, Result};
 
@@ -31,11 +31,11 @@ pub(crate) fn run(workspace: &Workspace, options: &ChaosOptions) -> Result<Exit>
         .any(|argument| NO_SCENARIO_FLAGS.contains(&argument.as_str()));
     // The suite needs the same external programs as `cargo xtask soak`.
     let tools = if runs_scenarios {
-        Tools::prepare(workspace, Need::Soak)?
+        Tools::prepare(workspace, Task::Soak)?
     } else {
         Tools::installed()?
     };
-    if runs_scenarios && tools.lacks(Need::Soak) {
+    if runs_scenarios && tools.lacks(Task::Soak) {
         return Ok(Exit::Unusable);
     }
     // The server is tested as it is shipped: in a release build. For the suite itself, a debug build is enough.

@@ -3,7 +3,7 @@
 
 use crate::artifacts::BuildArtifacts;
 use crate::suite::{self, RunOptions, TestSelection};
-use crate::tools::{Need, Tools};
+use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
 use crate::{Exit, Result, instructions};
 
@@ -25,13 +25,13 @@ pub(crate) const TARGETS: [&str; 11] = [
 ];
 
 pub(crate) fn run(workspace: &Workspace, selection: &TestSelection) -> Result<Exit> {
-    let tools = Tools::prepare(workspace, Need::Integration)?;
+    let tools = Tools::prepare(workspace, Task::Integration)?;
     let build = BuildArtifacts::build(workspace, &tools, &TARGETS, |_| {})?;
     let run_options = RunOptions {
         filter: selection.filter.as_deref(),
         parallel_programs: 1,
         // These tests mostly wait for other programs.
-        threads: 3 * suite::processors(),
+        threads: 3 * suite::cpu_count(),
         server: Some(build.program("authmesh")?),
         previous: None,
         hang_timeout: suite::HANG_TIMEOUT,

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use crate::tools::{Need, Tools};
+use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
 use crate::{Exit, Result, python};
 
@@ -16,8 +16,8 @@ pub(crate) struct KubernetesOptions {
 }
 
 pub(crate) fn run(workspace: &Workspace, options: &KubernetesOptions) -> Result<Exit> {
-    // `Need::Lint` provides Python and pip. The suite installs its other programs itself, or reports them as missing.
-    let tools = Tools::prepare(workspace, Need::Lint)?;
+    // `Task::Lint` provides Python and pip. The suite installs its other programs itself, or reports them as missing.
+    let tools = Tools::prepare(workspace, Task::Lint)?;
     let mut arguments = vec!["tests/kubernetes/run.py".to_owned()];
     arguments.extend_from_slice(&options.arguments);
     python::run_suite(workspace, &tools, &arguments)

@@ -3,13 +3,13 @@
 use crate::deny::Deny;
 use crate::shell::{self, capture};
 use crate::steps::{Outcome, Steps};
-use crate::tools::{Need, Tools, install_components};
+use crate::tools::{Task, Tools, install_components};
 use crate::workspace::Workspace;
 use crate::{Error, Exit, Result, addresses, features, layers, pages, probe, python, rules};
 
 /// Runs every check; a failed one does not stop the others.
 pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
-    let tools = Tools::prepare(workspace, Need::Lint)?;
+    let tools = Tools::prepare(workspace, Task::Lint)?;
     install_components(workspace, &tools)?;
     let mut steps = Steps::default();
     steps.run("format", "the code is formatted", || {

@@ -2,7 +2,7 @@
 
 use clap::{Args, ValueEnum};
 
-use crate::tools::{Need, Tools};
+use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
 use crate::{Exit, Result, integration, python, shell};
 
@@ -45,7 +45,7 @@ impl Provider {
 
 pub(crate) fn run(workspace: &Workspace, options: &ProvidersOptions) -> Result<Exit> {
     // A missing program is not an error here. The run fails later if a selected scenario needs that program.
-    let tools = Tools::prepare(workspace, Need::Providers)?;
+    let tools = Tools::prepare(workspace, Task::Providers)?;
     let runs_everything = options.provider.is_none() && options.filter.is_none() && !options.record;
     if runs_everything || options.provider == Some(Provider::Go) {
         test_go_middleware(workspace, &tools)?;

@@ -92,7 +92,7 @@ pub(crate) fn run_seeds(workspace: &Workspace, seeds: u64, scenario: Scenario) -
         seeds,
         from: 0,
         nodes: None,
-        threads: suite::processors() as u64,
+        threads: suite::cpu_count() as u64,
         keep_going: true,
         month: scenario == Scenario::Month,
         day: scenario == Scenario::Day,

@@ -5,7 +5,7 @@ use crate::shell::run as run_command;
 use crate::simulate::{self, Scenario};
 use crate::steps::{Outcome, Steps};
 use crate::suite::{self, RunOptions};
-use crate::tools::{Need, Tools};
+use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
 use crate::{Error, Exit, Result, api, bench, chaos, dist, kubernetes, previous, providers, test};
 
@@ -13,8 +13,8 @@ const ALL_TESTS: [&str; 2] = ["--", "--include-ignored"];
 
 /// Runs everything; a failed step does not stop the others.
 pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
-    let tools = Tools::prepare(workspace, Need::Soak)?;
-    if tools.lacks(Need::Soak) {
+    let tools = Tools::prepare(workspace, Task::Soak)?;
+    if tools.lacks(Task::Soak) {
         return Ok(Exit::Unusable);
     }
     let mut steps = Steps::default();
@@ -153,7 +153,7 @@ fn run_node_tests(workspace: &Workspace, tools: &Tools) -> Outcome {
         let run_options = RunOptions {
             filter: None,
             parallel_programs: 1,
-            threads: suite::processors(),
+            threads: suite::cpu_count(),
             server: Some(artifacts.program("authmesh")?),
             previous: Some(&last_release),
             hang_timeout: 12 * suite::HANG_TIMEOUT,

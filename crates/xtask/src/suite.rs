@@ -181,7 +181,7 @@ pub(crate) fn conclude(command: &str, counts: &Counts, may_skip: bool) -> Exit {
     }
 }
 
-pub(crate) fn processors() -> usize {
+pub(crate) fn cpu_count() -> usize {
     thread::available_parallelism().map_or(2, usize::from)
 }
 

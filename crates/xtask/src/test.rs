@@ -8,7 +8,7 @@ use clap::Args;
 
 use crate::artifacts::{BuildArtifacts, Program};
 use crate::suite::{self, RunOptions, TestSelection};
-use crate::tools::{Need, Tools};
+use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
 use crate::{Exit, Result};
 
@@ -57,12 +57,12 @@ const TARGETS: [&str; 7] = [
 ];
 
 pub(crate) fn run(workspace: &Workspace, options: &TestOptions) -> Result<Exit> {
-    let tools = Tools::prepare(workspace, Need::Test)?;
+    let tools = Tools::prepare(workspace, Task::Test)?;
     let run_options = RunOptions {
         filter: options.selection.filter.as_deref(),
-        parallel_programs: suite::processors() + 1,
+        parallel_programs: suite::cpu_count() + 1,
         // Most tests wait for servers and timers.
-        threads: 2 * suite::processors(),
+        threads: 2 * suite::cpu_count(),
         server: None,
         previous: None,
         hang_timeout: suite::HANG_TIMEOUT,

@@ -20,7 +20,7 @@ const FALLBACK_NODE_VERSION: &str = "22.23.3";
 /// An xtask command that needs external programs. `Integration` tests with real proxies and clients, `Providers` with
 /// real identity providers, and `Soak` runs the long tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Need {
+pub(crate) enum Task {
     Lint,
     Test,
     Integration,
@@ -32,20 +32,20 @@ pub(crate) enum Need {
 #[derive(Debug)]
 struct Tool {
     name: &'static str,
-    needed_by: &'static [Need],
+    needed_by: &'static [Task],
     purpose: &'static str,
     packages: &'static [&'static str],
 }
 
 // Values for `Tool::needed_by`, named after the smallest command that needs the tool. `integration` also needs the
 // tools of `test`, and `soak` those of all other test commands.
-const TEST: &[Need] = &[Need::Test, Need::Integration, Need::Soak];
-const INTEGRATION: &[Need] = &[Need::Integration, Need::Soak];
-const SOAK: &[Need] = &[Need::Soak];
-const PROVIDERS: &[Need] = &[Need::Providers, Need::Soak];
+const TEST: &[Task] = &[Task::Test, Task::Integration, Task::Soak];
+const INTEGRATION: &[Task] = &[Task::Integration, Task::Soak];
+const SOAK: &[Task] = &[Task::Soak];
+const PROVIDERS: &[Task] = &[Task::Providers, Task::Soak];
 
 const fn tool(
-    needed_by: &'static [Need],
+    needed_by: &'static [Task],
     name: &'static str,
     packages: &'static [&'static str],
     purpose: &'static str,
@@ -60,7 +60,7 @@ const fn tool(
 
 const TOOLS: &[Tool] = &[
     tool(
-        &[Need::Test, Need::Integration, Need::Providers, Need::Soak],
+        &[Task::Test, Task::Integration, Task::Providers, Task::Soak],
         "redis-server",
         &["redis-server"],
         "tests the Redis adapter",
@@ -68,7 +68,7 @@ const TOOLS: &[Tool] = &[
     tool(TEST, "redis-cli", &["redis-tools"], "controls the servers of tests"),
     tool(INTEGRATION, "curl", &["curl"], "runs the commands of the README"),
     tool(
-        &[Need::Integration, Need::Providers, Need::Soak],
+        &[Task::Integration, Task::Providers, Task::Soak],
         "nginx",
         &["nginx-light"],
         "tests forward auth",
@@ -100,7 +100,7 @@ const TOOLS: &[Tool] = &[
     tool(PROVIDERS, "java", &["default-jdk-headless"], "runs Keycloak and Spring"),
     tool(PROVIDERS, "mvn", &["maven"], "downloads Keycloak and Spring"),
     tool(PROVIDERS, "openssl", &["openssl"], "creates certificates for providers"),
-    tool(&[Need::Lint], "shellcheck", &["shellcheck"], "lints the shell scripts"),
+    tool(&[Task::Lint], "shellcheck", &["shellcheck"], "lints the shell scripts"),
     tool(INTEGRATION, "zsh", &["zsh"], "runs the commands of the manual"),
     tool(INTEGRATION, "promtool", &["prometheus"], "tests the chart's alerts"),
     tool(
@@ -111,7 +111,7 @@ const TOOLS: &[Tool] = &[
     ),
     // Lists `python3-venv` too: that package has no program to look for, and may be missing where `python3` exists.
     tool(
-        &[Need::Lint, Need::Integration, Need::Providers, Need::Soak],
+        &[Task::Lint, Task::Integration, Task::Providers, Task::Soak],
         "pip3",
         &["python3-pip", "python3-venv"],
         "installs those, and cargo-deny",
@@ -135,7 +135,7 @@ const LINUX_TOOLS: &[Tool] = &[
     tool(SOAK, "skopeo", &["skopeo"], "puts the image into a registry"),
     tool(SOAK, "docker-registry", &["docker-registry"], "is that registry"),
     tool(
-        &[Need::Lint, Need::Providers, Need::Soak],
+        &[Task::Lint, Task::Providers, Task::Soak],
         "go",
         &["golang-go"],
         "compiles the middleware of the manual",
@@ -183,15 +183,15 @@ impl Tools {
 
     /// Installs the missing programs that a command needs, where possible. Prints those that are still missing: tests
     /// that need them are skipped.
-    pub(crate) fn prepare(workspace: &Workspace, need: Need) -> Result<Self> {
+    pub(crate) fn prepare(workspace: &Workspace, task: Task) -> Result<Self> {
         let mut tools = Self::installed()?;
-        try_install(&tools.missing(need));
-        let still_missing = tools.missing(need);
+        try_install(&tools.missing(task));
+        let still_missing = tools.missing(task);
         if !still_missing.is_empty() {
             println!("{}    Tests that need one of them are skipped.", advice(&still_missing));
         }
         // `None` (no Node.js) also compares as less.
-        if matches!(need, Need::Integration | Need::Soak) && tools.node_version(workspace) < Some(MIN_NODE_VERSION) {
+        if matches!(task, Task::Integration | Task::Soak) && tools.node_version(workspace) < Some(MIN_NODE_VERSION) {
             match tools.install_node(workspace) {
                 Ok(bin) => tools.path = search_path(Some(&bin))?,
                 Err(error) => println!("    {error}"),
@@ -204,7 +204,7 @@ impl Tools {
     pub(crate) fn require(&self, names: &[&str]) -> Result<()> {
         let missing = || -> Vec<&Tool> {
             // Looks the names up among the tools of `soak`, which include those of all other test commands.
-            let named = required_tools(Need::Soak).filter(|tool| names.contains(&tool.name));
+            let named = required_tools(Task::Soak).filter(|tool| names.contains(&tool.name));
             named.filter(|tool| self.find(tool.name).is_none()).collect()
         };
         try_install(&missing());
@@ -237,12 +237,12 @@ impl Tools {
             .find(|path| is_program(path))
     }
 
-    pub(crate) fn lacks(&self, need: Need) -> bool {
-        !self.missing(need).is_empty()
+    pub(crate) fn lacks(&self, task: Task) -> bool {
+        !self.missing(task).is_empty()
     }
 
-    fn missing(&self, need: Need) -> Vec<&'static Tool> {
-        required_tools(need)
+    fn missing(&self, task: Task) -> Vec<&'static Tool> {
+        required_tools(task)
             .filter(|tool| self.find(tool.name).is_none())
             .collect()
     }
@@ -275,10 +275,10 @@ impl Tools {
     }
 }
 
-fn required_tools(need: Need) -> impl Iterator<Item = &'static Tool> {
+fn required_tools(task: Task) -> impl Iterator<Item = &'static Tool> {
     let linux_tools = if cfg!(target_os = "linux") { LINUX_TOOLS } else { &[] };
     let all = TOOLS.iter().chain(linux_tools);
-    all.filter(move |tool| tool.needed_by.contains(&need))
+    all.filter(move |tool| tool.needed_by.contains(&task))
 }
 
 /// `extra_dir`, then `PATH`, then the directories where Debian puts nginx and PostgreSQL.
@@ -434,7 +434,7 @@ mod tests {
 
     #[test]
     fn advice_names_missing_programs_and_their_packages() {
-        let missing: Vec<&Tool> = required_tools(Need::Soak).collect();
+        let missing: Vec<&Tool> = required_tools(Task::Soak).collect();
         let text = advice(&missing);
         for tool in missing {
             assert!(
@@ -460,7 +460,7 @@ mod tests {
 
     #[test]
     fn tests_need_no_program_except_databases_and_a_pooler() {
-        let names: Vec<&str> = required_tools(Need::Test).map(|tool| tool.name).collect();
+        let names: Vec<&str> = required_tools(Task::Test).map(|tool| tool.name).collect();
         assert_eq!(names, ["redis-server", "redis-cli", "postgres", "pgbouncer"]);
     }
 

@@ -9,7 +9,7 @@ use crate::source::{Source, cargo};
 use crate::{Error, Result, read, run_for_stdout};
 
 #[derive(Debug)]
-pub(crate) struct Program {
+pub(crate) struct Binary {
     pub(crate) architecture: Architecture,
     pub(crate) path: PathBuf,
     pub(crate) bytes: Vec<u8>,
@@ -42,7 +42,7 @@ impl Architecture {
 }
 
 /// Builds the binary for this machine from a checkout, linked statically to glibc (docs/design/decisions/0021).
-pub(crate) fn build(source: &Source) -> Result<Program> {
+pub(crate) fn build(source: &Source) -> Result<Binary> {
     let host = match (env::consts::OS, env::consts::ARCH) {
         ("linux", "x86_64") => Architecture::X86_64,
         ("linux", "aarch64") => Architecture::Aarch64,
@@ -101,7 +101,7 @@ pub(crate) fn build(source: &Source) -> Result<Program> {
 }
 
 /// Reads prebuilt binaries, at most one for each architecture.
-pub(crate) fn read_all(paths: &[PathBuf]) -> Result<Vec<Program>> {
+pub(crate) fn read_all(paths: &[PathBuf]) -> Result<Vec<Binary>> {
     let mut files = Vec::new();
     for path in paths {
         if !path.is_dir() {
@@ -109,35 +109,35 @@ pub(crate) fn read_all(paths: &[PathBuf]) -> Result<Vec<Program>> {
             continue;
         }
         let found =
-            find_programs(path).map_err(|error| Error(format!("could not search {}: {error}", path.display())))?;
+            find_binaries(path).map_err(|error| Error(format!("could not search {}: {error}", path.display())))?;
         if found.is_empty() {
             return Err(Error(format!("{} contains no file named authmesh", path.display())));
         }
         files.extend(found);
     }
-    let mut programs: Vec<Program> = Vec::new();
+    let mut binaries: Vec<Binary> = Vec::new();
     for path in &files {
-        let program = open(path)?;
-        if let Some(duplicate) = programs.iter().find(|p| p.architecture == program.architecture) {
+        let binary = open(path)?;
+        if let Some(duplicate) = binaries.iter().find(|p| p.architecture == binary.architecture) {
             return Err(Error(format!(
                 "{} and {} are for the same architecture",
                 duplicate.path.display(),
                 path.display()
             )));
         }
-        programs.push(program);
+        binaries.push(binary);
     }
-    programs.sort_by_key(|program| program.architecture.debian_name());
-    Ok(programs)
+    binaries.sort_by_key(|binary| binary.architecture.debian_name());
+    Ok(binaries)
 }
 
 /// Finds the binaries at any depth of a folder. Makes them executable, because a downloaded file loses that permission.
-fn find_programs(folder: &Path) -> io::Result<Vec<PathBuf>> {
+fn find_binaries(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
-            found.extend(find_programs(&entry.path())?);
+            found.extend(find_binaries(&entry.path())?);
         } else if entry.file_name() == "authmesh" {
             fs::set_permissions(entry.path(), fs::Permissions::from_mode(0o755))?;
             found.push(entry.path());
@@ -146,10 +146,10 @@ fn find_programs(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-fn open(path: &Path) -> Result<Program> {
+fn open(path: &Path) -> Result<Binary> {
     let bytes = read(path)?;
     let architecture = elf_architecture(&bytes).map_err(|reason| Error(format!("{} {reason}", path.display())))?;
-    Ok(Program {
+    Ok(Binary {
         architecture,
         path: path.to_owned(),
         bytes,
@@ -157,12 +157,12 @@ fn open(path: &Path) -> Result<Program> {
 }
 
 /// Runs whichever of the binaries is for this machine.
-pub(crate) fn run(programs: &[Program], arguments: &[&str]) -> Result<String> {
-    let native_program = programs
+pub(crate) fn run(binaries: &[Binary], arguments: &[&str]) -> Result<String> {
+    let native_binary = binaries
         .iter()
-        .find(|program| program.architecture.rust_name() == env::consts::ARCH)
+        .find(|binary| binary.architecture.rust_name() == env::consts::ARCH)
         .ok_or_else(|| Error("one of the programs must run on this machine, to make the manual pages".into()))?;
-    run_for_stdout(Command::new(&native_program.path).args(arguments).env_clear())
+    run_for_stdout(Command::new(&native_binary.path).args(arguments).env_clear())
 }
 
 /// Reads the architecture of an ELF file, and checks that it is linked statically. The error is a phrase such as
@@ -228,11 +228,11 @@ mod tests {
     #[test]
     fn the_release_workflow_finds_its_programs() {
         let downloads = download_as_in_the_workflow();
-        let programs = read_all(&[downloads.path().to_owned()]).unwrap();
-        let architectures: Vec<_> = programs.iter().map(|program| program.architecture).collect();
+        let binaries = read_all(&[downloads.path().to_owned()]).unwrap();
+        let architectures: Vec<_> = binaries.iter().map(|binary| binary.architecture).collect();
         assert_eq!(architectures, [Architecture::X86_64, Architecture::Aarch64]);
-        for program in programs {
-            assert_ne!(fs::metadata(program.path).unwrap().permissions().mode() & 0o100, 0);
+        for binary in binaries {
+            assert_ne!(fs::metadata(binary.path).unwrap().permissions().mode() & 0o100, 0);
         }
     }
 
