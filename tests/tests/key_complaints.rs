@@ -13,7 +13,7 @@ use authmesh_tests::idp_double::{AUDIENCE, Edge, Endpoint, IdpDouble, MockBehavi
 use serde_json::json;
 
 /// Timeout, long enough for busy machines.
-const DEADLINE: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Starts a node with these issuers, each with separate connections.
@@ -52,7 +52,7 @@ async fn accepted(mesh: &AuthMesh, token: &str, is_expected: impl Fn(&VerifyErro
     let begin = Instant::now();
     while let Err(error) = verify(mesh, token).await {
         assert!(is_expected(&error), "{error:?}");
-        assert!(begin.elapsed() < DEADLINE, "not within {DEADLINE:?}: {error:?}");
+        assert!(begin.elapsed() < TIMEOUT, "not within {TIMEOUT:?}: {error:?}");
         tokio::time::sleep(PAUSE).await;
     }
 }
@@ -71,7 +71,7 @@ async fn slow_refreshes_do_not_delay_requests() {
             let (mesh, issuer) = (Arc::clone(&mesh), idp.issuer());
             async move { mesh.refresh_keys(&issuer).await.unwrap() }
         });
-        idp.wait_for_jwks_requests(before + 1, DEADLINE).await;
+        idp.wait_for_jwks_requests(before + 1, TIMEOUT).await;
         for n in 0..200 {
             // Use new tokens, which are not in the cache.
             let token = idp.token_of_kid(&format!("user-{n}"), "key-1");
@@ -188,7 +188,7 @@ async fn stale_edges_do_not_remove_keys() {
     let before = refreshed();
     let mut checks = 0;
     while refreshed() < before + 4 {
-        assert!(begin.elapsed() < DEADLINE, "the keys must be refreshed every second");
+        assert!(begin.elapsed() < TIMEOUT, "the keys must be refreshed every second");
         checks += 1;
         let answer = verify(&mesh, &idp.token(&format!("user-{checks}"))).await;
         assert_eq!(answer, Ok(()), "after {:?}", begin.elapsed());

@@ -136,7 +136,7 @@ fn services_with_other_libraries_work() {
 }
 
 /// What the compiler says about a program that must not compile.
-fn complaints(program: &str) -> String {
+fn compile_errors(program: &str) -> String {
     let mut build = cargo(&PROJECT);
     build.args(["build", "--quiet", "--features=mistakes", "--bin", program]);
     let output = build.output().unwrap();
@@ -146,8 +146,8 @@ fn complaints(program: &str) -> String {
 
 #[test]
 fn the_compiler_proposes_imports_that_exist() {
-    let complaints = complaints("no-prelude");
-    let proposed = complaints
+    let compile_errors = compile_errors("no-prelude");
+    let proposed = compile_errors
         .lines()
         .filter_map(|line| line.split_once("+ use authmesh::"));
     let proposed: BTreeSet<&str> = proposed.map(|(_, path)| path.trim_end()).collect();
@@ -159,17 +159,17 @@ fn the_compiler_proposes_imports_that_exist() {
         "tower::AuthExt;",
         "tower::Protect;",
     ];
-    assert_eq!(proposed, BTreeSet::from(exist), "{complaints}");
+    assert_eq!(proposed, BTreeSet::from(exist), "{compile_errors}");
 }
 
 #[test]
 fn the_compiler_names_the_feature_that_is_off() {
-    let complaints = complaints("feature-off");
+    let compile_errors = compile_errors("feature-off");
     assert!(
-        complaints.contains("error[E0277]: the feature `gossip` of authmesh is off"),
-        "{complaints}"
+        compile_errors.contains("error[E0277]: the feature `gossip` of authmesh is off"),
+        "{compile_errors}"
     );
-    assert_eq!(complaints.matches("error[").count(), 1, "{complaints}");
+    assert_eq!(compile_errors.matches("error[").count(), 1, "{compile_errors}");
 }
 
 #[tokio::test]

@@ -16,8 +16,7 @@ use authmesh_testkit::TestIssuer;
 static ALLOCATOR: dhat::Alloc = dhat::Alloc;
 
 const TOKENS: usize = 200;
-/// Hits per token.
-const TIMES: usize = 50;
+const HITS_PER_TOKEN: usize = 50;
 
 fn tokens(issuer: &TestIssuer) -> Vec<String> {
     let token = |n: usize| {
@@ -85,9 +84,9 @@ async fn cache_hits_do_not_allocate() {
         cache.get_or_load(key, || async { Ok::<_, ()>(value) }).await.unwrap();
     }
 
-    let of_tokens = || tokens.iter().cycle().take(TOKENS * TIMES);
-    let of_cached = || cached_tokens.iter().cycle().take(TOKENS * TIMES);
-    let of_keys = || keys.iter().cycle().take(TOKENS * TIMES);
+    let of_tokens = || tokens.iter().cycle().take(TOKENS * HITS_PER_TOKEN);
+    let of_cached = || cached_tokens.iter().cycle().take(TOKENS * HITS_PER_TOKEN);
+    let of_keys = || keys.iter().cycle().take(TOKENS * HITS_PER_TOKEN);
     let load = || async { Err::<String, ()>(()) };
     let rounds = || {
         [

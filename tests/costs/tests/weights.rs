@@ -13,14 +13,13 @@ static ALLOCATOR: dhat::Alloc = dhat::Alloc;
 
 const ISSUER: &str = "https://login.example.com/realms/main";
 const TOKENS: usize = 900;
-/// How much less than the allocated bytes may be counted, and how much more, in percent.
-const LESS: u64 = 2;
-const MORE: u64 = 25;
+const MAX_UNDERCOUNT_PERCENT: u64 = 2;
+const MAX_OVERCOUNT_PERCENT: u64 = 25;
 /// Maximum overhead per verdict of a common token beyond its claims, in bytes.
 const MAX_OVERHEAD: u64 = 720;
 
 /// Creates the claims of the n-th token at a given time.
-type Shape = fn(usize, u64) -> Value;
+type ClaimsFactory = fn(usize, u64) -> Value;
 
 fn small(n: usize, now: u64) -> Value {
     json!({"iss": ISSUER, "aud": "orders-api", "sub": format!("{n}"), "iat": now - 10, "exp": now + 7_200})
@@ -46,7 +45,7 @@ fn rich(n: usize, now: u64) -> Value {
     })
 }
 
-fn tokens(issuer: &TestIssuer, shape: Shape) -> (Vec<String>, u64) {
+fn tokens(issuer: &TestIssuer, shape: ClaimsFactory) -> (Vec<String>, u64) {
     let claims: Vec<Value> = (0..TOKENS).map(|n| shape(n, issuer.now())).collect();
     let bytes = claims.iter().map(|claims| claims.to_string().len() as u64).sum();
     let tokens = claims.iter().map(|claims| issuer.sign(json!({}), claims));
@@ -59,7 +58,7 @@ fn tokens(issuer: &TestIssuer, shape: Shape) -> (Vec<String>, u64) {
 async fn sizes_of_verdicts_match_the_allocated_bytes() {
     let _profiler = dhat::Profiler::builder().testing().trim_backtraces(Some(1)).build();
     let issuer = TestIssuer::builder().url(ISSUER).audience("orders-api").build();
-    let shapes: [(&str, Shape); 3] = [("small", small), ("common", common), ("rich", rich)];
+    let shapes: [(&str, ClaimsFactory); 3] = [("small", small), ("common", common), ("rich", rich)];
     let mut wrong = Vec::new();
     for (name, shape) in shapes {
         let (tokens, claims) = tokens(&issuer, shape);
@@ -89,7 +88,7 @@ async fn sizes_of_verdicts_match_the_allocated_bytes() {
             (after.curr_blocks - before.curr_blocks) as f64 / (TOKENS - 1) as f64,
             each(weight),
         );
-        if !(live * (100 - LESS)..=live * (100 + MORE)).contains(&(weight * 100)) {
+        if !(live * (100 - MAX_UNDERCOUNT_PERCENT)..=live * (100 + MAX_OVERCOUNT_PERCENT)).contains(&(weight * 100)) {
             wrong.push(format!("{name}: {} bytes are counted as {}", each(live), each(weight)));
         }
         if name == "common" && overhead > MAX_OVERHEAD {

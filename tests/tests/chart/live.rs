@@ -19,9 +19,9 @@ use tempfile::TempDir;
 use super::cases::{NAME, rendered};
 use super::config::Root;
 
-const READY_WITHIN: Duration = Duration::from_secs(30);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const SERVERS: usize = 6;
-const JOINS_WITHIN: Duration = Duration::from_secs(180);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(180);
 
 fn data(shape: &Shape, map: &str, key: &str) -> String {
     shape.one("ConfigMap", map)["data"][key]
@@ -103,7 +103,7 @@ async fn server(shape: &Shape, files: &Files, index: usize, port: &Port, peers: 
         .env("ANNOUNCE", "localhost");
     files.set_variables(&mut run, peers);
     let mut process = Process::spawn(&format!("server {index}"), run);
-    process.accepting(port.address(), READY_WITHIN).await?;
+    process.accepting(port.address(), READY_TIMEOUT).await?;
     Ok(process)
 }
 
@@ -134,7 +134,7 @@ fn ready(files: &Files, port: &Port, peers: &str) -> bool {
 
 /// Waits until the readiness probes of all servers succeed. Restarts a server that ends, like the kubelet.
 async fn wait_until_ready(shape: &Shape, files: &Files, servers: &mut [Process], ports: &[Port], manager: &Process) {
-    let (peers, deadline) = (peers(ports), Instant::now() + JOINS_WITHIN);
+    let (peers, deadline) = (peers(ports), Instant::now() + JOIN_TIMEOUT);
     while !ports.iter().all(|port| ready(files, port, &peers)) {
         for (index, process) in servers.iter_mut().enumerate() {
             if !process.is_alive() {
@@ -251,7 +251,7 @@ async fn releases_with_valkey_verify_tokens() {
         }
         let mut process = Process::spawn("authmesh", run);
         let url = format!("http://{}", listen.address());
-        process.answering(&format!("{url}/readyz"), READY_WITHIN).await?;
+        process.answering(&format!("{url}/readyz"), READY_TIMEOUT).await?;
         Ok((process, (url, [listen, admin, gossip])))
     })
     .await;

@@ -13,9 +13,9 @@ use tokio::task::JoinSet;
 const TIMEOUT: Duration = Duration::from_secs(20);
 const MIB: usize = 1024 * 1024;
 /// Maximum growth of the process. Storing one megabyte per connection would need 64 MiB.
-const GROWTH_KIB: u64 = 48 * 1024;
+const MAX_GROWTH_KIB: u64 = 48 * 1024;
 /// Number of connections with incomplete requests.
-const HALF_OPEN: usize = 200;
+const HALF_OPEN_CONNECTIONS: usize = 200;
 
 fn bearer(token: &[u8]) -> Vec<u8> {
     [b"Authorization: Bearer ".as_slice(), token].concat()
@@ -109,7 +109,7 @@ async fn invalid_tokens_get_the_right_status() {
     assert!(cluster.process().is_alive(), "the process has ended");
     cluster.verify(0, &good).await.expect(200, "a valid token afterwards");
     let grown = cluster.process().resident_kib().saturating_sub(before);
-    assert!(grown < GROWTH_KIB, "the process grew by {grown} KiB");
+    assert!(grown < MAX_GROWTH_KIB, "the process grew by {grown} KiB");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -121,7 +121,7 @@ async fn incomplete_requests_do_not_block_others() {
     let before = cluster.process().resident_kib();
 
     let mut half_open = Vec::new();
-    for number in 0..HALF_OPEN {
+    for number in 0..HALF_OPEN_CONNECTIONS {
         let mut connection = TcpStream::connect(address).await.unwrap();
         // Send nothing, a part of the first line, or a part of the head.
         let beginning: &[u8] = match number % 3 {
@@ -141,6 +141,6 @@ async fn incomplete_requests_do_not_block_others() {
     }
     assert!(cluster.process().is_alive(), "the process has ended");
     let grown = cluster.process().resident_kib().saturating_sub(before);
-    assert!(grown < GROWTH_KIB, "the process grew by {grown} KiB");
+    assert!(grown < MAX_GROWTH_KIB, "the process grew by {grown} KiB");
     drop(half_open);
 }

@@ -144,7 +144,7 @@ async fn nginx_keeps_connections_and_passes_only_websockets() {
         assert!(head.starts_with("HTTP/1.1 101 "), "{head}");
         is_echoed(&mut socket).await;
     }
-    // Requests inside of HTTP/2 would reach the service without a question to authmesh.
+    // Requests inside of HTTP/2 would reach the service without a check by authmesh.
     for protocol in ["h2c", "websocket, h2c", "TLS/1.2"] {
         let (_, head) = pair.upgraded(protocol).await;
         assert!(head.starts_with("HTTP/1.1 200 "), "{protocol}: {head}");

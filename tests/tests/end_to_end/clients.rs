@@ -53,7 +53,7 @@ impl World {
         }
     }
 
-    async fn ask(&self, path: &str, token: &str) -> Answer {
+    async fn post_form(&self, path: &str, token: &str) -> Answer {
         self.node
             .post_form(path, (CLIENT, &self.secret), &[("token", token)])
             .await
@@ -66,12 +66,12 @@ impl World {
     }
 
     /// What the endpoints say about a token: on an ordinary and on a sensitive route, and at /introspect.
-    async fn answers(&self, envoy: &Gateway, token: &str) -> [String; 3] {
+    async fn responses(&self, envoy: &Gateway, token: &str) -> [String; 3] {
         let [ordinary, sensitive] = [
             self.verify(envoy, "/", token).await,
             self.verify(envoy, "/refund", token).await,
         ];
-        let introspect = self.ask("/introspect", token).await;
+        let introspect = self.post_form("/introspect", token).await;
         assert_eq!(
             introspect.status == 503,
             introspect.has("retry-after"),
@@ -87,21 +87,21 @@ impl World {
     /// The status that proxies get at /verify, at /verify/PATH and over gRPC.
     async fn verify(&self, envoy: &Gateway, path: &str, token: &str) -> u16 {
         let appended = format!("http://{}/verify{path}", self.node.address());
-        let answers = [
+        let responses = [
             self.node.verify_path(path, token).await,
             send(http().get(appended).bearer_auth(token)).await,
             send(http().get(envoy.url(path)).bearer_auth(token)).await,
         ];
-        for answer in &answers {
-            assert_eq!(answer.status, answers[0].status, "{path}: {answers:?}");
+        for answer in &responses {
+            assert_eq!(answer.status, responses[0].status, "{path}: {responses:?}");
             assert_eq!(answer.status == 503, answer.has("retry-after"), "{path}: {answer:?}");
         }
-        answers[0].status
+        responses[0].status
     }
 
     /// Revokes a token at /revoke, and returns the status.
     async fn revoke(&self, token: &str) -> u16 {
-        let answer = self.ask("/revoke", token).await;
+        let answer = self.post_form("/revoke", token).await;
         assert_eq!(answer.status == 503, answer.has("retry-after"), "{answer:?}");
         answer.status
     }
@@ -122,11 +122,11 @@ async fn no_endpoint_accepts_a_revoked_token_in_any_state() {
     let (valid, revoked, later, expired) = (token().await, token().await, token().await, idp.token(short).await);
     super::redis::coherent(&[&world.node], &valid).await;
 
-    assert_eq!(world.answers(&envoy, &valid).await, ["200", "200", "true"]);
+    assert_eq!(world.responses(&envoy, &valid).await, ["200", "200", "true"]);
     assert_eq!(world.revoke(&revoked).await, 200);
-    assert_eq!(world.answers(&envoy, &revoked).await, ["401", "401", "false"]);
+    assert_eq!(world.responses(&envoy, &revoked).await, ["401", "401", "false"]);
     wait_for_status(&world.node, &expired, 401, "the token expires").await;
-    assert_eq!(world.answers(&envoy, &expired).await, ["401", "401", "false"]);
+    assert_eq!(world.responses(&envoy, &expired).await, ["401", "401", "false"]);
     for ended in [&revoked, &expired] {
         assert_eq!(world.revoke(ended).await, 200, "there is nothing left to revoke");
     }
@@ -136,12 +136,12 @@ async fn no_endpoint_accepts_a_revoked_token_in_any_state() {
         world.node.verify_path("/refund", &valid).await.status == 503
     })
     .await;
-    assert_eq!(world.answers(&envoy, &valid).await, ["200", "503", "true"]);
-    assert_eq!(world.answers(&envoy, &revoked).await, ["401", "401", "false"]);
-    assert_eq!(world.answers(&envoy, &expired).await, ["401", "401", "false"]);
+    assert_eq!(world.responses(&envoy, &valid).await, ["200", "503", "true"]);
+    assert_eq!(world.responses(&envoy, &revoked).await, ["401", "401", "false"]);
+    assert_eq!(world.responses(&envoy, &expired).await, ["401", "401", "false"]);
     for _ in 0..2 {
         assert_eq!(world.revoke(&later).await, 503, "in force here, and not committed");
-        assert_eq!(world.answers(&envoy, &later).await, ["401", "401", "false"]);
+        assert_eq!(world.responses(&envoy, &later).await, ["401", "401", "false"]);
     }
     redis.restart().await;
     eventually("the revocation is committed", async || {
@@ -156,7 +156,7 @@ async fn no_endpoint_accepts_a_revoked_token_in_any_state() {
     idp.stop();
     let alone = World::start(&issuer, &[]).await;
     let envoy = alone.envoy(&upstream).await;
-    assert_eq!(alone.answers(&envoy, &unseen).await, ["503", "503", "503"]);
+    assert_eq!(alone.responses(&envoy, &unseen).await, ["503", "503", "503"]);
     assert_eq!(alone.revoke(&unseen).await, 503);
 }
 

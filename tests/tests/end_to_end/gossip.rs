@@ -15,10 +15,9 @@ use tempfile::TempDir;
 use super::redis::{REFUND, coherent, is_blind, is_not_ready, recovered, token, tokens};
 use super::steps::{assert_has, expect_exit};
 
-/// Time for a node to end by itself.
-const ENDS_WITHIN: Duration = Duration::from_secs(20);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Exit code of a node that the others have forgotten.
-const FORGOTTEN: i32 = 3;
+const EXIT_FORGOTTEN: i32 = 3;
 
 /// Three nodes with reserved ports for gossip.
 pub(super) struct World {
@@ -199,8 +198,8 @@ async fn forgotten_processes_stop_with_an_explanation() {
     recovered(&[&a, &b], &carol, &[]).await;
 
     c.process().signal("CONT");
-    let ended = c.process().ended(ENDS_WITHIN).await;
-    assert_eq!(ended.code(), Some(FORGOTTEN), "{}", c.process().log());
+    let ended = c.process().ended(EXIT_TIMEOUT).await;
+    assert_eq!(ended.code(), Some(EXIT_FORGOTTEN), "{}", c.process().log());
     assert!(c.process().log().contains("the other nodes have forgotten this node"));
 
     // The supervisor restarts it.

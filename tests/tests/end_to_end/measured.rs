@@ -6,7 +6,7 @@ use authmesh_tests::upstream::Upstream;
 use super::redis::{World, coherent};
 
 /// What must be enough for a node that has not lost its connection to Redis, also on a busy machine.
-const LIMIT: u64 = 3_000;
+const MAX_REVOCATION_DELAY: u64 = 3_000;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_token_ends_behind_nginx() {
@@ -32,5 +32,8 @@ async fn a_revoked_token_ends_behind_nginx() {
     let result = output.lines().last().unwrap();
     let rest = result.strip_prefix("Revoked tokens worked for at most ").unwrap();
     let longest: u64 = rest.split(' ').next().unwrap().parse().unwrap();
-    assert!(longest < LIMIT && result.contains("in 2 runs"), "{output}");
+    assert!(
+        longest < MAX_REVOCATION_DELAY && result.contains("in 2 runs"),
+        "{output}"
+    );
 }

@@ -12,11 +12,11 @@ use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
-const ENDS_WITHIN: Duration = Duration::from_secs(15);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(15);
 
-const VALID: i32 = 0;
-const REFUSED: i32 = 1;
-const USAGE: i32 = 2;
+const EXIT_VALID: i32 = 0;
+const EXIT_REJECTED: i32 = 1;
+const EXIT_USAGE: i32 = 2;
 
 #[derive(Debug)]
 struct Run {
@@ -40,7 +40,7 @@ async fn verify(arguments: &[&str], token: &str) -> Run {
     // Ignore errors, because a command with invalid arguments ends without reading.
     let _ = stdin.write_all(token.as_bytes()).await;
     drop(stdin);
-    let output = tokio::time::timeout(ENDS_WITHIN, child.wait_with_output())
+    let output = tokio::time::timeout(EXIT_TIMEOUT, child.wait_with_output())
         .await
         .unwrap_or_else(|_| panic!("`token verify {arguments:?}` did not finish in time"))
         .unwrap();
@@ -108,12 +108,12 @@ async fn exit_codes_distinguish_refusals_and_usage_errors() {
             alg,
             ..Order::default()
         };
-        expect(VALID, &strict, &idp.token(order).await, alg).await;
+        expect(EXIT_VALID, &strict, &idp.token(order).await, alg).await;
     }
-    expect(VALID, &strict, &format!("{good}\n"), "a line break at the end").await;
+    expect(EXIT_VALID, &strict, &format!("{good}\n"), "a line break at the end").await;
     let signature = ["--jwks", jwks, "--jws-only", "-"];
-    expect(VALID, &signature, good, "only the signature").await;
-    expect(VALID, &allows("RS256"), good, "RS256 allowed").await;
+    expect(EXIT_VALID, &signature, good, "only the signature").await;
+    expect(EXIT_VALID, &allows("RS256"), good, "RS256 allowed").await;
 
     for (token, why) in [
         (idp.token(Order::audience("billing-api")).await, "another audience"),
@@ -127,22 +127,22 @@ async fn exit_codes_distinguish_refusals_and_usage_errors() {
         (forge::with_kid(good, "unknown"), "an unknown key"),
         ("not a token".to_owned(), "garbage"),
     ] {
-        expect(REFUSED, &strict, &token, why).await;
+        expect(EXIT_REJECTED, &strict, &token, why).await;
     }
     let another = world.strict("https://elsewhere.example", &[]);
-    expect(REFUSED, &another, good, "another issuer").await;
-    expect(REFUSED, &allows("ES256"), good, "RS256 not allowed").await;
+    expect(EXIT_REJECTED, &another, good, "another issuer").await;
+    expect(EXIT_REJECTED, &allows("ES256"), good, "RS256 not allowed").await;
 
     let missing = world.folder.path().join("missing.json");
     let broken = save(world.folder.path(), "broken.json", "{\"keys\":");
     for (file, name) in [(missing.to_str().unwrap(), "missing.json"), (&broken, "broken.json")] {
-        let run = expect(USAGE, &["--jwks", file, "-"], good, name).await;
+        let run = expect(EXIT_USAGE, &["--jwks", file, "-"], good, name).await;
         assert!(
             run.stderr.contains(name),
             "the error does not contain the file: {run:?}"
         );
     }
-    expect(USAGE, &["--no-such-option", "-"], good, "an unknown option").await;
+    expect(EXIT_USAGE, &["--no-such-option", "-"], good, "an unknown option").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -151,7 +151,7 @@ async fn json_output_is_one_object() {
     let issuer = world.idp.issuer();
     let arguments = world.strict(&issuer, &["--json"]);
     let broken = forge::with_broken_signature(&world.good);
-    for (token, code) in [(&world.good, VALID), (&broken, REFUSED)] {
+    for (token, code) in [(&world.good, EXIT_VALID), (&broken, EXIT_REJECTED)] {
         let run = verify(&arguments, token).await;
         assert_eq!(run.code, Some(code), "{run:?}");
         let verdict: serde_json::Value = serde_json::from_str(&run.stdout)

@@ -22,7 +22,7 @@ async fn node(idp: &IdpDouble, shell: &str, server: &str) -> Authmesh {
 }
 
 /// Sends a request, and returns the status and the connection, which stays open if the node allows it.
-async fn ask(address: SocketAddr, token: &str) -> (u16, TcpStream) {
+async fn send_request(address: SocketAddr, token: &str) -> (u16, TcpStream) {
     let request =
         format!("GET /verify HTTP/1.1\r\nHost: x\r\nX-Forwarded-Uri: /\r\nAuthorization: Bearer {token}\r\n\r\n");
     let exchange = async {
@@ -46,7 +46,7 @@ async fn nodes_take_all_open_files_that_they_may_have() {
     let token = idp.token("alice");
     let mut kept = Vec::new();
     for number in 0..300 {
-        let (status, connection) = ask(node.address(), &token).await;
+        let (status, connection) = send_request(node.address(), &token).await;
         assert_eq!(status, 200, "connection {number}");
         kept.push(connection);
     }
@@ -64,7 +64,7 @@ async fn full_nodes_answer_health_checks_and_operators() {
         let token = idp.token("alice");
         let (mut kept, mut refused) = (Vec::new(), 0);
         while refused < 5 {
-            let (status, connection) = ask(node.address(), &token).await;
+            let (status, connection) = send_request(node.address(), &token).await;
             match status {
                 200 => kept.push(connection),
                 503 => refused += 1,
@@ -88,7 +88,7 @@ async fn full_nodes_answer_health_checks_and_operators() {
         assert_eq!(refreshed["issuers"][0]["refreshed"], true, "{refreshed}");
         drop(kept);
         authmesh_tests::eventually("there is room again", async || {
-            ask(node.address(), &token).await.0 == 200
+            send_request(node.address(), &token).await.0 == 200
         })
         .await;
     }

@@ -8,7 +8,7 @@ use authmesh_tests::idp::{Failure, Order};
 use authmesh_tests::stack::Stack;
 
 /// Time for authmesh to notice the recovery of the identity provider.
-const RECOVERY_WITHIN: Duration = Duration::from_secs(30);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[track_caller]
 fn expect_unavailable(answer: &Answer, why: &str) {
@@ -30,9 +30,9 @@ async fn expect_recovery(stack: &Stack, token: &str) {
         }
         expect_unavailable(&answer, "until authmesh notices the recovery");
         assert!(
-            started.elapsed() < RECOVERY_WITHIN,
+            started.elapsed() < RECOVERY_TIMEOUT,
             "no recovery within {} s",
-            RECOVERY_WITHIN.as_secs()
+            RECOVERY_TIMEOUT.as_secs()
         );
         tokio::time::sleep(Duration::from_millis(100)).await;
     }

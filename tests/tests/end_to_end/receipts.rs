@@ -117,7 +117,7 @@ async fn a_promised_revocation_is_made_after_its_node_was_killed() {
     second.verify(&signed_in_again).await.expect(200, "a later token");
 }
 
-/// The provider refuses every question, which is worse than a limit.
+/// The provider rejects every request, which is worse than a limit.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_emptied_redis_sends_no_user_to_the_provider() {
     let (world, idp) = (World::start().await, Idp::start().await);

@@ -57,12 +57,12 @@ async fn nodes_survive_the_failure_of_a_primary() {
 }
 
 /// nginx with a node and a service.
-struct Gate {
+struct NginxStack {
     nginx: Gateway,
     _service: Upstream,
 }
 
-impl Gate {
+impl NginxStack {
     async fn before(node: &Authmesh) -> Self {
         let service = Upstream::start().await;
         Self {
@@ -95,7 +95,7 @@ async fn clients_of_nginx_during_an_outage_of_redis() {
     let urls = cluster.urls();
     let a = node(&idp, &urls, &ring, "a", false).await;
     let b = node(&idp, &urls, &ring, "b", false).await;
-    let [at_a, at_b] = [Gate::before(&a).await, Gate::before(&b).await];
+    let [at_a, at_b] = [NginxStack::before(&a).await, NginxStack::before(&b).await];
     let [alice, carol] = [token(&idp, "alice").await, token(&idp, "carol").await];
     for gate in [&at_a, &at_b] {
         for token in [&alice, &carol] {
@@ -119,7 +119,7 @@ async fn clients_of_nginx_during_an_outage_of_redis() {
         gate.get("/refund", &alice).await.expect(401, "revoked");
     }
     let late = node(&idp, &urls, &ring, "late", true).await;
-    let at_late = Gate::before(&late).await;
+    let at_late = NginxStack::before(&late).await;
     is_not_ready(&late, &carol, &alice).await;
     at_late
         .get("/", &carol)

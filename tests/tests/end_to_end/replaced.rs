@@ -11,7 +11,7 @@ use super::gossip::World;
 use super::redis::coherent;
 
 /// Time for the nodes to replace the former process. With Redis, they would drop it by themselves after 38 s.
-const REPLACED_WITHIN: Duration = Duration::from_secs(30);
+const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn members(node: &Authmesh) -> Vec<(String, bool)> {
     let list = node.admin_json("/v1/members").await;
@@ -55,7 +55,7 @@ async fn a_pod_returns(redis: Option<RedisServer>) {
             break;
         }
         assert!(
-            killed.elapsed() < REPLACED_WITHIN,
+            killed.elapsed() < REPLACEMENT_TIMEOUT,
             "the former process is still a member"
         );
         tokio::time::sleep(Duration::from_millis(50)).await;

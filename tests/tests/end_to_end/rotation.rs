@@ -13,9 +13,9 @@ use tokio::task::JoinSet;
 const CALLERS: usize = 8;
 const PAUSE: Duration = Duration::from_millis(5);
 /// Number of successful requests per phase.
-const PER_PHASE: u64 = 200;
+const REQUESTS_PER_PHASE: u64 = 200;
 /// Timeout of a phase.
-const PHASE_WITHIN: Duration = Duration::from_secs(60);
+const PHASE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A constant load with a token that the test can replace.
 struct Load {
@@ -63,15 +63,15 @@ impl Load {
         self.shared.valid.store(true, Ordering::SeqCst);
     }
 
-    /// Waits for [`PER_PHASE`] further successful requests.
+    /// Waits for [`REQUESTS_PER_PHASE`] further successful requests.
     async fn phase(&self) {
-        let goal = self.shared.passed.load(Ordering::SeqCst) + PER_PHASE;
+        let goal = self.shared.passed.load(Ordering::SeqCst) + REQUESTS_PER_PHASE;
         let reached = async {
             while self.shared.passed.load(Ordering::SeqCst) < goal && self.shared.failures.lock().unwrap().is_empty() {
                 tokio::time::sleep(PAUSE).await;
             }
         };
-        let in_time = tokio::time::timeout(PHASE_WITHIN, reached).await.is_ok();
+        let in_time = tokio::time::timeout(PHASE_TIMEOUT, reached).await.is_ok();
         let failures = self.shared.failures.lock().unwrap();
         assert!(
             failures.is_empty(),
@@ -80,8 +80,8 @@ impl Load {
         );
         assert!(
             in_time,
-            "fewer than {PER_PHASE} successful requests within {} s",
-            PHASE_WITHIN.as_secs()
+            "fewer than {REQUESTS_PER_PHASE} successful requests within {} s",
+            PHASE_TIMEOUT.as_secs()
         );
     }
 

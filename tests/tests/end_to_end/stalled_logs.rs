@@ -1,4 +1,4 @@
-//! Tests nodes whose log or audit trail no one takes: the collector is down, the disk is full or does not answer.
+//! Tests nodes that cannot write their log or audit log: the collector is down, or the disk is full or hangs.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -12,8 +12,7 @@ use authmesh_tests::idp_double::IdpDouble;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// More than a pipe holds, in sign-outs.
-const MANY: usize = 300;
+const SIGN_OUTS_TO_FILL_PIPE: usize = 300;
 
 /// A pipe that is open, and that no one reads before [`Pipe::lines`].
 struct Pipe {
@@ -100,7 +99,7 @@ async fn nodes_go_on_without_standard_error() {
             ..NodeSettings::default()
         };
         let mut node = Authmesh::start_with_settings(&idp.issuer(), shared).await;
-        for user in 0..MANY {
+        for user in 0..SIGN_OUTS_TO_FILL_PIPE {
             sign_out(&node, &format!("user-{user}")).await;
         }
         node.verify(&idp.token("alice")).await.expect(200, what);
@@ -116,10 +115,10 @@ fn users(lines: impl Iterator<Item = String>) -> Vec<String> {
         let line: Value = serde_json::from_str(&line).unwrap();
         line["whom"].as_str().map(str::to_owned)
     });
-    revoked.take(MANY).collect()
+    revoked.take(SIGN_OUTS_TO_FILL_PIPE).collect()
 }
 
-async fn node_with_trail(idp: &IdpDouble, path: &Path) -> Authmesh {
+async fn node_with_audit_log(idp: &IdpDouble, path: &Path) -> Authmesh {
     let shared = NodeSettings {
         more: &format!("\n[audit]\nfile = \"{}\"\n", path.display()),
         ..NodeSettings::default()
@@ -130,8 +129,8 @@ async fn node_with_trail(idp: &IdpDouble, path: &Path) -> Authmesh {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_audit_file_that_stands_still_stops_no_request_and_loses_no_line() {
     let (idp, pipe) = (IdpDouble::start().await, Pipe::new());
-    let node = node_with_trail(&idp, &pipe.path).await;
-    let expected: Vec<String> = (0..MANY).map(|user| format!("user-{user}")).collect();
+    let node = node_with_audit_log(&idp, &pipe.path).await;
+    let expected: Vec<String> = (0..SIGN_OUTS_TO_FILL_PIPE).map(|user| format!("user-{user}")).collect();
     for user in &expected {
         sign_out(&node, user).await;
     }
@@ -145,11 +144,11 @@ async fn nodes_start_before_the_reader_of_their_audit_file() {
     let (idp, pipe) = (IdpDouble::start().await, Pipe::new());
     let Pipe { path, reader, _folder } = pipe;
     drop(reader);
-    let node = node_with_trail(&idp, &path).await;
-    for user in 0..MANY {
+    let node = node_with_audit_log(&idp, &path).await;
+    for user in 0..SIGN_OUTS_TO_FILL_PIPE {
         sign_out(&node, &format!("user-{user}")).await;
     }
     let lines = BufReader::new(File::open(&path).unwrap()).lines();
     let read = users(lines.map(Result::unwrap));
-    assert_eq!((read.len(), &*read[0]), (MANY, "user-0"));
+    assert_eq!((read.len(), &*read[0]), (SIGN_OUTS_TO_FILL_PIPE, "user-0"));
 }

@@ -9,12 +9,12 @@ use tokio::time::timeout;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-struct Peer {
+struct TestNode {
     node: ProxiedNode,
     socket: UdpSocket,
 }
 
-impl Peer {
+impl TestNode {
     async fn join(gossip_proxy: &GossipProxy) -> Self {
         let node = gossip_proxy.join();
         let socket = UdpSocket::bind(node.bind).await.unwrap();
@@ -40,7 +40,7 @@ impl Peer {
 #[tokio::test]
 async fn datagrams_are_duplicated_and_reordered_until_the_faults_end() {
     let gossip_proxy = GossipProxy::new(1);
-    let (a, b) = (Peer::join(&gossip_proxy).await, Peer::join(&gossip_proxy).await);
+    let (a, b) = (TestNode::join(&gossip_proxy).await, TestNode::join(&gossip_proxy).await);
     let link = gossip_proxy.one_way(a.node, b.node);
     link.duplicate(1.0);
     a.send("again", &b).await;
@@ -76,7 +76,7 @@ async fn datagrams_are_duplicated_and_reordered_until_the_faults_end() {
 #[tokio::test]
 async fn datagrams_can_be_recorded_and_injected() {
     let gossip_proxy = GossipProxy::new(1);
-    let (a, b) = (Peer::join(&gossip_proxy).await, Peer::join(&gossip_proxy).await);
+    let (a, b) = (TestNode::join(&gossip_proxy).await, TestNode::join(&gossip_proxy).await);
     let link = gossip_proxy.one_way(a.node, b.node);
     a.send("not recorded", &b).await;
     b.expect(&["not recorded"], &a).await;

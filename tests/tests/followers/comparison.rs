@@ -1,4 +1,4 @@
-//! Compares what the packages say of random tokens after random revocations with what a node says.
+//! Checks that the packages and a node agree about random tokens after random revocations.
 
 use std::fs::File;
 use std::io::Write as _;

@@ -1,5 +1,5 @@
-//! Tests that no revoked token passes where nothing can be known: with `deny`, the last one is accepted 3 s after the last lease was
-//! sent, whatever stands still.
+//! Tests that a follower with `deny` accepts no token later than 3 s after its last lease was sent, whichever process
+//! is frozen.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -13,8 +13,7 @@ use super::relay::Relay;
 use super::watcher::Watchers;
 use super::{Packages, SETTINGS, node, secret};
 
-/// The longest lease, in milliseconds.
-const LEASE: u128 = 3000;
+const MAX_LEASE_MILLIS: u128 = 3000;
 
 fn now() -> u128 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()
@@ -35,11 +34,11 @@ async fn no_token_passes_after_the_last_lease() {
     let watchers = Watchers::start(&packages, &[&relay.url(), &secret, &token]);
     watchers.until("accepted").await;
 
-    // The node stands still, and goes on.
+    // Freeze the node, and resume it.
     node.process().signal("STOP");
     let stopped = now();
     let last = watchers.until("blind").await;
-    assert!(last <= stopped + LEASE, "{} ms later", last - stopped);
+    assert!(last <= stopped + MAX_LEASE_MILLIS, "{} ms later", last - stopped);
     node.process().signal("CONT");
     watchers.until("accepted").await;
 
@@ -47,13 +46,13 @@ async fn no_token_passes_after_the_last_lease() {
     relay.delay(Duration::from_secs(4));
     let delayed = now();
     let last = watchers.until("blind").await;
-    assert!(last <= delayed + LEASE, "{} ms later", last - delayed);
+    assert!(last <= delayed + MAX_LEASE_MILLIS, "{} ms later", last - delayed);
     tokio::time::sleep(Duration::from_secs(9)).await;
     assert_eq!(watchers.until("blind").await, last, "no late answer counts");
     relay.delay(Duration::ZERO);
     watchers.until("accepted").await;
 
-    // The service stands still while the token is revoked.
+    // The service is frozen while the token is revoked.
     watchers.signal("STOP");
     let stopped = now();
     revoke(&node).await;
@@ -84,7 +83,7 @@ async fn a_killed_node_leaves_a_lease_of_3_seconds() {
     node.process().kill();
     let killed = now();
     let last = watchers.until("blind").await;
-    assert!(last <= killed + LEASE, "{} ms later", last - killed);
+    assert!(last <= killed + MAX_LEASE_MILLIS, "{} ms later", last - killed);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -117,6 +116,6 @@ async fn a_node_that_is_cut_off_from_redis_hides_no_revocation() {
     let cut_off = now();
     revoke(&other).await;
     let last = watchers.until("revoked").await;
-    assert!(last <= cut_off + LEASE, "{} ms later", last - cut_off);
+    assert!(last <= cut_off + MAX_LEASE_MILLIS, "{} ms later", last - cut_off);
     stuck.until_logged("it has lost Redis").await;
 }

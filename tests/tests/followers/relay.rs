@@ -1,4 +1,4 @@
-//! A balancer before nodes, which can hold their streams back.
+//! A load balancer in front of nodes, which can hold their streams back.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,8 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-/// Data on its way. It bounds what a relay holds.
-const PARTS: usize = 1024;
+const MAX_BUFFERED_CHUNKS: usize = 1024;
 
 pub(super) struct Relay {
     pub(super) address: SocketAddr,
@@ -61,7 +60,7 @@ async fn connect(client: TcpStream, node: TcpStream, delay: Arc<AtomicU64>) -> i
 }
 
 async fn copy(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, delay: Arc<AtomicU64>) -> io::Result<()> {
-    let (held, mut due) = mpsc::channel::<(Instant, Vec<u8>)>(PARTS);
+    let (held, mut due) = mpsc::channel::<(Instant, Vec<u8>)>(MAX_BUFFERED_CHUNKS);
     let read = async {
         let mut buffer = vec![0; 64 << 10];
         loop {

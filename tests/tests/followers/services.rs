@@ -19,7 +19,7 @@ use super::relay::Relay;
 use super::setups::{COMMIT_WITHOUT_CACHE, start_nodes};
 use super::{Packages, node, secret};
 
-const READY_WITHIN: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const LEASE: Duration = Duration::from_secs(3);
 
 /// What services need to know to follow a node.
@@ -236,7 +236,7 @@ async fn no_revocation_is_missed_while_nodes_behind_a_balancer_end() {
     fleet.kill(0);
     revoked.extend(revoke(fleet.node(1)).await);
     fleet.restart(0).await;
-    fleet.ready(READY_WITHIN).await;
+    fleet.ready(READY_TIMEOUT).await;
     fleet.kill(1);
     revoked.extend(revoke(fleet.node(0)).await);
     let valid = idp.token(Order::default()).await;

@@ -2,7 +2,7 @@
 
 use authmesh_tests::manual::{Reader, block, blocks, service};
 
-use super::{ASK, assert_order};
+use super::{PRINT_STATUSES, assert_order};
 
 /// Makes the reader's folder a project next to the clone.
 const BESIDE_THE_CLONE: &str = r#"ln -s "$REPOSITORY" ../authmesh"#;
@@ -140,7 +140,7 @@ async fn authmesh_leaves_the_path_without_trust_in_clients() {
     let printed = Reader::new("authmesh_leaves_the_path_without_trust_in_clients")
         .run("provider\nexport AUTHMESH_ISSUERS_0_URL=https://login.example.com AUTHMESH_ISSUERS_0_AUDIENCE=orders-api")
         .run("server authmesh 8400 <<< 'exec authmesh serve'")
-        .run(ASK)
+        .run(PRINT_STATUSES)
         .run(&format!("server service 3000 <<'COMMANDS'\n{service}COMMANDS"))
         .run("proxy 127.0.0.1:8080 '/auth_request \\//d'")
         .run("stop authmesh; curl -s -H 'X-Auth-Subject: mallory' -H 'X-Auth_Subject: mallory' http://127.0.0.1:8080/")

@@ -12,7 +12,7 @@ use authmesh_tests::process::command;
 use authmesh_tests::tools;
 
 /// Prints the status of a request without a token, and of one with a token.
-const ASK: &str = "status http://127.0.0.1:8400/verify
+const PRINT_STATUSES: &str = "status http://127.0.0.1:8400/verify
 status -H \"Authorization: Bearer $(token)\" http://127.0.0.1:8400/verify";
 
 /// Checks that a text has these parts in this order.

@@ -21,21 +21,19 @@ use tokio::task::JoinSet;
 use super::world::DEADLINE;
 
 const MIB: u64 = 1 << 20;
-/// The memory of the group.
-const LIMIT: u64 = 128 * MIB;
-/// The beginning of the name of a group.
-const NAME: &str = "authmesh-test-";
+const MEMORY_LIMIT: u64 = 128 * MIB;
+const NAME_PREFIX: &str = "authmesh-test-";
 const CREDENTIAL: &str = "end-to-end-cache-credential";
 /// Clients at the same time.
 const CLIENTS: u64 = 8;
 
 /// A control group with limited memory inside of the group of this process, of either version. It is removed when this is dropped.
-struct Group {
+struct ControlGroup {
     folder: PathBuf,
     is_version_1: bool,
 }
 
-impl Group {
+impl ControlGroup {
     fn new(limit: u64) -> Self {
         let own = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
         let root = Path::new("/sys/fs/cgroup");
@@ -59,11 +57,11 @@ impl Group {
         let (parent, is_version_1) = parent.unwrap_or_else(|| tools::missing(refused));
         // A test that was killed leaves its group behind. Those that are in use remain.
         for entry in std::fs::read_dir(&parent).into_iter().flatten().flatten() {
-            if entry.file_name().to_string_lossy().starts_with(NAME) {
+            if entry.file_name().to_string_lossy().starts_with(NAME_PREFIX) {
                 let _ = std::fs::remove_dir(entry.path());
             }
         }
-        let folder = parent.join(format!("{NAME}{}", std::process::id()));
+        let folder = parent.join(format!("{NAME_PREFIX}{}", std::process::id()));
         if std::fs::create_dir(&folder).is_err() {
             tools::missing(refused);
         }
@@ -126,7 +124,7 @@ impl Group {
     }
 }
 
-impl Drop for Group {
+impl Drop for ControlGroup {
     fn drop(&mut self) {
         // The kernel may need a moment after the last process has ended.
         for _ in 0..100 {
@@ -168,7 +166,7 @@ async fn stats(fleet: &Fleet, name: &str) -> u64 {
 }
 
 /// Checks that one kind uses most of the caches, and that little else uses memory.
-async fn fills(fleet: &Fleet, group: &Group, kind: &str, size: u64) {
+async fn fills(fleet: &Fleet, group: &ControlGroup, kind: &str, size: u64) {
     let (held, used) = (stats(fleet, kind).await, group.used());
     println!(
         "{kind}: {} of {} MiB; the container uses {} MiB",
@@ -182,7 +180,7 @@ async fn fills(fleet: &Fleet, group: &Group, kind: &str, size: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn automatic_memory_fits_into_its_container() {
-    let group = Group::new(LIMIT);
+    let group = ControlGroup::new(MEMORY_LIMIT);
     let _cluster_lock = lock_test_cluster().await;
     let idp = Arc::new(IdpDouble::start().await);
     let scratch = tempfile::tempdir().unwrap();
@@ -203,7 +201,7 @@ async fn automatic_memory_fits_into_its_container() {
     let mut fleet = Fleet::start_programs(1, |_| program.clone(), config).await;
     fleet.ready(DEADLINE).await;
     let size = stats(&fleet, "memory_bytes_limit").await;
-    assert_eq!(size, LIMIT / 4);
+    assert_eq!(size, MEMORY_LIMIT / 4);
 
     // More than fits, first of one kind, then of the other. What is used more replaces what is used less.
     let (idp, client, url) = (
@@ -234,7 +232,7 @@ async fn automatic_memory_fits_into_its_container() {
 
     // Another program needs the memory: 92 % of it is in use. The caches of a busy node give theirs back.
     let before = group.used();
-    let _file = group.fill(scratch.path(), LIMIT - before - 10 * MIB);
+    let _file = group.fill(scratch.path(), MEMORY_LIMIT - before - 10 * MIB);
     let deadline = Instant::now() + DEADLINE;
     while group.used() > before / 2 {
         assert!(Instant::now() < deadline, "it still uses {} of {before}", group.used());

@@ -25,19 +25,18 @@ use super::world::DEADLINE;
 
 const NODES: u64 = 1_000;
 const REVOCATIONS: usize = 100_000;
-/// How long each view is measured.
-const SECONDS: u32 = 30;
-/// The largest share of a processor that a page may cost its node.
-const SHARE: f64 = 0.01;
+const SECONDS_PER_VIEW: u32 = 30;
+/// The largest share of a CPU core that a page may cost its node.
+const MAX_CPU_SHARE: f64 = 0.01;
 /// How many times as much a program without optimization may need.
-const UNOPTIMIZED: f64 = 3.0;
+const DEBUG_BUILD_FACTOR: f64 = 3.0;
 /// The longest time in milliseconds for which the browser may be busy.
-const BUSY: f64 = 150.0;
+const MAX_BUSY_MILLIS: f64 = 150.0;
 
 /// What `views.mjs` prints.
 #[derive(Debug, Deserialize)]
-struct Measured {
-    /// The share of a processor without a page, before and afterwards.
+struct Measurements {
+    /// The share of a CPU core without a page, before and afterwards.
     idle: [f64; 2],
     views: BTreeMap<String, View>,
     errors: Vec<String>,
@@ -51,8 +50,8 @@ struct View {
     width: f64,
 }
 
-/// Writes the records and figures of members that do not run, every 10 s, as nodes do.
-async fn pretend(redis: RedisAdapter, sealer: Sealer) {
+/// Writes the registrations and statistics of members that do not run, every 10 s, as nodes do.
+async fn simulate_members(redis: RedisAdapter, sealer: Sealer) {
     let mut timer = tokio::time::interval(Duration::from_secs(10));
     for sequence in 1_u64.. {
         timer.tick().await;
@@ -127,7 +126,7 @@ async fn an_open_status_page_costs_little_and_stays_responsive() {
     // Afterwards, since a revocation waits for every member.
     let sealer = Sealer::new(&RingFile::read(&ring).unwrap().ring().unwrap(), "authmesh");
     let adapter = RedisAdapter::connect(RedisConfig::new(&redis.url()).unwrap()).await;
-    let pretending = tokio::spawn(pretend(adapter.unwrap(), sealer));
+    let pretending = tokio::spawn(simulate_members(adapter.unwrap(), sealer));
     let all = |_, answer: &Answer| {
         let members = answer.json()["members"].as_array().map(Vec::len);
         members.is_some_and(|count| count as u64 > NODES)
@@ -140,7 +139,7 @@ async fn an_open_status_page_costs_little_and_stays_responsive() {
         "url": format!("http://{}", fleet.node(0).admin_address()),
         "credential": ADMIN_TOKEN,
         "pid": fleet.node(0).id(),
-        "seconds": SECONDS,
+        "seconds": SECONDS_PER_VIEW,
         "pictures": pictures,
     });
     let driven = Command::from(command("node"))
@@ -152,7 +151,7 @@ async fn an_open_status_page_costs_little_and_stays_responsive() {
         .unwrap();
     assert!(!pretending.is_finished(), "the other members are gone");
     assert!(driven.status.success(), "{}", String::from_utf8_lossy(&driven.stderr));
-    let measured: Measured = serde_json::from_slice(&driven.stdout).unwrap();
+    let measured: Measurements = serde_json::from_slice(&driven.stdout).unwrap();
     let idle = measured.idle.iter().sum::<f64>() / 2.0;
     println!(
         "without a page: {:.2} % of a processor, then {:.2} %",
@@ -169,10 +168,14 @@ async fn an_open_status_page_costs_little_and_stays_responsive() {
     assert_eq!(measured.errors, Vec::<String>::new());
     assert_eq!(measured.views.len(), 8);
     let is_optimized = !tools::authmesh_binary().iter().any(|folder| folder == "debug");
-    let share = if is_optimized { SHARE } else { SHARE * UNOPTIMIZED };
+    let share = if is_optimized {
+        MAX_CPU_SHARE
+    } else {
+        MAX_CPU_SHARE * DEBUG_BUILD_FACTOR
+    };
     for (name, view) in &measured.views {
         assert!(view.share - idle < share, "{name} costs too much");
-        assert!(view.longest < BUSY, "{name} keeps the browser busy");
+        assert!(view.longest < MAX_BUSY_MILLIS, "{name} keeps the browser busy");
         assert!(view.width <= 375.0, "{name} is wider than a phone");
     }
 }

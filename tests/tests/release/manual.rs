@@ -10,7 +10,7 @@ use authmesh_tests::release::{Root, file, run};
 use super::image::{Layout, words};
 
 /// Prints the status of a request with a token.
-const ASK: &str = "status -H \"Authorization: Bearer $(token)\" http://127.0.0.1:8400/verify";
+const PRINT_STATUS: &str = "status -H \"Authorization: Bearer $(token)\" http://127.0.0.1:8400/verify";
 
 /// `sudo` acts in the Debian at `$DEBIAN`. Without systemd as the first process, a shell starts what the unit says.
 const SUDO: &str = r#"
@@ -76,7 +76,7 @@ async fn debian_package_is_installed_as_documented() {
         .run(&format!("provider\nDEBIAN={}", root.path().display()))
         .run(SUDO)
         .follow("docs/start/install.md")
-        .run(ASK)
+        .run(PRINT_STATUS)
         .printed()
         .await;
     assert!(printed.contains("coherent, ready"), "{printed}");
@@ -101,7 +101,7 @@ async fn image_runs_as_documented() {
     let printed = reader
         .run(DOCKER)
         .follow("docs/start/install.md")
-        .run(ASK)
+        .run(PRINT_STATUS)
         .printed()
         .await;
     assert_eq!(printed, "200\n");
