@@ -5,7 +5,7 @@
 //! | --- | --- | --- |
 //! | 14, 15 | anti-entropy | [`without_anti_entropy_a_partition_loses_revocations`] |
 //! | 2 to 4 | subscribing again and comparing log heads | [`without_subscribing_again_a_node_misses_revocations`] |
-//! | 8, 9 | committing revocations again | [`without_committing_again_an_emptied_redis_forgets`] |
+//! | 8, 9 | committing revocations again | [`without_recommits_an_emptied_redis_loses_revocations`] |
 //! | all with a service | invalidating a changed record | [`without_invalidation_a_changed_record_stays_stale`] |
 //! | 32 | the invalidation versions | `cargo run --release -p authmesh-sim -- --without StampsIgnored`, because the ports of a node cannot influence them |
 
@@ -137,7 +137,7 @@ async fn wipe(scenario: &mut RunningScenario) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_committing_again_an_emptied_redis_forgets() {
+async fn without_recommits_an_emptied_redis_loses_revocations() {
     let spec = || ClusterSpec {
         nodes: 2,
         embedded: 2,

@@ -16,7 +16,7 @@ fn relevant(response: &Answer) -> (u16, Value, bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn embedded_service_answers_like_the_server() {
+async fn embedded_service_responds_like_the_server() {
     let spec = ClusterSpec {
         nodes: 2,
         embedded: 1,

@@ -34,7 +34,7 @@ macro_rules! scenarios {
 }
 
 scenarios! {
-    revocations_hold_while_a_primary_is_killed: "primary-killed",
+    revocations_survive_a_killed_primary: "primary-killed",
     nodes_catch_up_after_lost_notifications: "bells-dropped",
     isolated_node_reports_that_it_is_blind: "one-node-cut",
     cluster_without_redis_continues_after_a_death: "redis-down-member-dead",

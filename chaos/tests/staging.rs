@@ -41,7 +41,7 @@ fn not_staged_with_violation() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fault_without_proof_is_reported_as_not_staged() {
+async fn a_fault_without_evidence_is_reported_as_not_staged() {
     let outcome = RunningScenario::run(&WITHOUT_EVIDENCE, 1, 0.0, Recorder::default()).await;
     assert_eq!(outcome.status(), Status::NotStaged, "{:?}", outcome.findings.violations);
     let mut report = Report::default();
@@ -61,7 +61,7 @@ async fn a_fault_without_proof_is_reported_as_not_staged() {
 }
 
 #[test]
-fn only_runs_that_prove_nothing_are_repeated() {
+fn only_attempts_that_prove_nothing_are_repeated() {
     for (outcomes, attempts, status) in [
         (vec![Outcome::default(), not_staged()], 1, Status::Passed),
         (vec![not_staged(), Outcome::default(), not_staged()], 2, Status::Passed),

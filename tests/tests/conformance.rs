@@ -96,7 +96,7 @@ async fn in_memory_gossip_conforms() {
 }
 
 #[tokio::test]
-async fn both_ends_notice_a_cut_and_its_end() {
+async fn both_members_notice_a_partition_and_its_end() {
     let hub = memory::Hub::new();
     let mut members = Vec::new();
     for name in ["a", "b", "c"] {

@@ -394,7 +394,7 @@ async fn go_middleware_describes_the_request_and_forwards_all_responses() {
 
 /// Clients see the answer of the node that could decide.
 #[tokio::test(flavor = "multi_thread")]
-async fn nginx_asks_the_other_node_if_one_cannot_answer() {
+async fn nginx_fails_over_to_the_other_node() {
     let upstream = Upstream::start().await;
     let (down, good) = (Port::reserve(), MockAuthmesh::start(None));
     let undecided = MockAuthmesh::start(Some("503 Service Unavailable\r\nRetry-After: 9"));

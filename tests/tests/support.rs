@@ -69,7 +69,7 @@ Chain AMESH (1 references)
 }
 
 #[test]
-fn remains_belong_to_ended_processes() {
+fn leftover_namespaces_belong_to_exited_processes() {
     let own = std::process::id();
     let start = process_start_time(own).unwrap();
     assert!(!owner_has_ended(&format!("amesh-{own}-{start}-201-7-0")));

@@ -83,7 +83,7 @@ fn unobserved_revocations_are_not_measured() {
 }
 
 #[test]
-fn revoked_tokens_must_be_refused_after_the_bound() {
+fn revoked_tokens_must_be_rejected_after_the_bound() {
     for (receipt, decision, rules) in [
         (ReceiptState::Committed, Decision::Accepted, &["revoked"][..]),
         // The only copy may be cut off.
@@ -105,7 +105,7 @@ fn revoked_tokens_must_be_refused_after_the_bound() {
 }
 
 #[test]
-fn blindness_is_no_excuse_after_the_recovery() {
+fn blind_nodes_must_reject_revoked_tokens_after_the_recovery() {
     for receipt in [ReceiptState::Committed, ReceiptState::SingleCopy] {
         let history = [
             issued(1, 1, 1, true),
@@ -118,7 +118,7 @@ fn blindness_is_no_excuse_after_the_recovery() {
 }
 
 #[test]
-fn origin_keeps_a_revocation_unless_killed() {
+fn revoking_node_keeps_a_revocation_unless_killed() {
     let unconfirmed = revoke(1_000, 0, Scope::Token(1), ReceiptState::Unconfirmed);
     let accepted = verify(9_000, 0, 1, Decision::Accepted);
     let down = |killed| event(2_000, 3_000, 0, EventKind::Down { killed });
@@ -170,7 +170,7 @@ fn invalid_tokens_must_never_be_accepted() {
 }
 
 #[test]
-fn good_tokens_are_refused_only_if_revoked() {
+fn valid_tokens_are_rejected_only_if_revoked() {
     let refused = verify(10, 0, 1, Decision::Refused);
     assert_eq!(broken_rules(&[issued(1, 1, 1, true), refused.clone()]), ["wronged"]);
     let of_another = revoke(0, 0, Scope::Session(1, 2), ReceiptState::Committed);
@@ -215,7 +215,7 @@ fn recovered_nodes_agree_about_unknown_outcomes() {
 }
 
 #[test]
-fn missing_answers_count_only_while_a_node_runs() {
+fn missing_responses_count_only_while_a_node_runs() {
     let history = [
         issued(1, 1, 1, true),
         verify(10, 0, 1, Decision::Unavailable),

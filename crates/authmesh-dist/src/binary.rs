@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn the_release_workflow_finds_its_programs() {
+    fn the_release_workflow_finds_its_binaries() {
         let downloads = download_as_in_the_workflow();
         let binaries = read_all(&[downloads.path().to_owned()]).unwrap();
         let architectures: Vec<_> = binaries.iter().map(|binary| binary.architecture).collect();
@@ -237,14 +237,14 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_without_programs_is_refused() {
+    fn a_folder_without_binaries_is_rejected() {
         let folder = tempfile::tempdir().unwrap();
         let error = read_all(&[folder.path().to_owned()]).unwrap_err().to_string();
         assert!(error.contains("contains no file named authmesh"), "{error}");
     }
 
     #[test]
-    fn programs_that_need_a_loader_are_refused() {
+    fn dynamically_linked_binaries_are_rejected() {
         let own = std::fs::read(std::env::current_exe().unwrap_or_default()).unwrap_or_default();
         assert!(elf_architecture(&own).is_err_and(|reason| reason.starts_with("is not static")));
         assert!(elf_architecture(b"#!/bin/sh\n").is_err());

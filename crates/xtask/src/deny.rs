@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_known_series_is_used() {
+    fn only_the_supported_minor_version_is_used() {
         assert!(is_supported_version("cargo-deny 0.20.2\n"));
         assert!(is_supported_version("cargo-deny 0.20.9"));
         assert!(!is_supported_version("cargo-deny 0.2.0"));

@@ -102,7 +102,7 @@ async fn gateways_built_on_envoy_protect_the_service() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn refusals_count_although_envoy_lets_failures_pass() {
+async fn rejections_apply_although_envoy_fails_open() {
     let mut provider = istio_provider();
     provider["failOpen"] = json!(true);
     provider["includeRequestBodyInCheck"] = json!({"maxRequestBytes": 4 << 20, "allowPartialMessage": true});
@@ -123,7 +123,7 @@ async fn refusals_count_although_envoy_lets_failures_pass() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn envoy_proves_client_certificates() {
+async fn envoy_passes_verified_client_certificates() {
     let authority = Authority::new();
     let (server, own, other) = (authority.sign("server"), authority.sign("own"), authority.sign("other"));
     let setup = Setup::contour(snippet("contour.yaml", "HTTPProxy")).with_client_certificates(&authority, &server);

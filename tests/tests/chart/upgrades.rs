@@ -143,7 +143,7 @@ fn moves() -> Vec<(&'static str, Value, Vec<Value>, bool)> {
 }
 
 #[test]
-fn nodes_at_another_redis_must_not_begin_a_cluster() {
+fn nodes_at_another_redis_must_not_bootstrap_a_cluster() {
     let all = &rendered().beside;
     let moves = moves();
     for ((what, _, _, waits), (manifests, error)) in moves.iter().zip(&all[all.len() - moves.len()..]) {

@@ -178,7 +178,7 @@ async fn services_share_the_configuration_of_nginx() {
 
 /// Otherwise, services would have other rules than the one that is tested most.
 #[test]
-fn the_files_to_include_say_the_same_as_the_complete_one() {
+fn nginx_include_files_match_the_complete_snippet() {
     let directives = |name: &str| {
         let text = authmesh_tests::chart::read(&format!("docs/snippets/{name}")).replace("#cors ", "");
         let lines = text.lines().map(str::trim);

@@ -9,7 +9,7 @@ use super::redis::{World, coherent};
 const MAX_REVOCATION_DELAY: u64 = 3_000;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_revoked_token_ends_behind_nginx() {
+async fn a_revoked_token_is_soon_rejected_behind_nginx() {
     let world = World::new(&[]).await;
     let (a, b) = (world.node_with("a", "").await, world.node_with("b", "").await);
     let carol = world.token("carol").await;

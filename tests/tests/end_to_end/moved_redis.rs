@@ -70,7 +70,7 @@ async fn a_node_waits_at_a_redis_without_its_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_goes_on_when_others_have_filled_the_emptied_redis() {
+async fn a_node_resumes_when_others_have_refilled_the_emptied_redis() {
     let mut world = World::new(&[]).await;
     let (alice, carol) = (world.token("alice").await, world.token("carol").await);
     let a = world.node_with("a", REFUND).await;
@@ -85,7 +85,7 @@ async fn a_node_goes_on_when_others_have_filled_the_emptied_redis() {
 
 /// Revocations on disk are the cluster's, so their node may write them into a new Redis.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_with_revocations_on_disk_begins_at_a_new_redis() {
+async fn a_node_with_a_snapshot_bootstraps_a_new_redis() {
     let world = World::new(&[]).await;
     let (alice, carol) = (world.token("alice").await, world.token("carol").await);
     let folder = tempfile::tempdir().unwrap();

@@ -36,7 +36,7 @@ async fn send_request(address: SocketAddr, token: &str) -> (u16, TcpStream) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_take_all_open_files_that_they_may_have() {
+async fn nodes_raise_their_open_file_limit() {
     let idp = IdpDouble::start().await;
     let node = node(&idp, "ulimit -Sn 128 && exec \"$@\"", "").await;
     let limits = std::fs::read_to_string(format!("/proc/{}/limits", node.id())).unwrap();
@@ -54,7 +54,7 @@ async fn nodes_take_all_open_files_that_they_may_have() {
 
 /// Kubernetes would restart a node that does not answer, which would lose its memory.
 #[tokio::test(flavor = "multi_thread")]
-async fn full_nodes_answer_health_checks_and_operators() {
+async fn nodes_at_their_connection_limit_serve_health_checks_and_operators() {
     let idp = IdpDouble::start().await;
     for (shell, server) in [
         ("ulimit -n 256 && exec \"$@\"", ""),

@@ -119,7 +119,7 @@ async fn a_promised_revocation_is_made_after_its_node_was_killed() {
 
 /// The provider rejects every request, which is worse than a limit.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_emptied_redis_sends_no_user_to_the_provider() {
+async fn an_emptied_redis_causes_no_calls_to_the_provider() {
     let (world, idp) = (World::start().await, Idp::start().await);
     let secret = world.folder.path().join("secret");
     std::fs::write(&secret, "carol-test-secret\n").unwrap();

@@ -59,7 +59,7 @@ async fn sign_out(node: &Authmesh, user: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reader_of_the_log_who_stands_still_stops_no_request() {
+async fn a_stalled_log_blocks_no_request() {
     let (idp, pipe) = (IdpDouble::start().await, Pipe::new());
     let shared = NodeSettings {
         shell: &format!("exec \"$@\" 2> {}", pipe.path.display()),
@@ -87,7 +87,7 @@ async fn a_reader_of_the_log_who_stands_still_stops_no_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_go_on_without_standard_error() {
+async fn nodes_keep_serving_without_standard_error() {
     let (idp, pipe) = (IdpDouble::start().await, Pipe::new());
     for (what, log) in [
         ("a closed pipe", ">(exec true)"),
@@ -127,7 +127,7 @@ async fn node_with_audit_log(idp: &IdpDouble, path: &Path) -> Authmesh {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_audit_file_that_stands_still_stops_no_request_and_loses_no_line() {
+async fn a_stalled_audit_log_blocks_no_request_and_loses_no_line() {
     let (idp, pipe) = (IdpDouble::start().await, Pipe::new());
     let node = node_with_audit_log(&idp, &pipe.path).await;
     let expected: Vec<String> = (0..SIGN_OUTS_TO_FILL_PIPE).map(|user| format!("user-{user}")).collect();

@@ -75,7 +75,7 @@ fn target(rng: &mut Rng, issuer: &str, token: &str, deep: bool) -> Target {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_packages_judge_as_a_node_does() {
+async fn packages_and_node_agree_about_random_revocations() {
     let mut rng = Rng::new(20, &[]);
     let first = TestIssuer::new();
     let others: Vec<TestIssuer> = [

@@ -216,7 +216,7 @@ async fn services_without_an_adapter_reject_a_signed_out_user() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_revocation_is_missed_while_nodes_behind_a_balancer_end() {
+async fn no_revocation_is_missed_while_nodes_behind_a_load_balancer_stop() {
     let (idp, packages, folder) = (Idp::start().await, Packages::install(), tempfile::tempdir().unwrap());
     let redis = RedisServer::start(&[]).await;
     let mut fleet = start_nodes(2, &Program::authmesh(), &idp.issuer(), &redis, folder.path()).await;

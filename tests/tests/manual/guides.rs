@@ -135,9 +135,9 @@ async fn a_container_with_a_volume_revokes_without_a_chosen_credential() {
 }
 
 #[tokio::test]
-async fn authmesh_leaves_the_path_without_trust_in_clients() {
+async fn bypassing_authmesh_does_not_trust_client_headers() {
     let service = service();
-    let printed = Reader::new("authmesh_leaves_the_path_without_trust_in_clients")
+    let printed = Reader::new("bypassing_authmesh_does_not_trust_client_headers")
         .run("provider\nexport AUTHMESH_ISSUERS_0_URL=https://login.example.com AUTHMESH_ISSUERS_0_AUDIENCE=orders-api")
         .run("server authmesh 8400 <<< 'exec authmesh serve'")
         .run(PRINT_STATUSES)

@@ -38,7 +38,7 @@ createServer(async (request, response) => {
 }).listen(3000, "127.0.0.1");"#;
 
 #[tokio::test]
-async fn logouts_of_keycloak_and_of_services_end_access_everywhere() {
+async fn logouts_of_keycloak_and_of_services_revoke_access_everywhere() {
     let page = "docs/providers/keycloak.md";
     let nginx = block(page, "server_name orders").text;
     let node = block(page, "export async").text;
@@ -46,7 +46,7 @@ async fn logouts_of_keycloak_and_of_services_end_access_everywhere() {
         "export AUTHMESH_ADMIN_TOKEN=$(cat /etc/authmesh/admin-token)\ncat > service.mjs <<'CODE'\n{node}{NODE_SERVICE}\nCODE\n\
          server service 3000 <<< 'exec node service.mjs'"
     );
-    let printed = Reader::new("logouts_of_keycloak_and_of_services_end_access_everywhere")
+    let printed = Reader::new("logouts_of_keycloak_and_of_services_revoke_access_everywhere")
         .run(&KEYCLOAK.replace("NGINX_OF_THE_PAGE\n", &nginx))
         .follow_with(page, &[("config check", "cp authmesh.toml /etc/authmesh/")])
         .run(&services)

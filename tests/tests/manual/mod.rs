@@ -131,8 +131,8 @@ authmesh() { script -qec "$(printf '%q ' command authmesh "$@")" /dev/null <<< y
 }
 
 #[tokio::test]
-async fn a_revocation_takes_as_much_of_redis_as_documented() {
-    let reader = Reader::new("a_revocation_takes_as_much_of_redis_as_documented");
+async fn a_revocation_uses_as_much_redis_memory_as_documented() {
+    let reader = Reader::new("a_revocation_uses_as_much_redis_memory_as_documented");
     let printed = reader.follow("docs/benchmarks.md").printed().await;
     let sizes = printed
         .lines()

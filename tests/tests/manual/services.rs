@@ -58,7 +58,7 @@ async fn mcp_clients_read_the_metadata_without_a_token() {
 }
 
 #[tokio::test]
-async fn services_in_any_language_ask_about_tokens() {
+async fn services_in_any_language_check_tokens_over_http() {
     let page = "docs/services/introspection.md";
     let node = format!("{NODE}\ntoken https://app.example.com > token.txt");
     let script = block(page, "await fetch")
@@ -68,7 +68,7 @@ async fn services_in_any_language_ask_about_tokens() {
         "import {{ readFileSync }} from 'node:fs';\nconst token = readFileSync('token.txt', 'utf8').trim();\n{script}\
          console.log(JSON.stringify(caller));\n"
     );
-    let printed = Reader::new("services_in_any_language_ask_about_tokens")
+    let printed = Reader::new("services_in_any_language_check_tokens_over_http")
         .run("provider\nexport AUTHMESH_ADMIN_TOKEN=only-for-this-test")
         .run("authmesh keyring generate /etc/authmesh/key-ring.toml > /dev/null")
         .follow_with(page, &[("client-secret", &node)])

@@ -23,7 +23,7 @@ async fn revoke(fleet: &Fleet, what: &Value) -> (u16, Value) {
 
 /// Set `AUTHMESH_PREVIOUS_BIN` to a version without revocations by claims.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_older_node_is_refused_service_rather_than_serving_a_revoked_token() {
+async fn an_older_node_stops_serving_rather_than_accepting_a_revoked_token() {
     let Some(previous) = Program::previous() else {
         authmesh_tests::tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set");
     };

@@ -151,7 +151,7 @@ fn services_work_with_other_cryptography_and_newest_libraries() {
 }
 
 #[tokio::test]
-async fn go_middleware_of_the_manual_asks_about_each_request() {
+async fn go_middleware_of_the_manual_checks_each_request() {
     authmesh_tests::tools::require("go");
     let folder = folder("go");
     let code = authmesh_tests::chart::read("docs/snippets/middleware.go");
@@ -163,7 +163,7 @@ async fn go_middleware_of_the_manual_asks_about_each_request() {
         .env("GOCACHE", target_dir().join("outside/go"))
         .env("GOPROXY", "off")
         .env("GOFLAGS", "-mod=mod"));
-    let printed = Reader::new("go_middleware_of_the_manual_asks_about_each_request")
+    let printed = Reader::new("go_middleware_of_the_manual_checks_each_request")
         .run("provider")
         .run("export AUTHMESH_ISSUERS_0_URL=https://login.example.com AUTHMESH_ISSUERS_0_AUDIENCE=orders-api")
         .run("server authmesh 8400 <<< 'exec authmesh serve'")

@@ -6,7 +6,7 @@ use serde_json::json;
 use super::{API_KEYS, ISSUER, Method, Records, text};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn revocations_by_claim_and_by_client_end_records() {
+async fn revocations_by_claim_and_by_client_revoke_token_records() {
     let mut records = Records::start().await;
     let key = |tenant| records.create(json!({ "kind": "api-key", "owner": "ann", "data": { "tenant": tenant } }));
     let (cached_key, idle_key, other_key) = (key("acme").await, key("acme").await, key("globex").await);
@@ -103,7 +103,7 @@ async fn a_restored_table_is_safe_when_the_command_returns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ending_an_owners_tokens_succeeds_only_if_the_owner_and_kind_exist() {
+async fn revoking_an_owners_tokens_succeeds_only_if_the_owner_and_kind_exist() {
     let records = Records::start().await;
     let (plain, spaced) = (records.key("ann").await, records.key("ann ").await);
     for (owner, kind, code, message, is_plain_live) in [
