@@ -23,8 +23,8 @@ Environment:
 
 /// Inject faults into a cluster of real processes and check its history.
 ///
-/// Exit codes: 0 no violation, 1 an invariant was violated, 2 invalid arguments, 3 no violation, but a fault could not be
-/// staged.
+/// Exit codes: 0 no violation, 1 an invariant was violated, 2 invalid arguments, 3 no violation, but a fault could not
+/// be staged.
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask chaos", bin_name = "cargo xtask chaos", after_help = AFTER_HELP)]
 struct Options {

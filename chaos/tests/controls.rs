@@ -31,8 +31,8 @@ macro_rules! scenario {
     };
 }
 
-/// Asserts that the checker finds one of these violations in a scenario, and no others: a cluster that fails for another
-/// reason proves nothing.
+/// Asserts that the checker finds one of these violations in a scenario, and no others: a cluster that fails for
+/// another reason proves nothing.
 async fn assert_finds(scenario: Scenario, rules: &[&str]) {
     let outcome = RunningScenario::run(&scenario, SEED, 0.0, Recorder::default()).await;
     if !outcome.skipped.is_empty() {

@@ -1,10 +1,11 @@
-//! A proxy between the gossip ports of several nodes on loopback, which can duplicate, reorder, delay, record and inject
-//! datagrams. [`netns`](crate::netns) can lose them.
+//! A proxy between the gossip ports of several nodes on loopback, which can duplicate, reorder, delay, record and
+//! inject datagrams. [`netns`](crate::netns) can lose them.
 //!
 //! Members of a gossip cluster exchange their addresses, so the proxy must own the advertised address of each member.
-//! Nodes of a [`GossipProxy`] bind [`ProxiedNode::bind`], which other nodes do not know, and advertise [`ProxiedNode::advertise`], which
-//! belongs to the proxy. Each node has a separate IP address in 127.0.0.0/8, by which the proxy recognizes it. The
-//! proxy forwards data from the advertised address of the sender, so responses also pass through the proxy:
+//! Nodes of a [`GossipProxy`] bind [`ProxiedNode::bind`], which other nodes do not know, and advertise
+//! [`ProxiedNode::advertise`], which belongs to the proxy. Each node has a separate IP address in 127.0.0.0/8, by which
+//! the proxy recognizes it. The proxy forwards data from the advertised address of the sender, so responses also pass
+//! through the proxy:
 //!
 //! ```text
 //!   a.bind ──▶ b.advertise (the proxy) ┄┄ fault? ┄┄ a.advertise (the proxy) ──▶ b.bind

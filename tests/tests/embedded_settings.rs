@@ -1,5 +1,5 @@
-//! Tests that the chaos tests' own service can read the configuration that the harness writes. Nothing else starts it, and
-//! the chaos tests run rarely.
+//! Tests that the chaos tests' own service can read the configuration that the harness writes. Nothing else starts it,
+//! and the chaos tests run rarely.
 
 use authmesh_tests::authmesh::NodeSite;
 

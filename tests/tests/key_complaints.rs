@@ -1,7 +1,7 @@
 //! Tests known problems of other libraries with key sets, on one node and over HTTP.
 //!
-//! The identity provider is [a mock](authmesh_tests::idp_double). `authmesh-proto` has tests with several nodes and with
-//! hours of virtual time.
+//! The identity provider is [a mock](authmesh_tests::idp_double). `authmesh-proto` has tests with several nodes and
+//! with hours of virtual time.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! Tests the program under a service manager: it reports its start, SIGTERM always stops it gracefully, and SIGHUP never
-//! stops it.
+//! Tests the program under a service manager: it reports its start, SIGTERM always stops it gracefully, and SIGHUP
+//! never stops it.
 
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};

@@ -204,8 +204,8 @@ fn elf_architecture(elf: &[u8]) -> std::result::Result<Architecture, &'static st
 mod tests {
     use super::*;
 
-    /// Creates the files that the release workflow downloads, and returns their folder. `upload-artifact` keeps the part
-    /// of a path from its first wildcard on, and `download-artifact` adds a folder for each artifact.
+    /// Creates the files that the release workflow downloads, and returns their folder. `upload-artifact` keeps the
+    /// part of a path from its first wildcard on, and `download-artifact` adds a folder for each artifact.
     fn download_as_in_the_workflow() -> tempfile::TempDir {
         let workflow = include_str!("../../../.github/workflows/release.yml");
         assert!(workflow.contains("path: ${{ runner.temp }}/programs\n"));

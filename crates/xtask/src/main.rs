@@ -90,7 +90,8 @@ enum Command {
     /// Exit codes: 0 all passed, 1 a test failed.
     #[command(alias = "peers")]
     Integration(suite::TestSelection),
-    /// Check formatting, lints, import rules, licences, advisories, documentation, and that authmesh-proto needs no std.
+    /// Check formatting, lints, import rules, licences, advisories, documentation, and that authmesh-proto needs no
+    /// std.
     ///
     /// Exit codes: 0 all passed, 1 a check failed.
     Lint,
@@ -107,8 +108,8 @@ enum Command {
     Soak,
     /// Run scenarios with real Keycloak, Ory Hydra, Kubernetes, Spring Security and oauth2-proxy.
     ///
-    /// The first run installs them into the user's cache directory, or into AUTHMESH_CACHE. If AUTHMESH_BIN is set, that
-    /// binary is tested and nothing is compiled.
+    /// The first run installs them into the user's cache directory, or into AUTHMESH_CACHE. If AUTHMESH_BIN is set,
+    /// that binary is tested and nothing is compiled.
     ///
     /// Exit codes: 0 all passed, 1 a scenario failed, 2 a program is missing or the filter matches nothing.
     Providers(providers::ProvidersOptions),

@@ -33,7 +33,8 @@ pub(crate) struct SimulateOptions {
     /// Play a month of issuers' keys: rotations, stolen keys, and outages.
     #[arg(long, conflicts_with_all = ["nodes", "month", "day"])]
     issuers: bool,
-    /// Play a month of token records: wrong clocks, a database that fails, and backups. A month takes seconds, on all processors.
+    /// Play a month of token records: wrong clocks, a database that fails, and backups. A month takes seconds, on all
+    /// processors.
     #[arg(long, conflicts_with_all = ["nodes", "threads", "month", "day", "issuers"])]
     records: bool,
     /// Play rechecks of signed tokens: disabled users, provider outages, restarts, and nodes that lose Redis.

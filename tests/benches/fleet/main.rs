@@ -64,8 +64,8 @@ impl Setup {
     }
 
     const fn run_size(&self, is_quick: bool) -> RunSize {
-        // A node checks its subscriptions more often for 10 s after its start. It registers every 10 s, and replaces its
-        // connections to a single Redis every 25 s.
+        // A node checks its subscriptions more often for 10 s after its start. It registers every 10 s, and replaces
+        // its connections to a single Redis every 25 s.
         let (settling_seconds, window_seconds, revocations) = match self.topology {
             _ if is_quick => (4, 2, 3),
             Topology::Cluster => (11, 10, 9),

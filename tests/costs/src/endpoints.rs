@@ -5,8 +5,8 @@
 //! endpoint-probe [HITS]
 //! ```
 //!
-//! Prints a line for each endpoint: its name and the instructions. `callgrind.ENDPOINT.out` in the current directory says where they went.
-//! Requests are those of the published configurations, one after the other on one connection.
+//! Prints a line for each endpoint: its name and the instructions. `callgrind.ENDPOINT.out` in the current directory
+//! says where they went. Requests are those of the published configurations, one after the other on one connection.
 
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]

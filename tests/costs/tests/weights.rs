@@ -1,5 +1,6 @@
 //! Tests that the size of verdicts, which limits the memory and appears in the stats, covers the allocated bytes. dhat
-//! counts them, and must be the allocator of the whole binary. Real allocators round each block up, which the size includes.
+//! counts them, and must be the allocator of the whole binary. Real allocators round each block up, which the size
+//! includes.
 
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]

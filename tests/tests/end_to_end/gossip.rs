@@ -262,7 +262,8 @@ async fn gossip_keeps_nodes_coherent_without_redis() {
     eventually("Redis contains both revocations", async || {
         let (_, output, _) = b.command(&["keyring", "status"]);
         let active = output.lines().find(|line| line.contains("encrypts"));
-        // The columns are the key, its use, the number of revocations, and others. Nodes also store how long these live.
+        // The columns are the key, its use, the number of revocations, and others. Nodes also store how long these
+        // live.
         active.and_then(|row| row.split_whitespace().nth(2)) == Some("3")
     })
     .await;

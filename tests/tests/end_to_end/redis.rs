@@ -318,8 +318,8 @@ async fn keys_can_be_rotated_without_a_restart() {
             row.split_whitespace().map(str::to_owned).collect()
         };
         let (new, old) = (row(&new), row(&old));
-        // The columns are the key, its use, and the numbers of revocations, members and log entries. Nodes also store how long
-        // revocations live.
+        // The columns are the key, its use, and the numbers of revocations, members and log entries. Nodes also store
+        // how long revocations live.
         new[1..4] == ["encrypts", "3", "2"] && old[1..4] == ["decrypts", "0", "0"]
     })
     .await;

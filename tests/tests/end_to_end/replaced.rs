@@ -20,7 +20,8 @@ async fn members(node: &Authmesh) -> Vec<(String, bool)> {
     rows.map(row).collect()
 }
 
-/// Ordinary requests are answered from the first 200 of `/readyz` on, also while the others still wait for the former process.
+/// Ordinary requests are answered from the first 200 of `/readyz` on, also while the others still wait for the former
+/// process.
 async fn a_pod_returns(redis: Option<RedisServer>) {
     let world = World::new(redis).await;
     // Starts a node as a pod of a StatefulSet.

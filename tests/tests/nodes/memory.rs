@@ -27,7 +27,8 @@ const CREDENTIAL: &str = "end-to-end-cache-credential";
 /// Clients at the same time.
 const CLIENTS: u64 = 8;
 
-/// A control group with limited memory inside of the group of this process, of either version. It is removed when this is dropped.
+/// A control group with limited memory inside of the group of this process, of either version. It is removed when this
+/// is dropped.
 struct ControlGroup {
     folder: PathBuf,
     is_version_1: bool,

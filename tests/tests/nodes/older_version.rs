@@ -1,5 +1,5 @@
-//! A node of the previous version beside new ones on one Redis. It obeys the revocations that it knows, and does not serve a token
-//! that is revoked in a way that it does not know.
+//! A node of the previous version beside new ones on one Redis. It obeys the revocations that it knows, and does not
+//! serve a token that is revoked in a way that it does not know.
 
 use std::time::Duration;
 

@@ -107,7 +107,8 @@ async fn image_runs_as_documented() {
     assert_eq!(printed, "200\n");
 }
 
-/// Runs the `cargo xtask dist` of the page, with the program of the packages that exist, and returns the folder of the results.
+/// Runs the `cargo xtask dist` of the page, with the program of the packages that exist, and returns the folder of the
+/// results.
 fn packages_for_a_registry(scratch: &Path) -> PathBuf {
     let archive = file(&format!("-{}-linux.tar.gz", std::env::consts::ARCH));
     run(Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(scratch));

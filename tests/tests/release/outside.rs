@@ -18,7 +18,8 @@ fn cargo(folder: &Path) -> Command {
     cargo
 }
 
-/// Returns an empty folder for a clone and a project. Its path is always the same, because cargo keeps a build for each.
+/// Returns an empty folder for a clone and a project. Its path is always the same, because cargo keeps a build for
+/// each.
 fn folder(name: &str) -> PathBuf {
     let folder = target_dir().join("tmp/outside").join(name);
     let _ = std::fs::remove_dir_all(&folder);
