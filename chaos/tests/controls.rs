@@ -7,7 +7,9 @@
 //! | 2 to 4 | subscribing again and comparing log heads | [`without_subscribing_again_a_node_misses_revocations`] |
 //! | 8, 9 | committing revocations again | [`without_recommits_an_emptied_redis_loses_revocations`] |
 //! | all with a service | invalidating a changed record | [`without_invalidation_a_changed_record_stays_stale`] |
-//! | 32 | the invalidation versions | `cargo run --release -p authmesh-sim -- --without StampsIgnored`, because the ports of a node cannot influence them |
+//!
+//! The ports of a node cannot disable the invalidation versions, on which scenario 32 relies. Their control is
+//! `cargo run --release -p authmesh-sim -- --without StampsIgnored`.
 
 use std::time::{Duration, Instant};
 

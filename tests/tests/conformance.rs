@@ -223,9 +223,9 @@ impl key_source::KeyServer for HttpUpstream {
     }
 
     fn bypassed_caches(&self) -> bool {
-        let asked = self.0.requests();
-        let last = asked.iter().rfind(|asked| asked.endpoint == Endpoint::Jwks);
-        last.is_some_and(|asked| asked.no_cache)
+        let request = self.0.requests();
+        let last = request.iter().rfind(|request| request.endpoint == Endpoint::Jwks);
+        last.is_some_and(|request| request.no_cache)
     }
 }
 

@@ -35,13 +35,20 @@ async fn requests_are_recorded() {
         .await
         .expect(404, "an unknown path");
     assert_eq!((idp.jwks_requests(), idp.discoveries()), (2, 1));
-    let asked: Vec<_> = idp
+    let requests: Vec<_> = idp
         .requests()
         .into_iter()
-        .map(|asked| (asked.endpoint, asked.no_cache, asked.if_none_match, asked.status))
+        .map(|requests| {
+            (
+                requests.endpoint,
+                requests.no_cache,
+                requests.if_none_match,
+                requests.status,
+            )
+        })
         .collect();
     assert_eq!(
-        asked,
+        requests,
         [
             (Endpoint::Discovery, false, None, 200),
             (Endpoint::Jwks, false, None, 200),
@@ -91,19 +98,19 @@ async fn no_cache_bypasses_a_stale_edge() {
 #[tokio::test]
 async fn faults_have_their_documented_effect() {
     let idp = IdpDouble::start().await;
-    let ask = async || send(http().get(idp.jwks_url())).await;
+    let fetch = async || send(http().get(idp.jwks_url())).await;
     idp.behave(MockBehavior::Failing(500));
-    ask().await.expect(500, "a failure");
+    fetch().await.expect(500, "a failure");
     idp.behave(MockBehavior::RateLimited { retry_after: 7 });
-    assert_eq!(ask().await.expect(429, "too many").header("retry-after"), "7");
+    assert_eq!(fetch().await.expect(429, "too many").header("retry-after"), "7");
     idp.behave(MockBehavior::NotModified);
-    ask().await.expect(304, "always 304");
+    fetch().await.expect(304, "always 304");
     idp.behave(MockBehavior::ContentType("text/html"));
-    assert_eq!(ask().await.header("content-type"), "text/html");
+    assert_eq!(fetch().await.header("content-type"), "text/html");
     idp.headers("Cache-Control: max-age=40\r\n");
     idp.behave(MockBehavior::Delayed(Duration::from_millis(300)));
     let begin = Instant::now();
-    assert_eq!(ask().await.header("cache-control"), "max-age=40");
+    assert_eq!(fetch().await.header("cache-control"), "max-age=40");
     assert!(begin.elapsed() >= Duration::from_millis(300));
 
     let with_timeout = async || try_send(http().get(idp.jwks_url()).timeout(Duration::from_millis(500))).await;
@@ -133,12 +140,12 @@ async fn delayed_responses_contain_the_current_keys() {
 async fn outages_close_connections_and_keep_the_port() {
     let idp = IdpDouble::start().await;
     // Use a new client each time, because one with open connections would first notice their end.
-    let ask = async || try_send(http().get(idp.jwks_url()).timeout(TIMEOUT)).await;
-    assert_eq!(ask().await.unwrap().status, 200);
+    let fetch = async || try_send(http().get(idp.jwks_url()).timeout(TIMEOUT)).await;
+    assert_eq!(fetch().await.unwrap().status, 200);
     for _ in 0..3 {
         idp.down().await;
-        assert!(ask().await.unwrap_err().is_connect(), "refused");
+        assert!(fetch().await.unwrap_err().is_connect(), "refused");
         idp.up().await;
-        assert_eq!(ask().await.unwrap().status, 200);
+        assert_eq!(fetch().await.unwrap().status, 200);
     }
 }

@@ -43,8 +43,8 @@ fn is_outage(error: &VerifyError) -> bool {
     matches!(error, VerifyError::CouldNotAsk { .. })
 }
 
-fn could_not_ask(answer: &Result<(), VerifyError>) -> bool {
-    answer.as_ref().is_err_and(is_outage)
+fn failed_with_outage(result: &Result<(), VerifyError>) -> bool {
+    result.as_ref().is_err_and(is_outage)
 }
 
 /// Waits until a token is accepted. `is_expected` checks the errors before.
@@ -102,8 +102,8 @@ async fn floods_of_unknown_keys_do_not_delay_rotations() {
         async move {
             for n in 0_u64.. {
                 let garbage = forge::with_kid(&template, &format!("unknown-{n}"));
-                let answer = verify(&mesh, &garbage).await;
-                assert!(answer.is_err());
+                let result = verify(&mesh, &garbage).await;
+                assert!(result.is_err());
                 if n % 50 == 0 {
                     tokio::time::sleep(Duration::from_millis(1)).await;
                 }
@@ -136,11 +136,11 @@ async fn requests_beyond_the_budget_fail_immediately() {
     let mut beyond_budget = 0;
     for n in 0..60 {
         let before = idp.jwks_requests();
-        let answer = verify(&mesh, &idp.token_of_unknown_kid(&format!("unknown-{n}"))).await;
-        if could_not_ask(&answer) {
+        let result = verify(&mesh, &idp.token_of_unknown_kid(&format!("unknown-{n}"))).await;
+        if failed_with_outage(&result) {
             beyond_budget += 1;
             assert_eq!(idp.jwks_requests(), before, "there must be no request to the provider");
-            let again = answer.unwrap_err().retry_after().unwrap();
+            let again = result.unwrap_err().retry_after().unwrap();
             assert!(again <= KeyPolicy::default().unknown_kid_period, "{again:?}");
         }
     }
@@ -181,7 +181,7 @@ async fn stale_edges_do_not_remove_keys() {
     let begin = Instant::now();
     let fetches = |no_cache: bool| {
         let all = idp.requests().into_iter();
-        all.filter(|asked| asked.endpoint == Endpoint::Jwks && asked.no_cache == no_cache)
+        all.filter(|request| request.endpoint == Endpoint::Jwks && request.no_cache == no_cache)
             .count()
     };
     let refreshed = || fetches(false);
@@ -190,8 +190,8 @@ async fn stale_edges_do_not_remove_keys() {
     while refreshed() < before + 4 {
         assert!(begin.elapsed() < TIMEOUT, "the keys must be refreshed every second");
         checks += 1;
-        let answer = verify(&mesh, &idp.token(&format!("user-{checks}"))).await;
-        assert_eq!(answer, Ok(()), "after {:?}", begin.elapsed());
+        let result = verify(&mesh, &idp.token(&format!("user-{checks}"))).await;
+        assert_eq!(result, Ok(()), "after {:?}", begin.elapsed());
         tokio::time::sleep(PAUSE).await;
     }
     // Two of four refreshes returned the old key set, which a second fetch verified.
@@ -211,8 +211,8 @@ async fn outages_are_not_cached_as_unknown_keys() {
     let (old, new) = (idp.token_of_kid("bob", "key-1"), idp.token("alice"));
     idp.down().await;
     for _ in 0..3 {
-        let answer = verify(&mesh, &new).await;
-        assert!(could_not_ask(&answer), "{answer:?}");
+        let result = verify(&mesh, &new).await;
+        assert!(failed_with_outage(&result), "{result:?}");
     }
     // Known keys remain usable during the outage.
     verify(&mesh, &old).await.unwrap();
@@ -263,7 +263,7 @@ async fn failed_fetches_have_no_fallback_keys() {
         ] {
             assert!(verify(&mesh, &token).await.is_err(), "{manner:?}");
         }
-        assert!(could_not_ask(&verify(&mesh, &good).await), "{manner:?}");
+        assert!(failed_with_outage(&verify(&mesh, &good).await), "{manner:?}");
         idp.behave(MockBehavior::Normal);
         accepted(&mesh, &good, is_outage).await;
     }
@@ -309,8 +309,8 @@ async fn issuers_do_not_affect_each_other() {
         "the requests for the other issuers must still wait"
     );
     for caller in waiting {
-        let answer = caller.await.unwrap();
-        assert!(could_not_ask(&answer), "{answer:?}");
+        let result = caller.await.unwrap();
+        assert!(failed_with_outage(&result), "{result:?}");
     }
 }
 

@@ -229,9 +229,9 @@ async fn nginx_snippet_forwards_all_responses() {
     let authmesh = MockAuthmesh::start(None);
     let upstream = Upstream::start().await;
     let nginx = Gateway::start(Kind::Nginx, authmesh.address, upstream.address()).await;
-    let ask = async |answer: &'static str| send(http().get(nginx.url("/x?y=1")).bearer_auth(answer)).await;
+    let send_with = async |answer: &'static str| send(http().get(nginx.url("/x?y=1")).bearer_auth(answer)).await;
 
-    let seen = ask("allow").await.seen_upstream();
+    let seen = send_with("allow").await.seen_upstream();
     assert_eq!(seen.target, "/x?y=1");
     assert_eq!(seen.all("x-auth-subject"), ["alice"]);
     assert_eq!(
@@ -245,23 +245,23 @@ async fn nginx_snippet_forwards_all_responses() {
         "other headers must not be forwarded"
     );
 
-    let refused = ask("unauthorized").await;
+    let refused = send_with("unauthorized").await;
     assert_eq!(
         (refused.status, refused.header("www-authenticate")),
         (401, "Bearer error=\"invalid_token\"")
     );
-    let forbidden = ask("forbidden").await;
+    let forbidden = send_with("forbidden").await;
     assert_eq!(
         (forbidden.status, forbidden.header("www-authenticate")),
         (403, "Bearer error=\"insufficient_scope\"")
     );
     assert_eq!(forbidden.header("cache-control"), "no-store");
-    let error = ask("unavailable").await;
+    let error = send_with("unavailable").await;
     assert_eq!((error.status, error.header("retry-after")), (503, "7"));
-    let malformed = ask("malformed").await;
+    let malformed = send_with("malformed").await;
     assert_eq!((malformed.status, malformed.header("retry-after")), (400, ""));
     // Closing the connection is like a crash of authmesh.
-    let dead = ask("die").await;
+    let dead = send_with("die").await;
     assert_eq!((dead.status, dead.header("retry-after")), (503, "1"));
 
     let lines = [

@@ -3,14 +3,16 @@
 //!
 //! | rule | violated if |
 //! | --- | --- |
-//! | `revoked` | a node that claims to be coherent accepts a token more than [`Bounds::max_staleness`] after its revocation was committed and confirmed by a Redis replica or a second node, or any node accepts it after the cluster has recovered |
+//! | `revoked` | a coherent node accepts a token more than [`Bounds::max_staleness`] after a durable revocation |
+//! | `revoked` | any node accepts a revoked token after the cluster has recovered |
 //! | `origin` | the node to which a revocation was submitted accepts the token afterwards |
 //! | `regression` | a node accepts a token that it has rejected as revoked |
 //! | `never-issued` | a node accepts a token that was never validly issued |
 //! | `wronged` | a node rejects a valid token that was not revoked |
 //! | `blind-sensitive` | a blind node accepts a token on a sensitive route |
 //! | `disagreement` | nodes disagree about a token after the cluster has recovered |
-//! | `stale-record` | a node returns an old version of a cached database record more than [`Bounds::max_staleness`] after the change was committed, or after the cluster has recovered, or after it made the change itself |
+//! | `stale-record` | a node returns an old record more than [`Bounds::max_staleness`] after a committed change |
+//! | `stale-record` | a node returns an old record after its own change, or after the cluster has recovered |
 
 mod records;
 #[cfg(test)]

@@ -7,8 +7,10 @@
 //! | [`watchdog`], [`libtest`] | kill a test program that hangs; read its output |
 //! | [`instructions`] | counts the instructions of a cache hit |
 //! | [`lint`] | checks that need no test run |
-//! | [`deny`], [`probe`], [`rules`] | check the dependencies; check that `authmesh-proto` needs no std; check the repository's files |
-//! | [`features`], [`layers`] | check that the tests reuse the build of `cargo run`; check that modules import only from lower layers |
+//! | [`deny`], [`rules`] | check the dependencies; check the repository's files |
+//! | [`probe`] | checks that `authmesh-proto` needs no std |
+//! | [`features`] | checks that the tests reuse the build of `cargo run` |
+//! | [`layers`] | checks that modules import only from lower layers |
 //! | [`addresses`] | checks that no file has a URL, image or crate under our name that a stranger could own |
 //! | [`soak`] | checks that take hours or need an idle machine |
 //! | [`previous`] | checks out the last release, and builds its server |

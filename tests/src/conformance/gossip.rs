@@ -236,10 +236,10 @@ async fn long_items_and_requests_are_refused(factory: &dyn GossipFactory) {
         matches!(item, GossipEvent::Item(item) if item == b"after it"),
         "the longer item must be refused"
     );
-    let short = members[0].gossip.ask(&to, vec![1; MAX_SMALL + 1]).await;
-    assert!(matches!(short, Err(PortError::Refused(_))), "{short:?}");
-    let long = members[0].gossip.pull(&to, vec![1; MAX_LARGE + 1]).await;
-    assert!(matches!(long, Err(PortError::Refused(_))), "{long:?}");
+    let by_udp = members[0].gossip.ask(&to, vec![1; MAX_SMALL + 1]).await;
+    assert!(matches!(by_udp, Err(PortError::Refused(_))), "{by_udp:?}");
+    let by_tcp = members[0].gossip.pull(&to, vec![1; MAX_LARGE + 1]).await;
+    assert!(matches!(by_tcp, Err(PortError::Refused(_))), "{by_tcp:?}");
 }
 
 async fn requests_get_responses(factory: &dyn GossipFactory) {

@@ -49,7 +49,7 @@ async fn invalid_tokens_get_the_right_status() {
     let good_line = bearer(good.as_bytes());
     let twice: &[&[u8]] = &[&good_line, &bearer(b"other")];
     let twice_good: &[&[u8]] = &[&good_line, &good_line];
-    let ask = async |headers: &[&[u8]]| raw::exchange(address, &raw::get("/verify", headers), TIMEOUT).await;
+    let send_raw = async |headers: &[&[u8]]| raw::exchange(address, &raw::get("/verify", headers), TIMEOUT).await;
 
     let malformed: &[u16] = &[400, 401];
     let oversized: &'static [u16] = &[400, 401, 413, 431];
@@ -73,24 +73,24 @@ async fn invalid_tokens_get_the_right_status() {
         (bearer(&vec![b'.'; MIB]), oversized, "a million dots"),
         (bearer(&vec![b'A'; MIB]), oversized, "1 MiB of token"),
     ] {
-        expect_refusal(ask(&[&line]).await, allowed, why);
+        expect_refusal(send_raw(&[&line]).await, allowed, why);
     }
-    expect_refusal(ask(twice).await, malformed, "two tokens, one of them valid");
+    expect_refusal(send_raw(twice).await, malformed, "two tokens, one of them valid");
     expect_refusal(
-        ask(twice_good).await,
+        send_raw(twice_good).await,
         malformed,
         "the same token twice (RFC 9110 section 5.3)",
     );
     let lowercase = [b"authorization: bearer ".as_slice(), good.as_bytes()].concat();
     assert_eq!(
-        ask(&[&lowercase]).await.unwrap().status,
+        send_raw(&[&lowercase]).await.unwrap().status,
         200,
         "schemes are case-insensitive (RFC 9110 section 11.1)"
     );
 
     for target in [&b"/\xff\xfe"[..], b"/%zz", b"//", b"/a/../../..", &[b'/'; 64 * 1024]] {
         let line = [b"X-Forwarded-Uri: ".as_slice(), target].concat();
-        let answer = ask(&[&good_line, &line]).await;
+        let answer = send_raw(&[&good_line, &line]).await;
         let status = answer.map_or(431, |answer| answer.status);
         assert!(status < 500, "an unusual original URI gets {status}");
     }

@@ -84,12 +84,12 @@ async fn revocations_apply_to_all_nodes() {
         }
     }
     // The status page shows why.
-    let trail = http()
+    let audit_log = http()
         .get(format!("{}/v1/trail", cluster.printed().nodes[0].admin))
         .bearer_auth(cluster.printed().admin_credential());
-    let trail = send(trail).await.expect(200, "the trail").json();
-    let mut events = trail["events"].as_array().unwrap().iter();
-    assert!(events.any(|event| event["kind"] == "refused"), "{trail}");
+    let audit_log = send(audit_log).await.expect(200, "the trail").json();
+    let mut events = audit_log["events"].as_array().unwrap().iter();
+    assert!(events.any(|event| event["kind"] == "refused"), "{audit_log}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -224,8 +224,8 @@ pub(crate) fn measure_batch(service: &GuardedService, tokens: &[Vec<u8>]) -> Tim
     let requests: Vec<_> = tokens.iter().map(request).collect();
     let begin = Stopwatch::start();
     for (service, request) in requests {
-        let result = ready(service.oneshot(request)).expect("an answer");
-        assert!(result.status().is_success(), "{}", result.status());
+        let response = ready(service.oneshot(request)).expect("a response");
+        assert!(response.status().is_success(), "{}", response.status());
     }
     begin.elapsed()
 }

@@ -163,8 +163,8 @@ impl Backend {
     }
 }
 
-/// Measures nginx in front of the service: no `auth_request` can be faster than one to another nginx that says 200 to
-/// all. No process is pinned, because there are four.
+/// Measures nginx in front of the service. The baseline is an `auth_request` to a no-op nginx. No process is pinned,
+/// because there are four.
 pub(crate) fn nginx(run_size: &RunSize) -> Vec<Figure> {
     let runtime = runtime(1);
     let (backend, noop, gateways) = runtime.block_on(async {
@@ -195,8 +195,7 @@ pub(crate) fn nginx(run_size: &RunSize) -> Vec<Figure> {
     figures
 }
 
-/// Measures Envoy in front of the service: no `ext_authz` can be faster than one to a tonic service that allows all,
-/// and none that names the caller faster than one that always names the same.
+/// Measures Envoy in front of the service. The baselines are the no-op services, with and without identity headers.
 pub(crate) fn envoy(run_size: &RunSize) -> Vec<Figure> {
     let runtime = runtime(1);
     let noop = [noop::CHECK, noop::WITH_IDENTITY].map(|which| Service::start(which, NO_KEYS, None));
