@@ -6,7 +6,7 @@ use std::time::Duration;
 use authmesh_core::keyring::RingFile;
 use authmesh_core::ports::Members as _;
 use authmesh_proto::crypto::{Context, Kind, Sealer};
-use authmesh_proto::member::{Figures, MemberRecord};
+use authmesh_proto::member::{MemberRecord, MemberStatistics};
 use authmesh_proto::{statement, wire};
 use authmesh_redis::{RedisAdapter, RedisConfig};
 use authmesh_tests::authmesh::{ADMIN_TOKEN, NodeSite};
@@ -67,7 +67,7 @@ async fn simulate_members(redis: RedisAdapter, sealer: Sealer) {
                 gossip: String::new(),
                 view: Vec::new(),
             };
-            let figures = Figures {
+            let statistics = MemberStatistics {
                 answers_per_minute: 6_000 + node,
                 accepted_per_minute: 5_900,
                 hits_per_minute: 5_800,
@@ -81,8 +81,8 @@ async fn simulate_members(redis: RedisAdapter, sealer: Sealer) {
             let context = || Context::new().name(&id);
             let record = sealer.seal(Kind::Member, &context(), nonce, &wire::encode(&record));
             redis.announce(id.to_vec(), record).await.unwrap();
-            let figures = sealer.seal(Kind::Figures, &context(), nonce, &figures.encode());
-            redis.publish_figures(id.to_vec(), figures).await.unwrap();
+            let statistics = sealer.seal(Kind::Statistics, &context(), nonce, &statistics.encode());
+            redis.publish_figures(id.to_vec(), statistics).await.unwrap();
         }
     }
 }
