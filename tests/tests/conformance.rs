@@ -223,8 +223,8 @@ impl key_source::KeyServer for HttpUpstream {
     }
 
     fn bypassed_caches(&self) -> bool {
-        let request = self.0.requests();
-        let last = request.iter().rfind(|request| request.endpoint == Endpoint::Jwks);
+        let requests = self.0.requests();
+        let last = requests.iter().rfind(|request| request.endpoint == Endpoint::Jwks);
         last.is_some_and(|request| request.no_cache)
     }
 }

@@ -38,12 +38,12 @@ async fn requests_are_recorded() {
     let requests: Vec<_> = idp
         .requests()
         .into_iter()
-        .map(|requests| {
+        .map(|request| {
             (
-                requests.endpoint,
-                requests.no_cache,
-                requests.if_none_match,
-                requests.status,
+                request.endpoint,
+                request.no_cache,
+                request.if_none_match,
+                request.status,
             )
         })
         .collect();

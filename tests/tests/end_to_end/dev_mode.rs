@@ -15,7 +15,7 @@ async fn printed_commands_have_the_documented_results() {
 
     let tried = cluster.printed().run_commands().await;
     for step in &tried {
-        let (command, expectation, answer) = (&step.command, step.expectation(), &step.answer);
+        let (command, expectation, answer) = (&step.command, step.expectation(), &step.response);
         let status = expectation
             .get(..3)
             .and_then(|digits| digits.parse().ok())
@@ -28,16 +28,16 @@ async fn printed_commands_have_the_documented_results() {
     // The commands must also show these results, regardless of their comments.
     let outcomes: Vec<(u16, &str)> = tried
         .iter()
-        .map(|step| (step.answer.status, step.answer.header("x-authmesh-outcome")))
+        .map(|step| (step.response.status, step.response.header("x-authmesh-outcome")))
         .collect();
     assert_eq!(outcomes[..2], [(200, "verified"), (200, "hit")], "{tried:#?}");
     let revocation = tried
         .iter()
         .position(|step| step.command.contains("/v1/revocations"))
         .expect("a command revokes a token");
-    assert_eq!(tried[revocation].answer.status, 200, "{tried:#?}");
+    assert_eq!(tried[revocation].response.status, 200, "{tried:#?}");
     let last = tried.last().unwrap();
-    assert_eq!(last.answer.status, 401, "{tried:#?}");
+    assert_eq!(last.response.status, 401, "{tried:#?}");
     assert!(
         last.command.contains(&cluster.printed().nodes[2].forward_auth),
         "another node must refuse the revoked token: {}",
@@ -56,7 +56,7 @@ async fn printed_commands_work_in_a_terminal_without_the_chosen_admin_token() {
     let mut cluster = DevCluster::start_with_variables(1, &[], &[("AUTHMESH_ADMIN_TOKEN", chosen)]).await;
     for step in cluster.printed().run_commands().await {
         let status = step.expectation()[..3].parse().unwrap();
-        step.answer.expect(status, &step.command);
+        step.response.expect(status, &step.command);
     }
     let stats = http().get(format!("{}/v1/stats", cluster.printed().nodes[0].admin));
     send(stats.bearer_auth(chosen)).await.expect(200, "the chosen token");
@@ -87,7 +87,7 @@ async fn revocations_apply_to_all_nodes() {
     let audit_log = http()
         .get(format!("{}/v1/trail", cluster.printed().nodes[0].admin))
         .bearer_auth(cluster.printed().admin_credential());
-    let audit_log = send(audit_log).await.expect(200, "the trail").json();
+    let audit_log = send(audit_log).await.expect(200, "the audit log").json();
     let mut events = audit_log["events"].as_array().unwrap().iter();
     assert!(events.any(|event| event["kind"] == "refused"), "{audit_log}");
 }

@@ -286,7 +286,7 @@ async fn development_nodes_gossip_unless_disabled() {
         );
         for tried in cluster.printed().run_commands().await {
             let expected: u16 = tried.expectation().split([' ', ',']).next().unwrap().parse().unwrap();
-            assert_eq!(tried.answer.status, expected, "{tried:?}");
+            assert_eq!(tried.response.status, expected, "{tried:?}");
         }
     }
 }

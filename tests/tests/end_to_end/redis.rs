@@ -390,7 +390,7 @@ async fn development_mode_supports_redis() {
     let cluster = DevCluster::start_with(2, &["--redis", &redis.url()]).await;
     let other = DevCluster::start_with(1, &["--redis", &redis.url()]).await;
     let tried = cluster.printed().run_commands().await;
-    assert_eq!(tried.last().unwrap().answer.status, 401, "{tried:#?}");
+    assert_eq!(tried.last().unwrap().response.status, 401, "{tried:#?}");
     let prefixes: std::collections::BTreeSet<String> = redis
         .cli(&["KEYS", "*"])
         .lines()

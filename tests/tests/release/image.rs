@@ -93,8 +93,8 @@ fn program_runs_on_the_kernels_of_the_guide() {
     let program = std::fs::read(root.path().join(path)).unwrap();
     let found = program.windows(NOTE.len()).position(|part| part == NOTE);
     let version = found.unwrap() + NOTE.len();
-    let output = format!("kernel {}.{} or newer", program[version], program[version + 4]);
-    assert!(read("docs/start/install.md").contains(&output), "{output}");
+    let expected = format!("kernel {}.{} or newer", program[version], program[version + 4]);
+    assert!(read("docs/start/install.md").contains(&expected), "{expected}");
 }
 
 /// The static program must find hosts and trust certificate authorities by the files of the image.
