@@ -1,6 +1,4 @@
 //! The command line of `cargo xtask chaos`: runs the selected scenarios, prints their results and writes the report.
-//! A scenario is *staged* if its fault really happened, and it *held* if it violated no guarantee. A `Drill` is one run
-//! of a scenario, and a *figure* is a measurement with an optional goal.
 
 #![forbid(unsafe_code)]
 #![allow(clippy::expect_used)]
@@ -12,9 +10,9 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use authmesh_chaos::checker::Violation;
-use authmesh_chaos::drill::{Drill, Outcome, Scenario, Status, panic_message, run_until_staged};
 use authmesh_chaos::history::Recorder;
 use authmesh_chaos::report::{Report, Row};
+use authmesh_chaos::runner::{Outcome, RunningScenario, Scenario, Status, panic_message, run_until_staged};
 use authmesh_chaos::scenarios;
 use clap::Parser;
 
@@ -25,8 +23,8 @@ Environment:
 
 /// Inject faults into a cluster of real processes and check its history.
 ///
-/// Exit codes: 0 no violation, 1 an invariant was violated, 2 invalid arguments, 3 no violation, but a fault could not be
-/// staged.
+/// Exit codes: 0 no violation, 1 an invariant was violated, 2 invalid arguments, 3 no violation, but a fault could not
+/// be staged.
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask chaos", bin_name = "cargo xtask chaos", after_help = AFTER_HELP)]
 struct Options {
@@ -129,7 +127,7 @@ fn run(scenario: &Scenario, options: &Options, label: &str) -> Outcome {
     let recorder = Recorder::default();
     let work = async {
         tokio::select! {
-            outcome = Drill::run(scenario, options.seed, options.minutes, recorder.clone()) => outcome,
+            outcome = RunningScenario::run(scenario, options.seed, options.minutes, recorder.clone()) => outcome,
             () = progress(label, &recorder) => unreachable!("the progress display never ends"),
         }
     };
@@ -174,15 +172,15 @@ fn summary(label: &str, outcome: &Outcome, duration: Duration) -> String {
     } else {
         ""
     };
-    let verdict = match outcome.status() {
-        Status::Held => "held",
-        Status::Broke => "BROKE",
+    let result = match outcome.status() {
+        Status::Passed => "held",
+        Status::Violated => "BROKE",
         Status::NotStaged => return format!("{clear_line}{label}  NOT STAGED: {}\n", outcome.not_staged),
         Status::Skipped => return format!("{clear_line}{label}  skipped: {}\n", outcome.skipped),
     };
     let findings = &outcome.findings;
     let mut text = format!(
-        "{clear_line}{label}  {verdict} in {} s: {} answers, {} revocations, {} changed records, healthy again after {} ms\n",
+        "{clear_line}{label}  {result} in {} s: {} answers, {} revocations, {} changed records, healthy again after {} ms\n",
         duration.as_secs(),
         findings.verifications,
         findings.revocations,
@@ -190,17 +188,20 @@ fn summary(label: &str, outcome: &Outcome, duration: Duration) -> String {
         outcome.healed_in,
     );
     for fault in &outcome.faults {
-        text += &format!("      fault   {}: {}\n", fault.fault, fault.proof);
+        text += &format!("      fault   {}: {}\n", fault.fault, fault.evidence);
     }
-    for figure in &outcome.figures {
-        let limit = figure
-            .limit
-            .map(|limit| format!(" (at most {limit}{})", if figure.met() { "" } else { ": missed" }));
+    for measurement in &outcome.measurements {
+        let limit = measurement.limit.map(|limit| {
+            format!(
+                " (at most {limit}{})",
+                if measurement.is_within_limit() { "" } else { ": missed" }
+            )
+        });
         text += &format!(
             "      figure  {}: {} {}{}\n",
-            figure.name,
-            figure.value,
-            figure.unit,
+            measurement.name,
+            measurement.value,
+            measurement.unit,
             limit.unwrap_or_default()
         );
     }

@@ -5,36 +5,38 @@
 //! | --- | --- | --- |
 //! | 14, 15 | anti-entropy | [`without_anti_entropy_a_partition_loses_revocations`] |
 //! | 2 to 4 | subscribing again and comparing log heads | [`without_subscribing_again_a_node_misses_revocations`] |
-//! | 8, 9 | committing revocations again | [`without_committing_again_an_emptied_redis_forgets`] |
+//! | 8, 9 | committing revocations again | [`without_recommits_an_emptied_redis_loses_revocations`] |
 //! | all with a service | invalidating a changed record | [`without_invalidation_a_changed_record_stays_stale`] |
-//! | 32 | the invalidation versions | `cargo run --release -p authmesh-sim -- --without StampsIgnored`, because the ports of a node cannot influence them |
+//!
+//! The ports of a node cannot disable the invalidation versions, on which scenario 32 relies. Their control is
+//! `cargo run --release -p authmesh-sim -- --without StampsIgnored`.
 
 use std::time::{Duration, Instant};
 
-use authmesh_chaos::drill::{Drill, Scenario};
-use authmesh_chaos::history::{EventKind, Recorder, Verdict};
-use authmesh_chaos::world::{Network, Shape};
+use authmesh_chaos::history::{Decision, EventKind, Recorder};
+use authmesh_chaos::runner::{RunningScenario, Scenario};
+use authmesh_chaos::world::{ClusterSpec, Network};
 use authmesh_tests::redis_cluster::NODES;
 
 const SEED: u64 = 1;
 
 macro_rules! scenario {
-    ($shape:expr, $run:path) => {
+    ($spec:expr, $run:path) => {
         Scenario {
             number: "",
             name: "control",
             fault: "",
             expected: "",
-            shape: $shape,
-            run: |drill| Box::pin($run(drill)),
+            spec: $spec,
+            run: |scenario| Box::pin($run(scenario)),
         }
     };
 }
 
-/// Asserts that the checker finds one of these violations in a scenario, and no others: a cluster that fails for another
-/// reason proves nothing.
+/// Asserts that the checker finds one of these violations in a scenario, and no others: a cluster that fails for
+/// another reason proves nothing.
 async fn assert_finds(scenario: Scenario, rules: &[&str]) {
-    let outcome = Drill::run(&scenario, SEED, 0.0, Recorder::default()).await;
+    let outcome = RunningScenario::run(&scenario, SEED, 0.0, Recorder::default()).await;
     if !outcome.skipped.is_empty() {
         authmesh_tests::tools::missing(&outcome.skipped);
     }
@@ -54,123 +56,123 @@ async fn assert_finds(scenario: Scenario, rules: &[&str]) {
 
 const LOSS_RULES: &[&str] = &["revoked", "disagreement", "regression", "stale-record", "figure"];
 
-async fn split(drill: &mut Drill) {
-    let fault = drill.begin_fault("a partition separates two nodes from the other two");
-    drill.world.namespaces().partition(&[0, 1], &[2, 3]);
-    drill.load.revocations(40);
-    drill.wait(Duration::from_secs(1)).await;
+async fn split(scenario: &mut RunningScenario) {
+    let fault = scenario.begin_fault("a partition separates two nodes from the other two");
+    scenario.world.namespaces().partition(&[0, 1], &[2, 3]);
+    scenario.load.set_revocation_rate(40);
+    scenario.wait(Duration::from_secs(1)).await;
     // Long enough that the nodes no longer repeat their last statements, and short enough that they do not declare each
     // other dead.
-    drill.load.revocations(0);
-    drill.wait(Duration::from_millis(2_500)).await;
-    let lost = drill.world.namespaces().affected_packets(0, 2);
-    drill.world.namespaces().heal();
-    drill.end_fault(fault, format!("{lost} packets were lost"));
-    drill.excuse_errors();
+    scenario.load.set_revocation_rate(0);
+    scenario.wait(Duration::from_millis(2_500)).await;
+    let lost = scenario.world.namespaces().affected_packets(0, 2);
+    scenario.world.namespaces().heal();
+    scenario.end_fault(fault, format!("{lost} packets were lost"));
+    scenario.tolerate_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_anti_entropy_a_partition_loses_revocations() {
-    let shape = || Shape {
+    let spec = || ClusterSpec {
         embedded: 4,
-        without: "anti-entropy",
+        disabled_defences: "anti-entropy",
         redis: false,
         network: Network::Kernel,
-        ..Shape::default()
+        ..ClusterSpec::default()
     };
-    assert_finds(scenario!(shape, split), LOSS_RULES).await;
+    assert_finds(scenario!(spec, split), LOSS_RULES).await;
 }
 
-async fn failover(drill: &mut Drill) {
+async fn failover(scenario: &mut RunningScenario) {
     // Let all revocations finish first: the frozen heads must not be older than the log, or nodes would notice.
-    drill.load.revocations(0);
-    drill.wait(Duration::from_secs(3)).await;
-    let redis = drill.world.redis();
-    let fault = drill.begin_fault("a primary is killed");
+    scenario.load.set_revocation_rate(0);
+    scenario.wait(Duration::from_secs(3)).await;
+    let redis = scenario.world.redis();
+    let fault = scenario.begin_fault("a primary is killed");
     let primary = redis.primary_of(0).await;
     redis.kill(primary);
     let what = "a replica has taken over";
-    drill
+    scenario
         .until(what, Duration::from_secs(30), async || {
             redis.primary_of(0).await != primary
         })
         .await;
-    drill.end_fault(fault, format!("node {primary}"));
-    drill.world.until_healthy().await;
+    scenario.end_fault(fault, format!("node {primary}"));
+    scenario.world.until_healthy().await;
     // Revoke at the node that still gets notifications, because a node knows its own revocations anyway.
-    drill.load.revoke_many(0, 100, Duration::from_secs(2)).await;
-    drill.excuse_errors();
+    scenario.load.revoke_many(0, 100, Duration::from_secs(2)).await;
+    scenario.tolerate_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_subscribing_again_a_node_misses_revocations() {
-    let shape = || Shape {
+    let spec = || ClusterSpec {
         nodes: 2,
         embedded: 1,
-        without: "subscribing-again,comparing-heads",
+        disabled_defences: "subscribing-again,comparing-heads",
         gossip: false,
-        ..Shape::default()
+        ..ClusterSpec::default()
     };
-    assert_finds(scenario!(shape, failover), LOSS_RULES).await;
+    assert_finds(scenario!(spec, failover), LOSS_RULES).await;
 }
 
-async fn wipe(drill: &mut Drill) {
-    let doomed = drill.load.tokens().issue_reserved();
-    drill.load.revocations(20);
-    drill.wait(Duration::from_secs(2)).await;
-    drill.load.revocations(0);
-    drill.wait(Duration::from_secs(4)).await;
-    let fault = drill.begin_fault("Redis is killed and restarts without data, then all nodes restart");
-    (0..NODES).for_each(|n| drill.world.redis().kill(n));
-    drill.world.redis().revive().await;
-    drill.world.until_healthy().await;
-    drill.wait(Duration::from_secs(4)).await;
-    (0..drill.world.shape.nodes).for_each(|node| drill.world.kill(node));
-    for node in 0..drill.world.shape.nodes {
-        drill.world.restart_unready(node).await;
+async fn wipe(scenario: &mut RunningScenario) {
+    let valid_token = scenario.load.tokens().issue_outside_load();
+    scenario.load.set_revocation_rate(20);
+    scenario.wait(Duration::from_secs(2)).await;
+    scenario.load.set_revocation_rate(0);
+    scenario.wait(Duration::from_secs(4)).await;
+    let fault = scenario.begin_fault("Redis is killed and restarts without data, then all nodes restart");
+    (0..NODES).for_each(|n| scenario.world.redis().kill(n));
+    scenario.world.redis().revive().await;
+    scenario.world.until_healthy().await;
+    scenario.wait(Duration::from_secs(4)).await;
+    (0..scenario.world.spec.nodes).for_each(|node| scenario.world.kill(node));
+    for node in 0..scenario.world.spec.nodes {
+        scenario.world.restart_unready(node).await;
     }
-    drill.world.until_healthy().await;
-    let verdict = drill.load.verify_at(0, doomed).await;
-    drill.end_fault(fault, format!("a good token got the verdict {verdict:?}"));
-    assert_eq!(verdict, Verdict::Accepted);
-    drill.excuse_errors();
+    scenario.world.until_healthy().await;
+    let decision = scenario.load.verify_at(0, valid_token).await;
+    scenario.end_fault(fault, format!("a good token got the verdict {decision:?}"));
+    assert_eq!(decision, Decision::Accepted);
+    scenario.tolerate_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_committing_again_an_emptied_redis_forgets() {
-    let shape = || Shape {
+async fn without_recommits_an_emptied_redis_loses_revocations() {
+    let spec = || ClusterSpec {
         nodes: 2,
         embedded: 2,
-        without: "committing-again",
+        disabled_defences: "committing-again",
         gossip: false,
-        ..Shape::default()
+        ..ClusterSpec::default()
     };
-    assert_finds(scenario!(shape, wipe), LOSS_RULES).await;
+    assert_finds(scenario!(spec, wipe), LOSS_RULES).await;
 }
 
-async fn change_without_invalidation(drill: &mut Drill) {
-    drill.load.changes(0);
+async fn change_without_invalidation(scenario: &mut RunningScenario) {
+    scenario.load.set_change_rate(0);
     // Every node now has the record in its cache.
-    drill.load.sweep(&drill.world.fleet.running()).await;
-    let fault = drill.begin_fault("the database changes without any invalidation");
-    let asked = Instant::now();
-    let version = drill.world.database.change(0);
+    scenario.load.sweep(&scenario.world.fleet.running()).await;
+    let fault = scenario.begin_fault("the database changes without any invalidation");
+    let requested_at = Instant::now();
+    let version = scenario.world.database.change(0);
     let changed = EventKind::Changed {
         record: 0,
         version,
         committed: true,
     };
-    drill.recorder.since(asked, Some(0), changed);
-    drill.end_fault(fault, format!("record 0 has version {version:?}"));
+    scenario.recorder.record_since(requested_at, Some(0), changed);
+    scenario.end_fault(fault, format!("record 0 has version {version:?}"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_invalidation_a_changed_record_stays_stale() {
-    let shape = || Shape {
+    let spec = || ClusterSpec {
         nodes: 2,
         embedded: 2,
         redis: false,
-        ..Shape::default()
+        ..ClusterSpec::default()
     };
-    assert_finds(scenario!(shape, change_without_invalidation), &["stale-record"]).await;
+    assert_finds(scenario!(spec, change_without_invalidation), &["stale-record"]).await;
 }

@@ -1,8 +1,8 @@
-//! Short scenarios (about 20 s each) that run with the other tests. They ignore performance goals, because promises
+//! Short scenarios (about 20 s each) that run with the other tests. They ignore performance goals, because guarantees
 //! must hold even on a busy machine.
 
-use authmesh_chaos::drill::{Drill, run_until_staged};
 use authmesh_chaos::history::Recorder;
+use authmesh_chaos::runner::{RunningScenario, run_until_staged};
 use authmesh_chaos::scenarios;
 use tokio::runtime::Runtime;
 
@@ -12,8 +12,8 @@ fn assert_passes(name: &str) {
     let all = scenarios::all();
     let scenario = all.iter().find(|scenario| scenario.name == name).unwrap();
     let outcome = run_until_staged(|| {
-        let drill = Drill::run(scenario, SEED, 0.5, Recorder::default());
-        Runtime::new().unwrap().block_on(drill)
+        let running = RunningScenario::run(scenario, SEED, 0.5, Recorder::default());
+        Runtime::new().unwrap().block_on(running)
     });
     if !outcome.skipped.is_empty() {
         authmesh_tests::tools::missing(&outcome.skipped);
@@ -34,7 +34,7 @@ macro_rules! scenarios {
 }
 
 scenarios! {
-    revocations_hold_while_a_primary_is_killed: "primary-killed",
+    revocations_survive_a_killed_primary: "primary-killed",
     nodes_catch_up_after_lost_notifications: "bells-dropped",
     isolated_node_reports_that_it_is_blind: "one-node-cut",
     cluster_without_redis_continues_after_a_death: "redis-down-member-dead",

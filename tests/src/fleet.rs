@@ -1,4 +1,4 @@
-//! Runs a fleet: several authmesh processes, which tests can kill, suspend and restart separately.
+//! Runs several authmesh processes, which tests can kill, suspend and restart separately.
 
 use std::fmt;
 use std::fs::File;
@@ -20,14 +20,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Where the nodes of a fleet run.
 #[derive(Debug)]
-pub enum Place {
+pub enum Placement {
     /// This number of nodes on 127.0.0.1, with separate ports.
     Loopback(usize),
     /// This number of nodes, each in a separate namespace.
     Namespaces(Arc<Namespaces>, usize),
 }
 
-impl From<usize> for Place {
+impl From<usize> for Placement {
     fn from(count: usize) -> Self {
         Self::Loopback(count)
     }
@@ -76,34 +76,34 @@ pub struct Fleet {
     // Dropped before the namespaces, in which the processes run.
     nodes: Vec<(Authmesh, NodeState)>,
     programs: Vec<Program>,
-    spaces: Option<Arc<Namespaces>>,
+    namespaces: Option<Arc<Namespaces>>,
 }
 
 impl Fleet {
-    /// Starts all nodes and waits until they listen. Use [`Fleet::ready`] to wait until they are *ready*.
+    /// Starts all nodes and waits until they listen. Use [`Fleet::ready`] to wait until they are ready.
     ///
     /// `config` returns the configuration of a node, which usually starts with [`NodeSite::base_config`].
-    pub async fn start(place: impl Into<Place>, config: impl Fn(&NodeSite) -> String) -> Self {
-        Self::start_programs(place, |_| Program::authmesh(), config).await
+    pub async fn start(placement: impl Into<Placement>, config: impl Fn(&NodeSite) -> String) -> Self {
+        Self::start_programs(placement, |_| Program::authmesh(), config).await
     }
 
     /// Like [`Fleet::start`]. `program` returns the program for the node with a given number.
     pub async fn start_programs(
-        place: impl Into<Place>,
+        placement: impl Into<Placement>,
         program: impl Fn(usize) -> Program,
         config: impl Fn(&NodeSite) -> String,
     ) -> Self {
-        let (sites, spaces): (Vec<NodeSite>, _) = match place.into() {
-            Place::Loopback(count) => ((0..count).map(NodeSite::on_loopback).collect(), None),
-            Place::Namespaces(spaces, count) => {
-                let sites = (0..count).map(|index| NodeSite::on_ip(index, spaces.address(index).into()));
-                (sites.collect(), Some(spaces))
+        let (sites, namespaces): (Vec<NodeSite>, _) = match placement.into() {
+            Placement::Loopback(count) => ((0..count).map(NodeSite::on_loopback).collect(), None),
+            Placement::Namespaces(namespaces, count) => {
+                let sites = (0..count).map(|index| NodeSite::on_ip(index, namespaces.address(index).into()));
+                (sites.collect(), Some(namespaces))
             }
         };
         let mut fleet = Self {
             nodes: Vec::new(),
             programs: sites.iter().map(|node_site| program(node_site.index)).collect(),
-            spaces,
+            namespaces,
         };
         for node_site in sites {
             let (name, run) = (node_name(node_site.index), fleet.node_command(node_site.index));
@@ -200,12 +200,12 @@ impl Fleet {
         let mut waiting = self.running();
         loop {
             let mut unsatisfied = Vec::new();
-            let mut answers = String::new();
+            let mut responses = String::new();
             for index in waiting {
-                let answer = self.node(index).try_admin(path, REQUEST_TIMEOUT).await;
-                if !answer.as_ref().is_ok_and(|answer| condition(index, answer)) {
+                let response = self.node(index).try_admin(path, REQUEST_TIMEOUT).await;
+                if !response.as_ref().is_ok_and(|response| condition(index, response)) {
                     unsatisfied.push(index);
-                    answers.push_str(&format!("  node {index}: {answer:?}\n"));
+                    responses.push_str(&format!("  node {index}: {response:?}\n"));
                 }
             }
             if unsatisfied.is_empty() {
@@ -213,7 +213,7 @@ impl Fleet {
             }
             assert!(
                 started.elapsed() < deadline,
-                "not within {} ms: {what}. Other responses to GET {path}:\n{answers}",
+                "not within {} ms: {what}. Other responses to GET {path}:\n{responses}",
                 deadline.as_millis()
             );
             waiting = unsatisfied;
@@ -249,8 +249,8 @@ impl Fleet {
 
     fn node_command(&self, index: usize) -> std::process::Command {
         let Program { path, environment } = &self.programs[index];
-        let mut run = match &self.spaces {
-            Some(spaces) => spaces.command(index, path),
+        let mut run = match &self.namespaces {
+            Some(namespaces) => namespaces.command(index, path),
             None => command(path),
         };
         run.envs(environment.iter().map(|(name, value)| (name, value)));
@@ -279,7 +279,7 @@ fn node_name(index: usize) -> String {
 
 /// Waits until no other fleet is running, because fleets would slow each other down. This uses a file lock, because
 /// some test runners start a process for each test. The lock ends when the file is dropped.
-pub async fn turn() -> File {
+pub async fn lock_test_cluster() -> File {
     let folder = tools::target_dir().join("tmp");
     let waiting = tokio::task::spawn_blocking(move || {
         std::fs::create_dir_all(&folder).unwrap();

@@ -8,7 +8,7 @@ use authmesh_core::ports::{BoxFuture, Gossip, KeySource};
 use authmesh_oidc::{HttpClient, HttpKeySource};
 use authmesh_testkit::{Faulty, Op, TestIssuer};
 use authmesh_tests::conformance::{self, Abilities, ClusterFactory, Peer, gossip, key_source};
-use authmesh_tests::idp_double::{IdpDouble, MockBehavior, Page};
+use authmesh_tests::idp_double::{Endpoint, IdpDouble, MockBehavior};
 
 /// In-memory clusters, without and with inactive fault injection, which must not change anything.
 struct Memory {
@@ -96,7 +96,7 @@ async fn in_memory_gossip_conforms() {
 }
 
 #[tokio::test]
-async fn both_ends_notice_a_cut_and_its_end() {
+async fn both_members_notice_a_partition_and_its_end() {
     let hub = memory::Hub::new();
     let mut members = Vec::new();
     for name in ["a", "b", "c"] {
@@ -211,7 +211,7 @@ impl key_source::KeyServer for HttpUpstream {
 
     fn publish(&self, document: &[u8]) {
         self.0.publish_instead(document);
-        self.0.behave(MockBehavior::Prompt);
+        self.0.behave(MockBehavior::Normal);
     }
 
     fn take_down(&self) {
@@ -223,9 +223,9 @@ impl key_source::KeyServer for HttpUpstream {
     }
 
     fn bypassed_caches(&self) -> bool {
-        let asked = self.0.asked();
-        let last = asked.iter().rfind(|asked| asked.page == Page::KeySet);
-        last.is_some_and(|asked| asked.no_cache)
+        let requests = self.0.requests();
+        let last = requests.iter().rfind(|request| request.endpoint == Endpoint::Jwks);
+        last.is_some_and(|request| request.no_cache)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests known problems of other libraries with key sets, on one node and over HTTP.
 //!
-//! The identity provider is [a mock](authmesh_tests::idp_double). `authmesh-proto` has tests with several nodes and with
-//! hours of virtual time.
+//! The identity provider is [a mock](authmesh_tests::idp_double). `authmesh-proto` has tests with several nodes and
+//! with hours of virtual time.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 use authmesh_core::{AuthMesh, KeyPolicy, KeyRing, Rules, VerifyError};
 use authmesh_oidc::{HttpClient, HttpKeySource};
 use authmesh_tests::forge;
-use authmesh_tests::idp_double::{AUDIENCE, Edge, IdpDouble, MockBehavior, Page};
+use authmesh_tests::idp_double::{AUDIENCE, Edge, Endpoint, IdpDouble, MockBehavior};
 use serde_json::json;
 
 /// Timeout, long enough for busy machines.
-const DEADLINE: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Starts a node with these issuers, each with separate connections.
@@ -43,8 +43,8 @@ fn is_outage(error: &VerifyError) -> bool {
     matches!(error, VerifyError::CouldNotAsk { .. })
 }
 
-fn could_not_ask(answer: &Result<(), VerifyError>) -> bool {
-    answer.as_ref().is_err_and(is_outage)
+fn failed_with_outage(result: &Result<(), VerifyError>) -> bool {
+    result.as_ref().is_err_and(is_outage)
 }
 
 /// Waits until a token is accepted. `is_expected` checks the errors before.
@@ -52,7 +52,7 @@ async fn accepted(mesh: &AuthMesh, token: &str, is_expected: impl Fn(&VerifyErro
     let begin = Instant::now();
     while let Err(error) = verify(mesh, token).await {
         assert!(is_expected(&error), "{error:?}");
-        assert!(begin.elapsed() < DEADLINE, "not within {DEADLINE:?}: {error:?}");
+        assert!(begin.elapsed() < TIMEOUT, "not within {TIMEOUT:?}: {error:?}");
         tokio::time::sleep(PAUSE).await;
     }
 }
@@ -71,7 +71,7 @@ async fn slow_refreshes_do_not_delay_requests() {
             let (mesh, issuer) = (Arc::clone(&mesh), idp.issuer());
             async move { mesh.refresh_keys(&issuer).await.unwrap() }
         });
-        idp.wait_for_jwks_requests(before + 1, DEADLINE).await;
+        idp.wait_for_jwks_requests(before + 1, TIMEOUT).await;
         for n in 0..200 {
             // Use new tokens, which are not in the cache.
             let token = idp.token_of_kid(&format!("user-{n}"), "key-1");
@@ -102,8 +102,8 @@ async fn floods_of_unknown_keys_do_not_delay_rotations() {
         async move {
             for n in 0_u64.. {
                 let garbage = forge::with_kid(&template, &format!("unknown-{n}"));
-                let answer = verify(&mesh, &garbage).await;
-                assert!(answer.is_err());
+                let result = verify(&mesh, &garbage).await;
+                assert!(result.is_err());
                 if n % 50 == 0 {
                     tokio::time::sleep(Duration::from_millis(1)).await;
                 }
@@ -136,11 +136,11 @@ async fn requests_beyond_the_budget_fail_immediately() {
     let mut beyond_budget = 0;
     for n in 0..60 {
         let before = idp.jwks_requests();
-        let answer = verify(&mesh, &idp.token_of_unknown_kid(&format!("unknown-{n}"))).await;
-        if could_not_ask(&answer) {
+        let result = verify(&mesh, &idp.token_of_unknown_kid(&format!("unknown-{n}"))).await;
+        if failed_with_outage(&result) {
             beyond_budget += 1;
             assert_eq!(idp.jwks_requests(), before, "there must be no request to the provider");
-            let again = answer.unwrap_err().retry_after().unwrap();
+            let again = result.unwrap_err().retry_after().unwrap();
             assert!(again <= KeyPolicy::default().unknown_kid_period, "{again:?}");
         }
     }
@@ -160,7 +160,7 @@ async fn fetches_for_unknown_keys_bypass_caches() {
     idp.edge(Edge::Stale);
     idp.rotate(true);
     accepted(&mesh, &idp.token("alice"), |_| false).await;
-    assert!(idp.asked().pop().unwrap().no_cache);
+    assert!(idp.requests().pop().unwrap().no_cache);
 }
 
 /// With several edge caches, refreshes can alternate between the old and the new key set.
@@ -180,18 +180,18 @@ async fn stale_edges_do_not_remove_keys() {
     accepted(&mesh, &idp.token("alice"), |_| false).await;
     let begin = Instant::now();
     let fetches = |no_cache: bool| {
-        let all = idp.asked().into_iter();
-        all.filter(|asked| asked.page == Page::KeySet && asked.no_cache == no_cache)
+        let all = idp.requests().into_iter();
+        all.filter(|request| request.endpoint == Endpoint::Jwks && request.no_cache == no_cache)
             .count()
     };
     let refreshed = || fetches(false);
     let before = refreshed();
     let mut checks = 0;
     while refreshed() < before + 4 {
-        assert!(begin.elapsed() < DEADLINE, "the keys must be refreshed every second");
+        assert!(begin.elapsed() < TIMEOUT, "the keys must be refreshed every second");
         checks += 1;
-        let answer = verify(&mesh, &idp.token(&format!("user-{checks}"))).await;
-        assert_eq!(answer, Ok(()), "after {:?}", begin.elapsed());
+        let result = verify(&mesh, &idp.token(&format!("user-{checks}"))).await;
+        assert_eq!(result, Ok(()), "after {:?}", begin.elapsed());
         tokio::time::sleep(PAUSE).await;
     }
     // Two of four refreshes returned the old key set, which a second fetch verified.
@@ -211,8 +211,8 @@ async fn outages_are_not_cached_as_unknown_keys() {
     let (old, new) = (idp.token_of_kid("bob", "key-1"), idp.token("alice"));
     idp.down().await;
     for _ in 0..3 {
-        let answer = verify(&mesh, &new).await;
-        assert!(could_not_ask(&answer), "{answer:?}");
+        let result = verify(&mesh, &new).await;
+        assert!(failed_with_outage(&result), "{result:?}");
     }
     // Known keys remain usable during the outage.
     verify(&mesh, &old).await.unwrap();
@@ -247,7 +247,7 @@ async fn failed_fetches_have_no_fallback_keys() {
         MockBehavior::Failing(500),
         MockBehavior::Failing(404),
         MockBehavior::NotModified,
-        MockBehavior::TooMany { retry_after: 1 },
+        MockBehavior::RateLimited { retry_after: 1 },
     ];
     for manner in failures {
         let idp = IdpDouble::start().await;
@@ -263,8 +263,8 @@ async fn failed_fetches_have_no_fallback_keys() {
         ] {
             assert!(verify(&mesh, &token).await.is_err(), "{manner:?}");
         }
-        assert!(could_not_ask(&verify(&mesh, &good).await), "{manner:?}");
-        idp.behave(MockBehavior::Prompt);
+        assert!(failed_with_outage(&verify(&mesh, &good).await), "{manner:?}");
+        idp.behave(MockBehavior::Normal);
         accepted(&mesh, &good, is_outage).await;
     }
 }
@@ -309,8 +309,8 @@ async fn issuers_do_not_affect_each_other() {
         "the requests for the other issuers must still wait"
     );
     for caller in waiting {
-        let answer = caller.await.unwrap();
-        assert!(could_not_ask(&answer), "{answer:?}");
+        let result = caller.await.unwrap();
+        assert!(failed_with_outage(&result), "{result:?}");
     }
 }
 
@@ -323,7 +323,7 @@ async fn new_keys_are_accepted_immediately() {
         // Wait for the minimum time between two fetches, which real rotations also exceed.
         tokio::time::sleep(Duration::from_millis(1_100)).await;
         let before = idp.jwks_requests();
-        idp.behave(MockBehavior::Late(Duration::from_millis(200)));
+        idp.behave(MockBehavior::Delayed(Duration::from_millis(200)));
         idp.rotate(keep_old);
         let callers: Vec<_> = (0..100)
             .map(|n| {
@@ -338,6 +338,6 @@ async fn new_keys_are_accepted_immediately() {
         // Callers must share a fetch. If a key is missing, a second one confirms that.
         let most = if keep_old { 1 } else { 2 };
         assert!((1..=most).contains(&seen), "{seen} requests for 100 callers");
-        idp.behave(MockBehavior::Prompt);
+        idp.behave(MockBehavior::Normal);
     }
 }

@@ -1,18 +1,18 @@
-//! Checks a *history*, the recorded requests and responses of a run, against the guarantees of authmesh. All times are
-//! microseconds since the run began: `from` is when a request was sent, and `to` is when its response arrived.
-//! Here a `Verdict` is a node's response about a token, where `Refused` is a rejection for another reason than
-//! revocation, and `Unknown` is no response. A `Scope` is what a revocation covers.
+//! Checks a [`history`](crate::history) against the guarantees of authmesh. All times are microseconds since the
+//! scenario began.
 //!
 //! | rule | violated if |
 //! | --- | --- |
-//! | `revoked` | a node that claims to be coherent accepts a token more than [`Bounds::blindness`] after its revocation was committed and confirmed by a Redis replica or a second node, or any node accepts it after the cluster has recovered |
+//! | `revoked` | a coherent node accepts a token more than [`Bounds::max_staleness`] after a durable revocation |
+//! | `revoked` | any node accepts a revoked token after the cluster has recovered |
 //! | `origin` | the node to which a revocation was submitted accepts the token afterwards |
 //! | `regression` | a node accepts a token that it has rejected as revoked |
 //! | `never-issued` | a node accepts a token that was never validly issued |
 //! | `wronged` | a node rejects a valid token that was not revoked |
 //! | `blind-sensitive` | a blind node accepts a token on a sensitive route |
 //! | `disagreement` | nodes disagree about a token after the cluster has recovered |
-//! | `stale-record` | a node returns an old version of a cached database record more than [`Bounds::blindness`] after the change was committed, or after the cluster has recovered, or after it made the change itself |
+//! | `stale-record` | a node returns an old record more than [`Bounds::max_staleness`] after a committed change |
+//! | `stale-record` | a node returns an old record after its own change, or after the cluster has recovered |
 
 mod records;
 #[cfg(test)]
@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::history::{Event, EventKind, Receipt, Scope, TokenId, Verdict, micros};
+use crate::history::{Decision, Event, EventKind, ReceiptState, Scope, TokenId, micros};
 
 /// Violations listed per rule. The rest are only counted.
 const MAX_LISTED: usize = 5;
@@ -35,7 +35,7 @@ const MAX_FIRST_CHECK_MICROS: u64 = 250_000;
 pub struct Bounds {
     /// How long after a committed revocation a node may still accept the token without reporting that it is blind. The
     /// same bound applies to old versions of a record.
-    pub blindness: Duration,
+    pub max_staleness: Duration,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,7 +103,7 @@ struct VerifyRequest {
     to: u64,
     node: usize,
     sensitive: bool,
-    verdict: Verdict,
+    decision: Decision,
 }
 
 #[derive(Clone, Copy)]
@@ -111,13 +111,12 @@ struct Revocation {
     from: u64,
     to: u64,
     node: usize,
-    receipt: Receipt,
+    receipt: ReceiptState,
 }
 
 impl Revocation {
     fn is_committed(&self) -> bool {
-        // `SingleCopy`: committed, but confirmed by neither a Redis replica nor a second node.
-        matches!(self.receipt, Receipt::Committed | Receipt::SingleCopy)
+        matches!(self.receipt, ReceiptState::Committed | ReceiptState::SingleCopy)
     }
 }
 
@@ -135,7 +134,7 @@ pub fn check(history: &[Event], bounds: &Bounds) -> Findings {
         if let EventKind::Verify {
             token,
             sensitive,
-            verdict,
+            decision,
         } = event.what
             && let Some(node) = event.node
         {
@@ -144,7 +143,7 @@ pub fn check(history: &[Event], bounds: &Bounds) -> Findings {
                 to: event.to,
                 node,
                 sensitive,
-                verdict,
+                decision,
             });
         }
     }
@@ -203,7 +202,7 @@ fn propagation_time<'a>(
     for request in requests.flatten().filter(|request| request.from >= revocation.from) {
         let (first_request, rejected_at) = nodes.entry(request.node).or_insert((u64::MAX, None));
         *first_request = request.from.min(*first_request);
-        if request.verdict == Verdict::Revoked {
+        if request.decision == Decision::Revoked {
             *rejected_at = Some(rejected_at.map_or(request.to, |earlier| earlier.min(request.to)));
         }
     }
@@ -234,16 +233,16 @@ impl TokenChecker<'_> {
             to,
             node,
             sensitive,
-            verdict,
+            decision,
         } = *request;
-        let is_accepted = matches!(verdict, Verdict::Accepted | Verdict::AcceptedBlind);
-        self.findings.blind += usize::from(verdict == Verdict::AcceptedBlind);
+        let is_accepted = matches!(decision, Decision::Accepted | Decision::AcceptedBlind);
+        self.findings.blind += usize::from(decision == Decision::AcceptedBlind);
         if is_accepted && !self.token.is_good {
             self.violations.add("never-issued", || {
                 format!("node {node} accepted token {} at {}", self.id, seconds(from))
             });
         }
-        if verdict == Verdict::AcceptedBlind && sensitive {
+        if decision == Decision::AcceptedBlind && sensitive {
             self.violations.add("blind-sensitive", || {
                 format!("node {node} accepted token {} at {}", self.id, seconds(from))
             });
@@ -253,7 +252,7 @@ impl TokenChecker<'_> {
         }
         // A revocation that was sent before the response arrived may have caused a rejection.
         let is_valid = self.token.is_good && self.revocations.iter().all(|revocation| revocation.from > to);
-        if is_valid && matches!(verdict, Verdict::Refused | Verdict::Revoked) {
+        if is_valid && matches!(decision, Decision::Refused | Decision::Revoked) {
             self.violations.add("wronged", || {
                 format!(
                     "node {node} refused token {}, which was not revoked, at {}",
@@ -263,7 +262,7 @@ impl TokenChecker<'_> {
             });
         }
         let is_undecided =
-            matches!(verdict, Verdict::Unavailable | Verdict::Unknown) && !self.downtimes.overlaps(node, from, to);
+            matches!(decision, Decision::Unavailable | Decision::Unknown) && !self.downtimes.overlaps(node, from, to);
         if is_valid && is_undecided {
             let counter = if sensitive {
                 &mut self.findings.withheld
@@ -277,22 +276,23 @@ impl TokenChecker<'_> {
     /// Checks that a node did not accept the token too long after a revocation.
     fn check_not_late(&mut self, request: &VerifyRequest) {
         let VerifyRequest {
-            from, node, verdict, ..
+            from, node, decision, ..
         } = *request;
-        let bound = micros(self.bounds.blindness);
+        let bound = micros(self.bounds.max_staleness);
         for revocation in self.revocations {
             let delay = from.saturating_sub(revocation.to);
             let describe = || {
                 let (id, at, revoker) = (self.id, seconds(from), revocation.node);
                 format!(
-                    "node {node} accepted token {id} at {at}, {} after node {revoker} had committed its revocation ({verdict:?})",
+                    "node {node} accepted token {id} at {at}, {} after node {revoker} had committed its revocation ({decision:?})",
                     seconds(delay)
                 )
             };
             if revocation.is_committed() && from > revocation.to {
                 self.findings.oldest_stale = self.findings.oldest_stale.max(delay);
                 // The bound does not apply to `SingleCopy`: only one server has the revocation, and it may be cut off.
-                let is_late = delay > bound && verdict == Verdict::Accepted && revocation.receipt == Receipt::Committed;
+                let is_late =
+                    delay > bound && decision == Decision::Accepted && revocation.receipt == ReceiptState::Committed;
                 if is_late || self.recovered_at.is_some_and(|recovered_at| from > recovered_at) {
                     self.violations.add("revoked", describe);
                     continue;
@@ -301,7 +301,7 @@ impl TokenChecker<'_> {
             let is_at_revoking_node = revocation.node == node
                 && from > revocation.to
                 && !self.downtimes.was_killed(node, revocation.from, from);
-            if is_at_revoking_node && !matches!(revocation.receipt, Receipt::Refused | Receipt::Unknown) {
+            if is_at_revoking_node && !matches!(revocation.receipt, ReceiptState::Refused | ReceiptState::Unknown) {
                 self.violations.add("origin", describe);
             }
         }
@@ -312,11 +312,11 @@ impl TokenChecker<'_> {
         let is_committed = self.revocations.iter().any(Revocation::is_committed);
         let mut rejected_since: BTreeMap<usize, u64> = BTreeMap::new();
         for request in requests {
-            match request.verdict {
-                Verdict::Revoked => {
+            match request.decision {
+                Decision::Revoked => {
                     rejected_since.entry(request.node).or_insert(request.to);
                 }
-                Verdict::Accepted | Verdict::AcceptedBlind => {
+                Decision::Accepted | Decision::AcceptedBlind => {
                     let Some(since) = rejected_since.get(&request.node).filter(|since| **since < request.from) else {
                         continue;
                     };
@@ -341,9 +341,9 @@ impl TokenChecker<'_> {
         let Some(recovered_at) = self.recovered_at else { return };
         let (mut accepting, mut rejecting) = (BTreeSet::new(), BTreeSet::new());
         for request in requests.iter().filter(|request| request.from > recovered_at) {
-            match request.verdict {
-                Verdict::Accepted | Verdict::AcceptedBlind => accepting.insert(request.node),
-                Verdict::Revoked => rejecting.insert(request.node),
+            match request.decision {
+                Decision::Accepted | Decision::AcceptedBlind => accepting.insert(request.node),
+                Decision::Revoked => rejecting.insert(request.node),
                 _ => continue,
             };
         }
@@ -416,7 +416,7 @@ fn revocations(history: &[Event], tokens: &BTreeMap<TokenId, IssuedToken>) -> Ve
         let (EventKind::Revoke { scope, receipt }, Some(node)) = (&event.what, event.node) else {
             continue;
         };
-        if matches!(receipt, Receipt::Refused | Receipt::Busy) {
+        if matches!(receipt, ReceiptState::Refused | ReceiptState::Busy) {
             continue;
         }
         let (subject, session, token_id) = match *scope {

@@ -1,8 +1,5 @@
 //! The background traffic of a scenario: verifications, revocations, changes of cached database records and health
 //! checks. All of it is recorded in the history, which is later checked against the guarantees.
-//!
-//! An `Answer` is an HTTP response, `Dice` is a seeded random generator, and a `Scope` says which tokens a revocation
-//! covers. A `TokenId` is the history's number for a token, whose *text* is the string that a client sends.
 
 mod records;
 mod storm;
@@ -15,12 +12,12 @@ use std::time::{Duration, Instant};
 
 use authmesh_tests::authmesh::ADMIN_TOKEN;
 use authmesh_tests::client::{Answer, Client, Method, REQUEST_TIMEOUT, RequestBuilder, http, try_send};
-use authmesh_tests::dice::Dice;
+use authmesh_tests::rng::Rng;
 use serde_json::{Value, json};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
-use crate::history::{EventKind, Receipt, Recorder, Scope, TokenId, Verdict};
+use crate::history::{Decision, EventKind, ReceiptState, Recorder, Scope, TokenId};
 use crate::shift::Shift;
 use crate::tokens::Tokens;
 use crate::world::World;
@@ -49,9 +46,8 @@ const MAX_BATCH: usize = 1_000;
 const MAX_SWEEP_REQUESTS: usize = 8_000;
 const SWEEP_CONCURRENCY: usize = 8;
 
-/// A client for one node. Here a `Verdict` is only the outcome of a verification, and a `Receipt` that of a revocation.
 #[derive(Clone, Debug)]
-pub struct Caller {
+pub struct NodeClient {
     node: usize,
     http: Client,
     auth_address: SocketAddr,
@@ -59,45 +55,47 @@ pub struct Caller {
     recorder: Recorder,
 }
 
-impl Caller {
-    pub async fn verify(&self, token: TokenId, text: &str, sensitive: bool) -> Verdict {
+impl NodeClient {
+    pub async fn verify(&self, token: TokenId, encoded: &str, sensitive: bool) -> Decision {
         // The nodes are configured with `/refund` as a sensitive route.
         let path = if sensitive { "/refund" } else { "/orders" };
         let began = Instant::now();
-        let answer = self.forward_auth(path, text).await;
-        let verdict = answer.map_or(Verdict::Unknown, |answer| parse_verdict(&answer));
+        let response = self.forward_auth(path, encoded).await;
+        let decision = response.map_or(Decision::Unknown, |response| parse_decision(&response));
         let event = EventKind::Verify {
             token,
             sensitive,
-            verdict,
+            decision,
         };
-        self.recorder.since(began, Some(self.node), event);
-        verdict
+        self.recorder.record_since(began, Some(self.node), event);
+        decision
     }
 
-    pub async fn revoke(&self, body: &Value) -> Receipt {
+    pub async fn revoke(&self, body: &Value) -> ReceiptState {
         self.revoke_all(REQUEST_TIMEOUT, &[body]).await[0]
     }
 
     /// Sends several revocations in one request, which takes effect completely or not at all.
-    async fn revoke_all(&self, timeout: Duration, bodies: &[&Value]) -> Vec<Receipt> {
+    async fn revoke_all(&self, timeout: Duration, bodies: &[&Value]) -> Vec<ReceiptState> {
         let request = self.admin_request(Method::POST, "/v1/revocations");
         match try_send(request.timeout(timeout).json(bodies)).await {
-            Ok(answer) if answer.status == 200 => {
-                let answer = answer.json();
-                let receipts = answer["receipts"].as_array().into_iter().flatten();
+            Ok(response) if response.status == 200 => {
+                let response = response.json();
+                let receipts = response["receipts"].as_array().into_iter().flatten();
                 receipts.map(parse_receipt).collect()
             }
-            Ok(answer) if answer.status < 500 => vec![Receipt::Refused; bodies.len()],
-            Ok(answer) if is_busy(&answer) => vec![Receipt::Busy; bodies.len()],
+            Ok(response) if response.status < 500 => vec![ReceiptState::Refused; bodies.len()],
+            Ok(response) if is_busy(&response) => vec![ReceiptState::Busy; bodies.len()],
             // A node may return 503 after the revocation took effect.
-            _ => vec![Receipt::Unknown; bodies.len()],
+            _ => vec![ReceiptState::Unknown; bodies.len()],
         }
     }
 
     /// Verifies a token without recording it in the history. Returns the HTTP status, or 0 without a response.
     pub async fn status(&self, token: &str) -> u16 {
-        self.forward_auth("/", token).await.map_or(0, |answer| answer.status)
+        self.forward_auth("/", token)
+            .await
+            .map_or(0, |response| response.status)
     }
 
     /// Calls the forward-auth endpoint for a request to `path`. `None` without a response.
@@ -109,22 +107,22 @@ impl Caller {
 
     /// Sends an empty POST to the admin API. Returns the status, or 0 without a response.
     pub async fn post(&self, path: &str) -> u16 {
-        let answer = try_send(self.admin_request(Method::POST, path)).await;
-        answer.map_or(0, |answer| answer.status)
+        let response = try_send(self.admin_request(Method::POST, path)).await;
+        response.map_or(0, |response| response.status)
     }
 
     /// Shifts the clock of a service that embeds the SDK. Returns its new Unix time, or `None` on failure.
     pub async fn set_clock(&self, shift: Shift) -> Option<u64> {
         let request = self.admin_request(Method::POST, &format!("/v1/clock/{shift}"));
-        let answer = try_send(request).await.ok()?;
-        answer.json()["shows"].as_u64()
+        let response = try_send(request).await.ok()?;
+        response.json()["shows"].as_u64()
     }
 
     /// Sends a GET to the admin API. `None` unless it succeeds.
     pub async fn admin(&self, path: &str) -> Option<Value> {
         let request = self.admin_request(Method::GET, path).timeout(ADMIN_TIMEOUT);
-        let answer = try_send(request).await.ok()?;
-        (answer.status == 200).then(|| answer.json())
+        let response = try_send(request).await.ok()?;
+        (response.status == 200).then(|| response.json())
     }
 
     fn admin_request(&self, method: Method, path: &str) -> RequestBuilder {
@@ -134,34 +132,34 @@ impl Caller {
 }
 
 /// Whether a node rejected a request because too many revocations are pending. If so, the request had no effect.
-fn is_busy(answer: &Answer) -> bool {
-    let problem: Value = serde_json::from_str(&answer.body).unwrap_or_default();
+fn is_busy(response: &Answer) -> bool {
+    let problem: Value = serde_json::from_str(&response.body).unwrap_or_default();
     problem["type"].as_str().is_some_and(|kind| kind.ends_with("/busy"))
 }
 
-fn parse_receipt(receipt: &Value) -> Receipt {
+fn parse_receipt(receipt: &Value) -> ReceiptState {
     match (receipt["state"].as_str(), receipt["single_copy"].as_bool()) {
         // No Redis replica has confirmed the commit, so a failover may lose it.
-        (Some("committed"), Some(true)) => Receipt::SingleCopy,
-        (Some("committed"), _) => Receipt::Committed,
-        _ => Receipt::Unconfirmed,
+        (Some("committed"), Some(true)) => ReceiptState::SingleCopy,
+        (Some("committed"), _) => ReceiptState::Committed,
+        _ => ReceiptState::Unconfirmed,
     }
 }
 
-fn parse_verdict(answer: &Answer) -> Verdict {
+fn parse_decision(response: &Answer) -> Decision {
     let is_revoked = |problem_type: &str| problem_type.ends_with("/revoked");
-    match answer.status {
-        200 if answer.has("x-authmesh-blind-for") => Verdict::AcceptedBlind,
-        200 => Verdict::Accepted,
-        401 if answer.json()["type"].as_str().is_some_and(is_revoked) => Verdict::Revoked,
-        503 => Verdict::Unavailable,
-        _ => Verdict::Refused,
+    match response.status {
+        200 if response.has("x-authmesh-blind-for") => Decision::AcceptedBlind,
+        200 => Decision::Accepted,
+        401 if response.json()["type"].as_str().is_some_and(is_revoked) => Decision::Revoked,
+        503 => Decision::Unavailable,
+        _ => Decision::Refused,
     }
 }
 
 #[derive(Debug)]
 struct LoadState {
-    callers: Vec<Caller>,
+    clients: Vec<NodeClient>,
     tokens: Tokens,
     recorder: Recorder,
     /// The pause between verifications at one node.
@@ -185,7 +183,7 @@ pub struct Load {
 impl Load {
     /// Prepares clients and tokens without sending requests yet.
     pub async fn new(world: &World, recorder: &Recorder) -> Self {
-        let caller = |node| Caller {
+        let client = |node| NodeClient {
             node,
             http: http(),
             auth_address: world.fleet.node(node).address(),
@@ -196,15 +194,15 @@ impl Load {
         while tokens.valid_count() < MIN_VALID_TOKENS {
             tokens.add_user().await;
         }
-        tokens.add_bad_tokens();
+        tokens.add_invalid_tokens();
         let shared = LoadState {
-            callers: (0..world.fleet.count()).map(caller).collect(),
+            clients: (0..world.fleet.count()).map(client).collect(),
             tokens,
             recorder: recorder.clone(),
             verify_pause_micros: AtomicU64::new(25_000),
             revoke_pause_micros: AtomicU64::new(250_000),
             change_pause_micros: AtomicU64::new(500_000),
-            caching_nodes: world.shape.embedded_nodes(),
+            caching_nodes: world.spec.embedded_nodes(),
             running: watch::Sender::new(true),
         };
         Self {
@@ -214,43 +212,43 @@ impl Load {
     }
 
     /// Sets the verifications per second at each node. Default: 40.
-    pub fn verifications(&self, per_second: u64) -> &Self {
+    pub fn set_verification_rate(&self, per_second: u64) -> &Self {
         let pause = 1_000_000 / per_second.max(1);
         self.shared.verify_pause_micros.store(pause, Ordering::Relaxed);
         self
     }
 
     /// Sets the revocations per second in the cluster. Default: 4. 0 stops them.
-    pub fn revocations(&self, per_second: u64) -> &Self {
+    pub fn set_revocation_rate(&self, per_second: u64) -> &Self {
         let pause = 1_000_000_u64.checked_div(per_second).unwrap_or(0);
         self.shared.revoke_pause_micros.store(pause, Ordering::Relaxed);
         self
     }
 
     /// Sets the changes of records per second in the cluster. Default: 2. 0 stops them.
-    pub fn changes(&self, per_second: u64) -> &Self {
+    pub fn set_change_rate(&self, per_second: u64) -> &Self {
         let pause = 1_000_000_u64.checked_div(per_second).unwrap_or(0);
         self.shared.change_pause_micros.store(pause, Ordering::Relaxed);
         self
     }
 
-    /// Starts all tasks. Each gets its own [`Dice`], derived from the seed and a task number.
+    /// Starts all tasks. Each gets its own [`Rng`], derived from the seed and a task number.
     pub fn start(&mut self, seed: u64) {
-        for node in 0..self.shared.callers.len() {
-            let dice = Dice::new(seed, &[1, node as u64]);
-            self.tasks.spawn(verify_loop(Arc::clone(&self.shared), node, dice));
+        for node in 0..self.shared.clients.len() {
+            let rng = Rng::new(seed, &[1, node as u64]);
+            self.tasks.spawn(verify_loop(Arc::clone(&self.shared), node, rng));
             self.tasks.spawn(health_check_loop(Arc::clone(&self.shared), node));
         }
         self.tasks
-            .spawn(revoke_loop(Arc::clone(&self.shared), Dice::new(seed, &[2])));
+            .spawn(revoke_loop(Arc::clone(&self.shared), Rng::new(seed, &[2])));
         for node in self.shared.caching_nodes.clone() {
-            let dice = Dice::new(seed, &[4, node as u64]);
+            let rng = Rng::new(seed, &[4, node as u64]);
             self.tasks
-                .spawn(records::read_loop(Arc::clone(&self.shared), node, dice));
+                .spawn(records::read_loop(Arc::clone(&self.shared), node, rng));
         }
         if !self.shared.caching_nodes.is_empty() {
-            let dice = Dice::new(seed, &[5]);
-            self.tasks.spawn(records::change_loop(Arc::clone(&self.shared), dice));
+            let rng = Rng::new(seed, &[5]);
+            self.tasks.spawn(records::change_loop(Arc::clone(&self.shared), rng));
         }
     }
 
@@ -272,10 +270,10 @@ impl Load {
             let (shared, tokens, nodes) = (Arc::clone(&self.shared), Arc::clone(&tokens), nodes.to_vec());
             sweepers.spawn(async move {
                 for (number, token) in tokens.iter().enumerate().skip(sweeper).step_by(SWEEP_CONCURRENCY) {
-                    let text = shared.tokens.text(*token);
+                    let encoded = shared.tokens.encoded(*token);
                     let chosen = number / SWEEP_CONCURRENCY % nodes.len();
                     for node in if uses_one_node { &nodes[chosen..=chosen] } else { &nodes } {
-                        shared.callers[*node].verify(*token, &text, false).await;
+                        shared.clients[*node].verify(*token, &encoded, false).await;
                     }
                 }
             });
@@ -286,16 +284,16 @@ impl Load {
 
     /// Revokes a random user, session or token at a node. Returns one of the revoked tokens and the receipt. Background
     /// tasks poll all nodes until they reject that token.
-    pub async fn revoke_at(&self, node: usize, dice: &mut Dice) -> (TokenId, Receipt) {
-        revoke_one(&self.shared, node, dice).await
+    pub async fn revoke_at(&self, node: usize, rng: &mut Rng) -> (TokenId, ReceiptState) {
+        revoke_one(&self.shared, node, rng).await
     }
 
     /// Sends a revocation that [`Tokens::user_to_revoke`] has prepared to a node, and records it in the history.
-    pub async fn revoke(&self, node: usize, scope: Scope, body: &Value) -> Receipt {
+    pub async fn revoke(&self, node: usize, scope: Scope, body: &Value) -> ReceiptState {
         let began = Instant::now();
-        let receipt = self.shared.callers[node].revoke(body).await;
+        let receipt = self.shared.clients[node].revoke(body).await;
         let event = EventKind::Revoke { scope, receipt };
-        self.shared.recorder.since(began, Some(node), event);
+        self.shared.recorder.record_since(began, Some(node), event);
         receipt
     }
 
@@ -310,7 +308,7 @@ impl Load {
             let (receipts, _) = self.revoke_list(node, size, &deadline).await;
             committed += receipts
                 .iter()
-                .filter(|receipt| matches!(receipt, Receipt::Committed | Receipt::SingleCopy))
+                .filter(|receipt| matches!(receipt, ReceiptState::Committed | ReceiptState::SingleCopy))
                 .count();
         }
         committed
@@ -318,7 +316,12 @@ impl Load {
 
     /// Revokes `size` new users in one request, with `extra_fields` in each revocation. Returns the receipts and a
     /// token of each user.
-    pub async fn revoke_list(&self, node: usize, size: usize, extra_fields: &Value) -> (Vec<Receipt>, Vec<TokenId>) {
+    pub async fn revoke_list(
+        &self,
+        node: usize,
+        size: usize,
+        extra_fields: &Value,
+    ) -> (Vec<ReceiptState>, Vec<TokenId>) {
         let mut users: Vec<_> = (0..size).map(|_| self.shared.tokens.user_to_revoke()).collect();
         for (_, _, body) in &mut users {
             for (name, value) in extra_fields.as_object().into_iter().flatten() {
@@ -327,24 +330,24 @@ impl Load {
         }
         let bodies: Vec<&Value> = users.iter().map(|(_, _, body)| body).collect();
         let began = Instant::now();
-        let receipts = self.shared.callers[node].revoke_all(REQUEST_TIMEOUT, &bodies).await;
+        let receipts = self.shared.clients[node].revoke_all(REQUEST_TIMEOUT, &bodies).await;
         let end = Instant::now();
         for ((_, scope, _), receipt) in users.iter().zip(&receipts) {
             let (scope, receipt) = (*scope, *receipt);
             let event = EventKind::Revoke { scope, receipt };
-            self.shared.recorder.between(began, end, Some(node), event);
+            self.shared.recorder.record_between(began, end, Some(node), event);
         }
         (receipts, users.iter().map(|(token, ..)| *token).collect())
     }
 
     /// Verifies a token at a node, on an ordinary route.
-    pub async fn verify_at(&self, node: usize, token: TokenId) -> Verdict {
-        let text = self.shared.tokens.text(token);
-        self.shared.callers[node].verify(token, &text, false).await
+    pub async fn verify_at(&self, node: usize, token: TokenId) -> Decision {
+        let encoded = self.shared.tokens.encoded(token);
+        self.shared.clients[node].verify(token, &encoded, false).await
     }
 
-    pub fn caller(&self, node: usize) -> &Caller {
-        &self.shared.callers[node]
+    pub fn client(&self, node: usize) -> &NodeClient {
+        &self.shared.clients[node]
     }
 
     pub fn tokens(&self) -> &Tokens {
@@ -352,17 +355,17 @@ impl Load {
     }
 }
 
-async fn verify_loop(shared: Arc<LoadState>, node: usize, mut dice: Dice) {
+async fn verify_loop(shared: Arc<LoadState>, node: usize, mut rng: Rng) {
     let mut running = shared.running.subscribe();
     let limit = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
     let mut in_flight = JoinSet::new();
     while *running.borrow_and_update() {
         if let Ok(permit) = Arc::clone(&limit).try_acquire_owned() {
-            let token = shared.tokens.any(&mut dice);
-            let (sensitive, text) = (dice.throw() < SENSITIVE_SHARE, shared.tokens.text(token));
-            let caller = shared.callers[node].clone();
+            let token = shared.tokens.pick_for_load(&mut rng);
+            let (sensitive, encoded) = (rng.sample() < SENSITIVE_SHARE, shared.tokens.encoded(token));
+            let client = shared.clients[node].clone();
             in_flight.spawn(async move {
-                caller.verify(token, &text, sensitive).await;
+                client.verify(token, &encoded, sensitive).await;
                 drop(permit);
             });
         }
@@ -377,25 +380,25 @@ async fn health_check_loop(shared: Arc<LoadState>, node: usize) {
     let mut running = shared.running.subscribe();
     while *running.borrow_and_update() {
         let began = Instant::now();
-        let health = shared.callers[node].admin("/v1/health").await;
+        let health = shared.clients[node].admin("/v1/health").await;
         let coherent = health.and_then(|health| health["coherent"].as_bool());
         let event = EventKind::HealthCheck { coherent };
-        shared.recorder.since(began, Some(node), event);
+        shared.recorder.record_since(began, Some(node), event);
         wait(&mut running, HEALTH_CHECK_INTERVAL).await;
     }
 }
 
 /// Sends revocations at random nodes, without waiting for the previous ones.
-async fn revoke_loop(shared: Arc<LoadState>, mut dice: Dice) {
+async fn revoke_loop(shared: Arc<LoadState>, mut rng: Rng) {
     let mut running = shared.running.subscribe();
     let mut in_flight = JoinSet::new();
     while *running.borrow_and_update() {
         let pause = shared.revoke_pause_micros.load(Ordering::Relaxed);
         if pause > 0 {
-            let (shared, node) = (Arc::clone(&shared), dice.below(shared.callers.len()));
-            let mut dice = Dice::new(dice.number(), &[]);
+            let (shared, node) = (Arc::clone(&shared), rng.below(shared.clients.len()));
+            let mut rng = Rng::new(rng.next_u64(), &[]);
             in_flight.spawn(async move {
-                revoke_one(&shared, node, &mut dice).await;
+                revoke_one(&shared, node, &mut rng).await;
             });
         }
         while in_flight.try_join_next().is_some() {}
@@ -405,29 +408,34 @@ async fn revoke_loop(shared: Arc<LoadState>, mut dice: Dice) {
     in_flight.join_all().await;
 }
 
-async fn revoke_one(shared: &Arc<LoadState>, node: usize, dice: &mut Dice) -> (TokenId, Receipt) {
-    let (scope, token, body) = shared.tokens.pick_victim(dice);
+async fn revoke_one(shared: &Arc<LoadState>, node: usize, rng: &mut Rng) -> (TokenId, ReceiptState) {
+    let (scope, token, body) = shared.tokens.pick_victim(rng);
     while shared.tokens.valid_count() < MIN_VALID_TOKENS {
         shared.tokens.add_user().await;
     }
-    let text = shared.tokens.text(token);
+    let encoded = shared.tokens.encoded(token);
     let began = Instant::now();
-    for node in 0..shared.callers.len() {
+    for node in 0..shared.clients.len() {
         // The task ends by itself, so nothing awaits it.
-        tokio::spawn(poll_until_revoked(Arc::clone(shared), node, token, Arc::clone(&text)));
+        tokio::spawn(poll_until_revoked(
+            Arc::clone(shared),
+            node,
+            token,
+            Arc::clone(&encoded),
+        ));
     }
-    let receipt = shared.callers[node].revoke(&body).await;
+    let receipt = shared.clients[node].revoke(&body).await;
     let event = EventKind::Revoke { scope, receipt };
-    shared.recorder.since(began, Some(node), event);
+    shared.recorder.record_since(began, Some(node), event);
     (token, receipt)
 }
 
 /// Verifies a token at a node until it is rejected as revoked, with growing pauses.
-async fn poll_until_revoked(shared: Arc<LoadState>, node: usize, token: TokenId, text: Arc<str>) {
+async fn poll_until_revoked(shared: Arc<LoadState>, node: usize, token: TokenId, encoded: Arc<str>) {
     let mut running = shared.running.subscribe();
     let (began, mut pause) = (Instant::now(), FIRST_POLL_PAUSE);
     while *running.borrow_and_update() && began.elapsed() < POLL_TIMEOUT {
-        if shared.callers[node].verify(token, &text, false).await == Verdict::Revoked {
+        if shared.clients[node].verify(token, &encoded, false).await == Decision::Revoked {
             return;
         }
         wait(&mut running, pause).await;

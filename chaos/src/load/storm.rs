@@ -1,4 +1,4 @@
-//! A *storm*: sends revocations at a fixed rate, whether or not the nodes keep up.
+//! Sends revocations at a fixed rate, whether or not the nodes keep up.
 
 use std::ops::Add;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::interval;
 
 use super::{Load, LoadState};
-use crate::history::{EventKind, Receipt};
+use crate::history::{EventKind, ReceiptState};
 
 const BATCH_SIZE: usize = 500;
 /// How many revocations per batch concern users with tokens, which are verified afterwards. The rest match no token.
@@ -47,8 +47,7 @@ impl Add for StormCounts {
 impl Load {
     /// Sends revocations at this total rate for `time`, spread evenly over all nodes, and waits for the last response.
     pub async fn storm(&self, per_second: u32, time: Duration) -> StormCounts {
-        // There is one HTTP client (*caller*) for each node.
-        let nodes = self.shared.callers.len();
+        let nodes = self.shared.clients.len();
         let gap = Duration::from_secs((BATCH_SIZE * nodes) as u64) / per_second;
         let mut senders = JoinSet::new();
         for node in 0..nodes {
@@ -94,19 +93,19 @@ async fn send_batch(shared: &LoadState, node: usize, batch_index: usize) -> Stor
             .map(|n| json!({"issuer": issuer, "subject": format!("other-{node}-{batch_index}-{n}")})),
     );
     let began = Instant::now();
-    let receipts = shared.callers[node]
+    let receipts = shared.clients[node]
         .revoke_all(RESPONSE_TIMEOUT, &bodies.iter().collect::<Vec<_>>())
         .await;
     let end = Instant::now();
-    // Only the revocations of users with tokens go into the history for the checker. `scope` says what was revoked.
+    // Only the revocations of users with tokens go into the history for the checker.
     for ((_token, scope, _body), &receipt) in users.into_iter().zip(&receipts) {
         let event = EventKind::Revoke { scope, receipt };
-        shared.recorder.between(began, end, Some(node), event);
+        shared.recorder.record_between(began, end, Some(node), event);
     }
-    let count = |kinds: &[Receipt]| receipts.iter().filter(|receipt| kinds.contains(receipt)).count();
+    let count = |kinds: &[ReceiptState]| receipts.iter().filter(|receipt| kinds.contains(receipt)).count();
     StormCounts {
         offered: BATCH_SIZE,
-        acknowledged: count(&[Receipt::Committed, Receipt::SingleCopy]),
-        busy: count(&[Receipt::Busy]),
+        acknowledged: count(&[ReceiptState::Committed, ReceiptState::SingleCopy]),
+        busy: count(&[ReceiptState::Busy]),
     }
 }

@@ -1,11 +1,4 @@
-//! The identity provider is slow, unavailable or wrong, or rotates its keys. On the mock provider (`idp`),
-//! `rotate(true)` adds a signing key and keeps the old ones, and `Prompt` is its normal behavior. A `Verdict` here is a
-//! node's response: accepted, rejected or unavailable.
-//!
-//! A `Drill` is a running scenario, and a `Shape` describes its cluster. `drill.time` and `drill.count` report a value,
-//! whose limit is their last argument. `excuse_errors` allows 503s throughout a scenario. The background `load`
-//! does not use *reserved* tokens, and its `verifications` and `revocations` set rates per second. A `caller` is the
-//! HTTP client for one node. `end_fault` takes the evidence (*proof*) that the fault really happened.
+//! The identity provider is slow, unavailable or wrong, or rotates its keys.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,9 +7,9 @@ use authmesh_tests::idp_double::MockBehavior;
 use tokio::task::JoinSet;
 
 use super::scenario;
-use crate::drill::{Drill, Scenario, proof_if};
-use crate::history::{TokenId, Verdict};
-use crate::world::{Network, Shape};
+use crate::history::{Decision, TokenId};
+use crate::runner::{RunningScenario, Scenario, evidence_if};
+use crate::world::{ClusterSpec, Network};
 
 /// Keys are trusted for 20 s and fetched every 5 s.
 const SHORT_TRUST_SETTINGS: &str = "[issuers.keys]\nmax_trust_age = \"20s\"\nsoft_lifetime = \"5s\"\nlifetime_floor = \"1s\"\n\
@@ -25,17 +18,17 @@ const BOGUS_TOKENS: usize = 100_000;
 
 pub(super) fn scenarios() -> Vec<Scenario> {
     // `embedded: 0` runs only servers, because the test service that embeds the SDK does not support these settings.
-    let short_trust = || Shape {
-        issuer: SHORT_TRUST_SETTINGS.to_owned(),
+    let short_trust = || ClusterSpec {
+        issuer_settings: SHORT_TRUST_SETTINGS.to_owned(),
         embedded: 0,
-        ..Shape::default()
+        ..ClusterSpec::default()
     };
-    let large_cluster = || Shape {
+    let large_cluster = || ClusterSpec {
         nodes: 16,
         issuers: 1,
-        ..Shape::default()
+        ..ClusterSpec::default()
     };
-    let with_address_per_node = || Shape::on(Network::Kernel);
+    let with_address_per_node = || ClusterSpec::with_network(Network::Kernel);
     vec![
         scenario!(
             "22",
@@ -50,7 +43,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "idp-down-cold-start",
             "nodes start while the provider is down",
             "keys come from L2 or a peer, else 503",
-            Shape::default,
+            ClusterSpec::default,
             cold_start
         ),
         scenario!(
@@ -66,7 +59,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "bogus-kids",
             "100,000 unknown key IDs during a rotation",
             "few fetches, and the rotation is noticed",
-            Shape::default,
+            ClusterSpec::default,
             bogus_kids
         ),
         scenario!(
@@ -82,92 +75,92 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "idp-answers-garbage",
             "the provider sends invalid key sets",
             "the last good keys remain in use",
-            Shape::default,
+            ClusterSpec::default,
             garbage
         ),
     ]
 }
 
-async fn verify_everywhere(drill: &Drill, token: TokenId) -> Vec<Verdict> {
-    let mut verdicts = Vec::new();
-    for node in drill.world.fleet.running() {
-        verdicts.push(drill.load.verify_at(node, token).await);
+async fn verify_everywhere(scenario: &RunningScenario, token: TokenId) -> Vec<Decision> {
+    let mut decisions = Vec::new();
+    for node in scenario.world.fleet.running() {
+        decisions.push(scenario.load.verify_at(node, token).await);
     }
-    verdicts
+    decisions
 }
 
-async fn is_accepted_everywhere(drill: &Drill, token: TokenId) -> bool {
-    let verdicts = verify_everywhere(drill, token).await;
-    verdicts.iter().all(|verdict| *verdict == Verdict::Accepted)
+async fn is_accepted_everywhere(scenario: &RunningScenario, token: TokenId) -> bool {
+    let decisions = verify_everywhere(scenario, token).await;
+    decisions.iter().all(|decision| *decision == Decision::Accepted)
 }
 
-async fn provider_fails(drill: &mut Drill) {
-    let valid_token = drill.load.tokens().issue_reserved();
-    let errors_before = drill.findings().errors;
-    let idp = Arc::clone(&drill.world.idps[0]);
+async fn provider_fails(scenario: &mut RunningScenario) {
+    let valid_token = scenario.load.tokens().issue_outside_load();
+    let errors_before = scenario.findings().errors;
+    let idp = Arc::clone(&scenario.world.idps[0]);
     let began = Instant::now();
     for (name, mock_behavior) in [
         ("500 to every request", MockBehavior::Failing(500)),
         ("no answer", MockBehavior::Silent),
     ] {
-        let (fault, fetches_before, since) = (drill.begin_fault(name), idp.jwks_requests(), Instant::now());
+        let (fault, fetches_before, since) = (scenario.begin_fault(name), idp.jwks_requests(), Instant::now());
         idp.behave(mock_behavior);
         // Move on as soon as one fetch has failed. More failures would lengthen the nodes' backoff, and no node would
         // fetch during the next fault.
         while idp.jwks_requests() == fetches_before && since.elapsed() < Duration::from_secs(7) {
-            drill.wait(Duration::from_millis(100)).await;
+            scenario.wait(Duration::from_millis(100)).await;
         }
-        drill.wait(Duration::from_millis(500)).await;
+        scenario.wait(Duration::from_millis(500)).await;
         let fetches = idp.jwks_requests() - fetches_before;
-        drill.end_fault(fault, proof_if(fetches > 0, format!("{fetches} requests")));
+        scenario.end_fault(fault, evidence_if(fetches > 0, format!("{fetches} requests")));
     }
     // The keys were fetched up to 5 s before `began`, so they become too old 15 to 20 s after it.
     let time_until = |second| Duration::from_secs(second).saturating_sub(began.elapsed());
-    drill.wait(time_until(12)).await;
-    let errors = drill.findings().errors - errors_before;
-    drill.check(
+    scenario.wait(time_until(12)).await;
+    let errors = scenario.findings().errors - errors_before;
+    scenario.check(
         errors == 0 && began.elapsed() < Duration::from_secs(15),
         "served",
         || format!("{errors} errors before the keys were too old"),
     );
-    drill.excuse_errors();
-    let fault = drill.begin_fault("every connection is refused until the keys are too old");
+    scenario.tolerate_errors();
+    let fault = scenario.begin_fault("every connection is refused until the keys are too old");
     idp.down().await;
-    drill.wait(time_until(22)).await;
-    let verdicts = verify_everywhere(drill, valid_token).await;
-    drill.end_fault(fault, "its port is closed");
-    let all_unavailable = verdicts.iter().all(|verdict| *verdict == Verdict::Unavailable);
-    drill.check(all_unavailable, "trust-age", || {
-        format!("nodes with expired keys answered {verdicts:?}")
+    scenario.wait(time_until(22)).await;
+    let decisions = verify_everywhere(scenario, valid_token).await;
+    scenario.end_fault(fault, "its port is closed");
+    let all_unavailable = decisions.iter().all(|decision| *decision == Decision::Unavailable);
+    scenario.check(all_unavailable, "trust-age", || {
+        format!("nodes with expired keys answered {decisions:?}")
     });
-    idp.behave(MockBehavior::Prompt);
+    idp.behave(MockBehavior::Normal);
     idp.up().await;
-    let recovery = drill.until("good tokens are accepted again", Duration::from_secs(60), async || {
-        is_accepted_everywhere(drill, valid_token).await
+    let recovery = scenario.until("good tokens are accepted again", Duration::from_secs(60), async || {
+        is_accepted_everywhere(scenario, valid_token).await
     });
     let recovery_time = recovery.await;
-    drill.time("until all nodes accepted tokens again", recovery_time, None);
+    scenario.record_duration("until all nodes accepted tokens again", recovery_time, None);
 }
 
-async fn cold_start(drill: &mut Drill) {
-    let valid_token = drill.load.tokens().issue_reserved();
-    let nodes = drill.world.shape.nodes;
-    drill.excuse_errors();
-    for idp in &drill.world.idps {
+async fn cold_start(scenario: &mut RunningScenario) {
+    let valid_token = scenario.load.tokens().issue_outside_load();
+    let nodes = scenario.world.spec.nodes;
+    scenario.tolerate_errors();
+    for idp in &scenario.world.idps {
         idp.down().await;
     }
-    let fault = drill.begin_fault("a node starts while the providers are down");
-    drill.world.kill(nodes - 1);
-    drill.world.restart(nodes - 1).await;
-    let verdict = drill.load.verify_at(nodes - 1, valid_token).await;
-    drill.check(verdict == Verdict::Accepted, "from-l2", || {
-        format!("a restarted node answered {verdict:?}")
+    let fault = scenario.begin_fault("a node starts while the providers are down");
+    scenario.world.kill(nodes - 1);
+    scenario.world.restart(nodes - 1).await;
+    let decision = scenario.load.verify_at(nodes - 1, valid_token).await;
+    scenario.check(decision == Decision::Accepted, "from-l2", || {
+        format!("a restarted node answered {decision:?}")
     });
-    drill.end_fault(fault, "the providers' ports are closed");
+    scenario.end_fault(fault, "the providers' ports are closed");
 
-    let fault = drill.begin_fault("all nodes start, and L2 contains no keys");
-    (0..nodes).for_each(|node| drill.world.kill(node));
-    let redis = drill.world.redis();
+    let fault = scenario.begin_fault("all nodes start, and L2 contains no keys");
+    (0..nodes).for_each(|node| scenario.world.kill(node));
+    let redis = scenario.world.redis();
     // L2 values are Redis strings. The revocations have other types, and stay.
     let mut deletions = 0;
     for primary in redis.primaries().await {
@@ -180,59 +173,64 @@ async fn cold_start(drill: &mut Drill) {
         }
     }
     for node in 0..nodes {
-        // Does not wait until the node is ready.
-        drill.world.restart_unready(node).await;
+        scenario.world.restart_unready(node).await;
     }
-    drill.world.until_healthy().await;
-    let verdicts = verify_everywhere(drill, valid_token).await;
-    let proof = format!("{deletions} values in L2 were deleted");
-    drill.end_fault(fault, proof_if(deletions > 0, proof));
-    let all_unavailable = verdicts.iter().all(|verdict| *verdict == Verdict::Unavailable);
-    drill.check(all_unavailable, "unverified", || {
-        format!("nodes without keys answered {verdicts:?}")
+    scenario.world.until_healthy().await;
+    let decisions = verify_everywhere(scenario, valid_token).await;
+    let evidence = format!("{deletions} values in L2 were deleted");
+    scenario.end_fault(fault, evidence_if(deletions > 0, evidence));
+    let all_unavailable = decisions.iter().all(|decision| *decision == Decision::Unavailable);
+    scenario.check(all_unavailable, "unverified", || {
+        format!("nodes without keys answered {decisions:?}")
     });
 }
 
-async fn rotation(drill: &mut Drill) {
-    drill.load.verifications(5).revocations(0);
-    drill.wait(Duration::from_secs(3)).await;
-    let idp = Arc::clone(&drill.world.idps[0]);
+async fn rotation(scenario: &mut RunningScenario) {
+    scenario.load.set_verification_rate(5).set_revocation_rate(0);
+    scenario.wait(Duration::from_secs(3)).await;
+    let idp = Arc::clone(&scenario.world.idps[0]);
     let fetches_before = idp.jwks_requests();
-    let fault = drill.begin_fault("the provider signs with a new key");
+    let fault = scenario.begin_fault("the provider signs with a new key");
     idp.rotate(true);
-    let token = drill.load.tokens().issue_reserved();
+    let token = scenario.load.tokens().issue_outside_load();
     let (began, mut requests, is_sensitive) = (Instant::now(), JoinSet::new(), false);
-    for node in 0..drill.world.shape.nodes {
+    for node in 0..scenario.world.spec.nodes {
         for _ in 0..8 {
-            let (caller, text) = (drill.load.caller(node).clone(), drill.load.tokens().text(token));
-            requests.spawn(async move { caller.verify(token, &text, is_sensitive).await });
+            let (client, encoded) = (
+                scenario.load.client(node).clone(),
+                scenario.load.tokens().encoded(token),
+            );
+            requests.spawn(async move { client.verify(token, &encoded, is_sensitive).await });
         }
     }
-    let verdicts = requests.join_all().await;
+    let decisions = requests.join_all().await;
     let duration = began.elapsed();
-    drill.wait(Duration::from_secs(3)).await;
-    let accepted = verdicts.iter().filter(|verdict| **verdict == Verdict::Accepted).count();
-    drill.end_fault(fault, format!("the new key is {}", idp.kid()));
-    drill.check(accepted == verdicts.len(), "rotation", || {
-        format!("only {accepted} of {} were accepted at once", verdicts.len())
+    scenario.wait(Duration::from_secs(3)).await;
+    let accepted = decisions
+        .iter()
+        .filter(|decision| **decision == Decision::Accepted)
+        .count();
+    scenario.end_fault(fault, format!("the new key is {}", idp.kid()));
+    scenario.check(accepted == decisions.len(), "rotation", || {
+        format!("only {accepted} of {} were accepted at once", decisions.len())
     });
-    drill.count("requests for the key set", idp.jwks_requests() - fetches_before, 1);
-    drill.time("until the last of 128 requests was answered", duration, None);
+    scenario.record_count("requests for the key set", idp.jwks_requests() - fetches_before, 1);
+    scenario.record_duration("until the last of 128 requests was answered", duration, None);
 }
 
-async fn bogus_kids(drill: &mut Drill) {
-    drill.load.revocations(1).verifications(20);
-    let idp = Arc::clone(&drill.world.idps[0]);
-    let (fetches_before, nodes, began) = (idp.jwks_requests(), drill.world.shape.nodes, Instant::now());
-    let fault = drill.begin_fault("tokens with unknown key IDs");
+async fn bogus_kids(scenario: &mut RunningScenario) {
+    scenario.load.set_revocation_rate(1).set_verification_rate(20);
+    let idp = Arc::clone(&scenario.world.idps[0]);
+    let (fetches_before, nodes, began) = (idp.jwks_requests(), scenario.world.spec.nodes, Instant::now());
+    let fault = scenario.begin_fault("tokens with unknown key IDs");
     let mut flood = JoinSet::new();
     for worker in 0..16 {
-        let (idp, caller) = (Arc::clone(&idp), drill.load.caller(worker % nodes).clone());
+        let (idp, client) = (Arc::clone(&idp), scenario.load.client(worker % nodes).clone());
         flood.spawn(async move {
             let (mut sent, mut accepted) = (0_u64, 0_u64);
             for number in (worker..BOGUS_TOKENS).step_by(16) {
                 let token = idp.token_of_unknown_kid(&format!("bogus-{number}"));
-                accepted += u64::from(caller.status(&token).await == 200);
+                accepted += u64::from(client.status(&token).await == 200);
                 sent += 1;
                 if began.elapsed() > Duration::from_secs(60) {
                     break;
@@ -241,11 +239,11 @@ async fn bogus_kids(drill: &mut Drill) {
             (sent, accepted)
         });
     }
-    drill.wait(Duration::from_secs(5)).await;
+    scenario.wait(Duration::from_secs(5)).await;
     idp.rotate(true);
-    let token = drill.load.tokens().issue_reserved();
-    let rollout = drill.until("every node accepts the new key", Duration::from_secs(60), async || {
-        is_accepted_everywhere(drill, token).await
+    let token = scenario.load.tokens().issue_outside_load();
+    let rollout = scenario.until("every node accepts the new key", Duration::from_secs(60), async || {
+        is_accepted_everywhere(scenario, token).await
     });
     let rollout_time = rollout.await;
     let (sent, accepted) = flood
@@ -254,105 +252,107 @@ async fn bogus_kids(drill: &mut Drill) {
         .into_iter()
         .fold((0, 0), |sum, counts| (sum.0 + counts.0, sum.1 + counts.1));
     let time = began.elapsed();
-    drill.end_fault(fault, format!("{sent} tokens in {} s", time.as_secs()));
-    drill.count("forged tokens accepted", accepted, 0);
+    scenario.end_fault(fault, format!("{sent} tokens in {} s", time.as_secs()));
+    scenario.record_count("forged tokens accepted", accepted, 0);
     // Each node may fetch the JWKS in a burst of ten, and then once every 10 s. The rotation adds one fetch.
     let budget = u64::try_from(nodes).unwrap_or(0) * (10 + time.as_secs() / 10 + 1) + 1;
-    drill.count("requests for the key set", idp.jwks_requests() - fetches_before, budget);
+    scenario.record_count("requests for the key set", idp.jwks_requests() - fetches_before, budget);
     let limit = Duration::from_secs(2);
-    drill.time("until every node accepted the new key", rollout_time, Some(limit));
-    drill.excuse_errors();
+    scenario.record_duration("until every node accepted the new key", rollout_time, Some(limit));
+    scenario.tolerate_errors();
 }
 
-async fn fetcher_killed(drill: &mut Drill) {
-    drill.load.revocations(0).verifications(10);
-    drill.wait(Duration::from_secs(2)).await;
-    let idp = Arc::clone(&drill.world.idps[0]);
+async fn fetcher_killed(scenario: &mut RunningScenario) {
+    scenario.load.set_revocation_rate(0).set_verification_rate(10);
+    scenario.wait(Duration::from_secs(2)).await;
+    let idp = Arc::clone(&scenario.world.idps[0]);
     let fetches_before = idp.jwks_requests();
-    // The provider delays its responses until its behavior is changed.
-    idp.behave(MockBehavior::Held);
+    idp.behave(MockBehavior::Paused);
     idp.rotate(true);
-    let token = drill.load.tokens().issue_reserved();
+    let token = scenario.load.tokens().issue_outside_load();
     let (mut requests, is_sensitive) = (JoinSet::new(), false);
-    for node in 0..drill.world.shape.nodes {
-        let (caller, text) = (drill.load.caller(node).clone(), drill.load.tokens().text(token));
-        requests.spawn(async move { (node, caller.verify(token, &text, is_sensitive).await, Instant::now()) });
+    for node in 0..scenario.world.spec.nodes {
+        let (client, encoded) = (
+            scenario.load.client(node).clone(),
+            scenario.load.tokens().encoded(token),
+        );
+        requests.spawn(async move { (node, client.verify(token, &encoded, is_sensitive).await, Instant::now()) });
     }
     idp.wait_for_jwks_requests(fetches_before + 1, Duration::from_secs(20))
         .await;
     // Each node has its own network namespace, so the source address of the last request identifies it.
-    let fetcher_ip = idp.asked().last().map(|request| request.by);
-    let victim =
-        (0..drill.world.shape.nodes).find(|node| Some(drill.world.namespaces().address(*node).into()) == fetcher_ip);
+    let fetcher_ip = idp.requests().last().map(|request| request.client_ip);
+    let victim = (0..scenario.world.spec.nodes)
+        .find(|node| Some(scenario.world.namespaces().address(*node).into()) == fetcher_ip);
     let victim = victim.expect("one of the nodes asked");
-    let fault = drill.begin_fault("the node that fetches keys for all is killed");
-    drill.world.kill(victim);
+    let fault = scenario.begin_fault("the node that fetches keys for all is killed");
+    scenario.world.kill(victim);
     let killed_at = Instant::now();
-    idp.behave(MockBehavior::Prompt);
-    let answers = requests.join_all().await;
-    let survivors = answers.iter().filter(|(node, ..)| *node != victim);
+    idp.behave(MockBehavior::Normal);
+    let responses = requests.join_all().await;
+    let survivors = responses.iter().filter(|(node, ..)| *node != victim);
     let rejections: Vec<_> = survivors
         .clone()
-        .filter(|(_, verdict, _)| *verdict != Verdict::Accepted)
-        .map(|(node, verdict, _)| (node, verdict))
+        .filter(|(_, decision, _)| *decision != Decision::Accepted)
+        .map(|(node, decision, _)| (node, decision))
         .collect();
-    drill.check(rejections.is_empty(), "successor", || {
+    scenario.check(rejections.is_empty(), "successor", || {
         format!("nodes that waited answered {rejections:?}")
     });
     let longest_wait = survivors
         .map(|(.., at)| at.saturating_duration_since(killed_at))
         .max()
         .unwrap_or_default();
-    drill.wait(Duration::from_secs(2)).await;
-    drill.end_fault(fault, format!("node {victim} had requested the keys"));
-    drill.count("requests for the key set", idp.jwks_requests() - fetches_before, 2);
+    scenario.wait(Duration::from_secs(2)).await;
+    scenario.end_fault(fault, format!("node {victim} had requested the keys"));
+    scenario.record_count("requests for the key set", idp.jwks_requests() - fetches_before, 2);
     let limit = Duration::from_millis(1_100);
-    drill.time("until the last waiting request was answered", longest_wait, Some(limit));
+    scenario.record_duration("until the last waiting request was answered", longest_wait, Some(limit));
 }
 
-async fn garbage(drill: &mut Drill) {
-    let valid_token = drill.load.tokens().issue_reserved();
-    let idp = Arc::clone(&drill.world.idps[0]);
+async fn garbage(scenario: &mut RunningScenario) {
+    let valid_token = scenario.load.tokens().issue_outside_load();
+    let idp = Arc::clone(&scenario.world.idps[0]);
     for (name, mock_behavior) in [
-        ("an empty set", MockBehavior::Instead("{\"keys\":[]}")),
-        ("an empty body", MockBehavior::Instead("")),
-        ("an empty object", MockBehavior::Instead("{}")),
-        ("an HTML page", MockBehavior::Instead("<html>maintenance</html>")),
-        ("10 MiB", MockBehavior::Endless(10 * 1_024 * 1_024)),
+        ("an empty set", MockBehavior::Body("{\"keys\":[]}")),
+        ("an empty body", MockBehavior::Body("")),
+        ("an empty object", MockBehavior::Body("{}")),
+        ("an HTML page", MockBehavior::Body("<html>maintenance</html>")),
+        ("10 MiB", MockBehavior::Oversized(10 * 1_024 * 1_024)),
         ("always 304", MockBehavior::NotModified),
     ] {
-        let (fault, calls_before) = (drill.begin_fault(name), idp.jwks_requests());
+        let (fault, calls_before) = (scenario.begin_fault(name), idp.jwks_requests());
         idp.behave(mock_behavior);
-        force_refresh(drill, 0, async || idp.jwks_requests() > calls_before).await;
-        let verdicts = verify_everywhere(drill, valid_token).await;
-        let all_accepted = verdicts.iter().all(|verdict| *verdict == Verdict::Accepted);
-        drill.check(all_accepted, "keys-lost", || {
-            format!("after {name}, the nodes answered {verdicts:?}")
+        force_refresh(scenario, 0, async || idp.jwks_requests() > calls_before).await;
+        let decisions = verify_everywhere(scenario, valid_token).await;
+        let all_accepted = decisions.iter().all(|decision| *decision == Decision::Accepted);
+        scenario.check(all_accepted, "keys-lost", || {
+            format!("after {name}, the nodes answered {decisions:?}")
         });
-        drill.end_fault(fault, format!("sent {} times", idp.jwks_requests() - calls_before));
+        scenario.end_fault(fault, format!("sent {} times", idp.jwks_requests() - calls_before));
         let calls_before = idp.jwks_requests();
-        idp.behave(MockBehavior::Prompt);
-        force_refresh(drill, 0, async || idp.jwks_requests() > calls_before).await;
+        idp.behave(MockBehavior::Normal);
+        force_refresh(scenario, 0, async || idp.jwks_requests() > calls_before).await;
     }
-    let fault = drill.begin_fault("a node starts while the provider reports another issuer name");
+    let fault = scenario.begin_fault("a node starts while the provider reports another issuer name");
     idp.set_discovery_issuer(Some("https://elsewhere.test"));
-    let (node, calls_before) = (drill.world.shape.nodes - 1, idp.discoveries());
-    drill.world.kill(node);
-    drill.world.restart(node).await;
-    force_refresh(drill, node, async || idp.discoveries() > calls_before).await;
-    let verdict = drill.load.verify_at(node, valid_token).await;
-    drill.check(verdict == Verdict::Accepted, "keys-lost", || {
-        format!("a restarted node answered {verdict:?}")
+    let (node, calls_before) = (scenario.world.spec.nodes - 1, idp.discoveries());
+    scenario.world.kill(node);
+    scenario.world.restart(node).await;
+    force_refresh(scenario, node, async || idp.discoveries() > calls_before).await;
+    let decision = scenario.load.verify_at(node, valid_token).await;
+    scenario.check(decision == Decision::Accepted, "keys-lost", || {
+        format!("a restarted node answered {decision:?}")
     });
     let calls = idp.discoveries() - calls_before;
     idp.set_discovery_issuer(None);
-    drill.end_fault(fault, format!("{calls} requests"));
+    scenario.end_fault(fault, format!("{calls} requests"));
 }
 
 /// Asks a node to refresh its JWKS until the provider gets a request. After a failure, the node backs off first.
-async fn force_refresh(drill: &Drill, node: usize, mut was_called: impl AsyncFnMut() -> bool) {
-    let wait = drill.until("the provider gets a request", Duration::from_secs(60), async || {
-        drill.load.caller(node).post("/v1/keys/refresh").await;
+async fn force_refresh(scenario: &RunningScenario, node: usize, mut was_called: impl AsyncFnMut() -> bool) {
+    let wait = scenario.until("the provider gets a request", Duration::from_secs(60), async || {
+        scenario.load.client(node).post("/v1/keys/refresh").await;
         was_called().await
     });
     wait.await;

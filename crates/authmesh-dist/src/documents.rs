@@ -1,10 +1,10 @@
-//! Documents that ship with the `authmesh` binary (the *program*): man pages, completions, settings and licences.
+//! Documents that ship with the `authmesh` binary: man pages, completions, settings and licences.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use crate::program::{self, Program};
+use crate::binary::{self, Binary};
 use crate::source::{Package, Source};
 use crate::{Error, Result, read, read_text};
 
@@ -16,16 +16,16 @@ pub(crate) struct Documents {
     pub(crate) completions: BTreeMap<&'static str, Vec<u8>>,
     /// A configuration file that lists all settings with their defaults.
     pub(crate) settings: String,
-    /// The licences of authmesh and of all crates in the program.
+    /// The licences of authmesh and of all crates in the binary.
     pub(crate) licenses: String,
 }
 
 impl Documents {
-    /// `programs` are the builds for each architecture. Runs one to generate the documents, and collects the licences.
-    pub(crate) fn generate(source: &Source, programs: &[Program]) -> Result<Self> {
+    /// Runs one of the binaries to generate the documents, and collects the licences.
+    pub(crate) fn generate(source: &Source, binaries: &[Binary]) -> Result<Self> {
         let temp_dir_error = |error| Error(format!("could not use a temporary folder: {error}"));
         let folder = tempfile::tempdir().map_err(temp_dir_error)?;
-        program::run(programs, &["man", &folder.path().to_string_lossy()])?;
+        binary::run(binaries, &["man", &folder.path().to_string_lossy()])?;
         let mut man_pages = BTreeMap::new();
         for entry in fs::read_dir(folder.path()).map_err(temp_dir_error)? {
             let entry = entry.map_err(temp_dir_error)?;
@@ -33,11 +33,11 @@ impl Documents {
         }
         let mut completions = BTreeMap::new();
         for (shell, name) in [("bash", "authmesh"), ("zsh", "_authmesh"), ("fish", "authmesh.fish")] {
-            completions.insert(name, program::run(programs, &["completions", shell])?.into_bytes());
+            completions.insert(name, binary::run(binaries, &["completions", shell])?.into_bytes());
         }
-        let target = programs
+        let target = binaries
             .first()
-            .map(|program| program.architecture.target_triple())
+            .map(|binary| binary.architecture.target_triple())
             .unwrap_or_default();
         let graph = source.dependency_graph(&target)?;
         let packages: Vec<&Package> = graph
@@ -48,7 +48,7 @@ impl Documents {
         Ok(Self {
             man_pages,
             completions,
-            settings: program::run(programs, &["config", "default"])?,
+            settings: binary::run(binaries, &["config", "default"])?,
             licenses: licenses(source, &packages)?,
         })
     }

@@ -3,13 +3,13 @@
 
 use crate::artifacts::BuildArtifacts;
 use crate::suite::{self, RunOptions, TestSelection};
-use crate::tools::{Need, Tools};
+use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
 use crate::{Exit, Result, instructions};
 
 /// Cargo's arguments. `--workspace` makes it use the same features as `cargo xtask test`, so both share their builds.
 /// `harness-parent` is a helper of the tests. The probes cause the cache hits whose instructions are counted:
-/// `hit-probe` directly in L1, and `door-probe` through the server's endpoints.
+/// `hit-probe` directly in L1, and `endpoint-probe` through the server's endpoints.
 pub(crate) const TARGETS: [&str; 11] = [
     "--workspace",
     "--exclude",
@@ -21,17 +21,17 @@ pub(crate) const TARGETS: [&str; 11] = [
     "--test=allocations",
     "--test=weights",
     "--bin=hit-probe",
-    "--bin=door-probe",
+    "--bin=endpoint-probe",
 ];
 
 pub(crate) fn run(workspace: &Workspace, selection: &TestSelection) -> Result<Exit> {
-    let tools = Tools::prepare(workspace, Need::Integration)?;
+    let tools = Tools::prepare(workspace, Task::Integration)?;
     let build = BuildArtifacts::build(workspace, &tools, &TARGETS, |_| {})?;
     let run_options = RunOptions {
         filter: selection.filter.as_deref(),
         parallel_programs: 1,
         // These tests mostly wait for other programs.
-        threads: 3 * suite::processors(),
+        threads: 3 * suite::cpu_count(),
         server: Some(build.program("authmesh")?),
         previous: None,
         hang_timeout: suite::HANG_TIMEOUT,

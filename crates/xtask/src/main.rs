@@ -7,8 +7,10 @@
 //! | [`watchdog`], [`libtest`] | kill a test program that hangs; read its output |
 //! | [`instructions`] | counts the instructions of a cache hit |
 //! | [`lint`] | checks that need no test run |
-//! | [`deny`], [`probe`], [`rules`] | check the dependencies; check that `authmesh-proto` needs no std; check the repository's files |
-//! | [`features`], [`layers`] | check that the tests reuse the build of `cargo run`; check that modules import only from lower layers |
+//! | [`deny`], [`rules`] | check the dependencies; check the repository's files |
+//! | [`probe`] | checks that `authmesh-proto` needs no std |
+//! | [`features`] | checks that the tests reuse the build of `cargo run` |
+//! | [`layers`] | checks that modules import only from lower layers |
 //! | [`addresses`] | checks that no file has a URL, image or crate under our name that a stranger could own |
 //! | [`soak`] | checks that take hours or need an idle machine |
 //! | [`previous`] | checks out the last release, and builds its server |
@@ -90,7 +92,8 @@ enum Command {
     /// Exit codes: 0 all passed, 1 a test failed.
     #[command(alias = "peers")]
     Integration(suite::TestSelection),
-    /// Check formatting, lints, import rules, licences, advisories, documentation, and that authmesh-proto needs no std.
+    /// Check formatting, lints, import rules, licences, advisories, documentation, and that authmesh-proto needs no
+    /// std.
     ///
     /// Exit codes: 0 all passed, 1 a check failed.
     Lint,
@@ -107,8 +110,8 @@ enum Command {
     Soak,
     /// Run scenarios with real Keycloak, Ory Hydra, Kubernetes, Spring Security and oauth2-proxy.
     ///
-    /// The first run installs them into the user's cache directory, or into AUTHMESH_CACHE. If AUTHMESH_BIN is set, that
-    /// binary is tested and nothing is compiled.
+    /// The first run installs them into the user's cache directory, or into AUTHMESH_CACHE. If AUTHMESH_BIN is set,
+    /// that binary is tested and nothing is compiled.
     ///
     /// Exit codes: 0 all passed, 1 a scenario failed, 2 a program is missing or the filter matches nothing.
     Providers(providers::ProvidersOptions),

@@ -33,7 +33,8 @@ pub(crate) struct SimulateOptions {
     /// Play a month of issuers' keys: rotations, stolen keys, and outages.
     #[arg(long, conflicts_with_all = ["nodes", "month", "day"])]
     issuers: bool,
-    /// Play a month of token records: wrong clocks, a database that fails, and backups. A month takes seconds, on all processors.
+    /// Play a month of token records: wrong clocks, a database that fails, and backups. A month takes seconds, on all
+    /// processors.
     #[arg(long, conflicts_with_all = ["nodes", "threads", "month", "day", "issuers"])]
     records: bool,
     /// Play rechecks of signed tokens: disabled users, provider outages, restarts, and nodes that lose Redis.
@@ -51,7 +52,7 @@ pub(crate) enum Scenario {
     MonthOfKeys,
     /// A simulated month of API keys in a database.
     MonthOfRecords,
-    /// Some minutes of rechecks (confirming JWTs with the provider in the background) while the provider fails.
+    /// Some minutes of rechecks while the provider fails.
     Rechecks,
 }
 
@@ -92,7 +93,7 @@ pub(crate) fn run_seeds(workspace: &Workspace, seeds: u64, scenario: Scenario) -
         seeds,
         from: 0,
         nodes: None,
-        threads: suite::processors() as u64,
+        threads: suite::cpu_count() as u64,
         keep_going: true,
         month: scenario == Scenario::Month,
         day: scenario == Scenario::Day,

@@ -5,7 +5,7 @@ use crate::shell::run as run_command;
 use crate::simulate::{self, Scenario};
 use crate::steps::{Outcome, Steps};
 use crate::suite::{self, RunOptions};
-use crate::tools::{Need, Tools};
+use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
 use crate::{Error, Exit, Result, api, bench, chaos, dist, kubernetes, previous, providers, test};
 
@@ -13,8 +13,8 @@ const ALL_TESTS: [&str; 2] = ["--", "--include-ignored"];
 
 /// Runs everything; a failed step does not stop the others.
 pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
-    let tools = Tools::prepare(workspace, Need::Soak)?;
-    if tools.lacks(Need::Soak) {
+    let tools = Tools::prepare(workspace, Task::Soak)?;
+    if tools.lacks(Task::Soak) {
         return Ok(Exit::Unusable);
     }
     let mut steps = Steps::default();
@@ -55,7 +55,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
         let mut model_checker = tools.cargo(workspace);
         run_command(model_checker.args(arguments).env("AUTHMESH_EXPLORE", "full")).into()
     });
-    // The simulation's *controls* inject defects on purpose, to show that its checks notice them.
+    // The simulation's control tests inject defects on purpose, to show that its checks notice them.
     steps.run(
         "optimized",
         "tests that only optimized builds run, such as the simulation's controls",
@@ -153,7 +153,7 @@ fn run_node_tests(workspace: &Workspace, tools: &Tools) -> Outcome {
         let run_options = RunOptions {
             filter: None,
             parallel_programs: 1,
-            threads: suite::processors(),
+            threads: suite::cpu_count(),
             server: Some(artifacts.program("authmesh")?),
             previous: Some(&last_release),
             hang_timeout: 12 * suite::HANG_TIMEOUT,

@@ -32,7 +32,7 @@ const REVOCATION_INTERVAL: Duration = Duration::from_millis(300);
 static START_LOCK: Mutex<()> = Mutex::const_new(());
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Effort {
+pub(crate) struct RunSize {
     /// How long after the start of the last node the fleet counts as idle.
     pub(crate) settling_time: Duration,
     /// How long the idle fleet is watched. An idle node does some work only every 10 s or 25 s, so a full run watches a
@@ -52,9 +52,9 @@ pub(crate) struct Measurement {
     /// Receipts that were not committed, or not confirmed by every node.
     pub(crate) incomplete_receipts: usize,
     /// Responses that accepted a token after the receipt for its revocation.
-    pub(crate) late_answers: usize,
+    pub(crate) late_accepts: usize,
     /// Responses of nodes that could not prove that they have every revocation.
-    pub(crate) blind_answers: usize,
+    pub(crate) blind_responses: usize,
     pub(crate) jwks_fetches: u64,
 }
 
@@ -69,7 +69,7 @@ pub(crate) struct IdleCost {
     pub(crate) node_mib: f64,
 }
 
-pub(crate) async fn measure(setup: Setup, server: &Path, effort: Effort) -> Measurement {
+pub(crate) async fn measure(setup: Setup, server: &Path, run_size: RunSize) -> Measurement {
     let (redis, idp) = (Redis::start(setup.topology).await, IdpDouble::start().await);
     let folder = tempfile::tempdir().expect("a folder for the key ring");
     let ring = key_ring(folder.path());
@@ -99,7 +99,7 @@ pub(crate) async fn measure(setup: Setup, server: &Path, effort: Effort) -> Meas
     };
     let start_guard = START_LOCK.lock().await;
     let mut fleet = Fleet::start_programs(setup.nodes, |_| program.clone(), config).await;
-    let settled_at = Instant::now() + effort.settling_time;
+    let settled_at = Instant::now() + run_size.settling_time;
     fleet.ready(READY_TIMEOUT).await;
     drop(start_guard);
     // Each node needs the JWKS for this. A node that is blind while the others start does not count.
@@ -107,14 +107,14 @@ pub(crate) async fn measure(setup: Setup, server: &Path, effort: Effort) -> Meas
     count_statuses(&fleet, &valid_token, 200).await;
 
     sleep_until(settled_at).await;
-    let idle = measure_idle(&mut fleet, &redis, effort.idle_window).await;
-    let mut blind_answers = count_statuses(&fleet, &valid_token, 200).await.blind;
+    let idle = measure_idle(&mut fleet, &redis, run_size.idle_window).await;
+    let mut blind_responses = count_statuses(&fleet, &valid_token, 200).await.blind;
 
-    let (mut receipt_times, mut incomplete_receipts, mut late_answers) = (Vec::new(), 0, 0);
-    for n in 0..effort.revocations {
+    let (mut receipt_times, mut incomplete_receipts, mut late_accepts) = (Vec::new(), 0, 0);
+    for n in 0..run_size.revocations {
         let subject = format!("user-{n}");
         let token = idp.token(&subject);
-        let index = n * setup.nodes / effort.revocations;
+        let index = n * setup.nodes / run_size.revocations;
         sleep(REVOCATION_INTERVAL).await;
         let sent_at = Instant::now();
         let receipt = fleet.node(index).revoke(&json!({ "subject": subject })).await;
@@ -128,16 +128,16 @@ pub(crate) async fn measure(setup: Setup, server: &Path, effort: Effort) -> Meas
             receipt["state"] == "committed" && receipt["missing"] == json!([]) && other_nodes == setup.nodes - 1;
         incomplete_receipts += usize::from(!is_complete);
         let statuses = count_statuses(&fleet, &token, 401).await;
-        late_answers += statuses.accepted;
-        blind_answers += statuses.blind;
+        late_accepts += statuses.accepted;
+        blind_responses += statuses.blind;
     }
     Measurement {
         idle,
         receipt_ms: median(&receipt_times),
         round_trip_ms: redis.measure_round_trip().await,
         incomplete_receipts,
-        late_answers,
-        blind_answers,
+        late_accepts,
+        blind_responses,
         jwks_fetches: idp.jwks_requests(),
     }
 }
@@ -173,11 +173,11 @@ struct StatusCounts {
 async fn count_statuses(fleet: &Fleet, token: &str, expected: u16) -> StatusCounts {
     let mut counts = StatusCounts::default();
     for index in 0..fleet.count() {
-        let answer = fleet.node(index).verify(token).await;
-        match answer.status {
+        let response = fleet.node(index).verify(token).await;
+        match response.status {
             200 => counts.accepted += 1,
             503 => counts.blind += 1,
-            status => assert_eq!(status, expected, "node {index}: {answer:?}"),
+            status => assert_eq!(status, expected, "node {index}: {response:?}"),
         }
     }
     counts

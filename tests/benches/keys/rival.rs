@@ -33,9 +33,9 @@ pub(crate) struct Rival {
 type Waiting = Arc<Mutex<HashMap<u64, oneshot::Sender<Outcome>>>>;
 
 impl Rival {
-    pub(crate) async fn start(program: &Path, which: &str, nodes: usize, idp: &IdpDouble) -> Self {
+    pub(crate) async fn start(program: &Path, crate_name: &str, nodes: usize, idp: &IdpDouble) -> Self {
         let mut run = command(program);
-        run.args([which, &nodes.to_string(), &idp.issuer(), AUDIENCE]);
+        run.args([crate_name, &nodes.to_string(), &idp.issuer(), AUDIENCE]);
         let mut run = tokio::process::Command::from(run);
         run.stdin(std::process::Stdio::piped())
             .stdout(std::process::Stdio::piped());
@@ -45,19 +45,23 @@ impl Rival {
             .expect("could not start the program with the other crates");
         let output = child.stdout.take().expect("standard output is piped");
         let mut lines = BufReader::new(output).lines();
-        assert_eq!(lines.next_line().await.unwrap().as_deref(), Some("ready"), "{which}");
+        assert_eq!(
+            lines.next_line().await.unwrap().as_deref(),
+            Some("ready"),
+            "{crate_name}"
+        );
         let waiting = Waiting::default();
-        let answers = Arc::clone(&waiting);
+        let responses = Arc::clone(&waiting);
         tokio::spawn(async move {
             while let Ok(Some(line)) = lines.next_line().await {
                 let (number, outcome): (u64, Outcome) = serde_json::from_str(&line).expect("a number and an outcome");
-                if let Some(waiter) = answers.lock().unwrap().remove(&number) {
+                if let Some(waiter) = responses.lock().unwrap().remove(&number) {
                     // The receiver is gone at the end of the run.
                     let _ = waiter.send(outcome);
                 }
             }
             // Dropping the senders ends all pending calls.
-            answers.lock().unwrap().clear();
+            responses.lock().unwrap().clear();
         });
         let input = child.stdin.take().expect("standard input is piped");
         Self {
@@ -67,7 +71,7 @@ impl Rival {
         }
     }
 
-    pub(crate) async fn carry_out(&self, work: &Work) -> Outcome {
+    pub(crate) async fn execute(&self, work: &Work) -> Outcome {
         let (sender, outcome) = oneshot::channel();
         let mut input = self.input.lock().await;
         input.0 += 1;

@@ -1,4 +1,4 @@
-//! Conformance suites. A port is a trait such as [`Log`], and an adapter is an implementation of it.
+//! Conformance suites for the adapters of ports such as [`Log`].
 //!
 //! There is one suite per port of [`authmesh::ports`](authmesh_core::ports). Before each check, a suite gets an empty
 //! cluster from a factory. It only uses the ports, so all adapters must pass the same checks. [`Abilities`] describes
@@ -25,8 +25,8 @@
 //! | [`key_store`] | [`KeyStore`](authmesh_core::ports::KeyStore): names, lifetimes |
 //! | [`key_source`] | [`KeySource`](authmesh_core::ports::KeySource): fetches of key sets |
 //!
-//! Failed checks panic with their name. Checks wait with a timeout ([`Abilities::patience`]). They only wait for a
-//! fixed time to verify that something does *not* happen.
+//! Failed checks panic with their name. Checks wait with a timeout ([`Abilities::timeout`]). They only wait for a
+//! fixed time to verify that something does not happen.
 
 pub mod bus;
 mod epochs;
@@ -95,7 +95,7 @@ pub struct Abilities {
     /// Maximum number of replicas that can confirm a commit. Default: 0.
     pub replicas: u32,
     /// Timeout for events that must happen. Default: 20 s, much longer than any adapter needs.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 impl Default for Abilities {
@@ -104,7 +104,7 @@ impl Default for Abilities {
             log_cap: None,
             member_cap: None,
             replicas: 0,
-            patience: Duration::from_secs(20),
+            timeout: Duration::from_secs(20),
         }
     }
 }
@@ -135,11 +135,11 @@ impl TestEnv {
         (channel, head, fixture::entry_name(channel, 1))
     }
 
-    /// Awaits a future, and panics after [`Abilities::patience`].
+    /// Awaits a future, and panics after [`Abilities::timeout`].
     async fn before_timeout<T>(&self, what: &str, future: impl Future<Output = T>) -> T {
-        match tokio::time::timeout(self.abilities.patience, future).await {
+        match tokio::time::timeout(self.abilities.timeout, future).await {
             Ok(value) => value,
-            Err(_) => panic!("{what}: did not happen within {:?}", self.abilities.patience),
+            Err(_) => panic!("{what}: did not happen within {:?}", self.abilities.timeout),
         }
     }
 

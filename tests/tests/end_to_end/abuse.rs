@@ -13,9 +13,9 @@ use tokio::task::JoinSet;
 const TIMEOUT: Duration = Duration::from_secs(20);
 const MIB: usize = 1024 * 1024;
 /// Maximum growth of the process. Storing one megabyte per connection would need 64 MiB.
-const GROWTH_KIB: u64 = 48 * 1024;
+const MAX_GROWTH_KIB: u64 = 48 * 1024;
 /// Number of connections with incomplete requests.
-const HALF_OPEN: usize = 200;
+const HALF_OPEN_CONNECTIONS: usize = 200;
 
 fn bearer(token: &[u8]) -> Vec<u8> {
     [b"Authorization: Bearer ".as_slice(), token].concat()
@@ -49,7 +49,7 @@ async fn invalid_tokens_get_the_right_status() {
     let good_line = bearer(good.as_bytes());
     let twice: &[&[u8]] = &[&good_line, &bearer(b"other")];
     let twice_good: &[&[u8]] = &[&good_line, &good_line];
-    let ask = async |headers: &[&[u8]]| raw::exchange(address, &raw::get("/verify", headers), TIMEOUT).await;
+    let send_raw = async |headers: &[&[u8]]| raw::exchange(address, &raw::get("/verify", headers), TIMEOUT).await;
 
     let malformed: &[u16] = &[400, 401];
     let oversized: &'static [u16] = &[400, 401, 413, 431];
@@ -73,24 +73,24 @@ async fn invalid_tokens_get_the_right_status() {
         (bearer(&vec![b'.'; MIB]), oversized, "a million dots"),
         (bearer(&vec![b'A'; MIB]), oversized, "1 MiB of token"),
     ] {
-        expect_refusal(ask(&[&line]).await, allowed, why);
+        expect_refusal(send_raw(&[&line]).await, allowed, why);
     }
-    expect_refusal(ask(twice).await, malformed, "two tokens, one of them valid");
+    expect_refusal(send_raw(twice).await, malformed, "two tokens, one of them valid");
     expect_refusal(
-        ask(twice_good).await,
+        send_raw(twice_good).await,
         malformed,
         "the same token twice (RFC 9110 section 5.3)",
     );
     let lowercase = [b"authorization: bearer ".as_slice(), good.as_bytes()].concat();
     assert_eq!(
-        ask(&[&lowercase]).await.unwrap().status,
+        send_raw(&[&lowercase]).await.unwrap().status,
         200,
         "schemes are case-insensitive (RFC 9110 section 11.1)"
     );
 
     for target in [&b"/\xff\xfe"[..], b"/%zz", b"//", b"/a/../../..", &[b'/'; 64 * 1024]] {
         let line = [b"X-Forwarded-Uri: ".as_slice(), target].concat();
-        let answer = ask(&[&good_line, &line]).await;
+        let answer = send_raw(&[&good_line, &line]).await;
         let status = answer.map_or(431, |answer| answer.status);
         assert!(status < 500, "an unusual original URI gets {status}");
     }
@@ -109,7 +109,7 @@ async fn invalid_tokens_get_the_right_status() {
     assert!(cluster.process().is_alive(), "the process has ended");
     cluster.verify(0, &good).await.expect(200, "a valid token afterwards");
     let grown = cluster.process().resident_kib().saturating_sub(before);
-    assert!(grown < GROWTH_KIB, "the process grew by {grown} KiB");
+    assert!(grown < MAX_GROWTH_KIB, "the process grew by {grown} KiB");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -121,7 +121,7 @@ async fn incomplete_requests_do_not_block_others() {
     let before = cluster.process().resident_kib();
 
     let mut half_open = Vec::new();
-    for number in 0..HALF_OPEN {
+    for number in 0..HALF_OPEN_CONNECTIONS {
         let mut connection = TcpStream::connect(address).await.unwrap();
         // Send nothing, a part of the first line, or a part of the head.
         let beginning: &[u8] = match number % 3 {
@@ -141,6 +141,6 @@ async fn incomplete_requests_do_not_block_others() {
     }
     assert!(cluster.process().is_alive(), "the process has ended");
     let grown = cluster.process().resident_kib().saturating_sub(before);
-    assert!(grown < GROWTH_KIB, "the process grew by {grown} KiB");
+    assert!(grown < MAX_GROWTH_KIB, "the process grew by {grown} KiB");
     drop(half_open);
 }

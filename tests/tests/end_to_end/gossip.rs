@@ -15,10 +15,9 @@ use tempfile::TempDir;
 use super::redis::{REFUND, coherent, is_blind, is_not_ready, recovered, token, tokens};
 use super::steps::{assert_has, expect_exit};
 
-/// Time for a node to end by itself.
-const ENDS_WITHIN: Duration = Duration::from_secs(20);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Exit code of a node that the others have forgotten.
-const FORGOTTEN: i32 = 3;
+const EXIT_FORGOTTEN: i32 = 3;
 
 /// Three nodes with reserved ports for gossip.
 pub(super) struct World {
@@ -199,8 +198,8 @@ async fn forgotten_processes_stop_with_an_explanation() {
     recovered(&[&a, &b], &carol, &[]).await;
 
     c.process().signal("CONT");
-    let ended = c.process().ended(ENDS_WITHIN).await;
-    assert_eq!(ended.code(), Some(FORGOTTEN), "{}", c.process().log());
+    let ended = c.process().ended(EXIT_TIMEOUT).await;
+    assert_eq!(ended.code(), Some(EXIT_FORGOTTEN), "{}", c.process().log());
     assert!(c.process().log().contains("the other nodes have forgotten this node"));
 
     // The supervisor restarts it.
@@ -263,7 +262,8 @@ async fn gossip_keeps_nodes_coherent_without_redis() {
     eventually("Redis contains both revocations", async || {
         let (_, output, _) = b.command(&["keyring", "status"]);
         let active = output.lines().find(|line| line.contains("encrypts"));
-        // The columns are the key, its use, the number of revocations, and others. Nodes also store how long these live.
+        // The columns are the key, its use, the number of revocations, and others. Nodes also store how long these
+        // live.
         active.and_then(|row| row.split_whitespace().nth(2)) == Some("3")
     })
     .await;
@@ -286,7 +286,7 @@ async fn development_nodes_gossip_unless_disabled() {
         );
         for tried in cluster.printed().run_commands().await {
             let expected: u16 = tried.expectation().split([' ', ',']).next().unwrap().parse().unwrap();
-            assert_eq!(tried.answer.status, expected, "{tried:?}");
+            assert_eq!(tried.response.status, expected, "{tried:?}");
         }
     }
 }

@@ -318,8 +318,8 @@ async fn keys_can_be_rotated_without_a_restart() {
             row.split_whitespace().map(str::to_owned).collect()
         };
         let (new, old) = (row(&new), row(&old));
-        // The columns are the key, its use, and the numbers of revocations, members and log entries. Nodes also store how long
-        // revocations live.
+        // The columns are the key, its use, and the numbers of revocations, members and log entries. Nodes also store
+        // how long revocations live.
         new[1..4] == ["encrypts", "3", "2"] && old[1..4] == ["decrypts", "0", "0"]
     })
     .await;
@@ -390,7 +390,7 @@ async fn development_mode_supports_redis() {
     let cluster = DevCluster::start_with(2, &["--redis", &redis.url()]).await;
     let other = DevCluster::start_with(1, &["--redis", &redis.url()]).await;
     let tried = cluster.printed().run_commands().await;
-    assert_eq!(tried.last().unwrap().answer.status, 401, "{tried:#?}");
+    assert_eq!(tried.last().unwrap().response.status, 401, "{tried:#?}");
     let prefixes: std::collections::BTreeSet<String> = redis
         .cli(&["KEYS", "*"])
         .lines()

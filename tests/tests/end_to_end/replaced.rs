@@ -11,7 +11,7 @@ use super::gossip::World;
 use super::redis::coherent;
 
 /// Time for the nodes to replace the former process. With Redis, they would drop it by themselves after 38 s.
-const REPLACED_WITHIN: Duration = Duration::from_secs(30);
+const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn members(node: &Authmesh) -> Vec<(String, bool)> {
     let list = node.admin_json("/v1/members").await;
@@ -20,7 +20,8 @@ async fn members(node: &Authmesh) -> Vec<(String, bool)> {
     rows.map(row).collect()
 }
 
-/// Ordinary requests are answered from the first 200 of `/readyz` on, also while the others still wait for the former process.
+/// Ordinary requests are answered from the first 200 of `/readyz` on, also while the others still wait for the former
+/// process.
 async fn a_pod_returns(redis: Option<RedisServer>) {
     let world = World::new(redis).await;
     // Starts a node as a pod of a StatefulSet.
@@ -55,7 +56,7 @@ async fn a_pod_returns(redis: Option<RedisServer>) {
             break;
         }
         assert!(
-            killed.elapsed() < REPLACED_WITHIN,
+            killed.elapsed() < REPLACEMENT_TIMEOUT,
             "the former process is still a member"
         );
         tokio::time::sleep(Duration::from_millis(50)).await;

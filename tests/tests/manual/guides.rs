@@ -2,7 +2,7 @@
 
 use authmesh_tests::manual::{Reader, block, blocks, service};
 
-use super::{ASK, assert_order};
+use super::{PRINT_STATUSES, assert_order};
 
 /// Makes the reader's folder a project next to the clone.
 const BESIDE_THE_CLONE: &str = r#"ln -s "$REPOSITORY" ../authmesh"#;
@@ -136,12 +136,12 @@ async fn a_container_with_a_volume_revokes_without_a_chosen_credential() {
 }
 
 #[tokio::test]
-async fn authmesh_leaves_the_path_without_trust_in_clients() {
+async fn bypassing_authmesh_does_not_trust_client_headers() {
     let service = service();
-    let printed = Reader::new("authmesh_leaves_the_path_without_trust_in_clients")
+    let printed = Reader::new("bypassing_authmesh_does_not_trust_client_headers")
         .run("provider\nexport AUTHMESH_ISSUERS_0_URL=https://login.example.com AUTHMESH_ISSUERS_0_AUDIENCE=orders-api")
         .run("server authmesh 8400 <<< 'exec authmesh serve'")
-        .run(ASK)
+        .run(PRINT_STATUSES)
         .run(&format!("server service 3000 <<'COMMANDS'\n{service}COMMANDS"))
         .run("proxy 127.0.0.1:8080 '/auth_request \\//d'")
         .run("stop authmesh; curl -s -H 'X-Auth-Subject: mallory' -H 'X-Auth_Subject: mallory' http://127.0.0.1:8080/")

@@ -12,7 +12,7 @@ use authmesh_tests::process::command;
 use authmesh_tests::tools;
 
 /// Prints the status of a request without a token, and of one with a token.
-const ASK: &str = "status http://127.0.0.1:8400/verify
+const PRINT_STATUSES: &str = "status http://127.0.0.1:8400/verify
 status -H \"Authorization: Bearer $(token)\" http://127.0.0.1:8400/verify";
 
 /// Checks that a text has these parts in this order.
@@ -131,8 +131,8 @@ authmesh() { script -qec "$(printf '%q ' command authmesh "$@")" /dev/null <<< y
 }
 
 #[tokio::test]
-async fn a_revocation_takes_as_much_of_redis_as_documented() {
-    let reader = Reader::new("a_revocation_takes_as_much_of_redis_as_documented");
+async fn a_revocation_uses_as_much_redis_memory_as_documented() {
+    let reader = Reader::new("a_revocation_uses_as_much_redis_memory_as_documented");
     let printed = reader.follow("docs/benchmarks.md").printed().await;
     let sizes = printed
         .lines()

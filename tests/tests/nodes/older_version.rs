@@ -1,12 +1,12 @@
-//! A node of the previous version beside new ones on one Redis. It obeys the revocations that it knows, and does not serve a token
-//! that is revoked in a way that it does not know.
+//! A node of the previous version beside new ones on one Redis. It obeys the revocations that it knows, and does not
+//! serve a token that is revoked in a way that it does not know.
 
 use std::time::Duration;
 
 use authmesh_tests::authmesh::NodeSite;
 use authmesh_tests::client::Answer;
 use authmesh_tests::eventually;
-use authmesh_tests::fleet::{Fleet, Program, key_ring, turn};
+use authmesh_tests::fleet::{Fleet, Program, key_ring, lock_test_cluster};
 use authmesh_tests::idp_double::IdpDouble;
 use authmesh_tests::redis_server::RedisServer;
 use reqwest::Method;
@@ -23,11 +23,11 @@ async fn revoke(fleet: &Fleet, what: &Value) -> (u16, Value) {
 
 /// Set `AUTHMESH_PREVIOUS_BIN` to a version without revocations by claims.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_older_node_is_refused_service_rather_than_serving_a_revoked_token() {
+async fn an_older_node_stops_serving_rather_than_accepting_a_revoked_token() {
     let Some(previous) = Program::previous() else {
         authmesh_tests::tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set");
     };
-    let _turn = turn().await;
+    let _cluster_lock = lock_test_cluster().await;
     let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
     let folder = tempfile::tempdir().unwrap();
     let ring = key_ring(folder.path());

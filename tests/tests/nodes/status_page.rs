@@ -6,12 +6,12 @@ use std::time::Duration;
 use authmesh_core::keyring::RingFile;
 use authmesh_core::ports::Members as _;
 use authmesh_proto::crypto::{Context, Kind, Sealer};
-use authmesh_proto::member::{Figures, MemberRecord};
+use authmesh_proto::member::{MemberRecord, MemberStatistics};
 use authmesh_proto::{statement, wire};
 use authmesh_redis::{RedisAdapter, RedisConfig};
 use authmesh_tests::authmesh::{ADMIN_TOKEN, NodeSite};
 use authmesh_tests::client::Answer;
-use authmesh_tests::fleet::{Fleet, key_ring, turn};
+use authmesh_tests::fleet::{Fleet, key_ring, lock_test_cluster};
 use authmesh_tests::idp_double::IdpDouble;
 use authmesh_tests::process::command;
 use authmesh_tests::redis_server::RedisServer;
@@ -25,19 +25,18 @@ use super::world::DEADLINE;
 
 const NODES: u64 = 1_000;
 const REVOCATIONS: usize = 100_000;
-/// How long each view is measured.
-const SECONDS: u32 = 30;
-/// The largest share of a processor that a page may cost its node.
-const SHARE: f64 = 0.01;
+const SECONDS_PER_VIEW: u32 = 30;
+/// The largest share of a CPU core that a page may cost its node.
+const MAX_CPU_SHARE: f64 = 0.01;
 /// How many times as much a program without optimization may need.
-const UNOPTIMIZED: f64 = 3.0;
+const DEBUG_BUILD_FACTOR: f64 = 3.0;
 /// The longest time in milliseconds for which the browser may be busy.
-const BUSY: f64 = 150.0;
+const MAX_BUSY_MILLIS: f64 = 150.0;
 
 /// What `views.mjs` prints.
 #[derive(Debug, Deserialize)]
-struct Measured {
-    /// The share of a processor without a page, before and afterwards.
+struct Measurements {
+    /// The share of a CPU core without a page, before and afterwards.
     idle: [f64; 2],
     views: BTreeMap<String, View>,
     errors: Vec<String>,
@@ -51,8 +50,8 @@ struct View {
     width: f64,
 }
 
-/// Writes the records and figures of members that do not run, every 10 s, as nodes do.
-async fn pretend(redis: RedisAdapter, sealer: Sealer) {
+/// Writes the registrations and statistics of members that do not run, every 10 s, as nodes do.
+async fn simulate_members(redis: RedisAdapter, sealer: Sealer) {
     let mut timer = tokio::time::interval(Duration::from_secs(10));
     for sequence in 1_u64.. {
         timer.tick().await;
@@ -68,7 +67,7 @@ async fn pretend(redis: RedisAdapter, sealer: Sealer) {
                 gossip: String::new(),
                 view: Vec::new(),
             };
-            let figures = Figures {
+            let statistics = MemberStatistics {
                 answers_per_minute: 6_000 + node,
                 accepted_per_minute: 5_900,
                 hits_per_minute: 5_800,
@@ -82,8 +81,8 @@ async fn pretend(redis: RedisAdapter, sealer: Sealer) {
             let context = || Context::new().name(&id);
             let record = sealer.seal(Kind::Member, &context(), nonce, &wire::encode(&record));
             redis.announce(id.to_vec(), record).await.unwrap();
-            let figures = sealer.seal(Kind::Figures, &context(), nonce, &figures.encode());
-            redis.publish_figures(id.to_vec(), figures).await.unwrap();
+            let statistics = sealer.seal(Kind::Statistics, &context(), nonce, &statistics.encode());
+            redis.publish_figures(id.to_vec(), statistics).await.unwrap();
         }
     }
 }
@@ -92,7 +91,7 @@ async fn pretend(redis: RedisAdapter, sealer: Sealer) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_open_status_page_costs_little_and_stays_responsive() {
     tools::require("chromium");
-    let _turn = turn().await;
+    let _cluster_lock = lock_test_cluster().await;
     let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
     let scratch = tempfile::tempdir().unwrap();
     let ring = key_ring(scratch.path());
@@ -127,7 +126,7 @@ async fn an_open_status_page_costs_little_and_stays_responsive() {
     // Afterwards, since a revocation waits for every member.
     let sealer = Sealer::new(&RingFile::read(&ring).unwrap().ring().unwrap(), "authmesh");
     let adapter = RedisAdapter::connect(RedisConfig::new(&redis.url()).unwrap()).await;
-    let pretending = tokio::spawn(pretend(adapter.unwrap(), sealer));
+    let pretending = tokio::spawn(simulate_members(adapter.unwrap(), sealer));
     let all = |_, answer: &Answer| {
         let members = answer.json()["members"].as_array().map(Vec::len);
         members.is_some_and(|count| count as u64 > NODES)
@@ -140,7 +139,7 @@ async fn an_open_status_page_costs_little_and_stays_responsive() {
         "url": format!("http://{}", fleet.node(0).admin_address()),
         "credential": ADMIN_TOKEN,
         "pid": fleet.node(0).id(),
-        "seconds": SECONDS,
+        "seconds": SECONDS_PER_VIEW,
         "pictures": pictures,
     });
     let driven = Command::from(command("node"))
@@ -152,7 +151,7 @@ async fn an_open_status_page_costs_little_and_stays_responsive() {
         .unwrap();
     assert!(!pretending.is_finished(), "the other members are gone");
     assert!(driven.status.success(), "{}", String::from_utf8_lossy(&driven.stderr));
-    let measured: Measured = serde_json::from_slice(&driven.stdout).unwrap();
+    let measured: Measurements = serde_json::from_slice(&driven.stdout).unwrap();
     let idle = measured.idle.iter().sum::<f64>() / 2.0;
     println!(
         "without a page: {:.2} % of a processor, then {:.2} %",
@@ -169,10 +168,14 @@ async fn an_open_status_page_costs_little_and_stays_responsive() {
     assert_eq!(measured.errors, Vec::<String>::new());
     assert_eq!(measured.views.len(), 8);
     let is_optimized = !tools::authmesh_binary().iter().any(|folder| folder == "debug");
-    let share = if is_optimized { SHARE } else { SHARE * UNOPTIMIZED };
+    let share = if is_optimized {
+        MAX_CPU_SHARE
+    } else {
+        MAX_CPU_SHARE * DEBUG_BUILD_FACTOR
+    };
     for (name, view) in &measured.views {
         assert!(view.share - idle < share, "{name} costs too much");
-        assert!(view.longest < BUSY, "{name} keeps the browser busy");
+        assert!(view.longest < MAX_BUSY_MILLIS, "{name} keeps the browser busy");
         assert!(view.width <= 375.0, "{name} is wider than a phone");
     }
 }

@@ -1,5 +1,4 @@
-//! Runs one scenario (a "drill"): starts its processes and load, injects faults, and takes measurements (*figures*).
-//! The *history* records requests and faults, and the checker then searches it for violated guarantees (*rules*).
+//! Runs one scenario: starts its processes and load, injects faults, takes measurements, and checks the history.
 
 use std::any::Any;
 use std::future::{Future, poll_fn};
@@ -8,24 +7,24 @@ use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use authmesh_tests::dice::Dice;
+use authmesh_tests::rng::Rng;
 use serde::{Deserialize, Serialize};
 
 use crate::checker::{self, Bounds, Findings};
-use crate::history::{Event, EventKind, Recorder, Verdict};
+use crate::history::{Decision, Event, EventKind, Recorder};
 use crate::load::Load;
-use crate::world::{Shape, World};
+use crate::world::{ClusterSpec, World};
 
-/// The coherence lease: how long a node stays coherent after it last proved that it has every revocation.
+/// The duration of a node's lease.
 pub const LEASE: Duration = Duration::from_secs(3);
 /// How long the load runs before the first fault, so that nodes fetch the JWKS and fill their caches.
 const WARM_UP: Duration = Duration::from_secs(2);
 /// How long a node may accept a revoked token without reporting that it is blind. The sum of the lease (3 s), the
 /// longest Redis failover (2.6 s with a node timeout of 1 s), the interval at which nodes compare log positions (1 s),
 /// and 0.5 s for the request itself on a busy machine.
-pub const MAX_BLIND_TIME: Duration = Duration::from_millis(7_100);
+pub const MAX_STALENESS: Duration = Duration::from_millis(7_100);
 
-/// How many times a scenario is tried while it is "not staged", meaning that its intended fault did not happen.
+/// How many times a scenario is tried while it is [`Status::NotStaged`].
 pub const MAX_ATTEMPTS: usize = 3;
 
 #[derive(Debug)]
@@ -39,37 +38,37 @@ pub struct Scenario {
     /// The expected behaviour.
     pub expected: &'static str,
     /// The processes and the network that it needs.
-    pub shape: fn() -> Shape,
+    pub spec: fn() -> ClusterSpec,
     /// Injects the faults.
-    pub run: fn(&mut Drill) -> ScenarioFuture<'_>,
+    pub run: fn(&mut RunningScenario) -> ScenarioFuture<'_>,
 }
 
 pub type ScenarioFuture<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Figure {
+pub struct Measurement {
     pub name: String,
     pub value: f64,
     pub unit: String,
     /// The largest value that meets the goal, if there is one.
     pub limit: Option<f64>,
     /// Whether the limit is guaranteed. Otherwise it is a performance goal, which a busy machine may miss.
-    pub promise: bool,
+    #[serde(rename = "promise")]
+    pub is_guaranteed: bool,
 }
 
-// Names of the figures that every scenario reports.
+// Names of the measurements that every scenario reports.
 const UNANSWERED: &str = "requests on ordinary routes without a verdict";
 const MEMORY: &str = "memory growth of a node";
 const FILES: &str = "additional open files of a node";
 
-impl Figure {
-    /// Whether every scenario reports this figure.
+impl Measurement {
+    /// Whether every scenario reports this measurement.
     pub fn is_common(&self) -> bool {
         [UNANSWERED, MEMORY, FILES].contains(&self.name.as_str())
     }
 
-    /// Whether the value is within its limit.
-    pub fn met(&self) -> bool {
+    pub fn is_within_limit(&self) -> bool {
         self.limit.is_none_or(|limit| self.value <= limit)
     }
 }
@@ -77,21 +76,19 @@ impl Figure {
 /// A member of the cluster, as reported by a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Identifies one run of a process.
-    pub incarnation: String,
-    /// Whether the member is the reporting node itself.
-    pub this: bool,
-    /// Whether SWIM considers it alive.
-    pub found: bool,
+    pub origin: String,
+    pub is_self: bool,
+    pub is_alive_in_swim: bool,
     /// Whether Redis or SWIM show a sign of life. Remains true for about 35 s after the member dies.
     pub live: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FaultProof {
+pub struct FaultEvidence {
     pub fault: String,
-    /// Evidence that it happened. Empty if it did not.
-    pub proof: String,
+    /// Empty if the fault did not happen.
+    #[serde(rename = "proof")]
+    pub evidence: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -103,8 +100,9 @@ pub struct Outcome {
     pub not_staged: String,
     /// Violations that the checker or the scenario itself found, and statistics.
     pub findings: Findings,
-    pub faults: Vec<FaultProof>,
-    pub figures: Vec<Figure>,
+    pub faults: Vec<FaultEvidence>,
+    #[serde(rename = "figures")]
+    pub measurements: Vec<Measurement>,
     /// JWKS and discovery requests that reached the identity providers.
     pub idp_calls: u64,
     /// Milliseconds from the end of the last fault until the cluster was healthy.
@@ -118,27 +116,27 @@ impl Outcome {
         self.findings.violations.is_empty()
     }
 
-    /// What the run proves. A violation counts even if the intended fault did not happen.
+    /// What the outcome proves. A violation counts even if the intended fault did not happen.
     pub fn status(&self) -> Status {
         if !self.passed() {
-            Status::Broke
+            Status::Violated
         } else if !self.skipped.is_empty() {
             Status::Skipped
         } else if !self.not_staged.is_empty() {
             Status::NotStaged
         } else {
-            Status::Held
+            Status::Passed
         }
     }
 }
 
-/// What a run of a scenario proves.
+/// What the outcome of a scenario proves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
     /// The fault happened, and no rule was violated.
-    Held,
+    Passed,
     /// A rule was violated.
-    Broke,
+    Violated,
     /// No rule was violated, but the fault did not happen.
     NotStaged,
     /// The machine cannot run the scenario.
@@ -146,7 +144,7 @@ pub enum Status {
 }
 
 /// Runs a scenario again while its fault could not be staged, up to [`MAX_ATTEMPTS`] times in all. Returns the last
-/// outcome. A run with a violation is never repeated.
+/// outcome. An attempt with a violation is never repeated.
 pub fn run_until_staged(mut attempt: impl FnMut() -> Outcome) -> Outcome {
     let mut outcome = attempt();
     for _ in 1..MAX_ATTEMPTS {
@@ -159,14 +157,12 @@ pub fn run_until_staged(mut attempt: impl FnMut() -> Outcome) -> Outcome {
     outcome
 }
 
-/// A running scenario.
 #[derive(Debug)]
-pub struct Drill {
+pub struct RunningScenario {
     /// The processes and their network.
     pub world: World,
     pub load: Load,
-    /// The seeded random number generator.
-    pub dice: Dice,
+    pub rng: Rng,
     /// Records the history.
     pub recorder: Recorder,
     /// How long the scenario with random faults runs, in minutes. Other scenarios ignore it.
@@ -174,8 +170,8 @@ pub struct Drill {
     outcome: Outcome,
     /// The limits that the checker enforces.
     bounds: Bounds,
-    /// Set by [`Drill::excuse_errors`].
-    errors_excused: bool,
+    /// Set by [`RunningScenario::tolerate_errors`].
+    tolerates_errors: bool,
     /// Resources of each process before the first fault.
     initial_resources: Vec<Resources>,
 }
@@ -187,9 +183,9 @@ struct Resources {
     files: u64,
 }
 
-/// Returns `proof` if the fault happened, else an empty string.
-pub fn proof_if(happened: bool, proof: String) -> String {
-    if happened { proof } else { String::new() }
+/// Returns `evidence` if the fault happened, else an empty string.
+pub fn evidence_if(happened: bool, evidence: String) -> String {
+    if happened { evidence } else { String::new() }
 }
 
 /// A fault in progress.
@@ -219,11 +215,11 @@ pub fn panic_message(panic: &(dyn Any + Send)) -> String {
         .to_owned()
 }
 
-impl Drill {
+impl RunningScenario {
     /// Starts all processes, runs a scenario and checks its history, even if it panics (for example after a timeout).
-    pub async fn run(scenario: &Scenario, seed: u64, minutes: f64, recorder: Recorder) -> Outcome {
-        let shape = (scenario.shape)();
-        let world = match World::start(shape, &recorder, seed).await {
+    pub async fn run(definition: &Scenario, seed: u64, minutes: f64, recorder: Recorder) -> Outcome {
+        let spec = (definition.spec)();
+        let world = match World::start(spec, &recorder, seed).await {
             Ok(world) => world,
             Err(reason) => {
                 return Outcome {
@@ -234,30 +230,30 @@ impl Drill {
         };
         let mut load = Load::new(&world, &recorder).await;
         load.start(seed);
-        let mut drill = Self {
+        let mut scenario = Self {
             world,
             load,
             // The 3 is arbitrary. It makes this generator independent of others with the same seed.
-            dice: Dice::new(seed, &[3]),
+            rng: Rng::new(seed, &[3]),
             recorder,
             minutes,
             outcome: Outcome::default(),
             bounds: Bounds {
-                blindness: MAX_BLIND_TIME,
+                max_staleness: MAX_STALENESS,
             },
-            errors_excused: false,
+            tolerates_errors: false,
             initial_resources: Vec::new(),
         };
-        drill.wait(WARM_UP).await;
-        drill.initial_resources = drill.resources();
+        scenario.wait(WARM_UP).await;
+        scenario.initial_resources = scenario.resources();
         let run = async {
-            (scenario.run)(&mut drill).await;
-            drill.settle().await;
+            (definition.run)(&mut scenario).await;
+            scenario.settle().await;
         };
         let result = catch_panic(run).await;
         // Wait for pending responses, which belong to the history.
-        drill.load.stop().await;
-        drill.conclude(result)
+        scenario.load.stop().await;
+        scenario.conclude(result)
     }
 
     /// Waits while the load continues.
@@ -272,29 +268,29 @@ impl Drill {
         }
     }
 
-    /// Records that a fault is over, with proof that it happened. With an empty proof, the scenario is not staged:
+    /// Records that a fault is over, with evidence that it happened. With empty evidence, the scenario is not staged:
     /// without a fault, it tests nothing.
-    pub fn end_fault(&mut self, fault: Fault, proof: impl Into<String>) {
-        let (name, proof) = (fault.name, proof.into());
-        if proof.is_empty() {
-            self.not_staged(format!("{name}: the fault did not happen"));
+    pub fn end_fault(&mut self, fault: Fault, evidence: impl Into<String>) {
+        let (name, evidence) = (fault.name, evidence.into());
+        if evidence.is_empty() {
+            self.set_not_staged(format!("{name}: the fault did not happen"));
         }
-        self.outcome.faults.push(FaultProof {
+        self.outcome.faults.push(FaultEvidence {
             fault: name.clone(),
-            proof,
+            evidence,
         });
-        self.recorder.since(fault.began, None, EventKind::Fault { name });
+        self.recorder.record_since(fault.began, None, EventKind::Fault { name });
     }
 
     /// Records that the intended fault did not happen, for a reason outside of authmesh. Keeps the first reason.
-    pub fn not_staged(&mut self, reason: String) {
+    pub fn set_not_staged(&mut self, reason: String) {
         if self.outcome.not_staged.is_empty() {
             self.outcome.not_staged = reason;
         }
     }
 
     /// Reports a violation that the scenario itself found.
-    pub fn violation(&mut self, rule: &str, what: String) {
+    pub fn report_violation(&mut self, rule: &str, what: String) {
         self.outcome.findings.violations.push(checker::Violation {
             rule: rule.to_owned(),
             what,
@@ -303,46 +299,46 @@ impl Drill {
 
     pub fn check(&mut self, is_ok: bool, rule: &str, describe: impl FnOnce() -> String) {
         if !is_ok {
-            self.violation(rule, describe());
+            self.report_violation(rule, describe());
         }
     }
 
-    /// Adds a figure with an optional performance goal. Missing it is reported but is no violation.
-    pub fn figure(&mut self, name: &str, value: f64, unit: &str, limit: Option<f64>) {
-        self.add_figure(name, value, unit, limit, false);
+    /// Adds a measurement with an optional performance goal. Missing it is reported but is no violation.
+    pub fn record_value(&mut self, name: &str, value: f64, unit: &str, limit: Option<f64>) {
+        self.add_measurement(name, value, unit, limit, false);
     }
 
     /// Adds a duration, rounded to 0.1 ms, with an optional performance goal.
-    pub fn time(&mut self, name: &str, value: Duration, limit: Option<Duration>) {
+    pub fn record_duration(&mut self, name: &str, value: Duration, limit: Option<Duration>) {
         let ms = |time: Duration| (time.as_secs_f64() * 10_000.0).round() / 10.0;
-        self.add_figure(name, ms(value), "ms", limit.map(ms), false);
+        self.add_measurement(name, ms(value), "ms", limit.map(ms), false);
     }
 
     /// Adds a count with a limit that is guaranteed, even on a busy machine.
     #[allow(clippy::cast_precision_loss)]
-    pub fn count(&mut self, name: &str, value: u64, limit: u64) {
-        self.add_figure(name, value as f64, "", Some(limit as f64), true);
+    pub fn record_count(&mut self, name: &str, value: u64, limit: u64) {
+        self.add_measurement(name, value as f64, "", Some(limit as f64), true);
     }
 
-    fn add_figure(&mut self, name: &str, value: f64, unit: &str, limit: Option<f64>, is_guaranteed: bool) {
+    fn add_measurement(&mut self, name: &str, value: f64, unit: &str, limit: Option<f64>, is_guaranteed: bool) {
         let (name, unit) = (name.to_owned(), unit.to_owned());
-        let figure = Figure {
+        let measurement = Measurement {
             name,
             value,
             unit,
             limit,
-            promise: is_guaranteed,
+            is_guaranteed,
         };
-        if is_guaranteed && !figure.met() {
-            let (name, limit) = (&figure.name, limit.unwrap_or_default());
-            self.violation("figure", format!("{name}: {value}, but at most {limit} is promised"));
+        if is_guaranteed && !measurement.is_within_limit() {
+            let (name, limit) = (&measurement.name, limit.unwrap_or_default());
+            self.report_violation("figure", format!("{name}: {value}, but at most {limit} is promised"));
         }
-        self.outcome.figures.push(figure);
+        self.outcome.measurements.push(measurement);
     }
 
     /// Tolerates 503s and missing responses on non-sensitive routes, for faults that make verification impossible.
-    pub fn excuse_errors(&mut self) {
-        self.errors_excused = true;
+    pub fn tolerate_errors(&mut self) {
+        self.tolerates_errors = true;
     }
 
     /// Waits for a condition and returns how long it took. After `deadline`, panics with the description `goal`.
@@ -361,11 +357,11 @@ impl Drill {
 
     /// A number from `/v1/stats` of a node, selected by a JSON pointer. 0 if the node does not respond.
     pub async fn stat(&self, node: usize, pointer: &str) -> u64 {
-        let stats = self.load.caller(node).admin("/v1/stats").await;
+        let stats = self.load.client(node).admin("/v1/stats").await;
         stats.and_then(|stats| stats.pointer(pointer)?.as_u64()).unwrap_or(0)
     }
 
-    /// The sum of [`Drill::stat`] over all running nodes.
+    /// The sum of [`RunningScenario::stat`] over all running nodes.
     pub async fn stats(&self, pointer: &str) -> u64 {
         let mut sum = 0;
         for node in self.world.fleet.running() {
@@ -376,7 +372,7 @@ impl Drill {
 
     /// The quantile `fraction` (0 to 1) of the response times since an instant. Event times are in microseconds.
     pub fn latency(&self, since: Instant, fraction: f64) -> Duration {
-        let since = self.recorder.moment(since);
+        let since = self.recorder.micros_at(since);
         let mut latencies: Vec<u64> = Vec::new();
         for event in self.recorder.events() {
             if event.from >= since && matches!(event.what, EventKind::Verify { .. }) {
@@ -389,11 +385,11 @@ impl Drill {
 
     /// Time from `since` until the last 503 on a sensitive route, which shows a blind node. Zero if there was none.
     pub fn blind_for(&self, since: Instant) -> Duration {
-        let since = self.recorder.moment(since);
+        let since = self.recorder.micros_at(since);
         let failed_at = |event: &Event| match event.what {
             EventKind::Verify {
                 sensitive: true,
-                verdict: Verdict::Unavailable,
+                decision: Decision::Unavailable,
                 ..
             } => Some(event.from.checked_sub(since)?),
             _ => None,
@@ -403,11 +399,11 @@ impl Drill {
 
     /// Time from `since` until the node last accepted a token on a sensitive route, which only a coherent node does.
     pub fn coherent_for(&self, node: usize, since: Instant) -> Duration {
-        let since = self.recorder.moment(since);
+        let since = self.recorder.micros_at(since);
         let accepted_at = |event: &Event| match event.what {
             EventKind::Verify {
                 sensitive: true,
-                verdict: Verdict::Accepted,
+                decision: Decision::Accepted,
                 ..
             } if event.node == Some(node) => event.to.checked_sub(since),
             _ => None,
@@ -422,13 +418,13 @@ impl Drill {
 
     /// Number of accepted tokens whose requests were sent between two instants, including those at blind nodes.
     pub fn accepted_between(&self, since: Instant, until: Instant) -> u64 {
-        let period = self.recorder.moment(since)..=self.recorder.moment(until);
+        let period = self.recorder.micros_at(since)..=self.recorder.micros_at(until);
         let is_accepted = |event: &&Event| {
             period.contains(&event.from)
                 && matches!(
                     event.what,
                     EventKind::Verify {
-                        verdict: Verdict::Accepted | Verdict::AcceptedBlind,
+                        decision: Decision::Accepted | Decision::AcceptedBlind,
                         ..
                     }
                 )
@@ -437,7 +433,7 @@ impl Drill {
     }
 
     /// How often a text occurs in the logs of all nodes.
-    pub fn logged(&mut self, text: &str) -> usize {
+    pub fn count_in_logs(&mut self, text: &str) -> usize {
         let nodes = 0..self.world.fleet.count();
         nodes
             .map(|node| self.world.fleet.node_mut(node).process().log().matches(text).count())
@@ -446,22 +442,22 @@ impl Drill {
 
     /// The members that a node knows, including itself.
     pub async fn members(&self, node: usize) -> Vec<Member> {
-        let answer = self.load.caller(node).admin("/v1/members").await.unwrap_or_default();
-        let members = answer["members"].as_array().into_iter().flatten();
+        let response = self.load.client(node).admin("/v1/members").await.unwrap_or_default();
+        let members = response["members"].as_array().into_iter().flatten();
         let parse_member = |member: &serde_json::Value| Member {
-            incarnation: member["incarnation"].as_str().unwrap_or_default().to_owned(),
-            this: member["this"] == true,
-            found: member["found"] == true,
+            origin: member["incarnation"].as_str().unwrap_or_default().to_owned(),
+            is_self: member["this"] == true,
+            is_alive_in_swim: member["found"] == true,
             live: member["live"] == true,
         };
         members.map(parse_member).collect()
     }
 
-    /// The ID of a node's current run, which changes at each restart. Empty if the node does not respond.
-    pub async fn incarnation(&self, node: usize) -> String {
+    /// Empty if the node does not respond.
+    pub async fn origin(&self, node: usize) -> String {
         let members = self.members(node).await;
-        let this = members.into_iter().find(|member| member.this);
-        this.map_or_else(String::new, |member| member.incarnation)
+        let own = members.into_iter().find(|member| member.is_self);
+        own.map_or_else(String::new, |member| member.origin)
     }
 
     /// How many members SWIM considers gone, summed over the views of all running nodes.
@@ -471,7 +467,10 @@ impl Drill {
             let members = self.members(node).await;
             // A node that does not respond has no view.
             if !members.is_empty() {
-                let live_count = members.iter().filter(|member| member.this || member.found).count();
+                let live_count = members
+                    .iter()
+                    .filter(|member| member.is_self || member.is_alive_in_swim)
+                    .count();
                 sum += self.world.fleet.count().saturating_sub(live_count) as u64;
             }
         }
@@ -484,7 +483,7 @@ impl Drill {
 
     /// Checks only the events since an instant. Keeps earlier `Issued` events, because the checker needs every token.
     pub fn findings_since(&self, since: Instant) -> Findings {
-        let (since, mut events) = (self.recorder.moment(since), self.recorder.events());
+        let (since, mut events) = (self.recorder.micros_at(since), self.recorder.events());
         events.retain(|event| event.from >= since || matches!(event.what, EventKind::Issued { .. }));
         checker::check(&events, &self.bounds)
     }
@@ -527,8 +526,8 @@ impl Drill {
             .map(|(before, now)| now.files.saturating_sub(before.files))
             .max();
         if let (Some(memory), Some(files)) = (memory, files) {
-            self.figure(MEMORY, memory as f64, "MiB", Some(64.0));
-            self.figure(FILES, files as f64, "", Some(64.0));
+            self.record_value(MEMORY, memory as f64, "MiB", Some(64.0));
+            self.record_value(FILES, files as f64, "", Some(64.0));
         }
     }
 
@@ -538,13 +537,12 @@ impl Drill {
         self.world.heal().await;
         self.world.until_healthy().await;
         self.outcome.healed_in = u64::try_from(heal_start.elapsed().as_millis()).unwrap_or(u64::MAX);
-        // Sets the rates of revocations and of changes to cached data to zero.
-        self.load.revocations(0).changes(0);
+        self.load.set_revocation_rate(0).set_change_rate(0);
         // A node may claim to be coherent until its lease ends, even if it has missed something. So wait that long.
         self.wait(LEASE + Duration::from_millis(500)).await;
         self.world.until_healthy().await;
         self.load.stop().await;
-        self.recorder.since(Instant::now(), None, EventKind::Recovered);
+        self.recorder.record_since(Instant::now(), None, EventKind::Recovered);
         self.load.sweep(&self.world.fleet.running()).await;
     }
 
@@ -552,7 +550,7 @@ impl Drill {
     fn conclude(mut self, result: Result<(), String>) -> Outcome {
         let is_complete = result.is_ok();
         if let Err(message) = result {
-            self.violation("ended", message);
+            self.report_violation("ended", message);
         }
         let history = self.recorder.events();
         let mut findings = checker::check(&history, &self.bounds);
@@ -560,11 +558,11 @@ impl Drill {
         self.outcome.findings = findings;
         // Requests that got 503 or no response.
         let errors = self.outcome.findings.errors as u64;
-        if self.errors_excused || !is_complete {
+        if self.tolerates_errors || !is_complete {
             #[allow(clippy::cast_precision_loss)]
-            self.figure(UNANSWERED, errors as f64, "", None);
+            self.record_value(UNANSWERED, errors as f64, "", None);
         } else {
-            self.count(UNANSWERED, errors, 0);
+            self.record_count(UNANSWERED, errors, 0);
         }
         if is_complete {
             self.report_growth();
@@ -573,7 +571,7 @@ impl Drill {
         self.outcome.history = history;
         if !self.outcome.passed() {
             let logs = self.world.fleet.write_logs();
-            self.violation("logs", format!("the nodes' logs are in {}", logs.display()));
+            self.report_violation("logs", format!("the nodes' logs are in {}", logs.display()));
         }
         self.outcome
     }
