@@ -6,7 +6,7 @@ use std::time::Duration;
 use authmesh_proto::fill::{self, Action, Fill, FillConfig, Input, LeaseOutcome};
 use authmesh_proto::ident::{Epoch, Nonce, Position};
 use authmesh_proto::log::Head;
-use authmesh_proto::node::{Judgement, L2Read, judge};
+use authmesh_proto::node::{L2Read, L2Validity, validate_l2};
 use authmesh_proto::record::{Content, Record, Stored, TagPosition};
 use authmesh_proto::time::{Moment, Now, Unix};
 
@@ -17,7 +17,7 @@ use crate::explorer::world::{KEY, NAME, STEP, World};
 
 /// Locks run out and waits end when the search says so.
 const CONFIG: FillConfig = FillConfig {
-    lock: Duration::MAX,
+    lock_ttl: Duration::MAX,
     wait: Duration::MAX,
     ..FillConfig::DEFAULT
 };
@@ -113,32 +113,32 @@ impl World<'_> {
         }
         while let Some(action) = flight.fill.poll() {
             match (action, flight.stage) {
-                (Action::Look, _) => {
+                (Action::ReadL2, _) => {
                     let node = &self.nodes[flight.node];
                     flight.void = false;
                     flight.captured = node.applied(KEY).map(|(epoch, _)| epoch);
                     flight.tag = self.scenario.tag().and_then(|c| node.applied(c));
                     match read(node) {
                         Some(read) => flight.stage = Stage::Asked(read),
-                        None => flight.found(fill::Look::Nothing),
+                        None => flight.found(fill::L2Lookup::Miss),
                     }
                 }
-                (Action::Lock(over), Stage::Found(_, _, value)) => {
+                (Action::AcquireLock(over), Stage::Found(_, _, value)) => {
                     flight.stage = Stage::Missed(over.map(|_| value));
                 }
-                (Action::Lock(_), _) => flight.stage = Stage::Missed(None),
-                (Action::Wait(holder), _) => flight.stage = Stage::Waiting(holder),
+                (Action::AcquireLock(_), _) => flight.stage = Stage::Missed(None),
+                (Action::WaitForLock(holder), _) => flight.stage = Stage::Waiting(holder),
                 // At once: a later read brings no older version.
                 (Action::Load, _) => flight.stage = Stage::Loaded(self.scenario.version(self.made())),
-                (Action::Keep, Stage::Loaded(version)) => self.keep(&flight, version),
-                (Action::Store(place), Stage::Loaded(version)) => {
+                (Action::StoreInL1, Stage::Loaded(version)) => self.keep(&flight, version),
+                (Action::StoreInL2(place), Stage::Loaded(version)) => {
                     if self.holds_lock(flight.fill.nonce()) || self.lacks(Control::CompareAndSet) {
                         let tag = flight.tag;
                         self.value = Value::Record { version, place, tag };
                     }
                 }
-                (Action::Release, _) if self.holds_lock(flight.fill.nonce()) => self.value = Value::Nothing,
-                (Action::Release, _) => {}
+                (Action::ReleaseLock, _) if self.holds_lock(flight.fill.nonce()) => self.value = Value::Nothing,
+                (Action::ReleaseLock, _) => {}
                 other => unreachable!("no time passes, and nothing is on hold: {other:?}"),
             }
         }
@@ -147,7 +147,7 @@ impl World<'_> {
         }
         match self.fills[f].as_ref().map(|flight| flight.stage) {
             Some(Stage::Asked(_)) if self.scenario.l2_calls != Calls::ThreeSteps => self.fetch(f),
-            Some(Stage::Missed(_)) if self.scenario.l2_calls == Calls::OneStep => self.lock(f),
+            Some(Stage::Missed(_)) if self.scenario.l2_calls == Calls::OneStep => self.acquire_lock(f),
             _ => {}
         }
     }
@@ -183,19 +183,19 @@ impl World<'_> {
         let Stage::Found(read, head, value) = flight.stage else {
             return;
         };
-        match self.judge(flight.node, read, head, value) {
-            Judgement::Counts(record, _) if in_time => return self.keep(&flight, record.value[0]),
-            Judgement::Void if in_time => flight.found(fill::Look::Void(Vec::new())),
-            _ => flight.found(fill::Look::Nothing),
+        match self.validate_l2(flight.node, read, head, value) {
+            L2Validity::Valid(record, _) if in_time => return self.keep(&flight, record.value[0]),
+            L2Validity::Outdated if in_time => flight.found(fill::L2Lookup::Outdated(Vec::new())),
+            _ => flight.found(fill::L2Lookup::Miss),
         }
         self.fills[f] = Some(flight);
         self.fly(f, None);
     }
 
-    fn judge(&self, n: usize, read: L2Read, head: Head, value: Value) -> Judgement {
+    fn validate_l2(&self, n: usize, read: L2Read, head: Head, value: Value) -> L2Validity {
         let (node, tag) = (&self.nodes[n], self.tag());
         let (content, place, record) = match value {
-            Value::Nothing => return Judgement::Nothing,
+            Value::Nothing => return L2Validity::Miss,
             Value::Lock(nonce, place) => (Content::Lock(nonce), place, None),
             Value::Record {
                 version,
@@ -224,18 +224,18 @@ impl World<'_> {
             place
         };
         let stored = Stored {
-            incarnation: place.0,
+            epoch: place.0,
             generation: place.1,
             content,
         };
-        let asked = if self.lacks(Control::HeadAsked) {
+        let sent_at = if self.lacks(Control::HeadAsked) {
             Moment::ORIGIN
         } else {
-            read.asked
+            read.sent_at
         };
-        let read = L2Read { asked, ..read };
-        let open = |_, _, _: &[u8]| record.ok_or(Judgement::Void);
-        judge(
+        let read = L2Read { sent_at, ..read };
+        let open = |_, _, _: &[u8]| record.ok_or(L2Validity::Outdated);
+        validate_l2(
             || &node.machine,
             node.now(),
             &read,
@@ -249,8 +249,8 @@ impl World<'_> {
     /// The version that a read of L2 gets that begins now on a node.
     pub(crate) fn in_l2(&self, n: usize) -> Option<u8> {
         let Value::Record { .. } = self.value else { return None };
-        match self.judge(n, read(&self.nodes[n])?, self.logs[KEY].head(), self.value) {
-            Judgement::Counts(record, _) => Some(record.value[0]),
+        match self.validate_l2(n, read(&self.nodes[n])?, self.logs[KEY].head(), self.value) {
+            L2Validity::Valid(record, _) => Some(record.value[0]),
             _ => None,
         }
     }
@@ -289,7 +289,7 @@ impl World<'_> {
             // It stores nothing, or looks again.
             flight.tag = None;
         }
-        self.fly(f, Some(Input::Locked(Some(outcome))));
+        self.fly(f, Some(Input::LockAttempted(Some(outcome))));
     }
 
     /// A fill waits no longer for the lock of another one.
@@ -315,12 +315,12 @@ impl World<'_> {
 
 impl Flight {
     /// Its read of L2 has come to this.
-    fn found(&mut self, look: fill::Look) {
-        let looked = Input::Looked {
-            look,
+    fn found(&mut self, lookup: fill::L2Lookup) {
+        let input = Input::L2Read {
+            lookup,
             captured: self.captured.take(),
             coherent: true,
         };
-        self.fill.handle(Moment::ORIGIN, looked);
+        self.fill.handle(Moment::ORIGIN, input);
     }
 }

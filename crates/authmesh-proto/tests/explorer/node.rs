@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use authmesh_proto::commit::CommitConfig;
 use authmesh_proto::crypto::{KeyRing, Namer, ScopeKind};
-use authmesh_proto::gossip::{GossipConfig, Peer};
+use authmesh_proto::gossip::{GossipConfig, MemberInfo};
 use authmesh_proto::ident::{ChannelId, Digest, Epoch, Origin, Position, ScopeId, StatementId};
 use authmesh_proto::log_reader::FollowerConfig;
 use authmesh_proto::node::{
-    CallId, Invalidation, L2Read, NodeConfig, NodeMachine, Rule, Rules, SharedState, Standing, StatementSource,
+    CallId, Invalidation, L2Read, NodeConfig, NodeMachine, Rule, Rules, ServingState, SharedState, StatementSource,
 };
-use authmesh_proto::revocations::{Revocations, element_digest};
+use authmesh_proto::revocations::{RevocationTable, element_digest};
 use authmesh_proto::statement::{Note, Revocation, RevocationKey, Statement};
 use authmesh_proto::time::{Moment, Now, Unix};
 
@@ -46,7 +46,7 @@ impl Node {
         let config = NodeConfig {
             log_reader: FollowerConfig {
                 watermark_period: NEVER,
-                lock: NEVER,
+                lease: NEVER,
                 repair_period: Duration::ZERO,
                 mint_period: Duration::ZERO,
                 retry_period: Duration::ZERO,
@@ -68,7 +68,7 @@ impl Node {
             gone_after: NEVER,
             ..GossipConfig::default()
         };
-        let me = Peer {
+        let me = MemberInfo {
             origin: origin(n),
             address: String::new(),
             name: String::new(),
@@ -143,7 +143,7 @@ pub(crate) enum Effect {
 
 thread_local! {
     /// One real table serves all nodes: it is large, and has few revocations.
-    static TABLE: RefCell<(Held, Revocations)> = RefCell::new((Held::new(), Revocations::new(16)));
+    static TABLE: RefCell<(Held, RevocationTable)> = RefCell::new((Held::new(), RevocationTable::new(16)));
     static DIGESTS: RefCell<Vec<(ScopeId, Digest)>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -190,11 +190,11 @@ pub(crate) fn digested(scope: ScopeId) -> (Revocation, Digest) {
 }
 
 impl SharedState for NodeState {
-    fn read<T>(&self, read: impl FnOnce(&Revocations) -> T) -> T {
+    fn read<T>(&self, read: impl FnOnce(&RevocationTable) -> T) -> T {
         self.change(|table| read(table))
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut Revocations) -> T) -> T {
+    fn change<T>(&self, change: impl FnOnce(&mut RevocationTable) -> T) -> T {
         TABLE.with_borrow_mut(|(held, table)| {
             if *held != *self.held.borrow() {
                 let now = |boot, wall| Now { boot, wall };
@@ -227,10 +227,10 @@ impl SharedState for NodeState {
 
     fn revoked(&self, _scopes: &[ScopeId]) {}
 
-    fn publish(&self, _standing: Standing) {}
+    fn publish(&self, _state: ServingState) {}
 
     fn applies(&self, statement: &Statement, _from: StatementSource) {
-        self.effects.borrow_mut().push(Effect::Applied(statement.name));
+        self.effects.borrow_mut().push(Effect::Applied(statement.id));
     }
 
     fn namer(&self) -> &Namer {

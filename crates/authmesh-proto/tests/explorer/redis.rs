@@ -7,7 +7,7 @@ use authmesh_proto::fill::Place;
 use authmesh_proto::ident::{Digest, Epoch, Nonce, Position, StreamId};
 use authmesh_proto::log::Head;
 use authmesh_proto::log_reader::{OpenedEntry, OpenedPayload, Slice};
-use authmesh_proto::node::{Answer, Heads, Table};
+use authmesh_proto::node::{CallResult, Heads, Table};
 use authmesh_proto::revocations::Buckets;
 
 use crate::explorer::node::digested;
@@ -176,11 +176,11 @@ impl World<'_> {
         }
     }
 
-    pub(crate) fn answer_to(&self, n: usize, call: Call, done: [u8; 2]) -> Answer {
+    pub(crate) fn answer_to(&self, n: usize, call: Call, done: [u8; 2]) -> CallResult {
         match call {
             Call::Heads => {
                 let heads = self.logs.iter().zip(done).map(|(log, end)| Some(log.entry(end).head));
-                Answer::Heads(Some(Heads {
+                CallResult::Heads(Some(Heads {
                     heads: heads.take(self.scenario.channels()).collect(),
                     registered: true,
                 }))
@@ -200,7 +200,7 @@ impl World<'_> {
                 }
                 let first = log.entry(entries[0]).head.position;
                 entries.retain(|at| log.entry(*at).head.position.id >= from.id);
-                Answer::Log(Slice {
+                CallResult::Log(Slice {
                     head: Some(head),
                     first: Some(first),
                     entries: entries.into_iter().map(|at| self.opened(c, at)).collect(),
@@ -213,20 +213,20 @@ impl World<'_> {
                     .filter_map(|s| self.scope(s))
                     .collect();
                 scopes.dedup();
-                Answer::Table(Table {
+                CallResult::Table(Table {
                     head: Some(self.logs[c].entry(done[0]).head),
                     revocations: scopes.into_iter().map(digested).collect(),
                     same: Buckets::NONE,
-                    whole: true,
+                    is_complete: true,
                     proves: true,
                     ..Table::default()
                 })
             }
-            Call::Commit(c, _) => Answer::Committed {
+            Call::Commit(c, _) => CallResult::Committed {
                 entry: self.opened(c, done[0]),
                 replicas: 0,
             },
-            Call::StartEpoch(..) => Answer::EpochStarted(done[0] == 1),
+            Call::StartEpoch(..) => CallResult::EpochStarted(done[0] == 1),
         }
     }
 

@@ -8,8 +8,8 @@ use authmesh_proto::gossip;
 use authmesh_proto::gossip::message::Item;
 use authmesh_proto::ident::{ChannelId, EntryName, Position, ScopeId, StatementId};
 use authmesh_proto::member::MemberRecord;
-use authmesh_proto::node::{self, Action, Answer, Heads, Input, Invalidation, Members, NodeMachine};
-use authmesh_proto::statement::{Body, KINDS, Statement};
+use authmesh_proto::node::{self, Action, CallResult, Heads, Input, Invalidation, Members, NodeMachine};
+use authmesh_proto::statement::{KINDS, Statement, StatementBody};
 use authmesh_proto::time::{Moment, Now};
 
 use crate::explorer::fill::{Flight, NONCES};
@@ -71,7 +71,7 @@ impl<'a> World<'a> {
                     Some(_) => world.answer(n, 0),
                 }
             }
-            assert_eq!(world.nodes[n].machine.standing().coherent_until, Moment::NEVER);
+            assert_eq!(world.nodes[n].machine.serving_state().coherent_until, Moment::NEVER);
         }
         world
     }
@@ -95,7 +95,7 @@ impl<'a> World<'a> {
         &self.logs[..self.scenario.channels()]
     }
 
-    fn name(&self, s: u8) -> StatementId {
+    fn statement_id(&self, s: u8) -> StatementId {
         let of = |s: u8| (self.makers[usize::from(s)], self.scenario.kind(s).channel());
         StatementId {
             origin: origin(of(s).0),
@@ -119,25 +119,25 @@ impl<'a> World<'a> {
 
     pub(crate) fn statement(&self, s: u8) -> Statement {
         let body = match (self.scope(s), self.scenario.kind(s)) {
-            (Some(scope), _) => Body::Revocation(revocation(scope)),
-            (None, Kind::Drop) => Body::Drop(NAME),
+            (Some(scope), _) => StatementBody::Revocation(revocation(scope)),
+            (None, Kind::Drop) => StatementBody::KeyInvalidation(NAME),
             (None, other) => {
                 let mut name = [0xff; 32];
                 name[0] = (other.channel() as u8) << 2;
-                Body::Drop(EntryName(name))
+                StatementBody::KeyInvalidation(EntryName(name))
             }
         };
         Statement {
-            name: self.name(s),
+            id: self.statement_id(s),
             body,
         }
     }
 
     /// A statement that is committed again. It does not matter by whom.
     pub(crate) fn restatement(&self, s: u8) -> Statement {
-        let Statement { name: id, body } = self.statement(s);
+        let Statement { id, body } = self.statement(s);
         Statement {
-            name: StatementId::restatement(origin(2), id.channel),
+            id: StatementId::restatement(origin(2), id.channel),
             body,
         }
     }
@@ -164,8 +164,8 @@ impl<'a> World<'a> {
     fn take_effect(&mut self, n: usize) {
         for effect in self.nodes[n].shared.effects.take() {
             match effect {
-                Effect::Applied(name) => {
-                    let s = (0..self.made()).find(|s| self.name(*s) == name);
+                Effect::Applied(id) => {
+                    let s = (0..self.made()).find(|s| self.statement_id(*s) == id);
                     self.require(n, s.map_or(0, |s| 1 << s));
                 }
                 Effect::Invalidated(what) => {
@@ -219,10 +219,10 @@ impl<'a> World<'a> {
             node::Call::Table(channel, _) => Call::Table(channel.index()),
             node::Call::StartEpoch(channel, expected) => Call::StartEpoch(channel.index(), expected),
             node::Call::Commit { statement, .. } => match self.payload(n, &statement) {
-                Some(payload) => Call::Commit(statement.name.channel.index(), payload),
+                Some(payload) => Call::Commit(statement.id.channel.index(), payload),
                 // It never succeeds, or seems to.
-                None if statement.name.counter > 0 => return,
-                None => return self.tell(n, Input::Answer(id, Some(Answer::Done))),
+                None if statement.id.counter > 0 => return,
+                None => return self.tell(n, Input::CallEnded(id, Some(CallResult::Done))),
             },
             node::Call::Members => {
                 // The other node has no need to confirm anything here.
@@ -230,11 +230,13 @@ impl<'a> World<'a> {
                     records: vec![(self.nodes[n].machine.origin(), record())],
                     ..Members::default()
                 };
-                return self.tell(n, Input::Answer(id, Some(Answer::Members(members))));
+                return self.tell(n, Input::CallEnded(id, Some(CallResult::Members(members))));
             }
-            node::Call::Register { .. } => return self.tell(n, Input::Answer(id, Some(Answer::Registered(true)))),
+            node::Call::Register { .. } => {
+                return self.tell(n, Input::CallEnded(id, Some(CallResult::Registered(true))));
+            }
             node::Call::Forget(_) | node::Call::Purge(..) => {
-                return self.tell(n, Input::Answer(id, Some(Answer::Done)));
+                return self.tell(n, Input::CallEnded(id, Some(CallResult::Done)));
             }
         };
         let calls = &mut self.node(n).calls;
@@ -248,14 +250,14 @@ impl<'a> World<'a> {
     /// What a commit writes. `None`: Redis does not take it, since a rule is left out.
     fn payload(&self, n: usize, statement: &Statement) -> Option<Payload> {
         let mut statements = (0..self.made()).rev();
-        let channel = statement.name.channel;
-        if statement.name.counter > 0 {
-            let payload = Payload::Statement(statements.find(|s| self.name(*s) == statement.name)?);
+        let channel = statement.id.channel;
+        if statement.id.counter > 0 {
+            let payload = Payload::Statement(statements.find(|s| self.statement_id(*s) == statement.id)?);
             let again = self.logs[channel.index()]
                 .entries
                 .iter()
                 .any(|entry| entry.payload == payload);
-            let is_own = statement.name.origin == origin(n);
+            let is_own = statement.id.origin == origin(n);
             return (!again || !is_own || !self.lacks(Control::Overtaken)).then_some(payload);
         }
         let rule = match self.nodes[n].machine.log_reader().settled(channel) {
@@ -280,7 +282,7 @@ impl<'a> World<'a> {
         let (id, call, done) = self.node(n).calls.remove(at);
         let done = done.unwrap();
         let answer = self.answer_to(n, call, done);
-        self.tell(n, Input::Answer(id, Some(answer)));
+        self.tell(n, Input::CallEnded(id, Some(answer)));
         if let Call::Table(c) = call {
             // Its revocations are in force, whatever the node makes of the log.
             let revoked = (0..self.made()).filter(|s| self.scope(*s).is_some());
@@ -292,22 +294,22 @@ impl<'a> World<'a> {
     pub(crate) fn fail(&mut self, n: usize, at: usize) {
         self.failures += 1;
         let (id, ..) = self.node(n).calls.remove(at);
-        self.tell(n, Input::Answer(id, None));
+        self.tell(n, Input::CallEnded(id, None));
     }
 
     /// The source is written, and a node makes the statement about it.
     pub(crate) fn make(&mut self, n: usize) {
         self.makers.push(n);
-        let Statement { name, body } = self.statement(self.made() - 1);
+        let Statement { id, body } = self.statement(self.made() - 1);
         self.run(n, |machine, now, shared| {
             machine.submit(now, vec![body], shared).unwrap();
-            machine.handle(now, Input::Unawaited(name), shared);
+            machine.handle(now, Input::Unawaited(id), shared);
         });
     }
 
     pub(crate) fn has_heard(&self, s: u8, n: usize) -> bool {
         let gossip = self.nodes[n].machine.gossip();
-        gossip.is_some_and(|gossip| gossip.has_applied(&self.name(s)))
+        gossip.is_some_and(|gossip| gossip.has_applied(&self.statement_id(s)))
     }
 
     /// A node hears of a statement by gossip.
@@ -344,7 +346,7 @@ impl<'a> World<'a> {
             let registered = true;
             self.tell(
                 n,
-                Input::Answer(id, Some(Answer::Heads(Some(Heads { heads, registered })))),
+                Input::CallEnded(id, Some(CallResult::Heads(Some(Heads { heads, registered })))),
             );
         }
     }

@@ -37,16 +37,16 @@ impl World {
                 let stands = self.records.get(origin).map(|record| record.written) == Some(seen.written);
                 let long = config.gone_after.max(config.redis_limit).saturating_add(config.lease);
                 let never = config.gone_after == Duration::MAX;
-                let still_for = age((!never).then_some(seen.since), long.as_secs().saturating_add(1));
-                (origin, stands, still_for, seen.moves).hash(&mut into);
+                let unchanged_for = age((!never).then_some(seen.since), long.as_secs().saturating_add(1));
+                (origin, stands, unchanged_for, seen.was_renewed).hash(&mut into);
             }
         }
         for call in &self.calls {
             (call.from, call.to, call.large, self.tick - call.sent).hash(&mut into);
-            (&call.request, &call.answer).hash(&mut into);
+            (&call.request, &call.response).hash(&mut into);
         }
         for fate in &self.fates {
-            (fate.name, fate.logged, age(fate.confirmed, lease)).hash(&mut into);
+            (fate.id, fate.logged, age(fate.confirmed, lease)).hash(&mut into);
         }
         for (origin, record) in &self.records {
             (origin, &record.view).hash(&mut into);

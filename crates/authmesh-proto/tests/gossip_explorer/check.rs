@@ -39,15 +39,15 @@ impl World {
     pub(crate) fn view_digest(&self, at: At, to: At) -> Option<u64> {
         let mut copy = self.clone();
         copy.control = None;
-        let from = copy.node(to)?.peer.clone();
-        let input = Input::Asked {
-            token: 0,
+        let from = copy.node(to)?.member.clone();
+        let input = Input::Request {
+            request_id: 0,
             from,
             request: tamper::empty_question(),
             limit: 1200,
         };
-        let answer = copy.input(at, input)?;
-        tamper::view_in(&answer)
+        let response = copy.input(at, input)?;
+        tamper::view_in(&response)
     }
 
     /// What is wrong here.
@@ -115,7 +115,7 @@ impl World {
             ));
         }
         for (said, fate) in self.fates.iter().enumerate() {
-            if fate.name.is_some() {
+            if fate.id.is_some() {
                 let receipt = fate.confirmed.map(|at| self.tick - at);
                 line.push_str(&format!(" s{said} logged {} receipt {receipt:?}", fate.logged));
             }

@@ -6,7 +6,7 @@ use authmesh_proto::gossip::Input;
 use authmesh_proto::ident::Origin;
 
 use crate::gossip_explorer::scenarios::{Mode, Scenario, Swim};
-use crate::gossip_explorer::world::{At, NODES, Said, World, member_info, pairs};
+use crate::gossip_explorer::world::{At, NODES, Said, World, member, pairs};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Event {
@@ -128,14 +128,14 @@ impl World {
     fn statements(&self, scenario: &Scenario, out: &mut Vec<Event>) {
         for (said, makers) in scenario.statements.iter().enumerate() {
             let fate = &self.fates[said];
-            let Some(name) = fate.name else {
+            let Some(id) = fate.id else {
                 let may = |at: &At| makers >> at & 1 == 1 && self.node(*at).is_some_and(|node| !node.forgotten);
                 out.extend((0..NODES).filter(may).map(|at| Event::Say(said, at)));
                 continue;
             };
             if scenario.has_log && !fate.logged {
                 let may = |at: &At| {
-                    let holds = |node: &crate::gossip_explorer::world::Node| node.machine.has_applied(&name);
+                    let holds = |node: &crate::gossip_explorer::world::Node| node.machine.has_applied(&id);
                     scenario.commits >> at & 1 == 1 && self.node(*at).is_some_and(holds)
                 };
                 out.extend((0..NODES).filter(may).map(|at| Event::Commit(said, at)));
@@ -164,8 +164,8 @@ impl World {
                 && let Some(node) = self.node(at)
             {
                 let members = node.machine.members();
-                let ended = members.filter(|(member_info, ..)| self.place_of(&member_info.origin).is_none());
-                out.extend(ended.map(|(member_info, ..)| Event::Forget(at, member_info.origin)));
+                let ended = members.filter(|(member, ..)| self.place_of(&member.origin).is_none());
+                out.extend(ended.map(|(member, ..)| Event::Forget(at, member.origin)));
             }
         }
     }
@@ -215,7 +215,7 @@ impl World {
 
     fn steps(&self, scenario: &Scenario, half: bool, apart: bool, out: &mut Vec<Event>) {
         for (index, call) in self.calls.iter().enumerate() {
-            if call.answer.is_some() {
+            if call.response.is_some() {
                 out.push(Event::Answer(index));
                 continue;
             }
@@ -266,7 +266,7 @@ impl World {
             Event::Reach(index) => {
                 next.reach(index);
             }
-            Event::Answer(index) => next.answer(index),
+            Event::Answer(index) => next.deliver_response(index),
             Event::HalfExchange(index) => next.half_exchange(index),
             Event::Announce(at) => next.announce(at),
             Event::Prove(at) => next.prove(at),

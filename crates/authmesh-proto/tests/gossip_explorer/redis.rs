@@ -13,15 +13,15 @@ impl World {
     pub(crate) fn announce(&mut self, at: At) {
         let Some(node) = self.node(at) else { return };
         let record = Record {
-            peer: node.peer.clone(),
+            member: node.member.clone(),
             written: self.tick,
             view: node.machine.vouches_for().into_iter().collect(),
         };
-        let me = node.peer.origin;
+        let me = node.member.origin;
         if self.records.insert(me, Rc::new(record)).is_none() {
             self.input(at, Input::Unregistered);
         }
-        self.input(at, Input::Announced(moment(self.tick)));
+        self.input(at, Input::RegistrationWritten(moment(self.tick)));
         if let Some(node) = self.node_mut(at) {
             node.announced_now = true;
         }
@@ -38,38 +38,38 @@ impl World {
         let Some(node) = self.node_mut(at) else {
             return Vec::new();
         };
-        let me = node.peer.origin;
+        let me = node.member.origin;
         let mut list = Vec::new();
         for (origin, record) in &records {
             let seen = node.seen.entry(*origin).or_insert(Seen {
                 written: record.written,
                 since: tick,
-                moves: false,
+                was_renewed: false,
             });
             if seen.written != record.written {
                 *seen = Seen {
                     written: record.written,
                     since: tick,
-                    moves: true,
+                    was_renewed: true,
                 };
             }
             list.push(Registered {
-                peer: record.peer.clone(),
-                still_for: ticks(tick - seen.since),
-                moves: seen.moves,
+                info: record.member.clone(),
+                unchanged_for: ticks(tick - seen.since),
+                was_renewed: seen.was_renewed,
                 knows_me: record.view.contains(&me),
             });
         }
         let config = node.machine.config();
         let limit = config.gone_after.saturating_add(config.lease);
         let has_lapsed = |member: &&Registered| {
-            let origin = &member.peer.origin;
-            *origin != me && member.still_for > limit && !node.machine.hears(origin)
+            let origin = &member.info.origin;
+            *origin != me && member.unchanged_for > limit && !node.machine.hears(origin)
         };
         let lapsed = list
             .iter()
             .filter(has_lapsed)
-            .map(|member| member.peer.origin)
+            .map(|member| member.info.origin)
             .collect();
         self.input(at, Input::Registered(moment(self.tick), list));
         lapsed
@@ -94,7 +94,7 @@ impl World {
     }
 
     fn pass_logged(&mut self, at: At, said: Said) {
-        let (Some(name), true) = (self.fates[said].name, self.fates[said].logged) else {
+        let (Some(id), true) = (self.fates[said].id, self.fates[said].logged) else {
             return;
         };
         let tick = self.tick;
@@ -103,7 +103,7 @@ impl World {
             return;
         }
         node.applied[said].get_or_insert(tick);
-        self.input(at, Input::Logged(Statement { name, body: body(said) }));
+        self.input(at, Input::Logged(Statement { id, body: body(said) }));
     }
 
     /// A node that holds a statement commits it, and passes it.

@@ -1,6 +1,6 @@
 //! Controls that lie on the way: answers that say what their sender must not have said, or that the asker must not have believed.
 
-use authmesh_proto::gossip::message::{Ask, Request, Response, State};
+use authmesh_proto::gossip::message::{Poll, Request, Response, State};
 
 use crate::gossip_explorer::scenarios::Control;
 use crate::gossip_explorer::world::{At, World};
@@ -9,17 +9,17 @@ use crate::gossip_explorer::world::{At, World};
 const NONE: u8 = u8::MAX;
 
 /// An answer as it arrives.
-pub(crate) fn answer(world: &World, asker: At, answerer: At, bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn alter_response(world: &World, asker: At, answerer: At, bytes: &[u8]) -> Vec<u8> {
     let untouched = bytes.to_vec();
     let Some(control @ (Control::NoContainment | Control::NoAge)) = world.control else {
         return untouched;
     };
-    let Ok(mut answer) = Response::decode(bytes) else {
+    let Ok(mut response) = Response::decode(bytes) else {
         return untouched;
     };
-    let state: &mut State = match &mut answer {
-        Response::Tell(tell) => &mut tell.state,
-        Response::Everything { state, .. } => state,
+    let state: &mut State = match &mut response {
+        Response::Poll(poll_response) => &mut poll_response.state,
+        Response::FullSync { state, .. } => state,
         _ => return untouched,
     };
     match control {
@@ -39,18 +39,18 @@ pub(crate) fn answer(world: &World, asker: At, answerer: At, bytes: &[u8]) -> Ve
             state.redis_age = state.redis_age.map(|_| 0);
         }
     }
-    answer.encode()
+    response.encode()
 }
 
 /// A question that brings nothing.
 pub(crate) fn empty_question() -> Vec<u8> {
-    Request::Ask(Ask::default()).encode()
+    Request::Poll(Poll::default()).encode()
 }
 
 /// The digest of the answerer's view.
-pub(crate) fn view_in(answer: &[u8]) -> Option<u64> {
-    match Response::decode(answer) {
-        Ok(Response::Tell(tell)) => Some(tell.state.view),
+pub(crate) fn view_in(response: &[u8]) -> Option<u64> {
+    match Response::decode(response) {
+        Ok(Response::Poll(poll_response)) => Some(poll_response.state.view),
         _ => None,
     }
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use authmesh_proto::gossip::{Action, Event as Told, Gossip, GossipConfig, Input, Peer, Speaks};
+use authmesh_proto::gossip::{Action, Event as GossipEvent, Gossip, GossipConfig, Input, MemberInfo, Speaks};
 use authmesh_proto::ident::{EntryName, Origin, StatementId};
-use authmesh_proto::revocations::Revocations;
-use authmesh_proto::statement::{Body, KINDS, Statement};
+use authmesh_proto::revocations::RevocationTable;
+use authmesh_proto::statement::{KINDS, Statement, StatementBody};
 use authmesh_proto::time::{Moment, Now};
 use authmesh_proto::wire::VERSION;
 
@@ -43,8 +43,8 @@ pub(crate) fn tick_of(at: Moment) -> Tick {
 }
 
 /// How a node of a start is called.
-pub(crate) fn member_info(at: At, start: u8) -> Peer {
-    Peer {
+pub(crate) fn member_info(at: At, start: u8) -> MemberInfo {
+    MemberInfo {
         origin: Origin([1 + at as u8 + 16 * start; 16]),
         address: format!("10.0.0.{at}:7946"),
         name: format!("n{at}"),
@@ -56,13 +56,13 @@ pub(crate) fn member_info(at: At, start: u8) -> Peer {
 pub(crate) struct Seen {
     pub(crate) written: Tick,
     pub(crate) since: Tick,
-    pub(crate) moves: bool,
+    pub(crate) was_renewed: bool,
 }
 
 /// A registration in Redis.
 #[derive(Debug, Clone)]
 pub(crate) struct Record {
-    pub(crate) info: Peer,
+    pub(crate) member: MemberInfo,
     pub(crate) written: Tick,
     pub(crate) view: Vec<Origin>,
 }
@@ -71,7 +71,7 @@ pub(crate) struct Record {
 #[derive(Debug, Clone)]
 pub(crate) struct Node {
     pub(crate) machine: Gossip,
-    pub(crate) info: Peer,
+    pub(crate) member: MemberInfo,
     /// When it applied each statement, or voided its channel.
     pub(crate) applied: [Option<Tick>; STATEMENTS],
     /// What its log reader has passed.
@@ -95,13 +95,13 @@ pub(crate) struct Call {
     pub(crate) exchange: u64,
     pub(crate) sent: Tick,
     pub(crate) request: Rc<[u8]>,
-    pub(crate) answer: Option<Rc<[u8]>>,
+    pub(crate) response: Option<Rc<[u8]>>,
 }
 
 /// What became of a statement.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Fate {
-    pub(crate) name: Option<StatementId>,
+    pub(crate) id: Option<StatementId>,
     pub(crate) logged: bool,
     /// When its receipt was given.
     pub(crate) confirmed: Option<Tick>,
@@ -132,11 +132,11 @@ pub(crate) struct World {
 
 thread_local! {
     /// Statements here are drops of entries: no table of revocations ever differs.
-    static REVOCATIONS: Revocations = Revocations::new(16);
+    static REVOCATIONS: RevocationTable = RevocationTable::new(16);
 }
 
-pub(crate) fn body(said: Said) -> Body {
-    Body::Drop(EntryName([1 + said as u8 * 97; 32]))
+pub(crate) fn body(said: Said) -> StatementBody {
+    StatementBody::KeyInvalidation(EntryName([1 + said as u8 * 97; 32]))
 }
 
 impl World {
@@ -201,18 +201,18 @@ impl World {
     }
 
     pub(crate) fn place_of(&self, origin: &Origin) -> Option<At> {
-        (0..NODES).find(|at| self.node(*at).is_some_and(|node| node.member_info.origin == *origin))
+        (0..NODES).find(|at| self.node(*at).is_some_and(|node| node.member.origin == *origin))
     }
 
     pub(crate) fn start(&mut self, scenario: &Scenario, at: At) {
-        let member_info = member_info(at, self.starts[at]);
+        let member = member_info(at, self.starts[at]);
         let config = GossipConfig {
             seed: at as u64,
             ..scenario.config()
         };
         self.nodes[at] = Some(Rc::new(Node {
-            machine: Gossip::new(config, member_info.clone(), moment(self.tick)),
-            member_info,
+            machine: Gossip::new(config, member.clone(), moment(self.tick)),
+            member,
             applied: [None; STATEMENTS],
             passed: [false; STATEMENTS],
             proven: None,
@@ -227,7 +227,7 @@ impl World {
     pub(crate) fn stop(&mut self, at: At) {
         self.nodes[at] = None;
         self.calls
-            .retain(|call| call.from != at && (call.to != at || call.answer.is_some()));
+            .retain(|call| call.from != at && (call.to != at || call.response.is_some()));
     }
 
     fn tick_node(&mut self, at: At) {
@@ -254,28 +254,30 @@ impl World {
             let Some(action) = node.machine.poll() else { break };
             match action {
                 Action::Apply(statement) => {
-                    if let Some(said) = self.said(&statement.name) {
+                    if let Some(said) = self.said(&statement.id) {
                         let node = self.node_mut(at)?;
                         node.applied[said].get_or_insert(tick);
                     }
                 }
-                Action::BumpChannel(channel) => {
+                Action::InvalidateLocally(channel) => {
                     for said in 0..STATEMENTS {
-                        if body(said).slot().channel == channel && self.fates[said].name.is_some() {
+                        if body(said).slot().channel == channel && self.fates[said].id.is_some() {
                             let node = self.node_mut(at)?;
                             node.applied[said].get_or_insert(tick);
                         }
                     }
                 }
-                Action::Ask { exchange, to, request } => self.call(at, &to, exchange, request, false),
-                Action::Pull { exchange, to, request } => self.call(at, &to, exchange, request, true),
-                Action::Answer { answer, .. } => answered = Some(answer),
-                Action::Confirmed { name, whole } => self.on_confirmed(at, name, whole),
-                Action::Tell(Told::Forgotten) => node.forgotten = true,
-                Action::Tell(Told::Malformed(_) | Told::Lied(_)) => unreachable!("a member is broken"),
+                Action::RequestByUdp { exchange, to, request } => self.call(at, &to, exchange, request, false),
+                Action::RequestByTcp { exchange, to, request } => self.call(at, &to, exchange, request, true),
+                Action::Respond { response, .. } => answered = Some(response),
+                Action::Confirmed { id, everywhere } => self.on_confirmed(at, id, everywhere),
+                Action::Report(GossipEvent::Forgotten) => node.forgotten = true,
+                Action::Report(GossipEvent::Malformed(_) | GossipEvent::PhantomStatements(_)) => {
+                    unreachable!("a member is broken")
+                }
                 Action::Merge(revocations) => assert!(revocations.is_empty(), "there are no revocations here"),
                 // A broadcast is a question's load that may come at any time: the question brings it too.
-                Action::Broadcast(_) | Action::InvalidateChannel(_) | Action::Forget(_) | Action::Tell(_) => {}
+                Action::Broadcast(_) | Action::InvalidateChannel(_) | Action::Forget(_) | Action::Report(_) => {}
             }
         }
         let now = moment(self.tick);
@@ -288,10 +290,10 @@ impl World {
     }
 
     fn said(&self, id: &StatementId) -> Option<Said> {
-        (0..STATEMENTS).find(|said| self.fates[*said].name.as_ref() == Some(id))
+        (0..STATEMENTS).find(|said| self.fates[*said].id.as_ref() == Some(id))
     }
 
-    fn call(&mut self, from: At, to: &Peer, exchange: u64, request: Vec<u8>, large: bool) {
+    fn call(&mut self, from: At, to: &MemberInfo, exchange: u64, request: Vec<u8>, large: bool) {
         let Some(to) = self.place_of(&to.origin) else {
             // Nobody is there, or another start: the answer never comes.
             return self.unanswered(from, exchange);
@@ -312,7 +314,7 @@ impl World {
             exchange,
             sent: self.tick,
             request: request.into(),
-            answer: None,
+            response: None,
         });
         self.calls
             .sort_by_key(|call| (call.from, call.to, call.large, call.sent));
@@ -321,7 +323,10 @@ impl World {
     fn unanswered(&mut self, at: At, exchange: u64) {
         let now = self.now();
         if let Some(node) = self.node_mut(at) {
-            let input = Input::Answered { exchange, answer: None };
+            let input = Input::Response {
+                exchange,
+                response: None,
+            };
             REVOCATIONS.with(|revocations| node.machine.handle(now, input, revocations));
         }
     }
@@ -349,32 +354,32 @@ impl World {
     /// A question reaches whom it is for. `false`: it is lost.
     pub(crate) fn reach(&mut self, index: usize) -> bool {
         let call = self.calls[index].clone();
-        let from = self.node(call.from).map(|node| node.member_info.clone());
+        let from = self.node(call.from).map(|node| node.member.clone());
         let Some(from) = from else { return false };
-        let input = Input::Asked {
-            token: 0,
+        let input = Input::Request {
+            request_id: 0,
             from,
             request: call.request.to_vec(),
             limit: if call.large { 1 << 20 } else { 1200 },
         };
-        let Some(answer) = self.input(call.to, input) else {
+        let Some(response) = self.input(call.to, input) else {
             return false;
         };
         let place = |other: &Call| (other.from, other.exchange) == (call.from, call.exchange);
         if let Some(call) = self.calls.iter_mut().find(|other| place(other)) {
-            call.answer = Some(answer.into());
+            call.response = Some(response.into());
         }
         true
     }
 
     /// An answer arrives.
-    pub(crate) fn answer(&mut self, index: usize) {
+    pub(crate) fn deliver_response(&mut self, index: usize) {
         let call = self.calls.remove(index);
-        let Some(answer) = call.answer else { return };
-        let answer = tamper::answer(self, call.from, call.to, &answer);
-        let input = Input::Answered {
+        let Some(response) = call.response else { return };
+        let response = tamper::alter_response(self, call.from, call.to, &response);
+        let input = Input::Response {
             exchange: call.exchange,
-            answer: Some(answer),
+            response: Some(response),
         };
         self.input(call.from, input);
     }
@@ -400,7 +405,7 @@ impl World {
                 .iter()
                 .position(|call| (call.from, call.exchange) == (from, exchange));
             match (reached, at) {
-                (true, Some(at)) => self.answer(at),
+                (true, Some(at)) => self.deliver_response(at),
                 (_, Some(at)) => {
                     self.calls.remove(at);
                     self.unanswered(from, exchange);
@@ -411,7 +416,7 @@ impl World {
             index = self
                 .calls
                 .iter()
-                .position(|call| (call.from, call.to, call.large) == (from, to, true) && call.answer.is_none());
+                .position(|call| (call.from, call.to, call.large) == (from, to, true) && call.response.is_none());
         }
     }
 
@@ -449,7 +454,7 @@ impl World {
             let asked = self
                 .calls
                 .iter()
-                .position(|call| (call.from, call.to, call.answer.is_none()) == (a, b, true));
+                .position(|call| (call.from, call.to, call.response.is_none()) == (a, b, true));
             if let Some(index) = asked {
                 self.exchange(index);
             }
@@ -461,13 +466,13 @@ impl World {
         let (Some(one), Some(other)) = (self.node(a), self.node(b)) else {
             return false;
         };
-        let up = |(member_info, is_up, _): (Peer, bool, _)| is_up && member_info.origin == other.member_info.origin;
+        let up = |(member, is_up, _): (MemberInfo, bool, _)| is_up && member.origin == other.member.origin;
         a != b && !one.machine.members().any(up)
     }
 
     pub(crate) fn up(&mut self, a: At, b: At) {
         if self.finds(a, b)
-            && let Some(other) = self.node(b).map(|node| node.member_info.clone())
+            && let Some(other) = self.node(b).map(|node| node.member.clone())
         {
             self.input(a, Input::Up(other));
         }
@@ -478,8 +483,8 @@ impl World {
         let former: Vec<Origin> = node
             .machine
             .members()
-            .filter(|(member_info, is_up, _)| *is_up && member_info.address == self::member_info(b, 0).address)
-            .map(|(member_info, ..)| member_info.origin)
+            .filter(|(member, is_up, _)| *is_up && member.address == self::member_info(b, 0).address)
+            .map(|(member, ..)| member.origin)
             .collect();
         for origin in former {
             self.input(a, Input::Down(origin));
@@ -489,33 +494,27 @@ impl World {
     pub(crate) fn say(&mut self, said: Said, at: At) {
         let Some(node) = self.node(at) else { return };
         let id = StatementId {
-            origin: node.member_info.origin,
+            origin: node.member.origin,
             channel: body(said).slot().channel,
             counter: 1,
         };
-        self.fates[said].name = Some(id);
+        self.fates[said].id = Some(id);
         let tick = self.tick;
         if let Some(node) = self.node_mut(at) {
             node.applied[said] = Some(tick);
         }
-        self.input(
-            at,
-            Input::Made(Statement {
-                name: id,
-                body: body(said),
-            }),
-        );
+        self.input(at, Input::Created(Statement { id, body: body(said) }));
         self.input(at, Input::Await(id));
     }
 
-    fn on_confirmed(&mut self, at: At, id: StatementId, whole: bool) {
+    fn on_confirmed(&mut self, at: At, id: StatementId, everywhere: bool) {
         let Some(node) = self.node(at) else { return };
         let by_majority = self.control == Some(Control::MajorityConfirms) && {
             let all = node.machine.members().count() + 1;
             let by = node.machine.confirmations(&id).map_or(0, |by| by.confirmed.len());
             2 * (by + 1) > all
         };
-        if whole || by_majority {
+        if everywhere || by_majority {
             self.confirmed(at, &id);
         }
     }
@@ -537,17 +536,17 @@ impl World {
     /// What the log has counts once nobody may hold its origin to be gone.
     fn settle_receipts(&mut self, at: At) {
         for said in 0..STATEMENTS {
-            let (Some(name), Some(node)) = (self.fates[said].name, self.node(at)) else {
+            let (Some(id), Some(node)) = (self.fates[said].id, self.node(at)) else {
                 continue;
             };
             let vouched = node.machine.vouched(moment(self.tick)) || self.control == Some(Control::CommittedUnvouched);
             if self.fates[said].confirmed.is_none()
-                && name.origin == node.member_info.origin
+                && id.origin == node.member.origin
                 && node.passed[said]
                 && vouched
                 && !node.forgotten
             {
-                self.confirmed(at, &name);
+                self.confirmed(at, &id);
             }
         }
     }
