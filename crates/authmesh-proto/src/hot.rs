@@ -50,11 +50,11 @@ impl HotEntriesRequest {
     /// # Errors
     /// If the bytes are malformed, request more than [`MAX_HOT`] names, or have another wire version.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        let question: Self = wire::unframe(&PREFIX, bytes)?;
-        if usize::from(question.limit) > MAX_HOT {
+        let request: Self = wire::unframe(&PREFIX, bytes)?;
+        if usize::from(request.limit) > MAX_HOT {
             return Err(WireError::Malformed);
         }
-        Ok(question)
+        Ok(request)
     }
 }
 
@@ -65,16 +65,16 @@ impl HotEntriesResponse {
         wire::frame(&PREFIX, self)
     }
 
-    /// Reads what [`HotEntriesResponse::encode`] wrote, as the response to `question`.
+    /// Reads what [`HotEntriesResponse::encode`] wrote, as the response to `request`.
     ///
     /// # Errors
     /// If the bytes are malformed, have more names than were requested, or have another wire version.
-    pub fn decode(bytes: &[u8], question: &HotEntriesRequest) -> Result<Self, WireError> {
-        let answer: Self = wire::unframe(&PREFIX, bytes)?;
-        if answer.names.len() > usize::from(question.limit) {
+    pub fn decode(bytes: &[u8], request: &HotEntriesRequest) -> Result<Self, WireError> {
+        let response: Self = wire::unframe(&PREFIX, bytes)?;
+        if response.names.len() > usize::from(request.limit) {
             return Err(WireError::Malformed);
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
@@ -88,12 +88,12 @@ mod tests {
     use crate::observe::CheckRequest;
     use crate::wire::VERSION;
 
-    const QUESTION: HotEntriesRequest = HotEntriesRequest {
+    const REQUEST: HotEntriesRequest = HotEntriesRequest {
         namespace: ScopeId([7; 16]),
         limit: 2,
     };
 
-    fn answer(names: usize) -> HotEntriesResponse {
+    fn response(names: usize) -> HotEntriesResponse {
         HotEntriesResponse {
             names: vec![EntryName([9; 32]); names],
         }
@@ -105,17 +105,17 @@ mod tests {
         let mut golden = vec![VERSION, 0xff, 0xfe];
         golden.extend([7; 16]);
         golden.push(2);
-        assert_eq!(QUESTION.encode(), golden);
-        assert_eq!(HotEntriesRequest::decode(&golden), Ok(QUESTION));
+        assert_eq!(REQUEST.encode(), golden);
+        assert_eq!(HotEntriesRequest::decode(&golden), Ok(REQUEST));
         let mut golden = vec![VERSION, 0xff, 0xfe, 1];
         golden.extend([9; 32]);
-        assert_eq!(answer(1).encode(), golden);
-        assert_eq!(HotEntriesResponse::decode(&golden, &QUESTION), Ok(answer(1)));
+        assert_eq!(response(1).encode(), golden);
+        assert_eq!(HotEntriesResponse::decode(&golden, &REQUEST), Ok(response(1)));
     }
 
     #[test]
     fn questions_of_different_kinds_are_told_apart() {
-        let hot = QUESTION.encode();
+        let hot = REQUEST.encode();
         assert!(HotEntriesRequest::matches(&hot) && !JwksRequest::matches(&hot));
         assert!(CheckRequest::decode(&hot).is_err());
         let keys = JwksRequest {
@@ -128,29 +128,29 @@ mod tests {
         assert!(!HotEntriesRequest::matches(&keys.encode()));
         assert!(!HotEntriesRequest::matches(&CheckRequest::default().encode()));
         let entries = vec![EntryName([0xfe; 32]); 1024];
-        let question = CheckRequest {
+        let request = CheckRequest {
             entries,
             ..CheckRequest::default()
         };
-        assert!(!HotEntriesRequest::matches(&question.encode()));
+        assert!(!HotEntriesRequest::matches(&request.encode()));
     }
 
     #[test]
     fn questions_and_answers_beyond_the_limit_are_refused() {
         let limit = u16::try_from(MAX_HOT).unwrap();
-        let asking = |limit| HotEntriesRequest::decode(&HotEntriesRequest { limit, ..QUESTION }.encode());
+        let asking = |limit| HotEntriesRequest::decode(&HotEntriesRequest { limit, ..REQUEST }.encode());
         assert!(asking(limit).is_ok());
         assert_eq!(asking(limit + 1), Err(WireError::Malformed));
         assert_eq!(
-            HotEntriesResponse::decode(&answer(3).encode(), &QUESTION),
+            HotEntriesResponse::decode(&response(3).encode(), &REQUEST),
             Err(WireError::Malformed)
         );
-        let bytes = answer(2).encode();
-        assert!(HotEntriesResponse::decode(&bytes, &QUESTION).is_ok());
+        let bytes = response(2).encode();
+        assert!(HotEntriesResponse::decode(&bytes, &REQUEST).is_ok());
         for cut in 0..bytes.len() {
-            assert!(HotEntriesResponse::decode(&bytes[..cut], &QUESTION).is_err());
+            assert!(HotEntriesResponse::decode(&bytes[..cut], &REQUEST).is_err());
         }
-        let mut other = QUESTION.encode();
+        let mut other = REQUEST.encode();
         other[0] = VERSION + 1;
         assert_eq!(HotEntriesRequest::decode(&other), Err(WireError::Version(VERSION + 1)));
     }

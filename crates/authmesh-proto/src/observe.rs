@@ -86,13 +86,13 @@ impl CheckRequest {
     /// # Errors
     /// If the bytes are malformed, exceed a limit, or have another wire version.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        let question: Self = decode_prefixed(bytes)?;
-        let roots = question.roots.len();
+        let request: Self = decode_prefixed(bytes)?;
+        let roots = request.roots.len();
         let is_within_limits = (roots == 0 || roots == CHANNELS)
-            && question.buckets.len() <= MAX_BUCKETS
-            && question.entries.len() <= MAX_ENTRIES
-            && question.asked_buckets().count() == question.buckets.len();
-        is_within_limits.then_some(question).ok_or(WireError::Malformed)
+            && request.buckets.len() <= MAX_BUCKETS
+            && request.entries.len() <= MAX_ENTRIES
+            && request.asked_buckets().count() == request.buckets.len();
+        is_within_limits.then_some(request).ok_or(WireError::Malformed)
     }
 
     /// The requested buckets. Skips numbers that are out of range.
@@ -108,23 +108,27 @@ impl CheckResponse {
         wire::frame(&[PREFIX], self)
     }
 
-    /// Decodes the response to `question`.
+    /// Decodes the response to `request`.
     ///
     /// # Errors
     /// If the bytes are malformed, do not match the request, or have another wire version.
-    pub fn decode(bytes: &[u8], question: &CheckRequest) -> Result<Self, WireError> {
-        let reply: Self = decode_prefixed(bytes)?;
-        let has_valid_channels = reply
+    pub fn decode(bytes: &[u8], request: &CheckRequest) -> Result<Self, WireError> {
+        let response: Self = decode_prefixed(bytes)?;
+        let has_valid_channels = response
             .channels
             .iter()
             .all(|(channel, digests)| ChannelId::new(*channel).is_some() && digests.len() == BUCKETS);
-        let elements: usize = reply.buckets.iter().flatten().map(Vec::len).sum();
+        let elements: usize = response.buckets.iter().flatten().map(Vec::len).sum();
         let is_valid = has_valid_channels
-            && reply.channels.len() <= question.roots.len()
-            && reply.buckets.len() == question.buckets.len()
+            && response.channels.len() <= request.roots.len()
+            && response.buckets.len() == request.buckets.len()
             && elements <= MAX_ELEMENTS
-            && reply.entries.len() == question.entries.len();
-        if is_valid { Ok(reply) } else { Err(WireError::Malformed) }
+            && response.entries.len() == request.entries.len();
+        if is_valid {
+            Ok(response)
+        } else {
+            Err(WireError::Malformed)
+        }
     }
 
     /// The buckets, as (channel, bucket), whose digests differ from those that `own_digests` returns.
@@ -201,7 +205,7 @@ mod tests {
         }
     }
 
-    fn question() -> CheckRequest {
+    fn request() -> CheckRequest {
         CheckRequest {
             roots: vec![Digest([7; 16]); CHANNELS],
             buckets: vec![(3, 31)],
@@ -209,7 +213,7 @@ mod tests {
         }
     }
 
-    fn reply() -> CheckResponse {
+    fn response() -> CheckResponse {
         CheckResponse {
             coherent: true,
             channels: vec![(3, vec![Digest([1; 16]); BUCKETS])],
@@ -223,8 +227,8 @@ mod tests {
 
     #[test]
     fn encoded_values_decode_to_themselves() {
-        assert_eq!(CheckRequest::decode(&question().encode()), Ok(question()));
-        assert_eq!(CheckResponse::decode(&reply().encode(), &question()), Ok(reply()));
+        assert_eq!(CheckRequest::decode(&request().encode()), Ok(request()));
+        assert_eq!(CheckResponse::decode(&response().encode(), &request()), Ok(response()));
         let empty = CheckRequest::default();
         assert_eq!(CheckRequest::decode(&empty.encode()), Ok(empty));
     }
@@ -232,16 +236,16 @@ mod tests {
     /// Nodes of this version already send these bytes, so they must never change.
     #[test]
     fn the_bytes_stay_what_they_are() {
-        let question = CheckRequest {
+        let request = CheckRequest {
             roots: Vec::new(),
             buckets: vec![(3, 31), (63, 0)],
             entries: vec![EntryName([9; 32])],
         };
         let mut golden = vec![VERSION, 0xff, 0, 2, 3, 31, 63, 0, 1];
         golden.extend([9; 32]);
-        assert_eq!(question.encode(), golden);
+        assert_eq!(request.encode(), golden);
 
-        let reply = CheckResponse {
+        let response = CheckResponse {
             coherent: true,
             channels: Vec::new(),
             buckets: vec![None, Some(vec![element(4, 3600)])],
@@ -257,8 +261,8 @@ mod tests {
         golden.extend([1, 1]);
         golden.extend([5; 16]);
         golden.push(200);
-        assert_eq!(reply.encode(), golden);
-        assert_eq!(CheckResponse::decode(&golden, &question), Ok(reply));
+        assert_eq!(response.encode(), golden);
+        assert_eq!(CheckResponse::decode(&golden, &request), Ok(response));
     }
 
     #[test]
@@ -283,16 +287,16 @@ mod tests {
         for request in requests {
             assert!(!CheckRequest::matches(&request.encode()), "{request:?}");
         }
-        assert!(CheckRequest::matches(&question().encode()));
-        assert!(Request::decode(&question().encode()).is_err());
+        assert!(CheckRequest::matches(&request().encode()));
+        assert!(Request::decode(&request().encode()).is_err());
     }
 
     #[test]
     fn a_question_beyond_the_limits_is_refused() {
         let decode_with = |change: fn(&mut CheckRequest)| {
-            let mut question = question();
-            change(&mut question);
-            CheckRequest::decode(&question.encode())
+            let mut request = request();
+            change(&mut request);
+            CheckRequest::decode(&request.encode())
         };
         assert_eq!(decode_with(|q| q.roots.truncate(63)), Err(WireError::Malformed));
         assert_eq!(
@@ -302,11 +306,11 @@ mod tests {
         assert_eq!(decode_with(|q| q.buckets = vec![(64, 0)]), Err(WireError::Malformed));
         assert_eq!(decode_with(|q| q.buckets = vec![(0, 32)]), Err(WireError::Malformed));
         let decode_entries = |count: usize| {
-            let question = CheckRequest {
+            let request = CheckRequest {
                 entries: vec![EntryName([0; 32]); count],
                 ..CheckRequest::default()
             };
-            CheckRequest::decode(&question.encode())
+            CheckRequest::decode(&request.encode())
         };
         assert!(decode_entries(MAX_ENTRIES).is_ok());
         assert_eq!(decode_entries(MAX_ENTRIES + 1), Err(WireError::Malformed));
@@ -315,9 +319,9 @@ mod tests {
     #[test]
     fn an_answer_to_another_question_is_refused() {
         let decode_with = |change: fn(&mut CheckResponse)| {
-            let mut reply = reply();
-            change(&mut reply);
-            CheckResponse::decode(&reply.encode(), &question())
+            let mut response = response();
+            change(&mut response);
+            CheckResponse::decode(&response.encode(), &request())
         };
         assert!(decode_with(|_| {}).is_ok());
         assert_eq!(decode_with(|r| r.entries.clear()), Err(WireError::Malformed));
@@ -328,11 +332,11 @@ mod tests {
             decode_with(|r| r.buckets = vec![Some(vec![element(0, 0); MAX_ELEMENTS + 1])]),
             Err(WireError::Malformed)
         );
-        let mut bytes = reply().encode();
+        let mut bytes = response().encode();
         bytes[0] = 2;
-        assert_eq!(CheckResponse::decode(&bytes, &question()), Err(WireError::Version(2)));
-        for cut in 0..reply().encode().len() {
-            assert!(CheckResponse::decode(&reply().encode()[..cut], &question()).is_err());
+        assert_eq!(CheckResponse::decode(&bytes, &request()), Err(WireError::Version(2)));
+        for cut in 0..response().encode().len() {
+            assert!(CheckResponse::decode(&response().encode()[..cut], &request()).is_err());
         }
     }
 
@@ -361,9 +365,9 @@ mod tests {
 
     #[test]
     fn differing_buckets_are_listed() {
-        let mut reply = reply();
-        reply.channels[0].1[5] = Digest([2; 16]);
-        let differing = reply.differing(|_| [Digest([1; 16]); BUCKETS]);
+        let mut response = response();
+        response.channels[0].1[5] = Digest([2; 16]);
+        let differing = response.differing(|_| [Digest([1; 16]); BUCKETS]);
         assert_eq!(differing, [(3, 5)]);
     }
 }

@@ -198,9 +198,9 @@ impl Cluster {
                 };
                 self.transmit(to, by_stream, request.len(), SpreadEvent::Request(requester, request));
             }
-            Action::Respond { response: answer, .. } => {
+            Action::Respond { response, .. } => {
                 if let Some(to) = self.requester.take() {
-                    let (bytes, response) = (answer.len(), SpreadEvent::Response(to.exchange, answer));
+                    let (bytes, response) = (response.len(), SpreadEvent::Response(to.exchange, response));
                     self.transmit(to.node, to.by_stream, bytes, response);
                 }
             }

@@ -390,7 +390,7 @@ impl Commits {
                 behind: needs_search,
             } => self.add_foreign(now, statement, wait, needs_search),
             Input::Forgotten(id) => self.forget_foreign(id),
-            Input::AttemptEnded(id, attempt) => self.on_answer(now, id, attempt),
+            Input::AttemptEnded(id, attempt) => self.on_attempt_ended(now, id, attempt),
             Input::Passed {
                 name: id,
                 whole: is_stored,
@@ -468,7 +468,7 @@ impl Commits {
         }
     }
 
-    fn on_answer(&mut self, now: Moment, id: StatementId, attempt: Attempt) {
+    fn on_attempt_ended(&mut self, now: Moment, id: StatementId, attempt: Attempt) {
         let Some(commit) = self.pending.get_mut(&id) else {
             return;
         };

@@ -48,14 +48,14 @@ impl Gossip {
             self.view.record_request(now.boot, &from.origin);
         }
         let response = match request {
-            Request::Poll(ask) => Response::Poll(self.answer_poll(now, from.origin, &ask, limit)),
-            Request::Changes { since, counters } => self.answer_changes(from.origin, since, &counters, limit),
+            Request::Poll(poll) => Response::Poll(self.respond_to_poll(now, from.origin, &poll, limit)),
+            Request::Changes { since, counters } => self.respond_with_changes(from.origin, since, &counters, limit),
             Request::FullSync {
                 counters,
                 digests,
                 after,
-            } => self.answer_full_sync(now, from.origin, &counters, &digests, after, limit, revocations),
-            Request::Buckets { buckets, after } => self.answer_buckets(&buckets, after, revocations),
+            } => self.respond_with_full_sync(now, from.origin, &counters, &digests, after, limit, revocations),
+            Request::Buckets { buckets, after } => self.respond_with_buckets(&buckets, after, revocations),
             Request::View => {
                 let (members, gone) = self.view.members_and_gone(self.me.clone());
                 Response::View { members, gone }
@@ -97,16 +97,16 @@ impl Gossip {
         }
     }
 
-    fn answer_poll(&mut self, now: Now, from: Origin, ask: &Poll, limit: usize) -> PollResponse {
+    fn respond_to_poll(&mut self, now: Now, from: Origin, poll: &Poll, limit: usize) -> PollResponse {
         // `push` has the requester's own new statements.
-        self.receive_all(now, Some(from), &ask.push);
+        self.receive_all(now, Some(from), &poll.push);
         // A requester that wants evidence relies on gossip for its lease. This node polls more often to supply it.
-        if ask.evidence {
+        if poll.evidence {
             self.speed_up(now.boot);
         }
-        // Bit n says that this node has applied the nth statement in `ask.confirm`.
+        // Bit n says that this node has applied the nth statement in `poll.confirm`.
         let mut confirmed = 0;
-        for (bit, (channel, counter)) in ask.confirm.iter().enumerate().take(MAX_CONFIRM) {
+        for (bit, (channel, counter)) in poll.confirm.iter().enumerate().take(MAX_CONFIRM) {
             let id = ChannelId::new(*channel).map(|channel| StatementId {
                 origin: from,
                 channel,
@@ -116,12 +116,12 @@ impl Gossip {
                 confirmed |= 1 << bit;
             }
         }
-        let state = self.state(now, from, ask.evidence);
+        let state = self.state(now, from, poll.evidence);
         // Each age in `evidence` and each supported wire format takes one byte, and a statement kind at most three.
         let overhead =
             RESPONSE_OVERHEAD_BYTES + state.evidence.len() + state.speaks.versions.len() + 3 * state.speaks.kinds.len();
         let mut space = limit.saturating_sub(overhead);
-        let changes = self.changes_within(from, ask.since, &mut space);
+        let changes = self.changes_within(from, poll.since, &mut space);
         let mut statements = Vec::new();
         for change in changes.iter().flatten() {
             let Change::Statement(id) = change else { continue };
@@ -157,7 +157,7 @@ impl Gossip {
 
     /// One page of the changes after `since`, without the statements that the requester has (`counters`). `reached` is
     /// the version up to which the page is complete. `changes: None` means that this node no longer has them all.
-    fn answer_changes(&self, requester: Origin, since: u64, counters: &[Counted], limit: usize) -> Response {
+    fn respond_with_changes(&self, requester: Origin, since: u64, counters: &[Counted], limit: usize) -> Response {
         let applied = RequesterCounters::new(counters);
         let Some(recent_changes) = self.recent.since(since) else {
             return Response::Changes {
@@ -196,7 +196,7 @@ impl Gossip {
     /// One page of the stored statements that the requester lacks. The first page also lists the buckets whose digests
     /// differ from the requester's. `after` is the previous page's `next`, and `None` for the first page.
     #[expect(clippy::too_many_arguments, reason = "the fields of one request")]
-    fn answer_full_sync(
+    fn respond_with_full_sync(
         &self,
         now: Now,
         requester: Origin,
@@ -249,7 +249,7 @@ impl Gossip {
     /// One page of the revocations in the requested buckets, each given as (channel, bucket, the requester's digest).
     /// `after` is the last revocation of the previous page, and applies only to the first bucket. The response's `next`
     /// is the index in `buckets` at which to continue, and the `after` for that request.
-    fn answer_buckets(
+    fn respond_with_buckets(
         &self,
         buckets: &[(u8, u8, Digest)],
         after: Option<RevocationKey>,

@@ -123,7 +123,7 @@ impl PendingPull {
         match step {
             PullStep::View => 0_u8.hash(hasher),
             PullStep::Changes { since } => (1_u8, since).hash(hasher),
-            PullStep::Everything { sent_at, baseline } => (2_u8, now.since(*sent_at), baseline).hash(hasher),
+            PullStep::FullSync { sent_at, baseline } => (2_u8, now.since(*sent_at), baseline).hash(hasher),
             PullStep::Buckets { requested } => (3_u8, requested).hash(hasher),
         }
     }

@@ -65,7 +65,7 @@ pub(super) struct PendingPull {
 pub(super) enum PullStep {
     View,
     Changes { since: u64 },
-    Everything { sent_at: Moment, baseline: Vec<Counted> },
+    FullSync { sent_at: Moment, baseline: Vec<Counted> },
     Buckets { requested: Vec<(u8, u8, Digest)> },
 }
 
@@ -80,9 +80,9 @@ impl Gossip {
     ) {
         if let Some((from, sent_at, to_confirm)) = self.polls.remove(&exchange) {
             match response.map(Response::decode) {
-                Some(Ok(Response::Poll(tell))) => {
-                    self.note_push_answered(exchange);
-                    self.on_poll_response(now, from, sent_at, &to_confirm, tell, revocations);
+                Some(Ok(Response::Poll(poll_response))) => {
+                    self.record_push_response(exchange);
+                    self.on_poll_response(now, from, sent_at, &to_confirm, poll_response, revocations);
                 }
                 Some(_) => self.actions.push_back(Action::Report(Event::Malformed(from))),
                 None => {}
@@ -153,28 +153,28 @@ impl Gossip {
         from: Origin,
         sent_at: Moment,
         to_confirm: &[StatementId],
-        tell: PollResponse,
+        poll_response: PollResponse,
         revocations: &RevocationTable,
     ) {
-        let all_applied = self.receive_all(now, Some(from), &tell.statements);
+        let all_applied = self.receive_all(now, Some(from), &poll_response.statements);
         // A response from a later run at the same address proves nothing about the polled run.
-        if tell.state.origin != from || self.leave_if_outdated(&tell.state) {
+        if poll_response.state.origin != from || self.leave_if_outdated(&poll_response.state) {
             return;
         }
-        // `tell.confirmed` has one bit for each statement of `to_confirm`.
+        // `poll_response.confirmed` has one bit for each statement of `to_confirm`.
         let requested = to_confirm.iter().enumerate();
-        let confirmed = requested.filter(|(bit, _)| tell.confirmed & 1 << bit != 0);
+        let confirmed = requested.filter(|(bit, _)| poll_response.confirmed & 1 << bit != 0);
         let mut confirmed: Vec<_> = confirmed.map(|(_, id)| (from, *id)).collect();
         // If the member has every statement of this node, it confirms all those that callers wait for (`awaited`).
-        if tell.state.applied_of_requester >= self.made_count {
+        if poll_response.state.applied_of_requester >= self.made_count {
             confirmed = self.awaited.keys().map(|id| (from, *id)).collect();
         }
         // A confirmation counts only if the member's view has this node, and no member unknown to this node.
-        let is_valid = tell.state.knows_you && self.view.covers(&from, tell.state.view);
+        let is_valid = poll_response.state.knows_you && self.view.covers(&from, poll_response.state.view);
         if !confirmed.is_empty() && is_valid {
             self.confirm(now.boot, &confirmed);
         }
-        let Some(claim) = self.on_state(sent_at, from, &tell.state) else {
+        let Some(claim) = self.on_state(sent_at, from, &poll_response.state) else {
             return;
         };
         let Some(member) = self.view.get(&from) else { return };
@@ -203,7 +203,7 @@ impl Gossip {
         {
             member.fetched_view_digests = None;
         }
-        let has_all_changes = tell
+        let has_all_changes = poll_response
             .changes
             .is_some_and(|changes| self.apply_changes(now, &changes, &mut pending.missing_buckets));
         // An older release does not list the revocations that it loaded from its snapshot as changes. So the changes
@@ -264,7 +264,7 @@ impl Gossip {
             digests,
             after,
         };
-        pending.step = PullStep::Everything { sent_at: now, baseline };
+        pending.step = PullStep::FullSync { sent_at: now, baseline };
         self.start_pull(pending, &request);
     }
 
@@ -329,7 +329,7 @@ impl Gossip {
                 }
             }
             (
-                PullStep::Everything { sent_at, baseline },
+                PullStep::FullSync { sent_at, baseline },
                 Response::FullSync {
                     state,
                     counters,

@@ -334,7 +334,7 @@ impl Response {
     /// # Errors
     /// If the bytes are malformed or have another wire version.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        let answer = match bytes.split_first() {
+        let response = match bytes.split_first() {
             Some((&EXTENDED, rest)) => match wire::decode::<(u32, Vec<Version2<Revocation>>, BucketsCursor)>(rest)? {
                 (BUCKETS_VARIANT_INDEX, revocations, next) => Self::Buckets {
                     revocations: revocations.into_iter().map(|Version2(revocation)| revocation).collect(),
@@ -344,8 +344,8 @@ impl Response {
             },
             _ => wire::unframe(NO_PREFIX, bytes)?,
         };
-        match bytes.first() == Some(&answer.version()) {
-            true => Ok(answer),
+        match bytes.first() == Some(&response.version()) {
+            true => Ok(response),
             false => Err(WireError::Malformed),
         }
     }

@@ -232,7 +232,7 @@ impl Gossip {
 
     /// Whether this node has joined, and polls its members.
     #[must_use]
-    pub fn asks_members(&self) -> bool {
+    pub fn polls_members(&self) -> bool {
         self.view.joined && self.config.period != Duration::MAX
     }
 

@@ -262,8 +262,8 @@ impl KeyMachine {
         if self.in_progress.is_some() {
             return None;
         }
-        if let Some((_, why)) = self.planned.take_if(|(at, _)| now >= *at) {
-            return Some(self.begin(why));
+        if let Some((_, reason)) = self.planned.take_if(|(at, _)| now >= *at) {
+            return Some(self.begin(reason));
         }
         if now < self.retry_at.max(self.min_interval_ends_at) {
             return None;
@@ -516,13 +516,13 @@ impl KeyMachine {
     }
 
     /// Begins a refresh now, or plans it if `earliest` or the end of the minimum interval is still ahead.
-    fn begin_or_plan(&mut self, now: Moment, earliest: Moment, why: RefreshReason) -> CallerAction {
+    fn begin_or_plan(&mut self, now: Moment, earliest: Moment, reason: RefreshReason) -> CallerAction {
         let at = self.min_interval_ends_at.max(earliest);
         if now < at {
-            self.planned = Some((at, why));
+            self.planned = Some((at, reason));
             return self.wait_for_planned();
         }
-        CallerAction::Fetch(self.begin(why))
+        CallerAction::Fetch(self.begin(reason))
     }
 
     const fn wait_for_planned(&self) -> CallerAction {

@@ -197,10 +197,10 @@ impl JwksRequest {
     /// # Errors
     /// If the bytes are malformed or have another wire version.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        let question: Self = wire::unframe(&PREFIX, bytes)?;
-        match &question.kid {
+        let request: Self = wire::unframe(&PREFIX, bytes)?;
+        match &request.kid {
             Some(kid) if kid.len() > MAX_KID_BYTES => Err(WireError::Malformed),
-            _ => Ok(question),
+            _ => Ok(request),
         }
     }
 }

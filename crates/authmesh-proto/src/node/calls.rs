@@ -101,21 +101,27 @@ impl<S: Rules> NodeMachine<S> {
         self.queue_call(Call::Log(channel, from), CallPurpose::Search(channel));
     }
 
-    /// `answer` is `None` if the call failed.
-    pub(super) fn on_answer(&mut self, now: Now, id: CallId, answer: Option<CallResult>, shared: &impl SharedState) {
+    /// `result` is `None` if the call failed.
+    pub(super) fn on_call_ended(
+        &mut self,
+        now: Now,
+        id: CallId,
+        result: Option<CallResult>,
+        shared: &impl SharedState,
+    ) {
         let Some((purpose, sent_at)) = self.calls.pending.remove(&id) else {
             return;
         };
         self.calls.reads_in_flight -= usize::from(purpose.needs_read_slot());
-        match (purpose, answer) {
-            (CallPurpose::Heads, answer) => {
-                let is_rejected = matches!(answer, Some(CallResult::Heads(None)));
+        match (purpose, result) {
+            (CallPurpose::Heads, result) => {
+                let is_rejected = matches!(result, Some(CallResult::Heads(None)));
                 if is_rejected {
                     // Redis returned an error, so it is up and may have revocations. The node must load them first.
                     self.expect_revocations();
                 }
-                self.on_heads_call_ended(now, answer.is_some());
-                let heads = match answer {
+                self.on_heads_call_ended(now, result.is_some());
+                let heads = match result {
                     Some(CallResult::Heads(Some(Heads { heads, registered }))) => {
                         // The same call also reports whether this node's registration exists.
                         self.on_registration_checked(now, sent_at, registered);
@@ -125,8 +131,8 @@ impl<S: Rules> NodeMachine<S> {
                 };
                 self.notify_log_reader(log_reader::Input::Heads(sent_at, heads));
             }
-            (CallPurpose::Follow(channel), answer) => {
-                let slice = match answer {
+            (CallPurpose::Follow(channel), result) => {
+                let slice = match result {
                     Some(CallResult::Log(slice)) => Some(slice),
                     _ => None,
                 };
@@ -138,9 +144,9 @@ impl<S: Rules> NodeMachine<S> {
                     read_purpose,
                     skips_buckets,
                 },
-                answer,
+                result,
             ) => {
-                let table = match answer {
+                let table = match result {
                     Some(CallResult::Table(table)) => Some(table),
                     _ => None,
                 };
@@ -149,36 +155,36 @@ impl<S: Rules> NodeMachine<S> {
             (CallPurpose::Search(channel), Some(CallResult::Log(slice))) => {
                 self.on_searched(now, channel, slice.entries, shared);
             }
-            (CallPurpose::Commit(name), answer) => self.on_commit_answered(name, answer),
-            (CallPurpose::Repair(channel, repair), answer) => self.on_repaired(channel, repair, answer.as_ref()),
-            (CallPurpose::StartEpoch(channel), answer) => {
-                let is_started = matches!(answer, Some(CallResult::EpochStarted(true)));
+            (CallPurpose::Commit(name), result) => self.on_commit_ended(name, result),
+            (CallPurpose::Repair(channel, repair), result) => self.on_repaired(channel, repair, result.as_ref()),
+            (CallPurpose::StartEpoch(channel), result) => {
+                let is_started = matches!(result, Some(CallResult::EpochStarted(true)));
                 self.notify_log_reader(log_reader::Input::EpochStarted(channel, is_started));
             }
-            (CallPurpose::Register, answer) => {
-                let existed = match answer {
+            (CallPurpose::Register, result) => {
+                let existed = match result {
                     Some(CallResult::Registered(existed)) => Some(existed),
                     _ => None,
                 };
                 self.on_registered(now, shared.elapsed(now), sent_at, existed);
             }
-            (CallPurpose::Members, answer) => {
-                let members = match answer {
+            (CallPurpose::Members, result) => {
+                let members = match result {
                     Some(CallResult::Members(members)) => Some(members),
                     _ => None,
                 };
                 self.on_members(now, sent_at, members);
             }
-            (CallPurpose::RemoveOldRun(origin), answer) => self.on_run_removed(now, origin, answer.is_some()),
+            (CallPurpose::RemoveOldRun(origin), result) => self.on_run_removed(now, origin, result.is_some()),
             // Read the registrations again, so that gossip sees the removal and drops the member.
             (CallPurpose::RemoveRegistration, Some(_)) => self.request_members(None),
             (CallPurpose::Search(_) | CallPurpose::RemoveRegistration, _) => {}
         }
     }
 
-    fn on_commit_answered(&mut self, id: StatementId, answer: Option<CallResult>) {
+    fn on_commit_ended(&mut self, id: StatementId, result: Option<CallResult>) {
         // `Attempt::Complete`: the statement is in both the log and the table. `Attempt::LogOnly`: only in the log.
-        let attempt = match answer {
+        let attempt = match result {
             Some(CallResult::Committed { entry, replicas }) => {
                 self.notify_log_reader(log_reader::Input::Notification(entry));
                 Attempt::Complete { replicas }

@@ -337,8 +337,8 @@ impl<S: Rules> NodeMachine<S> {
             Input::Gossip(input) => self.work.push_back(Work::Gossip(input)),
             Input::Notice(from, notice) => self.on_notice(now, from, &notice),
             Input::Unawaited(name) => self.on_unawaited(name),
-            Input::CallEnded(id, answer) => {
-                self.on_answer(now, id, answer, shared);
+            Input::CallEnded(id, result) => {
+                self.on_call_ended(now, id, result, shared);
                 self.drain_work(now, shared);
                 // If the log reader is up to date (`settled`) and still has not read a committed statement, it never
                 // will: it skipped the entry by loading the table, or the log lost it. `Settled` repeats the commit.
@@ -476,7 +476,7 @@ impl<S: Rules> NodeMachine<S> {
             _ => None,
         };
         if let Some((channel, invalidation_id)) = invalidation {
-            self.tell_gossip(gossip::Input::ChannelInvalidated(
+            self.forward_to_gossip(gossip::Input::ChannelInvalidated(
                 channel,
                 InvalidationId(invalidation_id),
             ));
@@ -505,11 +505,11 @@ impl<S: Rules> NodeMachine<S> {
             || !self.gossip.as_ref().is_some_and(|gossip| gossip.has_applied(&id));
         // Gossip relays new statements. Of a restated one, it only learns which *bucket* (part of the table) changes.
         match &statement.body {
-            _ if !is_restated => self.tell_gossip(gossip::Input::Logged(statement.clone())),
+            _ if !is_restated => self.forward_to_gossip(gossip::Input::Logged(statement.clone())),
             StatementBody::Revocation(revocation)
                 if self.gossip.is_some() && !is_expired && !shared.read(|table| table.covers(revocation)) =>
             {
-                self.tell_gossip(gossip::Input::Merged(id.channel, bucket_of(revocation.expires)));
+                self.forward_to_gossip(gossip::Input::Merged(id.channel, bucket_of(revocation.expires)));
             }
             _ => {}
         }
@@ -533,7 +533,7 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     /// Forwards an input from the log to gossip, unless the log is private to this node.
-    fn tell_gossip(&mut self, input: gossip::Input) {
+    fn forward_to_gossip(&mut self, input: gossip::Input) {
         if self.config.shares_log && self.gossip.is_some() && self.rules.on(Rule::ChangesBeforeProof) {
             self.work.push_back(Work::Gossip(input));
         }
@@ -708,7 +708,7 @@ impl<S: Rules> NodeMachine<S> {
             let _ = shared::apply(now, &statement.body, None, false, shared);
         }
         if !may_commit {
-            return self.tell_gossip(gossip::Input::Logged(statement));
+            return self.forward_to_gossip(gossip::Input::Logged(statement));
         }
         let wait = match self.config.shares_log {
             true => commit_wait(shared.random()),
@@ -860,7 +860,7 @@ impl<S: Rules> NodeMachine<S> {
     /// Invalidates entries. An invalidation that is needed only if a statement was lost waits for the members.
     fn invalidate_if_missed(&mut self, now: Now, invalidation: Invalidation, shared: &impl SharedState) {
         let is_loss = matches!(invalidation, Invalidation::LostChannel(_) | Invalidation::LostTag(_));
-        let Some(gossip) = self.gossip.as_mut().filter(|gossip| is_loss && gossip.asks_members()) else {
+        let Some(gossip) = self.gossip.as_mut().filter(|gossip| is_loss && gossip.polls_members()) else {
             return shared.invalidate(invalidation);
         };
         gossip.speed_up(now.boot);

@@ -210,12 +210,12 @@ impl<S: Rules> NodeMachine<S> {
         is_log_authoritative && has_read_log || self.gossip.as_ref().is_some_and(Gossip::loaded)
     }
 
-    /// Detects an outage at startup, after each read of the logs' last entries (*heads*). `has_answered`: Redis
+    /// Detects an outage at startup, after each read of the logs' last entries (*heads*). `has_responded`: Redis
     /// responded, even with an error.
-    pub(super) fn on_heads_call_ended(&mut self, now: Now, has_answered: bool) {
+    pub(super) fn on_heads_call_ended(&mut self, now: Now, has_responded: bool) {
         if !self.standing.loaded {
             // A log in this node's own memory shows nothing about other nodes.
-            let redis_responded = self.config.shares_log && has_answered;
+            let redis_responded = self.config.shares_log && has_responded;
             // A reachable member that has not confirmed knowing this node (*unaware*) also rules out an outage. It may
             // withhold the confirmation to block the bootstrap, because it knows that revocations are missing.
             let member_responded = |gossip: &Gossip| gossip.hears_coherent_member() || gossip.has_unaware_member();

@@ -363,8 +363,8 @@ impl<S: Rules> NodeMachine<S> {
         self.queue_call(call, CallPurpose::Repair(channel, repair));
     }
 
-    pub(super) fn on_repaired(&mut self, channel: ChannelId, mut repair: Repair, answer: Option<&CallResult>) {
-        let has_succeeded = matches!(answer, Some(CallResult::Done | CallResult::Committed { .. }));
+    pub(super) fn on_repaired(&mut self, channel: ChannelId, mut repair: Repair, result: Option<&CallResult>) {
+        let has_succeeded = matches!(result, Some(CallResult::Done | CallResult::Committed { .. }));
         repair.succeeded &= has_succeeded;
         if !has_succeeded && !repair.is_awaited {
             self.tables.unrepaired.insert(channel);

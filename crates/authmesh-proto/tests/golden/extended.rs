@@ -118,13 +118,17 @@ fn an_answer_and_a_snapshot_with_revocations_of_both_versions() {
     let plain = [authmesh_proto::wire::encode(&values::revocation()), vec![0, 0]].concat();
     let list = [&[2][..], &values::extended_revocation().pack(), &plain].concat();
 
-    let answer = Response::Buckets {
+    let response = Response::Buckets {
         revocations: revocations.clone(),
         next: None,
     };
     let bytes = [&[2, 3][..], &list, &[0]].concat();
-    assert_eq!(answer.encode(), bytes, "version; buckets; revocations; no further page");
-    assert_eq!(Response::decode(&bytes), Ok(answer));
+    assert_eq!(
+        response.encode(),
+        bytes,
+        "version; buckets; revocations; no further page"
+    );
+    assert_eq!(Response::decode(&bytes), Ok(response));
     let request = Request::Buckets {
         buckets: Vec::new(),
         after: Some(values::extended_revocation().key),

@@ -50,22 +50,22 @@ fn read_state(reader: &mut Reader<'_>) {
     assert_eq!(reader.list(Reader::varint), [1, 2], "statement kinds");
 }
 
-const ASK: &str = "
+const POLL: &str = "
     0100050134707172737475767778797a7b7c7d7e7f03fa01200e0f101112131415161718191a1b1c1d1e1f2021222324
     25262728292a2b2c2d0103fa01
 ";
 
 #[test]
 fn a_question() {
-    let ask = Request::Poll(Poll {
+    let poll = Request::Poll(Poll {
         since: 5,
         push: vec![values::drop_statement().encode()],
         confirm: vec![(3, 250)],
         evidence: true,
     });
-    assert_bytes(&ask.encode(), ASK);
-    let bytes = hex(ASK);
-    assert_eq!(Request::decode(&bytes), Ok(ask));
+    assert_bytes(&poll.encode(), POLL);
+    let bytes = hex(POLL);
+    assert_eq!(Request::decode(&bytes), Ok(poll));
 
     let mut reader = Reader(&bytes);
     assert_eq!((reader.byte(), reader.varint()), (1, 0), "version; ask");
@@ -81,7 +81,7 @@ fn a_question() {
     reader.end();
 }
 
-const TELL: &str = "
+const POLL_RESPONSE: &str = "
     01000102030405060708090a0b0c0d0e0f10fb2c010709010001fd000000000001000001fbe803030011ff010102010201
     0300707172737475767778797a7b7c7d7e7f03fa01051f023f505152535455565758595a5b5c5d5e5f0102090801
 ";
@@ -89,7 +89,7 @@ const TELL: &str = "
 #[test]
 fn the_answer_to_a_question() {
     let id: WireStatementId = values::drop_statement().id.into();
-    let tell = Response::Poll(PollResponse {
+    let poll_response = Response::Poll(PollResponse {
         state: state(),
         changes: Some(vec![
             Change::Statement(id),
@@ -102,9 +102,9 @@ fn the_answer_to_a_question() {
         statements: vec![vec![9, 8]],
         confirmed: 1,
     });
-    assert_bytes(&tell.encode(), TELL);
-    let bytes = hex(TELL);
-    assert_eq!(Response::decode(&bytes), Ok(tell));
+    assert_bytes(&poll_response.encode(), POLL_RESPONSE);
+    let bytes = hex(POLL_RESPONSE);
+    assert_eq!(Response::decode(&bytes), Ok(poll_response));
 
     let mut reader = Reader(&bytes);
     assert_eq!((reader.byte(), reader.varint()), (1, 0), "version; answer to ask");
@@ -124,14 +124,14 @@ fn the_answer_to_a_question() {
     assert_eq!(
         (reader.varint(), reader.byte(), reader.array()),
         (2, 63, seq::<16>(0x50)),
-        "an invalidated channel: channel, reason"
+        "an invalidated channel, reason"
     );
     assert_eq!(reader.list(|reader| reader.counted().to_vec()), [[9, 8]], "statements");
     assert_eq!(reader.varint(), 1, "confirmed");
     reader.end();
 }
 
-const EVERYTHING: &str = "
+const FULL_SYNC: &str = "
     010201202122232425262728292a2b2c2d2e2f010409020bfb2c0101606162636465666768696a6b6c6d6e6f01707172
     737475767778797a7b7c7d7e7f03fa
 ";
@@ -146,8 +146,8 @@ fn a_comparison_of_everything() {
         digests: vec![Digest(seq(0x60))],
         after: Some(values::drop_statement().id.into()),
     };
-    assert_bytes(&request.encode(), EVERYTHING);
-    let bytes = hex(EVERYTHING);
+    assert_bytes(&request.encode(), FULL_SYNC);
+    let bytes = hex(FULL_SYNC);
     assert_eq!(Request::decode(&bytes), Ok(request));
 
     let mut reader = Reader(&bytes);
@@ -166,14 +166,14 @@ fn a_comparison_of_everything() {
     reader.end();
 }
 
-const EVERYTHING_ANSWER: &str = "
+const FULL_SYNC_RESPONSE: &str = "
     01020102030405060708090a0b0c0d0e0f10fb2c010709010001fd000000000001000001fbe803030011ff010102010200
     01010700010102013f
 ";
 
 #[test]
 fn the_answer_to_a_comparison() {
-    let answer = Response::FullSync {
+    let response = Response::FullSync {
         state: state(),
         counters: Vec::new(),
         statements: vec![vec![7]],
@@ -181,9 +181,9 @@ fn the_answer_to_a_comparison() {
         differing: vec![(1, 2)],
         dirty: vec![63],
     };
-    assert_bytes(&answer.encode(), EVERYTHING_ANSWER);
-    let bytes = hex(EVERYTHING_ANSWER);
-    assert_eq!(Response::decode(&bytes), Ok(answer));
+    assert_bytes(&response.encode(), FULL_SYNC_RESPONSE);
+    let bytes = hex(FULL_SYNC_RESPONSE);
+    assert_eq!(Response::decode(&bytes), Ok(response));
 
     let mut reader = Reader(&bytes);
     assert_eq!((reader.byte(), reader.varint()), (1, 2), "version; everything");
@@ -224,12 +224,12 @@ fn buckets_and_their_revocations() {
     );
     reader.end();
 
-    let answer = Response::Buckets {
+    let response = Response::Buckets {
         revocations: vec![values::revocation()],
         next: Some((1, None)),
     };
-    let bytes = answer.encode();
-    assert_eq!(Response::decode(&bytes).as_ref(), Ok(&answer));
+    let bytes = response.encode();
+    assert_eq!(Response::decode(&bytes).as_ref(), Ok(&response));
     assert_eq!(
         bytes[..3],
         [1, 3, 1],
@@ -255,7 +255,7 @@ fn a_view() {
         counters: Vec::new(),
     };
     assert_bytes(&changes.encode(), "0101fbfb0000");
-    let answer = Response::View {
+    let response = Response::View {
         members: vec![MemberInfo {
             origin: Origin(seq(0x01)),
             address: "10.0.0.1:7946".into(),
@@ -263,9 +263,9 @@ fn a_view() {
         }],
         gone: vec![Origin(seq(0x30))],
     };
-    assert_bytes(&answer.encode(), VIEW);
+    assert_bytes(&response.encode(), VIEW);
     let bytes = hex(VIEW);
-    assert_eq!(Response::decode(&bytes), Ok(answer));
+    assert_eq!(Response::decode(&bytes), Ok(response));
 
     let mut reader = Reader(&bytes);
     assert_eq!((reader.byte(), reader.varint()), (1, 4), "version; view");

@@ -62,23 +62,23 @@ fn the_offset_of_an_issuers_clock() {
     }
 }
 
-const QUESTION: &str = "
+const REQUEST: &str = "
     01ffff18191a1b1c1d1e1f2021222324252627fb2b01fc00f15365fb2c010107323032362d313101
 ";
 
 #[test]
 fn a_question_about_keys() {
-    let question = JwksRequest {
+    let request = JwksRequest {
         issuer: ScopeId(seq(0x18)),
         have: (299, 1_700_000_000),
         generation: 300,
         kid: Some("2026-11".into()),
         afresh: true,
     };
-    assert_bytes(&question.encode(), QUESTION);
-    let bytes = hex(QUESTION);
+    assert_bytes(&request.encode(), REQUEST);
+    let bytes = hex(REQUEST);
     assert!(JwksRequest::matches(&bytes));
-    assert_eq!(JwksRequest::decode(&bytes), Ok(question));
+    assert_eq!(JwksRequest::decode(&bytes), Ok(request));
 
     let mut reader = Reader(&bytes);
     assert_eq!(
@@ -111,13 +111,13 @@ fn other_requests_are_not_questions_about_keys() {
 
 #[test]
 fn answers_about_keys() {
-    let answer = JwksResponse::Jwks {
+    let response = JwksResponse::Jwks {
         jwks: values::key_set(),
         proof: true,
     };
-    let bytes = answer.encode();
+    let bytes = response.encode();
     assert_bytes(&bytes, &["01ffff 00", KEY_SET, "01"].concat());
-    assert_eq!(JwksResponse::decode(&bytes), Ok(answer));
+    assert_eq!(JwksResponse::decode(&bytes), Ok(response));
     let mut reader = Reader(&bytes);
     assert_eq!(reader.array(), [1, 0xff, 0xff], "version; the prefix of the question");
     assert_eq!(reader.varint(), 0, "a set");

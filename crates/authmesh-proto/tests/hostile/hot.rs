@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use super::promise;
 
-fn any_question() -> impl Strategy<Value = HotEntriesRequest> {
+fn any_request() -> impl Strategy<Value = HotEntriesRequest> {
     (any::<[u8; 16]>(), 0..=1000_u16).prop_map(|(space, limit)| HotEntriesRequest {
         namespace: ScopeId(space),
         limit,
@@ -23,18 +23,18 @@ fn all() -> HotEntriesRequest {
 
 proptest! {
     #[test]
-    fn questions_and_answers_about_hot_entries_round_trip(question in any_question(), names in vec(any::<[u8; 32]>(), 0..40)) {
-        prop_assert_eq!(HotEntriesRequest::decode(&question.encode()), Ok(question));
-        let answer = HotEntriesResponse { names: names.into_iter().map(EntryName).collect() };
-        prop_assert_eq!(HotEntriesResponse::decode(&answer.encode(), &all()), Ok(answer));
+    fn questions_and_answers_about_hot_entries_round_trip(request in any_request(), names in vec(any::<[u8; 32]>(), 0..40)) {
+        prop_assert_eq!(HotEntriesRequest::decode(&request.encode()), Ok(request));
+        let response = HotEntriesResponse { names: names.into_iter().map(EntryName).collect() };
+        prop_assert_eq!(HotEntriesResponse::decode(&response.encode(), &all()), Ok(response));
     }
 
     #[test]
     fn decoders_of_hot_entries_survive_any_bytes(bytes in vec(any::<u8>(), 0..300), revocation in any::<bool>()) {
         let bytes = if revocation { [&[1, 0xff, 0xfe], &*bytes].concat() } else { bytes };
         let _ = HotEntriesRequest::decode(&bytes);
-        if let Ok(answer) = HotEntriesResponse::decode(&bytes, &all()) {
-            prop_assert!(answer.names.len() <= MAX_HOT);
+        if let Ok(response) = HotEntriesResponse::decode(&bytes, &all()) {
+            prop_assert!(response.names.len() <= MAX_HOT);
         }
     }
 }

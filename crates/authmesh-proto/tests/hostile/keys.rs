@@ -38,7 +38,7 @@ fn any_fetch_record() -> impl Strategy<Value = FetchRecord> {
     })
 }
 
-fn any_question() -> impl Strategy<Value = JwksRequest> {
+fn any_request() -> impl Strategy<Value = JwksRequest> {
     let numbers = any::<([u8; 16], u64, u64, u64, bool)>();
     (numbers, option::of("\\PC{0,60}")).prop_map(|((issuer, have, asked, generation, afresh), kid)| JwksRequest {
         issuer: ScopeId(issuer),
@@ -49,7 +49,7 @@ fn any_question() -> impl Strategy<Value = JwksRequest> {
     })
 }
 
-fn any_answer() -> impl Strategy<Value = JwksResponse> {
+fn any_response() -> impl Strategy<Value = JwksResponse> {
     prop_oneof![
         (any_set(), any::<bool>()).prop_map(|(jwks, proof)| JwksResponse::Jwks { jwks, proof }),
         any::<u32>().prop_map(JwksResponse::RetryLater),
@@ -66,12 +66,12 @@ fn sealed(stored: authmesh_proto::record::Stored) -> Vec<u8> {
 
 /// Gives the same bytes to every decoder. If one accepts them, the value must encode and decode again without a change.
 fn feed(bytes: &[u8]) -> Result<(), TestCaseError> {
-    if let Ok(question) = JwksRequest::decode(bytes) {
-        prop_assert_eq!(JwksRequest::decode(&question.encode()), Ok(question));
+    if let Ok(request) = JwksRequest::decode(bytes) {
+        prop_assert_eq!(JwksRequest::decode(&request.encode()), Ok(request));
         prop_assert!(JwksRequest::matches(bytes));
     }
-    if let Ok(answer) = JwksResponse::decode(bytes) {
-        prop_assert_eq!(JwksResponse::decode(&answer.encode()), Ok(answer));
+    if let Ok(response) = JwksResponse::decode(bytes) {
+        prop_assert_eq!(JwksResponse::decode(&response.encode()), Ok(response));
     }
     if let Ok(set) = wire::decode::<JwksRecord>(bytes) {
         prop_assert_eq!(wire::decode(&wire::encode(&set)), Ok(set));
@@ -94,9 +94,9 @@ proptest! {
     }
 
     #[test]
-    fn questions_and_answers_about_keys_round_trip(question in any_question(), answer in any_answer()) {
-        prop_assert_eq!(JwksRequest::decode(&question.encode()), Ok(question));
-        prop_assert_eq!(JwksResponse::decode(&answer.encode()), Ok(answer));
+    fn questions_and_answers_about_keys_round_trip(request in any_request(), response in any_response()) {
+        prop_assert_eq!(JwksRequest::decode(&request.encode()), Ok(request));
+        prop_assert_eq!(JwksResponse::decode(&response.encode()), Ok(response));
     }
 
     #[test]
@@ -111,15 +111,15 @@ proptest! {
         which in 0_usize..4,
         set in any_set(),
         fetch_record in any_fetch_record(),
-        question in any_question(),
-        answer in any_answer(),
+        request in any_request(),
+        response in any_response(),
         changes in vec(any_change(), 1..4),
     ) {
         let valid = match which {
             0 => wire::encode(&set),
             1 => wire::encode(&fetch_record),
-            2 => question.encode(),
-            _ => answer.encode(),
+            2 => request.encode(),
+            _ => response.encode(),
         };
         feed(&changed(&valid, &changes))?;
     }
@@ -152,7 +152,7 @@ fn set() -> JwksRecord {
     }
 }
 
-fn answer(jwks: JwksRecord) -> Vec<u8> {
+fn response(jwks: JwksRecord) -> Vec<u8> {
     JwksResponse::Jwks { jwks, proof: false }.encode()
 }
 
@@ -163,9 +163,9 @@ fn a_key_set_has_limits_for_document_and_entity_tag() {
         etag: Some("e".repeat(etag)),
         ..set()
     };
-    assert!(JwksResponse::decode(&answer(with(MAX_DOCUMENT_BYTES, 256))).is_ok());
+    assert!(JwksResponse::decode(&response(with(MAX_DOCUMENT_BYTES, 256))).is_ok());
     for long in [with(MAX_DOCUMENT_BYTES + 1, 1), with(1, 257)] {
-        assert_eq!(JwksResponse::decode(&answer(long.clone())), Err(WireError::Malformed));
+        assert_eq!(JwksResponse::decode(&response(long.clone())), Err(WireError::Malformed));
         let bytes = sealed(long.seal(&sealer(), &NAME, PLACE, 5, [6; 24]));
         assert!(JwksRecord::open(&sealer(), &NAME, PLACE, 5, &bytes).is_err());
     }
@@ -188,7 +188,7 @@ fn a_question_has_a_limit_for_its_kid() {
 #[test]
 fn a_claimed_document_length_takes_no_memory() {
     for items in [1, 1 << 20, (1 << 20) + 1, 1 << 40, u64::MAX] {
-        let mut bytes = answer(set());
+        let mut bytes = response(set());
         // Removes the length of the document and the flag after it.
         bytes.truncate(bytes.len() - 2);
         bytes.append(&mut promise(items));

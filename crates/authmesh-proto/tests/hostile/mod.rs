@@ -485,8 +485,8 @@ proptest! {
         if let Ok(request) = Request::decode(&bytes) {
             prop_assert_eq!(Request::decode(&request.encode()), Ok(request));
         }
-        if let Ok(answer) = Response::decode(&bytes) {
-            prop_assert_eq!(Response::decode(&answer.encode()), Ok(answer));
+        if let Ok(response) = Response::decode(&bytes) {
+            prop_assert_eq!(Response::decode(&response.encode()), Ok(response));
         }
     }
 }

@@ -111,10 +111,10 @@ proptest! {
             Some(RevocationKey { condition: Condition::Only(_), .. }) => 2,
             _ => 1,
         };
-        let answer = Response::Buckets { revocations, next: Some((1, after)) };
-        let bytes = answer.encode();
+        let response = Response::Buckets { revocations, next: Some((1, after)) };
+        let bytes = response.encode();
         prop_assert_eq!(bytes[0], newest.max(behind));
-        prop_assert_eq!(Response::decode(&bytes), Ok(answer));
+        prop_assert_eq!(Response::decode(&bytes), Ok(response));
         let request = Request::Buckets { buckets: Vec::new(), after };
         let bytes = request.encode();
         prop_assert_eq!(bytes[0], behind);

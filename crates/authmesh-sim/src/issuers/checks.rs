@@ -369,10 +369,10 @@ impl KeyWorld {
     }
 
     /// Checks a request to an issuer against the rate limits. With wrong clocks, every node may fetch.
-    pub(super) fn check_request(&mut self, id: CacheId, why: RefreshReason) {
+    pub(super) fn check_request(&mut self, id: CacheId, reason: RefreshReason) {
         let now = self.now;
         self.checker.tally.requests += 1;
-        self.note(id, || format!("node {} asks: {why:?}", id.node));
+        self.note(id, || format!("node {} asks: {reason:?}", id.node));
         let recovered_at = self.checker.recovered_at(id.issuer);
         // With Redis, one node fetches for all (`is_shared`). With only gossip, a few nodes fetch. With neither, each
         // node fetches for itself (`is_alone`).
@@ -393,7 +393,7 @@ impl KeyWorld {
             now,
             HOUR + RECOVERED_WITHIN + withdrawn_within(max_age),
         );
-        let (count, limit, retries) = if why == RefreshReason::UnknownKid {
+        let (count, limit, retries) = if reason == RefreshReason::UnknownKid {
             history.unknown_kid_requests.push_back(now);
             retain_recent(&mut history.unknown_kid_requests, now, UNKNOWN_KID_WINDOW);
             (history.unknown_kid_requests.len(), MAX_UNKNOWN_KID_FETCHES, 0)
@@ -416,7 +416,7 @@ impl KeyWorld {
                 _ => Some(Excuse::KeysWithoutRedis),
             };
             let message = format!(
-                "request {count}, {why:?}; {} of each of {fetchers} are allowed",
+                "request {count}, {reason:?}; {} of each of {fetchers} are allowed",
                 limit + retries
             );
             self.excuse_or_fail(excuse, "one node asks the issuer for all", id, &message);

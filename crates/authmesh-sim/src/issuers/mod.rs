@@ -320,8 +320,8 @@ impl KeyWorld {
             };
             return self.after(MS, KeyEvent::Finished(action_id, ActionResult::Issuer(failure)));
         }
-        if let Some(why) = self.cache(action_id.id).reason(action_id) {
-            self.check_request(action_id.id, why);
+        if let Some(reason) = self.cache(action_id.id).reason(action_id) {
+            self.check_request(action_id.id, reason);
         }
         if self.issuers[issuer].stale_jwks(self.now).is_some() {
             self.checker.on_stale_response(issuer, self.now);

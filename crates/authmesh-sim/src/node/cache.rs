@@ -281,9 +281,9 @@ impl Node {
         }
     }
 
-    pub(super) fn on_l2_read(&mut self, now: Now, id: u64, read: L2Read, answer: Option<Answer>) {
+    pub(super) fn on_l2_read(&mut self, now: Now, id: u64, read: L2Read, response: Option<Answer>) {
         let Some(mut flight) = self.take_flight(id) else { return };
-        let lookup = match answer {
+        let lookup = match response {
             Some(Answer::Looked(head, value)) => self.judge(now, flight.key, head, value, read.sent_at),
             _ => L2Lookup::Miss,
         };
@@ -305,9 +305,9 @@ impl Node {
         self.advance(now, flight, Some(input));
     }
 
-    pub(super) fn on_lock(&mut self, now: Now, id: u64, answer: Option<Answer>) {
+    pub(super) fn on_lock(&mut self, now: Now, id: u64, response: Option<Answer>) {
         let Some(flight) = self.take_flight(id) else { return };
-        let outcome = match answer {
+        let outcome = match response {
             Some(Answer::Locked(outcome)) => Some(outcome),
             _ => None,
         };

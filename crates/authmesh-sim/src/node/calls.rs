@@ -28,10 +28,10 @@ pub(super) struct PendingHeads {
 
 impl Node {
     pub(super) fn make_call(&mut self, now: Now, id: CallId, call: Call) {
-        if let Some(answer) = self.local_response(&call) {
+        if let Some(response) = self.local_response(&call) {
             return self
                 .machine
-                .handle(now, Input::CallEnded(id, Some(answer)), &self.shared);
+                .handle(now, Input::CallEnded(id, Some(response)), &self.shared);
         }
         if let Call::Commit { statement, .. } = &call
             && !self.rules.has_defect(Defect::WriteBackUnannounced)
@@ -127,9 +127,9 @@ impl Node {
         now: Now,
         job: u64,
         (id, sent_at, heads): (CallId, Moment, Option<PendingHeads>),
-        answer: Option<redis::Answer>,
+        response: Option<redis::Answer>,
     ) {
-        let answer = match (answer, heads) {
+        let response = match (response, heads) {
             (Some(reply @ (redis::Answer::Heads(_) | redis::Answer::Listed(_))), Some(mut heads)) => {
                 match reply {
                     redis::Answer::Heads(reply) => {
@@ -146,16 +146,16 @@ impl Node {
                 }
                 Some(CallResult::Heads(Some(heads.result)))
             }
-            (answer, _) => answer.and_then(|answer| self.convert_response(now, sent_at, answer)),
+            (response, _) => response.and_then(|response| self.convert_response(now, sent_at, response)),
         };
         if self.rules.has_defect(Defect::LeaseFromAnswer) {
             self.answered_at.insert(sent_at, now.boot);
         }
-        self.machine.handle(now, Input::CallEnded(id, answer), &self.shared);
+        self.machine.handle(now, Input::CallEnded(id, response), &self.shared);
     }
 
-    fn convert_response(&mut self, now: Now, sent_at: Moment, answer: redis::Answer) -> Option<CallResult> {
-        Some(match answer {
+    fn convert_response(&mut self, now: Now, sent_at: Moment, response: redis::Answer) -> Option<CallResult> {
+        Some(match response {
             redis::Answer::Slice(slice) => CallResult::Log(Slice {
                 head: slice.head,
                 first: slice.first,

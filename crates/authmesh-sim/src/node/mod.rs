@@ -411,12 +411,12 @@ impl Node {
     }
 
     /// Handles the response to a call. `None` means that the call failed or timed out.
-    pub fn on_response(&mut self, now: Now, job: u64, answer: Option<Answer>) {
+    pub fn on_response(&mut self, now: Now, job: u64, response: Option<Answer>) {
         match self.jobs.remove(&job) {
-            Some(Job::Call(id, sent_at, heads)) => self.on_call_result(now, job, (id, sent_at, heads), answer),
-            Some(Job::ReadL2 { flight, read }) => self.on_l2_read(now, flight, read, answer),
-            Some(Job::Lock { flight }) => self.on_lock(now, flight, answer),
-            Some(Job::Reseal(channel)) => self.reseal(now, channel, answer),
+            Some(Job::Call(id, sent_at, heads)) => self.on_call_result(now, job, (id, sent_at, heads), response),
+            Some(Job::ReadL2 { flight, read }) => self.on_l2_read(now, flight, read, response),
+            Some(Job::Lock { flight }) => self.on_lock(now, flight, response),
+            Some(Job::Reseal(channel)) => self.reseal(now, channel, response),
             Some(Job::IgnoreResponse) | None => {}
         }
         self.drive(now);

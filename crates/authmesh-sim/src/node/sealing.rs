@@ -154,8 +154,8 @@ impl Node {
     }
 
     /// Re-encrypts the elements of a table that are not under the first key.
-    pub(super) fn reseal(&mut self, now: Now, channel: ChannelId, answer: Option<Answer>) {
-        let Some(Answer::Table(table)) = answer else {
+    pub(super) fn reseal(&mut self, now: Now, channel: ChannelId, response: Option<Answer>) {
+        let Some(Answer::Table(table)) = response else {
             self.sealing.outdated.insert(channel);
             self.sealing.next_reseal_at = now.boot.plus(RESEAL_DELAY);
             return;

@@ -263,8 +263,8 @@ impl Shard {
                 .filter(|deposed| script.now < deposed.answers_until)
                 .ok_or(CallError)?;
             let state = &mut deposed.states[channel.index()];
-            let (mut answer, effects) = state.run(op, script)?;
-            if let Answer::Members(_, history_id) = &mut answer {
+            let (mut response, effects) = state.run(op, script)?;
+            if let Answer::Members(_, history_id) = &mut response {
                 // The deposed primary still has the ID from before the failover.
                 *history_id = self.history_id - 1;
             }
@@ -272,20 +272,20 @@ impl Shard {
                 return Err(CallError);
             }
             effects.iter().for_each(|effect| state.apply(effect, cap));
-            return Ok((answer, appended_entries(&effects)));
+            return Ok((response, appended_entries(&effects)));
         }
         if script.now < self.down_until {
             return Err(CallError);
         }
-        let (mut answer, effects) = self.states[channel.index()].run(op, script)?;
-        if let Answer::Members(_, history_id) = &mut answer {
+        let (mut response, effects) = self.states[channel.index()].run(op, script)?;
+        if let Answer::Members(_, history_id) = &mut response {
             *history_id = self.history_id;
         }
         let entries = appended_entries(&effects);
         if !effects.is_empty() {
             self.write(channel, effects);
         }
-        Ok((answer, entries))
+        Ok((response, entries))
     }
 
     pub fn heads(&self, channels: &[ChannelId], at_deposed: bool, now: Nanos) -> Result<Answer, CallError> {

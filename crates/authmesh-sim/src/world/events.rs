@@ -77,7 +77,7 @@ pub(super) struct RedisCall {
 #[derive(Debug)]
 pub(super) enum Delivery {
     /// The response to a call to Redis. `None`: the call failed or timed out.
-    Response { job: u64, answer: Option<Answer> },
+    Response { job: u64, response: Option<Answer> },
     /// A direct message through Redis, from the member with this ID.
     Notice(Origin, Notice),
     /// The node reloads its key ring, and finds these keys.
@@ -149,7 +149,7 @@ impl World {
 
     fn deliver(&mut self, run: RunId, delivery: Delivery) {
         self.drive_node(run, |node, now| match delivery {
-            Delivery::Response { job, answer } => node.on_response(now, job, answer),
+            Delivery::Response { job, response } => node.on_response(now, job, response),
             Delivery::Notice(from, notice) => node.handle(now, Input::Notice(from, notice)),
             Delivery::KeyRing(ring) => node.set_ring(now, &ring),
             Delivery::Loaded { flight, version } => node.on_loaded(now, flight, version),

@@ -248,7 +248,7 @@ impl World {
         self.rng.per_mille(duplicates)
     }
 
-    fn send_response(&mut self, run: RunId, request_id: u64, answer: Vec<u8>) {
+    fn send_response(&mut self, run: RunId, request_id: u64, response: Vec<u8>) {
         let Some(request) = self.network.pending.remove(&request_id) else {
             return;
         };
@@ -259,12 +259,12 @@ impl World {
             return;
         }
         let has_snapshot = self.hosts[run.0].node.as_ref().is_some_and(Node::has_snapshot);
-        let answer = match has_snapshot && self.has_defect(Defect::SnapshotsUnshared) {
-            true => hide_differences(answer),
-            false => answer,
+        let response = match has_snapshot && self.has_defect(Defect::SnapshotsUnshared) {
+            true => hide_differences(response),
+            false => response,
         };
         let delay = self.draw_latency();
-        let step = GossipStep::Response(request.exchange, Some(answer));
+        let step = GossipStep::Response(request.exchange, Some(response));
         if !request.by_stream && self.draw_duplicate() {
             let copy_delay = self.draw_latency();
             self.gossip_after(copy_delay, request.requester, step.clone());
@@ -560,33 +560,33 @@ fn node_at(address: &str) -> Option<usize> {
 
 /// For the defect `SnapshotsUnshared`: a full sync sends only the revocations of recent statements.
 fn hide_differences(bytes: Vec<u8>) -> Vec<u8> {
-    let Ok(mut answer) = Response::decode(&bytes) else {
+    let Ok(mut response) = Response::decode(&bytes) else {
         return bytes;
     };
-    if let Response::FullSync { differing, .. } = &mut answer {
+    if let Response::FullSync { differing, .. } = &mut response {
         differing.clear();
     }
-    answer.encode()
+    response.encode()
 }
 
 /// Alters a member's response as the defect requires.
 fn alter_response(defect: Option<Defect>, bytes: Vec<u8>) -> Vec<u8> {
-    let Some(Ok(mut answer)) = defect.map(|_| Response::decode(&bytes)) else {
+    let Some(Ok(mut response)) = defect.map(|_| Response::decode(&bytes)) else {
         return bytes;
     };
-    match (defect, &mut answer) {
-        (Some(Defect::AgesLost), Response::Poll(tell)) => {
+    match (defect, &mut response) {
+        (Some(Defect::AgesLost), Response::Poll(poll_response)) => {
             // The member claims that it has only just heard from every other member (`evidence`) and from Redis.
-            tell.state.evidence.fill(0);
-            tell.state.redis_age = tell.state.redis_age.map(|_| 0);
+            poll_response.state.evidence.fill(0);
+            poll_response.state.redis_age = poll_response.state.redis_age.map(|_| 0);
         }
-        (Some(Defect::NoAntiEntropy), Response::Poll(tell)) => {
+        (Some(Defect::NoAntiEntropy), Response::Poll(poll_response)) => {
             // The member claims to have made no statements, and to have applied no changes.
-            tell.state.created = 0;
-            tell.changes = Some(Vec::new());
-            tell.statements.clear();
+            poll_response.state.created = 0;
+            poll_response.changes = Some(Vec::new());
+            poll_response.statements.clear();
         }
-        (Some(Defect::ViewsNotCompared), Response::Poll(tell)) => tell.state.view = EMPTY_VIEW,
+        (Some(Defect::ViewsNotCompared), Response::Poll(poll_response)) => poll_response.state.view = EMPTY_VIEW,
         (Some(Defect::ViewsNotCompared), Response::FullSync { state, .. }) => state.view = EMPTY_VIEW,
         (Some(Defect::ViewsNotCompared), Response::View { members, gone }) => {
             members.clear();
@@ -594,5 +594,5 @@ fn alter_response(defect: Option<Defect>, bytes: Vec<u8>) -> Vec<u8> {
         }
         _ => return bytes,
     }
-    answer.encode()
+    response.encode()
 }

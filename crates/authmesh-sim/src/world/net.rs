@@ -61,8 +61,8 @@ impl World {
         if !self.has_redis() {
             return self.run_on_local_log(run, job, &op);
         }
-        // The timeout (`answer: None`) is always delivered. The node ignores it if the response came first.
-        self.after(timeout, Event::Deliver(run, Delivery::Response { job, answer: None }));
+        // The timeout (`response: None`) is always delivered. The node ignores it if the response came first.
+        self.after(timeout, Event::Deliver(run, Delivery::Response { job, response: None }));
         match op.channel() {
             Some(channel) => self.send_to(run, job, self.shard_of[channel.index()], op),
             None => {
@@ -87,11 +87,11 @@ impl World {
             skips_lock_check: false,
         };
         let channels: Vec<ChannelId> = ChannelId::all().collect();
-        let (answer, entries) = match op.channel() {
+        let (response, entries) = match op.channel() {
             None => (log.heads(&channels, false, self.now).ok(), Vec::new()),
             Some(channel) => log
                 .run(op, channel, false, script)
-                .map_or((None, Vec::new()), |(answer, entries)| (Some(answer), entries)),
+                .map_or((None, Vec::new()), |(response, entries)| (Some(response), entries)),
         };
         for entry in entries {
             let subscription = self.hosts[run.0].links[0].subscription;
@@ -105,7 +105,7 @@ impl World {
                 },
             );
         }
-        self.after(MS / 5, Event::Deliver(run, Delivery::Response { job, answer }));
+        self.after(MS / 5, Event::Deliver(run, Delivery::Response { job, response }));
     }
 
     fn send_to(&mut self, run: RunId, job: u64, shard: usize, op: Op) {
@@ -152,11 +152,11 @@ impl World {
             self.reconnect(from.0, shard);
             return self.send_back(call, None);
         }
-        let answer = match op.channel() {
+        let response = match op.channel() {
             None => self.shards[shard].heads(&self.channels_of(shard), at_deposed, self.now),
             Some(channel) => self.execute(from.0, channel, shard, at_deposed, &op),
         };
-        self.send_back(call, answer.ok());
+        self.send_back(call, response.ok());
     }
 
     /// For the injected defect `ProbeBehindHeads`: a replica returns its heads first, and gets the probe later, when it
@@ -189,14 +189,14 @@ impl World {
         }
     }
 
-    pub(super) fn send_back(&mut self, call: RedisCall, answer: Option<Answer>) {
+    pub(super) fn send_back(&mut self, call: RedisCall, response: Option<Answer>) {
         let RedisCall { from, job, shard, .. } = call;
         let is_lost = self.now < self.scenario.faults_end && self.rng.per_mille(self.scenario.response_loss);
         if is_lost || !self.hosts[from.0].links[shard].can_receive() {
             return;
         }
         let delay = self.random_redis_latency(from.0, shard);
-        self.after(delay, Event::Deliver(from, Delivery::Response { job, answer }));
+        self.after(delay, Event::Deliver(from, Delivery::Response { job, response }));
     }
 
     fn execute(
@@ -222,14 +222,14 @@ impl World {
             appends_log_only: self.scenario.appends_log_only,
             skips_lock_check: self.has_defect(Defect::NoCompareAndSet),
         };
-        let (answer, entries) = self.shards[shard].run(op, channel, at_deposed, script)?;
+        let (response, entries) = self.shards[shard].run(op, channel, at_deposed, script)?;
         for entry in entries {
             self.on_append(node, shard, at_deposed, &entry);
         }
         if let Some(name) = changed_entry(op) {
             self.wake_waiters(shard, &name);
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Traces, checks and publishes an entry that the node `writer` has appended to a log.

@@ -91,7 +91,7 @@ impl Gossip {
     }
 
     /// Records a member's response to a poll, which may be a push.
-    pub(in crate::gossip) fn note_push_answered(&mut self, exchange: u64) {
+    pub(in crate::gossip) fn record_push_response(&mut self, exchange: u64) {
         self.deferred_broadcasts.retain_mut(|deferred| {
             deferred.unanswered.remove(&exchange);
             !deferred.unanswered.is_empty()

@@ -9,8 +9,8 @@ use crate::gossip::Seeds;
 use crate::gossip::view::View;
 use crate::ident::Origin;
 
-fn seeds(named: &[u8], answering: &[u8]) -> Seeds {
-    let who = |number: &u8| answering.contains(number).then(|| member_info(*number).origin);
+fn seeds(named: &[u8], responding: &[u8]) -> Seeds {
+    let who = |number: &u8| responding.contains(number).then(|| member_info(*number).origin);
     Seeds {
         resolved: true,
         addresses: named.iter().map(who).collect(),

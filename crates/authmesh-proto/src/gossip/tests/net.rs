@@ -73,16 +73,16 @@ pub(super) struct GossipNode {
 
 impl GossipNode {
     /// Rewrites a response as this node's version would send it.
-    fn answer(&self, asker_is_old: bool, answer: Vec<u8>) -> Vec<u8> {
-        let Ok(Response::Poll(mut tell)) = Response::decode(&answer) else {
-            return answer;
+    fn response(&self, requester_is_old: bool, response: Vec<u8>) -> Vec<u8> {
+        let Ok(Response::Poll(mut tell)) = Response::decode(&response) else {
+            return response;
         };
         let all = self.gossip.view.digests().all;
         if self.is_old {
             tell.state.view = all;
         }
         assert!(
-            !asker_is_old || tell.state.view == all,
+            !requester_is_old || tell.state.view == all,
             "an old node would not know this view"
         );
         Response::Poll(tell).encode()
@@ -93,9 +93,9 @@ enum Packet {
     Item(Vec<u8>),
     /// The requester, the exchange, the request, and the most bytes that the response may have.
     Request(MemberInfo, u64, Vec<u8>, usize),
-    Answer {
+    Response {
         exchange: u64,
-        answer: Option<Vec<u8>>,
+        response: Option<Vec<u8>>,
     },
 }
 
@@ -283,14 +283,9 @@ impl Net {
                 Action::Respond { request_id, response } => {
                     // A token has the number of the requester and the exchange.
                     let (to, exchange) = ((request_id >> 48) as u8, request_id & 0xffff_ffff_ffff);
-                    let response = Some(node.answer(self.nodes.get(&to).is_some_and(|asker| asker.is_old), response));
-                    out.push((
-                        to,
-                        Packet::Answer {
-                            exchange,
-                            answer: response,
-                        },
-                    ));
+                    let response =
+                        Some(node.response(self.nodes.get(&to).is_some_and(|requester| requester.is_old), response));
+                    out.push((to, Packet::Response { exchange, response }));
                 }
                 Action::Broadcast(item) => {
                     self.items += 1;
@@ -311,7 +306,13 @@ impl Net {
                     let limit = 1 << 20;
                     match to {
                         Some(to) => out.push((to, Packet::Request(from, exchange, request, limit))),
-                        None => out.push((number, Packet::Answer { exchange, answer: None })),
+                        None => out.push((
+                            number,
+                            Packet::Response {
+                                exchange,
+                                response: None,
+                            },
+                        )),
                     }
                 }
             }
@@ -340,7 +341,7 @@ impl Net {
         let (small, size) = match &message {
             Packet::Item(item) => (true, item.len()),
             Packet::Request(_, _, request, limit) => (*limit <= 1200, request.len()),
-            Packet::Answer { answer, .. } => (true, answer.as_ref().map_or(0, Vec::len)),
+            Packet::Response { response, .. } => (true, response.as_ref().map_or(0, Vec::len)),
         };
         self.bytes += size;
         let is_lost = small && (self.random >> 33) % 100 < self.loss;
@@ -351,7 +352,13 @@ impl Net {
             // Streams fail if the link is cut, and the node notices it late.
             (true, Packet::Request(_, exchange, _, limit)) if limit > 1200 => {
                 at = self.now.boot.plus(Duration::from_secs(2));
-                (from, Packet::Answer { exchange, answer: None })
+                (
+                    from,
+                    Packet::Response {
+                        exchange,
+                        response: None,
+                    },
+                )
             }
             (true, _) => return,
         };
@@ -410,10 +417,7 @@ impl Net {
     fn deliver(&mut self, to: u8, message: Packet) {
         match message {
             Packet::Item(item) => self.input(to, Input::Item(item)),
-            Packet::Answer {
-                exchange,
-                answer: response,
-            } => self.input(to, Input::Response { exchange, response }),
+            Packet::Response { exchange, response } => self.input(to, Input::Response { exchange, response }),
             Packet::Request(from, exchange, request, limit) => {
                 let Some(number) = self.number_of(&from) else { return };
                 let request_id = u64::from(number) << 48 | exchange;

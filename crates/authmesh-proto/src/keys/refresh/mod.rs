@@ -239,8 +239,8 @@ impl KeyRefresh {
             }
             // `LockEnded`: the other node's lock has ended.
             (RefreshState::WaitingForLock { .. }, Input::LockEnded) => self.read_l2(),
-            (RefreshState::AskingOwner(owner), Input::MemberResponded(answer)) => {
-                self.on_owner_response(now, owner, answer)
+            (RefreshState::AskingOwner(owner), Input::MemberResponded(response)) => {
+                self.on_owner_response(now, owner, response)
             }
             (RefreshState::AskingAnyMember(_), Input::MemberResponded(Ok(jwks)))
                 if self.is_sufficient(&jwks, false) =>
@@ -328,8 +328,8 @@ impl KeyRefresh {
         }
     }
 
-    fn on_owner_response(&mut self, now: Moment, owner: usize, answer: Result<SharedJwks, Option<Duration>>) {
-        match answer {
+    fn on_owner_response(&mut self, now: Moment, owner: usize, response: Result<SharedJwks, Option<Duration>>) {
+        match response {
             Ok(set) if self.is_sufficient(&set, set.proof) => self.use_shared_set(now, Source::Member, &set, set.proof),
             Err(Some(retry_after)) => {
                 // The owner is backing off. It may be the only node that cannot reach the issuer, so ask the next.

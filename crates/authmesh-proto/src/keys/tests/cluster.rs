@@ -3,7 +3,7 @@
 use std::format;
 
 use super::idp::Behavior;
-use super::world::{Verdict, World};
+use super::world::{CallerResult, World};
 use super::{ms, secs};
 use crate::keys::KeyPolicy;
 
@@ -44,7 +44,7 @@ fn a_cold_start_causes_one_fetch() {
         world.call_everywhere(CALLERS, "k1");
         world.run(secs(3));
         assert_eq!(world.idp.requests(), 1, "seed {seed}");
-        assert_eq!(world.count_of(Verdict::Served), NODES * CALLERS, "seed {seed}");
+        assert_eq!(world.count_of(CallerResult::Served), NODES * CALLERS, "seed {seed}");
         let longest = world.outcomes.iter().map(super::world::Outcome::waited).max();
         assert!(longest < Some(ms(300)), "seed {seed}: {longest:?}");
         // For an hour the whole cluster makes one fetch per lifetime.
@@ -79,7 +79,7 @@ fn a_rotation_causes_one_fetch_and_old_keys_do_not_wait() {
         world.run(secs(5));
         assert_eq!(world.idp.requests_since(before), 1, "seed {seed}");
         for outcome in &world.outcomes {
-            assert_eq!(outcome.reply, Verdict::Served, "seed {seed}: {outcome:?}");
+            assert_eq!(outcome.reply, CallerResult::Served, "seed {seed}: {outcome:?}");
             let longest = if outcome.kid == "k1" { ms(0) } else { ms(350) };
             assert!(outcome.waited() <= longest, "seed {seed}: {outcome:?}");
         }
@@ -108,7 +108,7 @@ fn a_fetch_whose_node_dies_is_repeated_after_the_lock() {
         let gap = world.idp.received.last().unwrap().at.since(died);
         assert!(gap > ms(300) && gap < ms(1_200), "seed {seed}: {gap:?}");
         for outcome in &world.outcomes {
-            assert_eq!(outcome.reply, Verdict::Served, "seed {seed}: {outcome:?}");
+            assert_eq!(outcome.reply, CallerResult::Served, "seed {seed}: {outcome:?}");
             assert!(outcome.waited() < ms(1_500), "seed {seed}: {outcome:?}");
         }
         world.assert_all_hold("k2");
@@ -150,7 +150,7 @@ fn a_stalled_node_replaces_no_newer_set() {
             .iter()
             .filter(|outcome| outcome.since > asked && outcome.node != holder);
         assert!(
-            after.clone().all(|outcome| outcome.reply == Verdict::Served),
+            after.clone().all(|outcome| outcome.reply == CallerResult::Served),
             "seed {seed}"
         );
         let requests = world.idp.requests_since(before);
@@ -176,7 +176,7 @@ fn without_redis_only_the_owners_finish_a_refresh() {
             "seed {seed}: {requests}, cut after {moment:?}"
         );
         for outcome in &world.outcomes {
-            assert_eq!(outcome.reply, Verdict::Served, "seed {seed}: {outcome:?}");
+            assert_eq!(outcome.reply, CallerResult::Served, "seed {seed}: {outcome:?}");
             assert!(outcome.waited() < secs(2), "seed {seed}: {outcome:?}");
         }
         world.assert_all_hold("k2");
@@ -194,7 +194,7 @@ fn without_redis_only_the_owners_fetch() {
         world.run(secs(10));
         let requests = world.idp.requests_since(before);
         assert!((1..=3).contains(&requests), "seed {seed}: {requests}");
-        assert_eq!(world.count_of(Verdict::Served), NODES * CALLERS, "seed {seed}");
+        assert_eq!(world.count_of(CallerResult::Served), NODES * CALLERS, "seed {seed}");
         let before = world.now;
         world.run(secs(3_600));
         let requests = world.idp.requests_since(before);
@@ -216,7 +216,7 @@ fn a_restarted_fleet_confirms_the_set_once_in_a_minute() {
         let again = world.now;
         world.call_everywhere(CALLERS, "k1");
         world.run(ms(500));
-        assert_eq!(world.count_of(Verdict::Served), NODES * CALLERS, "seed {seed}");
+        assert_eq!(world.count_of(CallerResult::Served), NODES * CALLERS, "seed {seed}");
         let early = world.idp.requests_since(again);
         assert!(early <= 1, "seed {seed}: {early} requests while 64 nodes started");
         world.run(secs(59));
@@ -247,7 +247,11 @@ fn restarts_do_not_prolong_the_trust_age() {
         for node in &world.nodes {
             assert!(!node.is_trusted(world.now), "seed {seed}: node {}", node.number);
         }
-        assert_eq!(world.ask(0, "k1").reply, Verdict::CouldNotAsk, "seed {seed}");
+        assert_eq!(
+            world.call_and_wait(0, "k1").reply,
+            CallerResult::Unavailable,
+            "seed {seed}"
+        );
     }
 }
 
@@ -258,7 +262,7 @@ fn an_older_set_written_to_l2_is_not_used() {
         let old = world.shared();
         world.publish("k2");
         world.idp.withdraw("k1");
-        world.ask(3, "k2");
+        world.call_and_wait(3, "k2");
         world.run(secs(5));
         for node in &world.nodes {
             assert!(
@@ -295,7 +299,7 @@ fn a_key_is_removed_everywhere_after_a_second_fetch() {
     for seed in seeds(4) {
         let mut world = warm(seed);
         world.publish("k2");
-        world.ask(0, "k2");
+        world.call_and_wait(0, "k2");
         world.run(secs(5));
         // One server of the issuer answers once without the key.
         world.idp.confuse(&["k1"], 1);
@@ -331,7 +335,7 @@ fn a_set_that_l2_cannot_store_proves_nothing() {
         let wrong = world
             .outcomes
             .iter()
-            .find(|outcome| outcome.kid == "k2" && matches!(outcome.reply, Verdict::Unknown { .. }));
+            .find(|outcome| outcome.kid == "k2" && matches!(outcome.reply, CallerResult::Unknown { .. }));
         assert!(wrong.is_none(), "seed {seed}: {wrong:?}");
         world.assert_sound();
     }

@@ -2,7 +2,7 @@
 
 use super::cluster::{NODES, P, seeds, warm};
 use super::idp::Behavior;
-use super::world::{KeyRules, Verdict, World};
+use super::world::{CallerResult, KeyRules, World};
 use super::{ms, secs};
 
 fn without(seed: u64, change: fn(&mut KeyRules)) -> World {
@@ -43,8 +43,8 @@ fn control_without_proof_a_new_key_counts_as_unknown() {
         world.call_in(ms(0), 0, "garbage");
         world.run(ms(60));
         world.publish("k2");
-        let outcome = world.ask(0, "k2");
-        matches!(outcome.reply, Verdict::Unknown { .. })
+        let outcome = world.call_and_wait(0, "k2");
+        matches!(outcome.reply, CallerResult::Unknown { .. })
     });
     assert!(refused, "no seed shows a fault without the rule");
 }
@@ -54,7 +54,7 @@ fn control_without_the_second_fetch_one_answer_removes_a_key() {
     let lost = seeds(25).any(|seed| {
         let mut world = without(seed, |rules| rules.second_look = false);
         world.publish("k2");
-        world.ask(0, "k2");
+        world.call_and_wait(0, "k2");
         world.run(secs(5));
         world.idp.confuse(&["k1"], 1);
         world.run(P.soft_lifetime);
@@ -70,7 +70,7 @@ fn control_without_the_generation_an_old_set_returns() {
         let old = world.shared();
         world.publish("k2");
         world.idp.withdraw("k1");
-        world.ask(3, "k2");
+        world.call_and_wait(3, "k2");
         world.run(secs(5));
         world.l2.put(old);
         for node in 0..NODES {

@@ -107,7 +107,7 @@ impl Idp {
     }
 
     /// Takes a request. Returns the response, and how long it takes.
-    pub(super) fn ask(
+    pub(super) fn respond(
         &mut self,
         now: Moment,
         request: IdpRequest,

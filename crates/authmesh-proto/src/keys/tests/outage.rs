@@ -5,7 +5,7 @@ use std::format;
 use super::cluster::{NODES, P, seeds, started, warm};
 use super::idp::Behavior;
 use super::single::{assert_old_key_never_waited, warm_alone};
-use super::world::{Verdict, World};
+use super::world::{CallerResult, World};
 use super::{ms, secs};
 
 /// The most requests that a single node makes, in ten runs, if its issuer is down for an hour.
@@ -36,7 +36,7 @@ fn a_cluster_asks_a_down_issuer_no_more_than_one_node() {
             "seed {seed}: {all} requests of all nodes, {one} of a single one"
         );
         assert_eq!(
-            world.count_of(Verdict::Served),
+            world.count_of(CallerResult::Served),
             3_600,
             "seed {seed}: all nodes keep using their set"
         );
@@ -95,8 +95,8 @@ fn a_new_node_does_not_wait_for_an_issuer_that_hangs() {
         world.l2.empty();
         let new = world.owner();
         world.restart(new);
-        let outcome = world.ask(new, "k1");
-        assert_eq!(outcome.reply, Verdict::Served, "seed {seed}");
+        let outcome = world.call_and_wait(new, "k1");
+        assert_eq!(outcome.reply, CallerResult::Served, "seed {seed}");
         assert!(outcome.waited() < secs(1), "seed {seed}: {outcome:?}");
     }
 }
@@ -112,14 +112,14 @@ fn a_key_is_removed_everywhere_by_a_node_that_heard_of_no_generation() {
         world.start();
         world.run(secs(5));
         world.publish("k2");
-        world.ask(0, "k2");
+        world.call_and_wait(0, "k2");
         world.run(secs(5));
         let new = world.owner();
         world.restart(new);
         world.run(secs(5));
         world.publish("k3");
         world.idp.withdraw("k1");
-        world.ask(new, "k3");
+        world.call_and_wait(new, "k3");
         world.run(secs(5));
         for node in &world.nodes {
             assert!(!node.trusts(world.now, "k1"), "seed {seed}: node {}", node.number);
@@ -140,7 +140,7 @@ fn an_owner_that_cannot_reach_the_issuer_stops_no_refresh() {
             world.call_in(ms(3), node, "k2");
         }
         world.run(secs(15));
-        assert_eq!(world.count_of(Verdict::Served), NODES - 1, "seed {seed}");
+        assert_eq!(world.count_of(CallerResult::Served), NODES - 1, "seed {seed}");
         let requests = world.idp.requests_since(before);
         assert!(requests <= 3, "seed {seed}: {requests}");
     }
@@ -157,7 +157,7 @@ fn an_issuer_that_returns_gets_one_request() {
             world.run(secs(1));
         }
         assert_eq!(
-            world.count_of(Verdict::CouldNotAsk),
+            world.count_of(CallerResult::Unavailable),
             world.outcomes.len(),
             "seed {seed}"
         );
@@ -187,7 +187,7 @@ fn a_slow_issuer_delays_only_new_keys() {
         assert_old_key_never_waited(&world);
         let new = world.outcomes.iter().filter(|outcome| outcome.kid == "k2");
         for outcome in new {
-            assert_eq!(outcome.reply, Verdict::CouldNotAsk, "seed {seed}: {outcome:?}");
+            assert_eq!(outcome.reply, CallerResult::Unavailable, "seed {seed}: {outcome:?}");
             assert!(outcome.waited() <= P.deadline + secs(2), "seed {seed}: {outcome:?}");
         }
         let asked = world.idp.requests();
@@ -212,12 +212,12 @@ fn a_flood_of_unknown_kids_stays_within_the_clusters_budget() {
         let published = world.now;
         let mut node = 0;
         loop {
-            let outcome = world.ask(node, "real");
+            let outcome = world.call_and_wait(node, "real");
             assert!(
-                !matches!(outcome.reply, Verdict::Unknown { .. }),
+                !matches!(outcome.reply, CallerResult::Unknown { .. }),
                 "seed {seed}: {outcome:?}"
             );
-            if outcome.reply == Verdict::Served {
+            if outcome.reply == CallerResult::Served {
                 break;
             }
             node = (node + 1) % NODES;
@@ -272,7 +272,7 @@ fn an_outdated_cache_does_not_hide_a_new_key() {
         let wrong = world
             .outcomes
             .iter()
-            .find(|outcome| outcome.kid == "k2" && outcome.reply != Verdict::Served);
+            .find(|outcome| outcome.kid == "k2" && outcome.reply != CallerResult::Served);
         assert!(wrong.is_none(), "seed {seed}: {wrong:?}");
         world.assert_sound();
     }
@@ -302,7 +302,10 @@ fn a_scheduled_fetch_bypasses_caches_under_a_lock() {
         let wait = sent.since(world.now).saturating_sub(rng.between(ms(1), ms(5)));
         world.call_in(wait, node, "k2");
         world.run(P.soft_lifetime);
-        let wrong = world.outcomes.iter().find(|outcome| outcome.reply != Verdict::Served);
+        let wrong = world
+            .outcomes
+            .iter()
+            .find(|outcome| outcome.reply != CallerResult::Served);
         assert!(wrong.is_none(), "seed {seed}: {wrong:?}");
     }
 }

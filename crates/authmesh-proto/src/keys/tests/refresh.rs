@@ -38,14 +38,14 @@ fn refresh_of(reason: RefreshReason, owners: usize, has_l2: bool) -> KeyRefresh 
 }
 
 /// A refresh whose first actions were carried out.
-fn begun(why: RefreshReason, owners: usize, has_l2: bool) -> KeyRefresh {
-    let mut refresh = refresh_of(why, owners, has_l2);
+fn begun(reason: RefreshReason, owners: usize, has_l2: bool) -> KeyRefresh {
+    let mut refresh = refresh_of(reason, owners, has_l2);
     drain(&mut refresh);
     refresh
 }
 
-fn refresh(why: RefreshReason) -> KeyRefresh {
-    let mut refresh = refresh_of(why, 0, true);
+fn refresh(reason: RefreshReason) -> KeyRefresh {
+    let mut refresh = refresh_of(reason, 0, true);
     assert_eq!(drain(&mut refresh), [Action::ReadL2]);
     refresh
 }
@@ -128,11 +128,11 @@ const FAILED: Action = Action::Finish {
 const GIVES_UP: [Action; 2] = [FAILED, Action::RecordFetch { failed: true }];
 
 /// A refresh that has the lock and has started its fetch.
-fn locked(why: RefreshReason) -> KeyRefresh {
-    let mut refresh = refresh(why);
+fn locked(reason: RefreshReason) -> KeyRefresh {
+    let mut refresh = refresh(reason);
     assert_eq!(give(&mut refresh, at(0), NOTHING), [Action::AcquireLock(None)]);
     let next = give(&mut refresh, at(0), Input::LockAttempted(LockOutcome::Taken));
-    if why == RefreshReason::UnknownKid {
+    if reason == RefreshReason::UnknownKid {
         assert_eq!(next, [Action::ChargeBudget]);
         assert_eq!(give(&mut refresh, at(0), Input::BudgetCharged(None)), [fetch(true)]);
     } else {
@@ -143,7 +143,7 @@ fn locked(why: RefreshReason) -> KeyRefresh {
 
 #[test]
 fn a_refresh_locks_fetches_stores_and_leaves_a_fetch_record() {
-    for why in [
+    for reason in [
         RefreshReason::Cold,
         RefreshReason::Due,
         RefreshReason::Confirm,
@@ -151,7 +151,7 @@ fn a_refresh_locks_fetches_stores_and_leaves_a_fetch_record() {
         RefreshReason::Newer(9),
         RefreshReason::MemberRequest,
     ] {
-        let mut refresh = locked(why);
+        let mut refresh = locked(reason);
         assert_eq!(give(&mut refresh, at(1), brought(true, false)), [Action::CheckLock]);
         let then = give(&mut refresh, at(1), Input::LockChecked(true));
         let publish = Action::PublishJwks { changed: true };
@@ -193,18 +193,18 @@ fn the_reason_decides_whether_a_set_is_good_enough() {
         // Only a member that was asked can prove something.
         (RefreshReason::MemberRequest, proven, false),
     ];
-    for (why, set, ends) in cases {
-        let mut refresh = refresh(why);
+    for (reason, set, ends) in cases {
+        let mut refresh = refresh(reason);
         let then = look(&mut refresh, at(0), Some(set), FetchState::Absent(None));
         if ends {
             assert_eq!(
                 then,
                 [Action::UseJwks(Source::L2), taken(set, false)],
-                "{why:?} {set:?}"
+                "{reason:?} {set:?}"
             );
             assert!(refresh.is_over());
         } else {
-            assert_eq!(then, [Action::AcquireLock(None)], "{why:?} {set:?}");
+            assert_eq!(then, [Action::AcquireLock(None)], "{reason:?} {set:?}");
         }
     }
 }
@@ -261,13 +261,13 @@ fn only_a_lock_newer_than_the_first_look_proves() {
 
 #[test]
 fn a_failed_fetch_holds_back_all_nodes() {
-    for why in [
+    for reason in [
         RefreshReason::Cold,
         RefreshReason::Due,
         RefreshReason::UnknownKid,
         RefreshReason::MemberRequest,
     ] {
-        let mut refresh = refresh(why);
+        let mut refresh = refresh(reason);
         let fetch_record = FetchState::Recorded(OTHER, Some(secs(7)));
         let then = look(&mut refresh, at(0), None, fetch_record);
         assert_eq!(then, [refused(secs(7), false)]);
@@ -378,8 +378,8 @@ fn an_attempt_ends_at_the_deadline() {
 /// A node checks its lock before it uses the JWKS that it fetched.
 #[test]
 fn a_node_that_lost_its_lock_replaces_nothing_newer() {
-    let late = |why| {
-        let mut refresh = locked(why);
+    let late = |reason| {
+        let mut refresh = locked(reason);
         assert_eq!(give(&mut refresh, at(5), brought(true, false)), [Action::CheckLock]);
         assert_eq!(give(&mut refresh, at(5), Input::LockChecked(false)), [Action::ReadL2]);
         refresh

@@ -3,7 +3,7 @@
 use std::format;
 
 use super::idp::Behavior;
-use super::world::{Outcome, Rng, Verdict, World};
+use super::world::{CallerResult, Outcome, Rng, World};
 use super::{at, ms, secs};
 use crate::keys::KeyPolicy;
 use crate::time::Moment;
@@ -29,7 +29,7 @@ pub(super) fn assert_old_key_never_waited(world: &World) {
 
 #[track_caller]
 fn assert_served_at_once(outcome: &Outcome, seed: u64) {
-    let at_once = outcome.reply == Verdict::Served && outcome.waited() == ms(0);
+    let at_once = outcome.reply == CallerResult::Served && outcome.waited() == ms(0);
     assert!(at_once, "seed {seed}: {outcome:?}");
 }
 
@@ -38,7 +38,7 @@ fn each(test: impl Fn(&mut World)) {
     for seed in 0..SEEDS {
         let mut world = warm_alone(seed);
         assert_eq!(world.idp.requests(), 1, "seed {seed}");
-        assert_eq!(world.ask(0, "k1").waited(), ms(0), "seed {seed}");
+        assert_eq!(world.call_and_wait(0, "k1").waited(), ms(0), "seed {seed}");
         test(&mut world);
         world.assert_sound();
     }
@@ -57,7 +57,7 @@ fn a_rotation_causes_one_request_and_no_wait_for_old_keys() {
         world.run(secs(20));
         let new = world.outcomes.iter().filter(|outcome| outcome.since >= before);
         for outcome in new {
-            assert_eq!(outcome.reply, Verdict::Served, "seed {}: {outcome:?}", world.seed);
+            assert_eq!(outcome.reply, CallerResult::Served, "seed {}: {outcome:?}", world.seed);
             let longest = if outcome.kid == "k1" { ms(0) } else { ms(125) };
             assert!(outcome.waited() <= longest, "seed {}: {outcome:?}", world.seed);
         }
@@ -72,15 +72,21 @@ fn a_replaced_key_is_void_after_a_second_fetch() {
         world.publish("k2");
         world.idp.withdraw("k1");
         let before = world.now;
-        let outcome = world.ask(0, "k2");
-        assert_eq!(outcome.reply, Verdict::Served);
+        let outcome = world.call_and_wait(0, "k2");
+        assert_eq!(outcome.reply, CallerResult::Served);
         assert!(outcome.waited() <= ms(250), "{outcome:?}");
         assert_eq!(world.idp.requests_since(before), 2);
         assert!(!world.nodes[0].trusts(world.now, "k1"));
         // The old key is treated like any other unknown one.
         world.run(secs(2));
-        assert_eq!(world.ask(0, "k1").reply, Verdict::Unknown { remembered: false });
-        assert_eq!(world.ask(0, "k1").reply, Verdict::Unknown { remembered: true });
+        assert_eq!(
+            world.call_and_wait(0, "k1").reply,
+            CallerResult::Unknown { remembered: false }
+        );
+        assert_eq!(
+            world.call_and_wait(0, "k1").reply,
+            CallerResult::Unknown { remembered: true }
+        );
     });
 }
 
@@ -102,7 +108,7 @@ fn a_removed_key_is_noticed_at_the_next_fetch() {
 fn one_answer_without_a_key_does_not_remove_it() {
     each(|world| {
         world.publish("k2");
-        assert_eq!(world.ask(0, "k2").reply, Verdict::Served);
+        assert_eq!(world.call_and_wait(0, "k2").reply, CallerResult::Served);
         world.idp.confuse(&["k1"], 1);
         world.run(P.soft_lifetime);
         assert!(world.idp.requests() >= 4, "the issuer was asked");
@@ -122,7 +128,12 @@ fn a_cache_with_an_old_set_hides_no_new_key() {
     each(|world| {
         world.idp.freeze_edge(Moment::NEVER);
         world.publish("k2");
-        assert_eq!(world.ask(0, "k2").reply, Verdict::Served, "seed {}", world.seed);
+        assert_eq!(
+            world.call_and_wait(0, "k2").reply,
+            CallerResult::Served,
+            "seed {}",
+            world.seed
+        );
         // The scheduled refresh asks the edge cache again, which does not have the new key.
         world.run(P.soft_lifetime);
         assert!(world.nodes[0].trusts(world.now, "k2"), "seed {}", world.seed);
@@ -140,7 +151,7 @@ fn a_down_issuer_is_asked_rarely_and_used_once_it_returns() {
         }
         world.run(secs(300));
         assert_eq!(
-            world.count_of(Verdict::CouldNotAsk),
+            world.count_of(CallerResult::Unavailable),
             300,
             "seed {seed}: an outage is never a verdict"
         );
@@ -164,23 +175,31 @@ fn keys_outlast_an_outage_exactly_until_their_trust_age() {
         let end = asked.plus(P.max_trust_age);
         while world.now.plus(secs(600)) < end {
             world.run(secs(600));
-            assert_served_at_once(&world.ask(0, "k1"), seed);
+            assert_served_at_once(&world.call_and_wait(0, "k1"), seed);
         }
         // The node counts from before it sent the request.
         world.run(end.since(world.now).saturating_sub(ms(2)));
-        assert_eq!(world.ask(0, "k1").reply, Verdict::Served, "seed {seed}: until the end");
+        assert_eq!(
+            world.call_and_wait(0, "k1").reply,
+            CallerResult::Served,
+            "seed {seed}: until the end"
+        );
         world.run(ms(2));
-        let outcome = world.ask(0, "k1");
+        let outcome = world.call_and_wait(0, "k1");
         assert_eq!(
             outcome.reply,
-            Verdict::CouldNotAsk,
+            CallerResult::Unavailable,
             "seed {seed}: not a moment longer, and no verdict"
         );
         let asked = world.idp.requests();
         assert!(asked < 86_400 / 10, "seed {seed}: {asked} requests in a day");
         world.idp.behavior = Behavior::Well;
         world.run(P.backoff_ceiling);
-        assert_eq!(world.ask(0, "k1").reply, Verdict::Served, "seed {seed}: it comes back");
+        assert_eq!(
+            world.call_and_wait(0, "k1").reply,
+            CallerResult::Served,
+            "seed {seed}: it comes back"
+        );
         world.assert_sound();
     }
 }
@@ -195,7 +214,7 @@ fn an_unstable_issuer_does_not_delay_known_keys() {
         world.run(secs(900));
         world.publish("k2");
         let since = world.now;
-        while world.ask(0, "k2").reply != Verdict::Served {
+        while world.call_and_wait(0, "k2").reply != CallerResult::Served {
             world.run(secs(1));
         }
         let took = world.now.since(since);
@@ -216,14 +235,19 @@ fn new_keys_wait_for_a_slow_issuer_until_the_deadline() {
         for n in 0..300 {
             world.call_in(ms(100 * n), 0, "k1");
         }
-        let outcome = world.ask(0, "k2");
-        assert_eq!(outcome.reply, Verdict::CouldNotAsk);
+        let outcome = world.call_and_wait(0, "k2");
+        assert_eq!(outcome.reply, CallerResult::Unavailable);
         assert!(outcome.waited() <= P.deadline + ms(5), "{outcome:?}");
         world.run(secs(40));
         assert_old_key_never_waited(world);
         world.idp.behavior = Behavior::Well;
         world.run(secs(10));
-        assert_eq!(world.ask(0, "k2").reply, Verdict::Served, "seed {}", world.seed);
+        assert_eq!(
+            world.call_and_wait(0, "k2").reply,
+            CallerResult::Served,
+            "seed {}",
+            world.seed
+        );
     });
 }
 
@@ -232,14 +256,14 @@ fn a_wrong_content_type_is_not_retried_at_once() {
     each(|world| {
         world.idp.behavior = Behavior::WrongType;
         let before = world.now;
-        assert_eq!(world.ask(0, "k2").reply, Verdict::CouldNotAsk);
+        assert_eq!(world.call_and_wait(0, "k2").reply, CallerResult::Unavailable);
         assert_eq!(
             world.idp.requests_since(before),
             1,
             "a wrong content type is not retried"
         );
-        assert_eq!(world.ask(0, "k1").reply, Verdict::Served);
-        assert_eq!(world.ask(0, "k2").waited(), ms(0), "answered at once");
+        assert_eq!(world.call_and_wait(0, "k1").reply, CallerResult::Served);
+        assert_eq!(world.call_and_wait(0, "k2").waited(), ms(0), "answered at once");
     });
 }
 
@@ -248,10 +272,10 @@ fn not_modified_confirms_a_set_but_never_replaces_one() {
     each(|world| {
         world.idp.behavior = Behavior::NotModified;
         world.run(P.max_trust_age * 2);
-        let outcome = world.ask(0, "k1");
+        let outcome = world.call_and_wait(0, "k1");
         assert_eq!(
             (outcome.reply, outcome.waited()),
-            (Verdict::Served, ms(0)),
+            (CallerResult::Served, ms(0)),
             "the issuer confirms the set"
         );
     });
@@ -260,8 +284,8 @@ fn not_modified_confirms_a_set_but_never_replaces_one() {
     world.start();
     world.run(secs(60));
     assert_eq!(
-        world.ask(0, "k1").reply,
-        Verdict::CouldNotAsk,
+        world.call_and_wait(0, "k1").reply,
+        CallerResult::Unavailable,
         "the node has no set that could be unchanged"
     );
     assert!(world.idp.requests() < 20);
@@ -272,7 +296,7 @@ fn retry_after_is_respected() {
     each(|world| {
         world.idp.behavior = Behavior::TooMany(secs(20));
         let before = world.now;
-        assert_eq!(world.ask(0, "k2").reply, Verdict::CouldNotAsk);
+        assert_eq!(world.call_and_wait(0, "k2").reply, CallerResult::Unavailable);
         for n in 0..200 {
             world.call_in(ms(95 * n), 0, &format!("k{}", 100 + n));
         }
@@ -281,7 +305,7 @@ fn retry_after_is_respected() {
         world.idp.behavior = Behavior::Well;
         world.publish("k2");
         world.run(secs(2));
-        assert_eq!(world.ask(0, "k2").reply, Verdict::Served);
+        assert_eq!(world.call_and_wait(0, "k2").reply, CallerResult::Served);
     });
 }
 
@@ -297,9 +321,9 @@ fn a_jump_of_the_wall_clock_changes_no_deadline() {
             world.run(secs(500));
             assert_eq!(world.nodes[0].machine.trusted_until(), trusted);
             assert_eq!(world.nodes[0].machine.poll_timeout(), due);
-            assert_eq!(world.ask(0, "k1").waited(), ms(0));
+            assert_eq!(world.call_and_wait(0, "k1").waited(), ms(0));
             world.publish("k2");
-            assert_eq!(world.ask(0, "k2").reply, Verdict::Served);
+            assert_eq!(world.call_and_wait(0, "k2").reply, CallerResult::Served);
         });
     }
 }
@@ -321,10 +345,14 @@ fn a_flood_delays_a_new_key_by_one_period_at_most() {
         world.publish("real");
         let published = world.now;
         let waited = loop {
-            let outcome = world.ask(0, "real");
-            assert_ne!(outcome.reply, Verdict::Unknown { remembered: false }, "seed {seed}");
-            assert_ne!(outcome.reply, Verdict::Unknown { remembered: true }, "seed {seed}");
-            if outcome.reply == Verdict::Served {
+            let outcome = world.call_and_wait(0, "real");
+            assert_ne!(
+                outcome.reply,
+                CallerResult::Unknown { remembered: false },
+                "seed {seed}"
+            );
+            assert_ne!(outcome.reply, CallerResult::Unknown { remembered: true }, "seed {seed}");
+            if outcome.reply == CallerResult::Served {
                 break world.now.since(published);
             }
             world.run(ms(100));
@@ -334,7 +362,7 @@ fn a_flood_delays_a_new_key_by_one_period_at_most() {
         let asked = world.idp.requests_since(begin);
         let budget = P.unknown_kid_burst - P.reserve + 6;
         assert!(asked <= budget as usize, "seed {seed}: {asked} requests in a minute");
-        assert_served_at_once(&world.ask(0, "k1"), seed);
+        assert_served_at_once(&world.call_and_wait(0, "k1"), seed);
         world.assert_sound();
     }
 }

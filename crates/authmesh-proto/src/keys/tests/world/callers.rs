@@ -5,21 +5,21 @@ use std::string::String;
 use std::vec::Vec;
 
 use super::node::{Completion, Job, KeyNode, holds};
-use super::{Outcome, Verdict, World, WorldEvent};
+use super::{CallerResult, Outcome, World, WorldEvent};
 use crate::keys::{CallerAction, JwksRequest, JwksResponse, RefreshOutcome, RefreshRequest};
 use crate::time::Moment;
 
 use super::super::ms;
 
 #[derive(Debug, Clone)]
-enum Asker {
+enum Requester {
     Own,
     Member(Job, JwksRequest),
 }
 
 #[derive(Debug, Clone)]
 pub(super) struct Caller {
-    asker: Asker,
+    requester: Requester,
     kid: Option<String>,
     since: Moment,
     wait: u64,
@@ -31,9 +31,9 @@ pub(super) struct Caller {
 }
 
 impl Caller {
-    const fn new(asker: Asker, kid: Option<String>, since: Moment) -> Self {
+    const fn new(requester: Requester, kid: Option<String>, since: Moment) -> Self {
         Self {
-            asker,
+            requester,
             kid,
             since,
             wait: 0,
@@ -47,17 +47,17 @@ impl Caller {
 
 impl KeyNode {
     /// Whether the current JWKS answers the caller. `proof`: the issuer was asked since the caller came.
-    fn answers(&self, now: Moment, caller: &Caller, proof: bool) -> bool {
+    fn satisfies(&self, now: Moment, caller: &Caller, proof: bool) -> bool {
         let Some(own) = self.own.as_ref().filter(|_| self.is_trusted(now)) else {
             return false;
         };
         let named = caller.kid.as_ref().is_none_or(|kid| holds(own, kid));
-        match &caller.asker {
-            Asker::Own => named,
-            Asker::Member(_, question) => {
-                let newer = own.requested_at > question.have.1;
-                let known = caller.kid.is_some() || question.generation > 0;
-                named && own.generation >= question.generation && (newer || known) && (proof || !question.afresh)
+        match &caller.requester {
+            Requester::Own => named,
+            Requester::Member(_, request) => {
+                let newer = own.requested_at > request.have.1;
+                let known = caller.kid.is_some() || request.generation > 0;
+                named && own.generation >= request.generation && (newer || known) && (proof || !request.afresh)
             }
         }
     }
@@ -65,14 +65,14 @@ impl KeyNode {
 
 impl World {
     pub(super) fn call(&mut self, node: usize, kid: String) {
-        let caller = Caller::new(Asker::Own, Some(kid), self.now);
+        let caller = Caller::new(Requester::Own, Some(kid), self.now);
         self.admit(node, caller);
         self.pump(node);
     }
 
-    pub(super) fn question(&mut self, node: usize, job: Job, question: JwksRequest) {
-        let kid = question.kid.clone();
-        let caller = Caller::new(Asker::Member(job, question), kid, self.now);
+    pub(super) fn on_member_request(&mut self, node: usize, job: Job, request: JwksRequest) {
+        let kid = request.kid.clone();
+        let caller = Caller::new(Requester::Member(job, request), kid, self.now);
         self.admit(node, caller);
         self.pump(node);
     }
@@ -80,33 +80,40 @@ impl World {
     fn admit(&mut self, number: usize, mut caller: Caller) {
         let now = self.now;
         let node = &mut self.nodes[number];
-        if node.answers(now, &caller, false) {
-            return self.tell(number, caller, Verdict::Served, Duration::ZERO);
+        if node.satisfies(now, &caller, false) {
+            return self.respond(number, caller, CallerResult::Served, Duration::ZERO);
         }
         if caller.rounds == 3 {
-            return self.tell(number, caller, Verdict::CouldNotAsk, ms(100));
+            return self.respond(number, caller, CallerResult::Unavailable, ms(100));
         }
         caller.rounds += 1;
         let moment = node.moment(now);
         caller.cold = !node.is_trusted(now);
-        let need = match &caller.kid {
+        let action = match &caller.kid {
             _ if caller.cold => node.machine.want_jwks(moment),
             Some(kid) => {
-                let need = node.machine.want_kid(moment, kid);
-                if matches!(need, CallerAction::Fetch(_) | CallerAction::Wait { proves: true, .. }) {
+                let action = node.machine.want_kid(moment, kid);
+                if matches!(action, CallerAction::Fetch(_) | CallerAction::Wait { proves: true, .. }) {
                     node.wanted = Some(kid.clone());
                 }
-                need
+                action
             }
             None => node.machine.want_refresh(moment),
         };
-        match need {
-            CallerAction::Absent => self.tell(number, caller, Verdict::Unknown { remembered: true }, Duration::ZERO),
-            CallerAction::RetryLater { retry_after } => self.tell(number, caller, Verdict::CouldNotAsk, retry_after),
+        match action {
+            CallerAction::Absent => self.respond(
+                number,
+                caller,
+                CallerResult::Unknown { remembered: true },
+                Duration::ZERO,
+            ),
+            CallerAction::RetryLater { retry_after } => {
+                self.respond(number, caller, CallerResult::Unavailable, retry_after)
+            }
             CallerAction::Fetch(refresh) => {
                 caller.wait = refresh.number;
                 caller.proves = true;
-                let ask_members = matches!(caller.asker, Asker::Own);
+                let ask_members = matches!(caller.requester, Requester::Own);
                 self.nodes[number].callers.push(caller);
                 self.begin(number, refresh, ask_members);
             }
@@ -118,27 +125,30 @@ impl World {
         }
     }
 
-    fn tell(&mut self, number: usize, caller: Caller, reply: Verdict, retry_after: Duration) {
-        match caller.asker {
-            Asker::Own => self.outcomes.push(Outcome {
+    fn respond(&mut self, number: usize, caller: Caller, reply: CallerResult, retry_after: Duration) {
+        match caller.requester {
+            Requester::Own => self.outcomes.push(Outcome {
                 node: number,
                 kid: caller.kid.unwrap_or_default(),
                 since: caller.since,
                 at: self.now,
                 reply,
             }),
-            Asker::Member(job, question) => {
+            Requester::Member(job, request) => {
                 let own = self.nodes[number].own.clone();
-                let answer = match (reply, own) {
-                    (Verdict::CouldNotAsk, _) => JwksResponse::RetryLater(retry_after.as_millis() as u32),
+                let response = match (reply, own) {
+                    (CallerResult::Unavailable, _) => JwksResponse::RetryLater(retry_after.as_millis() as u32),
                     (_, None) => JwksResponse::Nothing,
                     (reply, Some(jwks)) => JwksResponse::Jwks {
                         jwks,
-                        proof: question.afresh || reply != Verdict::Served,
+                        proof: request.afresh || reply != CallerResult::Served,
                     },
                 };
                 let hop = self.hop();
-                self.after(hop, WorldEvent::Back(job, Completion::Answered(Some(answer))));
+                self.after(
+                    hop,
+                    WorldEvent::Completed(job, Completion::MemberResponded(Some(response))),
+                );
             }
         }
     }
@@ -182,20 +192,25 @@ impl World {
         let now = self.now;
         let node = &mut self.nodes[number];
         let proof = proof && (caller.proves || refresh > caller.wait || !self.rules.proof);
-        if node.answers(now, &caller, proof) {
-            return self.tell(number, caller, Verdict::Served, Duration::ZERO);
+        if node.satisfies(now, &caller, proof) {
+            return self.respond(number, caller, CallerResult::Served, Duration::ZERO);
         }
         let moment = node.moment(now);
         if !good {
             let wait = node.machine.retry_at().since(moment).max(ms(100));
-            return self.tell(number, caller, Verdict::CouldNotAsk, wait);
+            return self.respond(number, caller, CallerResult::Unavailable, wait);
         }
         if proof
             && !caller.cold
             && let Some(kid) = &caller.kid
         {
             node.machine.record_absent(moment, kid);
-            return self.tell(number, caller, Verdict::Unknown { remembered: false }, Duration::ZERO);
+            return self.respond(
+                number,
+                caller,
+                CallerResult::Unknown { remembered: false },
+                Duration::ZERO,
+            );
         }
         caller.before = refresh;
         self.admit(number, caller);

@@ -39,7 +39,7 @@ pub(in crate::keys) struct L2 {
     /// Whether it has space for a JWKS.
     pub has_space: bool,
     /// Whether it carries out calls, but loses its responses.
-    pub loses_answers: bool,
+    pub loses_responses: bool,
     /// The JWKS, and the number of this value.
     pub set: Option<(JwksRecord, u64)>,
     pub values: u64,
@@ -54,7 +54,7 @@ impl L2 {
             exists: true,
             up: true,
             has_space: true,
-            loses_answers: false,
+            loses_responses: false,
             set: None,
             values: 0,
             slot: None,
@@ -114,7 +114,7 @@ impl World {
     pub(super) fn operate(&mut self, job: Job, op: Op) {
         if !self.l2.up || !self.nodes[job.node].reaches_l2 {
             if let Some(done) = given_up(&op) {
-                self.after(TIMEOUT, WorldEvent::Back(job, done));
+                self.after(TIMEOUT, WorldEvent::Completed(job, done));
             }
             return;
         }
@@ -168,8 +168,8 @@ impl World {
         // The response may be lost.
         let hop = self.hop();
         match lost {
-            Some(lost) if self.l2.loses_answers => self.after(TIMEOUT, WorldEvent::Back(job, lost)),
-            _ => self.after(hop, WorldEvent::Back(job, done)),
+            Some(lost) if self.l2.loses_responses => self.after(TIMEOUT, WorldEvent::Completed(job, lost)),
+            _ => self.after(hop, WorldEvent::Completed(job, done)),
         }
     }
 

@@ -67,13 +67,13 @@ impl KeyRules {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::keys) enum Verdict {
+pub(in crate::keys) enum CallerResult {
     Served,
     /// The key does not exist. `remembered`: an earlier fetch has shown it.
     Unknown {
         remembered: bool,
     },
-    CouldNotAsk,
+    Unavailable,
 }
 
 #[derive(Debug, Clone)]
@@ -82,7 +82,7 @@ pub(in crate::keys) struct Outcome {
     pub kid: String,
     pub since: Moment,
     pub at: Moment,
-    pub reply: Verdict,
+    pub reply: CallerResult,
 }
 
 impl Outcome {
@@ -95,17 +95,17 @@ enum WorldEvent {
     Timer(usize, Moment),
     Call(usize, String),
     Operate(Job, Op),
-    Back(Job, Completion),
+    Completed(Job, Completion),
     Request {
         job: Job,
         no_cache: bool,
         etag: Option<String>,
     },
-    Heard(usize, u64, u64),
-    Question {
+    Announcement(usize, u64, u64),
+    MemberRequest {
         job: Job,
         to: usize,
-        question: JwksRequest,
+        request: JwksRequest,
     },
 }
 
@@ -203,7 +203,7 @@ impl World {
         self.nodes[node].timer = Some(at);
         self.at(at, WorldEvent::Timer(node, at));
         if self.stated > 0 {
-            self.after(wait, WorldEvent::Heard(node, starts, self.stated));
+            self.after(wait, WorldEvent::Announcement(node, starts, self.stated));
         }
     }
 
@@ -240,14 +240,14 @@ impl World {
 
     /// Sends one caller, and waits for its response.
     #[track_caller]
-    pub(in crate::keys) fn ask(&mut self, node: usize, kid: &str) -> Outcome {
+    pub(in crate::keys) fn call_and_wait(&mut self, node: usize, kid: &str) -> Outcome {
         let (before, since) = (self.outcomes.len(), self.now);
         self.call_in(Duration::ZERO, node, kid);
         let its = |outcome: &&Outcome| outcome.node == node && outcome.kid == kid && outcome.since == since;
-        let told = |world: &Self| world.outcomes[before..].iter().find(its).cloned();
+        let summary = |world: &Self| world.outcomes[before..].iter().find(its).cloned();
         let until = self.now.plus(Duration::from_secs(120));
-        self.run_while(until, |world| told(world).is_none());
-        told(self).unwrap_or_else(|| panic!("seed {}: the caller got no answer", self.seed))
+        self.run_while(until, |world| summary(world).is_none());
+        summary(self).unwrap_or_else(|| panic!("seed {}: the caller got no answer", self.seed))
     }
 
     /// Checks two rules. No caller is told that a key does not exist if the issuer had published it before the caller
@@ -256,7 +256,7 @@ impl World {
     #[track_caller]
     pub(in crate::keys) fn assert_sound(&self) {
         for outcome in &self.outcomes {
-            let Verdict::Unknown { remembered } = outcome.reply else {
+            let CallerResult::Unknown { remembered } = outcome.reply else {
                 continue;
             };
             let known = self.published.get(&outcome.kid).is_some_and(|at| *at <= outcome.since);
@@ -294,9 +294,9 @@ impl World {
 
     fn dispatch(&mut self, event: WorldEvent) {
         let whose = match &event {
-            WorldEvent::Timer(node, _) | WorldEvent::Call(node, _) | WorldEvent::Heard(node, ..) => Some(*node),
-            WorldEvent::Back(job, _) => Some(job.node),
-            WorldEvent::Question { to, .. } => Some(*to),
+            WorldEvent::Timer(node, _) | WorldEvent::Call(node, _) | WorldEvent::Announcement(node, ..) => Some(*node),
+            WorldEvent::Completed(job, _) => Some(job.node),
+            WorldEvent::MemberRequest { to, .. } => Some(*to),
             WorldEvent::Operate(..) | WorldEvent::Request { .. } => None,
         };
         if let Some(node) = whose {
@@ -312,7 +312,9 @@ impl World {
                 self.pump(node);
             }
             WorldEvent::Call(node, kid) if self.nodes[node].up => self.call(node, kid),
-            WorldEvent::Heard(node, starts, generation) if self.nodes[node].starts == starts && self.nodes[node].up => {
+            WorldEvent::Announcement(node, starts, generation)
+                if self.nodes[node].starts == starts && self.nodes[node].up =>
+            {
                 let now = self.nodes[node].moment(self.now);
                 self.nodes[node].machine.record_announcement(now, generation);
                 self.pump(node);
@@ -324,14 +326,16 @@ impl World {
                     node: job.node,
                     no_cache,
                 };
-                let (wait, answer) = match self.nodes[job.node].reaches_idp {
-                    true => self.idp.ask(self.now, request, etag.as_deref(), &mut self.rng),
+                let (wait, response) = match self.nodes[job.node].reaches_idp {
+                    true => self.idp.respond(self.now, request, etag.as_deref(), &mut self.rng),
                     false => (ms(1), IdpResponse::Refused),
                 };
-                self.after(wait, WorldEvent::Back(job, Completion::Fetched(answer)));
+                self.after(wait, WorldEvent::Completed(job, Completion::Fetched(response)));
             }
-            WorldEvent::Back(job, done) if self.lives(&job) => self.on_result(job, done),
-            WorldEvent::Question { job, to, question } if self.nodes[to].up => self.question(to, job, question),
+            WorldEvent::Completed(job, done) if self.lives(&job) => self.on_result(job, done),
+            WorldEvent::MemberRequest { job, to, request } if self.nodes[to].up => {
+                self.on_member_request(to, job, request)
+            }
             _ => {}
         }
     }
@@ -375,7 +379,7 @@ impl World {
     }
 
     /// How many callers got this response.
-    pub(in crate::keys) fn count_of(&self, reply: Verdict) -> usize {
+    pub(in crate::keys) fn count_of(&self, reply: CallerResult) -> usize {
         self.outcomes.iter().filter(|outcome| outcome.reply == reply).count()
     }
 

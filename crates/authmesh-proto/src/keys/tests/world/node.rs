@@ -41,7 +41,7 @@ pub(super) enum Completion {
     Gone,
     Holds(bool),
     Published(bool),
-    Answered(Option<JwksResponse>),
+    MemberResponded(Option<JwksResponse>),
     Fetched(IdpResponse),
 }
 
@@ -254,24 +254,27 @@ impl World {
         }
     }
 
-    fn ask_member(&mut self, job: Job, to: usize, why: RefreshReason) {
+    fn ask_member(&mut self, job: Job, to: usize, reason: RefreshReason) {
         let node = &self.nodes[job.node];
-        let question = JwksRequest {
+        let request = JwksRequest {
             issuer: ScopeId([0; 16]),
-            have: match (&node.own, why) {
+            have: match (&node.own, reason) {
                 (None, _) | (_, RefreshReason::Cold) => (0, 0),
                 (Some(own), _) => (own.generation, own.requested_at),
             },
-            generation: match why {
+            generation: match reason {
                 RefreshReason::Newer(generation) => generation,
                 _ => 0,
             },
-            kid: node.wanted.clone().filter(|_| why == RefreshReason::UnknownKid),
-            afresh: why == RefreshReason::MemberRequest,
+            kid: node.wanted.clone().filter(|_| reason == RefreshReason::UnknownKid),
+            afresh: reason == RefreshReason::MemberRequest,
         };
         let hop = self.hop();
-        self.after(hop, WorldEvent::Question { job, to, question });
-        self.after(MEMBER_TIMEOUT, WorldEvent::Back(job, Completion::Answered(None)));
+        self.after(hop, WorldEvent::MemberRequest { job, to, request });
+        self.after(
+            MEMBER_TIMEOUT,
+            WorldEvent::Completed(job, Completion::MemberResponded(None)),
+        );
     }
 
     /// Asks a few random members for the JWKS that they trust. They answer from memory.
@@ -282,9 +285,12 @@ impl World {
             let own = other.own.as_ref().filter(|_| other.up && other.is_trusted(self.now));
             found = own.filter(|_| found.is_none()).cloned().or(found);
         }
-        let answer = found.map_or(JwksResponse::Nothing, |jwks| JwksResponse::Jwks { jwks, proof: false });
+        let response = found.map_or(JwksResponse::Nothing, |jwks| JwksResponse::Jwks { jwks, proof: false });
         let time = self.hop() + self.hop();
-        self.after(time, WorldEvent::Back(job, Completion::Answered(Some(answer))));
+        self.after(
+            time,
+            WorldEvent::Completed(job, Completion::MemberResponded(Some(response))),
+        );
     }
 
     fn share(&mut self, job: Job, flight: &Flight, changed: bool) {
@@ -297,14 +303,14 @@ impl World {
             for other in 0..self.nodes.len() {
                 let delay = self.rng.between(ms(1), ms(40));
                 let starts = self.nodes[other].starts;
-                self.after(delay, WorldEvent::Heard(other, starts, own.generation));
+                self.after(delay, WorldEvent::Announcement(other, starts, own.generation));
             }
             // The statement must be committed first.
             wait = self.rng.between(ms(1), ms(5));
         }
         match self.l2.exists {
             true => self.after(wait, WorldEvent::Operate(job, Op::Store(own, flight.stand.0))),
-            false => self.after(wait, WorldEvent::Back(job, Completion::Published(false))),
+            false => self.after(wait, WorldEvent::Completed(job, Completion::Published(false))),
         }
     }
 
@@ -323,12 +329,12 @@ impl World {
                         .as_ref()
                         .map_or((None, 0), |(jwks, value)| (Some(*value), jwks.generation));
                     let jwks = found.map(|(jwks, _)| jwks);
-                    let told = jwks
+                    let summary = jwks
                         .as_ref()
                         .and_then(|jwks| node.describe(now, jwks, false, self.rules.generation));
-                    flight.from_l2 = jwks.filter(|_| told.is_some());
+                    flight.from_l2 = jwks.filter(|_| summary.is_some());
                     Input::L2Read {
-                        jwks: told,
+                        jwks: summary,
                         fetch_record,
                     }
                 }
@@ -337,16 +343,16 @@ impl World {
                 Completion::Gone => Input::LockEnded,
                 Completion::Holds(ours) => Input::LockChecked(ours),
                 Completion::Published(stored) => Input::Published(stored),
-                Completion::Answered(Some(JwksResponse::Jwks { jwks, proof })) => {
-                    let told = node.describe(now, &jwks, proof, self.rules.generation);
+                Completion::MemberResponded(Some(JwksResponse::Jwks { jwks, proof })) => {
+                    let summary = node.describe(now, &jwks, proof, self.rules.generation);
                     flight.from_member = Some(jwks);
-                    Input::MemberResponded(told.ok_or(None))
+                    Input::MemberResponded(summary.ok_or(None))
                 }
-                Completion::Answered(Some(JwksResponse::RetryLater(millis))) => {
+                Completion::MemberResponded(Some(JwksResponse::RetryLater(millis))) => {
                     Input::MemberResponded(Err(Some(ms(u64::from(millis)))))
                 }
-                Completion::Answered(_) => Input::MemberResponded(Err(None)),
-                Completion::Fetched(answer) => Input::Fetched(self.fetched(&mut flight, job.node, answer)),
+                Completion::MemberResponded(_) => Input::MemberResponded(Err(None)),
+                Completion::Fetched(response) => Input::Fetched(self.fetched(&mut flight, job.node, response)),
             };
             flight.refresh.handle(moment, input);
         }
@@ -355,7 +361,7 @@ impl World {
     }
 
     /// Compares the result of a fetch with the current JWKS.
-    fn fetched(&mut self, flight: &mut Flight, number: usize, answer: IdpResponse) -> FetchOutcome {
+    fn fetched(&mut self, flight: &mut Flight, number: usize, response: IdpResponse) -> FetchOutcome {
         let pause = self.policy.backoff(0, self.rng.next() as u32);
         let max_age = self.idp.max_age;
         let node = &self.nodes[number];
@@ -364,7 +370,7 @@ impl World {
             transient,
             pause,
         };
-        let (document, etag) = match (answer, &node.own) {
+        let (document, etag) = match (response, &node.own) {
             (IdpResponse::Document(kids, etag), _) => {
                 let kids: Vec<String> = kids.into_iter().collect();
                 (kids.join(",").into_bytes(), Some(etag))
