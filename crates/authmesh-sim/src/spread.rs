@@ -350,20 +350,20 @@ impl Cluster {
 
         // The last node creates the invalidation of a cache entry, and waits for the confirmations.
         let (start, sender, entry) = (self.now, self.nodes.len() - 1, EntryName([9; 32]));
-        let statement_name = StatementId {
+        let statement_id = StatementId {
             origin: member_info(sender).origin,
             channel: entry.slot().channel,
             counter: self.report.phases.len() as u64 + 1,
         };
         let statement = Statement {
-            id: statement_name,
+            id: statement_id,
             body: StatementBody::KeyInvalidation(entry),
         };
         self.nodes[sender].applied_at = Some(start);
         self.input(sender, Some(Input::Created(statement)));
-        self.input(sender, Some(Input::Await(statement_name)));
+        self.input(sender, Some(Input::Await(statement_id)));
         self.run(RECEIPT_TIMEOUT, |cluster| cluster.confirmed_at.is_some());
-        self.input(sender, Some(Input::Unawait(statement_name)));
+        self.input(sender, Some(Input::Unawait(statement_id)));
         let mut applied_times = self.nodes.iter().map(|node| node.applied_at);
         let last_applied = applied_times.try_fold(start, |last, at| Some(last.max(at?)));
         let elapsed = |at: Nanos| Duration::from_nanos(at - start);

@@ -13,7 +13,7 @@ use crate::canon::{age, ms_until};
 use crate::time::Moment;
 
 impl Commits {
-    /// Hashes all state that affects behavior from `now` on. Pending commits are hashed by `name`, their unique ID.
+    /// Hashes all state that affects behavior from `now` on. Pending commits are hashed by `id`, their unique ID.
     pub(crate) fn canonical(&self, now: Moment, hasher: &mut impl Hasher) {
         // The pattern is exhaustive, so that a new field causes a compile error here. Ignored fields are redundant.
         let Self {

@@ -124,7 +124,7 @@ pub enum Input {
     /// This node's log reader has passed a statement in the log.
     Passed {
         /// The statement.
-        name: StatementId,
+        id: StatementId,
         /// Whether the table or L2 has the statement's effect too.
         whole: bool,
     },
@@ -391,10 +391,7 @@ impl Commits {
             } => self.add_foreign(now, statement, wait, needs_search),
             Input::Forgotten(id) => self.forget_foreign(id),
             Input::AttemptEnded(id, attempt) => self.on_attempt_ended(now, id, attempt),
-            Input::Passed {
-                name: id,
-                whole: is_stored,
-            } => self.on_passed(now, id, is_stored),
+            Input::Passed { id, whole: is_stored } => self.on_passed(now, id, is_stored),
             Input::Settled(channel) => self.on_settled(channel),
             Input::Adopted(channel) => self.on_adopted(now, channel),
         }

@@ -45,27 +45,27 @@ const POSITIONED: Action = Action::Positioned(InvalidationTarget::Entry(EntryNam
 
 #[test]
 fn a_statement_is_done_when_answered_and_passed() {
-    let (mut commits, name) = started();
-    commits.handle(ms(1), Input::AttemptEnded(name, WHOLE));
+    let (mut commits, id) = started();
+    commits.handle(ms(1), Input::AttemptEnded(id, WHOLE));
     assert_eq!(drain(&mut commits), vec![]);
-    commits.handle(ms(2), Input::Passed { name, whole: true });
-    assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(name, 2)]);
+    commits.handle(ms(2), Input::Passed { id, whole: true });
+    assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(id, 2)]);
     assert!(commits.is_empty());
 
-    let (mut commits, name) = started();
-    commits.handle(ms(1), Input::Passed { name, whole: true });
+    let (mut commits, id) = started();
+    commits.handle(ms(1), Input::Passed { id, whole: true });
     assert_eq!(drain(&mut commits), vec![POSITIONED]);
-    commits.handle(ms(2), Input::AttemptEnded(name, WHOLE));
-    assert_eq!(drain(&mut commits), vec![Action::Done(name, 2)]);
+    commits.handle(ms(2), Input::AttemptEnded(id, WHOLE));
+    assert_eq!(drain(&mut commits), vec![Action::Done(id, 2)]);
     assert_eq!(commits.poll_timeout(), Moment::NEVER);
 }
 
 #[test]
 fn failed_attempts_are_repeated_with_doubled_waits() {
-    let (mut commits, name) = started();
+    let (mut commits, id) = started();
     let mut now = 0;
     for wait in [50, 100, 200, 400, 800, 1600, 2000, 2000] {
-        commits.handle(ms(now), Input::AttemptEnded(name, Attempt::Failed));
+        commits.handle(ms(now), Input::AttemptEnded(id, Attempt::Failed));
         assert_eq!(commits.poll_timeout(), ms(now + wait));
         commits.tick(ms(now + wait - 1));
         assert_eq!(drain(&mut commits), vec![]);
@@ -78,69 +78,69 @@ fn failed_attempts_are_repeated_with_doubled_waits() {
 #[test]
 fn a_commit_with_a_lost_answer_is_done_once_the_log_shows_it() {
     // The log shows it first.
-    let (mut commits, name) = started();
-    commits.handle(ms(1), Input::Passed { name, whole: true });
-    commits.handle(ms(2), Input::AttemptEnded(name, Attempt::Failed));
-    assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(name, 0)]);
+    let (mut commits, id) = started();
+    commits.handle(ms(1), Input::Passed { id, whole: true });
+    commits.handle(ms(2), Input::AttemptEnded(id, Attempt::Failed));
+    assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(id, 0)]);
     // The failed answer comes first. The next attempt is not made.
-    let (mut commits, name) = started();
-    commits.handle(ms(1), Input::AttemptEnded(name, Attempt::Failed));
-    commits.handle(ms(2), Input::Passed { name, whole: true });
-    assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(name, 0)]);
+    let (mut commits, id) = started();
+    commits.handle(ms(1), Input::AttemptEnded(id, Attempt::Failed));
+    commits.handle(ms(2), Input::Passed { id, whole: true });
+    assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(id, 0)]);
     assert_eq!(commits.poll_timeout(), Moment::NEVER);
     // While an attempt is in progress, its response is awaited: it says how many replicas hold the statement.
-    let (mut commits, name) = started();
-    commits.handle(ms(1), Input::AttemptEnded(name, Attempt::Failed));
+    let (mut commits, id) = started();
+    commits.handle(ms(1), Input::AttemptEnded(id, Attempt::Failed));
     commits.tick(ms(51));
-    commits.handle(ms(52), Input::Passed { name, whole: true });
+    commits.handle(ms(52), Input::Passed { id, whole: true });
     assert_eq!(drain(&mut commits), vec![commit(1, false), POSITIONED]);
-    commits.handle(ms(53), Input::AttemptEnded(name, WHOLE));
-    assert_eq!(drain(&mut commits), vec![Action::Done(name, 2)]);
+    commits.handle(ms(53), Input::AttemptEnded(id, WHOLE));
+    assert_eq!(drain(&mut commits), vec![Action::Done(id, 2)]);
 }
 
 #[test]
 fn a_statement_that_a_settled_channel_lacks_is_recommitted() {
-    let (mut commits, name) = started();
+    let (mut commits, id) = started();
     // Nothing happens before the commit was answered.
-    commits.handle(ms(1), Input::Settled(name.channel));
+    commits.handle(ms(1), Input::Settled(id.channel));
     assert_eq!(drain(&mut commits), vec![]);
-    commits.handle(ms(2), Input::AttemptEnded(name, WHOLE));
-    assert_eq!(commits.unpassed().collect::<Vec<_>>(), vec![name.channel]);
-    commits.handle(ms(3), Input::Settled(name.channel));
+    commits.handle(ms(2), Input::AttemptEnded(id, WHOLE));
+    assert_eq!(commits.unpassed().collect::<Vec<_>>(), vec![id.channel]);
+    commits.handle(ms(3), Input::Settled(id.channel));
     assert_eq!(drain(&mut commits), vec![commit(1, false)]);
     assert_eq!(commits.unpassed().count(), 0);
     // The response of the first attempt does not count for the second.
-    commits.handle(ms(4), Input::Passed { name, whole: true });
+    commits.handle(ms(4), Input::Passed { id, whole: true });
     assert_eq!(drain(&mut commits), vec![POSITIONED]);
-    commits.handle(ms(5), Input::AttemptEnded(name, Attempt::Complete { replicas: 0 }));
-    assert_eq!(drain(&mut commits), vec![Action::Done(name, 0)]);
+    commits.handle(ms(5), Input::AttemptEnded(id, Attempt::Complete { replicas: 0 }));
+    assert_eq!(drain(&mut commits), vec![Action::Done(id, 0)]);
 }
 
 #[test]
 fn a_log_only_statement_is_committed_until_it_has_its_effect() {
-    let (mut commits, name) = started();
-    commits.handle(ms(1), Input::AttemptEnded(name, Attempt::LogOnly));
-    commits.handle(ms(2), Input::Passed { name, whole: false });
+    let (mut commits, id) = started();
+    commits.handle(ms(1), Input::AttemptEnded(id, Attempt::LogOnly));
+    commits.handle(ms(2), Input::Passed { id, whole: false });
     // Every log reader has it, and the whole L2 of the channel is invalid, so it has a position. It is not done.
     assert_eq!(drain(&mut commits), vec![POSITIONED]);
     commits.tick(ms(51));
     assert_eq!(drain(&mut commits), vec![commit(1, true)]);
-    commits.handle(ms(52), Input::AttemptEnded(name, WHOLE));
+    commits.handle(ms(52), Input::AttemptEnded(id, WHOLE));
     assert_eq!(drain(&mut commits), vec![]);
-    commits.handle(ms(53), Input::Passed { name, whole: true });
-    assert_eq!(drain(&mut commits), vec![Action::Done(name, 2)]);
+    commits.handle(ms(53), Input::Passed { id, whole: true });
+    assert_eq!(drain(&mut commits), vec![Action::Done(id, 2)]);
 }
 
 #[test]
 fn late_answers_change_nothing() {
-    let (mut commits, name) = started();
-    commits.handle(ms(1), Input::Passed { name, whole: true });
-    commits.handle(ms(1), Input::AttemptEnded(name, WHOLE));
+    let (mut commits, id) = started();
+    commits.handle(ms(1), Input::Passed { id, whole: true });
+    commits.handle(ms(1), Input::AttemptEnded(id, WHOLE));
     drain(&mut commits);
     for input in [
-        Input::AttemptEnded(name, Attempt::Failed),
-        Input::Passed { name, whole: true },
-        Input::Settled(name.channel),
+        Input::AttemptEnded(id, Attempt::Failed),
+        Input::Passed { id, whole: true },
+        Input::Settled(id.channel),
     ] {
         commits.handle(ms(2), input);
     }
@@ -177,15 +177,15 @@ fn unpositioned_statements_are_counted_for_each_entry() {
 /// Commits and passes a statement at an instant.
 fn finish(commits: &mut Commits, id: StatementId, at: u64) {
     commits.handle(ms(at), Input::AttemptEnded(id, WHOLE));
-    commits.handle(ms(at), Input::Passed { name: id, whole: true });
+    commits.handle(ms(at), Input::Passed { id, whole: true });
 }
 
 #[test]
 fn a_drop_that_a_deposed_primary_took_is_committed_again() {
-    let (mut commits, name) = started();
-    finish(&mut commits, name, 1);
+    let (mut commits, id) = started();
+    finish(&mut commits, id, 1);
     drain(&mut commits);
-    commits.handle(ms(59_000), Input::Adopted(name.channel));
+    commits.handle(ms(59_000), Input::Adopted(id.channel));
     let again = [
         Action::Unpositioned(InvalidationTarget::Entry(EntryName([0; 32]))),
         commit(1, false),
@@ -195,17 +195,17 @@ fn a_drop_that_a_deposed_primary_took_is_committed_again() {
         again,
         "and meanwhile no value of L2 may count as newer"
     );
-    finish(&mut commits, name, 59_001);
-    assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(name, 2)]);
+    finish(&mut commits, id, 59_001);
+    assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(id, 2)]);
     // It is done again. Much later, no primary can have been about to be deposed then.
-    commits.handle(ms(119_002), Input::Adopted(name.channel));
+    commits.handle(ms(119_002), Input::Adopted(id.channel));
     assert_eq!(drain(&mut commits), vec![]);
 }
 
 #[test]
 fn adopting_a_log_repeats_no_drop_of_another_channel() {
-    let (mut commits, name) = started();
-    finish(&mut commits, name, 1);
+    let (mut commits, id) = started();
+    finish(&mut commits, id, 1);
     drain(&mut commits);
     commits.handle(ms(2), Input::Adopted(ChannelId::new(63).unwrap()));
     assert_eq!(drain(&mut commits), vec![]);
@@ -264,10 +264,7 @@ fn a_joiner_searches_the_log_before_it_commits_for_others() {
     let (first, second) = (statement(1).id, statement(2).id);
     commits.tick(ms(2_000));
     assert_eq!(drain(&mut commits), vec![Action::Search(first.channel)]);
-    let found = Input::Passed {
-        name: first,
-        whole: true,
-    };
+    let found = Input::Passed { id: first, whole: true };
     commits.handle(ms(2_001), found);
     assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(first, 0)]);
     // The log lacks the other one: its origin may have died before it was committed.
@@ -338,7 +335,7 @@ fn a_statement_is_left_to_its_origin_while_that_commits_others() {
     commits.handle(ms(0), held);
     let passes = |commits: &mut Commits, at: u64| {
         let id = statement(at + 1).id;
-        commits.handle(ms(at), Input::Passed { name: id, whole: true });
+        commits.handle(ms(at), Input::Passed { id, whole: true });
     };
     for at in (1_500..4_500).step_by(500) {
         passes(&mut commits, at);
@@ -368,7 +365,7 @@ fn in_a_storm_statements_wait_for_their_turn() {
     assert_eq!(drain(&mut commits).len(), MAX_OWN_IN_FLIGHT);
     // One that another node has committed needs no turn.
     let id = statement(all - 2).id;
-    commits.handle(ms(1), Input::Passed { name: id, whole: true });
+    commits.handle(ms(1), Input::Passed { id, whole: true });
     assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(id, 0)]);
     commits.handle(ms(1), Input::AttemptEnded(statement(1).id, WHOLE));
     commits.handle(ms(1), Input::AttemptEnded(statement(2).id, Attempt::Failed));

@@ -160,7 +160,7 @@ impl View {
         for (origin, member) in members {
             let Member {
                 address,
-                name: id,
+                id,
                 is_up,
                 // Only `NodeMachine` uses these two fields, to remove earlier runs of its node.
                 predates_join: _,
@@ -257,7 +257,7 @@ impl RecentStatements {
         for (at, change) in changes {
             (self.if_trimming(now.since(*at)), change).hash(hasher);
         }
-        for id in store.names() {
+        for id in store.ids() {
             id.hash(hasher);
         }
         for (origin, entry) in origins {

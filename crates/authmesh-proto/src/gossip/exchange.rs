@@ -225,7 +225,7 @@ impl Gossip {
         let mut all_applied = true;
         for change in changes {
             match change {
-                Change::Statement(name) => all_applied &= name.parse().is_some_and(|name| self.recent.contains(&name)),
+                Change::Statement(id) => all_applied &= id.parse().is_some_and(|id| self.recent.contains(&id)),
                 Change::Revocations { channel, bucket } => buckets.push((*channel, *bucket)),
                 // The member has invalidated all cache entries of the channel. `InvalidateLocally` does so in this L1.
                 Change::ChannelInvalidation { channel, id } => {

@@ -384,15 +384,15 @@ impl Gossip {
                 self.poll_with_proof(at);
             }
             Input::Created(statement) => self.on_made(at, &statement),
-            Input::Await(name) => {
-                self.awaited.entry(name).or_default();
-                self.report_confirmed(at, Vec::from([name]));
+            Input::Await(id) => {
+                self.awaited.entry(id).or_default();
+                self.report_confirmed(at, Vec::from([id]));
             }
-            Input::Unawait(name) => {
-                self.awaited.remove(&name);
+            Input::Unawait(id) => {
+                self.awaited.remove(&id);
             }
             Input::Confirmed(from, ids) => {
-                let confirmed: Vec<_> = ids.into_iter().map(|name| (from, name)).collect();
+                let confirmed: Vec<_> = ids.into_iter().map(|id| (from, id)).collect();
                 self.confirm(at, &confirmed);
             }
             Input::Logged(statement) => {
@@ -453,7 +453,7 @@ impl Gossip {
         self.view.removed.tick(at, self.config.lease);
         let was_complete = core::mem::replace(&mut self.is_view_complete, self.view.is_complete(at, &self.config));
         if self.is_view_complete && !was_complete {
-            self.report_confirmed(at, self.awaited_names());
+            self.report_confirmed(at, self.awaited_ids());
         }
     }
 
@@ -512,7 +512,7 @@ impl Gossip {
             };
             self.actions.push_back(Action::Report(event));
         }
-        self.report_confirmed(now, self.awaited_names());
+        self.report_confirmed(now, self.awaited_ids());
     }
 
     fn on_made(&mut self, now: Moment, statement: &Statement) {
@@ -603,7 +603,7 @@ impl Gossip {
         }
     }
 
-    /// Reports which of `names` the whole view has confirmed. Called when the view changes or becomes complete, and
+    /// Reports which of `ids` the whole view has confirmed. Called when the view changes or becomes complete, and
     /// when a caller starts to wait.
     fn report_confirmed(&mut self, now: Moment, ids: Vec<StatementId>) {
         // With an empty view, "all members have confirmed" proves nothing, so the commit to the log must decide.
@@ -619,7 +619,7 @@ impl Gossip {
         }
     }
 
-    fn awaited_names(&self) -> Vec<StatementId> {
+    fn awaited_ids(&self) -> Vec<StatementId> {
         self.awaited.keys().copied().collect()
     }
 
@@ -643,16 +643,16 @@ impl Gossip {
     /// been invalidations, so their channels are invalidated: in this node's L1 (`InvalidateLocally`), and on all
     /// nodes.
     fn give_up_lost(&mut self, now: Moment) {
-        for (name, missing_since) in self.recent.gaps(now) {
+        for (id, missing_since) in self.recent.gaps(now) {
             let all_polled = self
                 .view
                 .iter()
                 .all(|(_, member)| member.completed_at.is_some_and(|at| at > missing_since));
             if all_polled && now.since(missing_since) > self.config.lease {
-                self.recent.give_up(now, &name);
-                self.actions.push_back(Action::InvalidateLocally(name.channel));
-                self.actions.push_back(Action::InvalidateChannel(name.channel));
-                self.actions.push_back(Action::Report(Event::LostStatement(name)));
+                self.recent.give_up(now, &id);
+                self.actions.push_back(Action::InvalidateLocally(id.channel));
+                self.actions.push_back(Action::InvalidateChannel(id.channel));
+                self.actions.push_back(Action::Report(Event::LostStatement(id)));
             }
         }
     }

@@ -144,7 +144,7 @@ impl StatementStore {
 
     fn spans(&self) -> impl Iterator<Item = (StatementId, &StatementSpan)> {
         let queues = self.queues.iter();
-        queues.flat_map(|((origin, channel), queue)| queue.iter().map(|span| (to_name(*origin, *channel, span), span)))
+        queues.flat_map(|((origin, channel), queue)| queue.iter().map(|span| (to_id(*origin, *channel, span), span)))
     }
 
     /// The encoded statements after `after`, in the order of their names.
@@ -152,14 +152,14 @@ impl StatementStore {
         let from = after.map_or(Unbounded, |after| Included((after.origin, after.channel)));
         let queues = self.queues.range((from, Unbounded));
         queues.flat_map(move |((origin, channel), queue)| {
-            let first = queue.partition_point(|span| Some(to_name(*origin, *channel, span)) <= after);
+            let first = queue.partition_point(|span| Some(to_id(*origin, *channel, span)) <= after);
             let spans = queue.range(first..);
-            spans.map(|span| (to_name(*origin, *channel, span), self.read(span)))
+            spans.map(|span| (to_id(*origin, *channel, span), self.read(span)))
         })
     }
 
     /// The name of each statement, and whether it is positioned.
-    pub(super) fn names(&self) -> impl Iterator<Item = (StatementId, bool)> {
+    pub(super) fn ids(&self) -> impl Iterator<Item = (StatementId, bool)> {
         self.spans().map(|(id, span)| (id, span.positioned))
     }
 
@@ -186,7 +186,7 @@ fn search(queue: &VecDeque<StatementSpan>, counter: u64) -> Result<usize, usize>
     queue.binary_search_by_key(&counter, |span| span.counter)
 }
 
-const fn to_name(origin: Origin, channel: ChannelId, span: &StatementSpan) -> StatementId {
+const fn to_id(origin: Origin, channel: ChannelId, span: &StatementSpan) -> StatementId {
     StatementId {
         origin,
         channel,

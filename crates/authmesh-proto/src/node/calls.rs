@@ -155,7 +155,7 @@ impl<S: Rules> NodeMachine<S> {
             (CallPurpose::Search(channel), Some(CallResult::Log(slice))) => {
                 self.on_searched(now, channel, slice.entries, shared);
             }
-            (CallPurpose::Commit(name), result) => self.on_commit_ended(name, result),
+            (CallPurpose::Commit(statement_id), result) => self.on_commit_ended(statement_id, result),
             (CallPurpose::Repair(channel, repair), result) => self.on_repaired(channel, repair, result.as_ref()),
             (CallPurpose::StartEpoch(channel), result) => {
                 let is_started = matches!(result, Some(CallResult::EpochStarted(true)));
@@ -193,7 +193,7 @@ impl<S: Rules> NodeMachine<S> {
             // A deliberate bug for the simulator: treat the failed commit as successful and seen in the log (`Passed`).
             _ if !self.rules.on(Rule::RetryCommits) => {
                 self.work
-                    .push_back(Work::Commit(commit::Input::Passed { name: id, whole: true }));
+                    .push_back(Work::Commit(commit::Input::Passed { id, whole: true }));
                 Attempt::Complete { replicas: 0 }
             }
             _ => Attempt::Failed,

@@ -336,7 +336,7 @@ impl<S: Rules> NodeMachine<S> {
             Input::Disconnected => self.notify_log_reader(log_reader::Input::Disconnected),
             Input::Gossip(input) => self.work.push_back(Work::Gossip(input)),
             Input::Notice(from, notice) => self.on_notice(now, from, &notice),
-            Input::Unawaited(name) => self.on_unawaited(name),
+            Input::Unawaited(id) => self.on_unawaited(id),
             Input::CallEnded(id, result) => {
                 self.on_call_ended(now, id, result, shared);
                 self.drain_work(now, shared);
@@ -439,14 +439,14 @@ impl<S: Rules> NodeMachine<S> {
             None => self.log_reader.tick(now.boot),
         }
         // A statement whose commit reached the log, but not the table. The next action applies it.
-        let mut log_only_name = None;
+        let mut log_only_id = None;
         while let Some(action) = self.log_reader.poll() {
             match action {
                 log_reader::Action::Apply(statement, epoch, position) => {
-                    let is_stored = log_only_name.take() != Some(statement.id);
+                    let is_stored = log_only_id.take() != Some(statement.id);
                     self.apply_from_log(now, &statement, is_stored, (epoch, position), shared);
                 }
-                log_reader::Action::NoteLogOnly(id) => log_only_name = Some(id),
+                log_reader::Action::NoteLogOnly(id) => log_only_id = Some(id),
                 log_reader::Action::InvalidateLocally(channel) => shared.invalidate(Invalidation::Channel(channel)),
                 log_reader::Action::InvalidateAfterLoss(channel) => {
                     self.invalidate_if_missed(now, Invalidation::LostChannel(channel), shared);
@@ -525,10 +525,8 @@ impl<S: Rules> NodeMachine<S> {
             self.queue_confirmation(&id);
         }
         if self.gossip.is_some() || id.origin == self.origin {
-            self.work.push_back(Work::Commit(commit::Input::Passed {
-                name: id,
-                whole: is_stored,
-            }));
+            self.work
+                .push_back(Work::Commit(commit::Input::Passed { id, whole: is_stored }));
         }
     }
 
@@ -672,14 +670,11 @@ impl<S: Rules> NodeMachine<S> {
                 gossip::Action::InvalidateLocally(channel) => shared.invalidate(Invalidation::Channel(channel)),
                 gossip::Action::InvalidateChannel(channel) => self.invalidate_channel(channel, shared),
                 // Gossip has dropped this statement and invalidated the channel instead, so it needs no commit.
-                gossip::Action::Forget(name) => {
-                    self.actions.push_back(Action::Ended(name));
-                    self.work.push_back(Work::Commit(commit::Input::Forgotten(name)));
+                gossip::Action::Forget(id) => {
+                    self.actions.push_back(Action::Ended(id));
+                    self.work.push_back(Work::Commit(commit::Input::Forgotten(id)));
                 }
-                gossip::Action::Confirmed {
-                    id: name,
-                    everywhere: by_all,
-                } => self.on_confirmed(now, name, by_all),
+                gossip::Action::Confirmed { id, everywhere: by_all } => self.on_confirmed(now, id, by_all),
                 gossip::Action::Report(event) => {
                     if matches!(event, gossip::Event::Joined(_) | gossip::Event::Left(_)) {
                         self.registration.register_soon();

@@ -351,15 +351,15 @@ impl<S: Rules> NodeMachine<S> {
     /// Reads the members if they are needed. One read at a time serves all statements that were committed before it.
     pub(super) fn read_members(&mut self, now: Now) {
         if self.registration.current_batch.is_none()
-            && let Some(names) = self.registration.next_batch.take()
+            && let Some(ids) = self.registration.next_batch.take()
         {
-            self.registration.current_batch = Some(names);
+            self.registration.current_batch = Some(ids);
             self.call(now, Call::Members, CallPurpose::Members);
         }
     }
 
     pub(super) fn on_members(&mut self, now: Now, sent_at: Moment, members: Option<Members>) {
-        let names = self.registration.current_batch.take().unwrap_or_default();
+        let ids = self.registration.current_batch.take().unwrap_or_default();
         let Some(mut members) = members else {
             // The read failed. No retry is needed: every coherent node has these statements after one lease anyway.
             return;
@@ -385,7 +385,7 @@ impl<S: Rules> NodeMachine<S> {
         // `remove_old_runs` removes this node's earlier runs only once `listed_at` is set. An earlier run that is still
         // alive then finds this run's record when it registers again.
         self.registration.listed_at = is_listed.then_some(sent_at);
-        self.require_confirmations(now, &names);
+        self.require_confirmations(now, &ids);
     }
 
     /// Requires the currently registered members to confirm these statements, unless some members may be unknown.

@@ -76,7 +76,7 @@ impl Statements {
         }
     }
 
-    fn allocate_name(&mut self, origin: Origin, channel: ChannelId) -> StatementId {
+    fn allocate_id(&mut self, origin: Origin, channel: ChannelId) -> StatementId {
         let counter = &mut self.counters[channel.index()];
         *counter += 1;
         StatementId {
@@ -130,16 +130,16 @@ impl<S: Rules> NodeMachine<S> {
             StatementBody::KeyInvalidation(_) => None,
         });
         shared.read(|table| table.admit_all(keys)).map_err(Rejected::Full)?;
-        let names = bodies
+        let ids = bodies
             .into_iter()
             .map(|body| self.originate(now, body, shared))
             .collect();
         self.run(now, shared);
-        Ok(names)
+        Ok(ids)
     }
 
     fn originate(&mut self, now: Now, body: StatementBody, shared: &impl SharedState) -> StatementId {
-        let id = self.statements.allocate_name(self.origin, body.slot().channel);
+        let id = self.statements.allocate_id(self.origin, body.slot().channel);
         let statement = Statement { id, body };
         if let Some(target) = InvalidationTarget::of(&statement.body) {
             // `target` is the cache key or tag to invalidate. Its L2 reads miss until the statement has a log position.

@@ -167,7 +167,7 @@ pub struct Checker {
     revocations: BTreeMap<(RevocationKey, Unix), RevocationRecord>,
     applied_states: Vec<AppliedState>,
     /// For each statement that carries a revocation: the revocation's index into `revocations`.
-    names: BTreeMap<StatementId, (RevocationKey, Unix)>,
+    revocation_ids: BTreeMap<StatementId, (RevocationKey, Unix)>,
     key_count: usize,
     /// Whether a commit is binding only once its sender has learned that it succeeded, as in a cluster with gossip.
     needs_receipt: bool,
@@ -188,7 +188,7 @@ impl Checker {
             key_count: keys,
             needs_receipt,
             receipts_unreliable_until: 0,
-            names: BTreeMap::new(),
+            revocation_ids: BTreeMap::new(),
             violation: None,
         }
     }
@@ -246,7 +246,7 @@ impl Checker {
             });
         record.expires = record.expires.max(revocation.expires);
         record.times.push(time);
-        self.names.insert(id, (revocation.key, revocation.not_before));
+        self.revocation_ids.insert(id, (revocation.key, revocation.not_before));
     }
 
     /// Whether a node has extended the revocation's expiry by merging it with an older revocation of the same tokens.
@@ -268,17 +268,17 @@ impl Checker {
     pub fn prune(&mut self, at: Nanos, not_before: Unix) {
         self.drops.retain(|_, record| record.at >= at);
         for drops in &mut self.drops_by_key {
-            drops.retain(|(name, _)| self.drops.contains_key(name));
+            drops.retain(|(statement_id, _)| self.drops.contains_key(statement_id));
         }
         self.revocations.retain(|(_, cutoff), _| *cutoff > not_before);
-        self.names
+        self.revocation_ids
             .retain(|_, revocation| self.revocations.contains_key(revocation));
     }
 
     /// Records that Redis, or with `by_all` every member, has confirmed a statement. `joined_at` is when the
     /// statement's sender joined the cluster.
     pub fn on_confirm(&mut self, id: StatementId, now: Nanos, by_all: bool, joined_at: Nanos) {
-        let copies = match self.names.get(&id) {
+        let copies = match self.revocation_ids.get(&id) {
             Some(revocation) => self.revocations.get_mut(revocation).map(|record| &mut record.copies),
             None => self.drops.get_mut(&id).map(|record| &mut record.copies),
         };
@@ -356,8 +356,8 @@ impl Checker {
     /// nodes, so `entry` stands in for every invalidation that `run` had applied in that channel.
     pub fn on_new_epoch(&mut self, run: RunId, entry: &Entry, since: Nanos) {
         let (channel, nonce) = (entry.channel, entry.head.position.nonce);
-        for (name, record) in &mut self.drops {
-            if name.channel == channel && record.copies.holders.contains(&run) {
+        for (statement_id, record) in &mut self.drops {
+            if statement_id.channel == channel && record.copies.holders.contains(&run) {
                 record.copies.entries.insert(nonce, (channel, since));
             }
         }
@@ -405,7 +405,11 @@ impl Checker {
         // Versions only increase, so the newest matching invalidation decides. A blind node gets 0, which allows all.
         let newest_version = |is_match: &dyn Fn(&Copies) -> bool| {
             let mut drops = self.drops_by_key[key].iter().rev().take_while(|_| is_coherent);
-            let newest = drops.find(|(name, _)| self.drops.get(name).is_some_and(|record| is_match(&record.copies)));
+            let newest = drops.find(|(statement_id, _)| {
+                self.drops
+                    .get(statement_id)
+                    .is_some_and(|record| is_match(&record.copies))
+            });
             newest.map_or(0, |(_, version)| *version)
         };
         let is_binding = |copies: &Copies| {

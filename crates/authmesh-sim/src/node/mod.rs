@@ -147,7 +147,7 @@ pub enum Output {
     Notify(Origin, Notice),
     /// Redis has committed a statement of this node, or all members have confirmed it.
     Confirmed {
-        name: StatementId,
+        id: StatementId,
         /// Whether every coherent node has applied the statement. If not, it is only committed.
         whole: bool,
     },
@@ -398,9 +398,9 @@ impl Node {
     /// Fails if some member may not support the statement, or if the revocation table is full.
     pub fn submit(&mut self, now: Now, body: StatementBody) -> Result<(), Rejected> {
         let is_revocation = matches!(&body, StatementBody::Revocation(revocation) if revocation.kind.is_about_tokens());
-        let names = self.machine.submit(now, vec![body], &self.shared)?;
+        let ids = self.machine.submit(now, vec![body], &self.shared)?;
         self.revoking
-            .extend(names.into_iter().filter(|_| is_revocation).map(|name| (name, false)));
+            .extend(ids.into_iter().filter(|_| is_revocation).map(|id| (id, false)));
         self.drive(now);
         Ok(())
     }
@@ -429,7 +429,7 @@ impl Node {
                 Action::Call(id, call) => self.make_call(now, id, call),
                 Action::Send(message) => self.outputs.push(Output::Gossip(message)),
                 Action::Notify(to, notice) => self.outputs.push(Output::Notify(to, notice)),
-                Action::Progress(name, progress) => self.on_progress(now, name, progress),
+                Action::Progress(id, progress) => self.on_progress(now, id, progress),
                 Action::Report(Report::Log(event)) => self.outputs.push(Output::LogReaderEvent(event)),
                 Action::Report(Report::Gossip(event)) => self.outputs.push(Output::GossipEvent(event)),
                 // A statement needs no more commits. The simulation tracks `CommitProgress` instead.
@@ -465,7 +465,7 @@ impl Node {
             None => false,
         };
         if whole || progress.committed && !was_committed {
-            self.outputs.push(Output::Confirmed { name: id, whole });
+            self.outputs.push(Output::Confirmed { id, whole });
         }
         if whole || progress.committed && !self.revoking.contains_key(&id) {
             self.revoking.remove(&id);
@@ -484,8 +484,7 @@ impl Node {
             acks.is_some_and(|acks| acks.missing.is_empty() && !acks.confirmed.is_empty())
         };
         let ids = self.revoking.keys().copied().filter(is_confirmed);
-        self.outputs
-            .extend(ids.map(|id| Output::Confirmed { name: id, whole: true }));
+        self.outputs.extend(ids.map(|id| Output::Confirmed { id, whole: true }));
     }
 
     /// The lease of the machine, unless a defect changes it.
@@ -578,7 +577,7 @@ impl Node {
 
     /// The ID that this node's next statement in a channel will have.
     #[must_use]
-    pub fn next_name(&self, channel: ChannelId) -> StatementId {
+    pub fn next_statement_id(&self, channel: ChannelId) -> StatementId {
         self.machine.next_statement_id(channel)
     }
 }

@@ -110,11 +110,11 @@ impl Op {
             | Self::Reseal { channel, .. }
             | Self::StartEpoch { channel, .. } => Some(*channel),
             Self::Commit { statement, .. } => Some(statement.id.channel),
-            Self::Look(id)
-            | Self::Lock { name: id, .. }
-            | Self::Renew { name: id, .. }
-            | Self::Store { name: id, .. }
-            | Self::Release { name: id, .. } => Some(id.slot().channel),
+            Self::Look(name)
+            | Self::Lock { name, .. }
+            | Self::Renew { name, .. }
+            | Self::Store { name, .. }
+            | Self::Release { name, .. } => Some(name.slot().channel),
         }
     }
 }

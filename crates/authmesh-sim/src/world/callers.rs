@@ -280,9 +280,9 @@ impl World {
             return;
         }
         // The ID that the statement will get.
-        let name = node.next_name(body.slot().channel);
+        let id = node.next_statement_id(body.slot().channel);
         self.tally.invalidations += 1;
-        let mut topics = vec![Topic::Node(run.0), Topic::Channel(name.channel)];
+        let mut topics = vec![Topic::Node(run.0), Topic::Channel(id.channel)];
         topics.extend(keys.iter().map(|key| Topic::Key(*key)));
         let source = &self.source;
         self.trace.record(self.now, &topics, TRACE_INVALIDATE, || {
@@ -291,10 +291,10 @@ impl World {
                 .map(|key| format!("{key} before {}", source[*key]))
                 .collect();
             let (node, drops) = (run.0, drops.join(", "));
-            format!("node {node} drops key {drops} as {:?} {}", name.channel, name.counter)
+            format!("node {node} drops key {drops} as {:?} {}", id.channel, id.counter)
         });
         let keys = keys.into_iter().map(|key| (key, self.source[key])).collect();
-        self.checker.on_invalidate(name, elapsed, keys);
+        self.checker.on_invalidate(id, elapsed, keys);
         // This cannot fail: every member supports the statement, and the table has room.
         let _ = node.submit(now, body);
         self.drain_outputs(run);
@@ -338,10 +338,10 @@ impl World {
         let Some(node) = &mut self.hosts[run.0].node else {
             return;
         };
-        let name = node.next_name(scope.slot().channel);
+        let id = node.next_statement_id(scope.slot().channel);
         match node.submit(now, StatementBody::Revocation(revocation.clone())) {
             Ok(()) => {
-                self.checker.on_revoke(name, &revocation, subject, time);
+                self.checker.on_revoke(id, &revocation, subject, time);
                 self.track_revocation(run.0, &revocation);
                 self.tally.corrected_cutoffs += u64::from(clock_error < 0 && not_before >= time.at);
                 if self.month.is_active && !self.has_redis() {

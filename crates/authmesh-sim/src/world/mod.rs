@@ -492,16 +492,16 @@ impl World {
                 name,
                 nonce,
             }),
-            Output::Applied(name) => {
-                let mut topics = vec![Topic::Node(run.0), Topic::Channel(name.channel)];
-                topics.extend(self.checker.invalidated_keys(&name).map(Topic::Key));
+            Output::Applied(id) => {
+                let mut topics = vec![Topic::Node(run.0), Topic::Channel(id.channel)];
+                topics.extend(self.checker.invalidated_keys(&id).map(Topic::Key));
                 self.trace.record(self.now, &topics, 1, || {
                     format!(
                         "node {} applies {:?} {} of {:?}",
-                        run.0, name.channel, name.counter, name.origin
+                        run.0, id.channel, id.counter, id.origin
                     )
                 });
-                self.checker.on_apply(run, name);
+                self.checker.on_apply(run, id);
             }
             Output::RevocationApplied(key, not_before) => self.checker.on_apply_revocation(run, key, not_before),
             Output::LookupDone {
@@ -520,7 +520,7 @@ impl World {
             Output::GossipEvent(event) => self.on_gossip_event(run, &event),
             Output::Gossip(message) => self.send_gossip(run, message),
             Output::Notify(to, notice) => self.notify_member(run.0, to, notice),
-            Output::Confirmed { name, whole: by_all } => self.on_confirmed(run.0, name, by_all),
+            Output::Confirmed { id, whole: by_all } => self.on_confirmed(run.0, id, by_all),
         }
     }
 

@@ -161,7 +161,7 @@ impl Gossip {
         members.map(|(origin, _)| *origin).collect()
     }
 
-    /// The first statements of `names` that fit one poll, each with its encoded form.
+    /// The first statements of `ids` that fit one poll, each with its encoded form.
     fn pushable(&self, ids: &[StatementId]) -> Vec<(StatementId, &[u8])> {
         let mut space = MAX_DATAGRAM_BYTES - FRAME_BYTES;
         let ids = ids.iter().take(MAX_CONFIRM);

@@ -32,7 +32,7 @@ pub(in crate::gossip) struct PushBudget {
 /// A broadcast that is cancelled if every member responds to the push of its statements.
 #[derive(Debug, Clone)]
 pub(in crate::gossip) struct DeferredBroadcast {
-    names: Vec<StatementId>,
+    ids: Vec<StatementId>,
     /// The request (*exchange*) IDs of the pushes without a response.
     unanswered: BTreeSet<u64>,
     /// When to broadcast, unless the log in Redis has the statements (they are *positioned*) and so delivers them.
@@ -67,7 +67,7 @@ impl Gossip {
         }
         if defers && !unanswered.is_empty() {
             self.deferred_broadcasts.push(DeferredBroadcast {
-                names: ids,
+                ids,
                 unanswered,
                 due: now.plus(BROADCAST_DELAY),
                 deadline: now.plus(self.config.period),
@@ -105,11 +105,11 @@ impl Gossip {
 
     pub(in crate::gossip) fn send_due_broadcasts(&mut self, now: Moment) {
         for mut deferred in core::mem::take(&mut self.deferred_broadcasts) {
-            if now >= deferred.due && deferred.names.iter().all(|id| self.recent.is_positioned(id)) {
+            if now >= deferred.due && deferred.ids.iter().all(|id| self.recent.is_positioned(id)) {
                 deferred.due = deferred.deadline;
             }
             match now >= deferred.due {
-                true => self.broadcast(&deferred.names),
+                true => self.broadcast(&deferred.ids),
                 false => self.deferred_broadcasts.push(deferred),
             }
         }
