@@ -126,7 +126,7 @@ pub enum Input {
         /// The statement.
         id: StatementId,
         /// Whether the table or L2 has the statement's effect too.
-        whole: bool,
+        is_stored: bool,
     },
     /// A channel is settled: the log reader has applied everything that its log has.
     Settled(ChannelId),
@@ -391,7 +391,7 @@ impl Commits {
             } => self.add_foreign(now, statement, wait, needs_search),
             Input::Forgotten(id) => self.forget_foreign(id),
             Input::AttemptEnded(id, attempt) => self.on_attempt_ended(now, id, attempt),
-            Input::Passed { id, whole: is_stored } => self.on_passed(now, id, is_stored),
+            Input::Passed { id, is_stored } => self.on_passed(now, id, is_stored),
             Input::Settled(channel) => self.on_settled(channel),
             Input::Adopted(channel) => self.on_adopted(now, channel),
         }

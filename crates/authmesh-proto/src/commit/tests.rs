@@ -40,22 +40,22 @@ fn started() -> (Commits, StatementId) {
     (commits, statement(1).id)
 }
 
-const WHOLE: Attempt = Attempt::Complete { replicas: 2 };
+const COMPLETE: Attempt = Attempt::Complete { replicas: 2 };
 const POSITIONED: Action = Action::Positioned(InvalidationTarget::Entry(EntryName([0; 32])));
 
 #[test]
 fn a_statement_is_done_when_answered_and_passed() {
     let (mut commits, id) = started();
-    commits.handle(ms(1), Input::AttemptEnded(id, WHOLE));
+    commits.handle(ms(1), Input::AttemptEnded(id, COMPLETE));
     assert_eq!(drain(&mut commits), vec![]);
-    commits.handle(ms(2), Input::Passed { id, whole: true });
+    commits.handle(ms(2), Input::Passed { id, is_stored: true });
     assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(id, 2)]);
     assert!(commits.is_empty());
 
     let (mut commits, id) = started();
-    commits.handle(ms(1), Input::Passed { id, whole: true });
+    commits.handle(ms(1), Input::Passed { id, is_stored: true });
     assert_eq!(drain(&mut commits), vec![POSITIONED]);
-    commits.handle(ms(2), Input::AttemptEnded(id, WHOLE));
+    commits.handle(ms(2), Input::AttemptEnded(id, COMPLETE));
     assert_eq!(drain(&mut commits), vec![Action::Done(id, 2)]);
     assert_eq!(commits.poll_timeout(), Moment::NEVER);
 }
@@ -79,22 +79,22 @@ fn failed_attempts_are_repeated_with_doubled_waits() {
 fn a_commit_with_a_lost_answer_is_done_once_the_log_shows_it() {
     // The log shows it first.
     let (mut commits, id) = started();
-    commits.handle(ms(1), Input::Passed { id, whole: true });
+    commits.handle(ms(1), Input::Passed { id, is_stored: true });
     commits.handle(ms(2), Input::AttemptEnded(id, Attempt::Failed));
     assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(id, 0)]);
     // The failed answer comes first. The next attempt is not made.
     let (mut commits, id) = started();
     commits.handle(ms(1), Input::AttemptEnded(id, Attempt::Failed));
-    commits.handle(ms(2), Input::Passed { id, whole: true });
+    commits.handle(ms(2), Input::Passed { id, is_stored: true });
     assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(id, 0)]);
     assert_eq!(commits.poll_timeout(), Moment::NEVER);
     // While an attempt is in progress, its response is awaited: it says how many replicas hold the statement.
     let (mut commits, id) = started();
     commits.handle(ms(1), Input::AttemptEnded(id, Attempt::Failed));
     commits.tick(ms(51));
-    commits.handle(ms(52), Input::Passed { id, whole: true });
+    commits.handle(ms(52), Input::Passed { id, is_stored: true });
     assert_eq!(drain(&mut commits), vec![commit(1, false), POSITIONED]);
-    commits.handle(ms(53), Input::AttemptEnded(id, WHOLE));
+    commits.handle(ms(53), Input::AttemptEnded(id, COMPLETE));
     assert_eq!(drain(&mut commits), vec![Action::Done(id, 2)]);
 }
 
@@ -104,13 +104,13 @@ fn a_statement_that_a_settled_channel_lacks_is_recommitted() {
     // Nothing happens before the commit was answered.
     commits.handle(ms(1), Input::Settled(id.channel));
     assert_eq!(drain(&mut commits), vec![]);
-    commits.handle(ms(2), Input::AttemptEnded(id, WHOLE));
+    commits.handle(ms(2), Input::AttemptEnded(id, COMPLETE));
     assert_eq!(commits.unpassed().collect::<Vec<_>>(), vec![id.channel]);
     commits.handle(ms(3), Input::Settled(id.channel));
     assert_eq!(drain(&mut commits), vec![commit(1, false)]);
     assert_eq!(commits.unpassed().count(), 0);
     // The response of the first attempt does not count for the second.
-    commits.handle(ms(4), Input::Passed { id, whole: true });
+    commits.handle(ms(4), Input::Passed { id, is_stored: true });
     assert_eq!(drain(&mut commits), vec![POSITIONED]);
     commits.handle(ms(5), Input::AttemptEnded(id, Attempt::Complete { replicas: 0 }));
     assert_eq!(drain(&mut commits), vec![Action::Done(id, 0)]);
@@ -120,26 +120,26 @@ fn a_statement_that_a_settled_channel_lacks_is_recommitted() {
 fn a_log_only_statement_is_committed_until_it_has_its_effect() {
     let (mut commits, id) = started();
     commits.handle(ms(1), Input::AttemptEnded(id, Attempt::LogOnly));
-    commits.handle(ms(2), Input::Passed { id, whole: false });
+    commits.handle(ms(2), Input::Passed { id, is_stored: false });
     // Every log reader has it, and the whole L2 of the channel is invalid, so it has a position. It is not done.
     assert_eq!(drain(&mut commits), vec![POSITIONED]);
     commits.tick(ms(51));
     assert_eq!(drain(&mut commits), vec![commit(1, true)]);
-    commits.handle(ms(52), Input::AttemptEnded(id, WHOLE));
+    commits.handle(ms(52), Input::AttemptEnded(id, COMPLETE));
     assert_eq!(drain(&mut commits), vec![]);
-    commits.handle(ms(53), Input::Passed { id, whole: true });
+    commits.handle(ms(53), Input::Passed { id, is_stored: true });
     assert_eq!(drain(&mut commits), vec![Action::Done(id, 2)]);
 }
 
 #[test]
 fn late_answers_change_nothing() {
     let (mut commits, id) = started();
-    commits.handle(ms(1), Input::Passed { id, whole: true });
-    commits.handle(ms(1), Input::AttemptEnded(id, WHOLE));
+    commits.handle(ms(1), Input::Passed { id, is_stored: true });
+    commits.handle(ms(1), Input::AttemptEnded(id, COMPLETE));
     drain(&mut commits);
     for input in [
         Input::AttemptEnded(id, Attempt::Failed),
-        Input::Passed { id, whole: true },
+        Input::Passed { id, is_stored: true },
         Input::Settled(id.channel),
     ] {
         commits.handle(ms(2), input);
@@ -154,7 +154,7 @@ fn each_statement_has_its_own_wait() {
     commits.handle(ms(1), Input::Created(statement(2)));
     assert_eq!(drain(&mut commits), vec![commit(2, false)]);
     commits.handle(ms(2), Input::AttemptEnded(first, Attempt::Failed));
-    commits.handle(ms(3), Input::AttemptEnded(statement(2).id, WHOLE));
+    commits.handle(ms(3), Input::AttemptEnded(statement(2).id, COMPLETE));
     commits.handle(ms(4), Input::Settled(first.channel));
     // Only the answered one is committed again. The other waits for its own time.
     assert_eq!(drain(&mut commits), vec![commit(2, false)]);
@@ -176,8 +176,8 @@ fn unpositioned_statements_are_counted_for_each_entry() {
 
 /// Commits and passes a statement at an instant.
 fn finish(commits: &mut Commits, id: StatementId, at: u64) {
-    commits.handle(ms(at), Input::AttemptEnded(id, WHOLE));
-    commits.handle(ms(at), Input::Passed { id, whole: true });
+    commits.handle(ms(at), Input::AttemptEnded(id, COMPLETE));
+    commits.handle(ms(at), Input::Passed { id, is_stored: true });
 }
 
 #[test]
@@ -264,7 +264,10 @@ fn a_joiner_searches_the_log_before_it_commits_for_others() {
     let (first, second) = (statement(1).id, statement(2).id);
     commits.tick(ms(2_000));
     assert_eq!(drain(&mut commits), vec![Action::Search(first.channel)]);
-    let found = Input::Passed { id: first, whole: true };
+    let found = Input::Passed {
+        id: first,
+        is_stored: true,
+    };
     commits.handle(ms(2_001), found);
     assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(first, 0)]);
     // The log lacks the other one: its origin may have died before it was committed.
@@ -335,7 +338,7 @@ fn a_statement_is_left_to_its_origin_while_that_commits_others() {
     commits.handle(ms(0), held);
     let passes = |commits: &mut Commits, at: u64| {
         let id = statement(at + 1).id;
-        commits.handle(ms(at), Input::Passed { id, whole: true });
+        commits.handle(ms(at), Input::Passed { id, is_stored: true });
     };
     for at in (1_500..4_500).step_by(500) {
         passes(&mut commits, at);
@@ -365,9 +368,9 @@ fn in_a_storm_statements_wait_for_their_turn() {
     assert_eq!(drain(&mut commits).len(), MAX_OWN_IN_FLIGHT);
     // One that another node has committed needs no turn.
     let id = statement(all - 2).id;
-    commits.handle(ms(1), Input::Passed { id, whole: true });
+    commits.handle(ms(1), Input::Passed { id, is_stored: true });
     assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(id, 0)]);
-    commits.handle(ms(1), Input::AttemptEnded(statement(1).id, WHOLE));
+    commits.handle(ms(1), Input::AttemptEnded(statement(1).id, COMPLETE));
     commits.handle(ms(1), Input::AttemptEnded(statement(2).id, Attempt::Failed));
     let next = drain(&mut commits);
     assert_eq!(next, vec![commit(all - 1, false), commit(all, false)]);

@@ -193,7 +193,7 @@ impl<S: Rules> NodeMachine<S> {
             // A deliberate bug for the simulator: treat the failed commit as successful and seen in the log (`Passed`).
             _ if !self.rules.on(Rule::RetryCommits) => {
                 self.work
-                    .push_back(Work::Commit(commit::Input::Passed { id, whole: true }));
+                    .push_back(Work::Commit(commit::Input::Passed { id, is_stored: true }));
                 Attempt::Complete { replicas: 0 }
             }
             _ => Attempt::Failed,

@@ -526,7 +526,7 @@ impl<S: Rules> NodeMachine<S> {
         }
         if self.gossip.is_some() || id.origin == self.origin {
             self.work
-                .push_back(Work::Commit(commit::Input::Passed { id, whole: is_stored }));
+                .push_back(Work::Commit(commit::Input::Passed { id, is_stored }));
         }
     }
 
@@ -674,7 +674,7 @@ impl<S: Rules> NodeMachine<S> {
                     self.actions.push_back(Action::Ended(id));
                     self.work.push_back(Work::Commit(commit::Input::Forgotten(id)));
                 }
-                gossip::Action::Confirmed { id, everywhere: by_all } => self.on_confirmed(now, id, by_all),
+                gossip::Action::Confirmed { id, everywhere } => self.on_confirmed(now, id, everywhere),
                 gossip::Action::Report(event) => {
                     if matches!(event, gossip::Event::Joined(_) | gossip::Event::Left(_)) {
                         self.registration.register_soon();

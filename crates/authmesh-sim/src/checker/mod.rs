@@ -275,21 +275,21 @@ impl Checker {
             .retain(|_, revocation| self.revocations.contains_key(revocation));
     }
 
-    /// Records that Redis, or with `by_all` every member, has confirmed a statement. `joined_at` is when the
+    /// Records that Redis, or with `everywhere` every member, has confirmed a statement. `joined_at` is when the
     /// statement's sender joined the cluster.
-    pub fn on_confirm(&mut self, id: StatementId, now: Nanos, by_all: bool, joined_at: Nanos) {
+    pub fn on_confirm(&mut self, id: StatementId, now: Nanos, everywhere: bool, joined_at: Nanos) {
         let copies = match self.revocation_ids.get(&id) {
             Some(revocation) => self.revocations.get_mut(revocation).map(|record| &mut record.copies),
             None => self.drops.get_mut(&id).map(|record| &mut record.copies),
         };
         let Some(copies) = copies else { return };
         copies.confirmed_at.get_or_insert(now);
-        if by_all {
+        if everywhere {
             copies.receipt_at.get_or_insert(now);
             copies.sender_joined_at = joined_at;
             copies.all_confirmed_at.get_or_insert(now);
         }
-        if by_all && now >= self.receipts_unreliable_until {
+        if everywhere && now >= self.receipts_unreliable_until {
             copies.required_since.get_or_insert(now);
         }
     }

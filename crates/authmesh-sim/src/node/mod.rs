@@ -149,7 +149,7 @@ pub enum Output {
     Confirmed {
         id: StatementId,
         /// Whether every coherent node has applied the statement. If not, it is only committed.
-        whole: bool,
+        everywhere: bool,
     },
     LogReaderEvent(Event),
     GossipEvent(gossip::Event),
@@ -459,15 +459,15 @@ impl Node {
                 let ack_count = gossip.confirmations(&id).map_or(0, |acks| acks.confirmed.len());
                 2 * (ack_count + 1) > view_size
             });
-        let whole = progress.everywhere || has_majority;
+        let everywhere = progress.everywhere || has_majority;
         let was_committed = match self.revoking.get_mut(&id) {
             Some(committed) => std::mem::replace(committed, progress.committed),
             None => false,
         };
-        if whole || progress.committed && !was_committed {
-            self.outputs.push(Output::Confirmed { id, whole });
+        if everywhere || progress.committed && !was_committed {
+            self.outputs.push(Output::Confirmed { id, everywhere });
         }
-        if whole || progress.committed && !self.revoking.contains_key(&id) {
+        if everywhere || progress.committed && !self.revoking.contains_key(&id) {
             self.revoking.remove(&id);
             // Tells the machine that no caller waits for this statement any more.
             self.machine.handle(now, Input::Unawaited(id), &self.shared);
@@ -484,7 +484,8 @@ impl Node {
             acks.is_some_and(|acks| acks.missing.is_empty() && !acks.confirmed.is_empty())
         };
         let ids = self.revoking.keys().copied().filter(is_confirmed);
-        self.outputs.extend(ids.map(|id| Output::Confirmed { id, whole: true }));
+        self.outputs
+            .extend(ids.map(|id| Output::Confirmed { id, everywhere: true }));
     }
 
     /// The lease of the machine, unless a defect changes it.

@@ -181,20 +181,20 @@ impl World {
         }
     }
 
-    /// Records that Redis, or with `by_all` every member, has confirmed a node's statement.
-    pub(super) fn on_confirmed(&mut self, node: usize, id: StatementId, by_all: bool) {
+    /// Records that Redis, or with `everywhere` every member, has confirmed a node's statement.
+    pub(super) fn on_confirmed(&mut self, node: usize, id: StatementId, everywhere: bool) {
         let mut topics = vec![Topic::Node(node), Topic::Channel(id.channel)];
         topics.extend(self.checker.invalidated_keys(&id).map(Topic::Key));
         self.trace.record(self.now, &topics, TRACE_CONFIRMED, || {
-            let by = if by_all { "by the whole view" } else { "by the log" };
+            let by = if everywhere { "by the whole view" } else { "by the log" };
             format!("{:?} {} of node {node} is confirmed {by}", id.channel, id.counter)
         });
-        match by_all {
+        match everywhere {
             true => self.tally.confirmed_by_all += 1,
             false => self.tally.committed += 1,
         }
         let joined_at = self.hosts[node].joined.unwrap_or(0);
-        self.checker.on_confirm(id, self.now, by_all, joined_at);
+        self.checker.on_confirm(id, self.now, everywhere, joined_at);
     }
 
     pub(super) fn on_gossip_event(&mut self, run: RunId, event: &GossipEvent) {

@@ -520,7 +520,7 @@ impl World {
             Output::GossipEvent(event) => self.on_gossip_event(run, &event),
             Output::Gossip(message) => self.send_gossip(run, message),
             Output::Notify(to, notice) => self.notify_member(run.0, to, notice),
-            Output::Confirmed { id, whole: by_all } => self.on_confirmed(run.0, id, by_all),
+            Output::Confirmed { id, everywhere } => self.on_confirmed(run.0, id, everywhere),
         }
     }
 

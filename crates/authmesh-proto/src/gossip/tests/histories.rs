@@ -75,7 +75,7 @@ fn a_new_node_joins_only_with_all_confirmed_statements() {
     let names: std::vec::Vec<_> = (0..100).map(|first| net.drop_entry(1, first)).collect();
     let name = names[50];
     net.secs(2);
-    assert!(net.node(1).whole.contains(&name));
+    assert!(net.node(1).everywhere.contains(&name));
     net.node_mut(1).gossip.awaited.clear();
     // So many statements do not fit the small responses, so they must all come by stream.
     net.start(3, with_log());
@@ -103,7 +103,7 @@ fn only_members_that_know_a_node_confirm_its_statements() {
         net.has(2, "alice") && net.has(3, "alice"),
         "the others apply it nevertheless"
     );
-    assert!(!net.node(1).whole.contains(&name));
+    assert!(!net.node(1).everywhere.contains(&name));
 }
 
 #[test]
@@ -114,12 +114,12 @@ fn members_known_to_others_must_confirm_too() {
     net.secs(2);
     assert!(net.has(2, "alice"));
     assert!(
-        !net.node(1).whole.contains(&name),
+        !net.node(1).everywhere.contains(&name),
         "node 9 is a member, and has not heard of it"
     );
     net.input(1, Input::Gone(member_info(9).origin));
     net.secs(2);
-    assert!(net.node(1).whole.contains(&name));
+    assert!(net.node(1).everywhere.contains(&name));
 }
 
 #[test]
@@ -132,12 +132,15 @@ fn an_old_redis_proof_ends_confirmations() {
     net.redis(&[1, 2], 3);
     let name = net.revoke(1, "alice");
     net.secs(1);
-    assert!(net.node(1).whole.contains(&name));
+    assert!(net.node(1).everywhere.contains(&name));
     net.secs(30);
     let name = net.revoke(1, "bob");
     net.secs(2);
     assert!(net.has(2, "bob"));
-    assert!(!net.node(1).whole.contains(&name), "others may have dropped both nodes");
+    assert!(
+        !net.node(1).everywhere.contains(&name),
+        "others may have dropped both nodes"
+    );
 }
 
 #[test]

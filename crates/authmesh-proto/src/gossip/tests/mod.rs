@@ -59,7 +59,7 @@ fn all_members_apply_and_confirm_a_statement() {
     for number in 1..=5 {
         assert!(net.has(number, "alice"), "node {number}");
     }
-    assert!(net.node(2).whole.contains(&name));
+    assert!(net.node(2).everywhere.contains(&name));
     let confirmations = net.node(2).gossip.confirmations(&name).unwrap();
     assert_eq!((confirmations.confirmed.len(), confirmations.missing.len()), (4, 0));
 }
@@ -109,7 +109,7 @@ fn a_cut_off_member_ends_all_leases() {
     );
     let name = net.revoke(1, "alice");
     net.secs(2);
-    assert!(!net.node(1).whole.contains(&name));
+    assert!(!net.node(1).everywhere.contains(&name));
     assert_eq!(
         net.node(1).gossip.confirmations(&name).unwrap().missing,
         [member_info(4)]
@@ -117,7 +117,7 @@ fn a_cut_off_member_ends_all_leases() {
     net.heal();
     net.secs(2);
     assert!((1..=4).all(|number| net.coherent(number) && net.has(number, "alice")));
-    assert!(net.node(1).whole.contains(&name));
+    assert!(net.node(1).everywhere.contains(&name));
 }
 
 #[test]
@@ -512,12 +512,12 @@ fn a_member_with_an_unknown_view_confirms_nothing() {
     net.secs(2);
     assert!(net.has(2, "alice"));
     assert!(
-        !net.node(1).whole.contains(&name),
+        !net.node(1).everywhere.contains(&name),
         "node 3 has confirmed nothing, and may be coherent"
     );
     net.heal();
     net.secs(2);
-    assert!(net.node(1).whole.contains(&name));
+    assert!(net.node(1).everywhere.contains(&name));
 }
 
 #[test]
@@ -537,9 +537,12 @@ fn confirmations_count_once_redis_is_back() {
     let name = net.revoke(1, "alice");
     net.secs(2);
     assert!(net.has(3, "alice"));
-    assert!(!net.node(1).whole.contains(&name), "others may have dropped this view");
+    assert!(
+        !net.node(1).everywhere.contains(&name),
+        "others may have dropped this view"
+    );
     net.redis(&[1, 2, 3], 3);
-    assert!(net.node(1).whole.contains(&name));
+    assert!(net.node(1).everywhere.contains(&name));
 }
 
 #[test]
@@ -548,7 +551,7 @@ fn many_statements_are_confirmed_with_little_traffic() {
     let names: Vec<_> = (0..5000).map(|at| net.revoke(1, &std::format!("user {at}"))).collect();
     net.bytes = 0;
     net.secs(6);
-    assert!(names.iter().all(|name| net.node(1).whole.contains(name)));
+    assert!(names.iter().all(|name| net.node(1).everywhere.contains(name)));
     assert!((1..=8).all(|number| net.coherent(number)));
     // A revocation takes about 90 bytes. Broadcasts bring each one once; the requests list what is missing.
     let all = 5000 * 90 * 7;

@@ -63,7 +63,7 @@ pub(super) struct GossipNode {
     pub(super) bumped: Vec<ChannelId>,
     pub(super) invalidated: Vec<ChannelId>,
     pub(super) events: Vec<Event>,
-    pub(super) whole: BTreeSet<StatementId>,
+    pub(super) everywhere: BTreeSet<StatementId>,
     /// How many confirmations the node has reported.
     pub(super) confirmations: usize,
     counters: BTreeMap<ChannelId, u64>,
@@ -199,7 +199,7 @@ impl Net {
             bumped: Vec::new(),
             invalidated: Vec::new(),
             events: Vec::new(),
-            whole: BTreeSet::new(),
+            everywhere: BTreeSet::new(),
             confirmations: 0,
             counters: BTreeMap::new(),
             is_old: self.starts_old,
@@ -276,7 +276,7 @@ impl Net {
                 Action::Confirmed { id, everywhere } => {
                     node.confirmations += 1;
                     if everywhere {
-                        node.whole.insert(id);
+                        node.everywhere.insert(id);
                     }
                 }
                 Action::Forget(_) => {}

@@ -116,7 +116,7 @@ fn a_revocation_takes_one_round_trip_and_one_poll_for_each_member() {
     net.polls = 0;
     let name = net.revoke(1, "alice");
     net.run(Duration::from_millis(2));
-    assert!(net.node(1).whole.contains(&name) && all.iter().all(|number| net.has(*number, "alice")));
+    assert!(net.node(1).everywhere.contains(&name) && all.iter().all(|number| net.has(*number, "alice")));
     net.run(Duration::from_millis(900));
     assert_eq!((net.polls, net.items, net.pulls), (79, 0, 0));
 }
@@ -132,7 +132,7 @@ fn a_push_opens_no_streams_to_members_with_many_changes() {
     net.pulls = 0;
     let name = net.revoke(1, "alice");
     net.run(STEP);
-    assert!(net.node(1).whole.contains(&name));
+    assert!(net.node(1).everywhere.contains(&name));
     assert_eq!(net.pulls, 0);
 }
 
@@ -152,7 +152,7 @@ fn an_unanswered_push_is_broadcast_and_repeated() {
         assert_eq!(net.items, 1);
         net.cut.clear();
         net.run(5 * STEP);
-        assert!(net.node(1).whole.contains(&name));
+        assert!(net.node(1).everywhere.contains(&name));
     }
 }
 
@@ -198,7 +198,7 @@ fn members_that_swim_has_not_found_get_pushes_and_are_polled_in_turn() {
     assert!(net.node(1).gossip.heard_all(since, None));
     let name = net.revoke(1, "alice");
     net.run(Duration::from_millis(2));
-    assert!(net.node(1).whole.contains(&name));
+    assert!(net.node(1).everywhere.contains(&name));
 }
 
 /// After a log has lost writes, a node keeps its cached entries only if every member responds within two seconds.

@@ -18,11 +18,11 @@ fn statements_are_whole_once_a_removed_member_has_no_lease() {
     net.input(1, Input::Forget(member_info(3).origin));
     let name = net.revoke(1, "alice");
     while net.coherent(3) {
-        assert!(!net.has(3, "alice") && !net.node(1).whole.contains(&name));
+        assert!(!net.has(3, "alice") && !net.node(1).everywhere.contains(&name));
         net.run(Duration::from_millis(100));
     }
     net.secs(1);
-    assert!(net.has(2, "alice") && net.node(1).whole.contains(&name));
+    assert!(net.has(2, "alice") && net.node(1).everywhere.contains(&name));
 }
 
 #[test]
@@ -36,12 +36,12 @@ fn every_member_must_know_that_one_was_removed() {
     let name = net.revoke(1, "alice");
     net.secs(10);
     assert!(
-        !net.node(1).whole.contains(&name),
+        !net.node(1).everywhere.contains(&name),
         "the second node cannot read the view of the first"
     );
     net.streams = true;
     net.secs(10);
-    assert!(net.node(1).whole.contains(&name));
+    assert!(net.node(1).everywhere.contains(&name));
     assert!(net.node(3).gossip.forgotten());
 }
 
@@ -54,5 +54,5 @@ fn no_statement_waits_for_a_member_that_has_left() {
     }
     let name = net.revoke(1, "alice");
     net.run(Duration::from_millis(500));
-    assert!(net.node(1).whole.contains(&name));
+    assert!(net.node(1).everywhere.contains(&name));
 }
