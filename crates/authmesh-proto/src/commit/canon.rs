@@ -3,7 +3,7 @@
 //! is too old to matter.
 //!
 //! Each commit writes one *statement*: a revocation or an invalidation. It is `foreign` if another node made it,
-//! and `is_stored` once it has taken effect in Redis. `unpassed` has the committed statements that this node has not
+//! and `is_stored` once it has taken effect in Redis. `unseen` has the committed statements that this node has not
 //! read back from the log. `completed` has the recently finished invalidations, and `evicted` notes its overflows.
 
 use core::hash::{Hash, Hasher};
@@ -23,13 +23,13 @@ impl Commits {
             own_in_flight: _,
             queued,
             last_seen,
-            unpassed,
+            unseen,
             due,
             completed,
             evicted,
             actions,
         } = self;
-        (actions.len(), pending.len(), unpassed, queued).hash(hasher);
+        (actions.len(), pending.len(), unseen, queued).hash(hasher);
         for (id, commit) in pending {
             let PendingCommit {
                 statement: _,
@@ -54,12 +54,12 @@ impl Commits {
         }
         due.iter().for_each(|(_, id)| id.hash(hasher));
         for (at, statement) in completed {
-            if let Some(age) = age(now, Some(*at), config.remember) {
+            if let Some(age) = age(now, Some(*at), config.retention) {
                 (age, statement.id).hash(hasher);
             }
         }
         for (channel, at) in evicted {
-            (channel, age(now, Some(*at), config.remember)).hash(hasher);
+            (channel, age(now, Some(*at), config.retention)).hash(hasher);
         }
     }
 }

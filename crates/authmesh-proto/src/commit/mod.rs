@@ -59,17 +59,17 @@ pub struct CommitConfig {
     pub backoff_ceiling: Duration,
     /// How long a completed key or tag invalidation is remembered, in case Redis turns out to have lost it. Longer than
     /// Redis takes to depose a primary. Default: 60 s.
-    pub remember: Duration,
+    pub retention: Duration,
     /// How many completed invalidations are remembered. If evicted ones may have been lost, all cached entries of
     /// their channel are invalidated. Default: 4,096.
-    pub remembered: usize,
+    pub max_completed: usize,
     /// How many commits of statements of other nodes may be in flight. Default: 64.
-    pub held_at_once: usize,
+    pub max_foreign_in_flight: usize,
     /// How far back the log is searched for statements of other nodes. Default: 20 min, twice as long as gossip keeps a
     /// statement: the sender may have received it only when it joined, and then kept it for as long again.
-    pub past: Duration,
+    pub lookback: Duration,
     /// How long a search of the log may take. Default: 2 s.
-    pub search: Duration,
+    pub search_timeout: Duration,
 }
 
 impl Default for CommitConfig {
@@ -77,11 +77,11 @@ impl Default for CommitConfig {
         Self {
             backoff_floor: Duration::from_millis(50),
             backoff_ceiling: Duration::from_secs(2),
-            remember: Duration::from_secs(60),
-            remembered: 4096,
-            held_at_once: 64,
-            past: Duration::from_secs(1200),
-            search: Duration::from_secs(2),
+            retention: Duration::from_secs(60),
+            max_completed: 4096,
+            max_foreign_in_flight: 64,
+            lookback: Duration::from_secs(1200),
+            search_timeout: Duration::from_secs(2),
         }
     }
 }
@@ -108,21 +108,21 @@ pub enum Input {
     Created(Statement),
     /// This node has received a statement of another node that the log does not seem to have. It commits the statement
     /// after a wait, unless another node does so first. Nodes should use different waits.
-    Held {
+    Received {
         /// The statement.
         statement: Statement,
         /// How long to wait before the first commit.
         wait: Duration,
         /// Whether the statement may have been logged before this node began to follow the log. That is possible if the
-        /// node started less than [`CommitConfig::past`] ago.
-        behind: bool,
+        /// node started less than [`CommitConfig::lookback`] ago.
+        may_predate_start: bool,
     },
     /// Stop committing this statement of another node. This node invalidates the channel's cached entries instead.
-    Forgotten(StatementId),
+    Abandoned(StatementId),
     /// An attempt to commit a statement ended.
     AttemptEnded(StatementId, Attempt),
     /// This node's log reader has passed a statement in the log.
-    Passed {
+    SeenInLog {
         /// The statement.
         id: StatementId,
         /// Whether the table or L2 has the statement's effect too.
@@ -144,8 +144,8 @@ pub enum Action {
         /// Whether an attempt ended with [`Attempt::LogOnly`]. If so, do not append again while the slot migrates.
         has_log_only_entry: bool,
     },
-    /// Read this channel's log from [`Commits::past`] on, and give [`Input::Passed`] for each statement that
-    /// [`Commits::found`] returns.
+    /// Read this channel's log from [`Commits::search_start`] on, and give [`Input::SeenInLog`] for each statement that
+    /// [`Commits::find_pending`] returns.
     Search(ChannelId),
     /// A completed invalidation of this entry or tag is being committed again, and has no position until then.
     Unpositioned(InvalidationTarget),
@@ -169,7 +169,7 @@ pub struct Commits {
     /// When the log reader last passed a statement of each origin, for those that were active recently.
     last_seen: BTreeMap<Origin, Moment>,
     /// Statements whose commit succeeded, but which the log reader has not passed.
-    unpassed: BTreeMap<ChannelId, BTreeSet<StatementId>>,
+    unseen: BTreeMap<ChannelId, BTreeSet<StatementId>>,
     /// The next attempt of each statement that waits for one, earliest first.
     due: BTreeSet<(Moment, StatementId)>,
     /// Completed key and tag invalidations with their completion times, oldest first.
@@ -230,7 +230,7 @@ impl Commits {
             own_in_flight: 0,
             queued: VecDeque::new(),
             last_seen: BTreeMap::new(),
-            unpassed: BTreeMap::new(),
+            unseen: BTreeMap::new(),
             due: BTreeSet::new(),
             completed: VecDeque::new(),
             evicted: BTreeMap::new(),
@@ -257,8 +257,8 @@ impl Commits {
     }
 
     /// The channels that need [`Input::Settled`]: a commit succeeded there, but the log reader has not passed it.
-    pub fn unpassed(&self) -> impl Iterator<Item = ChannelId> + '_ {
-        self.unpassed.keys().copied()
+    pub fn unseen(&self) -> impl Iterator<Item = ChannelId> + '_ {
+        self.unseen.keys().copied()
     }
 
     /// When to call [`Commits::tick`] next.
@@ -284,7 +284,8 @@ impl Commits {
             let commit = self.pending.get(&id);
             if commit.is_some_and(|commit| commit.needs_search) {
                 self.search(now);
-            } else if commit.is_some_and(|commit| commit.foreign) && self.foreign_in_flight >= self.config.held_at_once
+            } else if commit.is_some_and(|commit| commit.foreign)
+                && self.foreign_in_flight >= self.config.max_foreign_in_flight
             {
                 // These commits pile up while Redis is unavailable, and none of them is urgent.
                 self.defer(id, now.plus(self.config.backoff_ceiling));
@@ -323,7 +324,7 @@ impl Commits {
 
     /// Starts one search per channel for all statements that need one. Those not found in time are committed.
     fn search(&mut self, now: Moment) {
-        let deadline = now.plus(self.config.search);
+        let deadline = now.plus(self.config.search_timeout);
         let mut ids = BTreeSet::new();
         for (id, commit) in &mut self.pending {
             if core::mem::take(&mut commit.needs_search) {
@@ -337,10 +338,10 @@ impl Commits {
         }
     }
 
-    /// Where a search of a channel's log begins: [`CommitConfig::past`] before the `watermark`.
+    /// Where a search of a channel's log begins: [`CommitConfig::lookback`] before the `watermark`.
     #[must_use]
-    pub fn past(&self, watermark: &Head) -> Position {
-        let lookback_ms = u64::try_from(self.config.past.as_millis()).unwrap_or(u64::MAX);
+    pub fn search_start(&self, watermark: &Head) -> Position {
+        let lookback_ms = u64::try_from(self.config.lookback.as_millis()).unwrap_or(u64::MAX);
         Position {
             id: StreamId {
                 millis: watermark.position.id.millis.saturating_sub(lookback_ms),
@@ -357,7 +358,11 @@ impl Commits {
     /// invalidated the channel's cache. The caller must treat the watermark as the position of each statement, because
     /// the statement may have been committed again between the entry that was found and the watermark.
     #[must_use]
-    pub fn found(&self, entries: Vec<OpenedEntry>, watermark: &Head) -> (Vec<(Statement, bool)>, Option<Position>) {
+    pub fn find_pending(
+        &self,
+        entries: Vec<OpenedEntry>,
+        watermark: &Head,
+    ) -> (Vec<(Statement, bool)>, Option<Position>) {
         let end = watermark.position.id;
         let last = entries.last().map(|entry| entry.head.position);
         let next = last.filter(|last| last.id < end).map(|last| Position {
@@ -384,14 +389,14 @@ impl Commits {
     pub fn handle(&mut self, now: Moment, input: Input) {
         match input {
             Input::Created(statement) => self.commit_own(statement),
-            Input::Held {
+            Input::Received {
                 statement,
                 wait,
-                behind: needs_search,
+                may_predate_start: needs_search,
             } => self.add_foreign(now, statement, wait, needs_search),
-            Input::Forgotten(id) => self.forget_foreign(id),
+            Input::Abandoned(id) => self.forget_foreign(id),
             Input::AttemptEnded(id, attempt) => self.on_attempt_ended(now, id, attempt),
-            Input::Passed { id, is_stored } => self.on_passed(now, id, is_stored),
+            Input::SeenInLog { id, is_stored } => self.on_seen_in_log(now, id, is_stored),
             Input::Settled(channel) => self.on_settled(channel),
             Input::Adopted(channel) => self.on_adopted(now, channel),
         }
@@ -473,7 +478,7 @@ impl Commits {
         match attempt {
             Attempt::Complete { replicas } => {
                 commit.replicas = Some(replicas);
-                self.unpassed.entry(id.channel).or_default().insert(id);
+                self.unseen.entry(id.channel).or_default().insert(id);
                 self.finish_if_done(now, id);
             }
             // Only the commit's response was lost.
@@ -498,7 +503,7 @@ impl Commits {
         }
     }
 
-    fn on_passed(&mut self, now: Moment, id: StatementId, is_stored: bool) {
+    fn on_seen_in_log(&mut self, now: Moment, id: StatementId, is_stored: bool) {
         self.record_origin_activity(now, id.origin);
         let Some(commit) = self.pending.get_mut(&id) else {
             return;
@@ -517,9 +522,9 @@ impl Commits {
         self.finish_if_done(now, id);
     }
 
-    /// The log reader has read the whole log, so the `unpassed` statements were lost or skipped. Commits them again.
+    /// The log reader has read the whole log, so the `unseen` statements were lost or skipped. Commits them again.
     fn on_settled(&mut self, channel: ChannelId) {
-        for id in self.unpassed.remove(&channel).unwrap_or_default() {
+        for id in self.unseen.remove(&channel).unwrap_or_default() {
             if let Some(commit) = self.pending.get_mut(&id) {
                 commit.replicas = None;
                 commit.had_log_only_attempt = false;
@@ -546,7 +551,7 @@ impl Commits {
 
     /// Forgets invalidations that are too old to have been accepted by a primary that was about to be deposed.
     fn forget_old(&mut self, now: Moment) {
-        let retention = self.config.remember;
+        let retention = self.config.retention;
         let is_old = |at: Moment| now.since(at) > retention;
         while self.completed.front().is_some_and(|(at, _)| is_old(*at)) {
             self.completed.pop_front();
@@ -557,7 +562,7 @@ impl Commits {
     fn remember(&mut self, now: Moment, statement: Statement) {
         self.forget_old(now);
         self.completed.push_back((now, statement));
-        if self.completed.len() > self.config.remembered
+        if self.completed.len() > self.config.max_completed
             && let Some((at, oldest)) = self.completed.pop_front()
         {
             self.evicted.insert(oldest.id.channel, at);
@@ -591,10 +596,10 @@ impl Commits {
         if let Some(due) = commit.due {
             self.due.remove(&(due, id));
         }
-        if let Some(unpassed) = self.unpassed.get_mut(&id.channel) {
-            unpassed.remove(&id);
-            if unpassed.is_empty() {
-                self.unpassed.remove(&id.channel);
+        if let Some(unseen) = self.unseen.get_mut(&id.channel) {
+            unseen.remove(&id);
+            if unseen.is_empty() {
+                self.unseen.remove(&id.channel);
             }
         }
         Some(commit)
@@ -635,7 +640,7 @@ impl Unpositioned {
     }
 
     /// Records that one of the statements that invalidate `target` now has its position.
-    pub fn positioned(&mut self, target: &InvalidationTarget) {
+    pub fn remove(&mut self, target: &InvalidationTarget) {
         if let Some(count) = self.0.get_mut(target) {
             *count -= 1;
             if *count == 0 {
@@ -658,7 +663,7 @@ impl Unpositioned {
 
     /// Whether a statement that invalidates this entry or tag has no position yet.
     #[must_use]
-    pub fn holds(&self, target: &InvalidationTarget) -> bool {
+    pub fn contains(&self, target: &InvalidationTarget) -> bool {
         self.0.contains_key(target)
     }
 }

@@ -48,12 +48,12 @@ fn a_statement_is_done_when_answered_and_passed() {
     let (mut commits, id) = started();
     commits.handle(ms(1), Input::AttemptEnded(id, COMPLETE));
     assert_eq!(drain(&mut commits), vec![]);
-    commits.handle(ms(2), Input::Passed { id, is_stored: true });
+    commits.handle(ms(2), Input::SeenInLog { id, is_stored: true });
     assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(id, 2)]);
     assert!(commits.is_empty());
 
     let (mut commits, id) = started();
-    commits.handle(ms(1), Input::Passed { id, is_stored: true });
+    commits.handle(ms(1), Input::SeenInLog { id, is_stored: true });
     assert_eq!(drain(&mut commits), vec![POSITIONED]);
     commits.handle(ms(2), Input::AttemptEnded(id, COMPLETE));
     assert_eq!(drain(&mut commits), vec![Action::Done(id, 2)]);
@@ -79,20 +79,20 @@ fn failed_attempts_are_repeated_with_doubled_waits() {
 fn a_commit_with_a_lost_answer_is_done_once_the_log_shows_it() {
     // The log shows it first.
     let (mut commits, id) = started();
-    commits.handle(ms(1), Input::Passed { id, is_stored: true });
+    commits.handle(ms(1), Input::SeenInLog { id, is_stored: true });
     commits.handle(ms(2), Input::AttemptEnded(id, Attempt::Failed));
     assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(id, 0)]);
     // The failed answer comes first. The next attempt is not made.
     let (mut commits, id) = started();
     commits.handle(ms(1), Input::AttemptEnded(id, Attempt::Failed));
-    commits.handle(ms(2), Input::Passed { id, is_stored: true });
+    commits.handle(ms(2), Input::SeenInLog { id, is_stored: true });
     assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(id, 0)]);
     assert_eq!(commits.poll_timeout(), Moment::NEVER);
     // While an attempt is in progress, its response is awaited: it says how many replicas hold the statement.
     let (mut commits, id) = started();
     commits.handle(ms(1), Input::AttemptEnded(id, Attempt::Failed));
     commits.tick(ms(51));
-    commits.handle(ms(52), Input::Passed { id, is_stored: true });
+    commits.handle(ms(52), Input::SeenInLog { id, is_stored: true });
     assert_eq!(drain(&mut commits), vec![commit(1, false), POSITIONED]);
     commits.handle(ms(53), Input::AttemptEnded(id, COMPLETE));
     assert_eq!(drain(&mut commits), vec![Action::Done(id, 2)]);
@@ -105,12 +105,12 @@ fn a_statement_that_a_settled_channel_lacks_is_recommitted() {
     commits.handle(ms(1), Input::Settled(id.channel));
     assert_eq!(drain(&mut commits), vec![]);
     commits.handle(ms(2), Input::AttemptEnded(id, COMPLETE));
-    assert_eq!(commits.unpassed().collect::<Vec<_>>(), vec![id.channel]);
+    assert_eq!(commits.unseen().collect::<Vec<_>>(), vec![id.channel]);
     commits.handle(ms(3), Input::Settled(id.channel));
     assert_eq!(drain(&mut commits), vec![commit(1, false)]);
-    assert_eq!(commits.unpassed().count(), 0);
+    assert_eq!(commits.unseen().count(), 0);
     // The response of the first attempt does not count for the second.
-    commits.handle(ms(4), Input::Passed { id, is_stored: true });
+    commits.handle(ms(4), Input::SeenInLog { id, is_stored: true });
     assert_eq!(drain(&mut commits), vec![POSITIONED]);
     commits.handle(ms(5), Input::AttemptEnded(id, Attempt::Complete { replicas: 0 }));
     assert_eq!(drain(&mut commits), vec![Action::Done(id, 0)]);
@@ -120,26 +120,26 @@ fn a_statement_that_a_settled_channel_lacks_is_recommitted() {
 fn a_log_only_statement_is_committed_until_it_has_its_effect() {
     let (mut commits, id) = started();
     commits.handle(ms(1), Input::AttemptEnded(id, Attempt::LogOnly));
-    commits.handle(ms(2), Input::Passed { id, is_stored: false });
+    commits.handle(ms(2), Input::SeenInLog { id, is_stored: false });
     // Every log reader has it, and the whole L2 of the channel is invalid, so it has a position. It is not done.
     assert_eq!(drain(&mut commits), vec![POSITIONED]);
     commits.tick(ms(51));
     assert_eq!(drain(&mut commits), vec![commit(1, true)]);
     commits.handle(ms(52), Input::AttemptEnded(id, COMPLETE));
     assert_eq!(drain(&mut commits), vec![]);
-    commits.handle(ms(53), Input::Passed { id, is_stored: true });
+    commits.handle(ms(53), Input::SeenInLog { id, is_stored: true });
     assert_eq!(drain(&mut commits), vec![Action::Done(id, 2)]);
 }
 
 #[test]
 fn late_answers_change_nothing() {
     let (mut commits, id) = started();
-    commits.handle(ms(1), Input::Passed { id, is_stored: true });
+    commits.handle(ms(1), Input::SeenInLog { id, is_stored: true });
     commits.handle(ms(1), Input::AttemptEnded(id, COMPLETE));
     drain(&mut commits);
     for input in [
         Input::AttemptEnded(id, Attempt::Failed),
-        Input::Passed { id, is_stored: true },
+        Input::SeenInLog { id, is_stored: true },
         Input::Settled(id.channel),
     ] {
         commits.handle(ms(2), input);
@@ -163,21 +163,21 @@ fn each_statement_has_its_own_wait() {
 
 #[test]
 fn unpositioned_statements_are_counted_for_each_entry() {
-    let voids = InvalidationTarget::Entry(EntryName([3; 32]));
+    let target = InvalidationTarget::Entry(EntryName([3; 32]));
     let mut unpositioned = Unpositioned::default();
-    unpositioned.positioned(&voids);
-    unpositioned.add(voids);
-    unpositioned.add(voids);
-    unpositioned.positioned(&voids);
-    assert!(unpositioned.holds(&voids));
-    unpositioned.positioned(&voids);
-    assert!(!unpositioned.holds(&voids));
+    unpositioned.remove(&target);
+    unpositioned.add(target);
+    unpositioned.add(target);
+    unpositioned.remove(&target);
+    assert!(unpositioned.contains(&target));
+    unpositioned.remove(&target);
+    assert!(!unpositioned.contains(&target));
 }
 
 /// Commits and passes a statement at an instant.
 fn finish(commits: &mut Commits, id: StatementId, at: u64) {
     commits.handle(ms(at), Input::AttemptEnded(id, COMPLETE));
-    commits.handle(ms(at), Input::Passed { id, is_stored: true });
+    commits.handle(ms(at), Input::SeenInLog { id, is_stored: true });
 }
 
 #[test]
@@ -214,7 +214,7 @@ fn adopting_a_log_repeats_no_drop_of_another_channel() {
 /// Three drops are done, and only the last two are remembered.
 fn after_three_drops() -> Commits {
     let mut commits = Commits::new(CommitConfig {
-        remembered: 2,
+        max_completed: 2,
         ..CommitConfig::default()
     });
     for n in 1..=3 {
@@ -244,11 +244,11 @@ fn too_many_lost_drops_invalidate_the_channel() {
 }
 
 /// A node that has just joined hears a statement of another node.
-fn heard(commits: &mut Commits, at: u64, counter: u64, wait: u64) {
-    let input = Input::Held {
+fn received(commits: &mut Commits, at: u64, counter: u64, wait: u64) {
+    let input = Input::Received {
         statement: statement(counter),
         wait: Duration::from_millis(wait),
-        behind: true,
+        may_predate_start: true,
     };
     commits.handle(ms(at), input);
 }
@@ -256,15 +256,15 @@ fn heard(commits: &mut Commits, at: u64, counter: u64, wait: u64) {
 #[test]
 fn a_joiner_searches_the_log_before_it_commits_for_others() {
     let mut commits = Commits::new(CommitConfig::default());
-    heard(&mut commits, 0, 1, 2_000);
-    heard(&mut commits, 0, 2, 3_000);
+    received(&mut commits, 0, 1, 2_000);
+    received(&mut commits, 0, 2, 3_000);
     commits.tick(ms(1_999));
     assert_eq!(drain(&mut commits), vec![]);
     // One read of the log serves both.
     let (first, second) = (statement(1).id, statement(2).id);
     commits.tick(ms(2_000));
     assert_eq!(drain(&mut commits), vec![Action::Search(first.channel)]);
-    let found = Input::Passed {
+    let found = Input::SeenInLog {
         id: first,
         is_stored: true,
     };
@@ -283,7 +283,7 @@ fn a_joiner_searches_the_log_before_it_commits_for_others() {
 fn a_search_covers_the_newest_epoch_up_to_the_watermark() {
     let mut commits = Commits::new(CommitConfig::default());
     for counter in 1..=4 {
-        heard(&mut commits, 0, counter, 2_000);
+        received(&mut commits, 0, counter, 2_000);
     }
     let entry = |epoch: u8, millis: u64, payload: OpenedPayload| OpenedEntry {
         channel: statement(1).id.channel,
@@ -301,7 +301,7 @@ fn a_search_covers_the_newest_epoch_up_to_the_watermark() {
     };
     let logged = |counter| OpenedPayload::Statement(statement(counter));
     let watermark = entry(1, 5_000_000, OpenedPayload::Nothing).head;
-    assert_eq!(commits.past(&watermark).id.millis, 5_000_000 - 1_200_000);
+    assert_eq!(commits.search_start(&watermark).id.millis, 5_000_000 - 1_200_000);
 
     let page = vec![
         entry(0, 4_000_000, logged(1)),
@@ -309,7 +309,7 @@ fn a_search_covers_the_newest_epoch_up_to_the_watermark() {
         entry(1, 4_500_001, logged(9)),
         entry(1, 4_900_000, OpenedPayload::LogOnly(statement(3))),
     ];
-    let (found, next) = commits.found(page, &watermark);
+    let (found, next) = commits.find_pending(page, &watermark);
     assert_eq!(found, [(statement(2), true), (statement(3), false)]);
     let next = next.expect("the watermark was not reached").id;
     assert_eq!((next.millis, next.sequence), (4_900_000, 1));
@@ -319,26 +319,26 @@ fn a_search_covers_the_newest_epoch_up_to_the_watermark() {
         entry(1, 5_000_001, logged(4)),
     ];
     assert_eq!(
-        commits.found(page, &watermark),
+        commits.find_pending(page, &watermark),
         (vec![], None),
         "entries after the watermark are left to the log reader"
     );
-    assert_eq!(commits.found(vec![], &watermark), (vec![], None));
+    assert_eq!(commits.find_pending(vec![], &watermark), (vec![], None));
 }
 
 /// During a burst, origins commit their statements later than other nodes would.
 #[test]
 fn a_statement_is_left_to_its_origin_while_that_commits_others() {
     let mut commits = Commits::new(CommitConfig::default());
-    let held = Input::Held {
+    let held = Input::Received {
         statement: statement(1_000),
         wait: Duration::from_secs(2),
-        behind: false,
+        may_predate_start: false,
     };
     commits.handle(ms(0), held);
     let passes = |commits: &mut Commits, at: u64| {
         let id = statement(at + 1).id;
-        commits.handle(ms(at), Input::Passed { id, is_stored: true });
+        commits.handle(ms(at), Input::SeenInLog { id, is_stored: true });
     };
     for at in (1_500..4_500).step_by(500) {
         passes(&mut commits, at);
@@ -350,7 +350,7 @@ fn a_statement_is_left_to_its_origin_while_that_commits_others() {
 
     // Or lives on, but does not commit this one.
     let mut commits = Commits::new(CommitConfig::default());
-    heard(&mut commits, 0, 1_000, 2_000);
+    received(&mut commits, 0, 1_000, 2_000);
     let begins = (1..).map(|n| n * 500).find(|at| {
         passes(&mut commits, *at);
         !drain(&mut commits).is_empty()
@@ -368,7 +368,7 @@ fn in_a_storm_statements_wait_for_their_turn() {
     assert_eq!(drain(&mut commits).len(), MAX_OWN_IN_FLIGHT);
     // One that another node has committed needs no turn.
     let id = statement(all - 2).id;
-    commits.handle(ms(1), Input::Passed { id, is_stored: true });
+    commits.handle(ms(1), Input::SeenInLog { id, is_stored: true });
     assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(id, 0)]);
     commits.handle(ms(1), Input::AttemptEnded(statement(1).id, COMPLETE));
     commits.handle(ms(1), Input::AttemptEnded(statement(2).id, Attempt::Failed));

@@ -190,10 +190,10 @@ impl<S: Rules> NodeMachine<S> {
                 Attempt::Complete { replicas }
             }
             Some(CallResult::LogOnly) => Attempt::LogOnly,
-            // A deliberate bug for the simulator: treat the failed commit as successful and seen in the log (`Passed`).
+            // A deliberate bug for the simulator: treat the failed commit as successful and seen in the log (`SeenInLog`).
             _ if !self.rules.on(Rule::RetryCommits) => {
                 self.work
-                    .push_back(Work::Commit(commit::Input::Passed { id, is_stored: true }));
+                    .push_back(Work::Commit(commit::Input::SeenInLog { id, is_stored: true }));
                 Attempt::Complete { replicas: 0 }
             }
             _ => Attempt::Failed,

@@ -103,7 +103,7 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Whether this node has applied an invalidation of an entry or tag (`target`), but not yet read it from the log.
     fn awaits_position(&self, target: InvalidationTarget) -> bool {
-        self.unpositioned.holds(&target) && self.rules.on(Rule::PositionBeforeRead)
+        self.unpositioned.contains(&target) && self.rules.on(Rule::PositionBeforeRead)
     }
 }
 

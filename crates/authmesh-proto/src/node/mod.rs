@@ -342,7 +342,7 @@ impl<S: Rules> NodeMachine<S> {
                 self.drain_work(now, shared);
                 // If the log reader is up to date (`settled`) and still has not read a committed statement, it never
                 // will: it skipped the entry by loading the table, or the log lost it. `Settled` repeats the commit.
-                let channels_with_unread = self.commits.unpassed();
+                let channels_with_unread = self.commits.unseen();
                 let channels = channels_with_unread.filter(|channel| self.log_reader.settled(*channel).is_some());
                 let channels = channels.map(|channel| Work::Commit(commit::Input::Settled(channel)));
                 self.work.extend(channels);
@@ -526,7 +526,7 @@ impl<S: Rules> NodeMachine<S> {
         }
         if self.gossip.is_some() || id.origin == self.origin {
             self.work
-                .push_back(Work::Commit(commit::Input::Passed { id, is_stored }));
+                .push_back(Work::Commit(commit::Input::SeenInLog { id, is_stored }));
         }
     }
 
@@ -587,10 +587,10 @@ impl<S: Rules> NodeMachine<S> {
                 // Looks for pending statements in the part of the log that precedes the watermark.
                 commit::Action::Search(channel) => {
                     if let Some(watermark) = self.log_reader.watermark(channel) {
-                        self.search(channel, self.commits.past(&watermark));
+                        self.search(channel, self.commits.search_start(&watermark));
                     }
                 }
-                commit::Action::Positioned(target) => self.unpositioned.positioned(&target),
+                commit::Action::Positioned(target) => self.unpositioned.remove(&target),
                 commit::Action::Unpositioned(target) => self.unpositioned.add(target),
                 commit::Action::InvalidateChannel(channel) => self.invalidate_channel(channel, shared),
                 commit::Action::Done(id, replicas) => self.on_logged(now, id, replicas),
@@ -603,7 +603,7 @@ impl<S: Rules> NodeMachine<S> {
         let Some(watermark) = self.log_reader.watermark(channel) else {
             return;
         };
-        let (statements, next) = self.commits.found(entries, &watermark);
+        let (statements, next) = self.commits.find_pending(entries, &watermark);
         for (statement, is_stored) in statements {
             let log_position = (watermark.incarnation, watermark.position);
             self.apply_from_log(now, &statement, is_stored, log_position, shared);
@@ -672,7 +672,7 @@ impl<S: Rules> NodeMachine<S> {
                 // Gossip has dropped this statement and invalidated the channel instead, so it needs no commit.
                 gossip::Action::Forget(id) => {
                     self.actions.push_back(Action::Ended(id));
-                    self.work.push_back(Work::Commit(commit::Input::Forgotten(id)));
+                    self.work.push_back(Work::Commit(commit::Input::Abandoned(id)));
                 }
                 gossip::Action::Confirmed { id, everywhere } => self.on_confirmed(now, id, everywhere),
                 gossip::Action::Report(event) => {
@@ -710,11 +710,11 @@ impl<S: Rules> NodeMachine<S> {
             false => Duration::ZERO,
         };
         // `past` is how far back the log is searched for a statement that is older than this run.
-        let may_predate_start = self.config.shares_log && now.boot.since(self.started) < self.config.commit.past;
-        self.work.push_back(Work::Commit(commit::Input::Held {
+        let may_predate_start = self.config.shares_log && now.boot.since(self.started) < self.config.commit.lookback;
+        self.work.push_back(Work::Commit(commit::Input::Received {
             statement,
             wait,
-            behind: may_predate_start,
+            may_predate_start,
         }));
     }
 

@@ -53,8 +53,8 @@ impl Node {
                 audit_period: NEVER,
             },
             commit: CommitConfig {
-                past: Duration::ZERO,
-                remember: if scenario.soon { NEVER } else { Duration::ZERO },
+                lookback: Duration::ZERO,
+                retention: if scenario.soon { NEVER } else { Duration::ZERO },
                 ..CommitConfig::default()
             },
             register_period: NEVER,
