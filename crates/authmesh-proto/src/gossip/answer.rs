@@ -78,9 +78,9 @@ impl Gossip {
             // How many statements this node has made, and how many of the requester's it has applied.
             created: self.made_count,
             applied_of_requester: self.recent.applied_count(&requester),
-            // `blocks_founding`: this node knows that revocations exist, but lacks them. It then denies knowing the
+            // `blocks_bootstrap`: this node knows that revocations exist, but lacks them. It then denies knowing the
             // requester, which keeps the requester from bootstrapping a cluster without those revocations.
-            knows_you: self.view.contains(&requester) && !self.view.blocks_founding(),
+            knows_you: self.view.contains(&requester) && !self.view.blocks_bootstrap(),
             coherent: self.view.is_coherent(now, self.redis_lease_until, &self.config),
             joined: self.view.joined,
             view: self.view.digest_for(&requester),

@@ -27,10 +27,10 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 mod answer;
+mod bootstrap;
 mod canon;
 mod clocks;
 mod exchange;
-mod founding;
 mod gone;
 mod io;
 mod lapsed;
@@ -53,7 +53,7 @@ use recent::{OfferOutcome, RecentStatements};
 use round::{DeferredBroadcast, FETCHES_EVIDENCE, Pace, PushBudget};
 use view::{View, ViewChange};
 
-pub use founding::Seeds;
+pub use bootstrap::Seeds;
 pub use io::{Action, Confirmations, Event, GossipConfig, Input, Registered};
 pub use message::{InvalidationId, MemberInfo, Speaks};
 

@@ -22,7 +22,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::founding::Seeds;
+use super::bootstrap::Seeds;
 use super::gone::{GoneRuns, ViewDigests, member_digest};
 use super::io::GossipConfig;
 use super::message::MemberInfo;
@@ -443,7 +443,7 @@ impl View {
         self.joined = match config.has_log {
             true => (knows_all_members || has_joined_member) && self.loaded,
             // The node joins an existing cluster, or bootstraps (founds) one if enough nodes have met.
-            false => has_joined_member && self.loaded || self.may_found(now, config),
+            false => has_joined_member && self.loaded || self.may_bootstrap(now, config),
         };
         self.loaded |= self.joined;
         if self.joined {

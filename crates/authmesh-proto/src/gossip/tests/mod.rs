@@ -6,8 +6,8 @@ use net::{Net, config, expecting, member_info, other_run};
 use super::message::{Poll, Request, Response};
 use super::*;
 
+mod bootstrap;
 mod ended;
-mod founding;
 mod histories;
 mod lapsed;
 mod net;

@@ -18,7 +18,7 @@ fn seeds(named: &[u8], responding: &[u8]) -> Seeds {
 }
 
 /// Whether a member of `group`, which has met only that group, would found a cluster so many seconds after its start.
-fn may_found(group: &[u8], named: &[u8], secs: u64) -> bool {
+fn may_bootstrap(group: &[u8], named: &[u8], secs: u64) -> bool {
     group.iter().any(|me| {
         let mut view = View::new(member_info(*me).origin, Moment::ORIGIN);
         for other in group.iter().filter(|other| *other != me) {
@@ -27,14 +27,14 @@ fn may_found(group: &[u8], named: &[u8], secs: u64) -> bool {
             member.synced = true;
         }
         view.seeds = Some(seeds(named, group));
-        view.may_found(Moment::ORIGIN.plus(Duration::from_secs(secs)), &GossipConfig::default())
+        view.may_bootstrap(Moment::ORIGIN.plus(Duration::from_secs(secs)), &GossipConfig::default())
     })
 }
 
 /// All ways to split up to five nodes into two groups and some that are down, for all sets of seeds.
 #[test]
 fn two_groups_never_both_found_a_cluster() {
-    let mut founded = 0;
+    let mut bootstrapped = 0;
     for named in 1_u32..1 << 5 {
         let named: Vec<u8> = (0..5).filter(|n| named >> n & 1 == 1).map(|n| n as u8 + 1).collect();
         for split in 0..3_u32.pow(5) {
@@ -43,14 +43,14 @@ fn two_groups_never_both_found_a_cluster() {
                 on.map(|n| n as u8 + 1).collect()
             };
             let (one, other) = (side(1), side(2));
-            founded += u32::from(may_found(&one, &named, 60));
+            bootstrapped += u32::from(may_bootstrap(&one, &named, 60));
             assert!(
-                !(may_found(&one, &named, 60) && may_found(&other, &named, 60)),
+                !(may_bootstrap(&one, &named, 60) && may_bootstrap(&other, &named, 60)),
                 "{one:?} and {other:?}, seeds {named:?}"
             );
         }
     }
-    assert!(founded > 1000, "{founded}");
+    assert!(bootstrapped > 1000, "{bootstrapped}");
 }
 
 /// The two members of the running cluster have not answered them yet.
@@ -58,10 +58,10 @@ fn two_groups_never_both_found_a_cluster() {
 fn nodes_that_outnumber_a_running_cluster_wait_for_it() {
     let all = [1, 2, 3, 4, 5];
     assert_eq!(
-        [0, 9, 10].map(|secs| may_found(&[3, 4, 5], &all, secs)),
+        [0, 9, 10].map(|secs| may_bootstrap(&[3, 4, 5], &all, secs)),
         [false, false, true]
     );
-    assert!(may_found(&all, &all, 0) && !may_found(&[4, 5], &all, 60));
+    assert!(may_bootstrap(&all, &all, 0) && !may_bootstrap(&[4, 5], &all, 60));
 }
 
 #[test]
@@ -106,5 +106,5 @@ fn an_address_counts_only_while_its_node_is_in_the_view() {
         resolved: true,
         addresses: std::vec![Some(Origin([1; 16])), Some(Origin([2; 16])), None],
     });
-    assert!(!view.may_found(Moment::ORIGIN.plus(Duration::from_secs(60)), &GossipConfig::default()));
+    assert!(!view.may_bootstrap(Moment::ORIGIN.plus(Duration::from_secs(60)), &GossipConfig::default()));
 }

@@ -49,19 +49,19 @@ impl Gossip {
 impl View {
     /// Whether this node keeps others from bootstrapping: it knows that revocations exist, but has none from its
     /// snapshot, and no member belongs to a cluster. The new cluster would be coherent, yet lack those revocations.
-    pub(super) fn blocks_founding(&self) -> bool {
+    pub(super) fn blocks_bootstrap(&self) -> bool {
         self.awaits_cluster && !self.has_stored_revocations && !self.members.values().any(|member| member.joined)
     }
 
     /// Whether this node and the nodes that it has met may bootstrap a cluster. The expected number of nodes must be
     /// present, and they must respond at the seeds' addresses. None of them may belong to a cluster, and this node must
     /// have applied all revocations that they have.
-    pub(super) fn may_found(&self, now: Moment, config: &GossipConfig) -> bool {
+    pub(super) fn may_bootstrap(&self, now: Moment, config: &GossipConfig) -> bool {
         // `synced`: this node has once fetched everything from the member. That may have been long ago, which is
         // safe, because the node gets a lease only from recent responses.
-        let is_ready_to_found = |member: &super::view::Member| !member.joined && !member.coherent && member.synced;
+        let is_ready_to_bootstrap = |member: &super::view::Member| !member.joined && !member.coherent && member.synced;
         let are_all_present = self.member_count() + 1 >= config.expect && self.has_met_seeds(now);
-        !self.awaits_cluster && are_all_present && self.members.values().all(is_ready_to_found)
+        !self.awaits_cluster && are_all_present && self.members.values().all(is_ready_to_bootstrap)
     }
 
     /// Whether this node has met all seeds, or a majority after [`SEED_TIMEOUT`]. Without the wait, new nodes that
