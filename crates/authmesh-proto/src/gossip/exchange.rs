@@ -210,7 +210,7 @@ impl Gossip {
         // suffice only after a full sync, or once this node has `loaded` the cluster's revocations.
         if has_all_changes && (has_full_sync || self.view.loaded) {
             self.finish_pull(now, pending, revocations);
-        } else if self.is_calm() && !to_confirm.is_empty() {
+        } else if self.is_polling_slowly() && !to_confirm.is_empty() {
             // The node is in slow (*calm*) polling, and polled every member only to deliver new statements. It does not
             // pull from all of them at once: its routine polls catch up later.
         } else if since == 0 && !has_full_sync {

@@ -134,7 +134,7 @@ impl Gossip {
             deferred_broadcasts: Vec::new(),
             pace: Pace::FullSpeed {
                 until: now,
-                was_calm: false,
+                was_slow: false,
             },
             next_round: now,
             rounds: config.seed,
@@ -341,7 +341,7 @@ impl Gossip {
             return Moment::NEVER;
         }
         let due = self.next_round.min(self.flush_at).min(self.next_broadcast());
-        match self.is_calm() {
+        match self.is_polling_slowly() {
             true => due.min(self.proof_deadline()),
             false => due,
         }

@@ -29,7 +29,7 @@ const MAX_CONFIRMATION_BYTES: usize = 10;
 /// between two rounds (`config.period`).
 const RETRY_PERIODS: u32 = 5;
 /// A calm node polls every member within this many rounds, before the member discards the changes since the last poll.
-const MAX_CALM_ROUNDS: usize = 256;
+const MAX_SLOW_ROUNDS: usize = 256;
 /// A node that lacks evidence polls every member within this many rounds, which is about half a lease.
 const MAX_EVIDENCE_ROUNDS: usize = 8;
 
@@ -40,25 +40,25 @@ impl Gossip {
         self.next_round = now.plus(self.config.period);
         let mut targets = self.missing_confirmers(now);
         match self.pace {
-            Pace::Calm { next_poll } => {
+            Pace::Slow { next_poll } => {
                 // A calm node needs no timer: each renewal of its lease by Redis starts a round if a poll is due.
                 if targets.is_empty() {
                     self.next_round = Moment::NEVER;
                 }
                 if now >= next_poll {
-                    let next_poll = now.plus(self.calm_interval());
-                    self.pace = Pace::Calm { next_poll };
+                    let next_poll = now.plus(self.slow_poll_interval());
+                    self.pace = Pace::Slow { next_poll };
                     targets.extend(self.choose_in_turn());
                     targets.extend(self.choose_unreachable(now));
                 }
             }
-            Pace::FullSpeed { until, was_calm } => {
-                self.pace = Pace::FullSpeed { until, was_calm: false };
+            Pace::FullSpeed { until, was_slow } => {
+                self.pace = Pace::FullSpeed { until, was_slow: false };
                 targets.extend(self.choose_fanout());
                 targets.extend(self.choose_unsettled());
                 targets.extend(self.choose_unreachable(now));
                 // A node that was calm until this round makes up for the polls that it skipped.
-                if was_calm || self.view.joined && self.view.needs_evidence(now, &self.config) {
+                if was_slow || self.view.joined && self.view.needs_evidence(now, &self.config) {
                     targets.extend(self.choose_stale(now));
                 }
             }
@@ -77,7 +77,7 @@ impl Gossip {
             self.rounds = self.rounds.wrapping_add(1);
             reachable[(self.rounds % reachable.len() as u64) as usize]
         };
-        (0..reachable.len().div_ceil(MAX_CALM_ROUNDS)).map(next).collect()
+        (0..reachable.len().div_ceil(MAX_SLOW_ROUNDS)).map(next).collect()
     }
 
     /// `fanout` reachable members. The first is 1, 2, 4, ... places after this node in the sorted list in successive

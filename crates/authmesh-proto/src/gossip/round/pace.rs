@@ -19,7 +19,7 @@ const MIN_ROUNDS_PER_LEASE: u32 = 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(in crate::gossip) enum Pace {
-    Calm {
+    Slow {
         /// The first Redis proof at or after this time triggers the next routine poll.
         next_poll: Moment,
     },
@@ -27,26 +27,26 @@ pub(in crate::gossip) enum Pace {
         /// The node stays at full speed at least until then.
         until: Moment,
         /// The node was calm in its last round, so its next round makes up for the polls that it skipped.
-        was_calm: bool,
+        was_slow: bool,
     },
 }
 
 impl Gossip {
-    pub(in crate::gossip) const fn is_calm(&self) -> bool {
-        matches!(self.pace, Pace::Calm { .. })
+    pub(in crate::gossip) const fn is_polling_slowly(&self) -> bool {
+        matches!(self.pace, Pace::Slow { .. })
     }
 
     /// Polls at full speed for the duration of one lease. A calm node starts at once.
     pub(crate) fn speed_up(&mut self, now: Moment) {
-        let was_calm = match self.pace {
-            Pace::Calm { .. } => {
+        let was_slow = match self.pace {
+            Pace::Slow { .. } => {
                 self.next_round = now;
                 true
             }
-            Pace::FullSpeed { was_calm, .. } => was_calm,
+            Pace::FullSpeed { was_slow, .. } => was_slow,
         };
         let until = now.plus(self.config.lease);
-        self.pace = Pace::FullSpeed { until, was_calm };
+        self.pace = Pace::FullSpeed { until, was_slow };
     }
 
     /// When the next Redis proof counts as missed: by default 1.2 s after the last one, as one is due every second.
@@ -64,28 +64,28 @@ impl Gossip {
 
     /// Lets a calm node poll when a Redis proof arrives, so that the poll needs no wake-up of its own.
     pub(in crate::gossip) fn poll_with_proof(&mut self, now: Moment) {
-        if matches!(self.pace, Pace::Calm { next_poll } if now >= next_poll) {
+        if matches!(self.pace, Pace::Slow { next_poll } if now >= next_poll) {
             self.next_round = now;
         }
     }
 
     /// The shortest time between two routine polls of a calm node. It is a bit less than the time between two proofs.
-    pub(super) fn calm_interval(&self) -> Duration {
+    pub(super) fn slow_poll_interval(&self) -> Duration {
         self.config.lease / 4
     }
 
     pub(super) fn update_pace(&mut self, now: Moment) {
-        if !self.may_be_calm(now) {
+        if !self.may_poll_slowly(now) {
             self.speed_up(now);
         } else if matches!(self.pace, Pace::FullSpeed { until, .. } if now >= until) {
-            self.pace = Pace::Calm { next_poll: now };
+            self.pace = Pace::Slow { next_poll: now };
         }
     }
 
     /// Whether every member has [`FETCHES_EVIDENCE`], no reachable member is *unsettled*, and the sequence numbers of
     /// received revocations and invalidations have no *gaps*. An unsettled member has never responded, may not know
     /// this node, or may not know that another member was removed.
-    fn may_be_calm(&self, now: Moment) -> bool {
+    fn may_poll_slowly(&self, now: Moment) -> bool {
         let needs_polls = self.view.iter().any(|(id, member)| {
             let versions = &member.speaks.versions;
             let is_older_release = !versions.is_empty() && !versions.contains(&FETCHES_EVIDENCE);

@@ -48,14 +48,17 @@ impl Gossip {
         self.last_flush = now;
         let ids = core::mem::take(&mut self.unsent);
         // A calm node also pushes to members that it knows only from Redis, since SWIM may take a while to find them.
-        let members = self.view.iter().filter(|(_, member)| member.is_up || self.is_calm());
+        let members = self
+            .view
+            .iter()
+            .filter(|(_, member)| member.is_up || self.is_polling_slowly());
         let mut targets: Vec<Origin> = members.map(|(origin, _)| *origin).collect();
         let reaches_all = self.spend_push_budget(now, targets.len());
         if !reaches_all {
             targets = self.choose_some(self.view.reachable(), self.config.push_to);
         }
         let fits_one_datagram = || self.pushable(&ids).len() == ids.len();
-        let defers = reaches_all && self.is_calm() && !self.has_left && fits_one_datagram();
+        let defers = reaches_all && self.is_polling_slowly() && !self.has_left && fits_one_datagram();
         if !defers {
             self.broadcast(&ids);
         }

@@ -5,10 +5,10 @@ use super::*;
 const STEP: Duration = Duration::from_millis(50);
 
 /// Nodes that have had Redis for long enough to be calm, and their numbers. The last proof is one second old.
-fn calm_cluster(count: u8) -> (Net, Vec<u8>) {
+fn slowly_polling_cluster(count: u8) -> (Net, Vec<u8>) {
     let (mut net, all) = (Net::connected(count, &with_log()), Vec::from_iter(1..=count));
     net.redis(&all, 10);
-    assert!(all.iter().all(|number| net.node(*number).gossip.is_calm()));
+    assert!(all.iter().all(|number| net.node(*number).gossip.is_polling_slowly()));
     (net.polls, net.items, net.pulls) = (0, 0, 0);
     (net, all)
 }
@@ -33,14 +33,14 @@ fn log(net: &mut Net, number: u8, id: &StatementId) {
 
 #[test]
 fn an_idle_node_polls_one_member_with_each_redis_proof() {
-    let (mut net, all) = calm_cluster(40);
+    let (mut net, all) = slowly_polling_cluster(40);
     net.redis(&all, 10);
     assert_eq!((net.polls, net.items, net.pulls), (40 * 10, 0, 0));
 }
 
 #[test]
 fn five_calm_nodes_also_hold_a_gossip_lease() {
-    let (mut net, all) = calm_cluster(5);
+    let (mut net, all) = slowly_polling_cluster(5);
     for _ in 0..10 {
         net.redis(&all, 1);
         let now = net.now.boot;
@@ -55,7 +55,7 @@ fn five_calm_nodes_also_hold_a_gossip_lease() {
 #[test]
 fn no_calm_node_becomes_blind_when_redis_fails() {
     for (count, loss) in [(2, 0), (4, 30), (16, 30), (80, 10)] {
-        let (mut net, all) = calm_cluster(count);
+        let (mut net, all) = slowly_polling_cluster(count);
         net.loss = loss;
         assert_never_blind(&mut net, &[], &all, 5);
         net.loss = 0;
@@ -68,7 +68,7 @@ fn no_calm_node_becomes_blind_when_redis_fails() {
 
 #[test]
 fn a_node_that_alone_loses_redis_stays_coherent() {
-    let (mut net, all) = calm_cluster(80);
+    let (mut net, all) = slowly_polling_cluster(80);
     assert_never_blind(&mut net, &all[1..], &[1], 2);
     // Its last Redis lease ends now. Evidence of a majority would do, but it has fetched that of every member.
     let now = net.now.boot;
@@ -79,28 +79,28 @@ fn a_node_that_alone_loses_redis_stays_coherent() {
 
 #[test]
 fn a_node_without_redis_that_reaches_one_member_stays_coherent() {
-    let (mut net, all) = calm_cluster(30);
+    let (mut net, all) = slowly_polling_cluster(30);
     net.partition(&[1], &all[2..]);
     assert_never_blind(&mut net, &all[1..], &[1], 8);
 }
 
 #[test]
 fn an_older_member_keeps_all_nodes_at_full_speed() {
-    let (mut net, mut all) = calm_cluster(8);
+    let (mut net, mut all) = slowly_polling_cluster(8);
     net.starts_old = true;
     net.start(9, with_log());
     all.push(9);
     net.redis(&all, 10);
-    assert!((1..=8).all(|number| !net.node(number).gossip.is_calm()));
+    assert!((1..=8).all(|number| !net.node(number).gossip.is_polling_slowly()));
     net.nodes.remove(&9);
     net.input(1, Input::Gone(member_info(9).origin));
     net.redis(&all[..8], 12);
-    assert!((1..=8).all(|number| net.node(number).gossip.is_calm()));
+    assert!((1..=8).all(|number| net.node(number).gossip.is_polling_slowly()));
 }
 
 #[test]
 fn calm_members_learn_of_a_removal_within_a_few_rounds() {
-    let (mut net, all) = calm_cluster(40);
+    let (mut net, all) = slowly_polling_cluster(40);
     net.read_redis(&all);
     net.run(STEP);
     net.input(1, Input::Forget(member_info(40).origin));
@@ -110,7 +110,7 @@ fn calm_members_learn_of_a_removal_within_a_few_rounds() {
 
 #[test]
 fn a_revocation_takes_one_round_trip_and_one_poll_for_each_member() {
-    let (mut net, all) = calm_cluster(80);
+    let (mut net, all) = slowly_polling_cluster(80);
     net.read_redis(&all);
     net.run(STEP);
     net.polls = 0;
@@ -123,7 +123,7 @@ fn a_revocation_takes_one_round_trip_and_one_poll_for_each_member() {
 
 #[test]
 fn a_push_opens_no_streams_to_members_with_many_changes() {
-    let (mut net, all) = calm_cluster(20);
+    let (mut net, all) = slowly_polling_cluster(20);
     net.read_redis(&all);
     for entry in 0..100 {
         net.drop_entry(2, entry);
@@ -139,7 +139,7 @@ fn a_push_opens_no_streams_to_members_with_many_changes() {
 #[test]
 fn an_unanswered_push_is_broadcast_and_repeated() {
     for (is_logged, delay) in [(false, STEP), (true, 4 * STEP)] {
-        let (mut net, all) = calm_cluster(20);
+        let (mut net, all) = slowly_polling_cluster(20);
         net.read_redis(&all);
         net.cut.insert((1, 2));
         let name = net.revoke(1, "alice");
@@ -158,7 +158,7 @@ fn an_unanswered_push_is_broadcast_and_repeated() {
 
 #[test]
 fn without_a_fresh_redis_proof_a_revocation_is_broadcast_at_once() {
-    let (mut net, _) = calm_cluster(20);
+    let (mut net, _) = slowly_polling_cluster(20);
     net.run(4 * STEP);
     net.revoke(1, "alice");
     assert_eq!(net.items, 1);
@@ -166,7 +166,7 @@ fn without_a_fresh_redis_proof_a_revocation_is_broadcast_at_once() {
 
 #[test]
 fn a_leaving_node_sends_its_deferred_broadcast() {
-    let (mut net, _) = calm_cluster(4);
+    let (mut net, _) = slowly_polling_cluster(4);
     net.revoke(1, "alice");
     let now = net.now.boot;
     let gossip = &mut net.node_mut(1).gossip;
@@ -176,7 +176,7 @@ fn a_leaving_node_sends_its_deferred_broadcast() {
 
 #[test]
 fn a_stream_of_statements_exhausts_the_budget_for_pushes_to_all() {
-    let (mut net, all) = calm_cluster(80);
+    let (mut net, all) = slowly_polling_cluster(80);
     net.read_redis(&all);
     net.polls = 0;
     for entry in 0..40 {
@@ -191,7 +191,7 @@ fn a_stream_of_statements_exhausts_the_budget_for_pushes_to_all() {
 
 #[test]
 fn members_that_swim_has_not_found_get_pushes_and_are_polled_in_turn() {
-    let (mut net, all) = calm_cluster(12);
+    let (mut net, all) = slowly_polling_cluster(12);
     (2..=12).for_each(|number| net.input(1, Input::Down(member_info(number).origin)));
     let since = net.now.boot;
     net.redis(&all, 12);
@@ -204,7 +204,7 @@ fn members_that_swim_has_not_found_get_pushes_and_are_polled_in_turn() {
 /// After a log has lost writes, a node keeps its cached entries only if every member responds within two seconds.
 #[test]
 fn a_node_that_speeds_up_hears_from_all_members_at_once() {
-    let (mut net, _) = calm_cluster(16);
+    let (mut net, _) = slowly_polling_cluster(16);
     let since = net.now.boot;
     net.run(STEP);
     let now = net.now.boot;
