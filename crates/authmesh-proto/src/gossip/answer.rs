@@ -11,7 +11,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::message::{
-    Change, Counted, MAX_CONFIRM, MemberInfo, PAGE_BYTES, Poll, PollResponse, Request, Response, State,
+    AppliedCounters, Change, MAX_CONFIRM, MemberInfo, PAGE_BYTES, Poll, PollResponse, Request, Response, State,
     WireStatementId, parse_bucket,
 };
 use super::round::LENGTH_BYTES;
@@ -157,7 +157,13 @@ impl Gossip {
 
     /// One page of the changes after `since`, without the statements that the requester has (`counters`). `reached` is
     /// the version up to which the page is complete. `changes: None` means that this node no longer has them all.
-    fn respond_with_changes(&self, requester: Origin, since: u64, counters: &[Counted], limit: usize) -> Response {
+    fn respond_with_changes(
+        &self,
+        requester: Origin,
+        since: u64,
+        counters: &[AppliedCounters],
+        limit: usize,
+    ) -> Response {
         let applied = RequesterCounters::new(counters);
         let Some(recent_changes) = self.recent.since(since) else {
             return Response::Changes {
@@ -200,7 +206,7 @@ impl Gossip {
         &self,
         now: Now,
         requester: Origin,
-        counters: &[Counted],
+        counters: &[AppliedCounters],
         digests: &[Digest],
         after: Option<WireStatementId>,
         limit: usize,
@@ -294,7 +300,7 @@ fn is_made_by(change: &Change, requester: Origin) -> bool {
 struct RequesterCounters<'a>(BTreeMap<(Origin, u8), (u64, &'a [u64])>);
 
 impl<'a> RequesterCounters<'a> {
-    fn new(counters: &'a [Counted]) -> Self {
+    fn new(counters: &'a [AppliedCounters]) -> Self {
         let ranges = counters.iter().flat_map(|counted| {
             let channels = counted.channels.iter();
             channels.map(|(channel, upto, ahead)| ((counted.origin, *channel), (*upto, ahead.as_slice())))

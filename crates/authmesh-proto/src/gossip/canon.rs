@@ -3,12 +3,12 @@
 //!
 //! In each *round*, a node sends *polls*: requests for the changes that other members have applied. A *pull* fetches
 //! data over TCP. A *statement* is a revocation or an invalidation. An *origin* identifies one run of a node,
-//! and the *view* is the set of members that a node knows. A `Claim` is what a member has reported about its state.
+//! and the *view* is the set of members that a node knows. A `PendingEvidence` is what a member has reported about its state.
 
 use core::hash::{Hash, Hasher};
 use core::time::Duration;
 
-use super::exchange::{Claim, PendingPull, PullStep};
+use super::exchange::{PendingEvidence, PendingPull, PullStep};
 use super::recent::RecentStatements;
 use super::view::{Member, View};
 use super::{BATCH_DELAY, Gossip, GossipConfig};
@@ -98,16 +98,16 @@ impl PendingPull {
     fn canonical(&self, now: Moment, hasher: &mut impl Hasher) {
         let Self {
             from,
-            claim,
+            pending_evidence,
             step,
             missing_buckets,
             counters,
             is_full_sync,
         } = self;
         (from, missing_buckets, counters, is_full_sync).hash(hasher);
-        claim.is_some().hash(hasher);
-        if let Some(claim) = claim {
-            let Claim {
+        pending_evidence.is_some().hash(hasher);
+        if let Some(pending_evidence) = pending_evidence {
+            let PendingEvidence {
                 sent_at,
                 version,
                 made_count,
@@ -116,7 +116,7 @@ impl PendingPull {
                 coherent,
                 view,
                 knows_me,
-            } = claim;
+            } = pending_evidence;
             (now.since(*sent_at), version, made_count, ages).hash(hasher);
             (redis_age, coherent, view, knows_me).hash(hasher);
         }

@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::gone::ViewDigests;
-use super::message::{Change, Counted, PollResponse, Request, Response, State, WireStatementId, parse_bucket};
+use super::message::{AppliedCounters, Change, PollResponse, Request, Response, State, WireStatementId, parse_bucket};
 use super::view::View;
 use super::{Action, Event, Gossip};
 use crate::ident::{CHANNELS, ChannelId, Digest, Origin, StatementId};
@@ -28,7 +28,7 @@ const MAX_COUNT_LAG: u64 = 16_384;
 
 /// What a member's response proves once this node has applied everything that the member had applied.
 #[derive(Debug, Clone)]
-pub(super) struct Claim {
+pub(super) struct PendingEvidence {
     /// When this node sent the request.
     pub(super) sent_at: Moment,
     /// The version of the member's newest change, and how many statements it has made.
@@ -50,12 +50,12 @@ pub(super) struct Claim {
 pub(super) struct PendingPull {
     pub(super) from: Origin,
     /// What the finished pull proves. `None`: nothing, because it only fetches the member's view.
-    pub(super) claim: Option<Claim>,
+    pub(super) pending_evidence: Option<PendingEvidence>,
     pub(super) step: PullStep,
     /// The buckets (channel, bucket) whose revocations are still to be fetched.
     pub(super) missing_buckets: Vec<(u8, u8)>,
     /// The member's counters, which this node adopts at the end of a full sync.
-    pub(super) counters: Option<Vec<Counted>>,
+    pub(super) counters: Option<Vec<AppliedCounters>>,
     /// Whether the pull covers everything that the member ever applied.
     pub(super) is_full_sync: bool,
 }
@@ -64,9 +64,16 @@ pub(super) struct PendingPull {
 #[derive(Debug, Clone)]
 pub(super) enum PullStep {
     View,
-    Changes { since: u64 },
-    FullSync { sent_at: Moment, baseline: Vec<Counted> },
-    Buckets { requested: Vec<(u8, u8, Digest)> },
+    Changes {
+        since: u64,
+    },
+    FullSync {
+        sent_at: Moment,
+        baseline: Vec<AppliedCounters>,
+    },
+    Buckets {
+        requested: Vec<(u8, u8, Digest)>,
+    },
 }
 
 impl Gossip {
@@ -101,7 +108,7 @@ impl Gossip {
     }
 
     /// Records a member's state, and returns its claim. `None`: the response must be ignored.
-    fn on_state(&mut self, sent_at: Moment, from: Origin, state: &State) -> Option<Claim> {
+    fn on_state(&mut self, sent_at: Moment, from: Origin, state: &State) -> Option<PendingEvidence> {
         if state.origin != from || self.leave_if_outdated(state) {
             return None;
         }
@@ -123,7 +130,7 @@ impl Gossip {
         // The wire versions and statement kinds that the member supports.
         member.speaks.clone_from(&state.speaks);
         member.announced_at = sent_at;
-        Some(Claim {
+        Some(PendingEvidence {
             sent_at,
             version: state.version,
             made_count: state.created,
@@ -174,7 +181,7 @@ impl Gossip {
         if !confirmed.is_empty() && is_valid {
             self.confirm(now.boot, &confirmed);
         }
-        let Some(claim) = self.on_state(sent_at, from, &poll_response.state) else {
+        let Some(pending_evidence) = self.on_state(sent_at, from, &poll_response.state) else {
             return;
         };
         let Some(member) = self.view.get(&from) else { return };
@@ -185,15 +192,15 @@ impl Gossip {
         let (since, has_full_sync) = (member.synced_version, member.synced);
         let mut pending = PendingPull {
             from,
-            claim: Some(claim.clone()),
+            pending_evidence: Some(pending_evidence.clone()),
             step: PullStep::View,
             missing_buckets: Vec::new(),
             counters: None,
             is_full_sync: since == 0,
         };
         // The evidence of a member does not count while its view has members that this node lacks.
-        if !self.view.covers(&from, claim.view) {
-            pending.claim = None;
+        if !self.view.covers(&from, pending_evidence.view) {
+            pending.pending_evidence = None;
             self.start_pull(pending, &Request::View);
             return;
         }
@@ -246,7 +253,7 @@ impl Gossip {
         &mut self,
         now: Moment,
         mut pending: PendingPull,
-        after: Option<(Vec<Counted>, WireStatementId)>,
+        after: Option<(Vec<AppliedCounters>, WireStatementId)>,
         revocations: &RevocationTable,
     ) {
         let (baseline, after) = match after {
@@ -278,21 +285,23 @@ impl Gossip {
         let from = pending.from;
         match (core::mem::replace(&mut pending.step, PullStep::View), response) {
             (PullStep::View, Response::View { members, gone }) => {
-                let digests = ViewDigests::from_listing(members.iter().map(|info| &info.origin), &gone);
+                let digests = ViewDigests::from_listing(members.iter().map(|member_info| &member_info.origin), &gone);
                 for origin in &gone {
                     self.remove_by(*origin, View::learn_gone);
                 }
                 self.view.on_member_view(&from, &members, &gone);
                 let cap = self.config.member_cap;
-                for info in members.iter().take(cap) {
-                    self.remove_if_earlier_run(info);
-                    self.view.learn_from_view(now.boot, info, cap);
+                for member_info in members.iter().take(cap) {
+                    self.remove_if_earlier_run(member_info);
+                    self.view.learn_from_view(now.boot, member_info, cap);
                 }
                 let sender = self.view.get(&from);
                 if sender.is_some_and(|member| member.joined && member.coherent) {
                     self.view.drop_unlisted(now.boot, &members, &self.config);
                 }
-                let lists_gone_run = members.iter().any(|info| self.view.gone.contains(&info.origin));
+                let lists_gone_run = members
+                    .iter()
+                    .any(|member_info| self.view.gone.contains(&member_info.origin));
                 // While the member's view keeps these digests, this node need not fetch the view again.
                 if let Some(member) = self.view.get_mut(&from) {
                     member.fetched_view_digests = Some(digests);
@@ -321,7 +330,10 @@ impl Gossip {
                     return;
                 }
                 // `reached` is the member's version at the end of this page.
-                let target = pending.claim.as_ref().map_or(0, |claim| claim.version);
+                let target = pending
+                    .pending_evidence
+                    .as_ref()
+                    .map_or(0, |pending_evidence| pending_evidence.version);
                 if reached < target && reached > since {
                     self.pull_changes(pending, reached);
                 } else if reached >= target {
@@ -344,10 +356,10 @@ impl Gossip {
                 }
                 let is_first_page = pending.counters.is_none();
                 if is_first_page {
-                    let Some(claim) = self.on_state(sent_at, from, &state) else {
+                    let Some(pending_evidence) = self.on_state(sent_at, from, &state) else {
                         return;
                     };
-                    pending.claim = Some(claim);
+                    pending.pending_evidence = Some(pending_evidence);
                     pending.counters = Some(counters);
                     pending.is_full_sync = true;
                     pending.missing_buckets = differing;
@@ -414,22 +426,24 @@ impl Gossip {
             .take(CHANNELS * BUCKETS)
             .collect();
         if requests.is_empty() {
-            self.accept_claim(now, pending);
+            self.accept_evidence(now, pending);
         } else {
             self.pull_buckets(pending, requests, None);
         }
     }
 
     /// Turns the claim into evidence, now that everything it covers is applied.
-    fn accept_claim(&mut self, now: Now, pending: PendingPull) {
+    fn accept_evidence(&mut self, now: Now, pending: PendingPull) {
         let PendingPull {
             from,
-            claim,
+            pending_evidence,
             counters,
             is_full_sync,
             ..
         } = pending;
-        let Some(claim) = claim else { return };
+        let Some(pending_evidence) = pending_evidence else {
+            return;
+        };
         if let Some(mut counters) = counters {
             // This node itself knows best which statements it has made.
             counters.retain(|entry| entry.origin != self.me.origin);
@@ -440,7 +454,7 @@ impl Gossip {
             self.actions.push_back(Action::Report(Event::FullSyncCompleted(from)));
         }
         let applied_count = self.recent.applied_count(&from);
-        if applied_count > claim.made_count.saturating_add(MAX_COUNT_LAG) {
+        if applied_count > pending_evidence.made_count.saturating_add(MAX_COUNT_LAG) {
             // Another member reported statements that this origin never made. The origin's own count is right.
             self.recent.forget_origin(&from);
             self.actions.extend(ChannelId::all().map(Action::InvalidateChannel));
@@ -451,21 +465,25 @@ impl Gossip {
             return;
         }
         let Some(member) = self.view.get_mut(&from) else { return };
-        if applied_count < claim.made_count {
+        if applied_count < pending_evidence.made_count {
             // The member's changes do not go back to its first statement, so some statements are missing here.
             (member.synced_version, member.synced) = (0, false);
             return;
         }
         // Until the member knew this node, its receipts did not wait for this node, so this node may have missed
         // revocations from that time. The pull has fetched them, which is why `knows_me` is set only now.
-        member.knows_me |= claim.knows_me;
-        member.synced_version = claim.version;
+        member.knows_me |= pending_evidence.knows_me;
+        member.synced_version = pending_evidence.version;
         member.synced |= is_full_sync;
         // The member may have become coherent after the full sync. Its changes since then are applied here too.
-        if member.synced && claim.coherent {
+        if member.synced && pending_evidence.coherent {
             self.view.loaded = true;
         }
-        self.view
-            .record_evidence(from, claim.sent_at, &claim.ages, claim.redis_age);
+        self.view.record_evidence(
+            from,
+            pending_evidence.sent_at,
+            &pending_evidence.ages,
+            pending_evidence.redis_age,
+        );
     }
 }

@@ -188,13 +188,13 @@ impl View {
 impl Gossip {
     /// Limits how many gone runs are remembered, so that a short simulation can fill the list.
     #[doc(hidden)]
-    pub const fn remember_ended(&mut self, cap: usize) {
+    pub const fn limit_gone_runs(&mut self, cap: usize) {
         self.view.gone.cap = cap;
     }
 
     /// Behaves like an older release that compares views by their gone runs as well. Call it before the first input.
     #[doc(hidden)]
-    pub fn compare_ended(&mut self) {
+    pub fn compare_gone_runs(&mut self) {
         self.config
             .speaks
             .versions

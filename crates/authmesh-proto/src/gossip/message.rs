@@ -171,7 +171,7 @@ pub struct Speaks {
 
 /// Which statements of one origin a node has applied.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Encode, Decode)]
-pub struct Counted {
+pub struct AppliedCounters {
     /// The origin.
     pub origin: Origin,
     /// For each channel: its number, the counter up to which all statements are applied, and later applied counters.
@@ -188,12 +188,12 @@ pub enum Request {
         /// The version.
         since: u64,
         /// The statements that the requester has applied, so that it does not get the same one from every member.
-        counters: Vec<Counted>,
+        counters: Vec<AppliedCounters>,
     },
     /// A full sync: everything that the requester lacks, for when the list of changes does not suffice.
     FullSync {
         /// The statements that the requester has applied.
-        counters: Vec<Counted>,
+        counters: Vec<AppliedCounters>,
         /// The digests of the requester's buckets, 32 for each of the 64 channels.
         digests: Vec<Digest>,
         /// The pagination cursor: send only statements after this one.
@@ -229,7 +229,7 @@ pub enum Response {
         /// The responding member's state.
         state: State,
         /// The statements that the member has applied.
-        counters: Vec<Counted>,
+        counters: Vec<AppliedCounters>,
         /// Statements that the requester lacks.
         statements: Vec<Vec<u8>>,
         /// Where the next page begins; `None`: there is none.

@@ -239,7 +239,7 @@ impl Gossip {
     /// Whether this node has applied everything that any node had applied at `since`. That holds if all members have
     /// responded to a later poll, and no member has left since the Redis proof at `proof_time`.
     #[must_use]
-    pub fn heard_all(&self, since: Moment, proof_time: Option<Moment>) -> bool {
+    pub fn has_evidence_of_all(&self, since: Moment, proof_time: Option<Moment>) -> bool {
         let mut members = self.view.iter();
         self.last_departure <= proof_time && members.all(|(_, member)| member.completed_at > Some(since))
     }
@@ -253,7 +253,7 @@ impl Gossip {
 
     /// Whether there is a coherent member from which this node can get the cluster's revocations.
     #[must_use]
-    pub fn hears_coherent_member(&self) -> bool {
+    pub fn has_coherent_member(&self) -> bool {
         let mut members = self.view.iter();
         members.any(|(_, member)| member.is_up && member.joined && member.coherent)
     }
@@ -284,18 +284,18 @@ impl Gossip {
     /// Whether every member has announced by gossip that it supports a statement kind.
     #[must_use]
     pub fn all_know_kind(&self, kind: u16) -> bool {
-        self.unaware_of(kind).next().is_none()
+        self.members_without_kind(kind).next().is_none()
     }
 
     /// The members that have not announced by gossip that they know a statement kind.
-    pub fn unaware_of(&self, kind: u16) -> impl Iterator<Item = &Origin> {
+    pub fn members_without_kind(&self, kind: u16) -> impl Iterator<Item = &Origin> {
         let members = self.view.iter();
         members.filter_map(move |(origin, member)| (!member.speaks.kinds.contains(&kind)).then_some(origin))
     }
 
     /// Whether any member has announced a list of statement kinds that lacks `kind`.
     #[must_use]
-    pub fn denies_kind(&self, kind: u16) -> bool {
+    pub fn any_lacks_kind(&self, kind: u16) -> bool {
         self.view.iter().any(|(_, member)| {
             let kinds = &member.speaks.kinds;
             !kinds.is_empty() && !kinds.contains(&kind)
@@ -310,15 +310,15 @@ impl Gossip {
             .view
             .iter()
             .partition::<Vec<_>, _>(|(origin, _)| confirmed_by.contains(origin));
-        let peers = |members: Vec<(&Origin, _)>| {
+        let to_infos = |members: Vec<(&Origin, _)>| {
             members
                 .into_iter()
                 .filter_map(|(origin, _)| self.view.member_info(origin))
                 .collect()
         };
         Some(Confirmations {
-            confirmed: peers(confirmed),
-            missing: peers(missing),
+            confirmed: to_infos(confirmed),
+            missing: to_infos(missing),
         })
     }
 
@@ -357,7 +357,7 @@ impl Gossip {
     pub fn handle(&mut self, now: Now, input: Input, revocations: &RevocationTable) {
         let at = now.boot;
         match input {
-            Input::Up(info) => self.on_up(at, &info),
+            Input::Up(member_info) => self.on_up(at, &member_info),
             Input::Down(origin) => {
                 if let Some(member) = self.view.get_mut(&origin) {
                     member.is_up = false;
@@ -457,12 +457,12 @@ impl Gossip {
         }
     }
 
-    fn on_up(&mut self, now: Moment, info: &MemberInfo) {
-        for earlier_run in self.view.superseded_by(info) {
+    fn on_up(&mut self, now: Moment, member_info: &MemberInfo) {
+        for earlier_run in self.view.superseded_by(member_info) {
             self.remove(earlier_run);
         }
-        if self.view.add_member(now, info, self.config.member_cap)
-            && let Some(member) = self.view.get_mut(&info.origin)
+        if self.view.add_member(now, member_info, self.config.member_cap)
+            && let Some(member) = self.view.get_mut(&member_info.origin)
         {
             member.is_up = true;
             member.heard_at = now;

@@ -12,7 +12,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::message::{Change, Counted, InvalidationId};
+use super::message::{AppliedCounters, Change, InvalidationId};
 use super::store::StatementStore;
 use crate::ident::{ChannelId, Origin, StatementId};
 use crate::statement::Statement;
@@ -219,9 +219,9 @@ impl RecentStatements {
         sets.fold(0, |sum, set| sum.saturating_add(set.count()))
     }
 
-    /// The counters of all origins, in the form (`Counted`) in which they are sent to members.
-    pub(super) fn counters(&self) -> Vec<Counted> {
-        let to_wire = |(origin, entry): (&Origin, &OriginCounters)| Counted {
+    /// The counters of all origins, in the form (`AppliedCounters`) in which they are sent to members.
+    pub(super) fn counters(&self) -> Vec<AppliedCounters> {
+        let to_wire = |(origin, entry): (&Origin, &OriginCounters)| AppliedCounters {
             origin: *origin,
             channels: entry
                 .sets
@@ -234,7 +234,7 @@ impl RecentStatements {
 
     /// Adopts another member's counters, including those of statements that this node has not received. Those may have
     /// been invalidations, so the caller must invalidate the channels that this returns.
-    pub(super) fn adopt_counters(&mut self, now: Moment, counters: &[Counted]) -> BTreeSet<ChannelId> {
+    pub(super) fn adopt_counters(&mut self, now: Moment, counters: &[AppliedCounters]) -> BTreeSet<ChannelId> {
         let mut stale_channels = BTreeSet::new();
         for counted in counters {
             if !self.origins.contains_key(&counted.origin) && self.origins.len() >= self.origin_cap {

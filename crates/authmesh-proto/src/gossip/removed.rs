@@ -107,7 +107,7 @@ impl View {
 impl Gossip {
     /// Whether SWIM reaches a member.
     #[must_use]
-    pub fn hears(&self, origin: &Origin) -> bool {
+    pub fn is_up(&self, origin: &Origin) -> bool {
         self.view.get(origin).is_some_and(|member| member.is_up)
     }
 
@@ -120,7 +120,7 @@ impl Gossip {
     /// Earlier runs (*starts*) of the node with this name, at any address: members from before this node joined,
     /// that SWIM does not reach, and that have been silent for `silent_for`.
     #[must_use]
-    pub fn silent_starts(&self, now: Moment, name: &str, silent_for: Duration) -> Vec<Origin> {
+    pub fn silent_runs(&self, now: Moment, name: &str, silent_for: Duration) -> Vec<Origin> {
         let silent_runs = self.view.iter().filter(|(_, member)| {
             // `evidence` is an instant at which the member was running, which another member may have relayed.
             let heard_at = member.evidence.unwrap_or_default().max(member.heard_at);

@@ -218,28 +218,28 @@ impl View {
     }
 
     /// Adds or updates a member. `false`: the peer is this node or is gone, or the view (with this node) is full.
-    pub(super) fn add_member(&mut self, now: Moment, info: &MemberInfo, max_members: usize) -> bool {
-        if info.origin == self.me || self.gone.contains(&info.origin) {
+    pub(super) fn add_member(&mut self, now: Moment, member_info: &MemberInfo, max_members: usize) -> bool {
+        if member_info.origin == self.me || self.gone.contains(&member_info.origin) {
             return false;
         }
-        if let Some(member) = self.members.get_mut(&info.origin) {
-            if !info.address.is_empty() {
-                member.address.clone_from(&info.address);
+        if let Some(member) = self.members.get_mut(&member_info.origin) {
+            if !member_info.address.is_empty() {
+                member.address.clone_from(&member_info.address);
             }
             // A request from a member that SWIM does not reach carries only its origin, so the known name and address
             // stay.
-            if !info.name.is_empty() {
-                member.name.clone_from(&info.name);
+            if !member_info.name.is_empty() {
+                member.name.clone_from(&member_info.name);
             }
             return true;
         }
         if self.members.len() + 1 >= max_members {
             return false;
         }
-        self.dropped.remove(&info.origin);
+        self.dropped.remove(&member_info.origin);
         let member = Member {
-            address: info.address.clone(),
-            name: info.name.clone(),
+            address: member_info.address.clone(),
+            name: member_info.name.clone(),
             predates_join: !self.joined,
             heard_at: now,
             last_active: now,
@@ -247,16 +247,16 @@ impl View {
             next_poll: now,
             ..Member::default()
         };
-        self.members.insert(info.origin, member);
-        self.members_digest ^= member_digest(&info.origin);
-        self.changes.push(ViewChange::Joined(info.clone()));
+        self.members.insert(member_info.origin, member);
+        self.members_digest ^= member_digest(&member_info.origin);
+        self.changes.push(ViewChange::Joined(member_info.clone()));
         true
     }
 
     /// The earlier runs with the same name and address as a member that SWIM has found. These runs have ended.
-    pub(super) fn superseded_by(&mut self, info: &MemberInfo) -> Vec<Origin> {
+    pub(super) fn superseded_by(&mut self, member_info: &MemberInfo) -> Vec<Origin> {
         let earlier_runs = self.members.iter().filter(|(origin, member)| {
-            **origin != info.origin && member.address == info.address && member.name == info.name
+            **origin != member_info.origin && member.address == member_info.address && member.name == member_info.name
         });
         earlier_runs.map(|(origin, _)| *origin).collect()
     }
@@ -332,7 +332,7 @@ impl View {
         }
         let unreachable = self.members.iter().filter(|(origin, member)| {
             let is_renewed = member.was_renewed && now.since(member.last_active) < config.gone_after;
-            !member.is_up && !is_renewed && !members.iter().any(|info| info.origin == **origin)
+            !member.is_up && !is_renewed && !members.iter().any(|member_info| member_info.origin == **origin)
         });
         let unreachable: Vec<Origin> = unreachable.map(|(origin, _)| *origin).collect();
         for origin in unreachable {

@@ -786,7 +786,7 @@ impl<S: Rules> NodeMachine<S> {
         if now.boot < self.next_run_removal || gossip.forgotten() {
             return;
         }
-        let silent_runs = gossip.silent_starts(now.boot, name, OLD_RUN_SILENCE);
+        let silent_runs = gossip.silent_runs(now.boot, name, OLD_RUN_SILENCE);
         if !self.config.shares_log {
             return silent_runs.into_iter().for_each(|origin| self.forget_old_run(origin));
         }
@@ -833,7 +833,7 @@ impl<S: Rules> NodeMachine<S> {
         let stale = decrypted.chain(undecryptable).filter(|(origin, has_lapsed)| {
             let is_removed = gossip.is_some_and(|gossip| gossip.has_removed(origin));
             // A member that still gossips is kept, because after a removal every member would have to confirm it again.
-            let is_heard = gossip.is_some_and(|gossip| gossip.hears(origin));
+            let is_heard = gossip.is_some_and(|gossip| gossip.is_up(origin));
             *origin != self.origin && (*has_lapsed && !is_heard || is_removed)
         });
         stale.map(|(origin, _)| origin).collect()
@@ -882,16 +882,18 @@ impl<S: Rules> NodeMachine<S> {
         let (Some(deferred), Some(gossip)) = (&self.deferred, &self.gossip) else {
             return;
         };
-        let heard_all = match self.rules.on(Rule::AnswersAfterLoss) {
-            true => gossip.heard_all(deferred.last_deferred_at, deferred.last_proof_before_loss),
+        let has_evidence_of_all = match self.rules.on(Rule::AnswersAfterLoss) {
+            true => gossip.has_evidence_of_all(deferred.last_deferred_at, deferred.last_proof_before_loss),
             false => true,
         };
-        if !heard_all && now.boot < deferred.deadline {
+        if !has_evidence_of_all && now.boot < deferred.deadline {
             return;
         }
         let deferred = self.deferred.take().into_iter();
         let pending = deferred.flat_map(|deferred| deferred.invalidations);
-        pending.filter(|_| !heard_all).for_each(|item| shared.invalidate(item));
+        pending
+            .filter(|_| !has_evidence_of_all)
+            .for_each(|item| shared.invalidate(item));
     }
 }
 

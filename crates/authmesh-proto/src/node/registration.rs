@@ -126,7 +126,7 @@ impl Registration {
     }
 
     /// Whether any live member's registration lacks this statement kind.
-    pub(super) fn denies_kind(&self, now: Now, kind: u16) -> bool {
+    pub(super) fn any_lacks_kind(&self, now: Now, kind: u16) -> bool {
         let mut states = self.states.values().filter(|state| !state.kinds.contains(&kind));
         states.any(|state| now.boot.since(state.changed_at) < STALE_AFTER)
     }
@@ -145,7 +145,7 @@ impl Registration {
 
     /// Whether all members have been read, and every live one announces that it knows a statement kind.
     pub(super) fn all_know_kind(&self, now: Now, kind: u16) -> bool {
-        self.listed_at.is_some() && self.unreadable.is_empty() && !self.denies_kind(now, kind)
+        self.listed_at.is_some() && self.unreadable.is_empty() && !self.any_lacks_kind(now, kind)
     }
 
     /// Whether the last read showed that a member has no record, or has not written it for `limit`. `None`: `limit` has

@@ -218,7 +218,7 @@ impl<S: Rules> NodeMachine<S> {
             let redis_responded = self.config.shares_log && has_responded;
             // A reachable member that has not confirmed knowing this node (*unaware*) also rules out an outage. It may
             // withhold the confirmation to block the bootstrap, because it knows that revocations are missing.
-            let member_responded = |gossip: &Gossip| gossip.hears_coherent_member() || gossip.has_unaware_member();
+            let member_responded = |gossip: &Gossip| gossip.has_coherent_member() || gossip.has_unaware_member();
             let has_response = redis_responded || self.gossip.as_ref().is_some_and(member_responded);
             // `record_call` records the result, and returns whether there has been no response for long enough.
             // Silence counts only once the node no longer knows of revocations that it lacks.

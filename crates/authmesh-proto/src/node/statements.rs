@@ -172,12 +172,12 @@ impl<S: Rules> NodeMachine<S> {
     pub fn may_send(&self, now: Now, kind: u16) -> bool {
         let (gossip, registration) = (self.gossip.as_ref(), &self.registration);
         match FIRST_KINDS.contains(&kind) {
-            true => !registration.denies_kind(now, kind) && gossip.is_none_or(|gossip| !gossip.denies_kind(kind)),
+            true => !registration.any_lacks_kind(now, kind) && gossip.is_none_or(|gossip| !gossip.any_lacks_kind(kind)),
             false => {
                 // `shares_log`: Redis is configured.
                 let all_registered_support = !self.config.shares_log || registration.all_know_kind(now, kind);
                 // A member without gossip announces its kinds only in its registration.
-                let mut unaware_members = gossip.into_iter().flat_map(|gossip| gossip.unaware_of(kind));
+                let mut unaware_members = gossip.into_iter().flat_map(|gossip| gossip.members_without_kind(kind));
                 all_registered_support && unaware_members.all(|origin| registration.knows_kind(origin, kind))
             }
         }

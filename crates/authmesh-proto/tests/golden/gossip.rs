@@ -1,7 +1,7 @@
 //! Vectors of gossip messages.
 
 use authmesh_proto::gossip::message::{
-    Change, Counted, InvalidationId, Item, MemberInfo, Poll, PollResponse, Request, Response, Speaks, State,
+    AppliedCounters, Change, InvalidationId, Item, MemberInfo, Poll, PollResponse, Request, Response, Speaks, State,
     WireStatementId,
 };
 use authmesh_proto::ident::{Digest, Origin, ScopeId};
@@ -139,7 +139,7 @@ const FULL_SYNC: &str = "
 #[test]
 fn a_comparison_of_everything() {
     let request = Request::FullSync {
-        counters: vec![Counted {
+        counters: vec![AppliedCounters {
             origin: Origin(seq(0x20)),
             channels: vec![(4, 9, vec![11, 300])],
         }],

@@ -157,8 +157,8 @@ impl World {
                 out.push(Event::Join(at));
             }
             if is_there && budget.leave > 0 && scenario.may_end >> at & 1 == 1 {
-                let hears = (0..NODES).filter(|other| *other != at && self.node(*other).is_some());
-                out.extend(hears.map(|other| Event::Leave(at, other)));
+                let witnesses = (0..NODES).filter(|other| *other != at && self.node(*other).is_some());
+                out.extend(witnesses.map(|other| Event::Leave(at, other)));
             }
             if budget.forget > 0
                 && let Some(node) = self.node(at)
@@ -295,11 +295,11 @@ impl World {
                 next.budget.forget -= 1;
                 next.input(at, Input::Gone(origin));
             }
-            Event::Leave(at, hearer) => {
+            Event::Leave(at, witness) => {
                 next.budget.leave -= 1;
                 let origin = member_info(at, next.starts[at]).origin;
                 next.stop(at);
-                next.input(hearer, Input::Gone(origin));
+                next.input(witness, Input::Gone(origin));
             }
         }
         next

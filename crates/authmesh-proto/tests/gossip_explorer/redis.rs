@@ -64,7 +64,7 @@ impl World {
         let limit = config.gone_after.saturating_add(config.lease);
         let has_lapsed = |member: &&Registered| {
             let origin = &member.info.origin;
-            *origin != me && member.unchanged_for > limit && !node.machine.hears(origin)
+            *origin != me && member.unchanged_for > limit && !node.machine.is_up(origin)
         };
         let lapsed = list
             .iter()

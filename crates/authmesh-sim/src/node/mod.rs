@@ -276,10 +276,10 @@ impl Node {
         // *Ended* runs are departed members. Older versions include them when they compare member lists.
         if let Some(gossip) = machine.gossip_mut() {
             if let Some(max_runs) = bounds.max_gone_runs {
-                gossip.remember_ended(max_runs);
+                gossip.limit_gone_runs(max_runs);
             }
             if is_older || rules.has_defect(Defect::EndedCompared) {
-                gossip.compare_ended();
+                gossip.compare_gone_runs();
             }
         }
         Self {

@@ -55,7 +55,7 @@ impl Gossip {
             Pace::FullSpeed { until, was_slow } => {
                 self.pace = Pace::FullSpeed { until, was_slow: false };
                 targets.extend(self.choose_fanout());
-                targets.extend(self.choose_unsettled());
+                targets.extend(self.choose_early_polls());
                 targets.extend(self.choose_unreachable(now));
                 // A node that was calm until this round makes up for the polls that it skipped.
                 if was_slow || self.view.joined && self.view.needs_evidence(now, &self.config) {
@@ -101,7 +101,7 @@ impl Gossip {
     }
 
     /// Whether a member may not know this node, has never responded, or may not know that another member was removed.
-    fn is_unsettled(&self, origin: &Origin, member: &Member) -> bool {
+    fn needs_early_poll(&self, origin: &Origin, member: &Member) -> bool {
         let has_never_responded = match self.view.joined {
             // Every response lists the protocol versions that the member speaks.
             true => member.speaks.versions.is_empty(),
@@ -111,12 +111,12 @@ impl Gossip {
     }
 
     /// Unsettled members are polled more often than others, so that a node joins even a large cluster within seconds.
-    fn choose_unsettled(&mut self) -> Vec<Origin> {
+    fn choose_early_polls(&mut self) -> Vec<Origin> {
         let members = self.view.iter();
-        let unsettled = members.filter(|(origin, member)| member.is_up && self.is_unsettled(origin, member));
-        let unsettled = unsettled.map(|(origin, _)| *origin).collect();
+        let early_polls = members.filter(|(origin, member)| member.is_up && self.needs_early_poll(origin, member));
+        let early_polls = early_polls.map(|(origin, _)| *origin).collect();
         // `push_to` (default: 16) bounds how many members a node contacts at once.
-        self.choose_some(unsettled, self.config.push_to)
+        self.choose_some(early_polls, self.config.push_to)
     }
 
     /// Members of which this node has no evidence from the last half lease. Calm members have little evidence to relay,

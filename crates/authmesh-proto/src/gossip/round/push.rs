@@ -65,8 +65,8 @@ impl Gossip {
         let mut unanswered = BTreeSet::new();
         for origin in targets {
             let exchange = self.poll_member(now, origin, &ids);
-            // Wait only for members that SWIM reaches (`hears`), because a broadcast reaches no others either.
-            unanswered.extend(exchange.filter(|_| self.hears(&origin)));
+            // Wait only for members that SWIM reaches (`is_up`), because a broadcast reaches no others either.
+            unanswered.extend(exchange.filter(|_| self.is_up(&origin)));
         }
         if defers && !unanswered.is_empty() {
             self.deferred_broadcasts.push(DeferredBroadcast {

@@ -195,7 +195,7 @@ fn members_that_swim_has_not_found_get_pushes_and_are_polled_in_turn() {
     (2..=12).for_each(|number| net.input(1, Input::Down(member_info(number).origin)));
     let since = net.now.boot;
     net.redis(&all, 12);
-    assert!(net.node(1).gossip.heard_all(since, None));
+    assert!(net.node(1).gossip.has_evidence_of_all(since, None));
     let name = net.revoke(1, "alice");
     net.run(Duration::from_millis(2));
     assert!(net.node(1).everywhere.contains(&name));
@@ -210,5 +210,5 @@ fn a_node_that_speeds_up_hears_from_all_members_at_once() {
     let now = net.now.boot;
     net.node_mut(1).gossip.speed_up(now);
     net.redis(&[1], 1);
-    assert!(net.node(1).gossip.heard_all(since, None));
+    assert!(net.node(1).gossip.has_evidence_of_all(since, None));
 }
