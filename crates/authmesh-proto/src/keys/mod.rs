@@ -20,18 +20,18 @@
 
 mod budget;
 mod machine;
+mod messages;
 mod policy;
 mod refresh;
-mod set;
 #[cfg(test)]
 mod tests;
 
 pub use machine::{CallerAction, KeyMachine, RefreshOutcome, RefreshReason, RefreshRequest};
+pub use messages::{FetchRecord, JwksRecord, JwksRequest, JwksResponse, MAX_DOCUMENT_BYTES, MAX_ETAG_BYTES};
 pub use policy::{KeyPolicy, PolicyConflict};
 pub use refresh::{
     Action, FetchOutcome, FetchState, Input, KeyRefresh, LockOutcome, RefreshConfig, SharedJwks, Source,
 };
-pub use set::{FetchRecord, JwksRecord, JwksRequest, JwksResponse, MAX_DOCUMENT_BYTES, MAX_ETAG_BYTES};
 
 /// The longest `kid` that is looked up, in bytes. A longer one counts as an unknown key.
 pub const MAX_KID_BYTES: usize = 256;

@@ -9,11 +9,11 @@ use authmesh_proto::wire::{self, WireError};
 use super::reader::Reader;
 use super::{assert_bytes, hex, seq, values};
 
-const KEY_SET: &str = "
+const JWKS: &str = "
     fb2c01fc02f1536501fb5802010422763722707172737475767778797a7b7c7d7e7f0b7b226b657973223a5b5d7d
 ";
 
-fn read_set(reader: &mut Reader<'_>) {
+fn read_jwks(reader: &mut Reader<'_>) {
     assert_eq!(reader.varint(), 300, "generation");
     assert_eq!(reader.varint(), 1_700_000_002, "when the issuer was asked");
     assert_eq!(reader.option(Reader::varint), Some(600), "max-age, in seconds");
@@ -25,11 +25,11 @@ fn read_set(reader: &mut Reader<'_>) {
 
 #[test]
 fn a_key_set() {
-    assert_bytes(&wire::encode(&values::key_set()), KEY_SET);
-    let bytes = hex(KEY_SET);
-    assert_eq!(wire::decode::<JwksRecord>(&bytes), Ok(values::key_set()));
+    assert_bytes(&wire::encode(&values::jwks_record()), JWKS);
+    let bytes = hex(JWKS);
+    assert_eq!(wire::decode::<JwksRecord>(&bytes), Ok(values::jwks_record()));
     let mut reader = Reader(&bytes);
-    read_set(&mut reader);
+    read_jwks(&mut reader);
     reader.end();
 }
 
@@ -112,16 +112,16 @@ fn other_requests_are_not_questions_about_keys() {
 #[test]
 fn answers_about_keys() {
     let response = JwksResponse::Jwks {
-        jwks: values::key_set(),
+        jwks: values::jwks_record(),
         proof: true,
     };
     let bytes = response.encode();
-    assert_bytes(&bytes, &["01ffff 00", KEY_SET, "01"].concat());
+    assert_bytes(&bytes, &["01ffff 00", JWKS, "01"].concat());
     assert_eq!(JwksResponse::decode(&bytes), Ok(response));
     let mut reader = Reader(&bytes);
     assert_eq!(reader.array(), [1, 0xff, 0xff], "version; the prefix of the question");
     assert_eq!(reader.varint(), 0, "a set");
-    read_set(&mut reader);
+    read_jwks(&mut reader);
     assert_eq!(reader.byte(), 1, "the issuer was asked after the question came");
     reader.end();
 
@@ -141,10 +141,10 @@ const STATEMENT: &str = "
 
 #[test]
 fn a_statement_of_a_generation() {
-    assert_bytes(&values::key_set_statement().encode(), STATEMENT);
+    assert_bytes(&values::jwks_statement().encode(), STATEMENT);
     let bytes = hex(STATEMENT);
     let statement = Statement::decode(&bytes).unwrap();
-    assert_eq!(statement, values::key_set_statement());
+    assert_eq!(statement, values::jwks_statement());
     assert_eq!(statement.body.kind(), KIND_KEY_SET);
 
     let mut reader = Reader(&bytes);
@@ -154,7 +154,7 @@ fn a_statement_of_a_generation() {
     assert_eq!(reader.varint(), 3, "kind: revocation of a key set");
     let body = reader.counted();
     reader.end();
-    assert_eq!(wire::decode::<Revocation>(body), Ok(values::key_set_revocation()));
+    assert_eq!(wire::decode::<Revocation>(body), Ok(values::jwks_announcement()));
 
     let mut body = Reader(body);
     assert_eq!(body.array(), seq::<16>(0x18), "scope");
@@ -174,7 +174,7 @@ fn a_statement_of_a_generation() {
 #[test]
 fn a_generation_has_its_own_statement_kind() {
     // The kind is the byte after origin, channel and counter.
-    for (golden, at) in [(values::key_set_statement(), 18), (values::revocation_statement(), 26)] {
+    for (golden, at) in [(values::jwks_statement(), 18), (values::revocation_statement(), 26)] {
         let mut bytes = golden.encode();
         assert!(matches!(bytes[at], 2 | 3), "{bytes:?}");
         bytes[at] ^= 1;

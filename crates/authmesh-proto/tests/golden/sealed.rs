@@ -177,7 +177,7 @@ fn a_sealed_record() {
     );
 }
 
-const KEY_SET: &str = "
+const JWKS: &str = "
     01056e86312a504fc647e0e1e2e3e4e5e6e7e8e9eaebecedeeeff0f1f2f3f4f5f6f793ce2044b02da57eb4714492ce02
     ed584284fd6967b58ef4b8c01cfbf548b8f2367dd75e6eeb9f73e4bc9859a235a2e8e6fd12a6d5168ddbd3f46e2b8a7b
 ";
@@ -208,17 +208,17 @@ fn a_sealed_key_set_and_its_fetch_record() {
         field(5, &1_700_000_600_u64.to_be_bytes()),
     ];
 
-    let stored = values::key_set().seal(&sealer, &name, place, expires, seq(0xe0));
+    let stored = values::jwks_record().seal(&sealer, &name, place, expires, seq(0xe0));
     assert_eq!((stored.epoch, stored.generation), place);
-    assert_bytes(envelope(&stored), KEY_SET);
-    let bytes = hex(KEY_SET);
+    assert_bytes(envelope(&stored), JWKS);
+    let bytes = hex(JWKS);
     assert_eq!(
         JwksRecord::open(&sealer, &name, place, expires, &bytes),
-        Ok(values::key_set())
+        Ok(values::jwks_record())
     );
     assert_eq!(
         open(5, &fields, &bytes),
-        authmesh_proto::wire::encode(&values::key_set())
+        authmesh_proto::wire::encode(&values::jwks_record())
     );
 
     let stored = values::fetch_record().seal(&sealer, &name, place, expires, seq(0xf0));

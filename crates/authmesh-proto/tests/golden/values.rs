@@ -89,7 +89,7 @@ pub fn extended_statement() -> Statement {
     named(7, 8, StatementBody::Revocation(extended_revocation()))
 }
 
-pub fn key_set_revocation() -> Revocation {
+pub fn jwks_announcement() -> Revocation {
     Revocation {
         key: RevocationKey::from(ScopeId(seq(0x18))),
         kind: ScopeKind::KeySet,
@@ -104,11 +104,11 @@ pub fn key_set_revocation() -> Revocation {
     }
 }
 
-pub fn key_set_statement() -> Statement {
-    named(6, 7, StatementBody::Revocation(key_set_revocation()))
+pub fn jwks_statement() -> Statement {
+    named(6, 7, StatementBody::Revocation(jwks_announcement()))
 }
 
-pub fn key_set() -> JwksRecord {
+pub fn jwks_record() -> JwksRecord {
     JwksRecord {
         generation: 300,
         requested_at: 1_700_000_002,

@@ -14,7 +14,7 @@ use super::{any_change, changed, promise, sealer};
 const PLACE: (Epoch, u64) = (Epoch([3; 16]), 4);
 const NAME: EntryName = EntryName([9; 32]);
 
-fn any_set() -> impl Strategy<Value = JwksRecord> {
+fn any_jwks() -> impl Strategy<Value = JwksRecord> {
     (
         any::<(u64, u64, Option<u32>)>(),
         option::of("\\PC{0,60}"),
@@ -51,7 +51,7 @@ fn any_request() -> impl Strategy<Value = JwksRequest> {
 
 fn any_response() -> impl Strategy<Value = JwksResponse> {
     prop_oneof![
-        (any_set(), any::<bool>()).prop_map(|(jwks, proof)| JwksResponse::Jwks { jwks, proof }),
+        (any_jwks(), any::<bool>()).prop_map(|(jwks, proof)| JwksResponse::Jwks { jwks, proof }),
         any::<u32>().prop_map(JwksResponse::RetryLater),
         Just(JwksResponse::Nothing),
     ]
@@ -73,8 +73,8 @@ fn feed(bytes: &[u8]) -> Result<(), TestCaseError> {
     if let Ok(response) = JwksResponse::decode(bytes) {
         prop_assert_eq!(JwksResponse::decode(&response.encode()), Ok(response));
     }
-    if let Ok(set) = wire::decode::<JwksRecord>(bytes) {
-        prop_assert_eq!(wire::decode(&wire::encode(&set)), Ok(set));
+    if let Ok(jwks) = wire::decode::<JwksRecord>(bytes) {
+        prop_assert_eq!(wire::decode(&wire::encode(&jwks)), Ok(jwks));
     }
     if let Ok(fetch_record) = wire::decode::<FetchRecord>(bytes) {
         prop_assert_eq!(wire::decode(&wire::encode(&fetch_record)), Ok(fetch_record));
@@ -86,9 +86,9 @@ fn feed(bytes: &[u8]) -> Result<(), TestCaseError> {
 
 proptest! {
     #[test]
-    fn key_sets_and_fetch_records_round_trip_sealed(set in any_set(), fetch_record in any_fetch_record(), nonce in any::<[u8; 24]>()) {
-        let bytes = sealed(set.seal(&sealer(), &NAME, PLACE, 5, nonce));
-        prop_assert_eq!(JwksRecord::open(&sealer(), &NAME, PLACE, 5, &bytes), Ok(set));
+    fn key_sets_and_fetch_records_round_trip_sealed(jwks in any_jwks(), fetch_record in any_fetch_record(), nonce in any::<[u8; 24]>()) {
+        let bytes = sealed(jwks.seal(&sealer(), &NAME, PLACE, 5, nonce));
+        prop_assert_eq!(JwksRecord::open(&sealer(), &NAME, PLACE, 5, &bytes), Ok(jwks));
         let bytes = sealed(fetch_record.seal(&sealer(), &NAME, PLACE, 5, nonce));
         prop_assert_eq!(FetchRecord::open(&sealer(), &NAME, PLACE, 5, &bytes), Ok(fetch_record));
     }
@@ -109,14 +109,14 @@ proptest! {
     #[test]
     fn decoders_of_keys_survive_changed_values(
         which in 0_usize..4,
-        set in any_set(),
+        jwks in any_jwks(),
         fetch_record in any_fetch_record(),
         request in any_request(),
         response in any_response(),
         changes in vec(any_change(), 1..4),
     ) {
         let valid = match which {
-            0 => wire::encode(&set),
+            0 => wire::encode(&jwks),
             1 => wire::encode(&fetch_record),
             2 => request.encode(),
             _ => response.encode(),
@@ -126,11 +126,11 @@ proptest! {
 
     #[test]
     fn a_changed_or_moved_key_set_never_opens(
-        set in any_set(),
+        jwks in any_jwks(),
         changes in vec(any_change(), 1..4),
         (name, epoch, generation, expires) in any::<([u8; 32], [u8; 16], u64, u64)>(),
     ) {
-        let bytes = sealed(set.seal(&sealer(), &NAME, PLACE, 5, [6; 24]));
+        let bytes = sealed(jwks.seal(&sealer(), &NAME, PLACE, 5, [6; 24]));
         let open = |name, place, expires, bytes: &[u8]| JwksRecord::open(&sealer(), &name, place, expires, bytes);
         let altered = changed(&bytes, &changes);
         prop_assert!(altered == bytes || open(NAME, PLACE, 5, &altered).is_err());
@@ -141,7 +141,7 @@ proptest! {
     }
 }
 
-fn set() -> JwksRecord {
+fn jwks() -> JwksRecord {
     JwksRecord {
         generation: 1,
         requested_at: 2,
@@ -161,7 +161,7 @@ fn a_key_set_has_limits_for_document_and_entity_tag() {
     let with = |document: usize, etag: usize| JwksRecord {
         document: vec![b' '; document],
         etag: Some("e".repeat(etag)),
-        ..set()
+        ..jwks()
     };
     assert!(JwksResponse::decode(&response(with(MAX_DOCUMENT_BYTES, 256))).is_ok());
     for long in [with(MAX_DOCUMENT_BYTES + 1, 1), with(1, 257)] {
@@ -188,7 +188,7 @@ fn a_question_has_a_limit_for_its_kid() {
 #[test]
 fn a_claimed_document_length_takes_no_memory() {
     for items in [1, 1 << 20, (1 << 20) + 1, 1 << 40, u64::MAX] {
-        let mut bytes = response(set());
+        let mut bytes = response(jwks());
         // Removes the length of the document and the flag after it.
         bytes.truncate(bytes.len() - 2);
         bytes.append(&mut promise(items));
@@ -205,7 +205,7 @@ fn records_and_key_sets_do_not_open_as_each_other() {
     };
     let bytes = sealed(record.seal(&sealer(), &NAME, PLACE, 5, [6; 24]));
     assert!(JwksRecord::open(&sealer(), &NAME, PLACE, 5, &bytes).is_err());
-    let bytes = sealed(set().seal(&sealer(), &NAME, PLACE, 5, [6; 24]));
+    let bytes = sealed(jwks().seal(&sealer(), &NAME, PLACE, 5, [6; 24]));
     assert!(Record::open(&sealer(), &NAME, PLACE, 5, &bytes).is_err());
     // A changed kind does not help either, since it is bound into the seal.
     let mut renamed = bytes.clone();

@@ -46,14 +46,14 @@ pub(super) struct ActionId {
 #[derive(Debug, Clone)]
 pub(super) struct CachedJwks {
     /// The JWKS. Its `document` is just a list of keys: two bytes of key ID, and two of index.
-    pub(super) set: JwksRecord,
+    pub(super) record: JwksRecord,
     /// When the request to the issuer was sent, by the simulation's exact clock. Only the checker reads it.
     pub(super) sent: Nanos,
 }
 
 impl CachedJwks {
     fn iter(&self) -> impl Iterator<Item = Key> {
-        self.set.document.chunks_exact(4).map(|bytes| Key {
+        self.record.document.chunks_exact(4).map(|bytes| Key {
             kid: Kid::from_be_bytes([bytes[0], bytes[1]]),
             index: u16::from_be_bytes([bytes[2], bytes[3]]),
         })
@@ -104,8 +104,8 @@ struct ActiveRefresh {
 
 impl ActiveRefresh {
     fn record_member_jwks(&mut self, jwks: &CachedJwks) {
-        let generation = self.member_jwks.as_ref().map_or(0, |member| member.set.generation);
-        if jwks.set.generation > generation {
+        let generation = self.member_jwks.as_ref().map_or(0, |member| member.record.generation);
+        if jwks.record.generation > generation {
             self.member_jwks = Some(jwks.clone());
         }
     }
@@ -152,7 +152,7 @@ impl JwksCache {
     }
 
     fn generation(&self) -> u64 {
-        self.jwks.as_ref().map_or(0, |jwks| jwks.set.generation)
+        self.jwks.as_ref().map_or(0, |jwks| jwks.record.generation)
     }
 }
 
@@ -170,20 +170,21 @@ impl KeyWorld {
         let policy = cache.machine.policy();
         let age = match self.rules.has_defect(KeyControl::AgesForgotten) {
             true => Duration::ZERO,
-            false => jwks.set.age(self.local_time(id.node).wall, MAX_SKEW)?,
+            false => jwks.record.age(self.local_time(id.node).wall, MAX_SKEW)?,
         };
         let min_generation = self.announced_generation(id).max(cache.generation());
-        if age >= policy.max_trust_age || jwks.set.generation < min_generation {
+        if age >= policy.max_trust_age || jwks.record.generation < min_generation {
             return None;
         }
-        let is_newer =
-            |own: &CachedJwks| jwks.set.requested_at > own.set.requested_at || jwks.set.generation > own.set.generation;
+        let is_newer = |own: &CachedJwks| {
+            jwks.record.requested_at > own.record.requested_at || jwks.record.generation > own.record.generation
+        };
         let newer = cache.jwks.as_ref().is_none_or(is_newer);
         let has_wanted_key = |kid| jwks.has_kid(kid) || (kid == REPLACED_KID && newer);
         Some(SharedJwks {
-            generation: jwks.set.generation,
+            generation: jwks.record.generation,
             age,
-            max_age: jwks.set.max_age(),
+            max_age: jwks.record.max_age(),
             newer,
             has_kid: cache.machine.wanted_kid().is_some_and(has_wanted_key),
             proof: is_proof,
@@ -268,7 +269,7 @@ impl KeyWorld {
             Action::SearchMembers => {
                 let response = self
                     .newest_member_jwks(id)
-                    .map_or(MemberResponse::Nothing, |jwks| MemberResponse::Set(jwks, false));
+                    .map_or(MemberResponse::Nothing, |jwks| MemberResponse::Jwks(jwks, false));
                 let wait = self.draw_latency() + self.draw_latency();
                 self.after(wait, KeyEvent::Finished(action_id, ActionResult::Members(response)));
             }
@@ -335,7 +336,7 @@ impl KeyWorld {
         };
         let now = self.local_time(id.node);
         let trust_secs = self.cache(id).machine.policy().max_trust_age.as_secs();
-        let generation = jwks.set.generation;
+        let generation = jwks.record.generation;
         let (last_generation, expires) = self.cache(id).announced;
         let is_announced = last_generation >= generation && expires >= now.wall + trust_secs;
         let mut wait = 0;
@@ -348,7 +349,7 @@ impl KeyWorld {
         }
         match self.has_redis {
             true => {
-                let ttl = Duration::from_secs((jwks.set.requested_at + trust_secs).saturating_sub(now.wall));
+                let ttl = Duration::from_secs((jwks.record.requested_at + trust_secs).saturating_sub(now.wall));
                 self.after(wait, KeyEvent::Redis(action_id, KeyOp::Put(jwks, l2_version, ttl)));
             }
             false => self.after(
@@ -374,7 +375,7 @@ impl KeyWorld {
                 ActionResult::Redis(Reply::Gone) => Input::LockEnded,
                 ActionResult::Redis(Reply::Holds(holds)) => Input::LockChecked(holds),
                 ActionResult::Redis(Reply::Stored(stored)) => Input::Published(stored),
-                ActionResult::Members(MemberResponse::Set(jwks, proof)) => {
+                ActionResult::Members(MemberResponse::Jwks(jwks, proof)) => {
                     let summary = self.summarize(id, &jwks, proof);
                     active.record_member_jwks(&jwks);
                     active.from_member = Some(jwks);
@@ -398,7 +399,7 @@ impl KeyWorld {
         fetch_record: FetchState,
     ) -> Input {
         (active.l2_version, active.l2_generation) = match &l2_value {
-            Some((jwks, version)) => (Some(*version), jwks.set.generation),
+            Some((jwks, version)) => (Some(*version), jwks.record.generation),
             None => (None, 0),
         };
         let summary = l2_value.as_ref().and_then(|(jwks, _)| self.summarize(id, jwks, false));
@@ -433,7 +434,7 @@ impl KeyWorld {
         // Reuse the generation that another node has given these keys, if it is the newest. Otherwise assign a new one,
         // unless the keys are unchanged and their generation is current.
         let (generation, changed) = match member_with_same_keys {
-            Some(member) if member.set.generation >= newest => (member.set.generation, false),
+            Some(member) if member.record.generation >= newest => (member.record.generation, false),
             _ if old_keys.as_ref() != Some(&keys) || own_generation < announced || own_generation == 0 => {
                 (newest.max(active.l2_generation) + 1, true)
             }
@@ -441,7 +442,7 @@ impl KeyWorld {
         };
         let (sent_at, local_start, start_generation) = active.fetch_start;
         let max_age = self.issuers[id.issuer].max_age;
-        let set = JwksRecord {
+        let record = JwksRecord {
             generation,
             requested_at: local_start.wall,
             max_age: max_age.map(|age| age.as_secs() as u32),
@@ -453,7 +454,7 @@ impl KeyWorld {
                 .flat_map(u16::to_be_bytes)
                 .collect(),
         };
-        active.from_issuer = Some(CachedJwks { set, sent: sent_at });
+        active.from_issuer = Some(CachedJwks { record, sent: sent_at });
         FetchOutcome::Succeeded {
             requested_at: local_start.boot,
             max_age,
@@ -474,7 +475,7 @@ impl KeyWorld {
                 .jwks
                 .as_ref()
                 .filter(|_| reason != RefreshReason::Cold)
-                .map_or(0, |jwks| jwks.set.requested_at),
+                .map_or(0, |jwks| jwks.record.requested_at),
             generation: match reason {
                 RefreshReason::Newer(generation) => generation,
                 _ => 0,

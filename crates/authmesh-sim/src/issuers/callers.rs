@@ -34,16 +34,16 @@ impl MemberRequest {
     fn is_satisfied_by(&self, jwks: &CachedJwks) -> bool {
         let kid = self.kid.as_deref().filter(|kid| *kid != REPLACED_KID);
         let is_specific = kid.is_some() || self.generation > 0;
-        jwks.set.generation >= self.generation
+        jwks.record.generation >= self.generation
             && kid.is_none_or(|kid| jwks.has_kid(kid))
-            && (is_specific || jwks.set.requested_at > self.newer_than)
+            && (is_specific || jwks.record.requested_at > self.newer_than)
     }
 }
 
 #[derive(Debug, Clone)]
 pub(super) enum MemberResponse {
     /// The member's JWKS, and whether it was fetched after the request arrived.
-    Set(CachedJwks, bool),
+    Jwks(CachedJwks, bool),
     /// The member may not call the issuer for this long.
     RetryAfter(Duration),
     /// The member has no JWKS.
@@ -184,7 +184,7 @@ impl KeyWorld {
             ) => RefreshOutcome::Fetched {
                 requested_at,
                 max_age,
-                generation: jwks.set.generation,
+                generation: jwks.record.generation,
             },
             (end, _) => end,
         };
@@ -268,14 +268,14 @@ impl KeyWorld {
                 let jwks = cache.trusted(now).cloned();
                 let response = match (jwks, outcome) {
                     (Some(jwks), KeyOutcome::Unavailable) if request.is_satisfied_by(&jwks) => {
-                        MemberResponse::Set(jwks, false)
+                        MemberResponse::Jwks(jwks, false)
                     }
                     (_, KeyOutcome::Unavailable) => {
                         // At least one second, as in the SDK.
                         let wait = cache.machine.retry_at().since(now);
                         MemberResponse::RetryAfter(wait.max(Duration::from_secs(1)))
                     }
-                    (Some(jwks), _) => MemberResponse::Set(jwks, proof),
+                    (Some(jwks), _) => MemberResponse::Jwks(jwks, proof),
                     (None, _) => MemberResponse::Nothing,
                 };
                 let wait = self.draw_latency();

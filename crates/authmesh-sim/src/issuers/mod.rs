@@ -351,7 +351,7 @@ impl KeyWorld {
             let now = self.local_time(node).boot;
             self.cache(CacheId { node, ..id }).trusted(now)
         });
-        jwks.max_by_key(|jwks| (jwks.set.generation, jwks.set.requested_at))
+        jwks.max_by_key(|jwks| (jwks.record.generation, jwks.record.requested_at))
             .cloned()
     }
 

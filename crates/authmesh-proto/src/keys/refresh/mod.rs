@@ -60,7 +60,7 @@ pub struct KeyRefresh {
     is_confirming_removal: bool,
     bypasses_caches: bool,
     /// Kept until this node knows whether it still has the lock.
-    fetched: Option<FetchedSet>,
+    fetched: Option<FetchedJwks>,
     /// The shortest retry delay reported by the owners that may not call the issuer now.
     owner_retry_after: Option<Duration>,
     fetch_deadline: Moment,
@@ -70,7 +70,7 @@ pub struct KeyRefresh {
 
 /// The result of a successful fetch ([`FetchOutcome::Succeeded`]).
 #[derive(Debug, Clone, Copy)]
-struct FetchedSet {
+struct FetchedJwks {
     requested_at: Moment,
     max_age: Option<Duration>,
     /// Whether the JWKS needs a new *generation*, its cluster-wide version.
@@ -269,7 +269,7 @@ impl KeyRefresh {
         }
     }
 
-    fn on_l2_read(&mut self, now: Moment, set: Option<SharedJwks>, fetch_record: FetchState) {
+    fn on_l2_read(&mut self, now: Moment, jwks: Option<SharedJwks>, fetch_record: FetchState) {
         let is_first_read = !core::mem::replace(&mut self.has_read_l2, true);
         // `FetchRecord(nonce, None)` reports a successful fetch. It is a proof if its lock was absent at the first
         // read.
@@ -283,8 +283,8 @@ impl KeyRefresh {
                 FetchState::Unknown | FetchState::Absent(_) => None,
             };
         }
-        if let Some(set) = set.filter(|set| self.is_sufficient(set, proof)) {
-            return self.use_shared_set(now, Source::L2, &set, proof);
+        if let Some(jwks) = jwks.filter(|jwks| self.is_sufficient(jwks, proof)) {
+            return self.use_shared_jwks(now, Source::L2, &jwks, proof);
         }
         match fetch_record {
             // Another node is fetching.
@@ -330,7 +330,9 @@ impl KeyRefresh {
 
     fn on_owner_response(&mut self, now: Moment, owner: usize, response: Result<SharedJwks, Option<Duration>>) {
         match response {
-            Ok(set) if self.is_sufficient(&set, set.proof) => self.use_shared_set(now, Source::Member, &set, set.proof),
+            Ok(jwks) if self.is_sufficient(&jwks, jwks.proof) => {
+                self.use_shared_jwks(now, Source::Member, &jwks, jwks.proof)
+            }
             Err(Some(retry_after)) => {
                 // The owner is backing off. It may be the only node that cannot reach the issuer, so ask the next.
                 self.owner_retry_after = Some(self.owner_retry_after.map_or(retry_after, |wait| wait.min(retry_after)));
@@ -356,7 +358,7 @@ impl KeyRefresh {
                 changed,
                 ..
             } => {
-                self.fetched = Some(FetchedSet {
+                self.fetched = Some(FetchedJwks {
                     requested_at,
                     max_age,
                     changed,
@@ -377,32 +379,32 @@ impl KeyRefresh {
         }
     }
 
-    /// Whether another node's JWKS satisfies this refresh. `set.holds`: it has the wanted kid.
+    /// Whether another node's JWKS satisfies this refresh. `jwks.holds`: it has the wanted kid.
     /// `RefreshReason::MemberRequest`: another node requested the refresh.
-    fn is_sufficient(&self, set: &SharedJwks, proof: bool) -> bool {
+    fn is_sufficient(&self, jwks: &SharedJwks, proof: bool) -> bool {
         match self.request.reason {
             // This node has no trusted JWKS, so any will do.
             RefreshReason::Cold => true,
             // A periodic refresh, or a check of an old JWKS that came from another node.
-            RefreshReason::Due | RefreshReason::Confirm => set.newer,
-            RefreshReason::UnknownKid => set.has_kid || proof,
-            RefreshReason::Newer(generation) => set.generation >= generation,
+            RefreshReason::Due | RefreshReason::Confirm => jwks.newer,
+            RefreshReason::UnknownKid => jwks.has_kid || proof,
+            RefreshReason::Newer(generation) => jwks.generation >= generation,
             RefreshReason::MemberRequest | RefreshReason::Operator => proof,
         }
     }
 
-    fn use_shared_set(&mut self, now: Moment, source: Source, set: &SharedJwks, proof: bool) {
+    fn use_shared_jwks(&mut self, now: Moment, source: Source, jwks: &SharedJwks, proof: bool) {
         self.actions.push_back(Action::UseJwks(source));
         // With a proof, the JWKS is no older than this refresh, whatever the nodes' clocks say. Without this cap, clock
         // skew would make the JWKS due again immediately, in a loop.
         let age = match proof {
-            true => set.age.min(now.since(self.started_at)),
-            false => set.age,
+            true => jwks.age.min(now.since(self.started_at)),
+            false => jwks.age,
         };
         let end = RefreshOutcome::Shared {
             age,
-            max_age: set.max_age,
-            generation: set.generation,
+            max_age: jwks.max_age,
+            generation: jwks.generation,
         };
         self.end(end, proof);
     }
@@ -483,8 +485,8 @@ impl KeyRefresh {
 
     /// Uses a member's JWKS, and stores it in L2 for other nodes. Leaves no fetch record, since the issuer was not
     /// called.
-    fn use_search_result(&mut self, now: Moment, set: &SharedJwks) {
-        self.use_shared_set(now, Source::Member, set, false);
+    fn use_search_result(&mut self, now: Moment, jwks: &SharedJwks) {
+        self.use_shared_jwks(now, Source::Member, jwks, false);
         if self.has_l2 {
             self.state = RefreshState::Publishing { is_own_fetch: false };
             self.actions.push_back(Action::PublishJwks { changed: false });

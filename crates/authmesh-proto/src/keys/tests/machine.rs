@@ -35,14 +35,14 @@ fn refused(machine: &mut KeyMachine, now: Moment, retry_after: Duration, by_budg
 }
 
 /// A machine whose first JWKS, of generation 3, came from the cluster and was `age` seconds old.
-fn with_taken_set(age: u64, jitter: u32) -> KeyMachine {
+fn with_shared_jwks(age: u64, jitter: u32) -> KeyMachine {
     let mut machine = KeyMachine::new(P, at(0));
     machine.tick(at(0)).unwrap();
     taken(&mut machine, at(0), age, 3, jitter);
     machine
 }
 
-fn with_set(now: Moment) -> KeyMachine {
+fn with_jwks(now: Moment) -> KeyMachine {
     let mut machine = KeyMachine::new(P, now);
     assert_eq!(refresh(machine.want_jwks(now)).reason, RefreshReason::Cold);
     fetched(&mut machine, now);
@@ -63,7 +63,7 @@ const fn wait(refresh: u64, proves: bool) -> CallerAction {
 
 #[test]
 fn a_failed_signature_needs_a_later_fetch() {
-    let mut machine = with_set(at(0));
+    let mut machine = with_jwks(at(0));
     machine.signature_failed(at(1));
     assert_eq!((machine.tick(at(9)), machine.poll_timeout()), (None, at(10)));
     assert_eq!(machine.tick(at(10)).unwrap().reason, RefreshReason::UnknownKid);
@@ -126,7 +126,7 @@ fn without_a_set_a_refresh_is_due_at_once() {
 
 #[test]
 fn a_set_is_refreshed_early_and_trusted_until_its_hard_limit() {
-    let mut machine = with_set(at(0));
+    let mut machine = with_jwks(at(0));
     assert_eq!(machine.poll_timeout(), at(600), "no jitter");
     assert_eq!(machine.tick(at(599)), None);
     assert_eq!(
@@ -169,7 +169,7 @@ fn trust_counts_from_the_fetch_even_after_a_restart() {
 
 #[test]
 fn an_empty_budget_does_not_make_a_kid_unknown() {
-    let mut machine = with_set(at(0));
+    let mut machine = with_jwks(at(0));
     for n in 0..8 {
         let (now, kid) = (at(2).plus(secs(n) + ms(n)), format!("bogus-{n}"));
         assert_eq!(refresh(machine.want_kid(now, &kid)).reason, RefreshReason::UnknownKid);
@@ -197,7 +197,7 @@ fn an_empty_budget_does_not_make_a_kid_unknown() {
 
 #[test]
 fn failed_attempts_use_the_budget_too() {
-    let mut machine = with_set(at(0));
+    let mut machine = with_jwks(at(0));
     let mut refreshes = 0;
     let mut now = at(2);
     while let CallerAction::Fetch(_) = machine.want_kid(now, "k") {
@@ -211,7 +211,7 @@ fn failed_attempts_use_the_budget_too() {
 
 #[test]
 fn refreshes_without_a_request_use_no_budget() {
-    let mut machine = with_set(at(0));
+    let mut machine = with_jwks(at(0));
     for n in 0..50 {
         let now = at(2 + n);
         refresh(machine.want_kid(now, "k"));
@@ -224,7 +224,7 @@ fn refreshes_without_a_request_use_no_budget() {
 
 #[test]
 fn unknown_kids_wait_for_the_interval_and_then_get_proof() {
-    let mut machine = with_set(at(10));
+    let mut machine = with_jwks(at(10));
     let now = at(10).plus(ms(300));
     assert_eq!(machine.want_kid(now, "k"), wait(2, true), "the refresh begins later");
     assert_eq!(machine.want_kid(now, "l"), wait(2, true));
@@ -237,7 +237,7 @@ fn unknown_kids_wait_for_the_interval_and_then_get_proof() {
 
 #[test]
 fn a_requested_refresh_keeps_the_interval_and_the_back_off() {
-    let mut machine = with_set(at(10));
+    let mut machine = with_jwks(at(10));
     assert_eq!(machine.want_refresh(at(10)), wait(2, true));
     assert_eq!(
         machine.tick(at(11)).map(|refresh| refresh.reason),
@@ -256,7 +256,7 @@ fn a_requested_refresh_keeps_the_interval_and_the_back_off() {
 
 #[test]
 fn an_operator_does_not_wait_for_the_back_off() {
-    let mut machine = with_set(at(10));
+    let mut machine = with_jwks(at(10));
     assert_eq!(machine.want_refresh_now(at(10)), wait(2, true), "the minimum interval");
     machine.tick(at(11)).unwrap();
     let retry_after = Some(secs(30));
@@ -283,7 +283,7 @@ fn an_operator_does_not_wait_for_the_back_off() {
 
 #[test]
 fn a_failed_refresh_tells_callers_when_to_retry() {
-    let mut machine = with_set(at(0));
+    let mut machine = with_jwks(at(0));
     refresh(machine.want_kid(at(2), "k"));
     let retry_after = Some(secs(20));
     machine.record_outcome(at(2), RefreshOutcome::Failed { retry_after }, 0);
@@ -299,7 +299,7 @@ fn a_failed_refresh_tells_callers_when_to_retry() {
 
 #[test]
 fn the_circuit_opens_after_failures_and_one_success_closes_it() {
-    let mut machine = with_set(at(0));
+    let mut machine = with_jwks(at(0));
     let mut now = at(600);
     for failures in 0..8 {
         let refresh = machine.tick(now).unwrap();
@@ -322,7 +322,7 @@ fn the_circuit_opens_after_failures_and_one_success_closes_it() {
 
 #[test]
 fn the_clusters_budget_delays_only_unknown_kids() {
-    let mut machine = with_set(at(0));
+    let mut machine = with_jwks(at(0));
     refresh(machine.want_kid(at(2), "k"));
     machine.record_announcement(at(2), 9);
     refused(&mut machine, at(2), secs(25), true);
@@ -348,7 +348,7 @@ fn the_clusters_budget_delays_only_unknown_kids() {
 /// Invented `kid`s must not fill the memory.
 #[test]
 fn absent_kids_are_limited_and_expire() {
-    let mut machine = with_set(at(0));
+    let mut machine = with_jwks(at(0));
     for n in 0..5_000 {
         machine.record_absent(at(1), &format!("{n}"));
     }
@@ -368,7 +368,7 @@ fn absent_kids_are_limited_and_expire() {
 
 #[test]
 fn a_kid_that_is_too_long_is_unknown_and_not_stored() {
-    let mut machine = with_set(at(0));
+    let mut machine = with_jwks(at(0));
     let kid = "x".repeat(257);
     assert_eq!(machine.want_kid(at(2), &kid), CallerAction::Absent);
     machine.record_absent(at(2), &kid);
@@ -381,7 +381,7 @@ fn a_kid_that_is_too_long_is_unknown_and_not_stored() {
 #[test]
 fn an_old_first_set_is_confirmed_within_the_limit() {
     for jitter in [0, u32::MAX / 2, u32::MAX] {
-        let mut machine = with_taken_set(61, jitter);
+        let mut machine = with_shared_jwks(61, jitter);
         let due = machine.poll_timeout();
         assert!(due <= at(54), "{due:?}");
         assert_eq!(
@@ -395,7 +395,7 @@ fn an_old_first_set_is_confirmed_within_the_limit() {
 
 #[test]
 fn recent_and_replacing_sets_need_no_confirmation() {
-    let mut machine = with_taken_set(60, 0);
+    let mut machine = with_shared_jwks(60, 0);
     assert_eq!(machine.poll_timeout(), at(540));
     machine.tick(at(540)).unwrap();
     taken(&mut machine, at(540), 100, 4, 0);
@@ -404,7 +404,7 @@ fn recent_and_replacing_sets_need_no_confirmation() {
 
 #[test]
 fn a_failed_confirmation_is_repeated() {
-    let mut machine = with_taken_set(61, 0);
+    let mut machine = with_shared_jwks(61, 0);
     assert_eq!(
         machine.tick(at(0)).map(|refresh| refresh.reason),
         Some(RefreshReason::Confirm)
@@ -422,7 +422,7 @@ fn a_failed_confirmation_is_repeated() {
 
 #[test]
 fn a_stated_generation_is_fetched_at_once() {
-    let mut machine = with_set(at(0));
+    let mut machine = with_jwks(at(0));
     machine.record_announcement(at(5), 4);
     machine.record_announcement(at(6), 3);
     assert_eq!(machine.announced_generation(), 4, "an older generation changes nothing");
@@ -437,7 +437,7 @@ fn a_stated_generation_is_fetched_at_once() {
 /// has expired, as it does in an outage of days.
 #[test]
 fn a_generation_whose_announcement_has_expired_is_sought_once() {
-    let mut machine = with_set(at(0));
+    let mut machine = with_jwks(at(0));
     machine.record_announcement(at(5), 4);
     assert_eq!(
         machine.tick(at(5)).map(|refresh| refresh.reason),
@@ -452,7 +452,7 @@ fn a_generation_whose_announcement_has_expired_is_sought_once() {
 
 #[test]
 fn without_a_trusted_set_callers_do_not_wait_for_the_interval() {
-    let mut machine = with_set(at(0));
+    let mut machine = with_jwks(at(0));
     assert_eq!(machine.want_kid(at(0), "k"), wait(2, true));
     assert_eq!(refresh(machine.want_jwks(at(0))).reason, RefreshReason::Cold);
     assert_eq!(

@@ -16,7 +16,7 @@ const ME: Nonce = Nonce([1; 16]);
 const OTHER: Nonce = Nonce([2; 16]);
 const THIRD: Nonce = Nonce([3; 16]);
 
-const SET: SharedJwks = SharedJwks {
+const JWKS: SharedJwks = SharedJwks {
     generation: 3,
     age: secs(5),
     max_age: None,
@@ -24,8 +24,8 @@ const SET: SharedJwks = SharedJwks {
     has_kid: false,
     proof: false,
 };
-const NEWER: SharedJwks = SharedJwks { newer: true, ..SET };
-const HOLDS: SharedJwks = SharedJwks { has_kid: true, ..SET };
+const NEWER: SharedJwks = SharedJwks { newer: true, ..JWKS };
+const HOLDS: SharedJwks = SharedJwks { has_kid: true, ..JWKS };
 
 fn refresh_of(reason: RefreshReason, owners: usize, has_l2: bool) -> KeyRefresh {
     let request = RefreshRequest {
@@ -105,11 +105,11 @@ const fn fetched(proof: bool) -> Action {
     Action::Finish { outcome, proof }
 }
 
-const fn taken(set: SharedJwks, proof: bool) -> Action {
+const fn taken(jwks: SharedJwks, proof: bool) -> Action {
     let outcome = RefreshOutcome::Shared {
-        age: set.age,
+        age: jwks.age,
         max_age: None,
-        generation: set.generation,
+        generation: jwks.generation,
     };
     Action::Finish { outcome, proof }
 }
@@ -177,34 +177,34 @@ fn a_set_that_was_not_stored_gets_no_fetch_record() {
 
 #[test]
 fn the_reason_decides_whether_a_set_is_good_enough() {
-    let proven = SharedJwks { proof: true, ..SET };
+    let proven = SharedJwks { proof: true, ..JWKS };
     // The reason, the JWKS in L2, and whether it ends the refresh.
     let cases = [
-        (RefreshReason::Cold, SET, true),
-        (RefreshReason::Due, SET, false),
+        (RefreshReason::Cold, JWKS, true),
+        (RefreshReason::Due, JWKS, false),
         (RefreshReason::Due, NEWER, true),
-        (RefreshReason::Confirm, SET, false),
+        (RefreshReason::Confirm, JWKS, false),
         (RefreshReason::Confirm, NEWER, true),
         (RefreshReason::UnknownKid, NEWER, false),
         (RefreshReason::UnknownKid, HOLDS, true),
-        (RefreshReason::Newer(3), SET, true),
+        (RefreshReason::Newer(3), JWKS, true),
         (RefreshReason::Newer(4), NEWER, false),
         (RefreshReason::MemberRequest, NEWER, false),
         // Only a member that was asked can prove something.
         (RefreshReason::MemberRequest, proven, false),
     ];
-    for (reason, set, ends) in cases {
+    for (reason, jwks, ends) in cases {
         let mut refresh = refresh(reason);
-        let then = look(&mut refresh, at(0), Some(set), FetchState::Absent(None));
+        let then = look(&mut refresh, at(0), Some(jwks), FetchState::Absent(None));
         if ends {
             assert_eq!(
                 then,
-                [Action::UseJwks(Source::L2), taken(set, false)],
-                "{reason:?} {set:?}"
+                [Action::UseJwks(Source::L2), taken(jwks, false)],
+                "{reason:?} {jwks:?}"
             );
             assert!(refresh.is_over());
         } else {
-            assert_eq!(then, [Action::AcquireLock(None)], "{reason:?} {set:?}");
+            assert_eq!(then, [Action::AcquireLock(None)], "{reason:?} {jwks:?}");
         }
     }
 }
@@ -220,7 +220,7 @@ fn the_lock_replaces_invalid_bytes() {
 #[test]
 fn a_refresh_waits_for_the_fetch_of_another_node() {
     let mut refresh = refresh(RefreshReason::Due);
-    let then = look(&mut refresh, at(0), Some(SET), FetchState::Locked(OTHER));
+    let then = look(&mut refresh, at(0), Some(JWKS), FetchState::Locked(OTHER));
     assert_eq!(then, [Action::WaitForLock(OTHER)]);
     assert_eq!(refresh.poll_timeout(), at(11), "the deadline of a fetch, plus one lock");
     assert_eq!(give(&mut refresh, at(1), Input::LockEnded), [Action::ReadL2]);
@@ -232,7 +232,7 @@ fn a_refresh_waits_for_the_fetch_of_another_node() {
 fn only_a_lock_newer_than_the_first_look_proves() {
     // This lock was there at the first look, so its fetch may have begun earlier.
     let mut early = refresh(RefreshReason::UnknownKid);
-    look(&mut early, at(0), Some(SET), FetchState::Locked(OTHER));
+    look(&mut early, at(0), Some(JWKS), FetchState::Locked(OTHER));
     give(&mut early, at(1), Input::LockEnded);
     let then = look(&mut early, at(1), Some(NEWER), FetchState::Recorded(OTHER, None));
     assert_eq!(then, [], "it waits for the minimum interval");
@@ -391,7 +391,7 @@ fn a_node_that_lost_its_lock_replaces_nothing_newer() {
     assert!(refresh.is_over());
     // Another node is fetching.
     let mut refresh = late(RefreshReason::UnknownKid);
-    let then = look(&mut refresh, at(5), Some(SET), FetchState::Locked(OTHER));
+    let then = look(&mut refresh, at(5), Some(JWKS), FetchState::Locked(OTHER));
     assert_eq!(then, [Action::WaitForLock(OTHER)]);
     // No other node has fetched, or L2 does not answer. The node uses its own set and leaves no fetch record.
     for fetch_record in [
@@ -400,7 +400,7 @@ fn a_node_that_lost_its_lock_replaces_nothing_newer() {
         FetchState::Recorded(OTHER, Some(secs(3))),
     ] {
         let mut refresh = late(RefreshReason::Due);
-        let then = look(&mut refresh, at(5), Some(SET), fetch_record);
+        let then = look(&mut refresh, at(5), Some(JWKS), fetch_record);
         let publish = Action::PublishJwks { changed: true };
         assert_eq!(then, [Action::UseJwks(Source::Issuer), fetched(true), publish]);
         assert_eq!(give(&mut refresh, at(5), Input::Published(true)), []);
@@ -453,7 +453,7 @@ fn a_refresh_waits_for_a_limited_number_of_holders() {
 fn without_l2_owners_are_asked_before_the_issuer() {
     let mut refresh = refresh_of(RefreshReason::Due, 2, false);
     assert_eq!(drain(&mut refresh), [Action::AskOwner(0)]);
-    let then = give(&mut refresh, at(0), Input::MemberResponded(Ok(SET)));
+    let then = give(&mut refresh, at(0), Input::MemberResponded(Ok(JWKS)));
     assert_eq!(then, [Action::AskOwner(1)], "not newer");
     assert_eq!(
         give(&mut refresh, at(0), Input::MemberResponded(Err(None))),
@@ -464,7 +464,7 @@ fn without_l2_owners_are_asked_before_the_issuer() {
     assert!(refresh.is_over());
 
     let mut refresh = begun(RefreshReason::MemberRequest, 1, false);
-    let proven = SharedJwks { proof: true, ..SET };
+    let proven = SharedJwks { proof: true, ..JWKS };
     let then = give(&mut refresh, at(0), Input::MemberResponded(Ok(proven)));
     let fresh = SharedJwks { age: secs(0), ..proven };
     assert_eq!(then, [Action::UseJwks(Source::Member), taken(fresh, true)]);
@@ -511,7 +511,7 @@ fn answers_that_do_not_fit_the_state_change_nothing() {
         Input::Published(true),
     ];
     let mut over = refresh(RefreshReason::Cold);
-    look(&mut over, at(0), Some(SET), FetchState::Absent(None));
+    look(&mut over, at(0), Some(JWKS), FetchState::Absent(None));
     for input in inputs {
         assert_eq!(give(&mut over, at(1), input.clone()), []);
         let mut fetching = locked(RefreshReason::Due);

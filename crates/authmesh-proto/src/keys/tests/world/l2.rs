@@ -41,7 +41,7 @@ pub(in crate::keys) struct L2 {
     /// Whether it carries out calls, but loses its responses.
     pub loses_responses: bool,
     /// The JWKS, and the number of this value.
-    pub set: Option<(JwksRecord, u64)>,
+    pub jwks: Option<(JwksRecord, u64)>,
     pub values: u64,
     slot: Option<FetchRecordEntry>,
     budget: (Moment, u32),
@@ -55,7 +55,7 @@ impl L2 {
             up: true,
             has_space: true,
             loses_responses: false,
-            set: None,
+            jwks: None,
             values: 0,
             slot: None,
             budget: (Moment::ORIGIN, 0),
@@ -64,9 +64,9 @@ impl L2 {
     }
 
     /// Someone with access to Redis writes this JWKS.
-    pub(in crate::keys) fn put(&mut self, set: Option<JwksRecord>) {
+    pub(in crate::keys) fn put(&mut self, jwks: Option<JwksRecord>) {
         self.values += 1;
-        self.set = set.map(|set| (set, self.values));
+        self.jwks = jwks.map(|jwks| (jwks, self.values));
     }
 
     pub(in crate::keys) fn empty(&mut self) {
@@ -126,7 +126,7 @@ impl World {
                     true => self.l2.held(now),
                     false => FetchState::Absent(None),
                 };
-                Completion::Looked(self.l2.set.clone(), held)
+                Completion::Looked(self.l2.jwks.clone(), held)
             }
             Op::Lock(nonce, ttl) => Completion::Locked(self.acquire_lock(now, nonce, ttl)),
             Op::Draw => Completion::Drawn(self.draw(now)),
@@ -142,10 +142,10 @@ impl World {
                 return;
             }
             Op::Hold(nonce, ttl) => Completion::Holds(self.renew(now, nonce, ttl)),
-            Op::Store(set, over) => {
-                let fits = self.l2.set.as_ref().map(|(_, value)| *value) == over && self.l2.has_space;
+            Op::Store(jwks, over) => {
+                let fits = self.l2.jwks.as_ref().map(|(_, value)| *value) == over && self.l2.has_space;
                 if fits {
-                    self.l2.put(Some(set));
+                    self.l2.put(Some(jwks));
                 }
                 Completion::Published(fits)
             }

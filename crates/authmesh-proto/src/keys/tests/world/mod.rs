@@ -363,7 +363,7 @@ impl World {
 
     /// The JWKS in L2.
     pub(in crate::keys) fn shared(&self) -> Option<JwksRecord> {
-        self.l2.set.as_ref().map(|(set, _)| set.clone())
+        self.l2.jwks.as_ref().map(|(jwks, _)| jwks.clone())
     }
 
     /// The node that holds the lock.

@@ -87,8 +87,8 @@ fn kids(document: &[u8]) -> BTreeSet<String> {
     text.split(',').filter(|kid| !kid.is_empty()).map(Into::into).collect()
 }
 
-pub(super) fn holds(set: &JwksRecord, kid: &str) -> bool {
-    kids(&set.document).contains(kid)
+pub(super) fn holds(jwks: &JwksRecord, kid: &str) -> bool {
+    kids(&jwks.document).contains(kid)
 }
 
 impl KeyNode {
@@ -125,7 +125,7 @@ impl KeyNode {
     }
 
     pub(in crate::keys) fn trusts(&self, now: Moment, kid: &str) -> bool {
-        self.is_trusted(now) && self.own.as_ref().is_some_and(|set| holds(set, kid))
+        self.is_trusted(now) && self.own.as_ref().is_some_and(|jwks| holds(jwks, kid))
     }
 
     pub(super) fn has_lock(&self, nonce: Nonce) -> bool {
@@ -133,22 +133,22 @@ impl KeyNode {
     }
 
     /// Describes the JWKS of another node, if this node may trust it.
-    fn describe(&self, now: Moment, set: &JwksRecord, proof: bool, generation: bool) -> Option<SharedJwks> {
-        let age = set.age(self.wall(now), MAX_SKEW)?;
+    fn describe(&self, now: Moment, jwks: &JwksRecord, proof: bool, generation: bool) -> Option<SharedJwks> {
+        let age = jwks.age(self.wall(now), MAX_SKEW)?;
         let own = self.own.as_ref();
         let least = self
             .machine
             .announced_generation()
             .max(own.map_or(0, |own| own.generation));
-        if age >= self.machine.policy().max_trust_age || (generation && set.generation < least) {
+        if age >= self.machine.policy().max_trust_age || (generation && jwks.generation < least) {
             return None;
         }
         Some(SharedJwks {
-            generation: set.generation,
+            generation: jwks.generation,
             age,
-            max_age: set.max_age(),
-            newer: own.is_none_or(|own| set.requested_at > own.requested_at || set.generation > own.generation),
-            has_kid: self.wanted.as_ref().is_some_and(|kid| holds(set, kid)),
+            max_age: jwks.max_age(),
+            newer: own.is_none_or(|own| jwks.requested_at > own.requested_at || jwks.generation > own.generation),
+            has_kid: self.wanted.as_ref().is_some_and(|kid| holds(jwks, kid)),
             proof,
         })
     }
@@ -387,9 +387,9 @@ impl World {
             .own
             .as_ref()
             .is_some_and(|own| !kids(&own.document).is_subset(&kids(&document)));
-        let known = flight.from_l2.as_ref().filter(|set| set.document == document);
+        let known = flight.from_l2.as_ref().filter(|jwks| jwks.document == document);
         let (generation, changed) = match known {
-            Some(set) if set.generation >= stated.max(own) => (set.generation, false),
+            Some(jwks) if jwks.generation >= stated.max(own) => (jwks.generation, false),
             _ if differs || own < stated => (own.max(stated).max(flight.stand.1) + 1, true),
             _ => (own, false),
         };

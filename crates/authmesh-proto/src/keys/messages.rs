@@ -85,8 +85,8 @@ impl JwksRecord {
         expires: Unix,
         sealed: &[u8],
     ) -> Result<Self, RecordError> {
-        let set: Self = open_as(Kind::KeySet, sealer, name, place, expires, sealed)?;
-        set.check_limits().map_err(RecordError::Wire)
+        let jwks: Self = open_as(Kind::KeySet, sealer, name, place, expires, sealed)?;
+        jwks.check_limits().map_err(RecordError::Wire)
     }
 
     fn check_limits(self) -> Result<Self, WireError> {
