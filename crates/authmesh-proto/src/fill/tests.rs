@@ -19,7 +19,7 @@ fn drain(fill: &mut Fill) -> Vec<Action> {
     core::iter::from_fn(|| fill.poll()).collect()
 }
 
-fn looked(lookup: L2Lookup) -> Input {
+fn l2_read(lookup: L2Lookup) -> Input {
     Input::L2Read {
         lookup,
         captured: Some(EPOCH),
@@ -42,14 +42,14 @@ const TAKEN: Input = Input::LockAttempted(Some(LeaseOutcome::Taken(EPOCH, 3)));
 #[test]
 fn a_value_that_counts_in_l2_ends_the_fill() {
     let mut fill = fill();
-    assert_eq!(run(&mut fill, [looked(L2Lookup::Hit)]), vec![Action::ReadL2]);
+    assert_eq!(run(&mut fill, [l2_read(L2Lookup::Hit)]), vec![Action::ReadL2]);
     assert!(fill.is_over());
 }
 
 #[test]
 fn after_a_miss_the_fill_locks_loads_and_stores() {
     let mut fill = fill();
-    let actions = run(&mut fill, [looked(L2Lookup::Miss), TAKEN, Input::Loaded(true)]);
+    let actions = run(&mut fill, [l2_read(L2Lookup::Miss), TAKEN, Input::Loaded(true)]);
     assert_eq!(
         actions,
         vec![
@@ -65,13 +65,13 @@ fn after_a_miss_the_fill_locks_loads_and_stores() {
 
 #[test]
 fn the_lock_replaces_exactly_the_void_bytes() {
-    let actions = run(&mut fill(), [looked(L2Lookup::Outdated(vec![9]))]);
+    let actions = run(&mut fill(), [l2_read(L2Lookup::Outdated(vec![9]))]);
     assert_eq!(actions, vec![Action::ReadL2, Action::AcquireLock(Some(vec![9]))]);
 }
 
 #[test]
 fn a_loader_that_fails_releases_the_lock() {
-    let actions = run(&mut fill(), [looked(L2Lookup::Miss), TAKEN, Input::Loaded(false)]);
+    let actions = run(&mut fill(), [l2_read(L2Lookup::Miss), TAKEN, Input::Loaded(false)]);
     assert_eq!(actions[2..], [Action::Load, Action::ReleaseLock]);
 }
 
@@ -102,7 +102,7 @@ fn without_coherence_or_l2_a_fill_loads_and_stores_nothing() {
         let actions = run(
             &mut fill,
             [
-                looked(L2Lookup::Miss),
+                l2_read(L2Lookup::Miss),
                 Input::LockAttempted(outcome),
                 Input::Loaded(true),
             ],
@@ -122,10 +122,10 @@ fn a_fill_waits_once_for_each_holder() {
     let actions = run(
         &mut fill,
         [
-            looked(L2Lookup::Miss),
+            l2_read(L2Lookup::Miss),
             held(),
             Input::LockEnded,
-            looked(L2Lookup::Miss),
+            l2_read(L2Lookup::Miss),
             held(),
         ],
     );
@@ -149,7 +149,7 @@ fn a_fill_stops_waiting_for_a_holder_after_the_limit() {
     run(
         &mut fill,
         [
-            looked(L2Lookup::Miss),
+            l2_read(L2Lookup::Miss),
             Input::LockAttempted(Some(LeaseOutcome::Held(THEIRS))),
         ],
     );
@@ -168,7 +168,7 @@ fn a_fill_waits_for_a_limited_number_of_holders() {
     let mut fill = fill();
     let mut waits = 0;
     for n in 0..10 {
-        let actions = run(&mut fill, [looked(L2Lookup::Miss)]);
+        let actions = run(&mut fill, [l2_read(L2Lookup::Miss)]);
         if actions.contains(&Action::Load) {
             break;
         }
@@ -185,7 +185,7 @@ fn a_value_that_does_not_count_yet_is_read_once_more() {
     let present = || Input::LockAttempted(Some(LeaseOutcome::Present));
     let actions = run(
         &mut fill(),
-        [looked(L2Lookup::Miss), present(), looked(L2Lookup::Miss), present()],
+        [l2_read(L2Lookup::Miss), present(), l2_read(L2Lookup::Miss), present()],
     );
     let twice = [Action::ReadL2, Action::AcquireLock(None)];
     assert_eq!(actions, [&twice[..], &twice[..], &[Action::Load]].concat());
@@ -194,7 +194,7 @@ fn a_value_that_does_not_count_yet_is_read_once_more() {
 #[test]
 fn a_lock_is_renewed_while_loading() {
     let mut fill = fill();
-    run(&mut fill, [looked(L2Lookup::Miss), TAKEN]);
+    run(&mut fill, [l2_read(L2Lookup::Miss), TAKEN]);
     let mut due = fill.poll_timeout();
     for _ in 0..3 {
         assert!(due < Moment::NEVER);
@@ -213,15 +213,15 @@ fn a_lock_is_renewed_while_loading() {
 #[test]
 fn the_value_of_a_key_on_hold_is_not_kept() {
     let mut found = fill();
-    let actions = run(&mut found, [looked(L2Lookup::OnHold), Input::Loaded(true)]);
+    let actions = run(&mut found, [l2_read(L2Lookup::OnHold), Input::Loaded(true)]);
     assert_eq!(actions, vec![Action::ReadL2, Action::Load, Action::ReturnUncached]);
     assert!(found.is_over());
     // The hold came between the read and the lock.
     let mut refused = fill();
     let locked = Input::LockAttempted(Some(LeaseOutcome::OnHold));
-    let actions = run(&mut refused, [looked(L2Lookup::Miss), locked, Input::Loaded(true)]);
+    let actions = run(&mut refused, [l2_read(L2Lookup::Miss), locked, Input::Loaded(true)]);
     assert_eq!(actions[2..], [Action::Load, Action::ReturnUncached]);
     let mut failed = fill();
-    let actions = run(&mut failed, [looked(L2Lookup::OnHold), Input::Loaded(false)]);
+    let actions = run(&mut failed, [l2_read(L2Lookup::OnHold), Input::Loaded(false)]);
     assert_eq!(actions, vec![Action::ReadL2, Action::Load]);
 }

@@ -35,7 +35,7 @@ impl Budget {
     }
 
     /// Takes one attempt. `Err`: the budget is spent; contains the time until the next attempt is available.
-    pub(super) fn draw(&mut self, now: Moment, spender: Spender) -> Result<(), Duration> {
+    pub(super) fn take(&mut self, now: Moment, spender: Spender) -> Result<(), Duration> {
         self.refill(now);
         let reserved = match spender {
             Spender::Request => self.reserve,

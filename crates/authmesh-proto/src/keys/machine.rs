@@ -269,7 +269,7 @@ impl KeyMachine {
             return None;
         }
         if self.announced_generation > self.generation && now >= self.catch_up_at {
-            match self.budget.draw(now, Spender::Cluster) {
+            match self.budget.take(now, Spender::Cluster) {
                 Ok(()) => return Some(self.begin(RefreshReason::Newer(self.announced_generation))),
                 Err(wait) => self.catch_up_at = now.plus(wait),
             }
@@ -286,7 +286,7 @@ impl KeyMachine {
         if now < self.replaced_key_check_at() {
             return None;
         }
-        if let Err(wait) = self.budget.draw(now, Spender::Request) {
+        if let Err(wait) = self.budget.take(now, Spender::Request) {
             self.budget_refills_at = now.plus(wait);
             return None;
         }
@@ -334,7 +334,7 @@ impl KeyMachine {
             return wait_for_running(refresh);
         }
         if now < self.retry_at {
-            return not_now(self.retry_at.since(now));
+            return retry_later(self.retry_at.since(now));
         }
         // A caller without any JWKS does not wait for the minimum interval, so its fetch replaces the planned one.
         if let Some((_, RefreshReason::UnknownKid)) = self.planned.take() {
@@ -357,10 +357,10 @@ impl KeyMachine {
         }
         let blocked_until = self.retry_at.max(self.budget_refills_at);
         if now < blocked_until {
-            return not_now(blocked_until.since(now));
+            return retry_later(blocked_until.since(now));
         }
-        if let Err(wait) = self.budget.draw(now, Spender::Request) {
-            return not_now(wait);
+        if let Err(wait) = self.budget.take(now, Spender::Request) {
+            return retry_later(wait);
         }
         self.wanted_kid = Some(kid.into());
         self.begin_or_plan(now, now, RefreshReason::UnknownKid)
@@ -387,7 +387,7 @@ impl KeyMachine {
             return self.wait_for_planned();
         }
         if now < self.retry_at {
-            return not_now(self.retry_at.since(now));
+            return retry_later(self.retry_at.since(now));
         }
         self.begin_or_plan(now, now, RefreshReason::MemberRequest)
     }
@@ -442,7 +442,7 @@ impl KeyMachine {
                 if let Some(refresh) = refresh.filter(|refresh| refresh.reason == RefreshReason::UnknownKid) {
                     // Each attempt costs one unit of the budget. `want_kid` has already paid for the first.
                     for _ in 1..refresh.attempts {
-                        let _ = self.budget.draw(now, Spender::Request);
+                        let _ = self.budget.take(now, Spender::Request);
                     }
                 }
                 // Otherwise one forged token would cause retries for as long as the issuer is down.
@@ -551,6 +551,6 @@ const fn wait_for_running(request: RefreshRequest) -> CallerAction {
     CallerAction::Wait { refresh, proves: false }
 }
 
-const fn not_now(retry_after: Duration) -> CallerAction {
+const fn retry_later(retry_after: Duration) -> CallerAction {
     CallerAction::RetryLater { retry_after }
 }

@@ -135,7 +135,7 @@ pub fn validate_l2<S: Rules, M: Deref<Target = NodeMachine<S>>>(
     };
     let record = match open(head.place(), expires, &sealed) {
         Ok(record) => record,
-        Err(judgement) => return judgement,
+        Err(validity) => return validity,
     };
     let is_usable = expires > now.wall && record.tags.iter().any(|tag| tag.tag == namespace_tag);
     match machine().are_tags_valid(&record.tags, shared) {

@@ -250,7 +250,7 @@ impl KeyWorld {
             // node's lock to end. `nonce` identifies this node as the holder of a lock.
             Action::ReadL2 => self.send(action_id, KeyOp::Read),
             Action::AcquireLock(_) => self.send(action_id, KeyOp::Lock(nonce, lock_ttl)),
-            Action::ChargeBudget => self.send(action_id, KeyOp::TakeAttempt),
+            Action::ChargeBudget => self.send(action_id, KeyOp::ChargeBudget),
             Action::WaitForLock(holder) => self.send(action_id, KeyOp::AwaitLockEnd(holder)),
             // Both renew the lock, but only `CheckLock` waits to learn whether the node still has it.
             Action::RenewLock => self.send(action_id, KeyOp::Renew(nonce, lock_ttl, false)),
@@ -304,7 +304,7 @@ impl KeyWorld {
                 };
                 self.send(
                     action_id,
-                    KeyOp::Settle(fetch_record, now.wall + ttl.as_secs() + 1, ttl),
+                    KeyOp::RecordFetch(fetch_record, now.wall + ttl.as_secs() + 1, ttl),
                 );
             }
         }
@@ -367,13 +367,13 @@ impl KeyWorld {
         };
         if active.action == action_id.action {
             let input = match result {
-                ActionResult::Redis(Reply::Looked(l2_value, fetch_record)) => {
+                ActionResult::Redis(Reply::L2Read(l2_value, fetch_record)) => {
                     self.on_l2_read(id, &mut active, l2_value, fetch_record)
                 }
                 ActionResult::Redis(Reply::Locked(end)) => Input::LockAttempted(end),
                 ActionResult::Redis(Reply::RetryAfter(wait)) => Input::BudgetCharged(wait),
-                ActionResult::Redis(Reply::Gone) => Input::LockEnded,
-                ActionResult::Redis(Reply::Holds(holds)) => Input::LockChecked(holds),
+                ActionResult::Redis(Reply::LockEnded) => Input::LockEnded,
+                ActionResult::Redis(Reply::LockChecked(has_lock)) => Input::LockChecked(has_lock),
                 ActionResult::Redis(Reply::Stored(stored)) => Input::Published(stored),
                 ActionResult::Members(MemberResponse::Jwks(jwks, proof)) => {
                     let summary = self.summarize(id, &jwks, proof);

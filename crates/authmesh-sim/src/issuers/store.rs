@@ -31,7 +31,7 @@ pub(super) enum KeyOp {
     /// Takes the fetch lock, with this TTL.
     Lock(Nonce, Duration),
     /// Counts one fetch against the budget for unknown key IDs.
-    TakeAttempt,
+    ChargeBudget,
     /// Waits until this lock has ended.
     AwaitLockEnd(Nonce),
     /// Renews the lock. The flag says whether the node awaits a response.
@@ -39,7 +39,7 @@ pub(super) enum KeyOp {
     /// Stores the JWKS with a TTL, if the current value has this version (compare-and-set). `None`: if there is none.
     Put(CachedJwks, Option<u64>, Duration),
     /// Replaces the lock by a fetch record, with its expiry by the writer's clock and its TTL.
-    Settle(FetchRecord, Unix, Duration),
+    RecordFetch(FetchRecord, Unix, Duration),
     /// Deletes the lock without leaving a fetch record.
     Release(Nonce),
 }
@@ -47,15 +47,15 @@ pub(super) enum KeyOp {
 #[derive(Debug, Clone)]
 pub(super) enum Reply {
     /// The response to `Read`: the JWKS with its compare-and-set version, and the lock or fetch record.
-    Looked(Option<(CachedJwks, u64)>, FetchState),
+    L2Read(Option<(CachedJwks, u64)>, FetchState),
     /// `Taken`: the node got the lock. `Held`: another node has it. `Present`: there is a fetch record instead.
     Locked(LockOutcome),
-    /// The response to `TakeAttempt`: how long to wait if the budget is spent, or `None` if the node may fetch.
+    /// The response to `ChargeBudget`: how long to wait if the budget is spent, or `None` if the node may fetch.
     RetryAfter(Option<Duration>),
     /// The lock for which the node waited has ended.
-    Gone,
+    LockEnded,
     /// Whether the node still holds the lock that it renewed.
-    Holds(bool),
+    LockChecked(bool),
     /// Whether the compare-and-set succeeded.
     Stored(bool),
 }
@@ -64,13 +64,13 @@ impl KeyOp {
     /// What a node assumes after a timeout. `None` if the node awaits no response.
     pub(super) const fn timeout_reply(&self) -> Option<Reply> {
         match self {
-            Self::Read => Some(Reply::Looked(None, FetchState::Unknown)),
+            Self::Read => Some(Reply::L2Read(None, FetchState::Unknown)),
             Self::Lock(..) => Some(Reply::Locked(LockOutcome::Unknown)),
-            Self::TakeAttempt => Some(Reply::RetryAfter(None)),
-            Self::AwaitLockEnd(_) => Some(Reply::Gone),
-            Self::Renew(_, _, true) => Some(Reply::Holds(false)),
+            Self::ChargeBudget => Some(Reply::RetryAfter(None)),
+            Self::AwaitLockEnd(_) => Some(Reply::LockEnded),
+            Self::Renew(_, _, true) => Some(Reply::LockChecked(false)),
             Self::Put(..) => Some(Reply::Stored(false)),
-            Self::Renew(_, _, false) | Self::Settle(..) | Self::Release(_) => None,
+            Self::Renew(_, _, false) | Self::RecordFetch(..) | Self::Release(_) => None,
         }
     }
 }
@@ -167,7 +167,7 @@ impl L2State {
                     true => FetchState::Absent(None),
                     false => self.fetch_record(now, wall),
                 };
-                Reply::Looked(jwks, fetch_record)
+                Reply::L2Read(jwks, fetch_record)
             }
             KeyOp::Lock(nonce, ttl) => Reply::Locked(match self.slot(now) {
                 _ if now < self.unwritable_until => LockOutcome::Unknown,
@@ -182,20 +182,20 @@ impl L2State {
                     LockOutcome::Taken
                 }
             }),
-            KeyOp::TakeAttempt => {
+            KeyOp::ChargeBudget => {
                 let window = policy.unknown_kid_period * policy.unknown_kid_burst;
                 let is_allowed = self.burst.add(now, window) <= policy.unknown_kid_burst
                     || self.steady_rate.add(now, policy.unknown_kid_period) == 1;
                 Reply::RetryAfter((!is_allowed).then_some(policy.unknown_kid_period))
             }
             KeyOp::AwaitLockEnd(nonce) if self.is_locked_to(now, nonce) => return None,
-            KeyOp::AwaitLockEnd(_) => Reply::Gone,
+            KeyOp::AwaitLockEnd(_) => Reply::LockEnded,
             KeyOp::Renew(nonce, ttl, is_awaited) => {
                 let is_holder = self.is_locked_to(now, nonce);
                 if is_holder {
                     self.slot = Some((FetchRecordSlot::Lock(nonce), expiry(ttl)));
                 }
-                return is_awaited.then_some(Reply::Holds(is_holder));
+                return is_awaited.then_some(Reply::LockChecked(is_holder));
             }
             KeyOp::Put(jwks, expected, ttl) => {
                 let current = self.jwks.as_ref().filter(|(_, _, until)| now < *until);
@@ -206,7 +206,7 @@ impl L2State {
                 }
                 Reply::Stored(is_stored)
             }
-            KeyOp::Settle(fetch_record, expires, ttl) => {
+            KeyOp::RecordFetch(fetch_record, expires, ttl) => {
                 if self.is_locked_to(now, fetch_record.lock) {
                     let drops_fetch_record =
                         fetch_record.failed.is_some() && rules.has_defect(KeyControl::FailuresUnshared);

@@ -261,7 +261,14 @@ impl Node {
 
     /// Validates bytes that were read from L2, together with `head`, the last entry of the key's log.
     #[must_use]
-    pub fn judge(&self, now: Now, key: usize, head: Option<Head>, value: Option<Vec<u8>>, sent_at: Moment) -> L2Lookup {
+    pub fn validate_record(
+        &self,
+        now: Now,
+        key: usize,
+        head: Option<Head>,
+        value: Option<Vec<u8>>,
+        sent_at: Moment,
+    ) -> L2Lookup {
         let (Some(head), Some(value)) = (head, value) else {
             return L2Lookup::Miss;
         };
@@ -284,10 +291,10 @@ impl Node {
     pub(super) fn on_l2_read(&mut self, now: Now, id: u64, read: L2Read, response: Option<Answer>) {
         let Some(mut flight) = self.take_flight(id) else { return };
         let lookup = match response {
-            Some(Answer::Looked(head, value)) => self.judge(now, flight.key, head, value, read.sent_at),
+            Some(Answer::Looked(head, value)) => self.validate_record(now, flight.key, head, value, read.sent_at),
             _ => L2Lookup::Miss,
         };
-        let look = match lookup {
+        let lookup = match lookup {
             L2Lookup::Valid(version) => {
                 flight.version = Some(version);
                 let entry = self.store_in_l1(now, &flight, version);
@@ -298,7 +305,7 @@ impl Node {
         };
         let position = flight.log_positions[self.keys[flight.key].name.slot().channel.index()];
         let input = Input::L2Read {
-            lookup: look,
+            lookup,
             captured: position.map(|(epoch, _)| epoch),
             coherent: self.is_coherent(now),
         };

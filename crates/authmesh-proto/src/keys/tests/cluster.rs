@@ -208,7 +208,7 @@ fn without_redis_only_the_owners_fetch() {
 fn a_restarted_fleet_confirms_the_set_once_in_a_minute() {
     for seed in seeds(4) {
         let mut world = warm(seed);
-        world.keeps_stated = seed % 2 == 0;
+        world.keeps_announced = seed % 2 == 0;
         world.run(secs(300));
         for node in 0..NODES {
             world.restart(node);
@@ -302,7 +302,7 @@ fn a_key_is_removed_everywhere_after_a_second_fetch() {
         world.call_and_wait(0, "k2");
         world.run(secs(5));
         // One server of the issuer answers once without the key.
-        world.idp.confuse(&["k1"], 1);
+        world.idp.serve_stale(&["k1"], 1);
         world.run(P.soft_lifetime);
         world.assert_all_hold("k2");
         // The issuer removes the key.

@@ -52,11 +52,11 @@ fn control_without_proof_a_new_key_counts_as_unknown() {
 #[test]
 fn control_without_the_second_fetch_one_answer_removes_a_key() {
     let lost = seeds(25).any(|seed| {
-        let mut world = without(seed, |rules| rules.second_look = false);
+        let mut world = without(seed, |rules| rules.second_fetch = false);
         world.publish("k2");
         world.call_and_wait(0, "k2");
         world.run(secs(5));
-        world.idp.confuse(&["k1"], 1);
+        world.idp.serve_stale(&["k1"], 1);
         world.run(P.soft_lifetime);
         world.nodes.iter().any(|node| !node.trusts(world.now, "k2"))
     });

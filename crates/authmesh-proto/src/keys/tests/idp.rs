@@ -12,7 +12,7 @@ use crate::time::Moment;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Behavior {
-    Well,
+    Healthy,
     /// No connection.
     Down,
     /// Down and up by turns, each for this long.
@@ -53,20 +53,20 @@ pub(super) struct Idp {
     /// The old JWKS that an edge cache still serves to requests that do not bypass it, and until when.
     edge: Option<(BTreeSet<String>, u64, Moment)>,
     /// The next answers, this many, come from this old state, to all requests.
-    confused: Option<(BTreeSet<String>, u32)>,
+    stale_responses: Option<(BTreeSet<String>, u32)>,
 }
 
 impl Idp {
     pub(super) fn new() -> Self {
         Self {
-            behavior: Behavior::Well,
+            behavior: Behavior::Healthy,
             latency: (ms(20), ms(120)),
             max_age: None,
             received: Vec::new(),
             keys: ["k1".into()].into(),
             version: 1,
             edge: None,
-            confused: None,
+            stale_responses: None,
         }
     }
 
@@ -86,8 +86,8 @@ impl Idp {
     }
 
     /// This many answers come from a server that has only these keys, even to requests that bypass caches.
-    pub(super) fn confuse(&mut self, kids: &[&str], answers: u32) {
-        self.confused = Some((kids.iter().map(|kid| (*kid).into()).collect(), answers));
+    pub(super) fn serve_stale(&mut self, kids: &[&str], answers: u32) {
+        self.stale_responses = Some((kids.iter().map(|kid| (*kid).into()).collect(), answers));
     }
 
     pub(super) fn requests(&self) -> usize {
@@ -124,9 +124,9 @@ impl Idp {
             Behavior::WrongType => return (wait, IdpResponse::WrongType),
             Behavior::NotModified => return (wait, IdpResponse::NotModified),
             Behavior::TooMany(retry_after) => return (wait, IdpResponse::TooMany(retry_after)),
-            Behavior::Well | Behavior::Down | Behavior::Flapping(_) => {}
+            Behavior::Healthy | Behavior::Down | Behavior::Flapping(_) => {}
         }
-        if let Some((kids, left)) = &mut self.confused
+        if let Some((kids, left)) = &mut self.stale_responses
             && *left > 0
         {
             *left -= 1;

@@ -17,7 +17,7 @@ fn fetched(machine: &mut KeyMachine, now: Moment) {
     machine.record_outcome(now, end, 0);
 }
 
-fn taken(machine: &mut KeyMachine, now: Moment, age: u64, generation: u64, jitter: u32) {
+fn shared(machine: &mut KeyMachine, now: Moment, age: u64, generation: u64, jitter: u32) {
     let end = RefreshOutcome::Shared {
         age: secs(age),
         max_age: None,
@@ -30,7 +30,7 @@ fn failed(machine: &mut KeyMachine, now: Moment, jitter: u32) {
     machine.record_outcome(now, RefreshOutcome::Failed { retry_after: None }, jitter);
 }
 
-fn refused(machine: &mut KeyMachine, now: Moment, retry_after: Duration, by_budget: bool) {
+fn skipped(machine: &mut KeyMachine, now: Moment, retry_after: Duration, by_budget: bool) {
     machine.record_outcome(now, RefreshOutcome::Skipped { retry_after, by_budget }, 0);
 }
 
@@ -38,7 +38,7 @@ fn refused(machine: &mut KeyMachine, now: Moment, retry_after: Duration, by_budg
 fn with_shared_jwks(age: u64, jitter: u32) -> KeyMachine {
     let mut machine = KeyMachine::new(P, at(0));
     machine.tick(at(0)).unwrap();
-    taken(&mut machine, at(0), age, 3, jitter);
+    shared(&mut machine, at(0), age, 3, jitter);
     machine
 }
 
@@ -70,7 +70,7 @@ fn a_failed_signature_needs_a_later_fetch() {
     assert_eq!(machine.wanted_kid(), Some(REPLACED_KID));
     // Another node fetched this JWKS before the last failure.
     machine.signature_failed(at(10));
-    taken(&mut machine, at(10), 4, 1, 0);
+    shared(&mut machine, at(10), 4, 1, 0);
     assert_eq!(machine.poll_timeout(), at(16));
     machine.tick(at(16)).unwrap();
     fetched(&mut machine, at(16));
@@ -97,7 +97,7 @@ fn a_failed_signature_waits_for_the_budget_of_unknown_kids() {
     machine.signature_failed(at(22));
     assert_eq!((machine.tick(at(22)), machine.poll_timeout()), (None, at(30)));
     machine.tick(at(30)).unwrap();
-    refused(&mut machine, at(30), secs(7), true);
+    skipped(&mut machine, at(30), secs(7), true);
     assert_eq!(machine.poll_timeout(), at(37), "the cluster's budget");
 }
 
@@ -159,11 +159,11 @@ fn trust_counts_from_the_fetch_even_after_a_restart() {
     // After a restart the clock shows two seconds, and the JWKS is 20 h old.
     let mut machine = KeyMachine::new(P, at(1));
     machine.tick(at(1)).unwrap();
-    taken(&mut machine, at(2), 72_000, 1, 0);
+    shared(&mut machine, at(2), 72_000, 1, 0);
     assert_eq!(machine.trusted_until(), at(2 + 14_400));
     assert_eq!(machine.poll_timeout(), at(2), "the refresh is overdue");
     machine.tick(at(2)).unwrap();
-    taken(&mut machine, at(3), 90_000, 1, 0);
+    shared(&mut machine, at(3), 90_000, 1, 0);
     assert_eq!(machine.trusted_until(), at(3), "the set is older than the trust age");
 }
 
@@ -188,7 +188,7 @@ fn an_empty_budget_does_not_make_a_kid_unknown() {
         Some(RefreshReason::Newer(5)),
         "the reserve is only for the cluster"
     );
-    taken(&mut machine, now, 0, 5, 0);
+    shared(&mut machine, now, 0, 5, 0);
     assert_eq!(
         refresh(machine.want_kid(at(12), "real")).reason,
         RefreshReason::UnknownKid
@@ -216,8 +216,8 @@ fn refreshes_without_a_request_use_no_budget() {
         let now = at(2 + n);
         refresh(machine.want_kid(now, "k"));
         match n % 2 {
-            0 => taken(&mut machine, now, 0, 1, 0),
-            _ => refused(&mut machine, now, ms(900), true),
+            0 => shared(&mut machine, now, 0, 1, 0),
+            _ => skipped(&mut machine, now, ms(900), true),
         }
     }
 }
@@ -325,7 +325,7 @@ fn the_clusters_budget_delays_only_unknown_kids() {
     let mut machine = with_jwks(at(0));
     refresh(machine.want_kid(at(2), "k"));
     machine.record_announcement(at(2), 9);
-    refused(&mut machine, at(2), secs(25), true);
+    skipped(&mut machine, at(2), secs(25), true);
     assert_eq!(machine.failures(), 0);
     assert_eq!(
         machine.want_kid(at(3), "k"),
@@ -340,7 +340,7 @@ fn the_clusters_budget_delays_only_unknown_kids() {
         machine.tick(at(3)).map(|refresh| refresh.reason),
         Some(RefreshReason::Newer(9))
     );
-    refused(&mut machine, at(3), ms(0), false);
+    skipped(&mut machine, at(3), ms(0), false);
     assert_eq!(machine.failures(), 1);
     assert!(machine.retry_at() > at(3), "never again at once");
 }
@@ -388,7 +388,7 @@ fn an_old_first_set_is_confirmed_within_the_limit() {
             machine.tick(due).map(|refresh| refresh.reason),
             Some(RefreshReason::Confirm)
         );
-        taken(&mut machine, due, 0, 3, jitter);
+        shared(&mut machine, due, 0, 3, jitter);
         assert!(machine.poll_timeout() > at(500), "confirmed");
     }
 }
@@ -398,7 +398,7 @@ fn recent_and_replacing_sets_need_no_confirmation() {
     let mut machine = with_shared_jwks(60, 0);
     assert_eq!(machine.poll_timeout(), at(540));
     machine.tick(at(540)).unwrap();
-    taken(&mut machine, at(540), 100, 4, 0);
+    shared(&mut machine, at(540), 100, 4, 0);
     assert_eq!(machine.poll_timeout(), at(540 + 500));
 }
 
@@ -413,7 +413,7 @@ fn a_failed_confirmation_is_repeated() {
     assert_eq!(machine.poll_timeout(), at(1).plus(ms(125)));
     // Other refreshes that bring no fresh JWKS do not replace the confirmation.
     refresh(machine.want_kid(at(2), "k"));
-    taken(&mut machine, at(2), 63, 3, 0);
+    shared(&mut machine, at(2), 63, 3, 0);
     assert_eq!(
         machine.tick(at(2)).map(|refresh| refresh.reason),
         Some(RefreshReason::Confirm)

@@ -41,7 +41,7 @@ fn a_cluster_asks_a_down_issuer_no_more_than_one_node() {
             "seed {seed}: all nodes keep using their set"
         );
         assert_old_key_never_waited(&world);
-        world.idp.behavior = Behavior::Well;
+        world.idp.behavior = Behavior::Healthy;
         world.publish("k2");
         world.run(secs(35));
         world.assert_all_hold("k2");
@@ -62,7 +62,7 @@ fn without_redis_only_the_owners_ask_a_down_issuer() {
             "seed {seed}: {all} requests of all nodes, {one} of a single one"
         );
         world.assert_all_hold("k1");
-        world.idp.behavior = Behavior::Well;
+        world.idp.behavior = Behavior::Healthy;
         world.publish("k2");
         world.run(secs(90));
         world.assert_all_hold("k2");
@@ -108,7 +108,7 @@ fn a_key_is_removed_everywhere_by_a_node_that_heard_of_no_generation() {
     for seed in seeds(4) {
         let mut world = World::new(seed, NODES, P);
         world.l2.exists = false;
-        world.keeps_stated = false;
+        world.keeps_announced = false;
         world.start();
         world.run(secs(5));
         world.publish("k2");
@@ -163,7 +163,7 @@ fn an_issuer_that_returns_gets_one_request() {
         );
         let tried = world.idp.requests();
         assert!(tried <= 40, "seed {seed}: {tried}");
-        world.idp.behavior = Behavior::Well;
+        world.idp.behavior = Behavior::Healthy;
         // A node that read the last fetch record late waits for an eighth of it.
         world.run(P.backoff_ceiling / 8 * 9 + secs(2));
         world.assert_all_hold("k1");

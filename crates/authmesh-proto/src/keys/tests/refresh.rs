@@ -25,7 +25,7 @@ const JWKS: SharedJwks = SharedJwks {
     proof: false,
 };
 const NEWER: SharedJwks = SharedJwks { newer: true, ..JWKS };
-const HOLDS: SharedJwks = SharedJwks { has_kid: true, ..JWKS };
+const HAS_KID: SharedJwks = SharedJwks { has_kid: true, ..JWKS };
 
 fn refresh_of(reason: RefreshReason, owners: usize, has_l2: bool) -> KeyRefresh {
     let request = RefreshRequest {
@@ -55,7 +55,7 @@ fn drain(refresh: &mut KeyRefresh) -> Vec<Action> {
 }
 
 /// Gives an input, and returns the actions that follow.
-fn give(refresh: &mut KeyRefresh, now: Moment, input: Input) -> Vec<Action> {
+fn handle(refresh: &mut KeyRefresh, now: Moment, input: Input) -> Vec<Action> {
     refresh.handle(now, input);
     drain(refresh)
 }
@@ -66,8 +66,8 @@ fn tick(refresh: &mut KeyRefresh, now: Moment) -> Vec<Action> {
 }
 
 /// Tells the refresh what it has found in L2, and returns the actions that follow.
-fn look(refresh: &mut KeyRefresh, now: Moment, jwks: Option<SharedJwks>, fetch_record: FetchState) -> Vec<Action> {
-    give(refresh, now, Input::L2Read { jwks, fetch_record })
+fn read_l2(refresh: &mut KeyRefresh, now: Moment, jwks: Option<SharedJwks>, fetch_record: FetchState) -> Vec<Action> {
+    handle(refresh, now, Input::L2Read { jwks, fetch_record })
 }
 
 const NOTHING: Input = Input::L2Read {
@@ -75,7 +75,7 @@ const NOTHING: Input = Input::L2Read {
     fetch_record: FetchState::Absent(None),
 };
 
-const fn brought(changed: bool, needs_confirmation: bool) -> Input {
+const fn succeeded(changed: bool, needs_confirmation: bool) -> Input {
     Input::Fetched(FetchOutcome::Succeeded {
         requested_at: at(1),
         max_age: None,
@@ -105,7 +105,7 @@ const fn fetched(proof: bool) -> Action {
     Action::Finish { outcome, proof }
 }
 
-const fn taken(jwks: SharedJwks, proof: bool) -> Action {
+const fn shared(jwks: SharedJwks, proof: bool) -> Action {
     let outcome = RefreshOutcome::Shared {
         age: jwks.age,
         max_age: None,
@@ -114,7 +114,7 @@ const fn taken(jwks: SharedJwks, proof: bool) -> Action {
     Action::Finish { outcome, proof }
 }
 
-const fn refused(retry_after: Duration, by_budget: bool) -> Action {
+const fn skipped(retry_after: Duration, by_budget: bool) -> Action {
     let outcome = RefreshOutcome::Skipped { retry_after, by_budget };
     Action::Finish { outcome, proof: false }
 }
@@ -130,11 +130,11 @@ const GIVES_UP: [Action; 2] = [FAILED, Action::RecordFetch { failed: true }];
 /// A refresh that has the lock and has started its fetch.
 fn locked(reason: RefreshReason) -> KeyRefresh {
     let mut refresh = refresh(reason);
-    assert_eq!(give(&mut refresh, at(0), NOTHING), [Action::AcquireLock(None)]);
-    let next = give(&mut refresh, at(0), Input::LockAttempted(LockOutcome::Taken));
+    assert_eq!(handle(&mut refresh, at(0), NOTHING), [Action::AcquireLock(None)]);
+    let next = handle(&mut refresh, at(0), Input::LockAttempted(LockOutcome::Taken));
     if reason == RefreshReason::UnknownKid {
         assert_eq!(next, [Action::ChargeBudget]);
-        assert_eq!(give(&mut refresh, at(0), Input::BudgetCharged(None)), [fetch(true)]);
+        assert_eq!(handle(&mut refresh, at(0), Input::BudgetCharged(None)), [fetch(true)]);
     } else {
         assert_eq!(next, [fetch(true)]);
     }
@@ -152,12 +152,12 @@ fn a_refresh_locks_fetches_stores_and_leaves_a_fetch_record() {
         RefreshReason::MemberRequest,
     ] {
         let mut refresh = locked(reason);
-        assert_eq!(give(&mut refresh, at(1), brought(true, false)), [Action::CheckLock]);
-        let then = give(&mut refresh, at(1), Input::LockChecked(true));
+        assert_eq!(handle(&mut refresh, at(1), succeeded(true, false)), [Action::CheckLock]);
+        let then = handle(&mut refresh, at(1), Input::LockChecked(true));
         let publish = Action::PublishJwks { changed: true };
         assert_eq!(then, [Action::UseJwks(Source::Issuer), fetched(true), publish]);
         assert!(!refresh.is_over());
-        let last = give(&mut refresh, at(1), Input::Published(true));
+        let last = handle(&mut refresh, at(1), Input::Published(true));
         assert_eq!(last, [Action::RecordFetch { failed: false }]);
         assert!(refresh.is_over());
     }
@@ -166,10 +166,10 @@ fn a_refresh_locks_fetches_stores_and_leaves_a_fetch_record() {
 #[test]
 fn a_set_that_was_not_stored_gets_no_fetch_record() {
     let mut refresh = locked(RefreshReason::Due);
-    give(&mut refresh, at(1), brought(true, false));
-    give(&mut refresh, at(1), Input::LockChecked(true));
+    handle(&mut refresh, at(1), succeeded(true, false));
+    handle(&mut refresh, at(1), Input::LockChecked(true));
     assert_eq!(
-        give(&mut refresh, at(1), Input::Published(false)),
+        handle(&mut refresh, at(1), Input::Published(false)),
         [Action::ReleaseLock]
     );
     assert!(refresh.is_over());
@@ -186,7 +186,7 @@ fn the_reason_decides_whether_a_set_is_good_enough() {
         (RefreshReason::Confirm, JWKS, false),
         (RefreshReason::Confirm, NEWER, true),
         (RefreshReason::UnknownKid, NEWER, false),
-        (RefreshReason::UnknownKid, HOLDS, true),
+        (RefreshReason::UnknownKid, HAS_KID, true),
         (RefreshReason::Newer(3), JWKS, true),
         (RefreshReason::Newer(4), NEWER, false),
         (RefreshReason::MemberRequest, NEWER, false),
@@ -195,11 +195,11 @@ fn the_reason_decides_whether_a_set_is_good_enough() {
     ];
     for (reason, jwks, ends) in cases {
         let mut refresh = refresh(reason);
-        let then = look(&mut refresh, at(0), Some(jwks), FetchState::Absent(None));
+        let then = read_l2(&mut refresh, at(0), Some(jwks), FetchState::Absent(None));
         if ends {
             assert_eq!(
                 then,
-                [Action::UseJwks(Source::L2), taken(jwks, false)],
+                [Action::UseJwks(Source::L2), shared(jwks, false)],
                 "{reason:?} {jwks:?}"
             );
             assert!(refresh.is_over());
@@ -213,49 +213,49 @@ fn the_reason_decides_whether_a_set_is_good_enough() {
 fn the_lock_replaces_invalid_bytes() {
     let mut refresh = refresh(RefreshReason::Cold);
     let garbage = vec![7, 7];
-    let then = look(&mut refresh, at(0), None, FetchState::Absent(Some(garbage.clone())));
+    let then = read_l2(&mut refresh, at(0), None, FetchState::Absent(Some(garbage.clone())));
     assert_eq!(then, [Action::AcquireLock(Some(garbage))]);
 }
 
 #[test]
 fn a_refresh_waits_for_the_fetch_of_another_node() {
     let mut refresh = refresh(RefreshReason::Due);
-    let then = look(&mut refresh, at(0), Some(JWKS), FetchState::Locked(OTHER));
+    let then = read_l2(&mut refresh, at(0), Some(JWKS), FetchState::Locked(OTHER));
     assert_eq!(then, [Action::WaitForLock(OTHER)]);
     assert_eq!(refresh.poll_timeout(), at(11), "the deadline of a fetch, plus one lock");
-    assert_eq!(give(&mut refresh, at(1), Input::LockEnded), [Action::ReadL2]);
-    let then = look(&mut refresh, at(1), Some(NEWER), FetchState::Recorded(OTHER, None));
-    assert_eq!(then, [Action::UseJwks(Source::L2), taken(NEWER, false)]);
+    assert_eq!(handle(&mut refresh, at(1), Input::LockEnded), [Action::ReadL2]);
+    let then = read_l2(&mut refresh, at(1), Some(NEWER), FetchState::Recorded(OTHER, None));
+    assert_eq!(then, [Action::UseJwks(Source::L2), shared(NEWER, false)]);
 }
 
 #[test]
 fn only_a_lock_newer_than_the_first_look_proves() {
     // This lock was there at the first look, so its fetch may have begun earlier.
     let mut early = refresh(RefreshReason::UnknownKid);
-    look(&mut early, at(0), Some(JWKS), FetchState::Locked(OTHER));
-    give(&mut early, at(1), Input::LockEnded);
-    let then = look(&mut early, at(1), Some(NEWER), FetchState::Recorded(OTHER, None));
+    read_l2(&mut early, at(0), Some(JWKS), FetchState::Locked(OTHER));
+    handle(&mut early, at(1), Input::LockEnded);
+    let then = read_l2(&mut early, at(1), Some(NEWER), FetchState::Recorded(OTHER, None));
     assert_eq!(then, [], "it waits for the minimum interval");
     assert_eq!(early.poll_timeout(), at(2).plus(ms(20)));
     assert_eq!(tick(&mut early, at(2).plus(ms(20))), [Action::ReadL2]);
-    assert_eq!(give(&mut early, at(3), NOTHING), [Action::AcquireLock(None)]);
-    let then = give(&mut early, at(3), Input::LockAttempted(LockOutcome::Held(THIRD)));
+    assert_eq!(handle(&mut early, at(3), NOTHING), [Action::AcquireLock(None)]);
+    let then = handle(&mut early, at(3), Input::LockAttempted(LockOutcome::Held(THIRD)));
     assert_eq!(then, [Action::WaitForLock(THIRD)]);
-    give(&mut early, at(4), Input::LockEnded);
-    let then = look(&mut early, at(4), Some(NEWER), FetchState::Recorded(THIRD, None));
+    handle(&mut early, at(4), Input::LockEnded);
+    let then = read_l2(&mut early, at(4), Some(NEWER), FetchState::Recorded(THIRD, None));
     let fresh = SharedJwks { age: secs(4), ..NEWER };
     assert_eq!(
         then,
-        [Action::UseJwks(Source::L2), taken(fresh, true)],
+        [Action::UseJwks(Source::L2), shared(fresh, true)],
         "this lock came later"
     );
 
     // A fetch record that was there at the first look proves nothing either.
     let mut late = refresh(RefreshReason::MemberRequest);
-    let then = look(&mut late, at(0), Some(NEWER), FetchState::Recorded(OTHER, None));
+    let then = read_l2(&mut late, at(0), Some(NEWER), FetchState::Recorded(OTHER, None));
     assert_eq!(then, []);
     tick(&mut late, at(2));
-    let then = look(&mut late, at(2), Some(NEWER), FetchState::Recorded(OTHER, None));
+    let then = read_l2(&mut late, at(2), Some(NEWER), FetchState::Recorded(OTHER, None));
     assert_eq!(then, [fetch(true)]);
 }
 
@@ -269,8 +269,8 @@ fn a_failed_fetch_holds_back_all_nodes() {
     ] {
         let mut refresh = refresh(reason);
         let fetch_record = FetchState::Recorded(OTHER, Some(secs(7)));
-        let then = look(&mut refresh, at(0), None, fetch_record);
-        assert_eq!(then, [refused(secs(7), false)]);
+        let then = read_l2(&mut refresh, at(0), None, fetch_record);
+        assert_eq!(then, [skipped(secs(7), false)]);
         assert!(refresh.is_over());
     }
 }
@@ -278,13 +278,13 @@ fn a_failed_fetch_holds_back_all_nodes() {
 #[test]
 fn only_unknown_kids_use_the_clusters_budget() {
     let mut refresh = refresh(RefreshReason::UnknownKid);
-    give(&mut refresh, at(0), NOTHING);
-    let then = give(&mut refresh, at(0), Input::LockAttempted(LockOutcome::Taken));
+    handle(&mut refresh, at(0), NOTHING);
+    let then = handle(&mut refresh, at(0), Input::LockAttempted(LockOutcome::Taken));
     assert_eq!(then, [Action::ChargeBudget]);
-    let then = give(&mut refresh, at(0), Input::BudgetCharged(Some(secs(10))));
+    let then = handle(&mut refresh, at(0), Input::BudgetCharged(Some(secs(10))));
     assert_eq!(
         then,
-        [refused(secs(10), true), Action::ReleaseLock],
+        [skipped(secs(10), true), Action::ReleaseLock],
         "scheduled refreshes can take the lock"
     );
 
@@ -292,13 +292,13 @@ fn only_unknown_kids_use_the_clusters_budget() {
     let mut refresh = self::refresh(RefreshReason::UnknownKid);
     for holder in 0..3 {
         let held = FetchState::Locked(Nonce([10 + holder; 16]));
-        look(&mut refresh, at(1), None, held);
-        assert_eq!(give(&mut refresh, at(1), Input::LockEnded), [Action::ReadL2]);
+        read_l2(&mut refresh, at(1), None, held);
+        assert_eq!(handle(&mut refresh, at(1), Input::LockEnded), [Action::ReadL2]);
     }
-    let then = look(&mut refresh, at(1), None, FetchState::Locked(OTHER));
+    let then = read_l2(&mut refresh, at(1), None, FetchState::Locked(OTHER));
     assert_eq!(then, [Action::ChargeBudget]);
-    let then = give(&mut refresh, at(1), Input::BudgetCharged(Some(secs(10))));
-    assert_eq!(then, [refused(secs(10), true)]);
+    let then = handle(&mut refresh, at(1), Input::BudgetCharged(Some(secs(10))));
+    assert_eq!(then, [skipped(secs(10), true)]);
 }
 
 #[test]
@@ -314,11 +314,11 @@ fn a_lock_is_renewed_until_the_refresh_ends() {
             .count();
     }
     assert!((6..=7).contains(&renewed), "{renewed}");
-    give(&mut refresh, at(2), brought(false, false));
-    give(&mut refresh, at(2), Input::LockChecked(true));
+    handle(&mut refresh, at(2), succeeded(false, false));
+    handle(&mut refresh, at(2), Input::LockChecked(true));
     let then = tick(&mut refresh, at(3));
     assert_eq!(then, [Action::RenewLock], "the lock is renewed while the set is stored");
-    give(&mut refresh, at(3), Input::Published(true));
+    handle(&mut refresh, at(3), Input::Published(true));
     assert_eq!(refresh.poll_timeout(), Moment::NEVER);
 }
 
@@ -326,34 +326,34 @@ fn a_lock_is_renewed_until_the_refresh_ends() {
 fn missing_keys_cause_a_second_fetch_past_all_caches() {
     let mut refresh = refresh_of(RefreshReason::Due, 0, false);
     assert_eq!(drain(&mut refresh), [fetch(false)]);
-    assert_eq!(give(&mut refresh, at(1), brought(true, true)), [fetch(true)]);
-    let then = give(&mut refresh, at(1), brought(true, true));
+    assert_eq!(handle(&mut refresh, at(1), succeeded(true, true)), [fetch(true)]);
+    let then = handle(&mut refresh, at(1), succeeded(true, true));
     assert_eq!(then[0], Action::UseJwks(Source::Issuer), "both fetches agree");
 
     let mut refresh = locked(RefreshReason::Due);
-    assert_eq!(give(&mut refresh, at(1), brought(true, true)), [fetch(true)]);
-    let then = give(&mut refresh, at(1), fetch_error(false, ms(0)));
+    assert_eq!(handle(&mut refresh, at(1), succeeded(true, true)), [fetch(true)]);
+    let then = handle(&mut refresh, at(1), fetch_error(false, ms(0)));
     assert_eq!(then, GIVES_UP);
 }
 
 #[test]
 fn only_transient_failures_are_retried_before_the_deadline() {
     let mut refresh = locked(RefreshReason::Due);
-    assert_eq!(give(&mut refresh, at(0), fetch_error(true, ms(100))), []);
+    assert_eq!(handle(&mut refresh, at(0), fetch_error(true, ms(100))), []);
     assert_eq!(refresh.poll_timeout(), at(0).plus(ms(100)));
     assert_eq!(tick(&mut refresh, at(0).plus(ms(100))), [fetch(true)]);
-    give(&mut refresh, at(0).plus(ms(100)), fetch_error(true, ms(100)));
+    handle(&mut refresh, at(0).plus(ms(100)), fetch_error(true, ms(100)));
     let then = tick(&mut refresh, at(0).plus(ms(200)));
     assert_eq!(then, [fetch(true)], "the third attempt");
-    let then = give(&mut refresh, at(0).plus(ms(250)), fetch_error(true, ms(100)));
+    let then = handle(&mut refresh, at(0).plus(ms(250)), fetch_error(true, ms(100)));
     assert_eq!(then, GIVES_UP);
 
     let mut refresh = locked(RefreshReason::Due);
-    let then = give(&mut refresh, at(0), fetch_error(false, ms(100)));
+    let then = handle(&mut refresh, at(0), fetch_error(false, ms(100)));
     assert_eq!(then, GIVES_UP, "a deliberate refusal is not repeated");
 
     let mut refresh = locked(RefreshReason::Due);
-    let then = give(&mut refresh, at(9), fetch_error(true, secs(1)));
+    let then = handle(&mut refresh, at(9), fetch_error(true, secs(1)));
     assert_eq!(then, GIVES_UP, "the deadline is too close");
 }
 
@@ -370,7 +370,7 @@ fn an_attempt_ends_at_the_deadline() {
         .filter(|action| *action != Action::RenewLock)
         .collect();
     assert_eq!((now, last), (at(10), Vec::from(GIVES_UP)));
-    let then = give(&mut refresh, at(11), brought(true, false));
+    let then = handle(&mut refresh, at(11), succeeded(true, false));
     assert_eq!(then, [], "a late answer changes nothing");
     assert!(refresh.is_over());
 }
@@ -380,18 +380,18 @@ fn an_attempt_ends_at_the_deadline() {
 fn a_node_that_lost_its_lock_replaces_nothing_newer() {
     let late = |reason| {
         let mut refresh = locked(reason);
-        assert_eq!(give(&mut refresh, at(5), brought(true, false)), [Action::CheckLock]);
-        assert_eq!(give(&mut refresh, at(5), Input::LockChecked(false)), [Action::ReadL2]);
+        assert_eq!(handle(&mut refresh, at(5), succeeded(true, false)), [Action::CheckLock]);
+        assert_eq!(handle(&mut refresh, at(5), Input::LockChecked(false)), [Action::ReadL2]);
         refresh
     };
     // Another node has fetched a newer JWKS.
     let mut refresh = late(RefreshReason::Due);
-    let then = look(&mut refresh, at(5), Some(NEWER), FetchState::Recorded(OTHER, None));
-    assert_eq!(then, [Action::UseJwks(Source::L2), taken(NEWER, true)]);
+    let then = read_l2(&mut refresh, at(5), Some(NEWER), FetchState::Recorded(OTHER, None));
+    assert_eq!(then, [Action::UseJwks(Source::L2), shared(NEWER, true)]);
     assert!(refresh.is_over());
     // Another node is fetching.
     let mut refresh = late(RefreshReason::UnknownKid);
-    let then = look(&mut refresh, at(5), Some(JWKS), FetchState::Locked(OTHER));
+    let then = read_l2(&mut refresh, at(5), Some(JWKS), FetchState::Locked(OTHER));
     assert_eq!(then, [Action::WaitForLock(OTHER)]);
     // No other node has fetched, or L2 does not answer. The node uses its own set and leaves no fetch record.
     for fetch_record in [
@@ -400,10 +400,10 @@ fn a_node_that_lost_its_lock_replaces_nothing_newer() {
         FetchState::Recorded(OTHER, Some(secs(3))),
     ] {
         let mut refresh = late(RefreshReason::Due);
-        let then = look(&mut refresh, at(5), Some(JWKS), fetch_record);
+        let then = read_l2(&mut refresh, at(5), Some(JWKS), fetch_record);
         let publish = Action::PublishJwks { changed: true };
         assert_eq!(then, [Action::UseJwks(Source::Issuer), fetched(true), publish]);
-        assert_eq!(give(&mut refresh, at(5), Input::Published(true)), []);
+        assert_eq!(handle(&mut refresh, at(5), Input::Published(true)), []);
         assert!(refresh.is_over());
     }
 }
@@ -411,18 +411,18 @@ fn a_node_that_lost_its_lock_replaces_nothing_newer() {
 #[test]
 fn a_refresh_does_not_wait_for_ever_for_one_holder() {
     let mut refresh = refresh(RefreshReason::Cold);
-    look(&mut refresh, at(0), None, FetchState::Locked(OTHER));
+    read_l2(&mut refresh, at(0), None, FetchState::Locked(OTHER));
     assert_eq!(tick(&mut refresh, at(11)), [Action::ReadL2]);
-    let then = look(&mut refresh, at(11), None, FetchState::Locked(OTHER));
+    let then = read_l2(&mut refresh, at(11), None, FetchState::Locked(OTHER));
     assert_eq!(then, [fetch(false)], "without a lock");
-    let then = give(&mut refresh, at(12), brought(true, false));
+    let then = handle(&mut refresh, at(12), succeeded(true, false));
     let publish = Action::PublishJwks { changed: true };
     assert_eq!(
         then,
         [Action::UseJwks(Source::Issuer), fetched(false), publish],
         "a cache may have answered, so it proves nothing"
     );
-    let then = give(&mut refresh, at(12), Input::Published(true));
+    let then = handle(&mut refresh, at(12), Input::Published(true));
     assert_eq!(then, [], "without a lock there is no fetch record");
 }
 
@@ -431,21 +431,21 @@ fn a_refresh_waits_for_a_limited_number_of_holders() {
     let mut refresh = refresh(RefreshReason::Cold);
     for holder in 0..3 {
         let nonce = Nonce([10 + holder; 16]);
-        let then = look(&mut refresh, at(1), None, FetchState::Locked(nonce));
+        let then = read_l2(&mut refresh, at(1), None, FetchState::Locked(nonce));
         assert_eq!(then, [Action::WaitForLock(nonce)]);
-        assert_eq!(give(&mut refresh, at(1), Input::LockEnded), [Action::ReadL2]);
+        assert_eq!(handle(&mut refresh, at(1), Input::LockEnded), [Action::ReadL2]);
     }
-    let then = look(&mut refresh, at(1), None, FetchState::Locked(OTHER));
+    let then = read_l2(&mut refresh, at(1), None, FetchState::Locked(OTHER));
     assert_eq!(then, [fetch(false)]);
 
     let mut refresh = self::refresh(RefreshReason::Cold);
     for _ in 0..3 {
-        give(&mut refresh, at(1), NOTHING);
-        let then = give(&mut refresh, at(1), Input::LockAttempted(LockOutcome::Present));
+        handle(&mut refresh, at(1), NOTHING);
+        let then = handle(&mut refresh, at(1), Input::LockAttempted(LockOutcome::Present));
         assert_eq!(then, [Action::ReadL2]);
     }
-    give(&mut refresh, at(1), NOTHING);
-    let then = give(&mut refresh, at(1), Input::LockAttempted(LockOutcome::Present));
+    handle(&mut refresh, at(1), NOTHING);
+    let then = handle(&mut refresh, at(1), Input::LockAttempted(LockOutcome::Present));
     assert_eq!(then, [fetch(false)]);
 }
 
@@ -453,33 +453,33 @@ fn a_refresh_waits_for_a_limited_number_of_holders() {
 fn without_l2_owners_are_asked_before_the_issuer() {
     let mut refresh = refresh_of(RefreshReason::Due, 2, false);
     assert_eq!(drain(&mut refresh), [Action::AskOwner(0)]);
-    let then = give(&mut refresh, at(0), Input::MemberResponded(Ok(JWKS)));
+    let then = handle(&mut refresh, at(0), Input::MemberResponded(Ok(JWKS)));
     assert_eq!(then, [Action::AskOwner(1)], "not newer");
     assert_eq!(
-        give(&mut refresh, at(0), Input::MemberResponded(Err(None))),
+        handle(&mut refresh, at(0), Input::MemberResponded(Err(None))),
         [fetch(false)]
     );
-    give(&mut refresh, at(1), brought(true, false));
-    assert_eq!(give(&mut refresh, at(1), Input::Published(false)), []);
+    handle(&mut refresh, at(1), succeeded(true, false));
+    assert_eq!(handle(&mut refresh, at(1), Input::Published(false)), []);
     assert!(refresh.is_over());
 
     let mut refresh = begun(RefreshReason::MemberRequest, 1, false);
     let proven = SharedJwks { proof: true, ..JWKS };
-    let then = give(&mut refresh, at(0), Input::MemberResponded(Ok(proven)));
+    let then = handle(&mut refresh, at(0), Input::MemberResponded(Ok(proven)));
     let fresh = SharedJwks { age: secs(0), ..proven };
-    assert_eq!(then, [Action::UseJwks(Source::Member), taken(fresh, true)]);
+    assert_eq!(then, [Action::UseJwks(Source::Member), shared(fresh, true)]);
 }
 
 #[test]
 fn only_an_owner_ignores_that_other_owners_may_not_ask() {
     let mut refresh = begun(RefreshReason::UnknownKid, 2, false);
-    let then = give(&mut refresh, at(0), Input::MemberResponded(Err(Some(secs(9)))));
+    let then = handle(&mut refresh, at(0), Input::MemberResponded(Err(Some(secs(9)))));
     assert_eq!(then, [Action::AskOwner(1)]);
-    let then = give(&mut refresh, at(0), Input::MemberResponded(Err(Some(secs(4)))));
-    assert_eq!(then, [refused(secs(4), true)]);
+    let then = handle(&mut refresh, at(0), Input::MemberResponded(Err(Some(secs(4)))));
+    assert_eq!(then, [skipped(secs(4), true)]);
 
     let mut second = begun(RefreshReason::Due, 1, false);
-    let then = give(&mut second, at(0), Input::MemberResponded(Err(Some(secs(9)))));
+    let then = handle(&mut second, at(0), Input::MemberResponded(Err(Some(secs(9)))));
     assert_eq!(
         then,
         [fetch(false)],
@@ -490,11 +490,11 @@ fn only_an_owner_ignores_that_other_owners_may_not_ask() {
 #[test]
 fn if_l2_fails_during_a_refresh_the_owners_are_asked() {
     let mut refresh = begun(RefreshReason::Due, 1, true);
-    let then = look(&mut refresh, at(0), None, FetchState::Unknown);
+    let then = read_l2(&mut refresh, at(0), None, FetchState::Unknown);
     assert_eq!(then, [Action::AskOwner(0)]);
     let mut refresh = begun(RefreshReason::Due, 1, true);
-    give(&mut refresh, at(0), NOTHING);
-    let then = give(&mut refresh, at(0), Input::LockAttempted(LockOutcome::Unknown));
+    handle(&mut refresh, at(0), NOTHING);
+    let then = handle(&mut refresh, at(0), Input::LockAttempted(LockOutcome::Unknown));
     assert_eq!(then, [Action::AskOwner(0)]);
 }
 
@@ -506,17 +506,17 @@ fn answers_that_do_not_fit_the_state_change_nothing() {
         Input::BudgetCharged(None),
         Input::LockEnded,
         Input::MemberResponded(Ok(NEWER)),
-        brought(true, false),
+        succeeded(true, false),
         Input::LockChecked(true),
         Input::Published(true),
     ];
     let mut over = refresh(RefreshReason::Cold);
-    look(&mut over, at(0), Some(JWKS), FetchState::Absent(None));
+    read_l2(&mut over, at(0), Some(JWKS), FetchState::Absent(None));
     for input in inputs {
-        assert_eq!(give(&mut over, at(1), input.clone()), []);
+        assert_eq!(handle(&mut over, at(1), input.clone()), []);
         let mut fetching = locked(RefreshReason::Due);
         if !matches!(input, Input::Fetched(_)) {
-            assert_eq!(give(&mut fetching, at(1), input), []);
+            assert_eq!(handle(&mut fetching, at(1), input), []);
         }
     }
 }
@@ -531,18 +531,18 @@ fn a_proven_set_is_no_older_than_the_refresh() {
         ..NEWER
     };
     let mut refresh = begun(RefreshReason::Due, 1, false);
-    let then = give(&mut refresh, at(2), Input::MemberResponded(Ok(seems_old)));
+    let then = handle(&mut refresh, at(2), Input::MemberResponded(Ok(seems_old)));
     let fresh = SharedJwks {
         age: secs(2),
         ..seems_old
     };
-    assert_eq!(then, [Action::UseJwks(Source::Member), taken(fresh, true)]);
+    assert_eq!(then, [Action::UseJwks(Source::Member), shared(fresh, true)]);
 
     let mut refresh = begun(RefreshReason::Due, 1, false);
     let unproven = SharedJwks {
         proof: false,
         ..seems_old
     };
-    let then = give(&mut refresh, at(2), Input::MemberResponded(Ok(unproven)));
-    assert_eq!(then, [Action::UseJwks(Source::Member), taken(unproven, false)]);
+    let then = handle(&mut refresh, at(2), Input::MemberResponded(Ok(unproven)));
+    assert_eq!(then, [Action::UseJwks(Source::Member), shared(unproven, false)]);
 }

@@ -109,11 +109,11 @@ fn one_answer_without_a_key_does_not_remove_it() {
     each(|world| {
         world.publish("k2");
         assert_eq!(world.call_and_wait(0, "k2").reply, CallerResult::Served);
-        world.idp.confuse(&["k1"], 1);
+        world.idp.serve_stale(&["k1"], 1);
         world.run(P.soft_lifetime);
         assert!(world.idp.requests() >= 4, "the issuer was asked");
         assert!(world.nodes[0].trusts(world.now, "k2"), "seed {}", world.seed);
-        world.idp.confuse(&["k1"], 2);
+        world.idp.serve_stale(&["k1"], 2);
         world.run(P.soft_lifetime);
         assert!(
             !world.nodes[0].trusts(world.now, "k2"),
@@ -158,7 +158,7 @@ fn a_down_issuer_is_asked_rarely_and_used_once_it_returns() {
         let asked = world.idp.requests();
         assert!((10..=100).contains(&asked), "seed {seed}: {asked} requests in 5 min");
         assert!(world.nodes[0].machine.is_breaker_open());
-        world.idp.behavior = Behavior::Well;
+        world.idp.behavior = Behavior::Healthy;
         let until = world.now.plus(P.backoff_ceiling + secs(1));
         let came = world.run_while(until, |world| !world.nodes[0].trusts(world.now, "k1"));
         assert!(came, "seed {seed}");
@@ -193,7 +193,7 @@ fn keys_outlast_an_outage_exactly_until_their_trust_age() {
         );
         let asked = world.idp.requests();
         assert!(asked < 86_400 / 10, "seed {seed}: {asked} requests in a day");
-        world.idp.behavior = Behavior::Well;
+        world.idp.behavior = Behavior::Healthy;
         world.run(P.backoff_ceiling);
         assert_eq!(
             world.call_and_wait(0, "k1").reply,
@@ -240,7 +240,7 @@ fn new_keys_wait_for_a_slow_issuer_until_the_deadline() {
         assert!(outcome.waited() <= P.deadline + ms(5), "{outcome:?}");
         world.run(secs(40));
         assert_old_key_never_waited(world);
-        world.idp.behavior = Behavior::Well;
+        world.idp.behavior = Behavior::Healthy;
         world.run(secs(10));
         assert_eq!(
             world.call_and_wait(0, "k2").reply,
@@ -302,7 +302,7 @@ fn retry_after_is_respected() {
         }
         world.run(secs(19));
         assert_eq!(world.idp.requests_since(before), 1, "seed {}", world.seed);
-        world.idp.behavior = Behavior::Well;
+        world.idp.behavior = Behavior::Healthy;
         world.publish("k2");
         world.run(secs(2));
         assert_eq!(world.call_and_wait(0, "k2").reply, CallerResult::Served);
@@ -313,7 +313,7 @@ fn retry_after_is_respected() {
 fn a_jump_of_the_wall_clock_changes_no_deadline() {
     for jump in [-86_400 * 365, -3_600, 3_600, 86_400 * 365] {
         each(|world| {
-            world.nodes[0].wall_off = jump;
+            world.nodes[0].wall_offset_secs = jump;
             let (trusted, due) = (
                 world.nodes[0].machine.trusted_until(),
                 world.nodes[0].machine.poll_timeout(),

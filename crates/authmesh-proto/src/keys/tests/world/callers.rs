@@ -4,7 +4,7 @@ use core::time::Duration;
 use std::string::String;
 use std::vec::Vec;
 
-use super::node::{Completion, Job, KeyNode, holds};
+use super::node::{Completion, Job, KeyNode, has_kid};
 use super::{CallerResult, Outcome, World, WorldEvent};
 use crate::keys::{CallerAction, JwksRequest, JwksResponse, RefreshOutcome, RefreshRequest};
 use crate::time::Moment;
@@ -51,7 +51,7 @@ impl KeyNode {
         let Some(own) = self.own.as_ref().filter(|_| self.is_trusted(now)) else {
             return false;
         };
-        let named = caller.kid.as_ref().is_none_or(|kid| holds(own, kid));
+        let named = caller.kid.as_ref().is_none_or(|kid| has_kid(own, kid));
         match &caller.requester {
             Requester::Own => named,
             Requester::Member(_, request) => {
@@ -67,14 +67,14 @@ impl World {
     pub(super) fn call(&mut self, node: usize, kid: String) {
         let caller = Caller::new(Requester::Own, Some(kid), self.now);
         self.admit(node, caller);
-        self.pump(node);
+        self.tick_node(node);
     }
 
     pub(super) fn on_member_request(&mut self, node: usize, job: Job, request: JwksRequest) {
         let kid = request.kid.clone();
         let caller = Caller::new(Requester::Member(job, request), kid, self.now);
         self.admit(node, caller);
-        self.pump(node);
+        self.tick_node(node);
     }
 
     fn admit(&mut self, number: usize, mut caller: Caller) {
@@ -144,9 +144,9 @@ impl World {
                         proof: request.afresh || reply != CallerResult::Served,
                     },
                 };
-                let hop = self.hop();
+                let latency = self.latency();
                 self.after(
-                    hop,
+                    latency,
                     WorldEvent::Completed(job, Completion::MemberResponded(Some(response))),
                 );
             }
@@ -158,37 +158,37 @@ impl World {
         &mut self,
         number: usize,
         refresh: RefreshRequest,
-        end: RefreshOutcome,
+        outcome: RefreshOutcome,
         proof: bool,
     ) -> Moment {
         let jitter = self.rng.next() as u32;
         let node = &mut self.nodes[number];
         let now = node.moment(self.now);
-        let held = node.own.as_ref().map_or(0, |own| own.generation);
-        let good = matches!(end, RefreshOutcome::Fetched { .. } | RefreshOutcome::Shared { .. });
-        let end = match end {
+        let own_generation = node.own.as_ref().map_or(0, |own| own.generation);
+        let has_succeeded = matches!(outcome, RefreshOutcome::Fetched { .. } | RefreshOutcome::Shared { .. });
+        let outcome = match outcome {
             RefreshOutcome::Fetched {
                 requested_at, max_age, ..
             } => RefreshOutcome::Fetched {
                 requested_at,
                 max_age,
-                generation: held,
+                generation: own_generation,
             },
             other => other,
         };
-        node.machine.record_outcome(now, end, jitter);
+        node.machine.record_outcome(now, outcome, jitter);
         let retry_at = node.machine.retry_at();
         let (waiting, others): (Vec<_>, Vec<_>) = core::mem::take(&mut node.callers)
             .into_iter()
             .partition(|caller| caller.wait <= refresh.number);
         node.callers = others;
         for caller in waiting {
-            self.on_refresh_ended(number, caller, refresh.number, proof, good);
+            self.on_refresh_ended(number, caller, refresh.number, proof, has_succeeded);
         }
         retry_at
     }
 
-    fn on_refresh_ended(&mut self, number: usize, mut caller: Caller, refresh: u64, proof: bool, good: bool) {
+    fn on_refresh_ended(&mut self, number: usize, mut caller: Caller, refresh: u64, proof: bool, has_succeeded: bool) {
         let now = self.now;
         let node = &mut self.nodes[number];
         let proof = proof && (caller.proves || refresh > caller.wait || !self.rules.proof);
@@ -196,7 +196,7 @@ impl World {
             return self.respond(number, caller, CallerResult::Served, Duration::ZERO);
         }
         let moment = node.moment(now);
-        if !good {
+        if !has_succeeded {
             let wait = node.machine.retry_at().since(moment).max(ms(100));
             return self.respond(number, caller, CallerResult::Unavailable, wait);
         }

@@ -22,14 +22,14 @@ enum FetchRecordEntry {
 /// A call of L2.
 #[derive(Debug, Clone)]
 pub(super) enum Op {
-    Look,
+    Read,
     Lock(Nonce, Duration),
-    Draw,
-    Gone(Nonce),
+    ChargeBudget,
+    AwaitLockEnd(Nonce),
     Renew(Nonce, Duration),
-    Hold(Nonce, Duration),
+    CheckLock(Nonce, Duration),
     Store(JwksRecord, Option<u64>),
-    Settle(FetchRecord, Duration),
+    RecordFetch(FetchRecord, Duration),
     Release(Nonce),
 }
 
@@ -45,7 +45,7 @@ pub(in crate::keys) struct L2 {
     pub values: u64,
     slot: Option<FetchRecordEntry>,
     budget: (Moment, u32),
-    drip: (Moment, u32),
+    steady_rate: (Moment, u32),
 }
 
 impl L2 {
@@ -59,7 +59,7 @@ impl L2 {
             values: 0,
             slot: None,
             budget: (Moment::ORIGIN, 0),
-            drip: (Moment::ORIGIN, 0),
+            steady_rate: (Moment::ORIGIN, 0),
         }
     }
 
@@ -87,7 +87,7 @@ impl L2 {
         }
     }
 
-    fn held(&self, now: Moment) -> FetchState {
+    fn fetch_state(&self, now: Moment) -> FetchState {
         match self.slot(now) {
             None => FetchState::Absent(None),
             Some(FetchRecordEntry::Lock(nonce, _)) => FetchState::Locked(nonce),
@@ -99,49 +99,49 @@ impl L2 {
         }
     }
 
-    fn owned(&mut self, now: Moment, nonce: Nonce) -> bool {
+    fn is_locked_by(&mut self, now: Moment, nonce: Nonce) -> bool {
         matches!(self.slot(now), Some(FetchRecordEntry::Lock(holder, _)) if holder == nonce)
     }
 }
 
 impl World {
     pub(super) fn send(&mut self, job: Job, op: Op) {
-        let hop = self.hop();
-        self.after(hop, WorldEvent::Operate(job, op));
+        let latency = self.latency();
+        self.after(latency, WorldEvent::Execute(job, op));
     }
 
     /// Carries out a call. If L2 is cut off or cannot answer, the caller gives up.
-    pub(super) fn operate(&mut self, job: Job, op: Op) {
+    pub(super) fn execute(&mut self, job: Job, op: Op) {
         if !self.l2.up || !self.nodes[job.node].reaches_l2 {
-            if let Some(done) = given_up(&op) {
+            if let Some(done) = timeout_result(&op) {
                 self.after(TIMEOUT, WorldEvent::Completed(job, done));
             }
             return;
         }
         let now = self.now;
-        let lost = given_up(&op);
+        let lost = timeout_result(&op);
         let done = match op {
-            Op::Look => {
-                let held = match self.rules.lock {
-                    true => self.l2.held(now),
+            Op::Read => {
+                let fetch_state = match self.rules.lock {
+                    true => self.l2.fetch_state(now),
                     false => FetchState::Absent(None),
                 };
-                Completion::Looked(self.l2.jwks.clone(), held)
+                Completion::L2Read(self.l2.jwks.clone(), fetch_state)
             }
             Op::Lock(nonce, ttl) => Completion::Locked(self.acquire_lock(now, nonce, ttl)),
-            Op::Draw => Completion::Drawn(self.draw(now)),
-            Op::Gone(nonce) => {
+            Op::ChargeBudget => Completion::BudgetCharged(self.charge_budget(now)),
+            Op::AwaitLockEnd(nonce) => {
                 if self.l2.holder(now) == Some(nonce) {
                     let poll = self.rng.between(ms(5), ms(25));
-                    return self.after(poll, WorldEvent::Operate(job, Op::Gone(nonce)));
+                    return self.after(poll, WorldEvent::Execute(job, Op::AwaitLockEnd(nonce)));
                 }
-                Completion::Gone
+                Completion::LockEnded
             }
             Op::Renew(nonce, ttl) => {
                 self.renew(now, nonce, ttl);
                 return;
             }
-            Op::Hold(nonce, ttl) => Completion::Holds(self.renew(now, nonce, ttl)),
+            Op::CheckLock(nonce, ttl) => Completion::LockChecked(self.renew(now, nonce, ttl)),
             Op::Store(jwks, over) => {
                 let fits = self.l2.jwks.as_ref().map(|(_, value)| *value) == over && self.l2.has_space;
                 if fits {
@@ -149,8 +149,8 @@ impl World {
                 }
                 Completion::Published(fits)
             }
-            Op::Settle(fetch_record, ttl) => {
-                if self.l2.owned(now, fetch_record.lock) {
+            Op::RecordFetch(fetch_record, ttl) => {
+                if self.l2.is_locked_by(now, fetch_record.lock) {
                     self.l2.slot = self
                         .rules
                         .fetch_record
@@ -159,17 +159,17 @@ impl World {
                 return;
             }
             Op::Release(nonce) => {
-                if self.l2.owned(now, nonce) {
+                if self.l2.is_locked_by(now, nonce) {
                     self.l2.slot = None;
                 }
                 return;
             }
         };
         // The response may be lost.
-        let hop = self.hop();
+        let latency = self.latency();
         match lost {
             Some(lost) if self.l2.loses_responses => self.after(TIMEOUT, WorldEvent::Completed(job, lost)),
-            _ => self.after(hop, WorldEvent::Completed(job, done)),
+            _ => self.after(latency, WorldEvent::Completed(job, done)),
         }
     }
 
@@ -185,7 +185,7 @@ impl World {
     }
 
     fn renew(&mut self, now: Moment, nonce: Nonce, ttl: Duration) -> bool {
-        let ours = self.l2.owned(now, nonce);
+        let ours = self.l2.is_locked_by(now, nonce);
         if ours {
             self.l2.slot = Some(FetchRecordEntry::Lock(nonce, now.plus(ttl)));
         }
@@ -193,33 +193,33 @@ impl World {
     }
 
     /// Allows a burst within a window that begins with the first call, and then one attempt per period.
-    fn draw(&mut self, now: Moment) -> Option<Duration> {
+    fn charge_budget(&mut self, now: Moment) -> Option<Duration> {
         let period = self.policy.unknown_kid_period;
         let burst = self.policy.unknown_kid_burst;
-        let free =
-            count(&mut self.l2.budget, now, period * burst) <= burst || count(&mut self.l2.drip, now, period) == 1;
+        let free = count(&mut self.l2.budget, now, period * burst) <= burst
+            || count(&mut self.l2.steady_rate, now, period) == 1;
         (!free).then_some(period)
     }
 }
 
 /// A counter of L2 that expires this long after its first increment.
-fn count((until, counted): &mut (Moment, u32), now: Moment, lives: Duration) -> u32 {
+fn count((until, counted): &mut (Moment, u32), now: Moment, ttl: Duration) -> u32 {
     if now >= *until {
-        (*until, *counted) = (now.plus(lives), 0);
+        (*until, *counted) = (now.plus(ttl), 0);
     }
     *counted += 1;
     *counted
 }
 
 /// The result of a call without a response; `None`: the node waits for none.
-fn given_up(op: &Op) -> Option<Completion> {
+fn timeout_result(op: &Op) -> Option<Completion> {
     match op {
-        Op::Look => Some(Completion::Looked(None, FetchState::Unknown)),
+        Op::Read => Some(Completion::L2Read(None, FetchState::Unknown)),
         Op::Lock(..) => Some(Completion::Locked(LockOutcome::Unknown)),
-        Op::Draw => Some(Completion::Drawn(None)),
-        Op::Gone(_) => Some(Completion::Gone),
-        Op::Hold(..) => Some(Completion::Holds(false)),
+        Op::ChargeBudget => Some(Completion::BudgetCharged(None)),
+        Op::AwaitLockEnd(_) => Some(Completion::LockEnded),
+        Op::CheckLock(..) => Some(Completion::LockChecked(false)),
         Op::Store(..) => Some(Completion::Published(false)),
-        Op::Renew(..) | Op::Settle(..) | Op::Release(_) => None,
+        Op::Renew(..) | Op::RecordFetch(..) | Op::Release(_) => None,
     }
 }

@@ -51,7 +51,7 @@ impl Rng {
 pub(in crate::keys) struct KeyRules {
     pub lock: bool,
     pub proof: bool,
-    pub second_look: bool,
+    pub second_fetch: bool,
     pub fetch_record: bool,
     pub generation: bool,
 }
@@ -60,7 +60,7 @@ impl KeyRules {
     pub(in crate::keys) const ALL: Self = Self {
         lock: true,
         proof: true,
-        second_look: true,
+        second_fetch: true,
         fetch_record: true,
         generation: true,
     };
@@ -94,7 +94,7 @@ impl Outcome {
 enum WorldEvent {
     Timer(usize, Moment),
     Call(usize, String),
-    Operate(Job, Op),
+    Execute(Job, Op),
     Completed(Job, Completion),
     Request {
         job: Job,
@@ -117,9 +117,9 @@ pub(in crate::keys) struct World {
     pub l2: L2,
     pub nodes: Vec<KeyNode>,
     /// The generation that the cluster has announced.
-    pub stated: u64,
+    pub announced: u64,
     /// Whether restarted nodes still know the announced generation.
-    pub keeps_stated: bool,
+    pub keeps_announced: bool,
     /// Whether nodes can ask members and exchange statements without L2.
     pub gossip: bool,
     pub rules: KeyRules,
@@ -147,8 +147,8 @@ impl World {
             idp: Idp::new(),
             l2: L2::new(),
             nodes: Vec::new(),
-            stated: 0,
-            keeps_stated: true,
+            announced: 0,
+            keeps_announced: true,
             gossip: true,
             rules: KeyRules::ALL,
             outcomes: Vec::new(),
@@ -182,7 +182,7 @@ impl World {
     }
 
     /// The latency of one message in the cluster.
-    fn hop(&mut self) -> Duration {
+    fn latency(&mut self) -> Duration {
         match self.rng.below(20) {
             0 => self.rng.between(ms(2), ms(20)),
             _ => self.rng.between(Duration::from_micros(100), ms(1)),
@@ -202,8 +202,8 @@ impl World {
         let at = self.now.plus(wait);
         self.nodes[node].timer = Some(at);
         self.at(at, WorldEvent::Timer(node, at));
-        if self.stated > 0 {
-            self.after(wait, WorldEvent::Announcement(node, starts, self.stated));
+        if self.announced > 0 {
+            self.after(wait, WorldEvent::Announcement(node, starts, self.announced));
         }
     }
 
@@ -297,7 +297,7 @@ impl World {
             WorldEvent::Timer(node, _) | WorldEvent::Call(node, _) | WorldEvent::Announcement(node, ..) => Some(*node),
             WorldEvent::Completed(job, _) => Some(job.node),
             WorldEvent::MemberRequest { to, .. } => Some(*to),
-            WorldEvent::Operate(..) | WorldEvent::Request { .. } => None,
+            WorldEvent::Execute(..) | WorldEvent::Request { .. } => None,
         };
         if let Some(node) = whose {
             let stalled = self.nodes[node].stalled_until;
@@ -309,7 +309,7 @@ impl World {
             // A timer that was set again has another time.
             WorldEvent::Timer(node, at) if self.nodes[node].timer == Some(at) => {
                 self.nodes[node].timer = None;
-                self.pump(node);
+                self.tick_node(node);
             }
             WorldEvent::Call(node, kid) if self.nodes[node].up => self.call(node, kid),
             WorldEvent::Announcement(node, starts, generation)
@@ -317,10 +317,10 @@ impl World {
             {
                 let now = self.nodes[node].moment(self.now);
                 self.nodes[node].machine.record_announcement(now, generation);
-                self.pump(node);
+                self.tick_node(node);
             }
-            WorldEvent::Operate(job, op) if self.lives(&job) => self.operate(job, op),
-            WorldEvent::Request { job, no_cache, etag } if self.lives(&job) => {
+            WorldEvent::Execute(job, op) if self.is_current(&job) => self.execute(job, op),
+            WorldEvent::Request { job, no_cache, etag } if self.is_current(&job) => {
                 let request = IdpRequest {
                     at: self.now,
                     node: job.node,
@@ -332,7 +332,7 @@ impl World {
                 };
                 self.after(wait, WorldEvent::Completed(job, Completion::Fetched(response)));
             }
-            WorldEvent::Completed(job, done) if self.lives(&job) => self.on_result(job, done),
+            WorldEvent::Completed(job, done) if self.is_current(&job) => self.on_result(job, done),
             WorldEvent::MemberRequest { job, to, request } if self.nodes[to].up => {
                 self.on_member_request(to, job, request)
             }
@@ -340,7 +340,7 @@ impl World {
         }
     }
 
-    fn lives(&self, job: &Job) -> bool {
+    fn is_current(&self, job: &Job) -> bool {
         self.nodes[job.node].starts == job.starts
     }
 
@@ -355,8 +355,8 @@ impl World {
         let starts = self.nodes[node].starts + 1;
         self.nodes[node] = KeyNode::new(node, self.policy, self.now);
         self.nodes[node].starts = starts;
-        if !self.keeps_stated {
-            self.stated = 0;
+        if !self.keeps_announced {
+            self.announced = 0;
         }
         self.wake(node, Duration::ZERO);
     }

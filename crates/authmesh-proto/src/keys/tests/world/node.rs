@@ -35,11 +35,11 @@ pub(in crate::keys) struct Job {
 
 #[derive(Debug, Clone)]
 pub(super) enum Completion {
-    Looked(Option<(JwksRecord, u64)>, FetchState),
+    L2Read(Option<(JwksRecord, u64)>, FetchState),
     Locked(LockOutcome),
-    Drawn(Option<Duration>),
-    Gone,
-    Holds(bool),
+    BudgetCharged(Option<Duration>),
+    LockEnded,
+    LockChecked(bool),
     Published(bool),
     MemberResponded(Option<JwksResponse>),
     Fetched(IdpResponse),
@@ -52,13 +52,13 @@ struct Flight {
     work: u64,
     owners: Vec<usize>,
     /// The number of the JWKS's value in L2 at the last look, and its generation.
-    stand: (Option<u64>, u64),
+    l2_version_and_generation: (Option<u64>, u64),
     from_l2: Option<JwksRecord>,
     from_member: Option<JwksRecord>,
     from_issuer: Option<JwksRecord>,
     sent: Moment,
     sent_wall: Unix,
-    stated: u64,
+    announced: u64,
     retry_at: Moment,
 }
 
@@ -70,12 +70,12 @@ pub(in crate::keys) struct KeyNode {
     pub reaches_l2: bool,
     pub reaches_idp: bool,
     /// By how many seconds the wall clock is wrong.
-    pub wall_off: i64,
+    pub wall_offset_secs: i64,
     pub stalled_until: Moment,
     pub machine: KeyMachine,
     pub own: Option<JwksRecord>,
     pub(super) timer: Option<Moment>,
-    born: Moment,
+    started_at: Moment,
     flights: BTreeMap<u64, Flight>,
     pub(super) callers: Vec<Caller>,
     /// The kid for which the last refresh was started.
@@ -87,24 +87,24 @@ fn kids(document: &[u8]) -> BTreeSet<String> {
     text.split(',').filter(|kid| !kid.is_empty()).map(Into::into).collect()
 }
 
-pub(super) fn holds(jwks: &JwksRecord, kid: &str) -> bool {
+pub(super) fn has_kid(jwks: &JwksRecord, kid: &str) -> bool {
     kids(&jwks.document).contains(kid)
 }
 
 impl KeyNode {
-    pub(super) fn new(number: usize, policy: KeyPolicy, born: Moment) -> Self {
+    pub(super) fn new(number: usize, policy: KeyPolicy, started_at: Moment) -> Self {
         Self {
             number,
             starts: 0,
             up: true,
             reaches_l2: true,
             reaches_idp: true,
-            wall_off: 0,
+            wall_offset_secs: 0,
             stalled_until: Moment::ORIGIN,
             machine: KeyMachine::new(policy, Moment::ORIGIN),
             own: None,
             timer: None,
-            born,
+            started_at,
             flights: BTreeMap::new(),
             callers: Vec::new(),
             wanted: None,
@@ -113,11 +113,11 @@ impl KeyNode {
 
     /// The node's own clock, which began when the node started.
     pub(in crate::keys) const fn moment(&self, now: Moment) -> Moment {
-        Moment::ORIGIN.plus(now.since(self.born))
+        Moment::ORIGIN.plus(now.since(self.started_at))
     }
 
     pub(in crate::keys) const fn wall(&self, now: Moment) -> Unix {
-        (WALL + now.since(Moment::ORIGIN).as_secs()).saturating_add_signed(self.wall_off)
+        (WALL + now.since(Moment::ORIGIN).as_secs()).saturating_add_signed(self.wall_offset_secs)
     }
 
     pub(in crate::keys) fn is_trusted(&self, now: Moment) -> bool {
@@ -125,7 +125,7 @@ impl KeyNode {
     }
 
     pub(in crate::keys) fn trusts(&self, now: Moment, kid: &str) -> bool {
-        self.is_trusted(now) && self.own.as_ref().is_some_and(|jwks| holds(jwks, kid))
+        self.is_trusted(now) && self.own.as_ref().is_some_and(|jwks| has_kid(jwks, kid))
     }
 
     pub(super) fn has_lock(&self, nonce: Nonce) -> bool {
@@ -148,7 +148,7 @@ impl KeyNode {
             age,
             max_age: jwks.max_age(),
             newer: own.is_none_or(|own| jwks.requested_at > own.requested_at || jwks.generation > own.generation),
-            has_kid: self.wanted.as_ref().is_some_and(|kid| holds(jwks, kid)),
+            has_kid: self.wanted.as_ref().is_some_and(|kid| has_kid(jwks, kid)),
             proof,
         })
     }
@@ -174,13 +174,13 @@ impl World {
             request,
             work: 0,
             owners,
-            stand: (None, 0),
+            l2_version_and_generation: (None, 0),
             from_l2: None,
             from_member: None,
             from_issuer: None,
             sent: now,
             sent_wall: 0,
-            stated: 0,
+            announced: 0,
             retry_at: now,
         };
         self.drive(number, flight);
@@ -213,19 +213,19 @@ impl World {
             job.work = flight.work;
         }
         match action {
-            Action::ReadL2 => self.send(job, Op::Look),
+            Action::ReadL2 => self.send(job, Op::Read),
             Action::AcquireLock(_) => self.send(job, Op::Lock(nonce, lock)),
-            Action::ChargeBudget => self.send(job, Op::Draw),
-            Action::WaitForLock(holder) => self.send(job, Op::Gone(holder)),
+            Action::ChargeBudget => self.send(job, Op::ChargeBudget),
+            Action::WaitForLock(holder) => self.send(job, Op::AwaitLockEnd(holder)),
             Action::RenewLock => self.send(job, Op::Renew(nonce, lock)),
-            Action::CheckLock => self.send(job, Op::Hold(nonce, lock)),
+            Action::CheckLock => self.send(job, Op::CheckLock(nonce, lock)),
             Action::ReleaseLock => self.send(job, Op::Release(nonce)),
             Action::AskOwner(owner) => self.ask_member(job, flight.owners[owner], flight.request.reason),
             Action::SearchMembers => self.search(job),
             Action::FetchJwks { no_cache } => {
                 flight.sent = now;
                 flight.sent_wall = node.wall(self.now);
-                flight.stated = node.machine.announced_generation();
+                flight.announced = node.machine.announced_generation();
                 let etag = node.own.as_ref().and_then(|own| own.etag.clone());
                 self.after(ms(1), WorldEvent::Request { job, no_cache, etag });
             }
@@ -249,7 +249,7 @@ impl World {
                     lock: nonce,
                     failed: failed.then_some(ttl.as_millis() as u32),
                 };
-                self.send(job, Op::Settle(fetch_record, ttl));
+                self.send(job, Op::RecordFetch(fetch_record, ttl));
             }
         }
     }
@@ -269,8 +269,8 @@ impl World {
             kid: node.wanted.clone().filter(|_| reason == RefreshReason::UnknownKid),
             afresh: reason == RefreshReason::MemberRequest,
         };
-        let hop = self.hop();
-        self.after(hop, WorldEvent::MemberRequest { job, to, request });
+        let latency = self.latency();
+        self.after(latency, WorldEvent::MemberRequest { job, to, request });
         self.after(
             MEMBER_TIMEOUT,
             WorldEvent::Completed(job, Completion::MemberResponded(None)),
@@ -286,7 +286,7 @@ impl World {
             found = own.filter(|_| found.is_none()).cloned().or(found);
         }
         let response = found.map_or(JwksResponse::Nothing, |jwks| JwksResponse::Jwks { jwks, proof: false });
-        let time = self.hop() + self.hop();
+        let time = self.latency() + self.latency();
         self.after(
             time,
             WorldEvent::Completed(job, Completion::MemberResponded(Some(response))),
@@ -299,7 +299,7 @@ impl World {
         };
         let mut wait = Duration::ZERO;
         if changed && (self.gossip || (self.l2.exists && self.l2.up)) {
-            self.stated = self.stated.max(own.generation);
+            self.announced = self.announced.max(own.generation);
             for other in 0..self.nodes.len() {
                 let delay = self.rng.between(ms(1), ms(40));
                 let starts = self.nodes[other].starts;
@@ -309,7 +309,10 @@ impl World {
             wait = self.rng.between(ms(1), ms(5));
         }
         match self.l2.exists {
-            true => self.after(wait, WorldEvent::Operate(job, Op::Store(own, flight.stand.0))),
+            true => self.after(
+                wait,
+                WorldEvent::Execute(job, Op::Store(own, flight.l2_version_and_generation.0)),
+            ),
             false => self.after(wait, WorldEvent::Completed(job, Completion::Published(false))),
         }
     }
@@ -324,8 +327,8 @@ impl World {
         };
         if flight.work == job.work {
             let input = match done {
-                Completion::Looked(found, fetch_record) => {
-                    flight.stand = found
+                Completion::L2Read(found, fetch_record) => {
+                    flight.l2_version_and_generation = found
                         .as_ref()
                         .map_or((None, 0), |(jwks, value)| (Some(*value), jwks.generation));
                     let jwks = found.map(|(jwks, _)| jwks);
@@ -339,9 +342,9 @@ impl World {
                     }
                 }
                 Completion::Locked(end) => Input::LockAttempted(end),
-                Completion::Drawn(wait) => Input::BudgetCharged(wait),
-                Completion::Gone => Input::LockEnded,
-                Completion::Holds(ours) => Input::LockChecked(ours),
+                Completion::BudgetCharged(wait) => Input::BudgetCharged(wait),
+                Completion::LockEnded => Input::LockEnded,
+                Completion::LockChecked(ours) => Input::LockChecked(ours),
                 Completion::Published(stored) => Input::Published(stored),
                 Completion::MemberResponded(Some(JwksResponse::Jwks { jwks, proof })) => {
                     let summary = node.describe(now, &jwks, proof, self.rules.generation);
@@ -357,7 +360,7 @@ impl World {
             flight.refresh.handle(moment, input);
         }
         self.drive(job.node, flight);
-        self.pump(job.node);
+        self.tick_node(job.node);
     }
 
     /// Compares the result of a fetch with the current JWKS.
@@ -380,7 +383,7 @@ impl World {
             (IdpResponse::Refused, _) => return failed(None, true),
             (IdpResponse::TooMany(retry_after), _) => return failed(Some(retry_after), false),
         };
-        let stated = node.machine.announced_generation();
+        let announced = node.machine.announced_generation();
         let own = node.own.as_ref().map_or(0, |own| own.generation);
         let differs = node.own.as_ref().is_none_or(|own| own.document != document);
         let missing = node
@@ -389,8 +392,8 @@ impl World {
             .is_some_and(|own| !kids(&own.document).is_subset(&kids(&document)));
         let known = flight.from_l2.as_ref().filter(|jwks| jwks.document == document);
         let (generation, changed) = match known {
-            Some(jwks) if jwks.generation >= stated.max(own) => (jwks.generation, false),
-            _ if differs || own < stated => (own.max(stated).max(flight.stand.1) + 1, true),
+            Some(jwks) if jwks.generation >= announced.max(own) => (jwks.generation, false),
+            _ if differs || own < announced => (own.max(announced).max(flight.l2_version_and_generation.1) + 1, true),
             _ => (own, false),
         };
         flight.from_issuer = Some(JwksRecord {
@@ -405,12 +408,12 @@ impl World {
             requested_at: flight.sent,
             max_age,
             changed,
-            needs_confirmation: self.rules.second_look && (missing || stated != flight.stated),
+            needs_confirmation: self.rules.second_fetch && (missing || announced != flight.announced),
         }
     }
 
     /// Starts what is due on the node, and sets its next timer.
-    pub(super) fn pump(&mut self, number: usize) {
+    pub(super) fn tick_node(&mut self, number: usize) {
         if !self.nodes[number].up {
             return;
         }
