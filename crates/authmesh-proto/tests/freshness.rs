@@ -100,7 +100,7 @@ enum Thread {
         step: u8,
     },
     /// Writes the source, then drops the record.
-    Dropper { step: u8 },
+    Invalidator { step: u8 },
     /// Fills the record repeatedly.
     Filler {
         stamp: Option<Stamp>,
@@ -171,7 +171,7 @@ impl Thread {
                     }
                 }
             },
-            Self::Dropper { step } => {
+            Self::Invalidator { step } => {
                 match *step {
                     0 => world.source += 1,
                     1 => {
@@ -233,8 +233,8 @@ fn threads() -> Vec<Thread> {
         Thread::Revoker { not_before: 5, step: 0 },
         reader.clone(),
         reader,
-        Thread::Dropper { step: 0 },
-        Thread::Dropper { step: 0 },
+        Thread::Invalidator { step: 0 },
+        Thread::Invalidator { step: 0 },
         filler.clone(),
         filler,
         getter.clone(),

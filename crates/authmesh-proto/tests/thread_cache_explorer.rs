@@ -37,7 +37,7 @@ enum Rule {
 struct Scenario {
     name: &'static str,
     /// How many statements drop the key, each after a write to the source.
-    drops: u8,
+    invalidations: u8,
     /// Whether the token is revoked.
     revocation: bool,
     /// Revocations of other tokens. They raise the counter, but do not concern this token.
@@ -129,7 +129,7 @@ struct World {
     taken: u8,
     /// Whether the source was written but the drop is not applied yet, and how many drops are left.
     writing: bool,
-    drops: u8,
+    invalidations: u8,
     /// How many steps of the revocation are done.
     marking: u8,
     others: u8,
@@ -160,7 +160,7 @@ impl World {
             revoked: false,
             taken: 0,
             writing: false,
-            drops: scenario.drops,
+            invalidations: scenario.invalidations,
             marking: 0,
             others: scenario.others,
             removals: scenario.removals,
@@ -188,7 +188,7 @@ impl World {
     }
 
     fn statements(&self, scenario: &Scenario, next: &mut Vec<(String, Self, bool)>) {
-        if self.drops > 0 && !self.writing {
+        if self.invalidations > 0 && !self.writing {
             self.step(next, "the source is written", |world| {
                 world.source += 1;
                 world.writing = true;
@@ -197,12 +197,12 @@ impl World {
         if self.writing {
             self.step(
                 next,
-                "the drop is applied: the invalidation version is raised",
+                "the invalidation is applied: the invalidation version is raised",
                 |world| {
                     world.versions += 1;
                     world.applied = world.source;
                     world.writing = false;
-                    world.drops -= 1;
+                    world.invalidations -= 1;
                 },
             );
         }
@@ -488,26 +488,26 @@ fn report_coverage(scenario: &Scenario, report: &Report) {
     );
 }
 
-const ONE_DROP: Scenario = Scenario {
-    name: "one drop",
-    drops: 1,
+const ONE_INVALIDATION: Scenario = Scenario {
+    name: "one invalidation",
+    invalidations: 1,
     revocation: false,
     others: 0,
     removals: 0,
     reads: [3, 2],
     off: None,
 };
-const TWO_DROPS: Scenario = Scenario {
-    name: "two drops",
-    drops: 2,
+const TWO_INVALIDATIONS: Scenario = Scenario {
+    name: "two invalidations",
+    invalidations: 2,
     reads: [3, 1],
-    ..ONE_DROP
+    ..ONE_INVALIDATION
 };
 const ONE_REVOCATION: Scenario = Scenario {
     name: "one revocation",
-    drops: 0,
+    invalidations: 0,
     revocation: true,
-    ..ONE_DROP
+    ..ONE_INVALIDATION
 };
 const TWO_REVOCATIONS: Scenario = Scenario {
     name: "one revocation, and one of another token",
@@ -516,21 +516,28 @@ const TWO_REVOCATIONS: Scenario = Scenario {
     ..ONE_REVOCATION
 };
 const BOTH: Scenario = Scenario {
-    name: "one revocation, one drop",
+    name: "one revocation, one invalidation",
     revocation: true,
     reads: [3, 1],
-    ..ONE_DROP
+    ..ONE_INVALIDATION
 };
 const REMOVED: Scenario = Scenario {
     name: "one row is removed",
-    drops: 0,
+    invalidations: 0,
     removals: 1,
-    ..ONE_DROP
+    ..ONE_INVALIDATION
 };
 
 #[test]
 fn no_thread_cache_serves_a_row_that_was_already_void() {
-    for scenario in [ONE_DROP, TWO_DROPS, ONE_REVOCATION, TWO_REVOCATIONS, BOTH, REMOVED] {
+    for scenario in [
+        ONE_INVALIDATION,
+        TWO_INVALIDATIONS,
+        ONE_REVOCATION,
+        TWO_REVOCATIONS,
+        BOTH,
+        REMOVED,
+    ] {
         let report = explore(&scenario);
         report_coverage(&scenario, &report);
         if let Some(way) = report.wrong {
@@ -542,7 +549,13 @@ fn no_thread_cache_serves_a_row_that_was_already_void() {
 /// Thread caches need the flag only for rows that are removed without a statement.
 #[test]
 fn stamps_alone_enforce_statements_in_thread_caches() {
-    for scenario in [ONE_DROP, TWO_DROPS, ONE_REVOCATION, TWO_REVOCATIONS, BOTH] {
+    for scenario in [
+        ONE_INVALIDATION,
+        TWO_INVALIDATIONS,
+        ONE_REVOCATION,
+        TWO_REVOCATIONS,
+        BOTH,
+    ] {
         let scenario = Scenario {
             off: Some(Rule::Gone),
             ..scenario
@@ -556,12 +569,12 @@ fn stamps_alone_enforce_statements_in_thread_caches() {
 #[test]
 fn the_search_finds_a_fault_without_each_rule() {
     let controls = [
-        (ONE_DROP, Rule::CacheVersions),
+        (ONE_INVALIDATION, Rule::CacheVersions),
         (ONE_REVOCATION, Rule::CacheRevocations),
         (REMOVED, Rule::Gone),
         (ONE_REVOCATION, Rule::ChangeThenBump),
         (TWO_REVOCATIONS, Rule::LoadThenCheck),
-        (ONE_DROP, Rule::CaptureThenRead),
+        (ONE_INVALIDATION, Rule::CaptureThenRead),
     ];
     for (scenario, rule) in controls {
         let scenario = Scenario {

@@ -212,7 +212,7 @@ fn adopting_a_log_repeats_no_drop_of_another_channel() {
 }
 
 /// Three drops are done, and only the last two are remembered.
-fn after_three_drops() -> Commits {
+fn after_three_invalidations() -> Commits {
     let mut commits = Commits::new(CommitConfig {
         max_completed: 2,
         ..CommitConfig::default()
@@ -227,7 +227,7 @@ fn after_three_drops() -> Commits {
 
 #[test]
 fn too_many_lost_drops_invalidate_the_channel() {
-    let mut commits = after_three_drops();
+    let mut commits = after_three_invalidations();
     let channel = statement(1).id.channel;
     commits.handle(ms(9), Input::Adopted(channel));
     let actions = drain(&mut commits);
@@ -238,7 +238,7 @@ fn too_many_lost_drops_invalidate_the_channel() {
         "the first drop is no longer remembered"
     );
     // A drop that was forgotten long ago does not matter.
-    let mut commits = after_three_drops();
+    let mut commits = after_three_invalidations();
     commits.handle(ms(70_000), Input::Adopted(channel));
     assert_eq!(drain(&mut commits), vec![]);
 }

@@ -147,8 +147,8 @@ impl Log {
 }
 
 impl World<'_> {
-    fn drops_key(&self, payload: Payload) -> bool {
-        matches!(payload, Payload::Statement(s) if self.scenario.kind(s) == Kind::Drop)
+    fn is_key_invalidation(&self, payload: Payload) -> bool {
+        matches!(payload, Payload::Statement(s) if self.scenario.kind(s) == Kind::InvalidateKey)
     }
 
     /// A call is carried out. Returns what its answer depends on: ends of the logs, the new entry, or whether it won.
@@ -158,7 +158,7 @@ impl World<'_> {
             Call::Heads => ends,
             Call::Log(c, _) | Call::Table(c) => [ends[c], 0],
             Call::Commit(c, payload) => {
-                let deleted = match self.drops_key(payload) {
+                let deleted = match self.is_key_invalidation(payload) {
                     true => std::mem::replace(&mut self.value, Value::Nothing),
                     false => Value::Nothing,
                 };
@@ -249,7 +249,10 @@ impl World<'_> {
         self.failed_over = true;
         let log = &self.logs[KEY];
         let lost = log.back_from(log.end).take_while(|at| *at != ends[KEY]);
-        if let Some(first) = lost.filter(|at| self.drops_key(log.entry(*at).payload)).last() {
+        if let Some(first) = lost
+            .filter(|at| self.is_key_invalidation(log.entry(*at).payload))
+            .last()
+        {
             self.value = log.entry(first).deleted;
         }
         for (log, end) in self.logs.iter_mut().zip(ends) {

@@ -4,31 +4,31 @@ use authmesh_proto::node::Rule;
 
 use Calls::{OneStep, ThreeSteps, TwoSteps};
 use Control::*;
-use Kind::{Drop, DropOther, Revoke, Tag};
+use Kind::{InvalidateKey, InvalidateOtherKey, Revoke, Tag};
 
 /// What a statement voids.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
     /// The key.
-    Drop,
+    InvalidateKey,
     /// Everything that carries the key's tag, which belongs to this channel.
     Tag(usize),
     /// Tokens: a revocation in this channel. It must never be lost.
     Revoke(usize),
     /// Another key of this channel.
-    DropOther(usize),
+    InvalidateOtherKey(usize),
 }
 
 impl Kind {
     pub(crate) const fn channel(self) -> usize {
         match self {
-            Self::Drop => 0,
-            Self::Tag(channel) | Self::Revoke(channel) | Self::DropOther(channel) => channel,
+            Self::InvalidateKey => 0,
+            Self::Tag(channel) | Self::Revoke(channel) | Self::InvalidateOtherKey(channel) => channel,
         }
     }
 
     pub(crate) const fn voids_key(self) -> bool {
-        matches!(self, Self::Drop | Self::Tag(_))
+        matches!(self, Self::InvalidateKey | Self::Tag(_))
     }
 }
 
@@ -177,63 +177,82 @@ impl Control {
     }
 }
 
-const DROP: Scenario = Scenario::new("one drop", &[Drop], 0);
-const DROP_SLOW: Scenario = Scenario::new("one drop, slow log", &[Drop], 0).slow(TwoSteps, OneStep);
-const FILL: Scenario = Scenario::new("one drop, one fill", &[Drop], 1);
-const FILL_SLOW: Scenario = Scenario::new("one drop, one fill, slow log and L2", &[Drop], 1).slow(TwoSteps, ThreeSteps);
-const FILLS: Scenario = Scenario::new("one drop, two fills, slow L2", &[Drop], 2).slow(OneStep, ThreeSteps);
+const INVALIDATION: Scenario = Scenario::new("one invalidation", &[InvalidateKey], 0);
+const INVALIDATION_SLOW: Scenario =
+    Scenario::new("one invalidation, slow log", &[InvalidateKey], 0).slow(TwoSteps, OneStep);
+const FILL: Scenario = Scenario::new("one invalidation, one fill", &[InvalidateKey], 1);
+const FILL_SLOW: Scenario =
+    Scenario::new("one invalidation, one fill, slow log and L2", &[InvalidateKey], 1).slow(TwoSteps, ThreeSteps);
+const FILLS: Scenario =
+    Scenario::new("one invalidation, two fills, slow L2", &[InvalidateKey], 2).slow(OneStep, ThreeSteps);
 const TAG: Scenario = Scenario::new("tag in another channel, one fill", &[Tag(1)], 1);
 const TAG_TWICE: Scenario = Scenario::new("tag in another channel twice, one fill", &[Tag(1), Tag(1)], 1);
 const REVOCATION: Scenario = Scenario::new("one revocation", &[Revoke(0)], 0);
 const REVOCATION_SLOW: Scenario = Scenario::new("one revocation, slow log", &[Revoke(0)], 0).slow(TwoSteps, OneStep);
-const REVOCATION_AND_DROP: Scenario = Scenario {
+const REVOCATION_AND_INVALIDATION: Scenario = Scenario {
     failures: 1,
     ..Scenario::new(
-        "one revocation, another key dropped, a failure",
-        &[Revoke(0), DropOther(0)],
+        "one revocation, another key invalidated, a failure",
+        &[Revoke(0), InvalidateOtherKey(0)],
         0,
     )
 };
 
 /// What every run searches.
 pub(crate) const ORDINARY: &[Scenario] = &[
-    DROP,
-    DROP_SLOW,
+    INVALIDATION,
+    INVALIDATION_SLOW,
     FILL,
-    FILL.soon("one drop, one fill, soon lost"),
+    FILL.soon("one invalidation, one fill, soon lost"),
     REVOCATION,
-    DROP_SLOW.soon("one drop, slow log, soon lost"),
+    INVALIDATION_SLOW.soon("one invalidation, slow log, soon lost"),
     FILL_SLOW,
     FILLS,
     TAG,
     TAG.soon("tag in another channel, one fill, soon lost"),
     REVOCATION_SLOW,
-    REVOCATION_AND_DROP,
+    REVOCATION_AND_INVALIDATION,
 ];
 
 /// What the full run searches beside it.
 pub(crate) const FULL: &[Scenario] = &[
     TAG_TWICE,
-    FILLS.soon("one drop, two fills, slow L2, soon lost"),
-    FILL_SLOW.soon("one drop, one fill, slow log and L2, soon lost"),
-    REVOCATION_AND_DROP.soon("one revocation, another key dropped, a failure, soon lost"),
+    FILLS.soon("one invalidation, two fills, slow L2, soon lost"),
+    FILL_SLOW.soon("one invalidation, one fill, slow log and L2, soon lost"),
+    REVOCATION_AND_INVALIDATION.soon("one revocation, another key invalidated, a failure, soon lost"),
     Scenario::new("tag in another channel, one fill, slow log and L2", &[Tag(1)], 1).slow(TwoSteps, ThreeSteps),
     Scenario::new("tag in the key's channel, two fills, slow L2", &[Tag(0)], 2).slow(OneStep, ThreeSteps),
     Scenario {
         failover: false,
-        ..Scenario::new("two drops, one fill, slow log and L2, no failover", &[Drop, Drop], 1)
-            .slow(TwoSteps, ThreeSteps)
+        ..Scenario::new(
+            "two invalidations, one fill, slow log and L2, no failover",
+            &[InvalidateKey, InvalidateKey],
+            1,
+        )
+        .slow(TwoSteps, ThreeSteps)
     },
-    Scenario::new("two drops, two fills", &[Drop, Drop], 2),
-    Scenario::new("one drop, one tag in another channel, two fills", &[Drop, Tag(1)], 2),
-    Scenario::new("one drop, one revocation, two fills", &[Drop, Revoke(0)], 2),
-    Scenario::new("one drop, one fill, very slow log and L2", &[Drop], 1).slow(ThreeSteps, ThreeSteps),
+    Scenario::new("two invalidations, two fills", &[InvalidateKey, InvalidateKey], 2),
+    Scenario::new(
+        "one invalidation, one tag in another channel, two fills",
+        &[InvalidateKey, Tag(1)],
+        2,
+    ),
+    Scenario::new(
+        "one invalidation, one revocation, two fills",
+        &[InvalidateKey, Revoke(0)],
+        2,
+    ),
+    Scenario::new("one invalidation, one fill, very slow log and L2", &[InvalidateKey], 1).slow(ThreeSteps, ThreeSteps),
     Scenario::new("one revocation, very slow log", &[Revoke(0)], 0).slow(ThreeSteps, OneStep),
 ];
 
 /// A drop that a load passes over: more states than any search visits.
-pub(crate) const OVERTAKEN: Scenario =
-    Scenario::new("a load passes over a drop", &[DropOther(0), Drop], 1).slow(ThreeSteps, OneStep);
+pub(crate) const OVERTAKEN: Scenario = Scenario::new(
+    "a load passes over a invalidation",
+    &[InvalidateOtherKey(0), InvalidateKey],
+    1,
+)
+.slow(ThreeSteps, OneStep);
 
 /// Rules that are left out, where that goes wrong, and how.
 ///
@@ -241,19 +260,19 @@ pub(crate) const OVERTAKEN: Scenario =
 /// [`OVERTAKEN`] for the other one. Committing revocations before a new epoch is needed alone where the node dies after it.
 pub(crate) const CONTROLS: &[(&[Control], Scenario, &str)] = &[
     (&[Stamps], FILL, "from memory with version 0"),
-    (&[Link], REVOCATION_AND_DROP, "does not hold the revocation"),
+    (&[Link], REVOCATION_AND_INVALIDATION, "does not hold the revocation"),
     (&[CompareAndSet], FILL, "from L2 with version 0"),
     (&[BumpBeforeLoad, BumpAfterLoad], FILL, "memory gives version 0 to"),
     (&[MissWhileUnpositioned], FILL, "from L2 with version 0"),
     (&[MissIfAskedUnpositioned], FILLS, "answers with version 0"),
     (&[EarlyCopies], FILL, "from L2 with version 0"),
-    (&[Adopt], DROP, "epochs start without end"),
+    (&[Adopt], INVALIDATION, "epochs start without end"),
     (&[ValueEpoch], FILL, "from L2 with version 0"),
     (&[HeadProves], FILL, "from L2 with version 0"),
     (&[HeadAsked], FILL, "from L2 with version 0"),
     (
         &[RecommitAfterAdoption],
-        REVOCATION_AND_DROP,
+        REVOCATION_AND_INVALIDATION,
         "does not hold the revocation",
     ),
     (
@@ -261,8 +280,8 @@ pub(crate) const CONTROLS: &[(&[Control], Scenario, &str)] = &[
         REVOCATION,
         "does not hold the revocation",
     ),
-    (&[Overtaken], DROP_SLOW, "never comes to rest"),
-    (&[HolderCommits], DROP, "never comes to rest"),
+    (&[Overtaken], INVALIDATION_SLOW, "never comes to rest"),
+    (&[HolderCommits], INVALIDATION, "never comes to rest"),
     (&[TagPosition], TAG, "from L2 with version 0"),
     (&[TagLineage], TAG_TWICE, "from L2 with version 1"),
     (&[TagSettled], TAG_TWICE, "from L2 with version 1"),

@@ -109,7 +109,7 @@ impl<'a> World<'a> {
         match self.scenario.kind(s) {
             Kind::Tag(c) => Some(scope(channel(c), TAG)),
             Kind::Revoke(c) => Some(scope(channel(c), s)),
-            Kind::Drop | Kind::DropOther(_) => None,
+            Kind::InvalidateKey | Kind::InvalidateOtherKey(_) => None,
         }
     }
 
@@ -120,7 +120,7 @@ impl<'a> World<'a> {
     pub(crate) fn statement(&self, s: u8) -> Statement {
         let body = match (self.scope(s), self.scenario.kind(s)) {
             (Some(scope), _) => StatementBody::Revocation(revocation(scope)),
-            (None, Kind::Drop) => StatementBody::KeyInvalidation(NAME),
+            (None, Kind::InvalidateKey) => StatementBody::KeyInvalidation(NAME),
             (None, other) => {
                 let mut name = [0xff; 32];
                 name[0] = (other.channel() as u8) << 2;

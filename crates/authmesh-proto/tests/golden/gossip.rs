@@ -59,7 +59,7 @@ const POLL: &str = "
 fn a_question() {
     let poll = Request::Poll(Poll {
         since: 5,
-        push: vec![values::drop_statement().encode()],
+        push: vec![values::key_invalidation_statement().encode()],
         confirm: vec![(3, 250)],
         evidence: true,
     });
@@ -71,7 +71,7 @@ fn a_question() {
     assert_eq!((reader.byte(), reader.varint()), (1, 0), "version; ask");
     assert_eq!(reader.varint(), 5, "since");
     let pushed = reader.list(|reader| reader.counted().to_vec());
-    assert_eq!(pushed, [values::drop_statement().encode()], "statements");
+    assert_eq!(pushed, [values::key_invalidation_statement().encode()], "statements");
     assert_eq!(
         reader.list(|reader| (reader.byte(), reader.varint())),
         [(3, 250)],
@@ -88,7 +88,7 @@ const POLL_RESPONSE: &str = "
 
 #[test]
 fn the_answer_to_a_question() {
-    let id: WireStatementId = values::drop_statement().id.into();
+    let id: WireStatementId = values::key_invalidation_statement().id.into();
     let poll_response = Response::Poll(PollResponse {
         state: state(),
         changes: Some(vec![
@@ -144,7 +144,7 @@ fn a_comparison_of_everything() {
             channels: vec![(4, 9, vec![11, 300])],
         }],
         digests: vec![Digest(seq(0x60))],
-        after: Some(values::drop_statement().id.into()),
+        after: Some(values::key_invalidation_statement().id.into()),
     };
     assert_bytes(&request.encode(), FULL_SYNC);
     let bytes = hex(FULL_SYNC);

@@ -11,16 +11,16 @@ use authmesh_proto::wire;
 use super::reader::Reader;
 use super::{assert_bytes, hex, seq, values};
 
-const DROP: &str = "
+const KEY_INVALIDATION: &str = "
     707172737475767778797a7b7c7d7e7f03fa01200e0f101112131415161718191a1b1c1d1e1f20212223242526272829
     2a2b2c2d
 ";
 
 #[test]
 fn a_drop_statement() {
-    assert_bytes(&values::drop_statement().encode(), DROP);
-    let bytes = hex(DROP);
-    assert_eq!(Statement::decode(&bytes), Ok(values::drop_statement()));
+    assert_bytes(&values::key_invalidation_statement().encode(), KEY_INVALIDATION);
+    let bytes = hex(KEY_INVALIDATION);
+    assert_eq!(Statement::decode(&bytes), Ok(values::key_invalidation_statement()));
 
     let mut reader = Reader(&bytes);
     assert_eq!(reader.array(), seq::<16>(0x70), "origin");

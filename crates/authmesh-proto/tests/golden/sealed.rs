@@ -139,7 +139,7 @@ const STATEMENT: &str = "
 fn a_sealed_statement() {
     let sealer = Sealer::new(&values::ring(), values::CLUSTER);
     let context = Context::new().channel(ChannelId::new(3).unwrap());
-    let plain = values::drop_statement().encode();
+    let plain = values::key_invalidation_statement().encode();
     assert_bytes(&sealer.seal(Kind::Statement, &context, seq(0xc0), &plain), STATEMENT);
     let envelope = hex(STATEMENT);
     assert_eq!(sealer.open(Kind::Statement, &context, &envelope).as_ref(), Ok(&plain));

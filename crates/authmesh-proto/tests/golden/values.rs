@@ -57,7 +57,7 @@ fn named(channel: u8, counter: u64, body: StatementBody) -> Statement {
     }
 }
 
-pub fn drop_statement() -> Statement {
+pub fn key_invalidation_statement() -> Statement {
     named(3, 250, StatementBody::KeyInvalidation(name()))
 }
 

@@ -120,7 +120,7 @@ pub struct RevocationTime {
 }
 
 #[derive(Debug)]
-struct DropRecord {
+struct InvalidationRecord {
     at: Nanos,
     /// The invalidated keys, each with its oldest valid version.
     keys: Vec<(usize, u64)>,
@@ -160,9 +160,9 @@ struct AppliedState {
 
 #[derive(Debug)]
 pub struct Checker {
-    drops: BTreeMap<StatementId, DropRecord>,
+    invalidations: BTreeMap<StatementId, InvalidationRecord>,
     /// The invalidations of each key in order, each with the oldest version that remains valid.
-    drops_by_key: Vec<Vec<(StatementId, u64)>>,
+    invalidations_by_key: Vec<Vec<(StatementId, u64)>>,
     /// By key and cutoff (`not_before`).
     revocations: BTreeMap<(RevocationKey, Unix), RevocationRecord>,
     applied_states: Vec<AppliedState>,
@@ -181,8 +181,8 @@ impl Checker {
     #[must_use]
     pub fn new(nodes: usize, keys: usize, needs_receipt: bool) -> Self {
         Self {
-            drops: BTreeMap::new(),
-            drops_by_key: vec![Vec::new(); keys],
+            invalidations: BTreeMap::new(),
+            invalidations_by_key: vec![Vec::new(); keys],
             revocations: BTreeMap::new(),
             applied_states: vec![AppliedState::default(); nodes],
             key_count: keys,
@@ -215,8 +215,8 @@ impl Checker {
 
     /// Records that a run has ended and lost its state.
     pub fn on_stop(&mut self, run: RunId) {
-        let drops = self.drops.values_mut().map(|record| &mut record.copies);
-        for copies in drops.chain(self.revocations.values_mut().map(|record| &mut record.copies)) {
+        let invalidations = self.invalidations.values_mut().map(|record| &mut record.copies);
+        for copies in invalidations.chain(self.revocations.values_mut().map(|record| &mut record.copies)) {
             if copies.holders.remove(&run) {
                 copies.unbind_if_lost();
             }
@@ -226,10 +226,10 @@ impl Checker {
     /// Records an upcoming key or tag invalidation, which invalidates all older versions of `keys`.
     pub fn on_invalidate(&mut self, id: StatementId, at: Nanos, keys: Vec<(usize, u64)>) {
         for (key, version) in &keys {
-            self.drops_by_key[*key].push((id, *version));
+            self.invalidations_by_key[*key].push((id, *version));
         }
         let copies = Copies::default();
-        self.drops.insert(id, DropRecord { at, keys, copies });
+        self.invalidations.insert(id, InvalidationRecord { at, keys, copies });
     }
 
     /// Records an upcoming revocation.
@@ -266,9 +266,9 @@ impl Checker {
 
     /// Prunes invalidations from before `at` and revocations up to `not_before`, whose values and tokens have expired.
     pub fn prune(&mut self, at: Nanos, not_before: Unix) {
-        self.drops.retain(|_, record| record.at >= at);
-        for drops in &mut self.drops_by_key {
-            drops.retain(|(statement_id, _)| self.drops.contains_key(statement_id));
+        self.invalidations.retain(|_, record| record.at >= at);
+        for invalidations in &mut self.invalidations_by_key {
+            invalidations.retain(|(statement_id, _)| self.invalidations.contains_key(statement_id));
         }
         self.revocations.retain(|(_, cutoff), _| *cutoff > not_before);
         self.revocation_ids
@@ -280,7 +280,7 @@ impl Checker {
     pub fn on_confirm(&mut self, id: StatementId, now: Nanos, everywhere: bool, joined_at: Nanos) {
         let copies = match self.revocation_ids.get(&id) {
             Some(revocation) => self.revocations.get_mut(revocation).map(|record| &mut record.copies),
-            None => self.drops.get_mut(&id).map(|record| &mut record.copies),
+            None => self.invalidations.get_mut(&id).map(|record| &mut record.copies),
         };
         let Some(copies) = copies else { return };
         copies.confirmed_at.get_or_insert(now);
@@ -302,12 +302,12 @@ impl Checker {
 
     /// The keys that a statement invalidates.
     pub fn invalidated_keys(&self, id: &StatementId) -> impl Iterator<Item = usize> + '_ {
-        let record = self.drops.get(id).into_iter();
+        let record = self.invalidations.get(id).into_iter();
         record.flat_map(|record| record.keys.iter().map(|(key, _)| *key))
     }
 
     pub fn on_apply(&mut self, run: RunId, id: StatementId) {
-        if let Some(record) = self.drops.get_mut(&id) {
+        if let Some(record) = self.invalidations.get_mut(&id) {
             record.copies.holders.insert(run);
             for (key, version) in &record.keys {
                 let applied_version = &mut self.applied_states[run.0].versions[*key];
@@ -338,7 +338,10 @@ impl Checker {
                     .filter(|_| *whole);
                 record.map(|record| &mut record.copies)
             }
-            _ => self.drops.get_mut(&statement.id).map(|record| &mut record.copies),
+            _ => self
+                .invalidations
+                .get_mut(&statement.id)
+                .map(|record| &mut record.copies),
         }
     }
 
@@ -356,7 +359,7 @@ impl Checker {
     /// nodes, so `entry` stands in for every invalidation that `run` had applied in that channel.
     pub fn on_new_epoch(&mut self, run: RunId, entry: &Entry, since: Nanos) {
         let (channel, nonce) = (entry.channel, entry.head.position.nonce);
-        for (statement_id, record) in &mut self.drops {
+        for (statement_id, record) in &mut self.invalidations {
             if statement_id.channel == channel && record.copies.holders.contains(&run) {
                 record.copies.entries.insert(nonce, (channel, since));
             }
@@ -367,7 +370,7 @@ impl Checker {
     pub fn on_lost_entries(&mut self, entries: &[Rc<Entry>]) {
         for entry in entries {
             if entry.payload == Payload::NewEpoch {
-                for record in self.drops.values_mut() {
+                for record in self.invalidations.values_mut() {
                     record.copies.entries.remove(&entry.head.position.nonce);
                 }
             }
@@ -380,8 +383,8 @@ impl Checker {
 
     /// Records that the logs and tables of these channels were deleted.
     pub fn on_wipe(&mut self, is_wiped: impl Fn(ChannelId) -> bool) {
-        let drops = self.drops.values_mut().map(|record| &mut record.copies);
-        for copies in drops.chain(self.revocations.values_mut().map(|record| &mut record.copies)) {
+        let invalidations = self.invalidations.values_mut().map(|record| &mut record.copies);
+        for copies in invalidations.chain(self.revocations.values_mut().map(|record| &mut record.copies)) {
             let old_len = copies.entries.len();
             copies.entries.retain(|_, (channel, _)| !is_wiped(*channel));
             if copies.entries.len() < old_len {
@@ -404,9 +407,9 @@ impl Checker {
     pub fn expectation(&self, node: usize, key: usize, now: Nanos, is_coherent: bool) -> Expectation {
         // Versions only increase, so the newest matching invalidation decides. A blind node gets 0, which allows all.
         let newest_version = |is_match: &dyn Fn(&Copies) -> bool| {
-            let mut drops = self.drops_by_key[key].iter().rev().take_while(|_| is_coherent);
-            let newest = drops.find(|(statement_id, _)| {
-                self.drops
+            let mut invalidations = self.invalidations_by_key[key].iter().rev().take_while(|_| is_coherent);
+            let newest = invalidations.find(|(statement_id, _)| {
+                self.invalidations
                     .get(statement_id)
                     .is_some_and(|record| is_match(&record.copies))
             });
@@ -656,7 +659,7 @@ impl Checker {
     #[must_use]
     pub fn required_versions(&self, is_alive: impl Fn(RunId) -> bool) -> Vec<u64> {
         let mut required = vec![0; self.key_count];
-        for record in self.drops.values() {
+        for record in self.invalidations.values() {
             if survives(&record.copies, &is_alive) {
                 for (key, version) in &record.keys {
                     required[*key] = required[*key].max(*version);

@@ -286,12 +286,12 @@ impl World {
         topics.extend(keys.iter().map(|key| Topic::Key(*key)));
         let source = &self.source;
         self.trace.record(self.now, &topics, TRACE_INVALIDATE, || {
-            let drops: Vec<String> = keys
+            let invalidated: Vec<String> = keys
                 .iter()
                 .map(|key| format!("{key} before {}", source[*key]))
                 .collect();
-            let (node, drops) = (run.0, drops.join(", "));
-            format!("node {node} drops key {drops} as {:?} {}", id.channel, id.counter)
+            let (node, invalidated) = (run.0, invalidated.join(", "));
+            format!("node {node} drops key {invalidated} as {:?} {}", id.channel, id.counter)
         });
         let keys = keys.into_iter().map(|key| (key, self.source[key])).collect();
         self.checker.on_invalidate(id, elapsed, keys);

@@ -72,7 +72,7 @@ fn a_restarted_node_does_not_wait_for_its_former_run() {
 fn a_new_node_joins_only_with_all_confirmed_statements() {
     let mut net = Net::after_redis(2, 5);
     // The whole view has confirmed these statements, but the log does not have them.
-    let names: std::vec::Vec<_> = (0..100).map(|first| net.drop_entry(1, first)).collect();
+    let names: std::vec::Vec<_> = (0..100).map(|first| net.invalidate_entry(1, first)).collect();
     let name = names[50];
     net.secs(2);
     assert!(net.node(1).everywhere.contains(&name));

@@ -70,7 +70,7 @@ fn questions_deliver_statements_without_broadcasts() {
     net.secs(3);
     net.broadcasts = false;
     let revocation = net.revoke(1, "alice");
-    let drop = net.drop_entry(3, 9);
+    let drop = net.invalidate_entry(3, 9);
     net.node_mut(1).gossip.awaited.clear();
     net.node_mut(3).gossip.awaited.clear();
     net.secs(3);
@@ -187,7 +187,7 @@ fn a_new_node_takes_over_what_changes_no_longer_show() {
     let mut net = Net::connected(3, &short_memory());
     net.secs(3);
     net.revoke(1, "alice");
-    net.drop_entry(2, 77);
+    net.invalidate_entry(2, 77);
     net.secs(60);
     net.start(4, short_memory());
     net.secs(3);
@@ -206,7 +206,7 @@ fn a_node_cut_off_for_long_invalidates_what_it_missed() {
     let mut net = Net::connected(3, &short_memory());
     net.secs(3);
     net.partition(&[3], &[1, 2]);
-    let drop = net.drop_entry(1, 77);
+    let drop = net.invalidate_entry(1, 77);
     net.secs(60);
     net.heal();
     net.secs(8);
@@ -242,7 +242,7 @@ fn a_lost_statement_invalidates_its_channel() {
     // The first statement is lost with its origin, and only the second one reaches the others.
     net.broadcasts = false;
     net.partition(&[3], &[1, 2]);
-    let lost = net.drop_entry(3, 50);
+    let lost = net.invalidate_entry(3, 50);
     let origin = member_info(3).origin;
     let second = Statement {
         id: StatementId { counter: 2, ..lost },

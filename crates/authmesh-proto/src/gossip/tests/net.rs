@@ -456,7 +456,7 @@ impl Net {
         }
     }
 
-    pub(super) fn drop_entry(&mut self, number: u8, first: u8) -> StatementId {
+    pub(super) fn invalidate_entry(&mut self, number: u8, first: u8) -> StatementId {
         self.state(number, StatementBody::KeyInvalidation(EntryName([first; 32])))
     }
 

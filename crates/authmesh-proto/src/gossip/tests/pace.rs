@@ -126,7 +126,7 @@ fn a_push_opens_no_streams_to_members_with_many_changes() {
     let (mut net, all) = slowly_polling_cluster(20);
     net.read_redis(&all);
     for entry in 0..100 {
-        net.drop_entry(2, entry);
+        net.invalidate_entry(2, entry);
         net.run(Duration::from_millis(5));
     }
     net.pulls = 0;
@@ -180,7 +180,7 @@ fn a_stream_of_statements_exhausts_the_budget_for_pushes_to_all() {
     net.read_redis(&all);
     net.polls = 0;
     for entry in 0..40 {
-        net.drop_entry(1, entry);
+        net.invalidate_entry(1, entry);
         net.run(Duration::from_millis(4));
     }
     assert_eq!((net.polls, net.items), (12 * 79 + 28 * 16, 28));
