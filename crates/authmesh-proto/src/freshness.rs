@@ -20,7 +20,7 @@ use crate::ident::{CHANNELS, ChannelId, STRIPES, Slot};
 pub struct InvalidationVersions {
     counters: Box<[AtomicU64; CHANNELS * STRIPES]>,
     /// How often any version of each channel was incremented. Incremented *before* the version itself.
-    channel_bumps: [AtomicU64; CHANNELS],
+    channel_increments: [AtomicU64; CHANNELS],
 }
 
 /// An invalidation version as a fill captured it: the slot in the upper 12 bits, the counter in the other 52. At a
@@ -66,7 +66,7 @@ impl InvalidationVersions {
     pub fn new() -> Self {
         Self {
             counters: Box::new([const { AtomicU64::new(0) }; CHANNELS * STRIPES]),
-            channel_bumps: [const { AtomicU64::new(0) }; CHANNELS],
+            channel_increments: [const { AtomicU64::new(0) }; CHANNELS],
         }
     }
 
@@ -82,7 +82,11 @@ impl InvalidationVersions {
     /// [`InvalidationVersions::capture_since`] afterwards.
     #[must_use]
     pub fn snapshot(&self) -> VersionSnapshot {
-        VersionSnapshot(self.channel_bumps.each_ref().map(|count| count.load(Ordering::Acquire)))
+        VersionSnapshot(
+            self.channel_increments
+                .each_ref()
+                .map(|count| count.load(Ordering::Acquire)),
+        )
     }
 
     /// The stamp of a slot at the time of the snapshot; `None` if anything in its channel was invalidated since.
@@ -93,7 +97,7 @@ impl InvalidationVersions {
         // fill reads the source afterwards.
         let stamp = self.capture(slot);
         let channel = slot.channel.index();
-        (self.channel_bumps[channel].load(Ordering::Acquire) == snapshot.0[channel]).then_some(stamp)
+        (self.channel_increments[channel].load(Ordering::Acquire) == snapshot.0[channel]).then_some(stamp)
     }
 
     /// Captures every version, for a fill that learns its tags only from the source. Takes about 1 µs.
@@ -121,13 +125,13 @@ impl InvalidationVersions {
 
     /// Invalidates everything that is stamped with this slot.
     pub fn bump(&self, slot: Slot) {
-        self.channel_bumps[slot.channel.index()].fetch_add(1, Ordering::AcqRel);
+        self.channel_increments[slot.channel.index()].fetch_add(1, Ordering::AcqRel);
         self.counters[slot.index()].fetch_add(1, Ordering::AcqRel);
     }
 
     /// Invalidates a whole channel: its 64 versions.
     pub fn bump_channel(&self, channel: ChannelId) {
-        self.channel_bumps[channel.index()].fetch_add(1, Ordering::AcqRel);
+        self.channel_increments[channel.index()].fetch_add(1, Ordering::AcqRel);
         let first = channel.index() * STRIPES;
         for counter in &self.counters[first..first + STRIPES] {
             counter.fetch_add(1, Ordering::AcqRel);

@@ -47,7 +47,7 @@ struct World {
     record: Option<(u64, Stamp)>,
     name: EntryName,
     /// What is fully applied: up to which issue time tokens are void, and the oldest version that may be served.
-    void_up_to: u64,
+    revoked_up_to: u64,
     least_version: u64,
 }
 
@@ -70,7 +70,7 @@ impl World {
             record: None,
             name: namer.entry("ns", b"key"),
             namer,
-            void_up_to: 0,
+            revoked_up_to: 0,
             least_version: 1,
         }
     }
@@ -117,10 +117,10 @@ enum Thread {
 
 /// An answer that was already void when it was requested.
 #[derive(Debug)]
-struct Voided(#[allow(dead_code)] String);
+struct StaleResponse(#[allow(dead_code)] String);
 
 impl Thread {
-    fn advance(&mut self, world: &mut World) -> Result<(), Voided> {
+    fn advance(&mut self, world: &mut World) -> Result<(), StaleResponse> {
         let turned = |orders| world.orders == orders;
         match self {
             Self::Revoker { not_before, step } => {
@@ -130,7 +130,7 @@ impl Thread {
                     _ => return Ok(()),
                 }
                 if *step == 1 {
-                    world.void_up_to = world.void_up_to.max(*not_before);
+                    world.revoked_up_to = world.revoked_up_to.max(*not_before);
                 }
                 *step += 1;
             }
@@ -140,21 +140,21 @@ impl Thread {
                 step,
             } => match *step {
                 0 => {
-                    *asked = world.void_up_to;
+                    *asked = world.revoked_up_to;
                     *revocation_counter = world.revocation_counter.load();
                     *step = 1;
                 }
                 1 if world.checked.load(Ordering::Acquire) == *revocation_counter => {
                     *step = 0;
                     if ISSUED_AT <= *asked {
-                        return Err(Voided(format!(
+                        return Err(StaleResponse(format!(
                             "a revoked token was served because its stamp was current (revoked up to {asked})"
                         )));
                     }
                 }
                 1 => {
-                    let void = world.revocations.check(&world.scopes).is_some();
-                    *step = if void { 0 } else { 2 };
+                    let is_invalid = world.revocations.check(&world.scopes).is_some();
+                    *step = if is_invalid { 0 } else { 2 };
                 }
                 _ => {
                     let stamp = if turned(Orders::ReaderTurned) {
@@ -165,7 +165,7 @@ impl Thread {
                     world.checked.store(stamp, Ordering::Release);
                     *step = 0;
                     if ISSUED_AT <= *asked {
-                        return Err(Voided(format!(
+                        return Err(StaleResponse(format!(
                             "a revoked token was served after a check (revoked up to {asked})"
                         )));
                     }
@@ -201,7 +201,7 @@ impl Thread {
                     && world.versions.is_current(stamp)
                     && *version < *least
                 {
-                    return Err(Voided(format!(
+                    return Err(StaleResponse(format!(
                         "version {version} was served, but the reader must get at least {least}"
                     )));
                 }
@@ -242,7 +242,7 @@ fn threads() -> Vec<Thread> {
     ]
 }
 
-fn run(orders: Orders, schedule: &[usize]) -> Result<(), Voided> {
+fn run(orders: Orders, schedule: &[usize]) -> Result<(), StaleResponse> {
     let mut world = World::new(orders);
     let mut threads = threads();
     schedule.iter().try_for_each(|next| {

@@ -25,7 +25,7 @@ enum Rule {
     /// A row that left the index is flagged, and thread caches check the flag.
     Gone,
     /// Code that applies a revocation changes the map first, then the counter.
-    ChangeThenBump,
+    ChangeThenIncrement,
     /// Code that reads loads the counter first, then checks the map.
     LoadThenCheck,
     /// A fill captures its stamps first, then reads its source.
@@ -96,7 +96,7 @@ struct Reader {
     /// What was in force when this read began: the oldest version that it may return, whether it may return any, and
     /// the rows, as bits, that it must not return.
     least: u8,
-    void: bool,
+    is_invalid: bool,
     not: u8,
 }
 
@@ -107,7 +107,7 @@ impl Reader {
             cached,
             at: At::Idle,
             least: 0,
-            void: false,
+            is_invalid: false,
             not: 0,
         }
     }
@@ -207,7 +207,7 @@ impl World {
             );
         }
         if scenario.revocation && self.marking < 2 {
-            let change = (self.marking == 0) == (scenario.off != Some(Rule::ChangeThenBump));
+            let change = (self.marking == 0) == (scenario.off != Some(Rule::ChangeThenIncrement));
             let what = if change {
                 "the revocation is added to the map"
             } else {
@@ -280,7 +280,7 @@ impl World {
             At::Idle => self.step(next, format!("reader {number} begins"), |world| {
                 let begun = &mut world.readers[number];
                 begun.left -= 1;
-                (begun.least, begun.void, begun.not) = (self.applied, self.revoked, self.taken);
+                (begun.least, begun.is_invalid, begun.not) = (self.applied, self.revoked, self.taken);
                 begun.at = match (reader.cached, self.index) {
                     (Some(row), _) => At::InThreadCache(row),
                     (None, Some(row)) => At::Found(row, false),
@@ -430,7 +430,7 @@ impl World {
         let reader = self.readers[number];
         let wrong = given.is_some_and(|(version, row)| {
             let taken = row.is_some_and(|row| reader.not & (1 << row) != 0);
-            version < reader.least || reader.void || taken
+            version < reader.least || reader.is_invalid || taken
         });
         let mut world = *self;
         world.readers[number] = Reader::idle(reader.left, reader.cached);
@@ -572,7 +572,7 @@ fn the_search_finds_a_fault_without_each_rule() {
         (ONE_INVALIDATION, Rule::CacheVersions),
         (ONE_REVOCATION, Rule::CacheRevocations),
         (REMOVED, Rule::Gone),
-        (ONE_REVOCATION, Rule::ChangeThenBump),
+        (ONE_REVOCATION, Rule::ChangeThenIncrement),
         (TWO_REVOCATIONS, Rule::LoadThenCheck),
         (ONE_INVALIDATION, Rule::CaptureThenRead),
     ];

@@ -109,7 +109,7 @@ impl World<'_> {
         let misses = |n: &usize| {
             let mut fills = self.fills.iter().flatten();
             // A caller joins a fill that is valid.
-            self.nodes[*n].memory.is_none() && !fills.any(|fill| fill.node == *n && !fill.void)
+            self.nodes[*n].memory.is_none() && !fills.any(|fill| fill.node == *n && !fill.is_invalid)
         };
         if self.begun < self.scenario.fills {
             out.extend((0..2).filter(misses).map(|n| Event::Begin { n }));

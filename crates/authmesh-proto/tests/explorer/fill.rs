@@ -33,7 +33,7 @@ pub(crate) struct Flight {
     /// The oldest version that its callers may get.
     need: u8,
     /// An invalidation version that it captured has moved.
-    pub(crate) void: bool,
+    pub(crate) is_invalid: bool,
     /// The epoch of the key's channel that it captured.
     captured: Option<Epoch>,
     /// What its node had applied in the tag's channel.
@@ -58,7 +58,7 @@ pub(crate) enum Stage {
 impl Flight {
     pub(crate) fn canonical(&self, into: &mut impl Hasher) {
         self.fill.canonical(Moment::ORIGIN, into);
-        (self.node, self.need, self.void, self.captured, self.tag).hash(into);
+        (self.node, self.need, self.is_invalid, self.captured, self.tag).hash(into);
         match self.stage {
             Stage::Asked(_) => 0_u8.hash(into),
             Stage::Found(_, head, value) => (1_u8, head.position, value).hash(into),
@@ -97,7 +97,7 @@ impl World<'_> {
             node: n,
             fill: Fill::new(CONFIG, nonce.unwrap()),
             need: self.nodes[n].need,
-            void: false,
+            is_invalid: false,
             captured: None,
             tag: None,
             stage: Stage::Missed(None),
@@ -115,7 +115,7 @@ impl World<'_> {
             match (action, flight.stage) {
                 (Action::ReadL2, _) => {
                     let node = &self.nodes[flight.node];
-                    flight.void = false;
+                    flight.is_invalid = false;
                     flight.captured = node.applied(KEY).map(|(epoch, _)| epoch);
                     flight.tag = self.scenario.tag().and_then(|c| node.applied(c));
                     match read(node) {
@@ -161,7 +161,7 @@ impl World<'_> {
                 flight.node, flight.need
             ));
         }
-        self.node(flight.node).memory = Some(version).filter(|_| !flight.void);
+        self.node(flight.node).memory = Some(version).filter(|_| !flight.is_invalid);
     }
 
     /// A fill's read of L2 is carried out.
@@ -272,10 +272,10 @@ impl World<'_> {
         let (nonce, Stage::Missed(over)) = (flight.fill.nonce(), flight.stage) else {
             return;
         };
-        let is_void = over == Some(self.value) && !self.lacks(Control::VoidGivesWay);
+        let is_outdated = over == Some(self.value) && !self.lacks(Control::LockReplacesInvalid);
         let outcome = match self.value {
             Value::Lock(holder, _) if self.is_live() && holder != nonce => LeaseOutcome::Held(holder),
-            Value::Record { .. } if self.is_live() && !is_void => LeaseOutcome::Present,
+            Value::Record { .. } if self.is_live() && !is_outdated => LeaseOutcome::Present,
             Value::Lock(..) | Value::Record { .. } if !self.is_live() && self.lacks(Control::LockReplacesOutdated) => {
                 LeaseOutcome::Unborn
             }

@@ -136,6 +136,6 @@ fn the_bump_after_a_load_voids_what_was_filled_meanwhile() {
         })
     };
     assert_eq!(finding(&[]), None);
-    let wrong = finding(&[Control::BumpAfterLoad]);
+    let wrong = finding(&[Control::InvalidateAfterLoad]);
     assert!(wrong.is_some_and(|what| what.contains("from memory with version 0")));
 }

@@ -27,7 +27,7 @@ impl Kind {
         }
     }
 
-    pub(crate) const fn voids_key(self) -> bool {
+    pub(crate) const fn invalidates_key(self) -> bool {
         matches!(self, Self::InvalidateKey | Self::Tag(_))
     }
 }
@@ -97,7 +97,7 @@ impl Scenario {
     /// The version of the source after the first `made` statements.
     pub(crate) fn version(&self, made: u8) -> u8 {
         let made = self.statements.iter().take(usize::from(made));
-        made.filter(|kind| kind.voids_key()).count() as u8
+        made.filter(|kind| kind.invalidates_key()).count() as u8
     }
 
     pub(crate) fn kind(&self, s: u8) -> Kind {
@@ -125,9 +125,9 @@ pub(crate) enum Control {
     /// A fill stores only while the lock in L2 is its own.
     CompareAndSet,
     /// All invalidation versions of a channel are raised before its table is loaded.
-    BumpBeforeLoad,
+    InvalidateBeforeLoad,
     /// ... and again afterwards.
-    BumpAfterLoad,
+    InvalidateAfterLoad,
     /// L2 is a miss while a statement about the key has no position.
     MissWhileUnpositioned,
     /// ... and for a read that was sent before it had one.
@@ -159,7 +159,7 @@ pub(crate) enum Control {
     /// A fill may replace what an older epoch has left in L2.
     LockReplacesOutdated,
     /// A fill may replace a record that a tag has voided.
-    VoidGivesWay,
+    LockReplacesInvalid,
 }
 
 impl Control {
@@ -262,7 +262,11 @@ pub(crate) const CONTROLS: &[(&[Control], Scenario, &str)] = &[
     (&[Stamps], FILL, "from memory with version 0"),
     (&[Link], REVOCATION_AND_INVALIDATION, "does not hold the revocation"),
     (&[CompareAndSet], FILL, "from L2 with version 0"),
-    (&[BumpBeforeLoad, BumpAfterLoad], FILL, "memory gives version 0 to"),
+    (
+        &[InvalidateBeforeLoad, InvalidateAfterLoad],
+        FILL,
+        "memory gives version 0 to",
+    ),
     (&[MissWhileUnpositioned], FILL, "from L2 with version 0"),
     (&[MissIfAskedUnpositioned], FILLS, "answers with version 0"),
     (&[EarlyCopies], FILL, "from L2 with version 0"),
@@ -286,5 +290,5 @@ pub(crate) const CONTROLS: &[(&[Control], Scenario, &str)] = &[
     (&[TagLineage], TAG_TWICE, "from L2 with version 1"),
     (&[TagSettled], TAG_TWICE, "from L2 with version 1"),
     (&[LockReplacesOutdated], FILL, "cannot be replaced"),
-    (&[VoidGivesWay], TAG, "cannot be replaced"),
+    (&[LockReplacesInvalid], TAG, "cannot be replaced"),
 ];

@@ -170,23 +170,25 @@ impl<'a> World<'a> {
                 }
                 Effect::Invalidated(what) => {
                     let (key, tag) = (NAME.slot().channel, self.tag());
-                    let voids = match what {
+                    let invalidates = match what {
                         Invalidation::Entry(name) => name == NAME,
                         Invalidation::Tag(scope) | Invalidation::LostTag(scope) => scope == tag,
                         Invalidation::Channel(channel) | Invalidation::LostChannel(channel) => {
                             let rule = match self.nodes[n].machine.log_reader().settled(channel) {
-                                Some(_) => Control::BumpAfterLoad,
-                                None => Control::BumpBeforeLoad,
+                                Some(_) => Control::InvalidateAfterLoad,
+                                None => Control::InvalidateBeforeLoad,
                             };
                             !self.lacks(rule) && (channel == key || channel == tag.slot().channel)
                         }
                     };
-                    if voids && (!self.lacks(Control::Stamps) || what == Invalidation::Entry(NAME)) {
+                    if invalidates && (!self.lacks(Control::Stamps) || what == Invalidation::Entry(NAME)) {
                         self.node(n).memory = None;
                     }
-                    if voids && !self.lacks(Control::Stamps) {
+                    if invalidates && !self.lacks(Control::Stamps) {
                         let fills = self.fills.iter_mut().flatten();
-                        fills.filter(|fill| fill.node == n).for_each(|fill| fill.void = true);
+                        fills
+                            .filter(|fill| fill.node == n)
+                            .for_each(|fill| fill.is_invalid = true);
                     }
                 }
             }
@@ -204,7 +206,7 @@ impl<'a> World<'a> {
     fn require(&mut self, n: usize, statements: u8) {
         let all = (0..self.made()).filter(|s| statements >> s & 1 == 1);
         let versions = all
-            .filter(|s| self.scenario.kind(*s).voids_key())
+            .filter(|s| self.scenario.kind(*s).invalidates_key())
             .map(|s| self.scenario.version(s + 1));
         let version = versions.max().unwrap_or(0);
         if version > self.nodes[n].need {

@@ -196,7 +196,7 @@ fn a_new_node_takes_over_what_changes_no_longer_show() {
     let events = &net.node(4).events;
     assert!(events.iter().any(|event| matches!(event, Event::FullSyncCompleted(_))));
     assert!(
-        (1..=3).all(|number| net.node(number).bumped.is_empty()),
+        (1..=3).all(|number| net.node(number).invalidated_locally.is_empty()),
         "a new node makes no other node invalidate a channel"
     );
 }
@@ -211,7 +211,7 @@ fn a_node_cut_off_for_long_invalidates_what_it_missed() {
     net.heal();
     net.secs(8);
     assert!(net.node(3).gossip.has_applied(&drop) && !net.node(3).applied.contains(&drop));
-    assert!(net.node(3).bumped.contains(&drop.channel));
+    assert!(net.node(3).invalidated_locally.contains(&drop.channel));
     assert!((1..=3).all(|number| net.coherent(number)));
 }
 
@@ -231,9 +231,9 @@ fn each_node_invalidates_a_channel_once_per_reason() {
     net.input(1, Input::ChannelInvalidated(channel, InvalidationId([9; 16])));
     net.secs(5);
     for number in 2..=4 {
-        assert_eq!(net.node(number).bumped, [channel], "node {number}");
+        assert_eq!(net.node(number).invalidated_locally, [channel], "node {number}");
     }
-    assert!(net.node(1).bumped.is_empty(), "node 1 did so itself");
+    assert!(net.node(1).invalidated_locally.is_empty(), "node 1 did so itself");
 }
 
 #[test]
@@ -469,7 +469,10 @@ fn a_long_answer_comes_in_several_pages() {
         names.iter().all(|name| net.node(3).applied.contains(name)),
         "every statement itself arrived"
     );
-    assert!(net.node(3).bumped.is_empty(), "so no channel had to be invalidated");
+    assert!(
+        net.node(3).invalidated_locally.is_empty(),
+        "so no channel had to be invalidated"
+    );
 }
 
 #[test]

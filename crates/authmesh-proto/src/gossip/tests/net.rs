@@ -60,7 +60,7 @@ pub(super) struct GossipNode {
     pub(super) revocations: RevocationTable,
     pub(super) member: MemberInfo,
     pub(super) applied: BTreeSet<StatementId>,
-    pub(super) bumped: Vec<ChannelId>,
+    pub(super) invalidated_locally: Vec<ChannelId>,
     pub(super) invalidated: Vec<ChannelId>,
     pub(super) events: Vec<Event>,
     pub(super) everywhere: BTreeSet<StatementId>,
@@ -196,7 +196,7 @@ impl Net {
             revocations: RevocationTable::new(100_000),
             member: member_info.clone(),
             applied: BTreeSet::new(),
-            bumped: Vec::new(),
+            invalidated_locally: Vec::new(),
             invalidated: Vec::new(),
             events: Vec::new(),
             everywhere: BTreeSet::new(),
@@ -270,7 +270,7 @@ impl Net {
                         }
                     }
                 }
-                Action::InvalidateLocally(channel) => node.bumped.push(channel),
+                Action::InvalidateLocally(channel) => node.invalidated_locally.push(channel),
                 Action::InvalidateChannel(channel) => node.invalidated.push(channel),
                 Action::Report(event) => node.events.push(event),
                 Action::Confirmed { id, everywhere } => {

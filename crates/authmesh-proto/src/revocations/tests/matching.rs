@@ -140,20 +140,20 @@ prop_compose! {
 }
 
 /// Checks a token. Returns whether it is invalid, and the places of its claims that were read.
-fn is_void(revocations: &RevocationTable, namer: &Namer, token: &Token) -> (bool, Option<Vec<String>>) {
+fn is_revoked(revocations: &RevocationTable, namer: &Namer, token: &Token) -> (bool, Option<Vec<String>>) {
     let named = token.values.iter().filter(|value| value.kind() != ScopeKind::Claim);
     let named: Vec<_> = named.map(|value| (value.kind(), value.bytes())).collect();
     let named = named.iter().map(|(kind, bytes)| (*kind, bytes.as_slice()));
     let scopes = TokenScopes::new(namer, token.issuer, token.iat, named);
     let read = Cell::new(None);
-    let voided = revocations.check_claims(&scopes, |places| {
+    let matched = revocations.check_claims(&scopes, |places| {
         let before = read.replace(Some(places.iter().map(ToString::to_string).collect()));
         assert_eq!(before, None, "claims are read once");
         let claims = token.values.iter();
         let claims = claims.filter(|value| matches!(value, Value::Claim(pointer, _) if places.contains(pointer)));
         claims.map(|value| value.scope(namer, token.issuer)).collect()
     });
-    (voided.is_some(), read.into_inner())
+    (matched.is_some(), read.into_inner())
 }
 
 proptest! {
@@ -169,8 +169,8 @@ proptest! {
         }
         for token in &tokens {
             let expected = revoked.iter().any(|revoked| revoked.matches(token));
-            let (void, read) = is_void(&revocations, &namer, token);
-            prop_assert_eq!(void, expected, "{:?}", token);
+            let (revoked, read) = is_revoked(&revocations, &namer, token);
+            prop_assert_eq!(revoked, expected, "{:?}", token);
             let needs = |revoked: &ModelRevocation| {
                 let scope = revoked.scope.kind() == ScopeKind::Claim;
                 let other = revoked.other.is_some_and(|(_, value)| value.kind() == ScopeKind::Claim);
@@ -193,7 +193,7 @@ proptest! {
             prop_assert!(revocations.claims_of(namer.scope(ScopeKind::Issuer, issuer, b"")).is_empty());
         }
         for token in &tokens {
-            prop_assert_eq!(is_void(&revocations, &namer, token), (false, None));
+            prop_assert_eq!(is_revoked(&revocations, &namer, token), (false, None));
         }
     }
 }
