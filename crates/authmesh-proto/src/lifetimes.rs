@@ -28,21 +28,21 @@ pub(crate) const CLOCK_SKEW_SECS: u64 = 330;
 
 /// How long a guarantee stays valid after a member last published it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Remembered {
+pub enum GuaranteeTerm {
     /// 7 to 8 days, so that the guarantee outlives every token that the member has accepted.
-    ForAWeek,
+    Week,
     /// One day, and the guarantee has no start (`since` is 0). Used while the cluster may have members of an
     /// older release, which do not announce their maximum token lifetime.
-    ForADay,
+    Day,
 }
 
-impl Remembered {
+impl GuaranteeTerm {
     /// The lifetime of a guarantee, and the remaining time at which it is renewed. Members reject a revocation that
     /// lives longer than 8 days, so one hour is left for rounding the expiry up.
     const fn lifetime_and_renewal_secs(self) -> (u64, u64) {
         match self {
-            Self::ForAWeek => (8 * DAY - HOUR, 7 * DAY),
-            Self::ForADay => (DAY, DAY / 2),
+            Self::Week => (8 * DAY - HOUR, 7 * DAY),
+            Self::Day => (DAY, DAY / 2),
         }
     }
 }
@@ -132,14 +132,14 @@ pub fn due(
     hours: u16,
     now: WallTimeRange,
     shorter_at: Unix,
-    term: Remembered,
+    term: GuaranteeTerm,
 ) -> Option<Guarantee> {
     let (latest_now, now) = (now.latest, now.earliest);
     let (lifetime, renew_within) = term.lifetime_and_renewal_secs();
     let unexpired = || guarantees.iter().filter(|entry| entry.until > now);
     let long_enough = unexpired().filter(|entry| entry.hours >= hours);
     let since = match long_enough.map(|entry| entry.since).min() {
-        _ if term == Remembered::ForADay => 0,
+        _ if term == GuaranteeTerm::Day => 0,
         // A sufficient guarantee exists, and no shorter revocation has broken it.
         Some(since) if since == 0 || shorter_at < since => since,
         // There is no sign that any member ever had a shorter limit.
@@ -210,11 +210,11 @@ mod tests {
 
     /// Adds the guarantee that is due, if any, to `known`. Returns whether one was due.
     fn give(known: &mut Vec<Guarantee>, hours: u16, now: Unix, shorter: Unix) -> bool {
-        let civil = WallTimeRange {
+        let wall_time = WallTimeRange {
             earliest: now,
             latest: now,
         };
-        let due = due(known, hours, civil, shorter, Remembered::ForAWeek);
+        let due = due(known, hours, wall_time, shorter, GuaranteeTerm::Week);
         if let Some(due) = due {
             known.retain(|known| known.hours != hours);
             known.push(due);

@@ -69,7 +69,7 @@ pub struct MemberStatistics {
 }
 
 /// Maximum number of values in encoded [`MemberStatistics`]. Later releases may append values.
-const MAX_FIGURES: usize = 64;
+const MAX_STATISTICS: usize = 64;
 
 impl MemberStatistics {
     /// Encodes the statistics as a list of numbers.
@@ -92,7 +92,7 @@ impl MemberStatistics {
         let [verified, accepted, hits, coherent, proof_age, ref extra_values @ ..] = *values else {
             return None;
         };
-        (values.len() <= MAX_FIGURES).then_some(Self {
+        (values.len() <= MAX_STATISTICS).then_some(Self {
             answers_per_minute: verified,
             accepted_per_minute: accepted,
             hits_per_minute: hits,

@@ -46,7 +46,7 @@ pub struct Part {
 #[non_exhaustive]
 pub enum SnapshotError {
     /// The file does not begin like a snapshot.
-    NotOne,
+    NotASnapshot,
     /// The file has another format version.
     Version(u8),
     /// The file ends early.
@@ -62,7 +62,7 @@ pub enum SnapshotError {
 impl fmt::Display for SnapshotError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotOne => f.write_str("the file is not a revocation snapshot"),
+            Self::NotASnapshot => f.write_str("the file is not a revocation snapshot"),
             Self::Version(v) => write!(f, "the snapshot has version {v}, but this node reads version {VERSION}"),
             Self::Truncated => f.write_str("the file is truncated"),
             Self::TrailingBytes => f.write_str("extra bytes follow the last part"),
@@ -87,14 +87,14 @@ pub fn header(id: &SnapshotId) -> [u8; HEADER] {
 /// Reads what [`header`] wrote.
 ///
 /// # Errors
-/// [`SnapshotError::NotOne`] and [`SnapshotError::Version`].
+/// [`SnapshotError::NotASnapshot`] and [`SnapshotError::Version`].
 pub fn read_header(bytes: &[u8; HEADER]) -> Result<SnapshotId, SnapshotError> {
-    let rest = bytes.strip_prefix(MAGIC).ok_or(SnapshotError::NotOne)?;
-    let (version, id) = rest.split_first().ok_or(SnapshotError::NotOne)?;
+    let rest = bytes.strip_prefix(MAGIC).ok_or(SnapshotError::NotASnapshot)?;
+    let (version, id) = rest.split_first().ok_or(SnapshotError::NotASnapshot)?;
     if *version != VERSION {
         return Err(SnapshotError::Version(*version));
     }
-    id.try_into().map_err(|_| SnapshotError::NotOne)
+    id.try_into().map_err(|_| SnapshotError::NotASnapshot)
 }
 
 impl Part {
@@ -219,6 +219,6 @@ mod tests {
         assert_eq!(read_header(&newer), Err(SnapshotError::Version(2)));
         let mut other = good;
         other[0] = b'A';
-        assert_eq!(read_header(&other), Err(SnapshotError::NotOne));
+        assert_eq!(read_header(&other), Err(SnapshotError::NotASnapshot));
     }
 }

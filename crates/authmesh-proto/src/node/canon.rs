@@ -55,7 +55,7 @@ impl<S: Rules> NodeMachine<S> {
             deferred: _,
             calls,
             outage: _,
-            standing,
+            serving_state,
             has_snapshot: _,
             wait: _,
             forwarded_dirty_channels: _,
@@ -81,7 +81,7 @@ impl<S: Rules> NodeMachine<S> {
             gossip.canonical(now, hasher);
         }
         calls.canonical(hasher);
-        ms_until(now, standing.coherent_until).hash(hasher);
+        ms_until(now, serving_state.coherent_until).hash(hasher);
     }
 }
 

@@ -13,7 +13,7 @@ use super::{NodeMachine, Rule, Rules};
 use crate::announced::{self, LONGEST_HOURS};
 use crate::gossip::Gossip;
 use crate::ident::{CHANNELS, ChannelId, ScopeId};
-use crate::lifetimes::{self, CLOCK_SKEW_SECS, Guarantee, Remembered, WallTimeRange};
+use crate::lifetimes::{self, CLOCK_SKEW_SECS, Guarantee, GuaranteeTerm, WallTimeRange};
 use crate::revocations::GRACE;
 use crate::statement::{KIND_KEY_SET, Statement, StatementBody};
 use crate::time::{Moment, Now, Unix};
@@ -30,7 +30,7 @@ pub(super) const MIN_PLAUSIBLE_TIME: Unix = 1_500_000_000;
 const MAX_REDIS_CLOCK_AHEAD: u64 = 20 * 3600;
 
 /// How often expired revocations are removed: from one channel at a time, so that no request waits long for the table.
-pub(super) const COLLECT_PERIOD: Duration = Duration::from_secs(1);
+pub(super) const EXPIRY_SWEEP_PERIOD: Duration = Duration::from_secs(1);
 
 /// The wall-clock time that two clocks confirm: this node's own, and that of Redis or else of most members.
 ///
@@ -146,7 +146,7 @@ impl<S: Rules> NodeMachine<S> {
         self.read_members_clocks(now, shared);
         // Catches up on missed periods, for example after a suspend.
         let missed_periods = now.boot.since(self.next_expiry_sweep).as_secs().min(CHANNELS as u64);
-        self.next_expiry_sweep = now.boot.plus(COLLECT_PERIOD);
+        self.next_expiry_sweep = now.boot.plus(EXPIRY_SWEEP_PERIOD);
         let stable_cutoff = self.confirmed_time.stable_at(now.boot).saturating_sub(GRACE.as_secs());
         let has_second_clock = self.confirmed_time.readings.is_some();
         for _ in 0..=missed_periods {
@@ -160,7 +160,7 @@ impl<S: Rules> NodeMachine<S> {
             };
             if let Some(channel) = ChannelId::all().nth(self.expiry_sweep_channel % CHANNELS) {
                 self.expiry_sweep_channel = self.expiry_sweep_channel.wrapping_add(1);
-                shared.change(|revocations| revocations.collect_channel(channel, now, cutoff, shared.namer()));
+                shared.change(|revocations| revocations.remove_expired_in(channel, now, cutoff, shared.namer()));
             }
         }
     }
@@ -267,8 +267,8 @@ impl<S: Rules> NodeMachine<S> {
             earliest: other_time.map_or(now.wall, |other_time| other_time.min(now.wall)),
             latest: self.latest_wall_time(now, shared).saturating_sub(wait_time.as_secs()),
         };
-        let upgrade_guarantee = is_upgrade.then_some((LONGEST_HOURS, Remembered::ForADay));
-        for (hours, validity) in upgrade_guarantee.into_iter().chain([(own_hours, Remembered::ForAWeek)]) {
+        let upgrade_guarantee = is_upgrade.then_some((LONGEST_HOURS, GuaranteeTerm::Day));
+        for (hours, validity) in upgrade_guarantee.into_iter().chain([(own_hours, GuaranteeTerm::Week)]) {
             let guarantee = shared.read(|table| {
                 let guarantees = lifetimes::known(table, scope);
                 let last_shorter_revocation_at = table.revoked_for_less(hours);
@@ -368,7 +368,7 @@ mod tests {
         }
         fn invalidate(&self, _what: Invalidation) {}
         fn revoked(&self, _scopes: &[ScopeId]) {}
-        fn publish(&self, _standing: ServingState) {}
+        fn publish(&self, _state: ServingState) {}
         fn applies(&self, _statement: &Statement, _from: StatementSource) {}
         fn other_clock(&self, _now: Now) -> Option<Unix> {
             self.other_clock.get()

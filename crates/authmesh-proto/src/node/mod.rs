@@ -61,7 +61,7 @@ use crate::statement::{Revocation, Statement, StatementBody};
 use crate::time::{Moment, Now};
 
 use calls::{CallPurpose, Calls};
-use expiry::{COLLECT_PERIOD, ConfirmedTime};
+use expiry::{ConfirmedTime, EXPIRY_SWEEP_PERIOD};
 pub use io::{
     Action, CALL_TIMEOUT, Call, CallId, CallResult, CommitProgress, Heads, Input, Members, Message, Report, Table,
 };
@@ -151,7 +151,7 @@ pub struct NodeMachine<S = AllOn> {
     calls: Calls,
     outage: Outage,
     /// The readiness and lease that were last published to request threads.
-    standing: ServingState,
+    serving_state: ServingState,
     has_snapshot: bool,
     wait: Wait,
     /// The channels that wait for a new epoch (are *dirty*), as last reported to the gossip machine.
@@ -194,7 +194,7 @@ impl<S: Rules> NodeMachine<S> {
             deferred: None,
             calls: Calls::default(),
             outage: Outage::new(now),
-            standing: ServingState::default(),
+            serving_state: ServingState::default(),
             has_snapshot: false,
             wait: Wait::default(),
             forwarded_dirty_channels: Vec::new(),
@@ -202,7 +202,7 @@ impl<S: Rules> NodeMachine<S> {
             confirmed_time: ConfirmedTime::default(),
             next_guarantee: now,
             unguaranteed_since: None,
-            next_expiry_sweep: now.plus(COLLECT_PERIOD),
+            next_expiry_sweep: now.plus(EXPIRY_SWEEP_PERIOD),
             expiry_sweep_channel: 0,
             next_audit: now.plus(config.log_reader.audit_period),
             work: VecDeque::new(),
@@ -262,7 +262,7 @@ impl<S: Rules> NodeMachine<S> {
     /// The node's readiness and lease, which decide whether it may serve requests.
     #[must_use]
     pub const fn serving_state(&self) -> ServingState {
-        self.standing
+        self.serving_state
     }
 
     /// The last position that this node has applied in the log of a channel.
@@ -409,9 +409,9 @@ impl<S: Rules> NodeMachine<S> {
     fn run(&mut self, now: Now, shared: &impl SharedState) {
         self.drain_work(now, shared);
         // Logged statements count as committed once all members know this node (it is *vouched* for).
-        self.settle_unvouched(now);
+        self.update_unvouched(now);
         // One lease after its commit, a revocation counts as applied by every coherent node.
-        self.settle_after_lease(now);
+        self.update_after_lease(now);
         self.resolve_deferred_invalidations(now, shared);
         self.read_members(now);
         self.update_wait(now, shared);
@@ -720,25 +720,25 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Tells request threads the node's readiness and lease, and whether the cluster has removed (*forgotten*) it.
     fn publish(&mut self, now: Now, shared: &impl SharedState) {
-        let old_lease_end = self.standing.coherent_until;
+        let old_lease_end = self.serving_state.coherent_until;
         let log_lease_end = match self.log_covers_all() {
             true => self.redis_lease_end(),
             false => Moment::ORIGIN,
         };
-        self.standing.forgotten = self.is_forgotten();
-        self.standing.loaded |= self.has_revocations();
-        self.standing.coherent_until = match &self.gossip {
+        self.serving_state.forgotten = self.is_forgotten();
+        self.serving_state.loaded |= self.has_revocations();
+        self.serving_state.coherent_until = match &self.gossip {
             _ if self.wait.is_pending() => Moment::ORIGIN,
             None if !self.config.shares_log && self.wait.is_set() => Moment::ORIGIN,
             None if !self.config.shares_log => Moment::NEVER,
             // The lease is not renewed until the deferred invalidations are decided.
-            _ if self.deferred.is_some() && !self.standing.forgotten => old_lease_end,
+            _ if self.deferred.is_some() && !self.serving_state.forgotten => old_lease_end,
             None if self.has_left => old_lease_end,
             // Earlier proofs stay valid.
             None => old_lease_end.max(log_lease_end),
             Some(gossip) => gossip.renewed(old_lease_end, now.boot, log_lease_end),
         };
-        shared.publish(self.standing);
+        shared.publish(self.serving_state);
     }
 }
 

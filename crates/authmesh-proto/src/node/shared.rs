@@ -31,7 +31,7 @@ pub trait SharedState {
     /// Reports new revocations in these scopes, so that cached verdicts are checked against the table again.
     fn revoked(&self, scopes: &[ScopeId]);
     /// Publishes whether this node may serve requests.
-    fn publish(&self, standing: ServingState);
+    fn publish(&self, serving_state: ServingState);
     /// A hook that is called before a statement takes effect on this node, or is applied again because the log has it.
     fn applies(&self, statement: &Statement, from: StatementSource);
     /// A hook for revocations of tokens that were added, or now cover more. Called after the change, and before
@@ -119,8 +119,8 @@ pub(super) fn apply(
             } else if revocation.kind == ScopeKind::Tag {
                 shared.invalidate(Invalidation::Tag(scope));
             } else if has_changed {
-                // `reach` is the revocation's scope, or the whole issuer for a revocation by a claim.
-                shared.revoked(&[revocation.reach()]);
+                // `covering_scope` is the revocation's scope, or the whole issuer for a revocation by a claim.
+                shared.revoked(&[revocation.covering_scope()]);
                 shared.extended(&[revocation.key]);
             }
         }
@@ -147,7 +147,7 @@ pub(super) fn merge(
         .for_each(|(revocation, _)| shared.enforced(revocation));
     shared.change(|table| {
         for (revocation, digest) in revocations {
-            let (kind, key, affected_scope) = (revocation.kind, revocation.key, revocation.reach());
+            let (kind, key, affected_scope) = (revocation.kind, revocation.key, revocation.covering_scope());
             let scope = key.scope;
             let is_known = table.covers(&revocation);
             if !is_known {

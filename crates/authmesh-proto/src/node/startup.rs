@@ -89,13 +89,13 @@ impl<S: Rules> NodeMachine<S> {
     /// [`NodeMachine::await_revocations`].
     #[must_use]
     pub const fn awaits_cluster(&self) -> bool {
-        self.wait.is_set() && !self.standing.loaded
+        self.wait.is_set() && !self.serving_state.loaded
     }
 
     /// Whether the node is still waiting because of [`NodeMachine::await_revocations`].
     #[must_use]
     pub const fn awaits_revocations(&self) -> bool {
-        self.wait.summary.is_some() && !self.standing.loaded
+        self.wait.summary.is_some() && !self.serving_state.loaded
     }
 
     /// Whether the node has loaded a cluster's revocations, but those that it waits for are not among them.
@@ -213,7 +213,7 @@ impl<S: Rules> NodeMachine<S> {
     /// Detects an outage at startup, after each read of the logs' last entries (*heads*). `has_responded`: Redis
     /// responded, even with an error.
     pub(super) fn on_heads_call_ended(&mut self, now: Now, has_responded: bool) {
-        if !self.standing.loaded {
+        if !self.serving_state.loaded {
             // A log in this node's own memory shows nothing about other nodes.
             let redis_responded = self.config.shares_log && has_responded;
             // A reachable member that has not confirmed knowing this node (*unaware*) also rules out an outage. It may
@@ -222,7 +222,7 @@ impl<S: Rules> NodeMachine<S> {
             let has_response = redis_responded || self.gossip.as_ref().is_some_and(member_responded);
             // `record_call` records the result, and returns whether there has been no response for long enough.
             // Silence counts only once the node no longer knows of revocations that it lacks.
-            self.standing.cut_off = self.outage.record_call(now.boot, has_response || self.wait.is_set());
+            self.serving_state.cut_off = self.outage.record_call(now.boot, has_response || self.wait.is_set());
         }
     }
 }

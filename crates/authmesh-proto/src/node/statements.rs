@@ -38,7 +38,7 @@ pub enum Rejected {
 
 /// The progress of a statement of this node, kept until it is in the log and no caller needs it.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Receipt {
+pub(super) struct TrackedStatement {
     pub(super) progress: CommitProgress,
     has_waiting_caller: bool,
     revokes_tokens: bool,
@@ -56,7 +56,7 @@ pub(super) struct Receipt {
 pub(super) struct Statements {
     /// For each channel, the counter of this node's newest statement.
     counters: [u64; CHANNELS],
-    receipts: BTreeMap<StatementId, Receipt>,
+    tracked_statements: BTreeMap<StatementId, TrackedStatement>,
     unlogged_count: usize,
     /// Statements that are in the log, but do not count as committed until this node is *vouched*: registered in Redis,
     /// and known to every member.
@@ -69,7 +69,7 @@ impl Statements {
     pub(super) const fn new() -> Self {
         Self {
             counters: [0; CHANNELS],
-            receipts: BTreeMap::new(),
+            tracked_statements: BTreeMap::new(),
             unlogged_count: 0,
             unvouched: BTreeSet::new(),
             deadlines: VecDeque::new(),
@@ -86,12 +86,12 @@ impl Statements {
         }
     }
 
-    pub(super) fn get(&self, id: &StatementId) -> Option<&Receipt> {
-        self.receipts.get(id)
+    pub(super) fn get(&self, id: &StatementId) -> Option<&TrackedStatement> {
+        self.tracked_statements.get(id)
     }
 
-    pub(super) fn get_mut(&mut self, id: &StatementId) -> Option<&mut Receipt> {
-        self.receipts.get_mut(id)
+    pub(super) fn get_mut(&mut self, id: &StatementId) -> Option<&mut TrackedStatement> {
+        self.tracked_statements.get_mut(id)
     }
 
     pub(super) fn pop_expired(&mut self, now: Moment) -> Option<StatementId> {
@@ -150,12 +150,12 @@ impl<S: Rules> NodeMachine<S> {
         let (log_position, is_repeat) = (None, false);
         let _ = shared::apply(now, &statement.body, log_position, is_repeat, shared);
         self.statements.unlogged_count += 1;
-        let receipt = Receipt {
+        let tracked = TrackedStatement {
             has_waiting_caller: true,
             revokes_tokens: matches!(&statement.body, StatementBody::Revocation(revocation) if revocation.kind.is_about_tokens()),
-            ..Receipt::default()
+            ..TrackedStatement::default()
         };
-        self.statements.receipts.insert(id, receipt);
+        self.statements.tracked_statements.insert(id, tracked);
         if self.gossip.is_some() {
             let inputs = [gossip::Input::Created(statement.clone()), gossip::Input::Await(id)];
             self.work.extend(inputs.map(Work::Gossip));
@@ -204,9 +204,9 @@ impl<S: Rules> NodeMachine<S> {
     /// How many uncommitted statements of this node have a waiting caller.
     #[must_use]
     pub fn unconfirmed(&self) -> usize {
-        let receipts = self.statements.receipts.values();
-        receipts
-            .filter(|receipt| receipt.has_waiting_caller && !receipt.progress.committed)
+        let tracked_statements = self.statements.tracked_statements.values();
+        tracked_statements
+            .filter(|tracked| tracked.has_waiting_caller && !tracked.progress.committed)
             .count()
     }
 
@@ -223,26 +223,26 @@ impl<S: Rules> NodeMachine<S> {
     /// Records that this node has read a statement in the log after writing it. `replicas` Redis replicas have it.
     pub(super) fn on_logged(&mut self, now: Now, id: StatementId, replicas: u32) {
         let log_reaches_all_nodes = self.log_covers_all();
-        let Some(receipt) = self.statements.receipts.get_mut(&id) else {
+        let Some(tracked) = self.statements.tracked_statements.get_mut(&id) else {
             // A statement of another node, which this one wrote to the log. `Ended` says that it needs no more commits.
             return self.actions.push_back(Action::Ended(id));
         };
-        self.statements.unlogged_count -= usize::from(!core::mem::replace(&mut receipt.is_in_log, true));
+        self.statements.unlogged_count -= usize::from(!core::mem::replace(&mut tracked.is_in_log, true));
         if log_reaches_all_nodes {
-            receipt.progress.logged = Some(replicas);
+            tracked.progress.logged = Some(replicas);
         }
-        self.settle(now, id);
+        self.update_progress(now, id);
     }
 
     /// Members have confirmed a statement of this node. `is_everywhere`: all nodes that can be coherent have it.
     pub(super) fn on_confirmed(&mut self, now: Now, id: StatementId, is_everywhere: bool) {
         // A node without gossip members also gets here, and then no other node has confirmed anything.
         let has_members = self.has_gossip_members();
-        if let Some(receipt) = self.statements.receipts.get_mut(&id) {
-            receipt.progress.confirmed |= has_members;
-            receipt.progress.everywhere |= is_everywhere;
+        if let Some(tracked) = self.statements.tracked_statements.get_mut(&id) {
+            tracked.progress.confirmed |= has_members;
+            tracked.progress.everywhere |= is_everywhere;
         }
-        self.settle(now, id);
+        self.update_progress(now, id);
     }
 
     /// Decides whether a statement is committed, and reports its progress.
@@ -250,22 +250,22 @@ impl<S: Rules> NodeMachine<S> {
     /// A log entry is enough only while this node is vouched. If not, the members may have removed this node, and it
     /// may have written to a log that no other node follows. Without a log entry, every known member must confirm the
     /// statement, because a member that lacks it could stay coherent by reading Redis.
-    fn settle(&mut self, now: Now, id: StatementId) {
+    fn update_progress(&mut self, now: Now, id: StatementId) {
         let is_vouched = self.is_vouched(now);
-        let Some(receipt) = self.statements.receipts.get_mut(&id) else {
+        let Some(tracked) = self.statements.tracked_statements.get_mut(&id) else {
             return;
         };
-        let progress = &mut receipt.progress;
+        let progress = &mut tracked.progress;
         let was_committed = progress.committed;
         progress.committed |= progress.everywhere || (progress.logged.is_some() && is_vouched);
-        let has_changed = core::mem::replace(&mut receipt.last_reported, receipt.progress) != receipt.progress;
-        let Receipt {
+        let has_changed = core::mem::replace(&mut tracked.last_reported, tracked.progress) != tracked.progress;
+        let TrackedStatement {
             progress,
             has_waiting_caller,
             revokes_tokens,
             is_in_log,
             ..
-        } = *receipt;
+        } = *tracked;
         if has_waiting_caller && has_changed {
             self.actions.push_back(Action::Progress(id, progress));
         }
@@ -279,15 +279,15 @@ impl<S: Rules> NodeMachine<S> {
         // Its caller may still ask for the confirmations.
         let is_needed = has_waiting_caller && (revokes_tokens || self.gossip.is_some());
         if is_in_log && !is_needed {
-            self.remove_receipt(id, progress.committed);
+            self.untrack(id, progress.committed);
         } else if progress.committed && !was_committed && revokes_tokens && has_waiting_caller && !progress.everywhere {
             self.await_members(now, id);
         }
     }
 
     /// Also reports that the statement needs no more commits ([`Action::Ended`]), unless that was reported before.
-    fn remove_receipt(&mut self, id: StatementId, is_end_reported: bool) {
-        self.statements.receipts.remove(&id);
+    fn untrack(&mut self, id: StatementId, is_end_reported: bool) {
+        self.statements.tracked_statements.remove(&id);
         self.statements.unvouched.remove(&id);
         if !is_end_reported {
             self.actions.push_back(Action::Ended(id));
@@ -295,26 +295,26 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     /// Lets the `unvouched` statements count as committed, once all members know this node.
-    pub(super) fn settle_unvouched(&mut self, now: Now) {
+    pub(super) fn update_unvouched(&mut self, now: Now) {
         if !self.statements.unvouched.is_empty() && self.is_vouched(now) {
             for id in core::mem::take(&mut self.statements.unvouched) {
-                self.settle(now, id);
+                self.update_progress(now, id);
             }
         }
     }
 
     /// Handles a caller that has stopped waiting for its statement.
     pub(super) fn on_unawaited(&mut self, id: StatementId) {
-        let Some(receipt) = self.statements.receipts.get_mut(&id) else {
+        let Some(tracked) = self.statements.tracked_statements.get_mut(&id) else {
             return;
         };
-        receipt.has_waiting_caller = false;
-        let (is_in_log, is_committed) = (receipt.is_in_log, receipt.progress.committed);
+        tracked.has_waiting_caller = false;
+        let (is_in_log, is_committed) = (tracked.is_in_log, tracked.progress.committed);
         if self.gossip.is_some() {
             self.work.push_back(Work::Gossip(gossip::Input::Unawait(id)));
         }
         if is_in_log {
-            self.remove_receipt(id, is_committed);
+            self.untrack(id, is_committed);
         }
     }
 
@@ -383,10 +383,10 @@ impl<S: Rules> NodeMachine<S> {
             return self.work.push_back(Work::Gossip(confirmed));
         }
         for id in ids {
-            if let Some(receipt) = self.statements.get_mut(&id) {
-                receipt.applied_by.insert(from);
-                receipt.progress.confirmed = true;
-                self.settle_confirmations(now, id);
+            if let Some(tracked) = self.statements.get_mut(&id) {
+                tracked.applied_by.insert(from);
+                tracked.progress.confirmed = true;
+                self.update_confirmations(now, id);
             }
         }
     }
@@ -411,20 +411,20 @@ impl<S: Rules> NodeMachine<S> {
     /// Sets the members that must confirm these statements: all nodes that could be coherent without having them.
     pub(super) fn set_confirmers(&mut self, now: Now, ids: &[StatementId], members: Arc<[Origin]>) {
         for id in ids {
-            if let Some(receipt) = self.statements.get_mut(id) {
-                receipt.confirmers = Some(Arc::clone(&members));
-                self.settle_confirmations(now, *id);
+            if let Some(tracked) = self.statements.get_mut(id) {
+                tracked.confirmers = Some(Arc::clone(&members));
+                self.update_confirmations(now, *id);
             }
         }
     }
 
-    fn settle_confirmations(&mut self, now: Now, id: StatementId) {
-        let Some(receipt) = self.statements.get(&id) else {
+    fn update_confirmations(&mut self, now: Now, id: StatementId) {
+        let Some(tracked) = self.statements.get(&id) else {
             return;
         };
         let is_missing =
-            |origin: &Origin| !receipt.applied_by.contains(origin) && !self.registration.has_left(now, origin);
-        let is_everywhere = receipt
+            |origin: &Origin| !tracked.applied_by.contains(origin) && !self.registration.has_left(now, origin);
+        let is_everywhere = tracked
             .confirmers
             .as_ref()
             .is_some_and(|members| !members.iter().any(is_missing));
@@ -432,7 +432,7 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     /// One lease after a commit, every coherent node has read it.
-    pub(super) fn settle_after_lease(&mut self, now: Now) {
+    pub(super) fn update_after_lease(&mut self, now: Now) {
         while let Some(id) = self.statements.pop_expired(now.boot) {
             self.on_confirmed(now, id, true);
         }
@@ -443,23 +443,23 @@ impl<S: Rules> NodeMachine<S> {
     /// itself as a placeholder.
     #[must_use]
     pub fn confirmations(&self, id: &StatementId) -> Option<Confirmations> {
-        let receipt = self.statements.get(id)?;
+        let tracked = self.statements.get(id)?;
         let mut confirmations = match self.gossip.as_ref().filter(|_| self.has_gossip_members()) {
             Some(gossip) => gossip.confirmations(id)?,
             None => {
-                let confirmers = match &receipt.confirmers {
+                let confirmers = match &tracked.confirmers {
                     Some(members) => members.to_vec(),
                     None => self.registration.members().collect(),
                 };
-                let is_missing = |origin: &&Origin| **origin != self.origin && !receipt.applied_by.contains(*origin);
+                let is_missing = |origin: &&Origin| **origin != self.origin && !tracked.applied_by.contains(*origin);
                 let member = |origin: &Origin| self.registration.member_info(*origin);
                 Confirmations {
-                    confirmed: receipt.applied_by.iter().map(member).collect(),
+                    confirmed: tracked.applied_by.iter().map(member).collect(),
                     missing: confirmers.iter().filter(is_missing).map(member).collect(),
                 }
             }
         };
-        if confirmations.missing.is_empty() && !receipt.progress.everywhere {
+        if confirmations.missing.is_empty() && !tracked.progress.everywhere {
             confirmations.missing.push(self.registration.member_info(self.origin));
         }
         Some(confirmations)

@@ -68,7 +68,7 @@ pub(super) enum ReadPurpose {
 #[derive(Debug, Clone, Default, Hash)]
 pub(super) struct Repair {
     /// Table entries that were not written by a node with the key ring.
-    garbage: Vec<StoredMark>,
+    forged: Vec<StoredMark>,
     /// The revocations to commit, each with `true` if the log already has it. The flag keeps the commit from appending
     /// the revocation again while a Redis Cluster slot migrates.
     missing: VecDeque<(Revocation, bool)>,
@@ -85,7 +85,7 @@ impl Repair {
             (revocation, is_in_log)
         });
         Self {
-            garbage: table.forged.clone(),
+            forged: table.forged.clone(),
             missing: missing.collect(),
             succeeded: true,
             is_awaited: false,
@@ -345,8 +345,8 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Runs the next step of a repair: first removes the `forged`, then commits the missing revocations one at a time.
     fn repair(&mut self, channel: ChannelId, mut repair: Repair) {
-        let call = if !repair.garbage.is_empty() {
-            Call::Purge(channel, core::mem::take(&mut repair.garbage))
+        let call = if !repair.forged.is_empty() {
+            Call::Purge(channel, core::mem::take(&mut repair.forged))
         } else if let Some((revocation, is_in_log)) = repair.missing.pop_front() {
             let id = StatementId::restatement(self.origin, channel);
             let body = StatementBody::Revocation(revocation);

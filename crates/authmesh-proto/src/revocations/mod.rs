@@ -647,7 +647,7 @@ impl RevocationTable {
     /// monotonic clock. Returns their number.
     pub fn remove_expired(&mut self, now: Now, namer: &Namer) -> usize {
         ChannelId::all()
-            .map(|channel| self.collect_channel(channel, now, 0, namer))
+            .map(|channel| self.remove_expired_in(channel, now, 0, namer))
             .sum()
     }
 
@@ -656,7 +656,7 @@ impl RevocationTable {
     /// It also removes every revocation whose `expires` is below `cutoff`, because the monotonic clock underestimates
     /// the age of a revocation that was loaded late. `cutoff` is a wall-clock time that a second clock, such as that of
     /// Redis, confirms to be at least [`GRACE`] ago. Pass 0 if there is no such time.
-    pub fn collect_channel(&mut self, channel: ChannelId, now: Now, cutoff: Unix, namer: &Namer) -> usize {
+    pub fn remove_expired_in(&mut self, channel: ChannelId, now: Now, cutoff: Unix, namer: &Namer) -> usize {
         let old_len = self.table.len();
         let (summary, guarantee_count) = (&mut self.channels[channel.index()], &mut self.guarantee_count);
         self.table.remove_if(channel, |key, revocation| {

@@ -187,7 +187,7 @@ impl Revocation {
     /// A scope that contains every token this revocation can match, and that can be checked without reading claims: the
     /// whole issuer for a revocation by a claim, and otherwise the revocation's own scope.
     #[must_use]
-    pub fn reach(&self) -> ScopeId {
+    pub fn covering_scope(&self) -> ScopeId {
         let claim = self.extension.as_ref().and_then(|extension| extension.of_scope());
         claim.map_or(self.key.scope, |claim| claim.issuer)
     }

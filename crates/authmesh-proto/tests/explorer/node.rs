@@ -199,7 +199,7 @@ impl SharedState for NodeState {
             if *held != *self.held.borrow() {
                 let now = |boot, wall| Now { boot, wall };
                 for (scope, _) in held.iter() {
-                    table.collect_channel(scope.slot().channel, now(Moment::NEVER, Unix::MAX), 0, namer());
+                    table.remove_expired_in(scope.slot().channel, now(Moment::NEVER, Unix::MAX), 0, namer());
                 }
                 held.clone_from(&self.held.borrow());
                 for (scope, position) in held.iter() {

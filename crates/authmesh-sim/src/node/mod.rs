@@ -490,7 +490,7 @@ impl Node {
 
     /// The lease of the machine, unless a defect changes it.
     fn lease(&self) -> Moment {
-        let until = self.shared.standing.get().coherent_until;
+        let until = self.shared.serving_state.get().coherent_until;
         let lease = FollowerConfig::default().lease;
         let Some(defect) = self.rules.defect else { return until };
         let redis_lease = self.machine.log_reader().coherent_until();
@@ -557,15 +557,15 @@ impl Node {
     #[must_use]
     pub fn verify_blind(&self, now: Now, token: &Token, bearer: &Bearer) -> Option<BlindResult> {
         // The *standing* is the node's readiness and lease. `forgotten` means that it was removed from the cluster.
-        let standing = self.shared.standing.get();
+        let serving_state = self.shared.serving_state.get();
         // A node serves once it has loaded the revocations, or once it finds that nothing responds (`cut_off`).
         // Until its first lease, a node that has met a write-back serves only if it has a snapshot, as in the SDK.
         let awaits_writers = !self.was_coherent && self.min_lease_end > Moment::ORIGIN && !self.has_snapshot;
-        let has_revocations = standing.loaded && !awaits_writers;
-        let is_serving = has_revocations || standing.cut_off || self.rules.has_defect(Defect::BlindFromBirth);
-        (is_serving && !standing.forgotten).then(|| BlindResult {
+        let has_revocations = serving_state.loaded && !awaits_writers;
+        let is_serving = has_revocations || serving_state.cut_off || self.rules.has_defect(Defect::BlindFromBirth);
+        (is_serving && !serving_state.forgotten).then(|| BlindResult {
             accepted: !bearer.is_revoked(&self.revocations(), self.rules) && !self.is_too_long(now, token),
-            loaded: standing.loaded,
+            loaded: serving_state.loaded,
         })
     }
 

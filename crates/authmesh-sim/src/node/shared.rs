@@ -30,7 +30,7 @@ pub(super) struct NodeState {
     pub(super) revocation_counter: RevocationCounter,
     pub(super) revocations: RefCell<RevocationTable>,
     /// The lease and the readiness that the machine last published.
-    pub(super) standing: Cell<ServingState>,
+    pub(super) serving_state: Cell<ServingState>,
     pub(super) rng: RefCell<Rng>,
     pub(super) redis_clock: Cell<Option<ClockReading>>,
     /// Events that wait to be passed to the simulation.
@@ -45,7 +45,7 @@ impl NodeState {
             versions: InvalidationVersions::new(),
             revocation_counter: RevocationCounter::new(),
             revocations: RefCell::new(RevocationTable::new(max_revocations)),
-            standing: Cell::default(),
+            serving_state: Cell::default(),
             rng: RefCell::new(rng),
             redis_clock: Cell::new(None),
             outputs: RefCell::default(),
@@ -77,8 +77,8 @@ impl SharedState for NodeState {
         self.revocation_counter.bump();
     }
 
-    fn publish(&self, standing: ServingState) {
-        self.standing.set(standing);
+    fn publish(&self, serving_state: ServingState) {
+        self.serving_state.set(serving_state);
     }
 
     /// Called before a statement takes effect on this node.
