@@ -42,7 +42,6 @@ extern crate alloc;
 extern crate std;
 
 pub mod announced;
-mod canon;
 pub mod clocks;
 pub mod commit;
 pub mod crypto;
@@ -64,6 +63,7 @@ mod queue;
 pub mod record;
 pub mod revocations;
 pub mod snapshot;
+mod state_hash;
 pub mod statement;
 pub mod time;
 pub mod wire;

@@ -38,7 +38,7 @@ use crate::queue::take_first;
 use crate::statement::{Statement, StatementBody};
 use crate::time::Moment;
 
-mod canon; // Hashes the state, for the model checker.
+mod state_hash; // Hashes the state, for the model checker.
 #[cfg(test)]
 mod tests;
 

@@ -28,7 +28,6 @@ use core::time::Duration;
 
 mod answer;
 mod bootstrap;
-mod canon;
 mod clocks;
 mod exchange;
 mod gone;
@@ -38,6 +37,7 @@ pub mod message;
 mod recent;
 mod removed;
 mod round;
+mod state_hash;
 mod store;
 mod view;
 

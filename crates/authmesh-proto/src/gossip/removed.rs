@@ -62,7 +62,7 @@ impl RemovedMembers {
     }
 
     /// What the model checker hashes: the state, with the remaining time of the leases.
-    pub(super) fn canonical(&self, now: Moment) -> (&BTreeSet<Origin>, &BTreeSet<Origin>, [Option<Duration>; 2]) {
+    pub(super) fn hash_state(&self, now: Moment) -> (&BTreeSet<Origin>, &BTreeSet<Origin>, [Option<Duration>; 2]) {
         let ends = [self.leases_end, self.lapsed_leases_end].map(|end| end.map(|at| at.since(now)));
         (&self.origins, &self.unaware, ends)
     }

@@ -38,9 +38,9 @@ use crate::queue::take_first;
 use crate::statement::{Statement, StatementBody, StatementError};
 use crate::time::Moment;
 
-mod canon;
 mod channel;
 mod io;
+mod state_hash;
 
 use channel::{ChannelState, LoadPurpose, Phase};
 pub use io::{Action, Event, FollowerConfig, Input, OpenedEntry, OpenedPayload, Refused, Slice};

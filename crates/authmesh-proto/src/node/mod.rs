@@ -34,7 +34,6 @@
 //! calls [`NodeMachine::tick`] at [`NodeMachine::poll_timeout`].
 
 mod calls;
-mod canon;
 mod expiry;
 mod io;
 mod l2;
@@ -42,6 +41,7 @@ mod registration;
 mod rules;
 mod shared;
 mod startup;
+mod state_hash;
 mod statements;
 mod tables;
 

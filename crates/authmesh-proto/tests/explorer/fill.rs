@@ -56,8 +56,8 @@ pub(crate) enum Stage {
 }
 
 impl Flight {
-    pub(crate) fn canonical(&self, into: &mut impl Hasher) {
-        self.fill.canonical(Moment::ORIGIN, into);
+    pub(crate) fn hash_state(&self, into: &mut impl Hasher) {
+        self.fill.hash_state(Moment::ORIGIN, into);
         (self.node, self.need, self.is_invalid, self.captured, self.tag).hash(into);
         match self.stage {
             Stage::Asked(_) => 0_u8.hash(into),

@@ -138,7 +138,7 @@ impl Log {
     }
 
     /// Feeds a hasher with what can still be read where every node has applied the entry `from` or a newer one.
-    pub(crate) fn canonical(&self, from: u8, into: &mut impl Hasher) {
+    pub(crate) fn hash_state(&self, from: u8, into: &mut impl Hasher) {
         (self.head().position, self.statements(self.end), self.statements(from)).hash(into);
         for entry in self.entries.iter().skip(usize::from(from) + 1) {
             (entry.head.position, entry.head.previous, entry.payload).hash(into);

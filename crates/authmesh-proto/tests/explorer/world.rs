@@ -370,7 +370,7 @@ impl<'a> World<'a> {
             let applied = self.nodes.iter().map(|node| self.oldest(node, c)).min();
             // A failover may bring any entry back.
             let from = applied.filter(|_| self.failed_over).unwrap_or(0);
-            log.canonical(from, &mut into);
+            log.hash_state(from, &mut into);
         }
         [0, 1].map(|n| self.print_of(n)).hash(&mut into);
         // The fills are alike.
@@ -382,7 +382,7 @@ impl<'a> World<'a> {
             if swapped {
                 fills.reverse();
             }
-            fills.iter().for_each(|fill| fill.canonical(&mut into));
+            fills.iter().for_each(|fill| fill.hash_state(&mut into));
             (fills.len(), into.both())
         });
         fills.iter().min().hash(&mut into);
@@ -413,7 +413,7 @@ impl<'a> World<'a> {
                 answers || self.scenario.tag() == Some(channel.index())
             };
             let now = node.clock.plus(STEP);
-            node.machine.canonical(now, &node.reads, is_named, &mut into);
+            node.machine.hash_state(now, &node.reads, is_named, &mut into);
             for (_, call, done) in &node.calls {
                 // Entries have numbers that tell how many were lost, and nonces that do not.
                 let nonce = |c: usize, at: u8| self.logs[c].entry(at).head.position.nonce;

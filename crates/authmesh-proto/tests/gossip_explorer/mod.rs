@@ -14,12 +14,12 @@
 //! that lives. Without a log, nodes that meet each other before they meet the cluster found one of their own as soon as
 //! they are `expect`. So `expect` must be more than half of all nodes that may ever start.
 
-mod canon;
 mod check;
 mod event;
 mod redis;
 mod scenarios;
 mod search;
+mod state_hash;
 mod tamper;
 mod world;
 

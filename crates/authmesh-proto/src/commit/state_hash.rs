@@ -9,12 +9,12 @@
 use core::hash::{Hash, Hasher};
 
 use super::{ACTIVE_WINDOW, Commits, PendingCommit};
-use crate::canon::{age, ms_until};
+use crate::state_hash::{age, ms_until};
 use crate::time::Moment;
 
 impl Commits {
     /// Hashes all state that affects behavior from `now` on. Pending commits are hashed by `id`, their unique ID.
-    pub(crate) fn canonical(&self, now: Moment, hasher: &mut impl Hasher) {
+    pub(crate) fn hash_state(&self, now: Moment, hasher: &mut impl Hasher) {
         // The pattern is exhaustive, so that a new field causes a compile error here. Ignored fields are redundant.
         let Self {
             config,

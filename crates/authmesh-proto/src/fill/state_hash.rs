@@ -6,13 +6,13 @@
 use core::hash::{Hash, Hasher};
 
 use super::{Fill, FillState};
-use crate::canon::ms_until;
+use crate::state_hash::ms_until;
 use crate::time::Moment;
 
 impl Fill {
     /// Hashes all state that affects this fill's behavior from `now` on.
     #[doc(hidden)]
-    pub fn canonical(&self, now: Moment, hasher: &mut impl Hasher) {
+    pub fn hash_state(&self, now: Moment, hasher: &mut impl Hasher) {
         // The pattern is exhaustive, so that a new field causes a compile error here.
         let Self {
             config: _,

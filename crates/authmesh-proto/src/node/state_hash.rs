@@ -9,9 +9,9 @@ use core::hash::{Hash, Hasher};
 use super::calls::{CallPurpose, Calls};
 use super::l2::L2Read;
 use super::{NodeMachine, Rules};
-use crate::canon::ms_until;
 use crate::ident::{ChannelId, Position};
 use crate::log_reader::LogReader;
+use crate::state_hash::ms_until;
 use crate::time::Moment;
 
 impl<S: Rules> NodeMachine<S> {
@@ -29,7 +29,7 @@ impl<S: Rules> NodeMachine<S> {
     /// The fields that the pattern ignores are constant in the model checker's scenarios. In those, the node has
     /// already joined the cluster, no revocation table is damaged, no caller waits, and no revocation expires.
     #[doc(hidden)]
-    pub fn canonical(
+    pub fn hash_state(
         &self,
         now: Moment,
         reads: &[L2Read],
@@ -75,12 +75,12 @@ impl<S: Rules> NodeMachine<S> {
         // time.
         let reads = reads.iter().map(|read| (Some(read.name.slot().channel), read.sent_at));
         let reads: Vec<(Option<ChannelId>, Moment)> = calls.reads().chain(reads).collect();
-        log_reader.canonical(now, &reads, may_recur, hasher);
-        commits.canonical(now, hasher);
+        log_reader.hash_state(now, &reads, may_recur, hasher);
+        commits.hash_state(now, hasher);
         if let Some(gossip) = gossip {
-            gossip.canonical(now, hasher);
+            gossip.hash_state(now, hasher);
         }
-        calls.canonical(hasher);
+        calls.hash_state(hasher);
         ms_until(now, serving_state.coherent_until).hash(hasher);
     }
 }
@@ -95,7 +95,7 @@ impl Calls {
         })
     }
 
-    fn canonical(&self, hasher: &mut impl Hasher) {
+    fn hash_state(&self, hasher: &mut impl Hasher) {
         let Self {
             last_id: _,
             pending,

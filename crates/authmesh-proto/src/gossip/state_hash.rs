@@ -32,7 +32,7 @@ impl Gossip {
     /// ages beyond their timeout hash alike. Request IDs, the random state and the node's name are left out. So equal
     /// hashes mean equal behavior only if `fanout` covers all members, so that no round chooses members at random.
     /// Call it only after [`Gossip::poll`] has drained the action queue.
-    pub fn canonical(&self, now: Moment, hasher: &mut impl Hasher) {
+    pub fn hash_state(&self, now: Moment, hasher: &mut impl Hasher) {
         // The pattern is exhaustive, so that a new field causes a compile error here.
         let Self {
             config,
@@ -75,15 +75,15 @@ impl Gossip {
             }
             return;
         }
-        recent.canonical(now, hasher);
-        view.canonical(now, config, recent.has_gaps(), hasher);
+        recent.hash_state(now, hasher);
+        view.hash_state(now, config, recent.has_gaps(), hasher);
         polls.len().hash(hasher);
         for (origin, sent_at, ids) in polls.values() {
             (origin, now.since(*sent_at), ids).hash(hasher);
         }
         pulls.len().hash(hasher);
         for pending in pulls.values() {
-            pending.canonical(now, hasher);
+            pending.hash_state(now, hasher);
         }
         (awaited, unsent, made_count, dirty, is_view_complete, has_left).hash(hasher);
         (*flush_at != Moment::NEVER).hash(hasher);
@@ -95,7 +95,7 @@ impl Gossip {
 }
 
 impl PendingPull {
-    fn canonical(&self, now: Moment, hasher: &mut impl Hasher) {
+    fn hash_state(&self, now: Moment, hasher: &mut impl Hasher) {
         let Self {
             from,
             pending_evidence,
@@ -130,7 +130,7 @@ impl PendingPull {
 }
 
 impl View {
-    fn canonical(&self, now: Moment, config: &GossipConfig, has_gaps: bool, hasher: &mut impl Hasher) {
+    fn hash_state(&self, now: Moment, config: &GossipConfig, has_gaps: bool, hasher: &mut impl Hasher) {
         let Self {
             me: _,
             started: _,
@@ -205,7 +205,7 @@ impl View {
             }
             next_poll.since(now).hash(hasher);
         }
-        removed.canonical(now).hash(hasher);
+        removed.hash_state(now).hash(hasher);
         (&gone.origins, changes.len(), forgotten, joined, is_known_to_all, loaded).hash(hasher);
         let redis_limit = zero_if_unlimited(config.redis_limit);
         for (origin, at) in dropped {
@@ -239,7 +239,7 @@ impl RecentStatements {
         sets.any(|set| set.gap_since.is_some())
     }
 
-    fn canonical(&self, now: Moment, hasher: &mut impl Hasher) {
+    fn hash_state(&self, now: Moment, hasher: &mut impl Hasher) {
         let Self {
             retention: _,
             cap: _,

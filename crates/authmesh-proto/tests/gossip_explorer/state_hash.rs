@@ -20,7 +20,7 @@ impl World {
             };
             let config = node.machine.config();
             lease = config.lease.as_secs();
-            node.machine.canonical(now, &mut into);
+            node.machine.hash_state(now, &mut into);
             for said in 0..STATEMENTS {
                 (age(node.applied[said], lease + 1), node.passed[said]).hash(&mut into);
             }

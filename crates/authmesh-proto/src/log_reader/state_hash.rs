@@ -10,14 +10,14 @@ use core::hash::{Hash, Hasher};
 
 use super::channel::{ChannelState, Phase};
 use super::{FollowerConfig, LogReader};
-use crate::canon::{age, ms_until};
 use crate::ident::{ChannelId, Position};
+use crate::state_hash::{age, ms_until};
 use crate::time::Moment;
 
 impl LogReader {
     /// Hashes all state that affects behavior from `now` on. `reads` has the channel (`None`: all channels) and the
     /// send time of each Redis read in flight.
-    pub(crate) fn canonical(
+    pub(crate) fn hash_state(
         &self,
         now: Moment,
         reads: &[(Option<ChannelId>, Moment)],
@@ -53,13 +53,13 @@ impl LogReader {
                 }
             }
             reads_before(channel.recent.len().wrapping_sub(1)).hash(hasher);
-            channel.canonical(now, config, hasher);
+            channel.hash_state(now, config, hasher);
         }
     }
 }
 
 impl ChannelState {
-    fn canonical(&self, now: Moment, config: &FollowerConfig, hasher: &mut impl Hasher) {
+    fn hash_state(&self, now: Moment, config: &FollowerConfig, hasher: &mut impl Hasher) {
         let Self {
             watermark,
             past_epochs,
