@@ -21,7 +21,7 @@ pub enum Topic {
     /// Lost log entries in a channel, and the restarts of its log (new epochs) that repair them.
     Repair(ChannelId),
     /// Gossip and membership.
-    Mesh,
+    Gossip,
     /// An event that concerns every topic, such as a fault.
     World,
 }
@@ -81,7 +81,7 @@ impl Trace {
                 Topic::Key(k) => 3 << 32 | *k as u64,
                 Topic::Subject(s) => 4 << 32 | *s as u64,
                 Topic::World => 5 << 32,
-                Topic::Mesh => 7 << 32,
+                Topic::Gossip => 7 << 32,
                 Topic::Repair(c) => (6 << 32) | c.index() as u64,
             });
         }

@@ -26,7 +26,6 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-mod answer;
 mod bootstrap;
 mod clocks;
 mod exchange;
@@ -36,6 +35,7 @@ mod lapsed;
 pub mod message;
 mod recent;
 mod removed;
+mod requests;
 mod round;
 mod state_hash;
 mod store;

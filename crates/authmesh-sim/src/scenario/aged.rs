@@ -1,7 +1,7 @@
 //! A scenario that fast-forwards through two days, so that revocations expire and nodes join while some are old.
 
+use super::gossip::GossipScenario;
 use super::limits::{FIRST_SKIP_AT, HOUR, RECOVERY_TIME};
-use super::mesh::GossipScenario;
 use super::{Fault, Scenario, Transports, pick};
 use crate::clock::{MS, SECOND};
 use crate::rng::Rng;

@@ -1,7 +1,7 @@
 //! Scenarios in which nodes differ in their *limit*, the longest token lifetime that they accept, in hours. Some limits
 //! are raised, and nodes of an older version are upgraded.
 
-use super::mesh::GossipScenario;
+use super::gossip::GossipScenario;
 use super::{Fault, Scenario, Transports, pick};
 use crate::clock::{MS, Nanos, SECOND};
 use crate::rng::Rng;

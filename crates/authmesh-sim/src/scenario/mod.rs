@@ -6,14 +6,14 @@
 
 mod aged;
 mod demotions;
+mod gossip;
 mod limits;
-mod mesh;
 mod month;
 mod receipts;
 mod replaced;
 mod traps;
 
-pub use mesh::{Direction, GossipScenario, Transports};
+pub use gossip::{Direction, GossipScenario, Transports};
 pub use month::{ClusterEvent, Evidence, Month, RedisRecovery, Rotation, Window};
 pub use traps::Trap;
 

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::mesh::GossipScenario;
+use super::gossip::GossipScenario;
 use super::{Scenario, Transports, pick};
 use crate::clock::MS;
 use crate::node::Bounds;

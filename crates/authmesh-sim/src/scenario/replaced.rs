@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::mesh::GossipScenario;
+use super::gossip::GossipScenario;
 use super::{Fault, HEALED_WITHIN, LinkFault, Scenario, pick};
 use crate::clock::{MS, Nanos, SECOND};
 use crate::rng::Rng;

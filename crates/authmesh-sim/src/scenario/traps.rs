@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::mesh::{DROPPED_WITHIN, GossipScenario};
+use super::gossip::{DROPPED_WITHIN, GossipScenario};
 use super::{Direction, Fault, HEALED_WITHIN, LinkFault, Scenario, pick};
 use crate::clock::{MS, Nanos, SECOND};
 use crate::rng::Rng;

@@ -240,7 +240,7 @@ impl World {
             .and_then(|gossip| gossip.must_be_coherent_from);
         if must_be_coherent_from.is_some_and(|at| self.now >= at) {
             let message = format!("node {node} is not coherent, although only Redis fails");
-            let topics = vec![Topic::Node(node), Topic::Mesh];
+            let topics = vec![Topic::Node(node), Topic::Gossip];
             self.fail("availability: nodes stay coherent without Redis", topics, message);
         }
     }

@@ -3,7 +3,7 @@
 //! A *statement* carries a revocation or an invalidation. A *view* is the members that a node knows, by their IDs
 //! (`Origin`). An `Excuse` is a documented limitation that explains a failed check. A table's `root` is its digest,
 //! which the last entry (`head`) of its channel's log repeats. A *run* lasts from a node's start to its stop, and a
-//! *host* is the machine that runs a node. A `Topic` selects the trace lines that a failure shows (`Mesh`: gossip). A
+//! *host* is the machine that runs a node. A `Topic` selects the trace lines that a failure shows (`Gossip`: gossip). A
 //! failure's name starts with the number or the kind of the violated invariant.
 
 use std::collections::BTreeMap;
@@ -49,7 +49,7 @@ impl World {
                 let channel = channel.map(Topic::Channel);
                 channel
                     .into_iter()
-                    .chain([Topic::Node(n), Topic::Mesh])
+                    .chain([Topic::Node(n), Topic::Gossip])
                     .collect::<Vec<_>>()
             };
             let excuse = self.excuse_for_stall(n).filter(|_| !is_coherent);
@@ -221,7 +221,7 @@ impl World {
         excuses.into_iter().for_each(|excuse| self.excuse(excuse));
         for (invariant, n, message) in problems {
             let message = format!("after all repairs node {n} {message}");
-            self.fail(invariant, vec![Topic::Mesh, Topic::Node(n)], message);
+            self.fail(invariant, vec![Topic::Gossip, Topic::Node(n)], message);
         }
     }
 

@@ -203,10 +203,12 @@ impl World {
         if matches!(event, GossipEvent::SelfJoined) && self.hosts[run.0].run == run.1 {
             self.hosts[run.0].joined = Some(self.now);
         }
-        self.trace
-            .record(self.now, &[Topic::Node(run.0), Topic::Mesh], TRACE_GOSSIP_EVENT, || {
-                format!("node {} reports {event:?}", run.0)
-            });
+        self.trace.record(
+            self.now,
+            &[Topic::Node(run.0), Topic::Gossip],
+            TRACE_GOSSIP_EVENT,
+            || format!("node {} reports {event:?}", run.0),
+        );
     }
 
     fn node_origin(&self, node: usize) -> Option<Origin> {

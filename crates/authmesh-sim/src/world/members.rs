@@ -113,7 +113,7 @@ impl World {
             self.excuse(Excuse::RemovedNode);
         } else if !self.hosts[node].is_leaving {
             let message = format!("node {node} considers itself removed, but no operator or successor has removed it");
-            let topics = vec![Topic::Node(node), Topic::Mesh];
+            let topics = vec![Topic::Node(node), Topic::Gossip];
             self.fail("availability: members stay members", topics, message);
         }
     }

@@ -7,7 +7,7 @@ use super::message::{Poll, Request, Response};
 use super::*;
 
 mod bootstrap;
-mod ended;
+mod gone;
 mod histories;
 mod lapsed;
 mod net;

@@ -114,7 +114,7 @@ impl World {
                 "members exchanged {} streams, though nothing had happened",
                 self.network.streams - streams_before
             );
-            let topics = vec![Topic::Mesh];
+            let topics = vec![Topic::Gossip];
             self.fail("gossip: without news members only ask", topics, message);
         }
         for is_idle in [false, true] {
@@ -155,7 +155,7 @@ impl World {
             };
             if let Some(node) = self.running().into_iter().find(is_blind) {
                 let message = format!("node {node} is not coherent, although no other node fails");
-                let topics = vec![Topic::Node(node), Topic::Mesh];
+                let topics = vec![Topic::Node(node), Topic::Gossip];
                 self.fail("availability: nodes stay coherent", topics, message);
             }
         }

@@ -173,7 +173,7 @@ impl World {
                 since = self.now;
             } else if is_late {
                 let message = format!("{}, {} s after the last fault", problem.message, HEALED_WITHIN / SECOND);
-                let topics = vec![Topic::Node(problem.node), Topic::Mesh];
+                let topics = vec![Topic::Node(problem.node), Topic::Gossip];
                 self.fail(problem.invariant, topics, message);
             }
             self.run_for(SECOND / 4);
@@ -254,7 +254,7 @@ impl World {
             } else if is_late {
                 let secs = HEALED_WITHIN / SECOND;
                 let message = format!("node {node} is new, and not coherent after {secs} s");
-                let topics = vec![Topic::Node(node), Topic::Mesh];
+                let topics = vec![Topic::Node(node), Topic::Gossip];
                 self.fail("liveness: new nodes become coherent", topics, message);
             }
             self.run_for(SECOND / 4);
