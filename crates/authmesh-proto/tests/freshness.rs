@@ -24,11 +24,11 @@ const NOW: Now = Now {
 enum Orders {
     Correct,
     /// Bump, then change the map.
-    ApplierTurned,
+    ApplierReversed,
     /// Check the map, then load the revocation counter.
-    ReaderTurned,
+    ReaderReversed,
     /// Read the source, then capture the invalidation version.
-    FillTurned,
+    FillReversed,
 }
 
 /// What one node shares between its threads.
@@ -121,10 +121,10 @@ struct StaleResponse(#[allow(dead_code)] String);
 
 impl Thread {
     fn advance(&mut self, world: &mut World) -> Result<(), StaleResponse> {
-        let turned = |orders| world.orders == orders;
+        let reversed = |orders| world.orders == orders;
         match self {
             Self::Revoker { not_before, step } => {
-                match (*step, turned(Orders::ApplierTurned)) {
+                match (*step, reversed(Orders::ApplierReversed)) {
                     (0, false) | (1, true) => world.revocation(*not_before),
                     (1, false) | (0, true) => world.revocation_counter.bump(),
                     _ => return Ok(()),
@@ -157,7 +157,7 @@ impl Thread {
                     *step = if is_invalid { 0 } else { 2 };
                 }
                 _ => {
-                    let stamp = if turned(Orders::ReaderTurned) {
+                    let stamp = if reversed(Orders::ReaderReversed) {
                         world.revocation_counter.load()
                     } else {
                         *revocation_counter
@@ -186,7 +186,7 @@ impl Thread {
             }
             Self::Filler { stamp, version, step } => {
                 let slot = world.name.slot();
-                match (*step, turned(Orders::FillTurned)) {
+                match (*step, reversed(Orders::FillReversed)) {
                     (0, false) | (1, true) => *stamp = Some(world.versions.capture(slot)),
                     (1, false) | (0, true) => *version = world.source,
                     _ => world.record = stamp.map(|stamp| (*version, stamp)),
@@ -271,7 +271,7 @@ fn no_interleaving_serves_a_void_answer() {
 
 #[test]
 fn a_reversed_order_serves_a_void_answer() {
-    for orders in [Orders::ApplierTurned, Orders::ReaderTurned, Orders::FillTurned] {
+    for orders in [Orders::ApplierReversed, Orders::ReaderReversed, Orders::FillReversed] {
         let found = search(orders);
         let Err(TestError::Fail(why, schedule)) = found else {
             panic!("{orders:?}: the model finds no fault: {found:?}");

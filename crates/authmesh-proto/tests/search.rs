@@ -14,13 +14,13 @@ pub(crate) trait World: Clone {
     /// What it leads to.
     fn step(&self, event: Self::Event) -> Self;
     /// What is wrong here.
-    fn wrong(&self) -> Option<String>;
+    fn violation(&self) -> Option<String>;
     /// Equal for worlds that go on alike.
     fn fingerprint(&self) -> u128;
     /// What is counted: a world is in a class if its bit is set.
     fn classes(&self) -> u8;
     /// How it reads, before it happens.
-    fn tell(&self, event: Self::Event) -> String;
+    fn describe_event(&self, event: Self::Event) -> String;
     /// What there is after it, in one line.
     fn describe(&self) -> String;
     /// Whether time passes with it: what takes the least time comes first.
@@ -45,26 +45,26 @@ pub(crate) struct Report {
     pub(crate) depth: usize,
     /// How many states are in each class.
     pub(crate) classes: [usize; 8],
-    pub(crate) wrong: Option<Wrong>,
+    pub(crate) violation: Option<Violation>,
     /// The search ended at its limit of states.
-    pub(crate) cut: bool,
+    pub(crate) hit_limit: bool,
 }
 
 #[derive(Debug)]
-pub(crate) struct Wrong {
-    pub(crate) what: String,
+pub(crate) struct Violation {
+    pub(crate) message: String,
     pub(crate) trace: Vec<String>,
 }
 
 /// Visits every state; at most `limit`.
 pub(crate) fn explore<W: World>(first: &W, limit: usize) -> Report {
-    let mut met = HashMap::from([(first.fingerprint(), 0_u32)]);
+    let mut visited = HashMap::from([(first.fingerprint(), 0_u32)]);
     // From which state each was reached first, and how.
     let mut from: Vec<Option<(u32, W::Event)>> = vec![None];
     // Each as the world before it and the event that leads to it: many have the same one before them, and worlds are large.
     let mut open = VecDeque::from([(Rc::new(first.clone()), None, 0_u32)]);
     let mut later = VecDeque::new();
-    let (mut resting, mut ways) = (Vec::new(), Vec::new());
+    let (mut resting, mut edges) = (Vec::new(), Vec::new());
     let mut report = Report::default();
     let mut events = Vec::new();
     'search: while let Some((before, event, at)) = open.pop_front() {
@@ -81,12 +81,12 @@ pub(crate) fn explore<W: World>(first: &W, limit: usize) -> Report {
         for event in &events {
             report.steps += 1;
             let next = world.step(*event);
-            if let Some(what) = next.wrong() {
-                let trace = read_out(first, &from, at, Some(*event));
-                report.wrong = Some(Wrong { what, trace });
+            if let Some(message) = next.violation() {
+                let trace = build_trace(first, &from, at, Some(*event));
+                report.violation = Some(Violation { message, trace });
                 break 'search;
             }
-            let number = *met.entry(next.fingerprint()).or_insert_with(|| {
+            let number = *visited.entry(next.fingerprint()).or_insert_with(|| {
                 let number = from.len() as u32;
                 from.push(Some((at, *event)));
                 let place = (world.clone(), Some(*event), number);
@@ -97,11 +97,11 @@ pub(crate) fn explore<W: World>(first: &W, limit: usize) -> Report {
                 number
             });
             if W::happens_by_itself(*event) && number != at {
-                ways.push((number, at));
+                edges.push((number, at));
             }
         }
         if from.len() > limit {
-            report.cut = true;
+            report.hit_limit = true;
             break;
         }
         if open.is_empty() {
@@ -110,28 +110,28 @@ pub(crate) fn explore<W: World>(first: &W, limit: usize) -> Report {
         }
     }
     report.states = from.len();
-    if report.wrong.is_none()
-        && !report.cut
-        && let Some(stuck) = stuck(resting, ways, from.len())
+    if report.violation.is_none()
+        && !report.hit_limit
+        && let Some(first_stuck_state) = first_stuck_state(resting, edges, from.len())
     {
-        report.wrong = Some(Wrong {
-            what: "from here the world never comes to rest".into(),
-            trace: read_out(first, &from, stuck, None),
+        report.violation = Some(Violation {
+            message: "from here the world never comes to rest".into(),
+            trace: build_trace(first, &from, first_stuck_state, None),
         });
     }
     report
 }
 
-/// The first state from which none at rest can be reached. `ways`: to a state, and from where.
-fn stuck(mut resting: Vec<u32>, mut ways: Vec<(u32, u32)>, states: usize) -> Option<u32> {
-    ways.sort_unstable();
+/// The first state from which none at rest can be reached. `edges`: to a state, and from where.
+fn first_stuck_state(mut resting: Vec<u32>, mut edges: Vec<(u32, u32)>, states: usize) -> Option<u32> {
+    edges.sort_unstable();
     let mut rests = vec![false; states];
     for state in &resting {
         rests[*state as usize] = true;
     }
     while let Some(state) = resting.pop() {
-        let first = ways.partition_point(|(to, _)| *to < state);
-        for (_, from) in ways[first..].iter().take_while(|(to, _)| *to == state) {
+        let first = edges.partition_point(|(to, _)| *to < state);
+        for (_, from) in edges[first..].iter().take_while(|(to, _)| *to == state) {
             if !std::mem::replace(&mut rests[*from as usize], true) {
                 resting.push(*from);
             }
@@ -140,44 +140,44 @@ fn stuck(mut resting: Vec<u32>, mut ways: Vec<(u32, u32)>, states: usize) -> Opt
     rests.iter().position(|rests| !rests).map(|at| at as u32)
 }
 
-fn read_out<W: World>(first: &W, from: &[Option<(u32, W::Event)>], at: u32, last: Option<W::Event>) -> Vec<String> {
+fn build_trace<W: World>(first: &W, from: &[Option<(u32, W::Event)>], at: u32, last: Option<W::Event>) -> Vec<String> {
     let back = std::iter::successors(from[at as usize], |(before, _)| from[*before as usize]);
-    let mut way: Vec<W::Event> = last.into_iter().chain(back.map(|(_, event)| event)).collect();
-    way.reverse();
+    let mut path: Vec<W::Event> = last.into_iter().chain(back.map(|(_, event)| event)).collect();
+    path.reverse();
     let mut world = first.clone();
-    let lines = way.into_iter().map(|event| {
-        let told = world.tell(event);
+    let lines = path.into_iter().map(|event| {
+        let description = world.describe_event(event);
         world = world.step(event);
-        format!("{told}\n        {}", world.describe())
+        format!("{description}\n        {}", world.describe())
     });
     lines.collect()
 }
 
 /// Whether worlds with one fingerprint lead to the same fingerprints, in every state that can be reached.
-pub(crate) fn fingerprints_hide_nothing<W: World>(first: &W) -> Result<(), String> {
+pub(crate) fn check_fingerprints<W: World>(first: &W) -> Result<(), String> {
     let successors = |world: &W| {
         let mut events = Vec::new();
         world.events(&mut events);
         let next: Vec<W> = events.iter().map(|event| world.step(*event)).collect();
         let mut prints: Vec<(u128, bool)> = next
             .iter()
-            .map(|next| (next.fingerprint(), next.wrong().is_some()))
+            .map(|next| (next.fingerprint(), next.violation().is_some()))
             .collect();
         prints.sort_unstable();
         prints.dedup();
         (next, prints)
     };
-    let mut met = HashMap::new();
+    let mut visited = HashMap::new();
     let mut open = vec![first.clone()];
     while let Some(world) = open.pop() {
         let (next, prints) = successors(&world);
-        match met.get(&world.fingerprint()) {
+        match visited.get(&world.fingerprint()) {
             Some((other, known)) if *known != prints => {
                 return Err(format!("{}\nis taken for\n{other}", world.describe()));
             }
             Some(_) => {}
             None => {
-                met.insert(world.fingerprint(), (world.describe(), prints));
+                visited.insert(world.fingerprint(), (world.describe(), prints));
                 open.extend(next);
             }
         }
@@ -186,9 +186,9 @@ pub(crate) fn fingerprints_hide_nothing<W: World>(first: &W) -> Result<(), Strin
 }
 
 /// Two lanes of 64 bits: so many states as are visited here do not collide by chance.
-pub(crate) struct Lanes(u64, u64, [u64; 2]);
+pub(crate) struct FingerprintHasher(u64, u64, [u64; 2]);
 
-impl Hasher for Lanes {
+impl Hasher for FingerprintHasher {
     fn write(&mut self, bytes: &[u8]) {
         let (words, rest) = bytes.as_chunks();
         for word in words {
@@ -226,7 +226,7 @@ impl Hasher for Lanes {
     }
 }
 
-impl Lanes {
+impl FingerprintHasher {
     pub(crate) const NEW: Self = Self(1, 2, [0; 2]);
 
     /// Takes names that consist of the one byte for those of the other.
@@ -234,7 +234,7 @@ impl Lanes {
         Self(1, 2, names.map(|name| u64::from_ne_bytes([name; 8])))
     }
 
-    pub(crate) fn both(&self) -> u128 {
+    pub(crate) fn finish_u128(&self) -> u128 {
         let mix = |mut word: u64| {
             word ^= word >> 32;
             word = word.wrapping_mul(0xd6e8_feb8_6659_fd93);
@@ -254,6 +254,6 @@ pub(crate) fn is_full() -> bool {
 }
 
 /// Straight to the terminal: what was covered belongs to the result, also where the test passes.
-pub(crate) fn say(line: &str) {
+pub(crate) fn print_coverage(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }

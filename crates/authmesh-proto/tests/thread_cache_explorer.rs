@@ -46,7 +46,7 @@ struct Scenario {
     removals: u8,
     /// How many reads each reader makes.
     reads: [u8; 2],
-    off: Option<Rule>,
+    disabled: Option<Rule>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -62,7 +62,7 @@ struct Row {
 
 /// The next step of a reader.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum At {
+enum ReaderStep {
     Idle,
     /// Its thread cache has this row. It must check whether the row is gone.
     InThreadCache(u8),
@@ -81,9 +81,9 @@ enum At {
     /// Without [`Rule::CaptureThenRead`]: the version that was read.
     ReadFirst(u8),
     /// Stamp, revocation counter, version.
-    Sourced(u8, u8, u8),
+    SourceRead(u8, u8, u8),
     /// The row is in the index, in place of another one.
-    Landed(u8, Option<u8>),
+    Inserted(u8, Option<u8>),
     /// mini-moka does not hold the row yet.
     Unheld(u8),
 }
@@ -92,12 +92,12 @@ enum At {
 struct Reader {
     left: u8,
     cached: Option<u8>,
-    at: At,
+    at: ReaderStep,
     /// What was in force when this read began: the oldest version that it may return, whether it may return any, and
     /// the rows, as bits, that it must not return.
-    least: u8,
+    min_version: u8,
     is_invalid: bool,
-    not: u8,
+    forbidden_rows: u8,
 }
 
 impl Reader {
@@ -105,10 +105,10 @@ impl Reader {
         Self {
             left,
             cached,
-            at: At::Idle,
-            least: 0,
+            at: ReaderStep::Idle,
+            min_version: 0,
             is_invalid: false,
-            not: 0,
+            forbidden_rows: 0,
         }
     }
 }
@@ -126,12 +126,12 @@ struct World {
     applied: u8,
     revoked: bool,
     /// Rows that were removed, as bits.
-    taken: u8,
+    removed: u8,
     /// Whether the source was written but the drop is not applied yet, and how many drops are left.
     writing: bool,
     invalidations: u8,
     /// How many steps of the revocation are done.
-    marking: u8,
+    revocation_steps: u8,
     others: u8,
     removals: u8,
     /// The rows that are leaving the index, by eviction and by removal.
@@ -143,7 +143,7 @@ struct World {
 struct Report {
     states: usize,
     steps: usize,
-    wrong: Option<Vec<String>>,
+    violation: Option<Vec<String>>,
 }
 
 impl World {
@@ -158,10 +158,10 @@ impl World {
             index: None,
             applied: 0,
             revoked: false,
-            taken: 0,
+            removed: 0,
             writing: false,
             invalidations: scenario.invalidations,
-            marking: 0,
+            revocation_steps: 0,
             others: scenario.others,
             removals: scenario.removals,
             leaving: [None; 2],
@@ -206,8 +206,8 @@ impl World {
                 },
             );
         }
-        if scenario.revocation && self.marking < 2 {
-            let change = (self.marking == 0) == (scenario.off != Some(Rule::ChangeThenIncrement));
+        if scenario.revocation && self.revocation_steps < 2 {
+            let change = (self.revocation_steps == 0) == (scenario.disabled != Some(Rule::ChangeThenIncrement));
             let what = if change {
                 "the revocation is added to the map"
             } else {
@@ -219,8 +219,8 @@ impl World {
                 } else {
                     world.revocations += 1;
                 }
-                world.marking += 1;
-                world.revoked = world.marking == 2;
+                world.revocation_steps += 1;
+                world.revoked = world.revocation_steps == 2;
             });
         }
     }
@@ -261,7 +261,7 @@ impl World {
                 }
                 world.leaving[why] = None;
                 if why == 1 {
-                    world.taken |= 1 << row;
+                    world.removed |= 1 << row;
                 }
             });
         }
@@ -269,25 +269,26 @@ impl World {
 
     fn read(&self, scenario: &Scenario, number: usize, next: &mut Vec<(String, Self, bool)>) {
         let reader = self.readers[number];
-        let on = |rule| scenario.off != Some(rule);
-        let mut go = |what: &str, at: At| {
+        let on = |rule| scenario.disabled != Some(rule);
+        let mut go = |what: &str, at: ReaderStep| {
             self.step(next, format!("reader {number} {what}"), |world| {
                 world.readers[number].at = at
             });
         };
         match reader.at {
-            At::Idle if reader.left == 0 => {}
-            At::Idle => self.step(next, format!("reader {number} begins"), |world| {
+            ReaderStep::Idle if reader.left == 0 => {}
+            ReaderStep::Idle => self.step(next, format!("reader {number} begins"), |world| {
                 let begun = &mut world.readers[number];
                 begun.left -= 1;
-                (begun.least, begun.is_invalid, begun.not) = (self.applied, self.revoked, self.taken);
+                (begun.min_version, begun.is_invalid, begun.forbidden_rows) =
+                    (self.applied, self.revoked, self.removed);
                 begun.at = match (reader.cached, self.index) {
-                    (Some(row), _) => At::InThreadCache(row),
-                    (None, Some(row)) => At::Found(row, false),
-                    (None, None) => At::Missed,
+                    (Some(row), _) => ReaderStep::InThreadCache(row),
+                    (None, Some(row)) => ReaderStep::Found(row, false),
+                    (None, None) => ReaderStep::Missed,
                 };
             }),
-            At::InThreadCache(row) => {
+            ReaderStep::InThreadCache(row) => {
                 if on(Rule::Gone) && self.rows[usize::from(row)].gone {
                     self.step(
                         next,
@@ -295,17 +296,22 @@ impl World {
                         |world| {
                             let begun = &mut world.readers[number];
                             begun.cached = None;
-                            begun.at = self.index.map_or(At::Missed, |row| At::Found(row, false));
+                            begun.at = self
+                                .index
+                                .map_or(ReaderStep::Missed, |row| ReaderStep::Found(row, false));
                         },
                     );
                 } else {
-                    go("finds it in its thread cache", At::Found(row, true));
+                    go("finds it in its thread cache", ReaderStep::Found(row, true));
                 }
             }
-            At::Found(row, in_cache) => {
+            ReaderStep::Found(row, in_cache) => {
                 let current = self.rows[usize::from(row)].stamp == self.versions;
                 if current || (in_cache && !on(Rule::CacheVersions)) {
-                    go("finds the invalidation version unchanged", At::Current(row, in_cache));
+                    go(
+                        "finds the invalidation version unchanged",
+                        ReaderStep::Current(row, in_cache),
+                    );
                 } else {
                     self.step(next, format!("reader {number} finds row {row} void"), |world| {
                         world.rows[usize::from(row)].gone = true;
@@ -313,45 +319,49 @@ impl World {
                             world.index = None;
                         }
                         world.readers[number].cached = None;
-                        world.readers[number].at = At::Missed;
+                        world.readers[number].at = ReaderStep::Missed;
                     });
                 }
             }
-            At::Current(row, in_cache) => {
+            ReaderStep::Current(row, in_cache) => {
                 if (in_cache && !on(Rule::CacheRevocations)) || self.rows[usize::from(row)].checked == self.revocations
                 {
-                    go("finds the revocation counter unchanged", At::Good(row));
+                    go("finds the revocation counter unchanged", ReaderStep::Good(row));
                 } else if on(Rule::LoadThenCheck) {
-                    go("loads the revocation counter", At::Check(row, self.revocations));
+                    go("loads the revocation counter", ReaderStep::Check(row, self.revocations));
                 } else if self.in_map {
-                    self.answer(next, number, "refuses: revoked", None);
+                    self.respond(next, number, "refuses: revoked", None);
                 } else {
-                    go("checks the revocations", At::Load(row));
+                    go("checks the revocations", ReaderStep::Load(row));
                 }
             }
-            At::Check(row, revocations) => {
+            ReaderStep::Check(row, revocations) => {
                 if self.in_map {
-                    self.answer(next, number, "refuses: revoked", None);
+                    self.respond(next, number, "refuses: revoked", None);
                 } else {
                     self.stamped(next, number, row, revocations);
                 }
             }
-            At::Load(row) => self.stamped(next, number, row, self.revocations),
-            At::Good(row) => self.serve(scenario, next, number, row),
-            At::Missed if on(Rule::CaptureThenRead) => {
-                go("captures its stamps", At::Captured(self.versions, self.revocations))
-            }
-            At::Missed => go("reads the source", At::ReadFirst(self.source)),
-            At::ReadFirst(version) => go(
+            ReaderStep::Load(row) => self.stamped(next, number, row, self.revocations),
+            ReaderStep::Good(row) => self.serve(scenario, next, number, row),
+            ReaderStep::Missed if on(Rule::CaptureThenRead) => go(
                 "captures its stamps",
-                At::Sourced(self.versions, self.revocations, version),
+                ReaderStep::Captured(self.versions, self.revocations),
             ),
-            At::Captured(stamp, revocations) => go("reads the source", At::Sourced(stamp, revocations, self.source)),
-            At::Sourced(stamp, revocations, version) => {
+            ReaderStep::Missed => go("reads the source", ReaderStep::ReadFirst(self.source)),
+            ReaderStep::ReadFirst(version) => go(
+                "captures its stamps",
+                ReaderStep::SourceRead(self.versions, self.revocations, version),
+            ),
+            ReaderStep::Captured(stamp, revocations) => go(
+                "reads the source",
+                ReaderStep::SourceRead(stamp, revocations, self.source),
+            ),
+            ReaderStep::SourceRead(stamp, revocations, version) => {
                 if self.in_map {
-                    self.answer(next, number, "refuses: revoked", None);
+                    self.respond(next, number, "refuses: revoked", None);
                 } else if usize::from(self.made) == ROWS {
-                    self.answer(next, number, "answers and keeps nothing", Some((version, None)));
+                    self.respond(next, number, "answers and keeps nothing", Some((version, None)));
                 } else {
                     self.step(
                         next,
@@ -363,14 +373,14 @@ impl World {
                                 checked: revocations,
                                 ..Row::default()
                             };
-                            world.readers[number].at = At::Landed(self.made, self.index);
+                            world.readers[number].at = ReaderStep::Inserted(self.made, self.index);
                             world.index = Some(self.made);
                             world.made += 1;
                         },
                     );
                 }
             }
-            At::Landed(row, former) => {
+            ReaderStep::Inserted(row, former) => {
                 self.step(
                     next,
                     format!("reader {number} flags the replaced row as gone"),
@@ -379,15 +389,15 @@ impl World {
                             world.rows[usize::from(former)].gone = true;
                             world.rows[usize::from(former)].held = false;
                         }
-                        world.readers[number].at = At::Unheld(row);
+                        world.readers[number].at = ReaderStep::Unheld(row);
                     },
                 );
             }
-            At::Unheld(row) => {
+            ReaderStep::Unheld(row) => {
                 let mut held = *self;
                 held.rows[usize::from(row)].held = true;
                 let version = self.rows[usize::from(row)].version;
-                held.answer(
+                held.respond(
                     next,
                     number,
                     "gives the row to mini-moka and answers",
@@ -403,7 +413,7 @@ impl World {
             format!("reader {number} stamps row {row} with counter {revocations}"),
             |world| {
                 world.rows[usize::from(row)].checked = revocations;
-                world.readers[number].at = At::Good(row);
+                world.readers[number].at = ReaderStep::Good(row);
             },
         );
     }
@@ -411,12 +421,12 @@ impl World {
     /// Answers with a row. The thread cache may keep the row unless it is flagged as gone.
     fn serve(&self, scenario: &Scenario, next: &mut Vec<(String, Self, bool)>, number: usize, row: u8) {
         let held = self.rows[usize::from(row)];
-        self.answer(next, number, "answers", Some((held.version, Some(row))));
-        let is_gone = held.gone && scenario.off != Some(Rule::Gone);
+        self.respond(next, number, "answers", Some((held.version, Some(row))));
+        let is_gone = held.gone && scenario.disabled != Some(Rule::Gone);
         if self.readers[number].cached != Some(row) && !is_gone {
             let mut kept = *self;
             kept.readers[number].cached = Some(row);
-            kept.answer(
+            kept.respond(
                 next,
                 number,
                 "answers and keeps it in its thread cache",
@@ -426,15 +436,21 @@ impl World {
     }
 
     /// Ends a read. `given`: the version, and the row in memory that it came from.
-    fn answer(&self, next: &mut Vec<(String, Self, bool)>, number: usize, what: &str, given: Option<(u8, Option<u8>)>) {
+    fn respond(
+        &self,
+        next: &mut Vec<(String, Self, bool)>,
+        number: usize,
+        what: &str,
+        given: Option<(u8, Option<u8>)>,
+    ) {
         let reader = self.readers[number];
-        let wrong = given.is_some_and(|(version, row)| {
-            let taken = row.is_some_and(|row| reader.not & (1 << row) != 0);
-            version < reader.least || reader.is_invalid || taken
+        let violation = given.is_some_and(|(version, row)| {
+            let removed = row.is_some_and(|row| reader.forbidden_rows & (1 << row) != 0);
+            version < reader.min_version || reader.is_invalid || removed
         });
         let mut world = *self;
         world.readers[number] = Reader::idle(reader.left, reader.cached);
-        next.push((format!("reader {number} {what}: {given:?}"), world, wrong));
+        next.push((format!("reader {number} {what}: {given:?}"), world, violation));
     }
 }
 
@@ -444,20 +460,20 @@ fn explore(scenario: &Scenario) -> Report {
     let mut from: BTreeMap<World, Option<(World, String)>> = BTreeMap::from([(first, None)]);
     let (mut open, mut steps) = (VecDeque::from([first]), 0);
     while let Some(world) = open.pop_front() {
-        for (what, next, wrong) in world.next(scenario) {
+        for (what, next, violation) in world.next(scenario) {
             steps += 1;
-            if wrong {
-                let mut way = vec![what];
+            if violation {
+                let mut path = vec![what];
                 let mut at = world;
                 while let Some(Some((before, what))) = from.get(&at) {
-                    way.push(what.clone());
+                    path.push(what.clone());
                     at = *before;
                 }
-                way.reverse();
+                path.reverse();
                 return Report {
                     states: from.len(),
                     steps,
-                    wrong: Some(way),
+                    violation: Some(path),
                 };
             }
             if let std::collections::btree_map::Entry::Vacant(vacant) = from.entry(next) {
@@ -469,21 +485,23 @@ fn explore(scenario: &Scenario) -> Report {
     Report {
         states: from.len(),
         steps,
-        wrong: None,
+        violation: None,
     }
 }
 
 fn report_coverage(scenario: &Scenario, report: &Report) {
     let found = report
-        .wrong
+        .violation
         .as_ref()
-        .map_or("clean".to_owned(), |way| format!("wrong after {} steps", way.len()));
+        .map_or("clean".to_owned(), |path| format!("wrong after {} steps", path.len()));
     let Report { states, steps, .. } = report;
-    let off = scenario.off.map_or(String::new(), |rule| format!(", without {rule:?}"));
+    let disabled = scenario
+        .disabled
+        .map_or(String::new(), |rule| format!(", without {rule:?}"));
     // Written directly to the terminal, so that the coverage is also visible if the test passes.
     let _ = writeln!(
         std::io::stderr(),
-        "thread cache explorer: {states:>8} states, {steps:>9} steps: {}{off}: {found}",
+        "thread cache explorer: {states:>8} states, {steps:>9} steps: {}{disabled}: {found}",
         scenario.name
     );
 }
@@ -495,7 +513,7 @@ const ONE_INVALIDATION: Scenario = Scenario {
     others: 0,
     removals: 0,
     reads: [3, 2],
-    off: None,
+    disabled: None,
 };
 const TWO_INVALIDATIONS: Scenario = Scenario {
     name: "two invalidations",
@@ -540,8 +558,8 @@ fn no_thread_cache_serves_a_row_that_was_already_void() {
     ] {
         let report = explore(&scenario);
         report_coverage(&scenario, &report);
-        if let Some(way) = report.wrong {
-            panic!("{}:\n{}", scenario.name, way.join("\n"));
+        if let Some(path) = report.violation {
+            panic!("{}:\n{}", scenario.name, path.join("\n"));
         }
     }
 }
@@ -557,12 +575,12 @@ fn stamps_alone_enforce_statements_in_thread_caches() {
         BOTH,
     ] {
         let scenario = Scenario {
-            off: Some(Rule::Gone),
+            disabled: Some(Rule::Gone),
             ..scenario
         };
         let report = explore(&scenario);
         report_coverage(&scenario, &report);
-        assert_eq!(report.wrong, None, "{}", scenario.name);
+        assert_eq!(report.violation, None, "{}", scenario.name);
     }
 }
 
@@ -578,13 +596,13 @@ fn the_search_finds_a_fault_without_each_rule() {
     ];
     for (scenario, rule) in controls {
         let scenario = Scenario {
-            off: Some(rule),
+            disabled: Some(rule),
             ..scenario
         };
         let report = explore(&scenario);
         report_coverage(&scenario, &report);
         assert!(
-            report.wrong.is_some(),
+            report.violation.is_some(),
             "{}: the search finds no fault without {rule:?}",
             scenario.name
         );

@@ -22,21 +22,21 @@ impl search::World for World<'_> {
 
     fn step(&self, event: Event) -> Self {
         let mut next = self.clone();
-        next.happen(event);
+        next.apply(event);
         next
     }
 
-    fn wrong(&self) -> Option<String> {
-        if self.wrong.is_some() {
-            return self.wrong.clone();
+    fn violation(&self) -> Option<String> {
+        if self.violation.is_some() {
+            return self.violation.clone();
         }
         for (n, node) in self.nodes.iter().enumerate() {
-            let need = node.need;
+            let min_version = node.min_version;
             for (from, version) in [("memory", node.memory), ("L2", self.in_l2(n))] {
-                if let Some(version) = version.filter(|version| *version < need) {
+                if let Some(version) = version.filter(|version| *version < min_version) {
                     return Some(format!(
                         "node {n} answers from {from} with version {version}, although it has applied what voids everything \
-                         older than version {need}"
+                         older than version {min_version}"
                     ));
                 }
             }
@@ -46,9 +46,9 @@ impl search::World for World<'_> {
                 .entries
                 .iter()
                 .filter(|entry| matches!(entry.payload, Payload::Epoch(_)));
-            let is_whole = log.back_from(log.end).count() == log.entries.len();
+            let is_unbroken = log.back_from(log.end).count() == log.entries.len();
             match epochs.count() - 1 {
-                1.. if is_whole => return Some("an epoch starts although nothing was lost".into()),
+                1.. if is_unbroken => return Some("an epoch starts although nothing was lost".into()),
                 0..=EPOCHS => {}
                 _ => return Some("epochs start without end".into()),
             }
@@ -56,24 +56,28 @@ impl search::World for World<'_> {
                 return Some("a log grows without end".into());
             }
         }
-        self.is_at_rest().then(|| self.stale()).flatten()
+        self.is_at_rest().then(|| self.find_stale_state()).flatten()
     }
 
     fn fingerprint(&self) -> u128 {
-        self.print()
+        self.compute_fingerprint()
     }
 
     fn classes(&self) -> u8 {
         u8::from(self.is_at_rest())
     }
 
-    fn tell(&self, event: Event) -> String {
+    fn describe_event(&self, event: Event) -> String {
         match event {
-            Event::Make { n } => format!("node {n} makes a statement: {:?}", self.scenario.kind(self.made())),
-            Event::CarryOut { n, call } => {
+            Event::CreateStatement { n } => {
+                format!("node {n} makes a statement: {:?}", self.scenario.kind(self.made()))
+            }
+            Event::ExecuteCall { n, call } => {
                 format!("a call of node {n} is carried out: {:?}", self.nodes[n].calls[call].1)
             }
-            Event::Answer { n, call } => format!("a call of node {n} is answered: {:?}", self.nodes[n].calls[call].1),
+            Event::DeliverResult { n, call } => {
+                format!("a call of node {n} is answered: {:?}", self.nodes[n].calls[call].1)
+            }
             event => format!("{event:?}"),
         }
     }
@@ -96,7 +100,7 @@ impl search::World for World<'_> {
             let _ = write!(
                 line,
                 "; node {n} has version {:?}, needs {}, is at",
-                node.memory, node.need
+                node.memory, node.min_version
             );
             for (c, log) in self.logs().iter().enumerate() {
                 let at = node.applied(c).and_then(|(_, position)| log.find(&position));
@@ -115,17 +119,23 @@ impl search::World for World<'_> {
 
     /// Also where nobody asks for anything, nothing fails, and all notifications are lost.
     fn happens_by_itself(event: Event) -> bool {
-        use Event::{Begin, Expire, Fail, FailOver, Hear, Make, Notify};
+        use Event::{BeginFill, CreateStatement, Expire, Fail, FailOver, Notify, ReceiveGossip};
         !matches!(
             event,
-            Make { .. } | Hear { .. } | Notify { .. } | Begin { .. } | Fail { .. } | Expire | FailOver { .. }
+            CreateStatement { .. }
+                | ReceiveGossip { .. }
+                | Notify { .. }
+                | BeginFill { .. }
+                | Fail { .. }
+                | Expire
+                | FailOver { .. }
         )
     }
 }
 
 impl World<'_> {
     /// What a world at rest must not have.
-    fn stale(&self) -> Option<String> {
+    fn find_stale_state(&self) -> Option<String> {
         let now = self.scenario.version(self.made());
         for n in 0..2 {
             for (from, version) in [("memory", self.nodes[n].memory), ("L2", self.in_l2(n))] {

@@ -9,9 +9,9 @@ use crate::explorer::world::{World, channel};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Event {
     /// The source is written, and a node makes the next statement.
-    Make { n: usize },
+    CreateStatement { n: usize },
     /// A node hears of a statement by gossip.
-    Hear { s: u8, n: usize },
+    ReceiveGossip { s: u8, n: usize },
     /// A node waits so long that it commits what it holds for the other one, or could not commit before.
     Wait { n: usize },
     /// A node gets the notification of a log entry.
@@ -19,17 +19,17 @@ pub(crate) enum Event {
     /// A node compares heads.
     Compare { n: usize, c: usize },
     /// A call reaches Redis.
-    CarryOut { n: usize, call: usize },
+    ExecuteCall { n: usize, call: usize },
     /// ... and is answered.
-    Answer { n: usize, call: usize },
+    DeliverResult { n: usize, call: usize },
     /// A call fails, or its answer is lost.
     Fail { n: usize, call: usize },
     /// A caller misses, and a fill reads L2.
-    Begin { n: usize },
+    BeginFill { n: usize },
     /// The read is carried out,
-    Fetch { f: usize },
+    ExecuteRead { f: usize },
     /// ... and answered,
-    Look { f: usize },
+    DeliverRead { f: usize },
     /// ... or not in time.
     Miss { f: usize },
     /// A fill asks for the lock.
@@ -39,7 +39,7 @@ pub(crate) enum Event {
     /// ... or it waits no longer.
     GiveUp { f: usize },
     /// The source has answered.
-    Land { f: usize },
+    FinishLoad { f: usize },
     /// The lock in L2 runs out.
     Expire,
     /// A replica is promoted whose logs end with these entries.
@@ -51,8 +51,8 @@ impl World<'_> {
         out.clear();
         if usize::from(self.made()) < self.scenario.statements.len() {
             // The nodes are alike, so node 0 makes the first statement.
-            let makers = if self.made() == 0 { 0..1 } else { 0..2 };
-            out.extend(makers.map(|n| Event::Make { n }));
+            let origins = if self.made() == 0 { 0..1 } else { 0..2 };
+            out.extend(origins.map(|n| Event::CreateStatement { n }));
         }
         (0..2).for_each(|n| self.list_node(n, out));
         self.list_fills(out);
@@ -68,8 +68,8 @@ impl World<'_> {
 
     fn list_node(&self, n: usize, out: &mut Vec<Event>) {
         let node = &self.nodes[n];
-        let unheard = (0..self.made()).filter(|s| !self.has_heard(*s, n));
-        out.extend(unheard.map(|s| Event::Hear { s, n }));
+        let unheard = (0..self.made()).filter(|s| !self.has_received(*s, n));
+        out.extend(unheard.map(|s| Event::ReceiveGossip { s, n }));
         if self.is_waiting(n) {
             out.push(Event::Wait { n });
         }
@@ -79,7 +79,7 @@ impl World<'_> {
             // Notifications may be lost, late or repeated. Those that do not follow the watermark only lead to a comparison of heads.
             for (at, entry) in log.entries.iter().enumerate() {
                 let follows = entry.head.previous == Some(watermark.position)
-                    || self.lacks(Control::Link) && entry.head.position.id > watermark.position.id;
+                    || self.is_disabled(Control::Link) && entry.head.position.id > watermark.position.id;
                 if follows && entry.head.incarnation == watermark.incarnation {
                     out.push(Event::Notify { n, c, at: at as u8 });
                 }
@@ -100,8 +100,8 @@ impl World<'_> {
         }
         let calls = node.calls.iter().enumerate();
         out.extend(calls.map(|(call, (.., done))| match done {
-            None => Event::CarryOut { n, call },
-            Some(_) => Event::Answer { n, call },
+            None => Event::ExecuteCall { n, call },
+            Some(_) => Event::DeliverResult { n, call },
         }));
     }
 
@@ -112,13 +112,13 @@ impl World<'_> {
             self.nodes[*n].memory.is_none() && !fills.any(|fill| fill.node == *n && !fill.is_invalid)
         };
         if self.begun < self.scenario.fills {
-            out.extend((0..2).filter(misses).map(|n| Event::Begin { n }));
+            out.extend((0..2).filter(misses).map(|n| Event::BeginFill { n }));
         }
         for (f, fill) in self.fills.iter().enumerate() {
             match fill.as_ref().map(|fill| fill.stage) {
                 None => {}
-                Some(Stage::Asked(_)) => out.push(Event::Fetch { f }),
-                Some(Stage::Found(..)) => out.extend([Event::Look { f }, Event::Miss { f }]),
+                Some(Stage::Reading(_)) => out.push(Event::ExecuteRead { f }),
+                Some(Stage::Found(..)) => out.extend([Event::DeliverRead { f }, Event::Miss { f }]),
                 Some(Stage::Missed(_)) => out.push(Event::Lock { f }),
                 Some(Stage::Waiting(holder)) => {
                     out.push(Event::GiveUp { f });
@@ -126,7 +126,7 @@ impl World<'_> {
                         out.push(Event::Wake { f });
                     }
                 }
-                Some(Stage::Loaded(_)) => out.push(Event::Land { f }),
+                Some(Stage::Loaded(_)) => out.push(Event::FinishLoad { f }),
             }
         }
         if matches!(self.value, Value::Lock(..)) {
@@ -134,31 +134,31 @@ impl World<'_> {
         }
     }
 
-    pub(crate) fn happen(&mut self, event: Event) {
+    pub(crate) fn apply(&mut self, event: Event) {
         match event {
-            Event::Make { n } => self.make(n),
-            Event::Hear { s, n } => self.hear(s, n),
+            Event::CreateStatement { n } => self.create_statement(n),
+            Event::ReceiveGossip { s, n } => self.receive_gossip(s, n),
             Event::Wait { n } => self.wait(n),
             Event::Notify { n, c, at } => self.notify(n, c, at),
             Event::Compare { n, c } => self.compare(n, c),
-            Event::CarryOut { n, call } => self.carry_out(n, call),
-            Event::Answer { n, call } => self.answer(n, call),
+            Event::ExecuteCall { n, call } => self.execute(n, call),
+            Event::DeliverResult { n, call } => self.deliver_result(n, call),
             Event::Fail { n, call } => self.fail(n, call),
-            Event::Begin { n } => self.begin(n),
-            Event::Fetch { f } => self.fetch(f),
-            Event::Look { f } => self.look(f, true),
-            Event::Miss { f } => self.look(f, false),
+            Event::BeginFill { n } => self.begin(n),
+            Event::ExecuteRead { f } => self.execute_read(f),
+            Event::DeliverRead { f } => self.deliver_read(f, true),
+            Event::Miss { f } => self.deliver_read(f, false),
             Event::Lock { f } => self.acquire_lock(f),
-            Event::Wake { f } => self.fly(f, Some(authmesh_proto::fill::Input::LockEnded)),
+            Event::Wake { f } => self.drive_fill(f, Some(authmesh_proto::fill::Input::LockEnded)),
             Event::GiveUp { f } => self.give_up(f),
-            Event::Land { f } => self.fly(f, Some(authmesh_proto::fill::Input::Loaded(true))),
+            Event::FinishLoad { f } => self.drive_fill(f, Some(authmesh_proto::fill::Input::Loaded(true))),
             Event::Expire => self.value = Value::Nothing,
             Event::FailOver { ends } => self.fail_over(ends),
         }
         for n in 0..2 {
             let fills = self.fills.iter().flatten().filter(|fill| fill.node == n);
             let reads = fills.filter_map(|fill| match fill.stage {
-                Stage::Asked(read) | Stage::Found(read, ..) => Some(read),
+                Stage::Reading(read) | Stage::Found(read, ..) => Some(read),
                 _ => None,
             });
             let reads: Vec<_> = reads.collect();

@@ -31,7 +31,7 @@ pub(crate) struct Flight {
     pub(crate) node: usize,
     fill: Fill,
     /// The oldest version that its callers may get.
-    need: u8,
+    min_version: u8,
     /// An invalidation version that it captured has moved.
     pub(crate) is_invalid: bool,
     /// The epoch of the key's channel that it captured.
@@ -44,7 +44,7 @@ pub(crate) struct Flight {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Stage {
     /// Its read of L2 is under way.
-    Asked(L2Read),
+    Reading(L2Read),
     /// ... and has found this.
     Found(L2Read, Head, Value),
     /// It will ask for the lock, over this value if there is one.
@@ -56,15 +56,15 @@ pub(crate) enum Stage {
 }
 
 impl Flight {
-    pub(crate) fn hash_state(&self, into: &mut impl Hasher) {
-        self.fill.hash_state(Moment::ORIGIN, into);
-        (self.node, self.need, self.is_invalid, self.captured, self.tag).hash(into);
+    pub(crate) fn hash_state(&self, hasher: &mut impl Hasher) {
+        self.fill.hash_state(Moment::ORIGIN, hasher);
+        (self.node, self.min_version, self.is_invalid, self.captured, self.tag).hash(hasher);
         match self.stage {
-            Stage::Asked(_) => 0_u8.hash(into),
-            Stage::Found(_, head, value) => (1_u8, head.position, value).hash(into),
-            Stage::Missed(over) => (2_u8, over).hash(into),
-            Stage::Waiting(_) => 3_u8.hash(into),
-            Stage::Loaded(version) => (4_u8, version).hash(into),
+            Stage::Reading(_) => 0_u8.hash(hasher),
+            Stage::Found(_, head, value) => (1_u8, head.position, value).hash(hasher),
+            Stage::Missed(over) => (2_u8, over).hash(hasher),
+            Stage::Waiting(_) => 3_u8.hash(hasher),
+            Stage::Loaded(version) => (4_u8, version).hash(hasher),
         }
     }
 }
@@ -96,17 +96,17 @@ impl World<'_> {
         self.fills[free] = Some(Flight {
             node: n,
             fill: Fill::new(CONFIG, nonce.unwrap()),
-            need: self.nodes[n].need,
+            min_version: self.nodes[n].min_version,
             is_invalid: false,
             captured: None,
             tag: None,
             stage: Stage::Missed(None),
         });
-        self.fly(free, None);
+        self.drive_fill(free, None);
     }
 
     /// Something comes in for a fill, and it does what it wants.
-    pub(crate) fn fly(&mut self, f: usize, input: Option<Input>) {
+    pub(crate) fn drive_fill(&mut self, f: usize, input: Option<Input>) {
         let Some(mut flight) = self.fills[f].take() else { return };
         if let Some(input) = input {
             flight.fill.handle(Moment::ORIGIN, input);
@@ -119,8 +119,8 @@ impl World<'_> {
                     flight.captured = node.applied(KEY).map(|(epoch, _)| epoch);
                     flight.tag = self.scenario.tag().and_then(|c| node.applied(c));
                     match read(node) {
-                        Some(read) => flight.stage = Stage::Asked(read),
-                        None => flight.found(fill::L2Lookup::Miss),
+                        Some(read) => flight.stage = Stage::Reading(read),
+                        None => flight.record_lookup(fill::L2Lookup::Miss),
                     }
                 }
                 (Action::AcquireLock(over), Stage::Found(_, _, value)) => {
@@ -130,9 +130,9 @@ impl World<'_> {
                 (Action::WaitForLock(holder), _) => flight.stage = Stage::Waiting(holder),
                 // At once: a later read brings no older version.
                 (Action::Load, _) => flight.stage = Stage::Loaded(self.scenario.version(self.made())),
-                (Action::StoreInL1, Stage::Loaded(version)) => self.keep(&flight, version),
+                (Action::StoreInL1, Stage::Loaded(version)) => self.store_in_l1(&flight, version),
                 (Action::StoreInL2(place), Stage::Loaded(version)) => {
-                    if self.holds_lock(flight.fill.nonce()) || self.lacks(Control::CompareAndSet) {
+                    if self.holds_lock(flight.fill.nonce()) || self.is_disabled(Control::CompareAndSet) {
                         let tag = flight.tag;
                         self.value = Value::Record { version, place, tag };
                     }
@@ -146,50 +146,50 @@ impl World<'_> {
             self.fills[f] = Some(flight);
         }
         match self.fills[f].as_ref().map(|flight| flight.stage) {
-            Some(Stage::Asked(_)) if self.scenario.l2_calls != Calls::ThreeSteps => self.fetch(f),
+            Some(Stage::Reading(_)) if self.scenario.l2_calls != Calls::ThreeSteps => self.execute_read(f),
             Some(Stage::Missed(_)) if self.scenario.l2_calls == Calls::OneStep => self.acquire_lock(f),
             _ => {}
         }
     }
 
     /// The callers get a version, and memory keeps it if it is valid.
-    fn keep(&mut self, flight: &Flight, version: u8) {
-        if version < flight.need {
-            self.wrong = Some(format!(
+    fn store_in_l1(&mut self, flight: &Flight, version: u8) {
+        if version < flight.min_version {
+            self.violation = Some(format!(
                 "a fill on node {} answers with version {version}, although everything older than version {} was void when \
                  its callers came",
-                flight.node, flight.need
+                flight.node, flight.min_version
             ));
         }
         self.node(flight.node).memory = Some(version).filter(|_| !flight.is_invalid);
     }
 
     /// A fill's read of L2 is carried out.
-    pub(crate) fn fetch(&mut self, f: usize) {
+    pub(crate) fn execute_read(&mut self, f: usize) {
         let (head, value) = (self.logs[KEY].head(), self.value);
         let Some(flight) = &mut self.fills[f] else { return };
-        if let Stage::Asked(read) = flight.stage {
+        if let Stage::Reading(read) = flight.stage {
             flight.stage = Stage::Found(read, head, value);
             // What is no record never counts.
             if self.scenario.l2_calls == Calls::OneStep || !matches!(value, Value::Record { .. }) {
-                self.look(f, true);
+                self.deliver_read(f, true);
             }
         }
     }
 
     /// ... and is answered, if it is `in_time`.
-    pub(crate) fn look(&mut self, f: usize, in_time: bool) {
+    pub(crate) fn deliver_read(&mut self, f: usize, in_time: bool) {
         let Some(mut flight) = self.fills[f].take() else { return };
         let Stage::Found(read, head, value) = flight.stage else {
             return;
         };
         match self.validate_l2(flight.node, read, head, value) {
-            L2Validity::Valid(record, _) if in_time => return self.keep(&flight, record.value[0]),
-            L2Validity::Outdated if in_time => flight.found(fill::L2Lookup::Outdated(Vec::new())),
-            _ => flight.found(fill::L2Lookup::Miss),
+            L2Validity::Valid(record, _) if in_time => return self.store_in_l1(&flight, record.value[0]),
+            L2Validity::Outdated if in_time => flight.record_lookup(fill::L2Lookup::Outdated(Vec::new())),
+            _ => flight.record_lookup(fill::L2Lookup::Miss),
         }
         self.fills[f] = Some(flight);
-        self.fly(f, None);
+        self.drive_fill(f, None);
     }
 
     fn validate_l2(&self, n: usize, read: L2Read, head: Head, value: Value) -> L2Validity {
@@ -203,7 +203,7 @@ impl World<'_> {
                 tag: filled,
             } => {
                 let applied = match self.scenario.tag() {
-                    Some(c) if self.lacks(Control::TagPosition) => node.applied(c),
+                    Some(c) if self.is_disabled(Control::TagPosition) => node.applied(c),
                     Some(_) => filled,
                     // Nothing is known about the tag, so any position will do.
                     None => node.applied(KEY),
@@ -218,7 +218,7 @@ impl World<'_> {
                 (Content::Record { expires, sealed }, place, Some(record))
             }
         };
-        let place = if self.lacks(Control::ValueEpoch) {
+        let place = if self.is_disabled(Control::ValueEpoch) {
             head.place()
         } else {
             place
@@ -228,7 +228,7 @@ impl World<'_> {
             generation: place.1,
             content,
         };
-        let sent_at = if self.lacks(Control::HeadAsked) {
+        let sent_at = if self.is_disabled(Control::HeadSentAt) {
             Moment::ORIGIN
         } else {
             read.sent_at
@@ -272,11 +272,13 @@ impl World<'_> {
         let (nonce, Stage::Missed(over)) = (flight.fill.nonce(), flight.stage) else {
             return;
         };
-        let is_outdated = over == Some(self.value) && !self.lacks(Control::LockReplacesInvalid);
+        let is_outdated = over == Some(self.value) && !self.is_disabled(Control::LockReplacesInvalid);
         let outcome = match self.value {
             Value::Lock(holder, _) if self.is_live() && holder != nonce => LeaseOutcome::Held(holder),
             Value::Record { .. } if self.is_live() && !is_outdated => LeaseOutcome::Present,
-            Value::Lock(..) | Value::Record { .. } if !self.is_live() && self.lacks(Control::LockReplacesOutdated) => {
+            Value::Lock(..) | Value::Record { .. }
+                if !self.is_live() && self.is_disabled(Control::LockReplacesOutdated) =>
+            {
                 LeaseOutcome::Unborn
             }
             _ => {
@@ -289,7 +291,7 @@ impl World<'_> {
             // It stores nothing, or looks again.
             flight.tag = None;
         }
-        self.fly(f, Some(Input::LockAttempted(Some(outcome))));
+        self.drive_fill(f, Some(Input::LockAttempted(Some(outcome))));
     }
 
     /// A fill waits no longer for the lock of another one.
@@ -297,7 +299,7 @@ impl World<'_> {
         if let Some(flight) = &mut self.fills[f] {
             flight.fill.tick(Moment::NEVER);
         }
-        self.fly(f, None);
+        self.drive_fill(f, None);
     }
 
     /// Whether a fill that begins now on a node can use what is in L2, or replace it.
@@ -315,7 +317,7 @@ impl World<'_> {
 
 impl Flight {
     /// Its read of L2 has come to this.
-    fn found(&mut self, lookup: fill::L2Lookup) {
+    fn record_lookup(&mut self, lookup: fill::L2Lookup) {
         let input = Input::L2Read {
             lookup,
             captured: self.captured.take(),

@@ -27,7 +27,7 @@
 //! **Left out:** crashes, joins, logs that are trimmed or read in parts, entries that do not open, leases, more than
 //! one failover. The simulator has these.
 
-use crate::search::{Report, World as _, explore, fingerprints_hide_nothing, is_full, say};
+use crate::search::{Report, World as _, check_fingerprints, explore, is_full, print_coverage};
 use event::Event;
 use scenarios::{CONTROLS, Control, FULL, ORDINARY, OVERTAKEN, Scenario};
 use world::World;
@@ -45,13 +45,13 @@ const LIMIT: usize = 1_500_000;
 
 fn report(scenario: &Scenario) -> Report {
     let report = explore(&World::new(scenario), LIMIT);
-    say(&format!(
+    print_coverage(&format!(
         "explorer: {:>9} states, {:>9} steps, depth {:>2}, {:>6} at rest{}: {}{:?}",
         report.states,
         report.steps,
         report.depth,
         report.classes[0],
-        if report.cut { ", ended at its limit" } else { "" },
+        if report.hit_limit { ", ended at its limit" } else { "" },
         scenario.name,
         scenario.without,
     ));
@@ -63,12 +63,17 @@ fn every_interleaving_keeps_what_was_applied() {
     let more = if is_full() { FULL } else { &[] };
     for (number, scenario) in ORDINARY.iter().chain(more).enumerate() {
         let report = report(scenario);
-        if let Some(wrong) = report.wrong {
-            panic!("{}: {}\n    {}", scenario.name, wrong.what, wrong.trace.join("\n    "));
+        if let Some(violation) = report.violation {
+            panic!(
+                "{}: {}\n    {}",
+                scenario.name,
+                violation.message,
+                violation.trace.join("\n    ")
+            );
         }
         assert!(report.classes[0] > 0, "{}: nothing ever comes to rest", scenario.name);
         assert!(
-            !report.cut || number >= ORDINARY.len(),
+            !report.hit_limit || number >= ORDINARY.len(),
             "{}: too many states",
             scenario.name
         );
@@ -78,14 +83,15 @@ fn every_interleaving_keeps_what_was_applied() {
 #[test]
 fn each_rule_that_is_left_out_is_missed() {
     let mut unnoticed = Vec::new();
-    for (without, scenario, finding) in CONTROLS {
+    for (without, scenario, expected) in CONTROLS {
         let scenario = Scenario { without, ..*scenario };
-        let wrong = report(&scenario).wrong;
-        let (what, trace) = wrong.map_or_else(Default::default, |wrong| (wrong.what, wrong.trace));
-        say(&format!("    {} steps: {what}", trace.len()));
+        let violation = report(&scenario).violation;
+        let (message, trace) =
+            violation.map_or_else(Default::default, |violation| (violation.message, violation.trace));
+        print_coverage(&format!("    {} steps: {message}", trace.len()));
         println!("    {}\n", trace.join("\n    "));
-        if !what.contains(finding) {
-            unnoticed.push((without, finding));
+        if !message.contains(expected) {
+            unnoticed.push((without, expected));
         }
     }
     assert!(unnoticed.is_empty(), "not found: {unnoticed:?}");
@@ -95,7 +101,7 @@ fn each_rule_that_is_left_out_is_missed() {
 fn worlds_with_one_fingerprint_go_on_alike() {
     let small = &ORDINARY[..5];
     for scenario in if is_full() { ORDINARY } else { small } {
-        let alike = fingerprints_hide_nothing(&World::new(scenario));
+        let alike = check_fingerprints(&World::new(scenario));
         assert_eq!(alike, Ok(()), "{}", scenario.name);
     }
 }
@@ -103,28 +109,28 @@ fn worlds_with_one_fingerprint_go_on_alike() {
 /// More states than any search visits lie around this way: a load passes over a drop, after a fill has read what it voids.
 #[test]
 fn the_bump_after_a_load_voids_what_was_filled_meanwhile() {
-    let call = |n| [Event::CarryOut { n, call: 0 }, Event::Answer { n, call: 0 }];
-    let way = [
+    let call = |n| [Event::ExecuteCall { n, call: 0 }, Event::DeliverResult { n, call: 0 }];
+    let path = [
         // Node 0 makes a statement, which is lost, and starts an epoch: it reads heads, log and table, and adopts its epoch.
-        vec![Event::Make { n: 0 }],
+        vec![Event::CreateStatement { n: 0 }],
         call(0).to_vec(),
         vec![Event::FailOver { ends: [0, 0] }, Event::Compare { n: 0, c: 0 }],
         call(0).repeat(6),
         // Node 1 notices the epoch, and will load the table.
         vec![Event::Compare { n: 1, c: 0 }],
         call(1).repeat(2),
-        vec![Event::Begin { n: 1 }, Event::Make { n: 0 }],
+        vec![Event::BeginFill { n: 1 }, Event::CreateStatement { n: 0 }],
         call(0).to_vec(),
         vec![
-            Event::CarryOut { n: 1, call: 0 },
-            Event::Land { f: 0 },
-            Event::Answer { n: 1, call: 0 },
+            Event::ExecuteCall { n: 1, call: 0 },
+            Event::FinishLoad { f: 0 },
+            Event::DeliverResult { n: 1, call: 0 },
         ],
     ];
-    let finding = |without| {
+    let expected = |without| {
         let scenario = Scenario { without, ..OVERTAKEN };
         let (mut world, mut events) = (World::new(&scenario), Vec::new());
-        way.iter().flatten().find_map(|event| {
+        path.iter().flatten().find_map(|event| {
             world.events(&mut events);
             assert!(
                 events.contains(event),
@@ -132,10 +138,10 @@ fn the_bump_after_a_load_voids_what_was_filled_meanwhile() {
                 world.describe()
             );
             world = world.step(*event);
-            world.wrong()
+            world.violation()
         })
     };
-    assert_eq!(finding(&[]), None);
-    let wrong = finding(&[Control::InvalidateAfterLoad]);
-    assert!(wrong.is_some_and(|what| what.contains("from memory with version 0")));
+    assert_eq!(expected(&[]), None);
+    let violation = expected(&[Control::InvalidateAfterLoad]);
+    assert!(violation.is_some_and(|message| message.contains("from memory with version 0")));
 }

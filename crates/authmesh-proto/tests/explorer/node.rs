@@ -26,7 +26,7 @@ const NEVER: Duration = Duration::MAX;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
-    pub(crate) machine: NodeMachine<Without>,
+    pub(crate) machine: NodeMachine<DisabledRules>,
     pub(crate) shared: NodeState,
     pub(crate) clock: Moment,
     /// Calls under way, each with what its answer depends on once it was carried out.
@@ -36,9 +36,9 @@ pub(crate) struct Node {
     /// The version in memory, as long as it is valid.
     pub(crate) memory: Option<u8>,
     /// The oldest version that a caller who comes now may get, by everything that this node has applied.
-    pub(crate) need: u8,
+    pub(crate) min_version: u8,
     /// Its fingerprint, if that was asked for since the last change.
-    pub(crate) print: Cell<Option<u128>>,
+    pub(crate) fingerprint: Cell<Option<u128>>,
 }
 
 impl Node {
@@ -73,7 +73,7 @@ impl Node {
             address: String::new(),
             name: String::new(),
         };
-        let machine = NodeMachine::new(config, origin(n), Without(scenario.without), Moment::ORIGIN);
+        let machine = NodeMachine::new(config, origin(n), DisabledRules(scenario.without), Moment::ORIGIN);
         let mut machine = machine.of_channels(scenario.channels());
         machine.join(gossip, me);
         Self {
@@ -83,8 +83,8 @@ impl Node {
             calls: Vec::new(),
             reads: Vec::new(),
             memory: None,
-            need: 0,
-            print: Cell::new(None),
+            min_version: 0,
+            fingerprint: Cell::new(None),
         }
     }
 
@@ -115,9 +115,9 @@ pub(crate) const fn origin(n: usize) -> Origin {
 
 /// The rules that a machine leaves out.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Without(&'static [Control]);
+pub(crate) struct DisabledRules(&'static [Control]);
 
-impl Rules for Without {
+impl Rules for DisabledRules {
     fn on(&self, rule: Rule) -> bool {
         // Registrations and receipts are not searched.
         let is_searched = !matches!(rule, Rule::ProofsOfMembers | Rule::AwaitMembers);

@@ -21,7 +21,7 @@ pub(crate) enum Payload {
     Epoch(usize),
     Statement(u8),
     /// The revocation of a statement, committed again.
-    Again(u8),
+    Restatement(u8),
 }
 
 /// A log entry. Stream IDs come again after a failover, nonces do not.
@@ -97,7 +97,7 @@ impl Log {
     /// The statements in the log up to an entry, a bit each.
     pub(crate) fn statements(&self, upto: u8) -> u8 {
         self.back_from(upto).fold(0, |all, at| match self.entry(at).payload {
-            Payload::Statement(s) | Payload::Again(s) => all | 1 << s,
+            Payload::Statement(s) | Payload::Restatement(s) => all | 1 << s,
             Payload::Epoch(_) => all,
         })
     }
@@ -113,7 +113,7 @@ impl Log {
         let mut nonce = [0; 16];
         nonce[..3].copy_from_slice(&[self.channel as u8, u8::from(failed_over), millis as u8]);
         let place = match (before, payload) {
-            (Some(head), Payload::Statement(_) | Payload::Again(_)) => head.place(),
+            (Some(head), Payload::Statement(_) | Payload::Restatement(_)) => head.place(),
             (before, _) => (Epoch(nonce), before.map_or(1, |head| head.generation + 1)),
         };
         let head = Head {
@@ -138,10 +138,10 @@ impl Log {
     }
 
     /// Feeds a hasher with what can still be read where every node has applied the entry `from` or a newer one.
-    pub(crate) fn hash_state(&self, from: u8, into: &mut impl Hasher) {
-        (self.head().position, self.statements(self.end), self.statements(from)).hash(into);
+    pub(crate) fn hash_state(&self, from: u8, hasher: &mut impl Hasher) {
+        (self.head().position, self.statements(self.end), self.statements(from)).hash(hasher);
         for entry in self.entries.iter().skip(usize::from(from) + 1) {
-            (entry.head.position, entry.head.previous, entry.payload).hash(into);
+            (entry.head.position, entry.head.previous, entry.payload).hash(hasher);
         }
     }
 }
@@ -168,7 +168,7 @@ impl World<'_> {
                 let wins = Some(self.logs[c].head().incarnation) == expected;
                 if wins {
                     // Who has started it matters only where epochs are not adopted.
-                    let by = if self.lacks(Control::Adopt) { n } else { 0 };
+                    let by = if self.is_disabled(Control::Adopt) { n } else { 0 };
                     self.logs[c].append(Payload::Epoch(by), Value::Nothing, self.failed_over);
                 }
                 [u8::from(wins), 0]
@@ -176,7 +176,7 @@ impl World<'_> {
         }
     }
 
-    pub(crate) fn answer_to(&self, n: usize, call: Call, done: [u8; 2]) -> CallResult {
+    pub(crate) fn call_result(&self, n: usize, call: Call, done: [u8; 2]) -> CallResult {
         match call {
             Call::Heads => {
                 let heads = self.logs.iter().zip(done).map(|(log, end)| Some(log.entry(end).head));
@@ -194,7 +194,7 @@ impl World<'_> {
                     Payload::Epoch(by) => Some(by),
                     _ => None,
                 });
-                if self.lacks(Control::Adopt) && epoch != Some(n) {
+                if self.is_disabled(Control::Adopt) && epoch != Some(n) {
                     // As if the log had gone back to an older epoch.
                     head.generation = 0;
                 }
@@ -239,7 +239,7 @@ impl World<'_> {
             payload: match entry.payload {
                 Payload::Epoch(_) => OpenedPayload::Nothing,
                 Payload::Statement(s) => OpenedPayload::Statement(self.statement(s)),
-                Payload::Again(s) => OpenedPayload::Statement(self.restatement(s)),
+                Payload::Restatement(s) => OpenedPayload::Statement(self.restatement(s)),
             },
         }
     }

@@ -131,7 +131,7 @@ pub(crate) enum Control {
     /// L2 is a miss while a statement about the key has no position.
     MissWhileUnpositioned,
     /// ... and for a read that was sent before it had one.
-    MissIfAskedUnpositioned,
+    MissIfSentUnpositioned,
     /// What came by gossip is applied again when the log brings it.
     EarlyCopies,
     /// A node that finds a newer epoch adopts it instead of starting one.
@@ -141,7 +141,7 @@ pub(crate) enum Control {
     /// A value counts only if the head beside it proves the channel current.
     HeadProves,
     /// An older head proves nothing if its successor was applied before the read was sent.
-    HeadAsked,
+    HeadSentAt,
     /// Revocations that the table lacks are committed before a new epoch starts.
     RecommitBeforeNewEpoch,
     /// ... and after one was adopted.
@@ -167,7 +167,7 @@ impl Control {
     pub(crate) const fn rule(self) -> Option<Rule> {
         match self {
             MissWhileUnpositioned => Some(Rule::PositionBeforeRead),
-            MissIfAskedUnpositioned => Some(Rule::PositionBeforeRequest),
+            MissIfSentUnpositioned => Some(Rule::PositionBeforeRequest),
             EarlyCopies => Some(Rule::ApplyAgainFromLog),
             HeadProves => Some(Rule::HeadBesideValue),
             TagSettled => Some(Rule::SettledTags),
@@ -268,12 +268,12 @@ pub(crate) const CONTROLS: &[(&[Control], Scenario, &str)] = &[
         "memory gives version 0 to",
     ),
     (&[MissWhileUnpositioned], FILL, "from L2 with version 0"),
-    (&[MissIfAskedUnpositioned], FILLS, "answers with version 0"),
+    (&[MissIfSentUnpositioned], FILLS, "answers with version 0"),
     (&[EarlyCopies], FILL, "from L2 with version 0"),
     (&[Adopt], INVALIDATION, "epochs start without end"),
     (&[ValueEpoch], FILL, "from L2 with version 0"),
     (&[HeadProves], FILL, "from L2 with version 0"),
-    (&[HeadAsked], FILL, "from L2 with version 0"),
+    (&[HeadSentAt], FILL, "from L2 with version 0"),
     (
         &[RecommitAfterAdoption],
         REVOCATION_AND_INVALIDATION,

@@ -13,10 +13,10 @@ use authmesh_proto::statement::{KINDS, Statement, StatementBody};
 use authmesh_proto::time::{Moment, Now};
 
 use crate::explorer::fill::{Flight, NONCES};
-use crate::explorer::node::{Effect, Node, NodeState, TAG, Without, origin, revocation, scope};
+use crate::explorer::node::{DisabledRules, Effect, Node, NodeState, TAG, origin, revocation, scope};
 use crate::explorer::redis::{Call, Log, Payload, Value};
 use crate::explorer::scenarios::{Calls, Control, Kind, Scenario};
-use crate::search::Lanes;
+use crate::search::FingerprintHasher;
 
 /// The channel of the key.
 pub(crate) const KEY: usize = 0;
@@ -24,7 +24,7 @@ pub(crate) const NAME: EntryName = EntryName([0; 32]);
 /// Of a node's instants only the order counts.
 pub(crate) const STEP: Duration = Duration::from_nanos(1);
 /// Longer than a node waits before it commits a statement of another one.
-const PATIENCE: Duration = Duration::from_millis(2001);
+const FOREIGN_COMMIT_WAIT: Duration = Duration::from_millis(2001);
 
 pub(crate) fn channel(c: usize) -> ChannelId {
     ChannelId::new(c as u8).unwrap()
@@ -37,7 +37,7 @@ pub(crate) struct World<'a> {
     pub(crate) value: Value,
     pub(crate) failed_over: bool,
     /// The node that has made each statement.
-    makers: Vec<usize>,
+    origins: Vec<usize>,
     pub(crate) nodes: [Rc<Node>; 2],
     pub(crate) fills: [Option<Flight>; 2],
     /// How many fills have begun.
@@ -45,7 +45,7 @@ pub(crate) struct World<'a> {
     /// How many calls have failed.
     pub(crate) failures: usize,
     /// A caller got what it must not get.
-    pub(crate) wrong: Option<String>,
+    pub(crate) violation: Option<String>,
 }
 
 impl<'a> World<'a> {
@@ -56,19 +56,19 @@ impl<'a> World<'a> {
             logs: [0, 1].map(Log::new),
             value: Value::Nothing,
             failed_over: !scenario.failover,
-            makers: Vec::new(),
+            origins: Vec::new(),
             nodes: [0, 1].map(|n| Rc::new(Node::new(scenario, n))),
             fills: [None, None],
             begun: 0,
             failures: 0,
-            wrong: None,
+            violation: None,
         };
         for n in 0..2 {
             world.run(n, |machine, now, shared| machine.tick(now, shared));
             while let Some((.., done)) = world.nodes[n].calls.first() {
                 match done {
-                    None => world.carry_out(n, 0),
-                    Some(_) => world.answer(n, 0),
+                    None => world.execute(n, 0),
+                    Some(_) => world.deliver_result(n, 0),
                 }
             }
             assert_eq!(world.nodes[n].machine.serving_state().coherent_until, Moment::NEVER);
@@ -79,16 +79,16 @@ impl<'a> World<'a> {
     /// A node, to be changed.
     pub(crate) fn node(&mut self, n: usize) -> &mut Node {
         let node = Rc::make_mut(&mut self.nodes[n]);
-        node.print.set(None);
+        node.fingerprint.set(None);
         node
     }
 
-    pub(crate) fn lacks(&self, control: Control) -> bool {
+    pub(crate) fn is_disabled(&self, control: Control) -> bool {
         self.scenario.without.contains(&control)
     }
 
     pub(crate) fn made(&self) -> u8 {
-        self.makers.len() as u8
+        self.origins.len() as u8
     }
 
     pub(crate) fn logs(&self) -> &[Log] {
@@ -96,7 +96,7 @@ impl<'a> World<'a> {
     }
 
     fn statement_id(&self, s: u8) -> StatementId {
-        let of = |s: u8| (self.makers[usize::from(s)], self.scenario.kind(s).channel());
+        let of = |s: u8| (self.origins[usize::from(s)], self.scenario.kind(s).channel());
         StatementId {
             origin: origin(of(s).0),
             channel: channel(of(s).1),
@@ -143,7 +143,7 @@ impl<'a> World<'a> {
     }
 
     /// A node's machine does something, and its driver what the machine wants.
-    fn run(&mut self, n: usize, act: impl FnOnce(&mut NodeMachine<Without>, Now, &NodeState)) {
+    fn run(&mut self, n: usize, act: impl FnOnce(&mut NodeMachine<DisabledRules>, Now, &NodeState)) {
         let node = self.node(n);
         node.clock = node.clock.plus(STEP);
         let now = node.now();
@@ -156,7 +156,7 @@ impl<'a> World<'a> {
         }
     }
 
-    pub(crate) fn tell(&mut self, n: usize, input: Input) {
+    pub(crate) fn handle(&mut self, n: usize, input: Input) {
         self.run(n, |machine, now, shared| machine.handle(now, input, shared));
     }
 
@@ -178,13 +178,13 @@ impl<'a> World<'a> {
                                 Some(_) => Control::InvalidateAfterLoad,
                                 None => Control::InvalidateBeforeLoad,
                             };
-                            !self.lacks(rule) && (channel == key || channel == tag.slot().channel)
+                            !self.is_disabled(rule) && (channel == key || channel == tag.slot().channel)
                         }
                     };
-                    if invalidates && (!self.lacks(Control::Stamps) || what == Invalidation::Entry(NAME)) {
+                    if invalidates && (!self.is_disabled(Control::Stamps) || what == Invalidation::Entry(NAME)) {
                         self.node(n).memory = None;
                     }
-                    if invalidates && !self.lacks(Control::Stamps) {
+                    if invalidates && !self.is_disabled(Control::Stamps) {
                         let fills = self.fills.iter_mut().flatten();
                         fills
                             .filter(|fill| fill.node == n)
@@ -209,8 +209,8 @@ impl<'a> World<'a> {
             .filter(|s| self.scenario.kind(*s).invalidates_key())
             .map(|s| self.scenario.version(s + 1));
         let version = versions.max().unwrap_or(0);
-        if version > self.nodes[n].need {
-            self.node(n).need = version;
+        if version > self.nodes[n].min_version {
+            self.node(n).min_version = version;
         }
     }
 
@@ -224,7 +224,7 @@ impl<'a> World<'a> {
                 Some(payload) => Call::Commit(statement.id.channel.index(), payload),
                 // It never succeeds, or seems to.
                 None if statement.id.counter > 0 => return,
-                None => return self.tell(n, Input::CallEnded(id, Some(CallResult::Done))),
+                None => return self.handle(n, Input::CallEnded(id, Some(CallResult::Done))),
             },
             node::Call::Members => {
                 // The other node has no need to confirm anything here.
@@ -232,20 +232,20 @@ impl<'a> World<'a> {
                     records: vec![(self.nodes[n].machine.origin(), record())],
                     ..Members::default()
                 };
-                return self.tell(n, Input::CallEnded(id, Some(CallResult::Members(members))));
+                return self.handle(n, Input::CallEnded(id, Some(CallResult::Members(members))));
             }
             node::Call::Register { .. } => {
-                return self.tell(n, Input::CallEnded(id, Some(CallResult::Registered(true))));
+                return self.handle(n, Input::CallEnded(id, Some(CallResult::Registered(true))));
             }
             node::Call::Forget(_) | node::Call::Purge(..) => {
-                return self.tell(n, Input::CallEnded(id, Some(CallResult::Done)));
+                return self.handle(n, Input::CallEnded(id, Some(CallResult::Done)));
             }
         };
         let calls = &mut self.node(n).calls;
         calls.push((id, call, None));
         let last = calls.len() - 1;
         if matches!(call, Call::Log(..) | Call::Table(_)) && self.scenario.log_calls != Calls::ThreeSteps {
-            self.carry_out(n, last);
+            self.execute(n, last);
         }
     }
 
@@ -260,31 +260,31 @@ impl<'a> World<'a> {
                 .iter()
                 .any(|entry| entry.payload == payload);
             let is_own = statement.id.origin == origin(n);
-            return (!again || !is_own || !self.lacks(Control::Overtaken)).then_some(payload);
+            return (!again || !is_own || !self.is_disabled(Control::Overtaken)).then_some(payload);
         }
         let rule = match self.nodes[n].machine.log_reader().settled(channel) {
             Some(_) => Control::RecommitAfterAdoption,
             None => Control::RecommitBeforeNewEpoch,
         };
         let same = statements.find(|s| self.statement(*s).body == statement.body)?;
-        (!self.lacks(rule)).then_some(Payload::Again(same))
+        (!self.is_disabled(rule)).then_some(Payload::Restatement(same))
     }
 
     /// A call reaches Redis. Where calls take one step it is answered at once.
-    pub(crate) fn carry_out(&mut self, n: usize, at: usize) {
+    pub(crate) fn execute(&mut self, n: usize, at: usize) {
         let done = self.redis(n, self.nodes[n].calls[at].1);
         self.node(n).calls[at].2 = Some(done);
         if self.scenario.log_calls == Calls::OneStep {
-            self.answer(n, at);
+            self.deliver_result(n, at);
         }
     }
 
     /// The answer to a call arrives.
-    pub(crate) fn answer(&mut self, n: usize, at: usize) {
+    pub(crate) fn deliver_result(&mut self, n: usize, at: usize) {
         let (id, call, done) = self.node(n).calls.remove(at);
         let done = done.unwrap();
-        let answer = self.answer_to(n, call, done);
-        self.tell(n, Input::CallEnded(id, Some(answer)));
+        let result = self.call_result(n, call, done);
+        self.handle(n, Input::CallEnded(id, Some(result)));
         if let Call::Table(c) = call {
             // Its revocations are in force, whatever the node makes of the log.
             let revoked = (0..self.made()).filter(|s| self.scope(*s).is_some());
@@ -296,12 +296,12 @@ impl<'a> World<'a> {
     pub(crate) fn fail(&mut self, n: usize, at: usize) {
         self.failures += 1;
         let (id, ..) = self.node(n).calls.remove(at);
-        self.tell(n, Input::CallEnded(id, None));
+        self.handle(n, Input::CallEnded(id, None));
     }
 
     /// The source is written, and a node makes the statement about it.
-    pub(crate) fn make(&mut self, n: usize) {
-        self.makers.push(n);
+    pub(crate) fn create_statement(&mut self, n: usize) {
+        self.origins.push(n);
         let Statement { id, body } = self.statement(self.made() - 1);
         self.run(n, |machine, now, shared| {
             machine.submit(now, vec![body], shared).unwrap();
@@ -309,15 +309,15 @@ impl<'a> World<'a> {
         });
     }
 
-    pub(crate) fn has_heard(&self, s: u8, n: usize) -> bool {
+    pub(crate) fn has_received(&self, s: u8, n: usize) -> bool {
         let gossip = self.nodes[n].machine.gossip();
         gossip.is_some_and(|gossip| gossip.has_applied(&self.statement_id(s)))
     }
 
     /// A node hears of a statement by gossip.
-    pub(crate) fn hear(&mut self, s: u8, n: usize) {
+    pub(crate) fn receive_gossip(&mut self, s: u8, n: usize) {
         let statements = vec![self.statement(s).encode()];
-        self.tell(n, Input::Gossip(gossip::Input::Item(Item { statements }.encode())));
+        self.handle(n, Input::Gossip(gossip::Input::Item(Item { statements }.encode())));
     }
 
     /// Whether a node will commit a statement once it has waited: its own, after a failure, or one that it holds for the other
@@ -326,27 +326,27 @@ impl<'a> World<'a> {
         let (node, other) = (&self.nodes[n], &self.nodes[1 - n].machine);
         let (all, own) = (node.machine.uncommitted(), node.machine.waiting());
         let has_failed = own > 0 && node.calls.is_empty();
-        let holds = all > own && other.waiting() == 0 && !self.lacks(Control::HolderCommits);
+        let holds = all > own && other.waiting() == 0 && !self.is_disabled(Control::HolderCommits);
         node.is_current(self.logs()) && (has_failed || holds)
     }
 
     /// A node waits so long that it commits what is left to commit.
     pub(crate) fn wait(&mut self, n: usize) {
         let node = self.node(n);
-        node.clock = node.clock.plus(PATIENCE);
+        node.clock = node.clock.plus(FOREIGN_COMMIT_WAIT);
         self.run(n, |machine, now, shared| machine.tick(now, shared));
     }
 
     /// A node asks for the heads, and learns that of one channel. Where calls take three steps, both are answered later.
     pub(crate) fn compare(&mut self, n: usize, c: usize) {
-        self.tell(n, Input::Disconnected);
+        self.handle(n, Input::Disconnected);
         if self.scenario.log_calls != Calls::ThreeSteps {
             let (id, ..) = self.node(n).calls.pop().unwrap();
             let known = |c| self.nodes[n].machine.log_reader().watermark(channel(c));
             let mut heads: Vec<_> = (0..self.scenario.channels()).map(known).collect();
             heads[c] = Some(self.logs[c].head());
             let registered = true;
-            self.tell(
+            self.handle(
                 n,
                 Input::CallEnded(id, Some(CallResult::Heads(Some(Heads { heads, registered })))),
             );
@@ -356,80 +356,84 @@ impl<'a> World<'a> {
     /// A node gets a log notification.
     pub(crate) fn notify(&mut self, n: usize, c: usize, at: u8) {
         let mut entry = self.opened(c, at);
-        if self.lacks(Control::Link) {
+        if self.is_disabled(Control::Link) {
             entry.head.previous = self.nodes[n].applied(c).map(|(_, position)| position);
         }
-        self.tell(n, Input::Notification(entry));
+        self.handle(n, Input::Notification(entry));
     }
 
     /// Equal for worlds that go on alike.
-    pub(crate) fn print(&self) -> u128 {
-        let mut into = Lanes::NEW;
-        (&self.makers, self.failed_over, self.begun, self.failures).hash(&mut into);
+    pub(crate) fn compute_fingerprint(&self) -> u128 {
+        let mut hasher = FingerprintHasher::NEW;
+        (&self.origins, self.failed_over, self.begun, self.failures).hash(&mut hasher);
         for (c, log) in self.logs().iter().enumerate() {
             let applied = self.nodes.iter().map(|node| self.oldest(node, c)).min();
             // A failover may bring any entry back.
             let from = applied.filter(|_| self.failed_over).unwrap_or(0);
-            log.hash_state(from, &mut into);
+            log.hash_state(from, &mut hasher);
         }
-        [0, 1].map(|n| self.print_of(n)).hash(&mut into);
+        [0, 1].map(|n| self.node_fingerprint(n)).hash(&mut hasher);
         // The fills are alike.
         let fills = [false, true].map(|swapped| {
-            let mut into = if swapped { Lanes::swapping(NONCES) } else { Lanes::NEW };
-            self.value.hash(&mut into);
-            self.deleted().for_each(|value| value.hash(&mut into));
+            let mut hasher = if swapped {
+                FingerprintHasher::swapping(NONCES)
+            } else {
+                FingerprintHasher::NEW
+            };
+            self.value.hash(&mut hasher);
+            self.deleted().for_each(|value| value.hash(&mut hasher));
             let mut fills: Vec<&Flight> = self.fills.iter().flatten().collect();
             if swapped {
                 fills.reverse();
             }
-            fills.iter().for_each(|fill| fill.hash_state(&mut into));
-            (fills.len(), into.both())
+            fills.iter().for_each(|fill| fill.hash_state(&mut hasher));
+            (fills.len(), hasher.finish_u128())
         });
-        fills.iter().min().hash(&mut into);
-        into.both()
+        fills.iter().min().hash(&mut hasher);
+        hasher.finish_u128()
     }
 
     /// The oldest entry that a node has applied, or will get with an answer.
     fn oldest(&self, node: &Node, c: usize) -> u8 {
-        let answers = node.calls.iter().filter_map(|(_, call, done)| match *call {
+        let responses = node.calls.iter().filter_map(|(_, call, done)| match *call {
             Call::Heads => done.map(|done| done[c]),
             Call::Log(of, _) | Call::Table(of) | Call::Commit(of, _) if of == c => done.map(|done| done[0]),
             _ => None,
         });
         let watermark = node.applied(c).and_then(|(_, position)| self.logs[c].find(&position));
-        answers.chain(watermark).min().unwrap_or(0)
+        responses.chain(watermark).min().unwrap_or(0)
     }
 
-    fn print_of(&self, n: usize) -> u128 {
+    fn node_fingerprint(&self, n: usize) -> u128 {
         let node = &self.nodes[n];
-        let print = node.print.get().unwrap_or_else(|| {
-            let mut into = Lanes::NEW;
+        let fingerprint = node.fingerprint.get().unwrap_or_else(|| {
+            let mut hasher = FingerprintHasher::NEW;
             // By a record with a tag, or as the answer to a commit.
             let is_named = |channel: ChannelId, position: &Position| {
-                let answers = node.calls.iter().any(|(_, call, done)| match (call, done) {
+                let responses = node.calls.iter().any(|(_, call, done)| match (call, done) {
                     (Call::Commit(c, _), Some([at, _])) => self.logs[*c].entry(*at).head.position == *position,
                     _ => false,
                 });
-                answers || self.scenario.tag() == Some(channel.index())
+                responses || self.scenario.tag() == Some(channel.index())
             };
             let now = node.clock.plus(STEP);
-            node.machine.hash_state(now, &node.reads, is_named, &mut into);
+            node.machine.hash_state(now, &node.reads, is_named, &mut hasher);
             for (_, call, done) in &node.calls {
                 // Entries have numbers that tell how many were lost, and nonces that do not.
                 let nonce = |c: usize, at: u8| self.logs[c].entry(at).head.position.nonce;
-                call.hash(&mut into);
+                call.hash(&mut hasher);
                 done.map(|done| match *call {
-                    Call::Heads => [0, 1].map(|c| nonce(c, done[c])).hash(&mut into),
-                    Call::Log(c, _) | Call::Table(c) | Call::Commit(c, _) => nonce(c, done[0]).hash(&mut into),
-                    Call::StartEpoch(..) => done.hash(&mut into),
+                    Call::Heads => [0, 1].map(|c| nonce(c, done[c])).hash(&mut hasher),
+                    Call::Log(c, _) | Call::Table(c) | Call::Commit(c, _) => nonce(c, done[0]).hash(&mut hasher),
+                    Call::StartEpoch(..) => done.hash(&mut hasher),
                 })
-                .hash(&mut into);
+                .hash(&mut hasher);
             }
-            (&*node.shared.held.borrow(), node.memory, node.need).hash(&mut into);
-            into.both()
+            (&*node.shared.held.borrow(), node.memory, node.min_version).hash(&mut hasher);
+            hasher.finish_u128()
         });
-        node.print.set(Some(print));
-        print
+        node.fingerprint.set(Some(fingerprint));
+        fingerprint
     }
 }
 

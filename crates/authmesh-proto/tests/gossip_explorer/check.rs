@@ -5,20 +5,20 @@ use authmesh_proto::time::Moment;
 
 use crate::gossip_explorer::scenarios::Control;
 use crate::gossip_explorer::tamper;
-use crate::gossip_explorer::world::{At, NODES, STATEMENTS, World, moment, tick_of};
+use crate::gossip_explorer::world::{NODES, NodeIndex, STATEMENTS, World, moment, tick_of};
 
 impl World {
-    pub(crate) fn really_coherent(&self, at: At) -> bool {
+    pub(crate) fn really_coherent(&self, at: NodeIndex) -> bool {
         self.node(at).is_some_and(|node| node.until > moment(self.tick))
     }
 
     /// Whether a node answers: by the real rule, or by the wrong one of a control.
-    pub(crate) fn coherent(&self, at: At) -> bool {
+    pub(crate) fn coherent(&self, at: NodeIndex) -> bool {
         let now = moment(self.tick);
         let Some(node) = self.node(at) else { return false };
         let lease = node.machine.config().lease;
         let by_redis = node.proven.is_some_and(|tick| moment(tick).plus(lease) > now);
-        let wrong = match self.control {
+        let violation = match self.control {
             Some(Control::MajorityLease) => {
                 let fresh = |at: Option<Moment>| at.is_some_and(|at| at.plus(lease) > now);
                 let (mut all, mut of) = (1, 1);
@@ -32,18 +32,18 @@ impl World {
             Some(Control::Unvouched) => by_redis && node.machine.joined(),
             _ => false,
         };
-        wrong && !node.machine.forgotten() || self.really_coherent(at)
+        violation && !node.machine.forgotten() || self.really_coherent(at)
     }
 
     /// The digest of a node's view, as it tells it.
-    pub(crate) fn view_digest(&self, at: At, to: At) -> Option<u64> {
+    pub(crate) fn view_digest(&self, at: NodeIndex, to: NodeIndex) -> Option<u64> {
         let mut copy = self.clone();
         copy.control = None;
         let from = copy.node(to)?.member.clone();
         let input = Input::Request {
             request_id: 0,
             from,
-            request: tamper::empty_question(),
+            request: tamper::empty_poll(),
             limit: 1200,
         };
         let response = copy.input(at, input)?;
@@ -51,31 +51,31 @@ impl World {
     }
 
     /// What is wrong here.
-    pub(crate) fn wrong(&self) -> Option<String> {
+    pub(crate) fn violation(&self) -> Option<String> {
         for at in 0..NODES {
             let Some(node) = self.node(at) else { continue };
             let lease = node.machine.config().lease.as_secs();
-            for (said, fate) in self.fates.iter().enumerate() {
-                let due = fate.confirmed.is_some_and(|tick| self.tick >= tick + lease);
-                if due && node.applied[said].is_none() && self.coherent(at) {
+            for (number, state) in self.statement_states.iter().enumerate() {
+                let due = state.confirmed.is_some_and(|tick| self.tick >= tick + lease);
+                if due && node.applied[number].is_none() && self.coherent(at) {
                     return Some(format!(
-                        "node {at} is coherent without statement {said}, whose receipt was given {} ticks ago",
-                        self.tick - fate.confirmed.unwrap_or(0)
+                        "node {at} is coherent without statement {number}, whose receipt was given {} ticks ago",
+                        self.tick - state.confirmed.unwrap_or(0)
                     ));
                 }
             }
             for (member, _, evidence) in node.machine.members() {
-                let Some((of, evidence)) = self.place_of(&member.origin).zip(evidence) else {
+                let Some((of, evidence)) = self.index_of(&member.origin).zip(evidence) else {
                     continue;
                 };
                 let Some(other) = self.node(of) else { continue };
                 let evidence = tick_of(evidence);
                 let is_old = self.tick - evidence > lease;
-                for said in 0..STATEMENTS {
-                    let had = other.applied[said].is_some_and(|tick| tick < evidence);
-                    if !is_old && had && node.applied[said].is_none() {
+                for number in 0..STATEMENTS {
+                    let had = other.applied[number].is_some_and(|tick| tick < evidence);
+                    if !is_old && had && node.applied[number].is_none() {
                         return Some(format!(
-                            "node {at} has evidence of node {of}, {} ticks old, but not statement {said}, which that had before",
+                            "node {at} has evidence of node {of}, {} ticks old, but not statement {number}, which that had before",
                             self.tick - evidence
                         ));
                     }
@@ -108,16 +108,18 @@ impl World {
             } else {
                 ""
             };
-            let has: Vec<usize> = (0..STATEMENTS).filter(|said| node.applied[*said].is_some()).collect();
+            let has: Vec<usize> = (0..STATEMENTS)
+                .filter(|number| node.applied[*number].is_some())
+                .collect();
             line.push_str(&format!(
                 " [{at} {word}{vouched} has {has:?} knows {}]",
                 members.join(" ")
             ));
         }
-        for (said, fate) in self.fates.iter().enumerate() {
-            if fate.id.is_some() {
-                let receipt = fate.confirmed.map(|at| self.tick - at);
-                line.push_str(&format!(" s{said} logged {} receipt {receipt:?}", fate.logged));
+        for (number, state) in self.statement_states.iter().enumerate() {
+            if state.id.is_some() {
+                let receipt = state.confirmed.map(|at| self.tick - at);
+                line.push_str(&format!(" s{number} logged {} receipt {receipt:?}", state.logged));
             }
         }
         line

@@ -6,14 +6,14 @@ use authmesh_proto::gossip::Input;
 use authmesh_proto::ident::Origin;
 
 use crate::gossip_explorer::scenarios::{Mode, Scenario, Swim};
-use crate::gossip_explorer::world::{At, NODES, Said, World, member, pairs};
+use crate::gossip_explorer::world::{NODES, NodeIndex, StatementIndex, World, member, pairs};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Event {
     /// A tick with all that happens in it: links, Redis, SWIM, and in which order members ask.
     Round {
         links: u16,
-        announce: u8,
+        register: u8,
         prove: u8,
         swim: bool,
         backwards: bool,
@@ -22,24 +22,24 @@ pub(crate) enum Event {
     /// A question is answered, with all that follows by stream.
     Exchange(usize),
     /// A question arrives; its answer is on its way.
-    Reach(usize),
+    DeliverRequest(usize),
     /// The answer arrives.
-    Answer(usize),
+    DeliverResponse(usize),
     /// A question arrives; its answer is lost.
-    HalfExchange(usize),
-    Announce(At),
-    Prove(At),
-    Say(Said, At),
-    Commit(Said, At),
-    Up(At, At),
-    Down(At, At),
-    Crash(At),
-    Restart(At),
-    Join(At),
+    LoseResponse(usize),
+    Register(NodeIndex),
+    Prove(NodeIndex),
+    CreateStatement(StatementIndex, NodeIndex),
+    Commit(StatementIndex, NodeIndex),
+    Up(NodeIndex, NodeIndex),
+    Down(NodeIndex, NodeIndex),
+    Crash(NodeIndex),
+    Restart(NodeIndex),
+    Join(NodeIndex),
     /// At one node an operator forgets a start of another that has ended.
-    Forget(At, Origin),
+    Forget(NodeIndex, Origin),
     /// A node leaves; one other hears its good-bye.
-    Leave(At, At),
+    Leave(NodeIndex, NodeIndex),
 }
 
 impl Event {
@@ -49,10 +49,10 @@ impl Event {
     }
 
     /// What it says of a world in which it is about to happen.
-    pub(crate) fn tell(self, world: &World) -> String {
+    pub(crate) fn describe_event(self, world: &World) -> String {
         let call = |index: usize| {
             let call = &world.calls[index];
-            let by = if call.large { "stream" } else { "datagram" };
+            let by = if call.by_stream { "stream" } else { "datagram" };
             format!(
                 "{} of {} by {by}, sent {} ticks ago",
                 call.to,
@@ -62,9 +62,9 @@ impl Event {
         };
         match self {
             Self::Exchange(index) => format!("answered at once: the question to {}", call(index)),
-            Self::Reach(index) => format!("arrives: the question to {}", call(index)),
-            Self::Answer(index) => format!("arrives: the answer from {}", call(index)),
-            Self::HalfExchange(index) => format!("arrives, its answer is lost: the question to {}", call(index)),
+            Self::DeliverRequest(index) => format!("arrives: the question to {}", call(index)),
+            Self::DeliverResponse(index) => format!("arrives: the answer from {}", call(index)),
+            Self::LoseResponse(index) => format!("arrives, its answer is lost: the question to {}", call(index)),
             _ => self.to_string(),
         }
     }
@@ -75,16 +75,16 @@ impl fmt::Display for Event {
         match self {
             Self::Round {
                 links,
-                announce,
+                register,
                 prove,
                 swim,
                 backwards,
             } => {
                 let linked = pairs().enumerate().filter(|(bit, _)| links >> bit & 1 == 1);
                 let linked: Vec<String> = linked.map(|(_, (a, b))| format!("{a}-{b}")).collect();
-                let places = |mask: u8| -> Vec<At> { (0..NODES).filter(|at| mask >> at & 1 == 1).collect() };
-                let (announce, prove) = (places(*announce), places(*prove));
-                write!(f, "a tick: links {linked:?}, registered {announce:?}, proven {prove:?}")?;
+                let places = |mask: u8| -> Vec<NodeIndex> { (0..NODES).filter(|at| mask >> at & 1 == 1).collect() };
+                let (register, prove) = (places(*register), places(*prove));
+                write!(f, "a tick: links {linked:?}, registered {register:?}, proven {prove:?}")?;
                 if *swim {
                     write!(f, ", the others are given up")?;
                 }
@@ -111,13 +111,13 @@ impl World {
     pub(crate) fn events(&self, scenario: &Scenario, out: &mut Vec<Event>) {
         out.clear();
         self.statements(scenario, out);
-        self.rare(scenario, out);
+        self.membership_events(scenario, out);
         let end = self.tick >= scenario.begin() + scenario.ticks;
         match scenario.mode {
             Mode::Rounds { swim, backwards } if !end => self.rounds(scenario, swim, backwards, out),
             Mode::Rounds { .. } => {}
-            Mode::Steps { half, apart } => {
-                self.steps(scenario, half, apart, out);
+            Mode::Steps { loses_responses, apart } => {
+                self.steps(scenario, loses_responses, apart, out);
                 if !end {
                     out.push(Event::Tick);
                 }
@@ -126,24 +126,24 @@ impl World {
     }
 
     fn statements(&self, scenario: &Scenario, out: &mut Vec<Event>) {
-        for (said, makers) in scenario.statements.iter().enumerate() {
-            let fate = &self.fates[said];
-            let Some(id) = fate.id else {
-                let may = |at: &At| makers >> at & 1 == 1 && self.node(*at).is_some_and(|node| !node.forgotten);
-                out.extend((0..NODES).filter(may).map(|at| Event::Say(said, at)));
+        for (number, makers) in scenario.statements.iter().enumerate() {
+            let state = &self.statement_states[number];
+            let Some(id) = state.id else {
+                let may = |at: &NodeIndex| makers >> at & 1 == 1 && self.node(*at).is_some_and(|node| !node.forgotten);
+                out.extend((0..NODES).filter(may).map(|at| Event::CreateStatement(number, at)));
                 continue;
             };
-            if scenario.has_log && !fate.logged {
-                let may = |at: &At| {
+            if scenario.has_log && !state.logged {
+                let may = |at: &NodeIndex| {
                     let holds = |node: &crate::gossip_explorer::world::Node| node.machine.has_applied(&id);
                     scenario.commits >> at & 1 == 1 && self.node(*at).is_some_and(holds)
                 };
-                out.extend((0..NODES).filter(may).map(|at| Event::Commit(said, at)));
+                out.extend((0..NODES).filter(may).map(|at| Event::Commit(number, at)));
             }
         }
     }
 
-    fn rare(&self, scenario: &Scenario, out: &mut Vec<Event>) {
+    fn membership_events(&self, scenario: &Scenario, out: &mut Vec<Event>) {
         let budget = self.budget;
         for at in 0..NODES {
             let is_there = self.node(at).is_some();
@@ -164,7 +164,7 @@ impl World {
                 && let Some(node) = self.node(at)
             {
                 let members = node.machine.members();
-                let ended = members.filter(|(member, ..)| self.place_of(&member.origin).is_none());
+                let ended = members.filter(|(member, ..)| self.index_of(&member.origin).is_none());
                 out.extend(ended.map(|(member, ..)| Event::Forget(at, member.origin)));
             }
         }
@@ -188,11 +188,11 @@ impl World {
         let units = scenario
             .redis_units
             .iter()
-            .map(|(announce, prove)| (announce & there, prove & there));
+            .map(|(register, prove)| (register & there, prove & there));
         let units: Vec<(u8, u8)> = units.filter(|unit| *unit != (0, 0)).collect();
         for links in choices(&links, scenario.links_always & between, |a, b| a | b) {
             let with = |a: (u8, u8), b: (u8, u8)| (a.0 | b.0, a.1 | b.1);
-            for (announce, prove) in choices(&units, scenario.redis_always, with) {
+            for (register, prove) in choices(&units, scenario.redis_always, with) {
                 for (give_up, order) in [(false, false), (false, true), (true, false), (true, true)] {
                     let swims = match swim {
                         Swim::Never => !give_up,
@@ -202,7 +202,7 @@ impl World {
                     if swims && (!order || backwards && links.count_ones() > 1) {
                         out.push(Event::Round {
                             links,
-                            announce,
+                            register,
                             prove,
                             swim: give_up,
                             backwards: order,
@@ -213,28 +213,28 @@ impl World {
         }
     }
 
-    fn steps(&self, scenario: &Scenario, half: bool, apart: bool, out: &mut Vec<Event>) {
+    fn steps(&self, scenario: &Scenario, loses_responses: bool, apart: bool, out: &mut Vec<Event>) {
         for (index, call) in self.calls.iter().enumerate() {
             if call.response.is_some() {
-                out.push(Event::Answer(index));
+                out.push(Event::DeliverResponse(index));
                 continue;
             }
             if self.node(call.to).is_none() {
                 continue;
             }
             match apart {
-                true => out.push(Event::Reach(index)),
+                true => out.push(Event::DeliverRequest(index)),
                 false => out.push(Event::Exchange(index)),
             }
-            if half && !call.large {
-                out.push(Event::HalfExchange(index));
+            if loses_responses && !call.by_stream {
+                out.push(Event::LoseResponse(index));
             }
         }
         for at in 0..NODES {
             let Some(node) = self.node(at) else { continue };
             if scenario.has_log && scenario.redis >> at & 1 == 1 {
-                if !node.announced_now {
-                    out.push(Event::Announce(at));
+                if !node.has_registered {
+                    out.push(Event::Register(at));
                 }
                 if node.proven != Some(self.tick) || self.lacks_logged(at) {
                     out.push(Event::Prove(at));
@@ -256,22 +256,22 @@ impl World {
         match event {
             Event::Round {
                 links,
-                announce,
+                register,
                 prove,
                 swim,
                 backwards,
-            } => next.round(scenario, links, (announce, prove), swim, backwards),
-            Event::Tick => next.pass(scenario),
+            } => next.round(scenario, links, (register, prove), swim, backwards),
+            Event::Tick => next.advance_tick(scenario),
             Event::Exchange(index) => next.exchange(index),
-            Event::Reach(index) => {
-                next.reach(index);
+            Event::DeliverRequest(index) => {
+                next.deliver_request(index);
             }
-            Event::Answer(index) => next.deliver_response(index),
-            Event::HalfExchange(index) => next.half_exchange(index),
-            Event::Announce(at) => next.announce(at),
+            Event::DeliverResponse(index) => next.deliver_response(index),
+            Event::LoseResponse(index) => next.lose_response(index),
+            Event::Register(at) => next.register(at),
             Event::Prove(at) => next.prove(at),
-            Event::Say(said, at) => next.say(said, at),
-            Event::Commit(said, at) => next.commit(said, at),
+            Event::CreateStatement(number, at) => next.create_statement(number, at),
+            Event::Commit(number, at) => next.commit(number, at),
             Event::Up(a, b) => next.up(a, b),
             Event::Down(a, b) => {
                 next.budget.down -= 1;

@@ -23,23 +23,23 @@ mod state_hash;
 mod tamper;
 mod world;
 
-use crate::search::{Report, explore, is_full, say};
+use crate::search::{Report, explore, is_full, print_coverage};
 use scenarios::{CONTROLS, FULL, SCENARIOS, Scenario};
-use search::Searched;
+use search::SearchState;
 
 /// The most states of one search.
 const LIMIT: usize = 1_500_000;
 
 fn report(scenario: &Scenario) -> Report {
-    let report = explore(&Searched::new(scenario), LIMIT);
-    let [answers, receipt, lacking, ..] = report.classes;
-    say(&format!(
-        "gossip explorer: {:>2} ticks, {:>7} states, {:>7} steps; a node answers in {answers}, a receipt was given in {receipt}, a \
+    let report = explore(&SearchState::new(scenario), LIMIT);
+    let [serving, receipt, lacking, ..] = report.classes;
+    print_coverage(&format!(
+        "gossip explorer: {:>2} ticks, {:>7} states, {:>7} steps; a node answers in {serving}, a receipt was given in {receipt}, a \
          node lacks its statement in {lacking}{}: {}",
         report.depth,
         report.states,
         report.steps,
-        if report.cut { "; ended at its limit" } else { "" },
+        if report.hit_limit { "; ended at its limit" } else { "" },
         scenario.name,
     ));
     report
@@ -50,14 +50,19 @@ fn bounded_blindness_holds_in_every_state() {
     let more = if is_full() { FULL } else { &[] };
     for (number, scenario) in SCENARIOS.iter().chain(more).enumerate() {
         let report = report(scenario);
-        if let Some(wrong) = &report.wrong {
-            panic!("{}: {}\n    {}", scenario.name, wrong.what, wrong.trace.join("\n    "));
+        if let Some(violation) = &report.violation {
+            panic!(
+                "{}: {}\n    {}",
+                scenario.name,
+                violation.message,
+                violation.trace.join("\n    ")
+            );
         }
-        let is_whole = !report.cut || number >= SCENARIOS.len();
-        assert!(is_whole, "{}: too many states", scenario.name);
-        let [answers, receipt, ..] = report.classes;
+        let is_complete = !report.hit_limit || number >= SCENARIOS.len();
+        assert!(is_complete, "{}: too many states", scenario.name);
+        let [serving, receipt, ..] = report.classes;
         assert!(
-            answers > 0 && receipt > 0,
+            serving > 0 && receipt > 0,
             "{}: a search that proves nothing",
             scenario.name
         );
@@ -71,10 +76,14 @@ fn every_rule_that_is_off_is_found() {
             control: Some(*control),
             ..*scenario
         };
-        let Some(wrong) = report(&scenario).wrong else {
+        let Some(violation) = report(&scenario).violation else {
             panic!("{control:?} is not found in {}", scenario.name);
         };
-        say(&format!("    {control:?}: {} steps: {}", wrong.trace.len(), wrong.what));
-        println!("    {}\n", wrong.trace.join("\n    "));
+        print_coverage(&format!(
+            "    {control:?}: {} steps: {}",
+            violation.trace.len(),
+            violation.message
+        ));
+        println!("    {}\n", violation.trace.join("\n    "));
     }
 }

@@ -6,11 +6,11 @@ use authmesh_proto::gossip::{Input, Registered};
 use authmesh_proto::ident::Origin;
 use authmesh_proto::statement::Statement;
 
-use crate::gossip_explorer::world::{At, Record, STATEMENTS, Said, Seen, World, body, moment, ticks};
+use crate::gossip_explorer::world::{NodeIndex, Record, STATEMENTS, Seen, StatementIndex, World, body, moment, ticks};
 
 impl World {
     /// A node writes its registration, reads all, and removes those that have lapsed.
-    pub(crate) fn announce(&mut self, at: At) {
+    pub(crate) fn register(&mut self, at: NodeIndex) {
         let Some(node) = self.node(at) else { return };
         let record = Record {
             member: node.member.clone(),
@@ -23,7 +23,7 @@ impl World {
         }
         self.input(at, Input::RegistrationWritten(moment(self.tick)));
         if let Some(node) = self.node_mut(at) {
-            node.announced_now = true;
+            node.has_registered = true;
         }
         let lapsed = self.read_registrations(at);
         if !lapsed.is_empty() {
@@ -33,7 +33,7 @@ impl World {
     }
 
     /// A node reads the registrations. Returns those that it removes.
-    fn read_registrations(&mut self, at: At) -> Vec<Origin> {
+    fn read_registrations(&mut self, at: NodeIndex) -> Vec<Origin> {
         let (tick, records) = (self.tick, self.records.clone());
         let Some(node) = self.node_mut(at) else {
             return Vec::new();
@@ -76,9 +76,9 @@ impl World {
     }
 
     /// A node's log reader applies what the log has, and proves that it is current.
-    pub(crate) fn prove(&mut self, at: At) {
-        for said in 0..STATEMENTS {
-            self.pass_logged(at, said);
+    pub(crate) fn prove(&mut self, at: NodeIndex) {
+        for number in 0..STATEMENTS {
+            self.apply_logged(at, number);
         }
         let tick = self.tick;
         if let Some(node) = self.node_mut(at) {
@@ -88,27 +88,29 @@ impl World {
     }
 
     /// Whether the log has something that a node's log reader has not passed.
-    pub(crate) fn lacks_logged(&self, at: At) -> bool {
-        let lacks = |said: Said| self.fates[said].logged && self.node(at).is_some_and(|node| !node.passed[said]);
+    pub(crate) fn lacks_logged(&self, at: NodeIndex) -> bool {
+        let lacks = |number: StatementIndex| {
+            self.statement_states[number].logged && self.node(at).is_some_and(|node| !node.seen_in_log[number])
+        };
         (0..STATEMENTS).any(lacks)
     }
 
-    fn pass_logged(&mut self, at: At, said: Said) {
-        let (Some(id), true) = (self.fates[said].id, self.fates[said].logged) else {
+    fn apply_logged(&mut self, at: NodeIndex, number: StatementIndex) {
+        let (Some(id), true) = (self.statement_states[number].id, self.statement_states[number].logged) else {
             return;
         };
         let tick = self.tick;
         let Some(node) = self.node_mut(at) else { return };
-        if std::mem::replace(&mut node.passed[said], true) {
+        if std::mem::replace(&mut node.seen_in_log[number], true) {
             return;
         }
-        node.applied[said].get_or_insert(tick);
-        self.input(at, Input::Logged(Statement { id, body: body(said) }));
+        node.applied[number].get_or_insert(tick);
+        self.input(at, Input::Logged(Statement { id, body: body(number) }));
     }
 
     /// A node that holds a statement commits it, and passes it.
-    pub(crate) fn commit(&mut self, said: Said, at: At) {
-        self.fates[said].logged = true;
-        self.pass_logged(at, said);
+    pub(crate) fn commit(&mut self, number: StatementIndex, at: NodeIndex) {
+        self.statement_states[number].logged = true;
+        self.apply_logged(at, number);
     }
 }

@@ -48,7 +48,7 @@ pub(crate) enum Mode {
     /// Every question, proof and registration is a step.
     Steps {
         /// A question may arrive and its answer be lost.
-        half: bool,
+        loses_responses: bool,
         /// Between a question and its answer anything may happen.
         apart: bool,
     },
@@ -372,7 +372,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         redis: 0b10,
         ticks: 2,
         mode: Mode::Steps {
-            half: false,
+            loses_responses: false,
             apart: true,
         },
         ..THREE
@@ -427,7 +427,7 @@ pub(crate) const FULL: &[Scenario] = &[
         redis: 0b10,
         ticks: 3,
         mode: Mode::Steps {
-            half: true,
+            loses_responses: true,
             apart: true,
         },
         slow: 1,

@@ -6,19 +6,19 @@ use crate::gossip_explorer::world::{NODES, World};
 use crate::search;
 
 #[derive(Clone)]
-pub(crate) struct Searched<'a> {
+pub(crate) struct SearchState<'a> {
     world: World,
     scenario: &'a Scenario,
 }
 
-impl<'a> Searched<'a> {
+impl<'a> SearchState<'a> {
     pub(crate) fn new(scenario: &'a Scenario) -> Self {
         let world = World::settled(scenario);
         Self { world, scenario }
     }
 }
 
-impl search::World for Searched<'_> {
+impl search::World for SearchState<'_> {
     type Event = Event;
 
     fn events(&self, out: &mut Vec<Event>) {
@@ -30,8 +30,8 @@ impl search::World for Searched<'_> {
         Self { world, ..*self }
     }
 
-    fn wrong(&self) -> Option<String> {
-        self.world.wrong()
+    fn violation(&self) -> Option<String> {
+        self.world.violation()
     }
 
     fn fingerprint(&self) -> u128 {
@@ -42,23 +42,23 @@ impl search::World for Searched<'_> {
     fn classes(&self) -> u8 {
         let world = &self.world;
         let mut nodes = (0..NODES).filter(|at| world.node(*at).is_some());
-        let lacks = |said: usize| {
+        let lacks = |number: usize| {
             nodes
                 .clone()
-                .any(|at| world.node(at).is_some_and(|node| node.applied[said].is_none()))
+                .any(|at| world.node(at).is_some_and(|node| node.applied[number].is_none()))
         };
         let receipts = world
-            .fates
+            .statement_states
             .iter()
             .enumerate()
-            .filter(|(_, fate)| fate.confirmed.is_some());
-        let receipts: Vec<bool> = receipts.map(|(said, _)| lacks(said)).collect();
+            .filter(|(_, state)| state.confirmed.is_some());
+        let receipts: Vec<bool> = receipts.map(|(number, _)| lacks(number)).collect();
         let answers = nodes.any(|at| world.coherent(at));
         u8::from(answers) | u8::from(!receipts.is_empty()) << 1 | u8::from(receipts.contains(&true)) << 2
     }
 
-    fn tell(&self, event: Event) -> String {
-        event.tell(&self.world)
+    fn describe_event(&self, event: Event) -> String {
+        event.describe_event(&self.world)
     }
 
     fn describe(&self) -> String {

@@ -3,13 +3,13 @@
 use authmesh_proto::gossip::message::{Poll, Request, Response, State};
 
 use crate::gossip_explorer::scenarios::Control;
-use crate::gossip_explorer::world::{At, World};
+use crate::gossip_explorer::world::{NodeIndex, World};
 
 /// No age at all.
 const NONE: u8 = u8::MAX;
 
 /// An answer as it arrives.
-pub(crate) fn alter_response(world: &World, asker: At, answerer: At, bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn alter_response(world: &World, requester: NodeIndex, responder: NodeIndex, bytes: &[u8]) -> Vec<u8> {
     let untouched = bytes.to_vec();
     let Some(control @ (Control::NoContainment | Control::NoAge)) = world.control else {
         return untouched;
@@ -25,7 +25,7 @@ pub(crate) fn alter_response(world: &World, asker: At, answerer: At, bytes: &[u8
     match control {
         // Taken for a view like the asker's own. Evidence of others is left out: it could not be told whose it is.
         Control::NoContainment => {
-            if let Some(own) = world.view_digest(asker, answerer)
+            if let Some(own) = world.view_digest(requester, responder)
                 && own != state.view
             {
                 state.view = own;
@@ -43,7 +43,7 @@ pub(crate) fn alter_response(world: &World, asker: At, answerer: At, bytes: &[u8
 }
 
 /// A question that brings nothing.
-pub(crate) fn empty_question() -> Vec<u8> {
+pub(crate) fn empty_poll() -> Vec<u8> {
     Request::Poll(Poll::default()).encode()
 }
 

@@ -15,9 +15,9 @@ use crate::gossip_explorer::scenarios::{Control, Scenario};
 use crate::gossip_explorer::tamper;
 
 /// A node's place: a restart has the same one.
-pub(crate) type At = usize;
+pub(crate) type NodeIndex = usize;
 /// A statement of the scenario.
-pub(crate) type Said = usize;
+pub(crate) type StatementIndex = usize;
 /// So many ticks since the beginning.
 pub(crate) type Tick = u64;
 
@@ -43,7 +43,7 @@ pub(crate) fn tick_of(at: Moment) -> Tick {
 }
 
 /// How a node of a start is called.
-pub(crate) fn member_info(at: At, start: u8) -> MemberInfo {
+pub(crate) fn member_info(at: NodeIndex, start: u8) -> MemberInfo {
     MemberInfo {
         origin: Origin([1 + at as u8 + 16 * start; 16]),
         address: format!("10.0.0.{at}:7946"),
@@ -75,13 +75,13 @@ pub(crate) struct Node {
     /// When it applied each statement, or voided its channel.
     pub(crate) applied: [Option<Tick>; STATEMENTS],
     /// What its log reader has passed.
-    pub(crate) passed: [bool; STATEMENTS],
+    pub(crate) seen_in_log: [bool; STATEMENTS],
     /// Its newest proof by Redis.
     pub(crate) proven: Option<Tick>,
     /// Until when it is coherent, by the rule of the node's machine.
     pub(crate) until: Moment,
     /// What it has done in this tick.
-    pub(crate) announced_now: bool,
+    pub(crate) has_registered: bool,
     pub(crate) seen: BTreeMap<Origin, Seen>,
     pub(crate) forgotten: bool,
 }
@@ -89,9 +89,9 @@ pub(crate) struct Node {
 /// A question on its way, or its answer.
 #[derive(Debug, Clone)]
 pub(crate) struct Call {
-    pub(crate) from: At,
-    pub(crate) to: At,
-    pub(crate) large: bool,
+    pub(crate) from: NodeIndex,
+    pub(crate) to: NodeIndex,
+    pub(crate) by_stream: bool,
     pub(crate) exchange: u64,
     pub(crate) sent: Tick,
     pub(crate) request: Rc<[u8]>,
@@ -100,7 +100,7 @@ pub(crate) struct Call {
 
 /// What became of a statement.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Fate {
+pub(crate) struct StatementState {
     pub(crate) id: Option<StatementId>,
     pub(crate) logged: bool,
     /// When its receipt was given.
@@ -124,7 +124,7 @@ pub(crate) struct World {
     pub(crate) nodes: [Option<Rc<Node>>; NODES],
     pub(crate) starts: [u8; NODES],
     pub(crate) calls: Vec<Call>,
-    pub(crate) fates: [Fate; STATEMENTS],
+    pub(crate) statement_states: [StatementState; STATEMENTS],
     pub(crate) records: BTreeMap<Origin, Rc<Record>>,
     pub(crate) budget: Budget,
     pub(crate) control: Option<Control>,
@@ -135,8 +135,8 @@ thread_local! {
     static REVOCATIONS: RevocationTable = RevocationTable::new(16);
 }
 
-pub(crate) fn body(said: Said) -> StatementBody {
-    StatementBody::KeyInvalidation(EntryName([1 + said as u8 * 97; 32]))
+pub(crate) fn body(number: StatementIndex) -> StatementBody {
+    StatementBody::KeyInvalidation(EntryName([1 + number as u8 * 97; 32]))
 }
 
 impl World {
@@ -147,7 +147,7 @@ impl World {
             nodes: Default::default(),
             starts: [0; NODES],
             calls: Vec::new(),
-            fates: Default::default(),
+            statement_states: Default::default(),
             records: BTreeMap::new(),
             budget: scenario.budget,
             control: scenario.control,
@@ -192,19 +192,19 @@ impl World {
         }
     }
 
-    pub(crate) fn node(&self, at: At) -> Option<&Node> {
+    pub(crate) fn node(&self, at: NodeIndex) -> Option<&Node> {
         self.nodes[at].as_deref()
     }
 
-    pub(crate) fn node_mut(&mut self, at: At) -> Option<&mut Node> {
+    pub(crate) fn node_mut(&mut self, at: NodeIndex) -> Option<&mut Node> {
         self.nodes[at].as_mut().map(Rc::make_mut)
     }
 
-    pub(crate) fn place_of(&self, origin: &Origin) -> Option<At> {
+    pub(crate) fn index_of(&self, origin: &Origin) -> Option<NodeIndex> {
         (0..NODES).find(|at| self.node(*at).is_some_and(|node| node.member.origin == *origin))
     }
 
-    pub(crate) fn start(&mut self, scenario: &Scenario, at: At) {
+    pub(crate) fn start(&mut self, scenario: &Scenario, at: NodeIndex) {
         let member = member_info(at, self.starts[at]);
         let config = GossipConfig {
             seed: at as u64,
@@ -214,62 +214,62 @@ impl World {
             machine: Gossip::new(config, member.clone(), moment(self.tick)),
             member,
             applied: [None; STATEMENTS],
-            passed: [false; STATEMENTS],
+            seen_in_log: [false; STATEMENTS],
             proven: None,
             until: Moment::ORIGIN,
-            announced_now: false,
+            has_registered: false,
             seen: BTreeMap::new(),
             forgotten: false,
         }));
         self.tick_node(at);
     }
 
-    pub(crate) fn stop(&mut self, at: At) {
+    pub(crate) fn stop(&mut self, at: NodeIndex) {
         self.nodes[at] = None;
         self.calls
             .retain(|call| call.from != at && (call.to != at || call.response.is_some()));
     }
 
-    fn tick_node(&mut self, at: At) {
+    fn tick_node(&mut self, at: NodeIndex) {
         let now = self.now();
         if let Some(node) = self.node_mut(at) {
             node.machine.tick(now);
         }
-        self.carry_out(at);
+        self.execute_actions(at);
     }
 
     /// A node is told something; it does what it wants at once. Returns its answer, if it was asked.
-    pub(crate) fn input(&mut self, at: At, input: Input) -> Option<Vec<u8>> {
+    pub(crate) fn input(&mut self, at: NodeIndex, input: Input) -> Option<Vec<u8>> {
         let now = self.now();
         let node = self.node_mut(at)?;
         REVOCATIONS.with(|revocations| node.machine.handle(now, input, revocations));
-        self.carry_out(at)
+        self.execute_actions(at)
     }
 
-    fn carry_out(&mut self, at: At) -> Option<Vec<u8>> {
-        let mut answered = None;
+    fn execute_actions(&mut self, at: NodeIndex) -> Option<Vec<u8>> {
+        let mut last_response = None;
         loop {
             let tick = self.tick;
             let node = self.node_mut(at)?;
             let Some(action) = node.machine.poll() else { break };
             match action {
                 Action::Apply(statement) => {
-                    if let Some(said) = self.said(&statement.id) {
+                    if let Some(number) = self.statement_index(&statement.id) {
                         let node = self.node_mut(at)?;
-                        node.applied[said].get_or_insert(tick);
+                        node.applied[number].get_or_insert(tick);
                     }
                 }
                 Action::InvalidateLocally(channel) => {
-                    for said in 0..STATEMENTS {
-                        if body(said).slot().channel == channel && self.fates[said].id.is_some() {
+                    for number in 0..STATEMENTS {
+                        if body(number).slot().channel == channel && self.statement_states[number].id.is_some() {
                             let node = self.node_mut(at)?;
-                            node.applied[said].get_or_insert(tick);
+                            node.applied[number].get_or_insert(tick);
                         }
                     }
                 }
                 Action::RequestByUdp { exchange, to, request } => self.call(at, &to, exchange, request, false),
                 Action::RequestByTcp { exchange, to, request } => self.call(at, &to, exchange, request, true),
-                Action::Respond { response, .. } => answered = Some(response),
+                Action::Respond { response, .. } => last_response = Some(response),
                 Action::Confirmed { id, everywhere } => self.on_confirmed(at, id, everywhere),
                 Action::Report(GossipEvent::Forgotten) => node.forgotten = true,
                 Action::Report(GossipEvent::Malformed(_) | GossipEvent::PhantomStatements(_)) => {
@@ -286,41 +286,41 @@ impl World {
         let log_reader = node.proven.map_or(Moment::ORIGIN, |tick| moment(tick).plus(lease));
         node.until = node.machine.renewed(node.until, now, log_reader);
         self.settle_receipts(at);
-        answered
+        last_response
     }
 
-    fn said(&self, id: &StatementId) -> Option<Said> {
-        (0..STATEMENTS).find(|said| self.fates[*said].id.as_ref() == Some(id))
+    fn statement_index(&self, id: &StatementId) -> Option<StatementIndex> {
+        (0..STATEMENTS).find(|number| self.statement_states[*number].id.as_ref() == Some(id))
     }
 
-    fn call(&mut self, from: At, to: &MemberInfo, exchange: u64, request: Vec<u8>, large: bool) {
-        let Some(to) = self.place_of(&to.origin) else {
+    fn call(&mut self, from: NodeIndex, to: &MemberInfo, exchange: u64, request: Vec<u8>, by_stream: bool) {
+        let Some(to) = self.index_of(&to.origin) else {
             // Nobody is there, or another start: the answer never comes.
-            return self.unanswered(from, exchange);
+            return self.fail_request(from, exchange);
         };
         // The newer question has all of the older one.
         let older = self
             .calls
             .iter()
-            .position(|call| (call.from, call.to, call.large, call.sent) == (from, to, large, self.tick));
+            .position(|call| (call.from, call.to, call.by_stream, call.sent) == (from, to, by_stream, self.tick));
         if let Some(older) = older {
             let older = self.calls.remove(older);
-            self.unanswered(from, older.exchange);
+            self.fail_request(from, older.exchange);
         }
         self.calls.push(Call {
             from,
             to,
-            large,
+            by_stream,
             exchange,
             sent: self.tick,
             request: request.into(),
             response: None,
         });
         self.calls
-            .sort_by_key(|call| (call.from, call.to, call.large, call.sent));
+            .sort_by_key(|call| (call.from, call.to, call.by_stream, call.sent));
     }
 
-    fn unanswered(&mut self, at: At, exchange: u64) {
+    fn fail_request(&mut self, at: NodeIndex, exchange: u64) {
         let now = self.now();
         if let Some(node) = self.node_mut(at) {
             let input = Input::Response {
@@ -332,27 +332,27 @@ impl World {
     }
 
     /// Time goes on; what was not answered is lost, but for slow calls.
-    pub(crate) fn pass(&mut self, scenario: &Scenario) {
-        let patience = u64::from(scenario.slow);
+    pub(crate) fn advance_tick(&mut self, scenario: &Scenario) {
+        let timeout = u64::from(scenario.slow);
         let tick = self.tick;
         let (lost, kept): (Vec<Call>, Vec<Call>) =
-            self.calls.drain(..).partition(|call| call.sent + patience < tick + 1);
+            self.calls.drain(..).partition(|call| call.sent + timeout < tick + 1);
         self.calls = kept;
         for call in lost {
-            self.unanswered(call.from, call.exchange);
-            self.carry_out(call.from);
+            self.fail_request(call.from, call.exchange);
+            self.execute_actions(call.from);
         }
         self.tick += 1;
         for at in 0..NODES {
             if let Some(node) = self.node_mut(at) {
-                node.announced_now = false;
+                node.has_registered = false;
                 self.tick_node(at);
             }
         }
     }
 
     /// A question reaches whom it is for. `false`: it is lost.
-    pub(crate) fn reach(&mut self, index: usize) -> bool {
+    pub(crate) fn deliver_request(&mut self, index: usize) -> bool {
         let call = self.calls[index].clone();
         let from = self.node(call.from).map(|node| node.member.clone());
         let Some(from) = from else { return false };
@@ -360,7 +360,7 @@ impl World {
             request_id: 0,
             from,
             request: call.request.to_vec(),
-            limit: if call.large { 1 << 20 } else { 1200 },
+            limit: if call.by_stream { 1 << 20 } else { 1200 },
         };
         let Some(response) = self.input(call.to, input) else {
             return false;
@@ -385,12 +385,12 @@ impl World {
     }
 
     /// A question is heard; its answer is lost.
-    pub(crate) fn half_exchange(&mut self, index: usize) {
+    pub(crate) fn lose_response(&mut self, index: usize) {
         let (from, exchange) = (self.calls[index].from, self.calls[index].exchange);
-        self.reach(index);
+        self.deliver_request(index);
         self.calls.retain(|call| (call.from, call.exchange) != (from, exchange));
-        self.unanswered(from, exchange);
-        self.carry_out(from);
+        self.fail_request(from, exchange);
+        self.execute_actions(from);
     }
 
     /// A question, its answer, and all that follows from it by stream.
@@ -399,7 +399,7 @@ impl World {
         let mut index = Some(index);
         while let Some(at) = index {
             let exchange = self.calls[at].exchange;
-            let reached = self.reach(at);
+            let reached = self.deliver_request(at);
             let at = self
                 .calls
                 .iter()
@@ -408,21 +408,21 @@ impl World {
                 (true, Some(at)) => self.deliver_response(at),
                 (_, Some(at)) => {
                     self.calls.remove(at);
-                    self.unanswered(from, exchange);
-                    self.carry_out(from);
+                    self.fail_request(from, exchange);
+                    self.execute_actions(from);
                 }
                 (_, None) => {}
             }
             index = self
                 .calls
                 .iter()
-                .position(|call| (call.from, call.to, call.large) == (from, to, true) && call.response.is_none());
+                .position(|call| (call.from, call.to, call.by_stream) == (from, to, true) && call.response.is_none());
         }
     }
 
     /// A whole tick at once: SWIM as the links are, Redis for some, questions over the links that there are.
     pub(crate) fn round(&mut self, scenario: &Scenario, links: u16, redis: (u8, u8), swim: bool, backwards: bool) {
-        self.pass(scenario);
+        self.advance_tick(scenario);
         for (bit, (a, b)) in pairs().enumerate() {
             let is_linked = links >> bit & 1 == 1;
             for (a, b) in [(a, b), (b, a)] {
@@ -434,15 +434,15 @@ impl World {
             }
         }
         if scenario.has_log {
-            let (announce, prove) = redis;
-            for at in (0..NODES).filter(|at| announce >> at & 1 == 1) {
-                self.announce(at);
+            let (register, prove) = redis;
+            for at in (0..NODES).filter(|at| register >> at & 1 == 1) {
+                self.register(at);
             }
             for at in (0..NODES).filter(|at| prove >> at & 1 == 1) {
                 self.prove(at);
             }
         }
-        let mut order: Vec<(At, At)> = pairs()
+        let mut order: Vec<(NodeIndex, NodeIndex)> = pairs()
             .enumerate()
             .filter(|(bit, _)| links >> bit & 1 == 1)
             .flat_map(|(_, (a, b))| [(a, b), (b, a)])
@@ -462,7 +462,7 @@ impl World {
     }
 
     /// Whether `a` should learn that `b` is there.
-    pub(crate) fn finds(&self, a: At, b: At) -> bool {
+    pub(crate) fn finds(&self, a: NodeIndex, b: NodeIndex) -> bool {
         let (Some(one), Some(other)) = (self.node(a), self.node(b)) else {
             return false;
         };
@@ -470,7 +470,7 @@ impl World {
         a != b && !one.machine.members().any(up)
     }
 
-    pub(crate) fn up(&mut self, a: At, b: At) {
+    pub(crate) fn up(&mut self, a: NodeIndex, b: NodeIndex) {
         if self.finds(a, b)
             && let Some(other) = self.node(b).map(|node| node.member.clone())
         {
@@ -478,7 +478,7 @@ impl World {
         }
     }
 
-    pub(crate) fn down(&mut self, a: At, b: At) {
+    pub(crate) fn down(&mut self, a: NodeIndex, b: NodeIndex) {
         let Some(node) = self.node(a) else { return };
         let former: Vec<Origin> = node
             .machine
@@ -491,23 +491,23 @@ impl World {
         }
     }
 
-    pub(crate) fn say(&mut self, said: Said, at: At) {
+    pub(crate) fn create_statement(&mut self, number: StatementIndex, at: NodeIndex) {
         let Some(node) = self.node(at) else { return };
         let id = StatementId {
             origin: node.member.origin,
-            channel: body(said).slot().channel,
+            channel: body(number).slot().channel,
             counter: 1,
         };
-        self.fates[said].id = Some(id);
+        self.statement_states[number].id = Some(id);
         let tick = self.tick;
         if let Some(node) = self.node_mut(at) {
-            node.applied[said] = Some(tick);
+            node.applied[number] = Some(tick);
         }
-        self.input(at, Input::Created(Statement { id, body: body(said) }));
+        self.input(at, Input::Created(Statement { id, body: body(number) }));
         self.input(at, Input::Await(id));
     }
 
-    fn on_confirmed(&mut self, at: At, id: StatementId, everywhere: bool) {
+    fn on_confirmed(&mut self, at: NodeIndex, id: StatementId, everywhere: bool) {
         let Some(node) = self.node(at) else { return };
         let by_majority = self.control == Some(Control::MajorityConfirms) && {
             let all = node.machine.members().count() + 1;
@@ -519,14 +519,14 @@ impl World {
         }
     }
 
-    fn confirmed(&mut self, at: At, id: &StatementId) {
-        let Some(said) = self.said(id) else { return };
+    fn confirmed(&mut self, at: NodeIndex, id: &StatementId) {
+        let Some(number) = self.statement_index(id) else { return };
         let tick = self.tick;
-        self.fates[said].confirmed.get_or_insert(tick);
+        self.statement_states[number].confirmed.get_or_insert(tick);
         self.unawait(at, *id);
     }
 
-    fn unawait(&mut self, at: At, id: StatementId) {
+    fn unawait(&mut self, at: NodeIndex, id: StatementId) {
         let now = self.now();
         if let Some(node) = self.node_mut(at) {
             REVOCATIONS.with(|revocations| node.machine.handle(now, Input::Unawait(id), revocations));
@@ -534,15 +534,15 @@ impl World {
     }
 
     /// What the log has counts once nobody may hold its origin to be gone.
-    fn settle_receipts(&mut self, at: At) {
-        for said in 0..STATEMENTS {
-            let (Some(id), Some(node)) = (self.fates[said].id, self.node(at)) else {
+    fn settle_receipts(&mut self, at: NodeIndex) {
+        for number in 0..STATEMENTS {
+            let (Some(id), Some(node)) = (self.statement_states[number].id, self.node(at)) else {
                 continue;
             };
             let vouched = node.machine.vouched(moment(self.tick)) || self.control == Some(Control::CommittedUnvouched);
-            if self.fates[said].confirmed.is_none()
+            if self.statement_states[number].confirmed.is_none()
                 && id.origin == node.member.origin
-                && node.passed[said]
+                && node.seen_in_log[number]
                 && vouched
                 && !node.forgotten
             {
@@ -553,7 +553,7 @@ impl World {
 }
 
 /// Every pair of places once.
-pub(crate) fn pairs() -> impl Iterator<Item = (At, At)> {
+pub(crate) fn pairs() -> impl Iterator<Item = (NodeIndex, NodeIndex)> {
     (0..NODES).flat_map(|a| (a + 1..NODES).map(move |b| (a, b)))
 }
 

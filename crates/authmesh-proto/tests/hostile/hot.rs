@@ -5,7 +5,7 @@ use authmesh_proto::ident::{EntryName, ScopeId};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::promise;
+use super::huge_list;
 
 fn any_request() -> impl Strategy<Value = HotEntriesRequest> {
     (any::<[u8; 16]>(), 0..=1000_u16).prop_map(|(space, limit)| HotEntriesRequest {
@@ -44,7 +44,7 @@ fn a_claimed_number_of_names_takes_no_memory() {
     for items in [1, 1 << 20, (1 << 20) + 1, 1 << 40, u64::MAX] {
         let mut bytes = HotEntriesResponse::default().encode();
         bytes.truncate(bytes.len() - 1);
-        bytes.append(&mut promise(items));
+        bytes.append(&mut huge_list(items));
         assert!(HotEntriesResponse::decode(&bytes, &all()).is_err(), "{items} names");
     }
 }

@@ -9,7 +9,7 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 
-use super::{any_change, changed, promise, sealer};
+use super::{any_change, changed, huge_list, sealer};
 
 const PLACE: (Epoch, u64) = (Epoch([3; 16]), 4);
 const NAME: EntryName = EntryName([9; 32]);
@@ -191,7 +191,7 @@ fn a_claimed_document_length_takes_no_memory() {
         let mut bytes = response(jwks());
         // Removes the length of the document and the flag after it.
         bytes.truncate(bytes.len() - 2);
-        bytes.append(&mut promise(items));
+        bytes.append(&mut huge_list(items));
         assert_eq!(JwksResponse::decode(&bytes), Err(WireError::Malformed), "{items} bytes");
     }
 }

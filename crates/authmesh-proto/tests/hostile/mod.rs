@@ -140,7 +140,7 @@ enum Change {
     Insert(usize, Vec<u8>),
     Remove(usize, usize),
     /// A length that claims far more than there is, in each width of the encoding.
-    Promise(usize, u8),
+    HugeLength(usize, u8),
 }
 
 fn any_change() -> impl Strategy<Value = Change> {
@@ -150,7 +150,7 @@ fn any_change() -> impl Strategy<Value = Change> {
         at().prop_map(Change::Cut),
         (at(), vec(any::<u8>(), 1..9)).prop_map(|(at, bytes)| Change::Insert(at, bytes)),
         (at(), 1_usize..40).prop_map(|(at, length)| Change::Remove(at, length)),
-        (at(), 251_u8..=255).prop_map(|(at, width)| Change::Promise(at, width)),
+        (at(), 251_u8..=255).prop_map(|(at, width)| Change::HugeLength(at, width)),
     ]
 }
 
@@ -174,7 +174,7 @@ fn changed(bytes: &[u8], changes: &[Change]) -> Vec<u8> {
                 let at = inside(*at);
                 bytes.drain(at..(at + length).min(bytes.len()));
             }
-            Change::Promise(at, width) => {
+            Change::HugeLength(at, width) => {
                 let at = inside(*at);
                 let end = (at + 1).min(bytes.len());
                 bytes.splice(at..end, [&[*width][..], &[0xff; 8]].concat());
@@ -292,7 +292,7 @@ proptest! {
 }
 
 /// A list whose length claims `items` items, with nothing after it.
-fn promise(items: u64) -> Vec<u8> {
+fn huge_list(items: u64) -> Vec<u8> {
     wire::encode(&items)
 }
 
@@ -300,7 +300,7 @@ fn promise(items: u64) -> Vec<u8> {
 fn a_claimed_length_takes_no_memory() {
     // If a decoder reserved that much memory, the process would end.
     for items in [1, 1 << 16, 1 << 20, (1 << 20) + 1, 1 << 32, 1 << 40, 1 << 62, u64::MAX] {
-        let length = promise(items);
+        let length = huge_list(items);
         let record = [&[0][..], &length].concat();
         let value = [&[0, 0][..], &length].concat();
         let frame = [&[0; 16][..], &[0, 1, 2], &length].concat();
