@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_announced_reads_back_and_is_no_kind() {
+    fn announced_values_round_trip_and_collide_with_no_kind() {
         assert_eq!((lifetime_in(&KINDS), clock_in(&KINDS)), (None, None));
         for hours in 1..=LONGEST_HOURS {
             for now in [0, 59, 60, 1_800_000_000, 4_000_000_000] {

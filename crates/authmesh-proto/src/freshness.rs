@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stamp_is_void_after_a_bump_of_its_own_slot_only() {
+    fn a_stamp_is_invalidated_only_by_its_own_slot() {
         for index in 0..CHANNELS * STRIPES {
             let slot = Slot::from_index(index);
             assert_eq!(slot.index(), index);

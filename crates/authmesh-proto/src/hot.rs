@@ -101,7 +101,7 @@ mod tests {
 
     /// Nodes of this version already send these bytes, so they must never change.
     #[test]
-    fn the_bytes_stay_what_they_are() {
+    fn the_encoding_never_changes() {
         let mut golden = vec![VERSION, 0xff, 0xfe];
         golden.extend([7; 16]);
         golden.push(2);
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn questions_of_different_kinds_are_told_apart() {
+    fn requests_of_different_kinds_are_told_apart() {
         let hot = REQUEST.encode();
         assert!(HotEntriesRequest::matches(&hot) && !JwksRequest::matches(&hot));
         assert!(CheckRequest::decode(&hot).is_err());
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn questions_and_answers_beyond_the_limit_are_refused() {
+    fn requests_and_responses_beyond_the_limit_are_rejected() {
         let limit = u16::try_from(MAX_HOT).unwrap();
         let asking = |limit| HotEntriesRequest::decode(&HotEntriesRequest { limit, ..REQUEST }.encode());
         assert!(asking(limit).is_ok());

@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revocation_lives_as_long_as_the_tokens_that_it_voids() {
+    fn a_revocation_lives_as_long_as_the_tokens_that_it_covers() {
         for lifetime in [1, 24, 168] {
             for from in [NOW, NOW + 1, NOW + 3599] {
                 let ends = expires(from, lifetime);

@@ -235,7 +235,7 @@ mod tests {
 
     /// Nodes of this version already send these bytes, so they must never change.
     #[test]
-    fn the_bytes_stay_what_they_are() {
+    fn the_encoding_never_changes() {
         let request = CheckRequest {
             roots: Vec::new(),
             buckets: vec![(3, 31), (63, 0)],
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_question_beyond_the_limits_is_refused() {
+    fn a_request_beyond_the_limits_is_rejected() {
         let decode_with = |change: fn(&mut CheckRequest)| {
             let mut request = request();
             change(&mut request);
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_to_another_question_is_refused() {
+    fn a_response_to_another_request_is_rejected() {
         let decode_with = |change: fn(&mut CheckResponse)| {
             let mut response = response();
             change(&mut response);

@@ -265,12 +265,12 @@ fn search(orders: Orders) -> Result<(), TestError<Vec<usize>>> {
 }
 
 #[test]
-fn no_interleaving_serves_a_void_answer() {
+fn no_interleaving_serves_a_stale_response() {
     search(Orders::Correct).unwrap();
 }
 
 #[test]
-fn a_reversed_order_serves_a_void_answer() {
+fn a_reversed_order_serves_a_stale_response() {
     for orders in [Orders::ApplierReversed, Orders::ReaderReversed, Orders::FillReversed] {
         let found = search(orders);
         let Err(TestError::Fail(why, schedule)) = found else {
@@ -283,7 +283,7 @@ fn a_reversed_order_serves_a_void_answer() {
 }
 
 #[test]
-fn real_threads_never_see_a_void_value_as_current() {
+fn real_threads_never_see_a_stale_value_as_current() {
     // The same with real atomics: what was read before a bump that a reader has seen is never current again.
     let versions = Arc::new(InvalidationVersions::new());
     let source = Arc::new(AtomicU64::new(0));

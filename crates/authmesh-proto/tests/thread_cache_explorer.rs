@@ -547,7 +547,7 @@ const REMOVED: Scenario = Scenario {
 };
 
 #[test]
-fn no_thread_cache_serves_a_row_that_was_already_void() {
+fn no_thread_cache_serves_a_row_that_was_already_invalid() {
     for scenario in [
         ONE_INVALIDATION,
         TWO_INVALIDATIONS,

@@ -200,8 +200,8 @@ impl Cluster {
             }
             Action::Respond { response, .. } => {
                 if let Some(to) = self.requester.take() {
-                    let (bytes, response) = (response.len(), SpreadEvent::Response(to.exchange, response));
-                    self.transmit(to.node, to.by_stream, bytes, response);
+                    let (bytes, event) = (response.len(), SpreadEvent::Response(to.exchange, response));
+                    self.transmit(to.node, to.by_stream, bytes, event);
                 }
             }
             Action::Apply(_) => self.nodes[node].applied_at = Some(self.now),

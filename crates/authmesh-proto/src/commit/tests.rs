@@ -44,7 +44,7 @@ const COMPLETE: Attempt = Attempt::Complete { replicas: 2 };
 const POSITIONED: Action = Action::Positioned(InvalidationTarget::Entry(EntryName([0; 32])));
 
 #[test]
-fn a_statement_is_done_when_answered_and_passed() {
+fn a_statement_is_done_once_committed_and_seen_in_the_log() {
     let (mut commits, id) = started();
     commits.handle(ms(1), Input::AttemptEnded(id, COMPLETE));
     assert_eq!(drain(&mut commits), vec![]);
@@ -76,7 +76,7 @@ fn failed_attempts_are_repeated_with_doubled_waits() {
 }
 
 #[test]
-fn a_commit_with_a_lost_answer_is_done_once_the_log_shows_it() {
+fn a_commit_with_a_lost_response_is_done_once_the_log_shows_it() {
     // The log shows it first.
     let (mut commits, id) = started();
     commits.handle(ms(1), Input::SeenInLog { id, is_stored: true });
@@ -132,7 +132,7 @@ fn a_log_only_statement_is_committed_until_it_has_its_effect() {
 }
 
 #[test]
-fn late_answers_change_nothing() {
+fn late_responses_change_nothing() {
     let (mut commits, id) = started();
     commits.handle(ms(1), Input::SeenInLog { id, is_stored: true });
     commits.handle(ms(1), Input::AttemptEnded(id, COMPLETE));
@@ -181,7 +181,7 @@ fn finish(commits: &mut Commits, id: StatementId, at: u64) {
 }
 
 #[test]
-fn a_drop_that_a_deposed_primary_took_is_committed_again() {
+fn an_invalidation_accepted_by_a_deposed_primary_is_recommitted() {
     let (mut commits, id) = started();
     finish(&mut commits, id, 1);
     drain(&mut commits);
@@ -203,7 +203,7 @@ fn a_drop_that_a_deposed_primary_took_is_committed_again() {
 }
 
 #[test]
-fn adopting_a_log_repeats_no_drop_of_another_channel() {
+fn adopting_a_log_repeats_no_invalidation_of_another_channel() {
     let (mut commits, id) = started();
     finish(&mut commits, id, 1);
     drain(&mut commits);
@@ -226,7 +226,7 @@ fn after_three_invalidations() -> Commits {
 }
 
 #[test]
-fn too_many_lost_drops_invalidate_the_channel() {
+fn too_many_lost_invalidations_invalidate_the_channel() {
     let mut commits = after_three_invalidations();
     let channel = statement(1).id.channel;
     commits.handle(ms(9), Input::Adopted(channel));
@@ -359,7 +359,7 @@ fn a_statement_is_left_to_its_origin_while_that_commits_others() {
 }
 
 #[test]
-fn in_a_storm_statements_wait_for_their_turn() {
+fn a_burst_of_statements_is_queued() {
     let mut commits = Commits::new(CommitConfig::default());
     let all = u64::try_from(MAX_OWN_IN_FLIGHT).unwrap() + 3;
     for counter in 1..=all {

@@ -91,7 +91,7 @@ fn names_survive_rotation_and_keep_issuers_apart() {
 }
 
 #[test]
-fn a_ring_without_keys_or_with_a_repeated_one_is_refused() {
+fn a_ring_without_keys_or_with_a_repeated_one_is_rejected() {
     assert_eq!(KeyRing::new([0; 32], []).unwrap_err(), KeyRingError::Empty);
     assert_eq!(
         KeyRing::new([0; 32], [[1; 32], [1; 32]]).unwrap_err(),

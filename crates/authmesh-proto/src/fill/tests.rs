@@ -40,7 +40,7 @@ fn run(fill: &mut Fill, inputs: impl IntoIterator<Item = Input>) -> Vec<Action> 
 const TAKEN: Input = Input::LockAttempted(Some(LeaseOutcome::Taken(EPOCH, 3)));
 
 #[test]
-fn a_value_that_counts_in_l2_ends_the_fill() {
+fn an_l2_hit_ends_the_fill() {
     let mut fill = fill();
     assert_eq!(run(&mut fill, [l2_read(L2Lookup::Hit)]), vec![Action::ReadL2]);
     assert!(fill.is_over());
@@ -64,7 +64,7 @@ fn after_a_miss_the_fill_locks_loads_and_stores() {
 }
 
 #[test]
-fn the_lock_replaces_exactly_the_void_bytes() {
+fn the_lock_replaces_exactly_the_outdated_bytes() {
     let actions = run(&mut fill(), [l2_read(L2Lookup::Outdated(vec![9]))]);
     assert_eq!(actions, vec![Action::ReadL2, Action::AcquireLock(Some(vec![9]))]);
 }
@@ -181,7 +181,7 @@ fn a_fill_waits_for_a_limited_number_of_holders() {
 }
 
 #[test]
-fn a_value_that_does_not_count_yet_is_read_once_more() {
+fn a_value_that_cannot_be_validated_yet_is_read_once_more() {
     let present = || Input::LockAttempted(Some(LeaseOutcome::Present));
     let actions = run(
         &mut fill(),
@@ -211,7 +211,7 @@ fn a_lock_is_renewed_while_loading() {
 }
 
 #[test]
-fn the_value_of_a_key_on_hold_is_not_kept() {
+fn the_value_of_a_key_on_hold_is_not_cached() {
     let mut found = fill();
     let actions = run(&mut found, [l2_read(L2Lookup::OnHold), Input::Loaded(true)]);
     assert_eq!(actions, vec![Action::ReadL2, Action::Load, Action::ReturnUncached]);

@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn no_statement_is_kept_for_longer_than_its_life_once_the_log_has_it() {
+    fn logged_statements_are_removed_after_the_retention() {
         let mut recent = RecentStatements::new(LIFE, 100, 10, true);
         recent.offer(at(1), &invalidation(1), true);
         recent.offer(at(1), &invalidation(2), false);

@@ -222,7 +222,7 @@ mod tests {
 
         /// It behaves like a map from names to statements, however often it moves them.
         #[test]
-        fn it_is_a_map(
+        fn the_store_behaves_like_a_map(
             steps in proptest::collection::vec((0..8_u8, 0..3_u8, 0..2_u8, 1..40_u64), 0..900),
         ) {
             let (mut store, mut model) = (StatementStore::default(), BTreeMap::new());

@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_past_by_two_clocks_is_not_applied_from_any_source() {
+    fn a_revocation_expired_by_two_clocks_is_not_applied_from_any_source() {
         for (expires, other_clock, applied) in [
             (NOON - 2 * HOUR, NOON, 0),
             (NOON - HOUR, NOON, 1),
@@ -617,7 +617,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_before_a_second_clock_was_known_is_not_kept() {
+    fn expired_revocations_are_removed_once_a_second_clock_is_known() {
         let (mut node, shared) = node();
         node.confirmed_time = ConfirmedTime::default();
         shared.other_clock.set(None);
@@ -641,7 +641,7 @@ mod tests {
     }
 
     #[test]
-    fn two_clocks_count_only_once_both_have_said_so_for_an_hour() {
+    fn the_time_is_confirmed_only_after_an_hour_of_agreement() {
         let minutes = |minutes: u64| Moment::ORIGIN.plus(Duration::from_secs(9000 + minutes * 60));
         let mut time = ConfirmedTime::default();
         assert_eq!((time.at(minutes(0)), time.stable_at(minutes(0))), (0, 0));

@@ -905,7 +905,7 @@ mod tests {
 
     /// The record's key was removed from the ring, so no node can decrypt the record.
     #[test]
-    fn a_record_that_no_one_can_open_is_removed_when_it_stands_still() {
+    fn an_undecryptable_registration_is_removed_once_it_stops_changing() {
         let (dead, live) = (Origin([2; 16]), Origin([3; 16]));
         let start = Moment::ORIGIN.plus(Duration::from_secs(100));
         let mut node = NodeMachine::new(NodeConfig::default(), Origin([1; 16]), AllOn, start);

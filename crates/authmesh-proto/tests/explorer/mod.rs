@@ -59,7 +59,7 @@ fn report(scenario: &Scenario) -> Report {
 }
 
 #[test]
-fn every_interleaving_keeps_what_was_applied() {
+fn no_interleaving_serves_an_invalidated_value() {
     let more = if is_full() { FULL } else { &[] };
     for (number, scenario) in ORDINARY.iter().chain(more).enumerate() {
         let report = report(scenario);
@@ -81,7 +81,7 @@ fn every_interleaving_keeps_what_was_applied() {
 }
 
 #[test]
-fn each_rule_that_is_left_out_is_missed() {
+fn each_disabled_rule_causes_a_violation() {
     let mut unnoticed = Vec::new();
     for (without, scenario, expected) in CONTROLS {
         let scenario = Scenario { without, ..*scenario };
@@ -98,7 +98,7 @@ fn each_rule_that_is_left_out_is_missed() {
 }
 
 #[test]
-fn worlds_with_one_fingerprint_go_on_alike() {
+fn states_with_equal_fingerprints_have_equal_successors() {
     let small = &ORDINARY[..5];
     for scenario in if is_full() { ORDINARY } else { small } {
         let alike = check_fingerprints(&World::new(scenario));
@@ -108,7 +108,7 @@ fn worlds_with_one_fingerprint_go_on_alike() {
 
 /// More states than any search visits lie around this way: a load passes over a drop, after a fill has read what it voids.
 #[test]
-fn the_bump_after_a_load_voids_what_was_filled_meanwhile() {
+fn a_value_filled_during_a_load_is_invalidated_afterwards() {
     let call = |n| [Event::ExecuteCall { n, call: 0 }, Event::DeliverResult { n, call: 0 }];
     let path = [
         // Node 0 makes a statement, which is lost, and starts an epoch: it reads heads, log and table, and adopts its epoch.

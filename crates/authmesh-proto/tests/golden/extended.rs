@@ -112,7 +112,7 @@ fn an_element_of_a_table() {
 }
 
 #[test]
-fn an_answer_and_a_snapshot_with_revocations_of_both_versions() {
+fn a_response_and_a_snapshot_with_revocations_of_both_versions() {
     let revocations = vec![values::extended_revocation(), values::revocation()];
     // A revocation of version 1 has neither a kind of its condition nor claims.
     let plain = [authmesh_proto::wire::encode(&values::revocation()), vec![0, 0]].concat();

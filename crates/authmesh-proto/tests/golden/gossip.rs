@@ -56,7 +56,7 @@ const POLL: &str = "
 ";
 
 #[test]
-fn a_question() {
+fn a_poll() {
     let poll = Request::Poll(Poll {
         since: 5,
         push: vec![values::key_invalidation_statement().encode()],
@@ -87,7 +87,7 @@ const POLL_RESPONSE: &str = "
 ";
 
 #[test]
-fn the_answer_to_a_question() {
+fn the_response_to_a_poll() {
     let id: WireStatementId = values::key_invalidation_statement().id.into();
     let poll_response = Response::Poll(PollResponse {
         state: state(),
@@ -137,7 +137,7 @@ const FULL_SYNC: &str = "
 ";
 
 #[test]
-fn a_comparison_of_everything() {
+fn a_full_sync() {
     let request = Request::FullSync {
         counters: vec![AppliedCounters {
             origin: Origin(seq(0x20)),
@@ -172,7 +172,7 @@ const FULL_SYNC_RESPONSE: &str = "
 ";
 
 #[test]
-fn the_answer_to_a_comparison() {
+fn the_response_to_a_full_sync() {
     let response = Response::FullSync {
         state: state(),
         counters: Vec::new(),

@@ -24,7 +24,7 @@ fn read_jwks(reader: &mut Reader<'_>) {
 }
 
 #[test]
-fn a_key_set() {
+fn a_jwks() {
     assert_bytes(&wire::encode(&values::jwks_record()), JWKS);
     let bytes = hex(JWKS);
     assert_eq!(wire::decode::<JwksRecord>(&bytes), Ok(values::jwks_record()));
@@ -67,7 +67,7 @@ const REQUEST: &str = "
 ";
 
 #[test]
-fn a_question_about_keys() {
+fn a_jwks_request() {
     let request = JwksRequest {
         issuer: ScopeId(seq(0x18)),
         have: (299, 1_700_000_000),
@@ -100,7 +100,7 @@ fn a_question_about_keys() {
 }
 
 #[test]
-fn other_requests_are_not_questions_about_keys() {
+fn other_requests_are_not_jwks_requests() {
     for request in [&[][..], &[1], &[1, 0xff], &[1, 0xff, 0], &[1, 0, 0xff]] {
         assert!(!JwksRequest::matches(request), "{request:?}");
         assert!(JwksRequest::decode(request).is_err(), "{request:?}");
@@ -110,7 +110,7 @@ fn other_requests_are_not_questions_about_keys() {
 }
 
 #[test]
-fn answers_about_keys() {
+fn jwks_responses() {
     let response = JwksResponse::Jwks {
         jwks: values::jwks_record(),
         proof: true,

@@ -17,7 +17,7 @@ const KEY_INVALIDATION: &str = "
 ";
 
 #[test]
-fn a_drop_statement() {
+fn a_key_invalidation_statement() {
     assert_bytes(&values::key_invalidation_statement().encode(), KEY_INVALIDATION);
     let bytes = hex(KEY_INVALIDATION);
     assert_eq!(Statement::decode(&bytes), Ok(values::key_invalidation_statement()));

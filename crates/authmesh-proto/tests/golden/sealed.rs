@@ -198,7 +198,7 @@ fn envelope(stored: &Stored) -> &[u8] {
 }
 
 #[test]
-fn a_sealed_key_set_and_its_fetch_record() {
+fn a_sealed_jwks_and_its_fetch_record() {
     let sealer = Sealer::new(&values::ring(), values::CLUSTER);
     let (name, place, expires) = (values::name(), (Epoch(seq(0x40)), 3), 1_700_000_600);
     let fields = [

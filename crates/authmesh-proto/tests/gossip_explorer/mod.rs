@@ -70,7 +70,7 @@ fn bounded_blindness_holds_in_every_state() {
 }
 
 #[test]
-fn every_rule_that_is_off_is_found() {
+fn each_disabled_rule_causes_a_violation() {
     for (control, scenario) in CONTROLS {
         let scenario = Scenario {
             control: Some(*control),

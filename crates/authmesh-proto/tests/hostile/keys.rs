@@ -86,7 +86,7 @@ fn feed(bytes: &[u8]) -> Result<(), TestCaseError> {
 
 proptest! {
     #[test]
-    fn key_sets_and_fetch_records_round_trip_sealed(jwks in any_jwks(), fetch_record in any_fetch_record(), nonce in any::<[u8; 24]>()) {
+    fn jwks_and_fetch_records_round_trip_sealed(jwks in any_jwks(), fetch_record in any_fetch_record(), nonce in any::<[u8; 24]>()) {
         let bytes = sealed(jwks.seal(&sealer(), &NAME, PLACE, 5, nonce));
         prop_assert_eq!(JwksRecord::open(&sealer(), &NAME, PLACE, 5, &bytes), Ok(jwks));
         let bytes = sealed(fetch_record.seal(&sealer(), &NAME, PLACE, 5, nonce));
@@ -94,7 +94,7 @@ proptest! {
     }
 
     #[test]
-    fn questions_and_answers_about_keys_round_trip(request in any_request(), response in any_response()) {
+    fn jwks_requests_and_responses_round_trip(request in any_request(), response in any_response()) {
         prop_assert_eq!(JwksRequest::decode(&request.encode()), Ok(request));
         prop_assert_eq!(JwksResponse::decode(&response.encode()), Ok(response));
     }
@@ -125,7 +125,7 @@ proptest! {
     }
 
     #[test]
-    fn a_changed_or_moved_key_set_never_opens(
+    fn a_changed_or_moved_jwks_never_opens(
         jwks in any_jwks(),
         changes in vec(any_change(), 1..4),
         (name, epoch, generation, expires) in any::<([u8; 32], [u8; 16], u64, u64)>(),
@@ -157,7 +157,7 @@ fn response(jwks: JwksRecord) -> Vec<u8> {
 }
 
 #[test]
-fn a_key_set_has_limits_for_document_and_entity_tag() {
+fn a_jwks_has_limits_for_document_and_entity_tag() {
     let with = |document: usize, etag: usize| JwksRecord {
         document: vec![b' '; document],
         etag: Some("e".repeat(etag)),
@@ -172,7 +172,7 @@ fn a_key_set_has_limits_for_document_and_entity_tag() {
 }
 
 #[test]
-fn a_question_has_a_limit_for_its_kid() {
+fn a_request_has_a_limit_for_its_kid() {
     let asking = |kid: usize| JwksRequest {
         issuer: ScopeId([0; 16]),
         have: (0, 0),
@@ -197,7 +197,7 @@ fn a_claimed_document_length_takes_no_memory() {
 }
 
 #[test]
-fn records_and_key_sets_do_not_open_as_each_other() {
+fn records_and_jwks_do_not_open_as_each_other() {
     let record = Record {
         filled_at: 1,
         tags: Vec::new(),

@@ -325,7 +325,7 @@ fn a_claimed_length_takes_no_memory() {
 }
 
 #[test]
-fn a_list_that_is_too_large_in_memory_is_refused() {
+fn a_list_that_is_too_large_in_memory_is_rejected() {
     // A tag without a position takes 17 bytes on the wire, and several times as much in memory.
     let record = |tags: usize| Record {
         filled_at: 0,

@@ -261,7 +261,7 @@ fn assert_noticed(control: Defect, first_seed: u64, scenario: impl Fn(u64) -> Sc
 }
 
 #[test]
-fn a_receipt_means_that_every_node_refuses() {
+fn a_receipt_means_that_every_node_rejects_the_token() {
     let tally = assert_seeds_hold(0..SEEDS, Scenario::receipts);
     assert!(
         tally.confirmed_by_all > 10 * SEEDS && tally.revoked > 10 * SEEDS,

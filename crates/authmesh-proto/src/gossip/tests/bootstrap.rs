@@ -33,7 +33,7 @@ fn may_bootstrap(group: &[u8], named: &[u8], secs: u64) -> bool {
 
 /// All ways to split up to five nodes into two groups and some that are down, for all sets of seeds.
 #[test]
-fn two_groups_never_both_found_a_cluster() {
+fn two_groups_never_both_bootstrap_a_cluster() {
     let mut bootstrapped = 0;
     for named in 1_u32..1 << 5 {
         let named: Vec<u8> = (0..5).filter(|n| named >> n & 1 == 1).map(|n| n as u8 + 1).collect();
@@ -74,7 +74,7 @@ fn a_node_whose_seed_is_dead_is_never_coherent() {
 }
 
 #[test]
-fn founding_needs_most_seeds_and_all_names_resolved() {
+fn bootstrap_needs_most_seeds_and_all_names_resolved() {
     let mut net = Net::new();
     for number in [1, 2] {
         net.start(number, expecting(2));

@@ -24,7 +24,7 @@ fn end(net: &mut Net, starts: core::ops::Range<u8>) {
 }
 
 #[test]
-fn any_number_of_ended_starts_leaves_all_coherent() {
+fn any_number_of_gone_runs_leaves_all_coherent() {
     let mut net = Net::new();
     net.gone_cap = Some(REMEMBERED);
     (1..=NODES / 2).for_each(|number| net.start(number, config()));
@@ -77,7 +77,7 @@ fn old_and_new_versions_form_one_cluster() {
 
 /// Two nodes once had only each other in their views. That must not count when they have only each other again.
 #[test]
-fn a_member_that_missed_a_goodbye_learns_of_it_from_the_others() {
+fn a_member_that_missed_a_leave_message_learns_of_it_from_the_others() {
     let mut net = Net::after_secs(2, 2);
     net.start(3, config());
     net.secs(2);

@@ -151,7 +151,7 @@ fn nodes_join_a_large_cluster_within_seconds() {
 }
 
 #[test]
-fn joining_needs_fewer_nodes_than_founding() {
+fn joining_needs_fewer_nodes_than_bootstrap() {
     let mut net = Net::connected(3, &expecting(3));
     net.secs(2);
     for number in [2, 3] {
@@ -165,7 +165,7 @@ fn joining_needs_fewer_nodes_than_founding() {
 
 /// A member that asks while SWIM does not reach it is known only by its origin.
 #[test]
-fn a_member_that_asks_without_its_name_keeps_it() {
+fn a_request_without_a_name_keeps_the_members_name() {
     let mut net = Net::after_secs(3, 3);
     for number in [1, 2] {
         let from = MemberInfo {
@@ -219,7 +219,7 @@ fn a_removed_node_tells_the_others() {
 
 /// The memory of a virtual machine is restored as it was before the node's last revocation.
 #[test]
-fn an_old_copy_of_a_node_does_not_go_on() {
+fn an_old_copy_of_a_node_leaves_the_cluster() {
     let mut net = Net::after_secs(3, 3);
     let copy = net.node(1).gossip.clone();
     net.revoke(1, "alice");

@@ -62,7 +62,7 @@ fn an_old_record_does_not_confirm_a_lapsed_node() {
 }
 
 #[test]
-fn an_old_answer_does_not_confirm_a_lapsed_node() {
+fn an_old_response_does_not_confirm_a_lapsed_node() {
     let mut net = lapsed();
     let view = net.node(1).gossip.view.digests().all;
     let ask = |net: &mut Net| {
@@ -121,7 +121,7 @@ fn an_old_answer_does_not_confirm_a_lapsed_node() {
 }
 
 #[test]
-fn an_old_list_does_not_drop_a_member_that_asks() {
+fn an_old_list_does_not_drop_a_member_that_polls() {
     let mut net = lapsed();
     // The second node reads the registrations. Before the list arrives, the first one returns, asks, and learns that it
     // is a member.

@@ -35,7 +35,7 @@ fn broadcast_of(statement: &Statement) -> Input {
 }
 
 #[test]
-fn nodes_that_find_each_other_found_a_cluster() {
+fn nodes_that_find_each_other_bootstrap_a_cluster() {
     let mut net = Net::connected(3, &expecting(3));
     net.secs(2);
     for number in 1..=3 {
@@ -45,7 +45,7 @@ fn nodes_that_find_each_other_found_a_cluster() {
 }
 
 #[test]
-fn too_few_nodes_do_not_found_a_cluster() {
+fn too_few_nodes_do_not_bootstrap_a_cluster() {
     let mut net = Net::connected(2, &expecting(3));
     net.secs(10);
     assert!(!net.coherent(1) && !net.coherent(2));
@@ -65,7 +65,7 @@ fn all_members_apply_and_confirm_a_statement() {
 }
 
 #[test]
-fn questions_deliver_statements_without_broadcasts() {
+fn polls_deliver_statements_without_broadcasts() {
     let mut net = Net::connected(8, &GossipConfig { push_to: 0, ..config() });
     net.secs(3);
     net.broadcasts = false;
@@ -183,7 +183,7 @@ fn leases_do_not_need_a_member_that_has_left() {
 }
 
 #[test]
-fn a_new_node_takes_over_what_changes_no_longer_show() {
+fn a_new_node_gets_discarded_changes_by_a_full_sync() {
     let mut net = Net::connected(3, &short_memory());
     net.secs(3);
     net.revoke(1, "alice");
@@ -362,7 +362,7 @@ fn a_lapsed_registration_ends_the_lease_by_redis() {
 }
 
 #[test]
-fn an_implausible_expiry_is_refused() {
+fn an_implausible_expiry_is_rejected() {
     let mut net = Net::after_secs(2, 2);
     let mut revocation = net.revocation("alice");
     revocation.expires += 400 * 24 * net::HOUR;
@@ -443,7 +443,7 @@ fn invalid_messages_of_members_change_nothing() {
 }
 
 #[test]
-fn messages_of_another_wire_version_are_refused() {
+fn messages_of_another_wire_version_are_rejected() {
     let mut request = Request::Poll(Poll::default()).encode();
     request[0] = 2;
     assert!(Request::decode(&request).is_err());
@@ -451,7 +451,7 @@ fn messages_of_another_wire_version_are_refused() {
 }
 
 #[test]
-fn a_long_answer_comes_in_several_pages() {
+fn a_long_response_comes_in_several_pages() {
     let mut net = Net::after_secs(2, 2);
     net.partition(&[1], &[2]);
     let names: Vec<_> = (0..6000).map(|at| net.revoke(1, &std::format!("user {at}"))).collect();

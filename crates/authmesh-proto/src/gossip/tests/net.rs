@@ -73,7 +73,7 @@ pub(super) struct GossipNode {
 
 impl GossipNode {
     /// Rewrites a response as this node's version would send it.
-    fn response(&self, requester_is_old: bool, response: Vec<u8>) -> Vec<u8> {
+    fn rewrite_response(&self, requester_is_old: bool, response: Vec<u8>) -> Vec<u8> {
         let Ok(Response::Poll(mut tell)) = Response::decode(&response) else {
             return response;
         };
@@ -283,8 +283,9 @@ impl Net {
                 Action::Respond { request_id, response } => {
                     // A token has the number of the requester and the exchange.
                     let (to, exchange) = ((request_id >> 48) as u8, request_id & 0xffff_ffff_ffff);
-                    let response =
-                        Some(node.response(self.nodes.get(&to).is_some_and(|requester| requester.is_old), response));
+                    let response = Some(
+                        node.rewrite_response(self.nodes.get(&to).is_some_and(|requester| requester.is_old), response),
+                    );
                     out.push((to, Packet::Response { exchange, response }));
                 }
                 Action::Broadcast(item) => {

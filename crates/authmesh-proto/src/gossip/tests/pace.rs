@@ -39,7 +39,7 @@ fn an_idle_node_polls_one_member_with_each_redis_proof() {
 }
 
 #[test]
-fn five_calm_nodes_also_hold_a_gossip_lease() {
+fn five_slowly_polling_nodes_also_hold_a_gossip_lease() {
     let (mut net, all) = slowly_polling_cluster(5);
     for _ in 0..10 {
         net.redis(&all, 1);
@@ -53,7 +53,7 @@ fn five_calm_nodes_also_hold_a_gossip_lease() {
 }
 
 #[test]
-fn no_calm_node_becomes_blind_when_redis_fails() {
+fn no_slowly_polling_node_becomes_blind_when_redis_fails() {
     for (count, loss) in [(2, 0), (4, 30), (16, 30), (80, 10)] {
         let (mut net, all) = slowly_polling_cluster(count);
         net.loss = loss;
@@ -99,7 +99,7 @@ fn an_older_member_keeps_all_nodes_at_full_speed() {
 }
 
 #[test]
-fn calm_members_learn_of_a_removal_within_a_few_rounds() {
+fn slowly_polling_members_learn_of_a_removal_within_a_few_rounds() {
     let (mut net, all) = slowly_polling_cluster(40);
     net.read_redis(&all);
     net.run(STEP);

@@ -13,7 +13,7 @@ fn cut_off() -> Net {
 }
 
 #[test]
-fn statements_are_whole_once_a_removed_member_has_no_lease() {
+fn statements_are_everywhere_once_a_removed_member_has_no_lease() {
     let mut net = cut_off();
     net.input(1, Input::Forget(member_info(3).origin));
     let name = net.revoke(1, "alice");

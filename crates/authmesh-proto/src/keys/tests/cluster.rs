@@ -117,7 +117,7 @@ fn a_fetch_whose_node_dies_is_repeated_after_the_lock() {
 
 /// A fetch record proves something only if its lock was taken after the refresh first looked.
 #[test]
-fn a_stalled_node_replaces_no_newer_set() {
+fn a_stalled_node_replaces_no_newer_jwks() {
     for seed in seeds(4) {
         let mut world = warm(seed);
         world.publish("k2");
@@ -205,7 +205,7 @@ fn without_redis_only_the_owners_fetch() {
 
 /// A JWKS from L2 may be used at once, but one node has to ask the issuer whether it is still current.
 #[test]
-fn a_restarted_fleet_confirms_the_set_once_in_a_minute() {
+fn a_restarted_fleet_confirms_the_jwks_once_in_a_minute() {
     for seed in seeds(4) {
         let mut world = warm(seed);
         world.keeps_announced = seed % 2 == 0;
@@ -256,7 +256,7 @@ fn restarts_do_not_prolong_the_trust_age() {
 }
 
 #[test]
-fn an_older_set_written_to_l2_is_not_used() {
+fn an_older_jwks_written_to_l2_is_not_used() {
     for seed in seeds(4) {
         let mut world = warm(seed);
         let old = world.shared();
@@ -322,7 +322,7 @@ fn a_key_is_removed_everywhere_after_a_second_fetch() {
 /// A fetch record is left only if the JWKS was stored. Beside an older JWKS it would prove that a new key does not
 /// exist.
 #[test]
-fn a_set_that_l2_cannot_store_proves_nothing() {
+fn a_jwks_that_l2_cannot_store_proves_nothing() {
     for seed in seeds(25) {
         let mut world = warm(seed);
         world.l2.has_space = false;

@@ -24,7 +24,7 @@ fn control_without_the_lock_every_node_fetches() {
 }
 
 #[test]
-fn control_without_the_fetch_record_every_node_asks_a_down_issuer() {
+fn control_without_the_fetch_record_every_node_calls_a_down_issuer() {
     for seed in seeds(50) {
         let mut world = without(seed, |rules| rules.fetch_record = false);
         world.idp.behavior = Behavior::Down;
@@ -50,7 +50,7 @@ fn control_without_proof_a_new_key_counts_as_unknown() {
 }
 
 #[test]
-fn control_without_the_second_fetch_one_answer_removes_a_key() {
+fn control_without_the_second_fetch_one_response_removes_a_key() {
     let lost = seeds(25).any(|seed| {
         let mut world = without(seed, |rules| rules.second_fetch = false);
         world.publish("k2");
@@ -64,7 +64,7 @@ fn control_without_the_second_fetch_one_answer_removes_a_key() {
 }
 
 #[test]
-fn control_without_the_generation_an_old_set_returns() {
+fn control_without_the_generation_an_old_jwks_returns() {
     let back = seeds(25).any(|seed| {
         let mut world = without(seed, |rules| rules.generation = false);
         let old = world.shared();

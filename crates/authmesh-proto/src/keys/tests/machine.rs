@@ -114,7 +114,7 @@ fn a_refresh_that_began_earlier_proves_nothing() {
 }
 
 #[test]
-fn without_a_set_a_refresh_is_due_at_once() {
+fn without_a_jwks_a_refresh_is_due_at_once() {
     let mut machine = KeyMachine::new(P, at(7));
     assert_eq!(machine.poll_timeout(), at(7));
     assert_eq!(machine.trusted_until(), Moment::ORIGIN);
@@ -125,7 +125,7 @@ fn without_a_set_a_refresh_is_due_at_once() {
 }
 
 #[test]
-fn a_set_is_refreshed_early_and_trusted_until_its_hard_limit() {
+fn a_jwks_is_refreshed_early_and_trusted_until_its_hard_limit() {
     let mut machine = with_jwks(at(0));
     assert_eq!(machine.poll_timeout(), at(600), "no jitter");
     assert_eq!(machine.tick(at(599)), None);
@@ -236,7 +236,7 @@ fn unknown_kids_wait_for_the_interval_and_then_get_proof() {
 }
 
 #[test]
-fn a_requested_refresh_keeps_the_interval_and_the_back_off() {
+fn a_requested_refresh_keeps_the_interval_and_the_backoff() {
     let mut machine = with_jwks(at(10));
     assert_eq!(machine.want_refresh(at(10)), wait(2, true));
     assert_eq!(
@@ -255,7 +255,7 @@ fn a_requested_refresh_keeps_the_interval_and_the_back_off() {
 }
 
 #[test]
-fn an_operator_does_not_wait_for_the_back_off() {
+fn an_operator_does_not_wait_for_the_backoff() {
     let mut machine = with_jwks(at(10));
     assert_eq!(machine.want_refresh_now(at(10)), wait(2, true), "the minimum interval");
     machine.tick(at(11)).unwrap();
@@ -379,7 +379,7 @@ fn a_kid_that_is_too_long_is_unknown_and_not_stored() {
 }
 
 #[test]
-fn an_old_first_set_is_confirmed_within_the_limit() {
+fn an_old_first_jwks_is_confirmed_within_the_limit() {
     for jitter in [0, u32::MAX / 2, u32::MAX] {
         let mut machine = with_shared_jwks(61, jitter);
         let due = machine.poll_timeout();
@@ -394,7 +394,7 @@ fn an_old_first_set_is_confirmed_within_the_limit() {
 }
 
 #[test]
-fn recent_and_replacing_sets_need_no_confirmation() {
+fn recent_and_replacing_jwks_need_no_confirmation() {
     let mut machine = with_shared_jwks(60, 0);
     assert_eq!(machine.poll_timeout(), at(540));
     machine.tick(at(540)).unwrap();
@@ -421,7 +421,7 @@ fn a_failed_confirmation_is_repeated() {
 }
 
 #[test]
-fn a_stated_generation_is_fetched_at_once() {
+fn an_announced_generation_is_fetched_at_once() {
     let mut machine = with_jwks(at(0));
     machine.record_announcement(at(5), 4);
     machine.record_announcement(at(6), 3);
@@ -451,7 +451,7 @@ fn a_generation_whose_announcement_has_expired_is_sought_once() {
 }
 
 #[test]
-fn without_a_trusted_set_callers_do_not_wait_for_the_interval() {
+fn without_a_trusted_jwks_callers_do_not_wait_for_the_interval() {
     let mut machine = with_jwks(at(0));
     assert_eq!(machine.want_kid(at(0), "k"), wait(2, true));
     assert_eq!(refresh(machine.want_jwks(at(0))).reason, RefreshReason::Cold);
@@ -463,7 +463,7 @@ fn without_a_trusted_set_callers_do_not_wait_for_the_interval() {
 }
 
 #[test]
-fn without_refreshes_ahead_only_the_use_of_a_set_begins_one() {
+fn without_refreshes_ahead_only_the_use_of_a_jwks_begins_one() {
     let policy = KeyPolicy {
         refresh_ahead_percent: 0,
         ..P

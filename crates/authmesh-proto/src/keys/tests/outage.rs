@@ -21,7 +21,7 @@ fn most_of_one_node(seed: u64) -> usize {
 
 /// The failure of another node counts like a node's own, so the whole cluster backs off together.
 #[test]
-fn a_cluster_asks_a_down_issuer_no_more_than_one_node() {
+fn a_cluster_calls_a_down_issuer_no_more_than_one_node() {
     for seed in seeds(10) {
         let one = most_of_one_node(seed);
         let mut world = warm(seed);
@@ -71,7 +71,7 @@ fn without_redis_only_the_owners_ask_a_down_issuer() {
 
 /// Whichever members have it: those that are asked first may be new as well.
 #[test]
-fn new_nodes_get_the_set_of_any_member_while_the_issuer_is_down() {
+fn new_nodes_get_the_jwks_of_any_member_while_the_issuer_is_down() {
     for (seed, has_l2) in seeds(4).flat_map(|seed| [(seed, false), (seed, true)]) {
         let mut world = started(seed, has_l2);
         world.idp.behavior = Behavior::Down;

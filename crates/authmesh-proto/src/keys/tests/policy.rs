@@ -11,7 +11,7 @@ fn the_defaults_are_valid() {
 }
 
 #[test]
-fn every_contradiction_is_refused_with_its_reason() {
+fn every_contradiction_is_rejected_with_its_reason() {
     type Case = (&'static str, &'static str, fn(&mut KeyPolicy));
     let cases: [Case; 21] = [
         ("lifetime_floor", "more than zero", |p| p.lifetime_floor = ms(0)),
@@ -85,7 +85,7 @@ fn the_issuers_max_age_counts_between_floor_and_ceiling() {
 }
 
 #[test]
-fn the_back_off_doubles_up_to_its_ceiling_and_is_never_zero() {
+fn the_backoff_doubles_up_to_its_ceiling_and_is_never_zero() {
     let policy = KeyPolicy::DEFAULT;
     let longest: Vec<_> = (0..8).map(|failures| policy.backoff(failures, u32::MAX)).collect();
     let seconds = [1, 2, 4, 8, 16, 30, 30, 30];

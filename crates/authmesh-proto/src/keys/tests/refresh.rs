@@ -164,7 +164,7 @@ fn a_refresh_locks_fetches_stores_and_leaves_a_fetch_record() {
 }
 
 #[test]
-fn a_set_that_was_not_stored_gets_no_fetch_record() {
+fn a_jwks_that_was_not_stored_gets_no_fetch_record() {
     let mut refresh = locked(RefreshReason::Due);
     handle(&mut refresh, at(1), succeeded(true, false));
     handle(&mut refresh, at(1), Input::LockChecked(true));
@@ -176,7 +176,7 @@ fn a_set_that_was_not_stored_gets_no_fetch_record() {
 }
 
 #[test]
-fn the_reason_decides_whether_a_set_is_good_enough() {
+fn the_reason_decides_whether_a_jwks_is_good_enough() {
     let proven = SharedJwks { proof: true, ..JWKS };
     // The reason, the JWKS in L2, and whether it ends the refresh.
     let cases = [
@@ -229,7 +229,7 @@ fn a_refresh_waits_for_the_fetch_of_another_node() {
 }
 
 #[test]
-fn only_a_lock_newer_than_the_first_look_proves() {
+fn only_a_lock_newer_than_the_first_read_is_a_proof() {
     // This lock was there at the first look, so its fetch may have begun earlier.
     let mut early = refresh(RefreshReason::UnknownKid);
     read_l2(&mut early, at(0), Some(JWKS), FetchState::Locked(OTHER));
@@ -471,7 +471,7 @@ fn without_l2_owners_are_asked_before_the_issuer() {
 }
 
 #[test]
-fn only_an_owner_ignores_that_other_owners_may_not_ask() {
+fn only_an_owner_ignores_the_backoff_of_other_owners() {
     let mut refresh = begun(RefreshReason::UnknownKid, 2, false);
     let then = handle(&mut refresh, at(0), Input::MemberResponded(Err(Some(secs(9)))));
     assert_eq!(then, [Action::AskOwner(1)]);
@@ -499,7 +499,7 @@ fn if_l2_fails_during_a_refresh_the_owners_are_asked() {
 }
 
 #[test]
-fn answers_that_do_not_fit_the_state_change_nothing() {
+fn responses_that_do_not_fit_the_state_change_nothing() {
     let inputs = [
         NOTHING,
         Input::LockAttempted(LockOutcome::Taken),
@@ -524,7 +524,7 @@ fn answers_that_do_not_fit_the_state_change_nothing() {
 /// The clock of this node may be hours ahead. If the JWKS seemed as old, it would be due at once, and the owner would
 /// ask the issuer again and again.
 #[test]
-fn a_proven_set_is_no_older_than_the_refresh() {
+fn a_proven_jwks_is_no_older_than_the_refresh() {
     let seems_old = SharedJwks {
         age: secs(7_200),
         proof: true,

@@ -67,7 +67,7 @@ fn a_rotation_causes_one_request_and_no_wait_for_old_keys() {
 
 /// The second fetch bypasses all caches and confirms that the old key is gone.
 #[test]
-fn a_replaced_key_is_void_after_a_second_fetch() {
+fn a_replaced_key_is_rejected_after_a_second_fetch() {
     each(|world| {
         world.publish("k2");
         world.idp.withdraw("k1");
@@ -105,7 +105,7 @@ fn a_removed_key_is_noticed_at_the_next_fetch() {
 }
 
 #[test]
-fn one_answer_without_a_key_does_not_remove_it() {
+fn one_response_without_a_key_does_not_remove_it() {
     each(|world| {
         world.publish("k2");
         assert_eq!(world.call_and_wait(0, "k2").reply, CallerResult::Served);
@@ -124,7 +124,7 @@ fn one_answer_without_a_key_does_not_remove_it() {
 
 /// A fetch for an unknown `kid` bypasses all caches.
 #[test]
-fn a_cache_with_an_old_set_hides_no_new_key() {
+fn a_cache_with_an_old_jwks_hides_no_new_key() {
     each(|world| {
         world.idp.freeze_edge(Moment::NEVER);
         world.publish("k2");
@@ -268,7 +268,7 @@ fn a_wrong_content_type_is_not_retried_at_once() {
 }
 
 #[test]
-fn not_modified_confirms_a_set_but_never_replaces_one() {
+fn not_modified_confirms_a_jwks_but_never_replaces_one() {
     each(|world| {
         world.idp.behavior = Behavior::NotModified;
         world.run(P.max_trust_age * 2);

@@ -239,7 +239,7 @@ fn a_log_only_revocation_applies_at_once_and_is_recommitted() {
 }
 
 #[test]
-fn a_log_only_drop_is_complete() {
+fn a_log_only_invalidation_is_complete() {
     let mut log_reader = joined();
     let mut log_only = entry(1, 6);
     let OpenedPayload::Statement(statement) = log_only.payload else {

@@ -158,7 +158,7 @@ fn is_revoked(revocations: &RevocationTable, namer: &Namer, token: &Token) -> (b
 
 proptest! {
     #[test]
-    fn a_token_is_void_exactly_if_a_living_revocation_matches(
+    fn a_token_is_revoked_exactly_if_an_unexpired_revocation_matches(
         revoked in prop::collection::vec(any_revocation(), 0..6),
         tokens in prop::collection::vec(any_token(), 1..12),
     ) {
@@ -169,8 +169,8 @@ proptest! {
         }
         for token in &tokens {
             let expected = revoked.iter().any(|revoked| revoked.matches(token));
-            let (revoked, read) = is_revoked(&revocations, &namer, token);
-            prop_assert_eq!(revoked, expected, "{:?}", token);
+            let (is_match, read) = is_revoked(&revocations, &namer, token);
+            prop_assert_eq!(is_match, expected, "{:?}", token);
             let needs = |revoked: &ModelRevocation| {
                 let scope = revoked.scope.kind() == ScopeKind::Claim;
                 let other = revoked.other.is_some_and(|(_, value)| value.kind() == ScopeKind::Claim);

@@ -54,7 +54,7 @@ fn token(namer: &Namer, iat: Option<Unix>, session: &str) -> TokenScopes {
 }
 
 #[test]
-fn a_token_issued_in_the_same_second_is_void() {
+fn a_token_issued_in_the_same_second_is_revoked() {
     let namer = namer();
     let mut revocations = RevocationTable::new(10);
     assert!(revocations.apply(NOW, subject(&namer, 100, None), None, &namer));
@@ -186,7 +186,7 @@ fn the_cap_binds_the_origin_and_not_other_nodes() {
 
 /// A record may be in another channel than its tags, so each tag has a position of its own.
 #[test]
-fn only_records_newer_than_the_tags_last_statement_count() {
+fn only_records_newer_than_the_tags_last_invalidation_are_valid() {
     let namer = namer();
     let tag = namer.scope(ScopeKind::Tag, "", b"t");
     let at = |millis, epoch| {
