@@ -160,7 +160,7 @@ impl View {
         for (origin, member) in members {
             let Member {
                 address,
-                id,
+                name,
                 is_up,
                 // Only `NodeMachine` uses these two fields, to remove earlier runs of its node.
                 predates_join: _,
@@ -181,7 +181,7 @@ impl View {
                 lists_gone_run,
                 next_poll,
             } = member;
-            (origin, address, id, is_up, was_renewed, knows_me, lists_gone_run).hash(hasher);
+            (origin, address, name, is_up, was_renewed, knows_me, lists_gone_run).hash(hasher);
             if config.gone_after != Duration::MAX {
                 let max_idle = config.gone_after.max(config.redis_limit).saturating_add(lease);
                 age(now, Some(*last_active), max_idle).hash(hasher);
