@@ -1,4 +1,4 @@
-//! Extra values that a member (a node) announces to other members, such as its clock and maximum token lifetime.
+//! Extra values that a member announces to other members, such as its clock and maximum token lifetime.
 //!
 //! Each member announces a list of the message kinds that it knows ([`KINDS`](crate::statement::KINDS)). Members of
 //! older releases parse messages strictly, so a new field would break them. But each kind is a `u16`, and they ignore
@@ -7,7 +7,7 @@
 //! | number | meaning |
 //! | --- | --- |
 //! | `0x8000` + 1 to 168 | the longest lifetime of tokens that the member accepts, in hours |
-//! | `0x9000` | the member can read introspection responses in the compact (*packed*) L2 encoding |
+//! | `0x9000` | the member can read introspection responses in the packed L2 encoding |
 //! | `0xc000` + 13 bits | wall-clock time in minutes, the lower bits |
 //! | `0xe000` + 13 bits | wall-clock time in minutes, the upper bits |
 
@@ -21,7 +21,7 @@ const TAG_MASK: u16 = 0xe000;
 const CLOCK_BITS: u32 = 13;
 const CLOCK_MASK: u64 = (1 << CLOCK_BITS) - 1;
 
-/// Announces that a member can read *packed* introspection responses in L2. Older members treat them as misses.
+/// Announces that a member can read packed introspection responses in L2. Older members treat them as misses.
 pub const PACKED_RESPONSES: u16 = 0x9000;
 
 /// The longest lifetime of tokens that any node can accept, in hours: 7 days.

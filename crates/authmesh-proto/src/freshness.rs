@@ -2,12 +2,12 @@
 //!
 //! Entries are hashed into 4,096 [`Slot`]s, and each slot has a counter, its *invalidation version*. Before a fill
 //! reads the source, it captures the versions of the entry and its *tags* (labels that invalidate groups of entries) as
-//! *stamps*. An invalidation *bumps* (increments) a version. The entry is valid only while its **stamps are current**,
-//! so it need not be removed. An entry also stores the value of the [`RevocationCounter`] at its last check against the
-//! revocation table. If that counter has changed, the entry is checked again.
+//! *stamps*. An invalidation increments a version. The entry is valid only while its **stamps are current**, so it need
+//! not be removed. An entry also stores the value of the [`RevocationCounter`] at its last check against the revocation
+//! table. If that counter has changed, the entry is checked again.
 //!
-//! This relies on two orderings. Code that *applies* a revocation changes the revocation table **first**, and then
-//! increments the version or the counter. Code that *reads* loads the counter **first**, and then checks the table.
+//! This relies on two orderings. Code that applies a revocation changes the revocation table **first**, and then
+//! increments the version or the counter. Code that reads loads the counter **first**, and then checks the table.
 
 use alloc::boxed::Box;
 use core::fmt;
@@ -15,11 +15,10 @@ use core::sync::atomic::{AtomicU64, Ordering};
 
 use crate::ident::{CHANNELS, ChannelId, STRIPES, Slot};
 
-/// The invalidation versions: one counter for each slot. Each of the 64 channels has 64 slots, its *stripes*. The
-/// counters take 32 KiB, and only increase. A cache entry whose stamp has an older version is invalid.
+/// One invalidation version for each slot. They take 32 KiB, and only increase.
 pub struct InvalidationVersions {
     counters: Box<[AtomicU64; CHANNELS * STRIPES]>,
-    /// How often any version of each channel was incremented. Incremented *before* the version itself.
+    /// How often any version of each channel was incremented. Incremented **before** the version itself.
     channel_increments: [AtomicU64; CHANNELS],
 }
 
@@ -92,9 +91,9 @@ impl InvalidationVersions {
     /// The stamp of a slot at the time of the snapshot; `None` if anything in its channel was invalidated since.
     #[must_use]
     pub fn capture_since(&self, snapshot: &VersionSnapshot, slot: Slot) -> Option<Stamp> {
-        // A bump increments the channel's count and then the version, so this reads them in the opposite order. A bump
-        // that began after the snapshot thus cannot go unnoticed. A bump that began earlier is harmless, because the
-        // fill reads the source afterwards.
+        // An invalidation increments the channel's count and then the version, so this reads them in the opposite
+        // order. One that began after the snapshot thus cannot go unnoticed. One that began earlier is harmless,
+        // because the fill reads the source afterwards.
         let stamp = self.capture(slot);
         let channel = slot.channel.index();
         (self.channel_increments[channel].load(Ordering::Acquire) == snapshot.0[channel]).then_some(stamp)

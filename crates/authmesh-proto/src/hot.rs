@@ -1,5 +1,5 @@
 //! Cache warming: a new node requests the names of another node's most used entries, and loads their values from L2.
-//! An entry's *name* is the keyed hash of its cache key, so it reveals nothing without the key ring.
+//! The names reveal nothing without the key ring.
 
 use alloc::vec::Vec;
 
@@ -16,7 +16,7 @@ pub const MAX_HOT: usize = 1000;
 /// length, whose first byte is never 0xfe.
 const PREFIX: [u8; 2] = [0xff, 0xfe];
 
-/// Asks another node for the names of the most used (*hot*) entries of one cache namespace.
+/// A request for the names of a member's most used entries in one cache namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct HotEntriesRequest {
     /// The namespace, given as the keyed hash of the cache tag that all its entries carry.

@@ -1,6 +1,10 @@
-//! Identifiers: channels, epochs, origins, entries, scopes and positions. A *statement* is the wire message that
-//! carries one revocation or one invalidation of a cache key. A *scope* is what a revocation applies to, such as one
-//! subject, and is unrelated to OAuth scopes.
+//! Identifiers of the parts of a cluster, its logs and its cache entries.
+//!
+//! - A *channel* is one of the 64 shards of cache entries and statements. It has 64 *stripes*, and a channel and a
+//!   stripe together are a *slot*.
+//! - A *run* is the life of a node from its start to its exit. Its random ID is its *origin*.
+//! - An *epoch* is the random ID of an unbroken stretch of a log, and a *position* identifies one entry of the log.
+//! - An *entry name* is the keyed hash of a cache key.
 
 use core::fmt;
 
@@ -8,8 +12,7 @@ use bincode::{Decode, Encode};
 
 /// How many channels a cluster has. Part of the wire format.
 pub const CHANNELS: usize = 64;
-/// How many stripes a channel has. A *stripe* is a group of the channel's cache entries and scopes. Incrementing its
-/// counter, the *invalidation version*, invalidates all its L1 entries.
+/// How many stripes a channel has. Each stripe has its own [invalidation version](crate::freshness).
 pub const STRIPES: usize = 64;
 
 /// One of the 64 fixed shards of cache entries and statements. A channel's Redis keys share one hash slot.
@@ -199,7 +202,7 @@ impl fmt::Debug for StreamId {
     }
 }
 
-/// A place in a channel's log: the stream ID, and the nonce of the commit that made the entry.
+/// Identifies an entry of a channel's log: the stream ID, and the nonce of the commit that made the entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Position {
     /// Stream ID.

@@ -21,13 +21,13 @@
 //! | [`log_reader`] | whether this node has applied everything that the logs in Redis hold |
 //! | [`commit`] | how this node's revocations and invalidations get into the log |
 //! | [`fill`] | which node loads a key for the cluster, and which ones wait |
-//! | [`gossip`] | whether this node has applied everything that the other nodes (*members*) have |
+//! | [`gossip`] | whether this node has applied everything that the other members have |
 //! | [`node`] | the state machine of a whole node, which combines the machines above |
-//! | [`member`] | a node's record in the list of members in Redis |
+//! | [`member`] | a member's registration and statistics |
 //! | [`announced`] | the time and the settings that a node announces to the other nodes |
 //! | [`clocks`] | whether other clocks overrule the node's wall clock |
 //! | [`notice`] | messages between members through Redis |
-//! | [`observe`] | how the background consistency check compares the members of a cluster |
+//! | [`observe`] | how the observer, a background consistency check, compares the members of a cluster |
 //! | [`outage`] | whether a node that has loaded no revocations may serve requests |
 //! | [`record`] | the format of values in the L2 cache |
 //! | [`hot`] | which frequently used cache entries a new node preloads |

@@ -1,7 +1,7 @@
-//! How long revocations live: as long as the longest token that any member (node) of the cluster accepts.
+//! How long revocations live: as long as the longest token that any member of the cluster accepts.
 //!
 //! Each member knows only its own maximum token lifetime. To make all members keep revocations long enough, a member
-//! publishes a [`Guarantee`]: "since T, every revocation lives at least N hours". A guarantee is encoded as a
+//! publishes a *lifetime guarantee*: "since T, every revocation lives at least N hours". A guarantee is encoded as a
 //! [`Revocation`] that matches no token. It therefore reaches Redis, each node's memory and snapshots, and even members
 //! of older releases, which do not understand guarantees, store and forward it.
 //!
@@ -80,8 +80,8 @@ pub const fn expires(from: Unix, hours: u16) -> Unix {
     to_full_hour(from.saturating_add(hours as u64 * HOUR + CLOCK_SKEW_SECS))
 }
 
-/// The inverse of [`expires`]: the `hours` and `from` of a revocation. `from` is the later of its creation time
-/// (`note.at`) and the last `iat` that it covers (`not_before`).
+/// The inverse of [`expires`]: the `hours` and `from` of a revocation. `from` is the later of its creation time and its
+/// cutoff.
 #[must_use]
 pub fn hours_of(revocation: &Revocation) -> (u16, Unix) {
     let from = revocation.note.at.max(revocation.not_before);
@@ -105,7 +105,7 @@ pub fn known(table: &RevocationTable, scope: ScopeId) -> Vec<Guarantee> {
         .collect()
 }
 
-/// The scope (the lookup key in the revocation table) under which all guarantees are stored.
+/// The scope under which all guarantees are stored.
 #[must_use]
 pub fn scope(namer: &Namer) -> ScopeId {
     namer.scope(ScopeKind::KeySet, PSEUDO_ISSUER, b"")

@@ -1,7 +1,10 @@
 //! The revocation log of a channel: its entries and its head.
 //!
-//! The log is a capped Redis Stream, and its **head is its last entry**. The layout is fixed and big-endian, because a
-//! Lua script has to write it:
+//! The *log* is a capped Redis Stream, and its *head* is its last entry. Each entry has the log's epoch and its
+//! *generation*, a counter whose increment invalidates the channel's L2 values. The two together are a *place*. A
+//! commit during a hash slot migration can change only the log, and appends a *log-only entry*.
+//!
+//! The layout is fixed and big-endian, because a Lua script has to write it:
 //!
 //! ```text
 //! version (1) | channel (1) | payload kind (1) | epoch (16) | generation (8)
@@ -10,8 +13,8 @@
 //! | root digest (16) | payload length (4) | payload
 //! ```
 //!
-//! Sizes are in bytes. A *position* is the entry's stream ID plus a random nonce, because two primaries may give the
-//! same ID to different entries. The pub/sub message for an entry has exactly these bytes.
+//! Sizes are in bytes. A position has a random nonce beside the stream ID, because two primaries may give the same ID
+//! to different entries. The pub/sub message for an entry has exactly these bytes.
 
 use alloc::vec::Vec;
 
@@ -25,7 +28,7 @@ const HEADER_BYTES: usize = 3 + 16 + 8 + 32 + 1 + 32 + 16 + 4;
 /// The state of a channel's log after its last entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Head {
-    /// The log's epoch (also called its incarnation): a random ID that changes whenever the log has lost writes.
+    /// The log's epoch : a random ID that changes whenever the log has lost writes.
     pub incarnation: Epoch,
     /// The L2 generation, a counter. Incrementing it invalidates all L2 values of the channel.
     pub generation: u64,
@@ -38,8 +41,8 @@ pub struct Head {
 }
 
 impl Head {
-    /// The pair (epoch, L2 generation), which this crate calls a *place*. Each L2 value records the place at which it
-    /// was written, and is valid only while the head of its channel's log has the same place.
+    /// The pair (epoch, L2 generation). Each L2 value records the pair with which it was written, and is valid only
+    /// while the head of its channel's log has the same pair.
     #[must_use]
     pub const fn place(&self) -> (Epoch, u64) {
         (self.incarnation, self.generation)

@@ -1,4 +1,7 @@
-//! What a member (a node of the cluster) publishes about itself in Redis: its registration and its statistics.
+//! What a member publishes about itself in Redis: its registration and its statistics.
+//!
+//! A *member* is a node as the other nodes see it. Its *registration* is the record that it keeps rewriting to show
+//! that it is alive.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -8,7 +11,7 @@ use bincode::{Decode, Encode};
 use crate::ident::Origin;
 use crate::wire;
 
-/// A member's registration. It is encrypted, and bound to the member's *origin*: the random ID of its current run.
+/// A member's registration. It is encrypted, and bound to the member's origin.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 pub struct MemberRecord {
     /// The node's configured name.
@@ -19,8 +22,8 @@ pub struct MemberRecord {
     pub version: String,
     /// The versions of the wire format that it supports.
     pub wire_versions: Vec<u8>,
-    /// The kinds of [revocation and invalidation messages](crate::statement) that it can read; a new kind is sent only
-    /// once all members can. Numbers that no kind uses encode [other values](crate::announced), such as its clock.
+    /// The kinds of [statements](crate::statement) that it can read; a new kind is sent only once all members can.
+    /// Numbers that no kind uses encode [other values](crate::announced), such as its clock.
     pub statement_kinds: Vec<u16>,
     /// Grows each time the record is written. Readers measure the record's age from when they last saw it change.
     pub sequence: u64,

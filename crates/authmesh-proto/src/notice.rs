@@ -1,6 +1,6 @@
-//! Notices: direct messages from one node to another through Redis pub/sub. They are not stored in a log.
+//! A *notice* is a direct message from one node to another through Redis pub/sub. It is not stored in a log.
 //!
-//! A notice is encrypted (*sealed*) for its recipient. Notices never contradict each other, so they need no order.
+//! A notice is sealed for its recipient. Notices never contradict each other, so they need no order.
 
 use alloc::vec::Vec;
 

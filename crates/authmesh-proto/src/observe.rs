@@ -1,9 +1,8 @@
-//! The requests and responses with which the *observer*, a background consistency check, compares this node with other
-//! nodes (*members*).
+//! The requests and responses with which the background consistency check compares this node with other members.
 //!
-//! Revocations are compared by digests: first the *root* digest of each channel, then the digests of its *buckets*,
-//! which group revocations by expiry hour, and then those of single revocations. The messages are encrypted like
-//! gossip, and contain no cached values, only keyed hashes. All sizes are limited, since a member may be faulty.
+//! Revocations are compared by digests: first the root digest of each channel, then the digests of its buckets, and
+//! then those of single revocations. The messages are encrypted like gossip, and contain no cached values, only keyed
+//! hashes. All sizes are limited, since a member may be faulty.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -62,7 +61,7 @@ pub struct Element {
 /// The digest and age of a value that a member holds in its L1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct ValueSummary {
-    /// The keyed digest of the value and of the entry's name (its hashed cache key).
+    /// The keyed digest of the value and of the entry's name .
     pub digest: Digest,
     /// When the value was read from its source, by the wall clock of the node that read it.
     pub filled_at: Unix,

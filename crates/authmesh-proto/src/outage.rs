@@ -1,9 +1,9 @@
 //! Decides whether a node that has never loaded the revocations is in an outage, and so may serve without them.
 //!
 //! A Redis that rejects the node (password, version, key ring) or is still loading does respond, so it is not an
-//! outage. Only *silence* counts: time during which calls to Redis get no response and no other node (*member*) is
-//! heard. Time during which the process was suspended does not count. If there is evidence that revocations exist, the
-//! node never starts to serve without them, however long the silence lasts.
+//! outage. Only the time during which neither Redis nor a member responds counts. Time during which the process was
+//! suspended does not count. If there is evidence that revocations exist, the node never starts to serve without them,
+//! however long the silence lasts.
 
 use core::time::Duration;
 

@@ -1,10 +1,8 @@
-//! What L2 stores for a cache entry: a sealed (encrypted) record, a single-flight lock, or a hold.
+//! What L2 stores for a cache entry: an *L2 record* with the sealed value, a lock, or a hold.
 //!
-//! Each cache key hashes to one channel, and each value stores its *place* in that channel: an epoch and a generation.
-//! The *epoch* (or *incarnation*) is the ID of the channel's log, and changes when Redis loses writes. The *L2
-//! generation* rises when all entries of the channel are invalidated. A value is outdated once either has changed. The
-//! header is not encrypted, because the Redis script that takes a lock must recognize outdated values. It is
-//! authenticated as associated data, so a record with a changed header cannot be decrypted.
+//! Each value stores the epoch and generation of its channel, and is outdated once either has changed. The header is
+//! not encrypted, because the Redis script that takes a lock must recognize outdated values. It is authenticated as
+//! associated data, so a record with a changed header cannot be decrypted.
 //!
 //! ```text
 //! version (1) | 1 | epoch (16) | generation (8) | nonce (16)                     a fill lock
@@ -12,8 +10,8 @@
 //! version (1) | 3 | epoch (16) | generation (8) | nonce (16) | until (8) | ...    a hold
 //! ```
 //!
-//! A *hold* means that a writer is changing the entry's source, such as a database row. Until the hold ends, no node
-//! can take the entry's lock or store a value. Invalidating the entry does not remove a hold.
+//! Until a hold ends, no node can take the entry's lock or store a value. Invalidating the entry does not remove a
+//! hold.
 
 use alloc::vec::Vec;
 
@@ -35,7 +33,7 @@ pub struct Stored {
     pub content: Content,
 }
 
-/// What L2 has under the name (the hashed cache key) of an entry.
+/// What L2 has under the name of an entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Content {
     /// A node is loading the entry. The nonce is the random ID of that fill.
@@ -143,9 +141,9 @@ fn decode_holders(bytes: &[u8]) -> Result<Vec<Holder>, WireError> {
 /// A cache entry as L2 stores it.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Record {
-    /// When the source was read, by the wall clock of the *filler*: the node that loaded the value.
+    /// When the source was read, by the wall clock of the node that loaded the value.
     pub filled_at: Unix,
-    /// For each cache tag, how far the filler had read the log of the tag's channel **before** it read the source.
+    /// For each cache tag, how far that node had read the log of the tag's channel **before** it read the source.
     pub tags: Vec<TagPosition>,
     /// The value.
     pub value: Vec<u8>,
@@ -156,7 +154,7 @@ pub struct Record {
 pub struct TagPosition {
     /// The tag.
     pub tag: ScopeId,
-    /// How far the filler had read the log of the tag's channel; `None` if it knew no position.
+    /// How far the node that loaded the value had read the log of the tag's channel; `None` if it knew no position.
     pub applied: Option<(Epoch, Position)>,
 }
 
@@ -170,7 +168,7 @@ pub enum RecordError {
 }
 
 impl Record {
-    /// Encrypts the record, and binds it to the entry's name, the epoch and L2 generation (`place`), and the expiry.
+    /// Encrypts the record, and binds it to the entry's name, the place, and the expiry.
     #[must_use]
     pub fn seal(
         &self,
@@ -183,7 +181,7 @@ impl Record {
         seal_as(Kind::Record, self, sealer, name, place, expires, nonce)
     }
 
-    /// Decrypts what [`Record::seal`] encrypted, for the same entry, epoch and L2 generation (`place`).
+    /// Decrypts what [`Record::seal`] encrypted, for the same entry and place.
     ///
     /// # Errors
     /// If it was altered, belongs to another entry or place, or is encrypted with a key that the key ring lacks.

@@ -5,11 +5,10 @@
 //! part: length (4) | envelope
 //! ```
 //!
-//! Sizes are in bytes. An *envelope* is an encrypted and authenticated value: *sealing* creates it, and *opening*
-//! decrypts it. Each envelope contains up to [`MAX_PART_REVOCATIONS`] revocations and a flag for the last part. It is
-//! bound to the cluster, the snapshot ID and the part number, so parts of different snapshots cannot be mixed, and a
-//! missing part is detected. If a file is truncated, the complete parts are still used: only a node of this cluster can
-//! have written them, and each revocation is valid by itself.
+//! Sizes are in bytes. Each envelope contains up to [`MAX_PART_REVOCATIONS`] revocations and a flag for the last part.
+//! It is bound to the cluster, the snapshot ID and the part number, so parts of different snapshots cannot be mixed,
+//! and a missing part is detected. If a file is truncated, the complete parts are still used: only a node of this
+//! cluster can have written them, and each revocation is valid by itself.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -99,7 +98,7 @@ pub fn read_header(bytes: &[u8; HEADER]) -> Result<SnapshotId, SnapshotError> {
 
 impl Part {
     /// Returns the part as the file stores it: its length, then its envelope. `number` is the part's index in the
-    /// snapshot. The part is encoded in wire version 1 (`VERSION`), unless one of its revocations needs version 2.
+    /// snapshot. The part is encoded in wire version 1 , unless one of its revocations needs version 2.
     #[must_use]
     pub fn seal(&self, sealer: &Sealer, id: &SnapshotId, number: u64, nonce: [u8; NONCE_BYTES]) -> Vec<u8> {
         let version = self

@@ -1,5 +1,5 @@
-//! Helpers for hashing the state machines. The model checker of `authmesh-sim` explores all states of a small cluster,
-//! and skips a state whose hash it has seen. The hash is *canonical*: it covers only what affects future behavior.
+//! Helpers for the state hashes by which the model checkers recognize a state that they have visited. A hash covers
+//! only what affects future behavior.
 
 use core::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Tests the orders that freshness relies on, under random interleavings: code that applies a statement changes the map
 //! **first** and then the counter; code that reads loads the revocation counter **first** and then checks the map; a
 //! fill captures the invalidation versions **first** and then reads its source. The controls swap one of these orders,
-//! and the model must find an answer that was void.
+//! and the model must find a stale response.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -23,7 +23,7 @@ const NOW: Now = Now {
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Orders {
     Correct,
-    /// Bump, then change the map.
+    /// Increment the counter, then change the map.
     ApplierReversed,
     /// Check the map, then load the revocation counter.
     ReaderReversed,
@@ -46,7 +46,7 @@ struct World {
     /// The cached record: the source version that its fill read, and the stamp that it captured.
     record: Option<(u64, Stamp)>,
     name: EntryName,
-    /// What is fully applied: up to which issue time tokens are void, and the oldest version that may be served.
+    /// What is fully applied: up to which issue time tokens are revoked, and the oldest version that may be served.
     revoked_up_to: u64,
     least_version: u64,
 }
@@ -99,7 +99,7 @@ enum Thread {
         revocation_counter: u64,
         step: u8,
     },
-    /// Writes the source, then drops the record.
+    /// Writes the source, then invalidates the record.
     Invalidator { step: u8 },
     /// Fills the record repeatedly.
     Filler {
@@ -115,7 +115,7 @@ enum Thread {
     },
 }
 
-/// An answer that was already void when it was requested.
+/// A response that was already invalid when it was requested.
 #[derive(Debug)]
 struct StaleResponse(#[allow(dead_code)] String);
 
@@ -177,7 +177,7 @@ impl Thread {
                     1 => {
                         let written = world.source;
                         world.versions.bump(world.name.slot());
-                        // Every later answer must have what was written before this bump.
+                        // Every later response must have what was written before this increment.
                         world.least_version = written;
                     }
                     _ => return Ok(()),
@@ -251,7 +251,7 @@ fn run(orders: Orders, schedule: &[usize]) -> Result<(), StaleResponse> {
     })
 }
 
-/// Searches for a schedule that serves a void answer. All runs try the same schedules.
+/// Searches for a schedule that serves a stale response. All runs try the same schedules.
 fn search(orders: Orders) -> Result<(), TestError<Vec<usize>>> {
     let config = Config {
         cases: 8_000,
@@ -284,7 +284,7 @@ fn a_reversed_order_serves_a_stale_response() {
 
 #[test]
 fn real_threads_never_see_a_stale_value_as_current() {
-    // The same with real atomics: what was read before a bump that a reader has seen is never current again.
+    // The same with real atomics: what was read before an increment that a reader has seen is never current again.
     let versions = Arc::new(InvalidationVersions::new());
     let source = Arc::new(AtomicU64::new(0));
     let done = Arc::new(AtomicU64::new(0));
@@ -315,7 +315,7 @@ fn real_threads_never_see_a_stale_value_as_current() {
     writer.join().unwrap();
 }
 
-/// The cheap snapshot may fail to give a stamp, but must never give one from after a bump.
+/// The cheap snapshot may fail to give a stamp, but must never give one from after an increment.
 #[test]
 fn a_snapshot_gives_no_stamp_of_a_changed_channel() {
     let versions = InvalidationVersions::new();

@@ -1,4 +1,4 @@
-//! Breadth-first search through every state of a world, with a shortest way to what is wrong.
+//! Breadth-first search through every state of a world. It reports a shortest path to a violation.
 #![expect(clippy::disallowed_types, reason = "millions of states are looked up, never listed")]
 
 use std::collections::{HashMap, VecDeque};
@@ -6,28 +6,29 @@ use std::hash::Hasher;
 use std::io::Write as _;
 use std::rc::Rc;
 
-/// What is searched.
+/// One state of a model.
 pub(crate) trait World: Clone {
     type Event: Copy;
     /// Everything that can happen now.
     fn events(&self, out: &mut Vec<Self::Event>);
-    /// What it leads to.
+    /// The state after an event.
     fn step(&self, event: Self::Event) -> Self;
-    /// What is wrong here.
+    /// Describes the violated invariant, if any.
     fn violation(&self) -> Option<String>;
-    /// Equal for worlds that go on alike.
+    /// Equal for worlds that behave alike.
     fn fingerprint(&self) -> u128;
     /// What is counted: a world is in a class if its bit is set.
     fn classes(&self) -> u8;
-    /// How it reads, before it happens.
+    /// Describes an event, given the state before it.
     fn describe_event(&self, event: Self::Event) -> String;
-    /// What there is after it, in one line.
+    /// Describes the state in one line.
     fn describe(&self) -> String;
     /// Whether time passes with it: what takes the least time comes first.
     fn takes_time(_event: Self::Event) -> bool {
         true
     }
-    /// Whether nothing is left to do. From every state there must be a way to such a one by events that happen by themselves.
+    /// Whether nothing is left to do. From every state there must be a path to such a one by events that happen by
+    /// themselves.
     fn is_at_rest(&self) -> bool {
         true
     }
@@ -41,7 +42,7 @@ pub(crate) trait World: Clone {
 pub(crate) struct Report {
     pub(crate) states: usize,
     pub(crate) steps: usize,
-    /// How much time the longest of the shortest ways takes.
+    /// How much time the longest of the shortest paths takes.
     pub(crate) depth: usize,
     /// How many states are in each class.
     pub(crate) classes: [usize; 8],
@@ -122,7 +123,7 @@ pub(crate) fn explore<W: World>(first: &W, limit: usize) -> Report {
     report
 }
 
-/// The first state from which none at rest can be reached. `edges`: to a state, and from where.
+/// The first state from which no state at rest can be reached. Each edge is (to, from).
 fn first_stuck_state(mut resting: Vec<u32>, mut edges: Vec<(u32, u32)>, states: usize) -> Option<u32> {
     edges.sort_unstable();
     let mut rests = vec![false; states];
@@ -229,7 +230,7 @@ impl Hasher for FingerprintHasher {
 impl FingerprintHasher {
     pub(crate) const NEW: Self = Self(1, 2, [0; 2]);
 
-    /// Takes names that consist of the one byte for those of the other.
+    /// A hasher that swaps two IDs, each of which consists of one repeated byte.
     pub(crate) fn swapping(names: [u8; 2]) -> Self {
         Self(1, 2, names.map(|name| u64::from_ne_bytes([name; 8])))
     }
@@ -253,7 +254,7 @@ pub(crate) fn is_full() -> bool {
     }
 }
 
-/// Straight to the terminal: what was covered belongs to the result, also where the test passes.
+/// Writes directly to the terminal, so that the coverage is also visible if the test passes.
 pub(crate) fn print_coverage(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }

@@ -11,10 +11,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io::Write as _;
 
-/// How many rows are created. Later fills answer, but keep nothing.
+/// How many rows are created. Later fills respond, but keep nothing.
 const ROWS: usize = 4;
 
-/// The rules that a control may leave out.
+/// The rules that a control may disable.
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Rule {
     /// A row from a thread cache is checked against the invalidation versions, like any other.
@@ -36,7 +36,7 @@ enum Rule {
 #[derive(Clone, Copy)]
 struct Scenario {
     name: &'static str,
-    /// How many statements drop the key, each after a write to the source.
+    /// How many statements invalidate the key, each after a write to the source.
     invalidations: u8,
     /// Whether the token is revoked.
     revocation: bool,
@@ -122,12 +122,12 @@ struct World {
     rows: [Row; ROWS],
     made: u8,
     index: Option<u8>,
-    /// The statements that are applied here void all versions before this one.
+    /// The statements that are applied here invalidate all versions before this one.
     applied: u8,
     revoked: bool,
     /// Rows that were removed, as bits.
     removed: u8,
-    /// Whether the source was written but the drop is not applied yet, and how many drops are left.
+    /// Whether the source was written but the invalidation is not applied yet.
     writing: bool,
     invalidations: u8,
     /// How many steps of the revocation are done.
@@ -169,7 +169,7 @@ impl World {
         }
     }
 
-    /// All worlds that one step leads to, each with a description, and whether the step gave a wrong answer.
+    /// All worlds that one step leads to, each with a description, and whether the step gave a wrong response.
     fn next(&self, scenario: &Scenario) -> Vec<(String, Self, bool)> {
         let mut next = Vec::new();
         self.statements(scenario, &mut next);
@@ -418,7 +418,7 @@ impl World {
         );
     }
 
-    /// Answers with a row. The thread cache may keep the row unless it is flagged as gone.
+    /// Responds with a row. The thread cache may keep the row unless it is flagged as gone.
     fn serve(&self, scenario: &Scenario, next: &mut Vec<(String, Self, bool)>, number: usize, row: u8) {
         let held = self.rows[usize::from(row)];
         self.respond(next, number, "answers", Some((held.version, Some(row))));
@@ -454,7 +454,7 @@ impl World {
     }
 }
 
-/// Visits all worlds. Ends at the first wrong answer, and returns a shortest way to it.
+/// Visits all worlds. Ends at the first wrong response, and returns a shortest path to it.
 fn explore(scenario: &Scenario) -> Report {
     let first = World::first(scenario);
     let mut from: BTreeMap<World, Option<(World, String)>> = BTreeMap::from([(first, None)]);

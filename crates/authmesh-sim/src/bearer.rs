@@ -1,4 +1,4 @@
-//! Simulated bearer tokens and their revocations. A *scope* is the hashed ID of what a revocation applies to.
+//! Simulated bearer tokens and their revocations.
 
 use std::sync::Arc;
 
@@ -58,7 +58,6 @@ impl Bearer {
         self.scopes.iter().map(|(_, scope)| scope).chain([self.org])
     }
 
-    /// `rules` may inject a `Defect`: a deliberate bug that the simulation's checker must find.
     pub(crate) fn is_revoked(&self, revocations: &RevocationTable, rules: Rules) -> bool {
         if rules.has_defect(Defect::ConditionsIgnored) {
             let covers = |scope_revocation: Revocation| self.scopes.issued_at() <= Some(scope_revocation.not_before);

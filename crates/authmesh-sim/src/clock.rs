@@ -1,4 +1,4 @@
-//! The clocks of the nodes, and *true time*: the exact virtual time of the simulation, which no node can read.
+//! The clocks of the nodes, and the exact virtual time of the simulation, which no node can read.
 
 use authmesh_proto::time::{Moment, Now};
 
@@ -50,7 +50,7 @@ impl Clock {
         self.missed_time += nanos;
     }
 
-    /// What the monotonic clock (`boot`) and the wall clock show at the true time `now`.
+    /// What the monotonic clock and the wall clock show at the true time `now`.
     #[must_use]
     pub const fn at(&self, now: Nanos) -> Now {
         let elapsed = (now as i128) * (1_000_000 + self.drift_ppm as i128) / 1_000_000;

@@ -73,8 +73,7 @@ impl DisabledRule {
     }
 }
 
-/// The command-line options, which `HELP` describes. There, a *statement* is a revocation or a cache invalidation, a
-/// *deposed* primary has been replaced by a failover, and an *excuse* is a known limitation that explains a failure.
+/// The command-line options, which `HELP` describes.
 #[derive(Default)]
 struct Options {
     seeds: u64,
@@ -204,7 +203,6 @@ fn simulate_cluster(seed: u64, options: &Options) -> Outcome {
         },
     };
     scenario.deposed_writes = options.deposed_writes;
-    // A *log-only* entry is in a log in Redis, while its revocation is not in the table yet.
     scenario.appends_log_only |= options.appends_log_only;
     simulate(
         &scenario,
@@ -223,8 +221,8 @@ fn print_violation<T>(outcome: &Outcome<T>) {
     eprintln!("  {} {}", Seconds(violation.at), violation.message);
 }
 
-/// Runs each seed with `run_one`, and sums the event counts (the *tally*) with `add`. Prints the sum and its `excuses`.
-/// Returns whether all invariants held.
+/// Runs each seed with `run_one`, and sums the tallies with `add`. Prints the sum and its `excuses`. Returns whether
+/// all invariants held.
 fn run<T: Default + Debug + Send>(
     options: &Options,
     run_one: impl Fn(u64) -> Outcome<T> + Sync,

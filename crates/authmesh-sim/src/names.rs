@@ -1,7 +1,4 @@
-//! The keyed hashes that identify subjects, sessions, cache keys and tags. They are the same in all simulations. A
-//! `Namer` computes them. A *scope* is the hash of what a revocation applies to, and a *tag* invalidates a group of
-//! cache keys. The upper six bits of a hash's first byte select one of the 64 channels. Those of its second byte select
-//! a counter of that channel, which an invalidation increments to make L1 entries out of date.
+//! The keyed hashes of subjects, sessions, cache keys and tags. They are the same in all simulations.
 
 use std::sync::OnceLock;
 
@@ -27,7 +24,7 @@ pub(crate) fn revocation_digest(revocation: &Revocation) -> Digest {
     element_digest(namer(), revocation)
 }
 
-/// The scope of the special entries by which nodes announce the minimum lifetime of revocations.
+/// The scope of lifetime guarantees.
 #[must_use]
 pub(crate) fn lifetimes_scope() -> ScopeId {
     static SCOPE: OnceLock<ScopeId> = OnceLock::new();
@@ -44,7 +41,7 @@ pub(crate) fn session_scope(subject: usize, number: usize) -> ScopeId {
     namer().scope(ScopeKind::Session, ISSUER, format!("u{subject}/{number}").as_bytes())
 }
 
-/// The hash of a cache key. Keys 0 and 1, 2 and 3, and so on share a counter, so invalidating one evicts both from L1.
+/// The hash of a cache key. Keys 0 and 1, 2 and 3, and so on share a slot, so invalidating one evicts both from L1.
 #[must_use]
 pub(crate) fn key(number: usize, channel: ChannelId) -> EntryName {
     let mut name = [0xee; 32];
@@ -54,7 +51,7 @@ pub(crate) fn key(number: usize, channel: ChannelId) -> EntryName {
     EntryName(name)
 }
 
-/// The scope of a cache tag. Tags use the counters from 40 on, so that they share none with a key.
+/// The scope of a cache tag. Tags use the stripes from 40 on, so that they share none with a key.
 #[must_use]
 pub(crate) fn tag(number: usize, channel: ChannelId) -> ScopeId {
     let mut scope = [0xdd; 16];

@@ -1,10 +1,4 @@
 //! Negative controls. Each one injects a defect into the nodes or the simulation, to show that the checker notices.
-//!
-//! A *statement* is the message that carries a revocation or an invalidation. Its *position* is its place in the log in
-//! Redis, which a node learns by reading it there. The *head* is the last entry of a log. A *view* is the members that
-//! a node knows. Nodes *register* in Redis to show that they are alive. A *Redis proof* is a read of all heads that
-//! shows that a node has missed nothing, and grants a *Redis lease*. A *tag* names a group of cache entries. A *scope*
-//! is the set of tokens that a revocation names, and its *cutoff* is the latest `iat` that it covers.
 
 use authmesh_proto::node::{self, Rule};
 
@@ -29,7 +23,7 @@ pub enum Defect {
     StampsIgnored,
     /// Cached verdicts are served without checking the revocation counter.
     CounterIgnored,
-    /// L2 is read although an invalidation (*drop*) of the key has no position yet.
+    /// L2 is read although an invalidation of the key has no position yet.
     EarlyDropsReadable,
     /// An L2 record is used without checking the head of its channel.
     L2WithoutHead,

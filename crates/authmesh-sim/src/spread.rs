@@ -1,9 +1,9 @@
-//! Checks and measures gossip in a large cluster: whether all nodes join and stay coherent, how fast a *statement* (a
-//! revocation or an invalidation) spreads, and how much traffic that takes.
+//! Checks and measures gossip in a large cluster: whether all nodes join and stay coherent, how fast a statement
+//! spreads, and how much traffic that takes.
 //!
 //! Only the gossip state machines run. SWIM reports every member as up from the start. Redis lists the members and
 //! renews leases, but carries no statements. There are no best-effort broadcasts, because only direct messages and
-//! *polls* (datagrams that ask a member for its news) are guaranteed to spread a statement.
+//! polls are guaranteed to spread a statement.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -250,8 +250,7 @@ impl Cluster {
             SpreadEvent::ReadRedis => {
                 if self.nodes[node].has_redis {
                     let now = local_time(self.now).boot;
-                    // The node renews its registration (`RegistrationWritten`), and has read all logs to their ends
-                    // (`Proven`).
+                    // The node renews its registration, and gets a Redis proof.
                     self.nodes[node].redis_lease_end = now.plus(self.nodes[node].machine.config().lease);
                     self.input(node, Some(Input::RegistrationWritten(now)));
                     self.input(node, Some(Input::Proven(now)));
@@ -291,8 +290,7 @@ impl Cluster {
     /// Starts all nodes, and runs until they have joined and have polled each other.
     fn join(&mut self, has_redis: bool) {
         let count = self.nodes.len();
-        // A node's record in Redis (its *registration*), which was just renewed (`unchanged_for` is zero, and
-        // `was_renewed` is true). `knows_me` says that the record lists the reading node as a member.
+        // A registration that was just renewed, and whose view has the reading node.
         let register = |number| Registered {
             info: member_info(number),
             unchanged_for: Duration::ZERO,

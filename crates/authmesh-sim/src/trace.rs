@@ -18,7 +18,7 @@ pub enum Topic {
     Key(usize),
     /// A subject, by its number.
     Subject(usize),
-    /// Lost log entries in a channel, and the restarts of its log (new epochs) that repair them.
+    /// Lost log entries in a channel, and the new epochs that repair them.
     Repair(ChannelId),
     /// Gossip and membership.
     Gossip,

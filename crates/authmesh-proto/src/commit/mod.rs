@@ -1,22 +1,18 @@
-//! Commits *statements* (revocations and cache invalidations) to the log in Redis: this node's own, and those from
-//! gossip that their *origin* (the node that made them) has not committed. A statement's *position* is its place in the
-//! log of its channel, known once this node has read it there. The log reader applies the logs, and its *watermark* is
-//! the last applied entry. After Redis has lost writes, a log gets a new ID (*epoch*), which the log reader *adopts*.
-//! An invalidation targets one cache key or one *tag*, which names a group of cache entries.
+//! Commits statements to Redis: this node's own, and foreign ones from gossip that their origin has not committed.
 //!
-//! A commit appends the statement to the log and applies its *effect*: it updates the revocation table in Redis, or
-//! deletes the L2 entry. A *foreign* or *held* statement is another node's.
+//! A *commit* appends a statement to the log of its channel, and updates the revocation table in Redis or deletes the
+//! L2 entry. A statement is *positioned* once this node has read it from the log.
 //!
-//! A pure state machine. A statement is *done* when its commit has succeeded **and** this node's log reader has
-//! *passed* (read and applied) it in the log. The response alone could come from a deposed primary, and the log alone
-//! does not show how many replicas have the statement. Until then the node retries with exponential backoff. It never
-//! gives up: the statement is in effect on this node, so it must take effect everywhere.
+//! A pure state machine. A statement is done when its commit has succeeded **and** this node's log reader has seen it
+//! in the log. The response alone could come from a deposed primary, and the log alone does not show how many replicas
+//! have the statement. Until then the node retries with exponential backoff. It never gives up: the statement is in
+//! effect on this node, so it must take effect everywhere.
 //!
 //! | situation | reaction |
 //! | --- | --- |
-//! | the commit succeeded, and the log reader has not passed the statement | wait for the log reader |
-//! | the commit succeeded, and the log reader has read the whole log without passing the statement | the statement was lost, or the log reader skipped it by loading the revocation table: commit it again |
-//! | the commit failed, but the log reader has passed the statement | done: only the response was lost |
+//! | the commit succeeded, and the log reader has not seen the statement | wait for the log reader |
+//! | the commit succeeded, and the log reader has read the whole log without seeing the statement | the statement was lost, or the log reader skipped it by loading the revocation table: commit it again |
+//! | the commit failed, but the log reader has seen the statement | done: only the response was lost |
 //! | the commit failed | commit again after a wait |
 //! | the log has the statement, but the table or L2 lacks its effect | commit it again after a wait, without a second log entry |
 //! | another node's statement, whose origin is committing its backlog | leave it to the origin, for 10 s at most |
@@ -121,14 +117,14 @@ pub enum Input {
     Abandoned(StatementId),
     /// An attempt to commit a statement ended.
     AttemptEnded(StatementId, Attempt),
-    /// This node's log reader has passed a statement in the log.
+    /// This node's log reader has applied a statement from the log.
     SeenInLog {
         /// The statement.
         id: StatementId,
         /// Whether the table or L2 has the statement's effect too.
         is_stored: bool,
     },
-    /// A channel is settled: the log reader has applied everything that its log has.
+    /// The log reader has settled a channel.
     Settled(ChannelId),
     /// The log reader has adopted another epoch of a channel, or reloaded a trimmed log.
     Adopted(ChannelId),
@@ -166,9 +162,9 @@ pub struct Commits {
     own_in_flight: usize,
     /// This node's statements that wait because of [`MAX_OWN_IN_FLIGHT`].
     queued: VecDeque<StatementId>,
-    /// When the log reader last passed a statement of each origin, for those that were active recently.
+    /// When the log reader last saw a statement of each origin, for those that were active recently.
     last_seen: BTreeMap<Origin, Moment>,
-    /// Statements whose commit succeeded, but which the log reader has not passed.
+    /// Statements whose commit succeeded, but which the log reader has not seen.
     unseen: BTreeMap<ChannelId, BTreeSet<StatementId>>,
     /// The next attempt of each statement that waits for one, earliest first.
     due: BTreeSet<(Moment, StatementId)>,
@@ -256,7 +252,7 @@ impl Commits {
         self.pending.len()
     }
 
-    /// The channels that need [`Input::Settled`]: a commit succeeded there, but the log reader has not passed it.
+    /// The channels that need [`Input::Settled`]: a commit succeeded there, but the log reader has not seen it.
     pub fn unseen(&self) -> impl Iterator<Item = ChannelId> + '_ {
         self.unseen.keys().copied()
     }
@@ -372,7 +368,6 @@ impl Commits {
             },
             ..last
         });
-        // `entry.head` has the entry's position and its epoch (`incarnation`).
         let in_range = entries
             .into_iter()
             .filter(|entry| entry.head.incarnation == watermark.incarnation && entry.head.position.id <= end);

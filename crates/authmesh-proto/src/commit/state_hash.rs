@@ -1,10 +1,4 @@
-//! Hashes [`Commits`], the writes to Redis that a node has pending, for the model checker. States that will behave
-//! alike get the same (*canonical*) hash. Times are hashed relative to `now`. `age` returns `None` for a time that
-//! is too old to matter.
-//!
-//! Each commit writes one *statement*: a revocation or an invalidation. It is `foreign` if another node made it,
-//! and `is_stored` once it has taken effect in Redis. `unseen` has the committed statements that this node has not
-//! read back from the log. `completed` has the recently finished invalidations, and `evicted` notes its overflows.
+//! The state hash of [`Commits`], for the model checker.
 
 use core::hash::{Hash, Hasher};
 
@@ -13,7 +7,7 @@ use crate::state_hash::{age, ms_until};
 use crate::time::Moment;
 
 impl Commits {
-    /// Hashes all state that affects behavior from `now` on. Pending commits are hashed by `id`, their unique ID.
+    /// Hashes all state that affects behavior from `now` on.
     pub(crate) fn hash_state(&self, now: Moment, hasher: &mut impl Hasher) {
         // The pattern is exhaustive, so that a new field causes a compile error here. Ignored fields are redundant.
         let Self {
@@ -47,7 +41,7 @@ impl Commits {
             (id, replicas, is_seen_in_log, is_stored, had_log_only_attempt).hash(hasher);
             let due_in = due.map(|due| ms_until(now, due));
             (foreign, needs_search, due_in, in_flight, failed_attempts).hash(hasher);
-            // Only foreign statements are deferred: they are left to their maker (`origin`) while it is committing.
+            // Only foreign statements are deferred.
             if *foreign {
                 (deferrals, age(now, last_seen.get(&id.origin).copied(), ACTIVE_WINDOW)).hash(hasher);
             }

@@ -8,7 +8,7 @@ fn ms(millis: u64) -> Moment {
     Moment::ORIGIN.plus(Duration::from_millis(millis))
 }
 
-/// A drop of an entry in channel 0.
+/// A key invalidation in channel 0.
 fn statement(counter: u64) -> Statement {
     let body = StatementBody::KeyInvalidation(EntryName([0; 32]));
     Statement {
@@ -82,7 +82,7 @@ fn a_commit_with_a_lost_response_is_done_once_the_log_shows_it() {
     commits.handle(ms(1), Input::SeenInLog { id, is_stored: true });
     commits.handle(ms(2), Input::AttemptEnded(id, Attempt::Failed));
     assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(id, 0)]);
-    // The failed answer comes first. The next attempt is not made.
+    // The failure comes first. The next attempt is not made.
     let (mut commits, id) = started();
     commits.handle(ms(1), Input::AttemptEnded(id, Attempt::Failed));
     commits.handle(ms(2), Input::SeenInLog { id, is_stored: true });
@@ -101,7 +101,7 @@ fn a_commit_with_a_lost_response_is_done_once_the_log_shows_it() {
 #[test]
 fn a_statement_that_a_settled_channel_lacks_is_recommitted() {
     let (mut commits, id) = started();
-    // Nothing happens before the commit was answered.
+    // Nothing happens before the commit has a response.
     commits.handle(ms(1), Input::Settled(id.channel));
     assert_eq!(drain(&mut commits), vec![]);
     commits.handle(ms(2), Input::AttemptEnded(id, COMPLETE));
@@ -156,7 +156,7 @@ fn each_statement_has_its_own_wait() {
     commits.handle(ms(2), Input::AttemptEnded(first, Attempt::Failed));
     commits.handle(ms(3), Input::AttemptEnded(statement(2).id, COMPLETE));
     commits.handle(ms(4), Input::Settled(first.channel));
-    // Only the answered one is committed again. The other waits for its own time.
+    // Only the one with a response is committed again. The other waits for its own time.
     assert_eq!(drain(&mut commits), vec![commit(2, false)]);
     assert_eq!(commits.poll_timeout(), ms(52));
 }
@@ -174,7 +174,7 @@ fn unpositioned_statements_are_counted_for_each_entry() {
     assert!(!unpositioned.contains(&target));
 }
 
-/// Commits and passes a statement at an instant.
+/// Commits a statement, and reads it from the log at an instant.
 fn finish(commits: &mut Commits, id: StatementId, at: u64) {
     commits.handle(ms(at), Input::AttemptEnded(id, COMPLETE));
     commits.handle(ms(at), Input::SeenInLog { id, is_stored: true });
@@ -211,7 +211,7 @@ fn adopting_a_log_repeats_no_invalidation_of_another_channel() {
     assert_eq!(drain(&mut commits), vec![]);
 }
 
-/// Three drops are done, and only the last two are remembered.
+/// Three invalidations are done, and only the last two are remembered.
 fn after_three_invalidations() -> Commits {
     let mut commits = Commits::new(CommitConfig {
         max_completed: 2,
@@ -237,13 +237,13 @@ fn too_many_lost_invalidations_invalidate_the_channel() {
         Some(&Action::InvalidateChannel(channel)),
         "the first drop is no longer remembered"
     );
-    // A drop that was forgotten long ago does not matter.
+    // An invalidation that was forgotten long ago does not matter.
     let mut commits = after_three_invalidations();
     commits.handle(ms(70_000), Input::Adopted(channel));
     assert_eq!(drain(&mut commits), vec![]);
 }
 
-/// A node that has just joined hears a statement of another node.
+/// A node that has just joined receives a statement of another node.
 fn received(commits: &mut Commits, at: u64, counter: u64, wait: u64) {
     let input = Input::Received {
         statement: statement(counter),

@@ -1,5 +1,4 @@
-//! Keyed names: the HMACs that Redis and the network see instead of tokens, users and cache keys. A *scope* is what a
-//! revocation applies to, such as one user of one issuer.
+//! The keyed hashes that Redis and the network see instead of tokens, users and cache keys.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -127,7 +126,7 @@ pub struct Namer {
 }
 
 impl Namer {
-    /// Derives the HMAC keys from the cluster's name and the *naming key*, which is the key ring's secret for hashing.
+    /// Derives the HMAC keys from the cluster's name and the naming key.
     #[must_use]
     pub fn new(ring: &KeyRing, cluster: &str) -> Self {
         let derive_key = |label: &[u8]| {
@@ -162,8 +161,8 @@ impl Namer {
         ScopeId(id)
     }
 
-    /// The HMAC key of [`Namer::scope`], for *followers*: services that stream the revocations from a node and match
-    /// tokens themselves. Because this key leaves the cluster, it must not protect anything else.
+    /// The HMAC key of [`Namer::scope`], with which followers match tokens themselves. Because this key leaves the
+    /// cluster, it must not protect anything else.
     #[must_use]
     pub fn scope_key(&self) -> &[u8; 32] {
         &self.scope_key

@@ -4,8 +4,7 @@
 //! key ID (8 bytes) | period (8 bytes, big-endian) | HMAC-SHA256 of cluster name, key ID and period (first 16 bytes)
 //! ```
 //!
-//! The key ring has a list of encryption (*sealing*) keys. Nonces are made with the first, and accepted under any of
-//! them, so a key rotation invalidates no nonce. A *period* is the number of the time window in which a nonce was made.
+//! Nonces are made with the first sealing key, and accepted under any of them, so a key rotation invalidates no nonce.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -45,7 +44,7 @@ impl ServerNonces {
         Self { keys: keys.collect() }
     }
 
-    /// The nonce for `period`. All nodes with the same first key make the same nonce.
+    /// The nonce for the time window with the number `period`. All nodes with the same first key make the same nonce.
     #[must_use]
     pub fn make(&self, period: u64) -> [u8; SERVER_NONCE_BYTES] {
         // The ring is never empty: `KeyRing::new` rejects that.

@@ -1,5 +1,5 @@
-//! The key ring: the secrets that the nodes of a cluster share. *Sealing keys* encrypt (seal) and decrypt (open), and
-//! can be rotated. The *naming key* is the HMAC key for hashing user IDs and cache keys, and never changes.
+//! The key ring: the secrets that the nodes of a cluster share. Its sealing keys can be rotated, but its naming key
+//! never changes.
 
 use alloc::vec::Vec;
 use core::fmt;

@@ -1,7 +1,7 @@
-//! Sealing: authenticated encryption with XChaCha20-Poly1305 (draft-irtf-cfrg-xchacha-03), whose 192-bit nonce is safe
-//! to draw at random. To *open* a value is to decrypt and authenticate it.
+//! Authenticated encryption with XChaCha20-Poly1305 (draft-irtf-cfrg-xchacha-03), whose 192-bit nonce is safe to draw
+//! at random.
 //!
-//! A sealed value is an *envelope* (sizes in bytes):
+//! The layout of an envelope (sizes in bytes):
 //!
 //! ```text
 //! version (1) | kind (1) | key ID (8) | nonce (24) | ciphertext | tag (16)
@@ -40,7 +40,7 @@ pub enum Kind {
     Revocation = 2,
     /// A record in L2: the value of a cache entry.
     Record = 3,
-    /// A node's registration: the record in Redis that lists it as a member of the cluster.
+    /// A member's registration.
     Member = 4,
     /// An issuer's JWKS.
     KeySet = 5,
@@ -48,7 +48,7 @@ pub enum Kind {
     Datagram = 6,
     /// A part of a snapshot of a node's revocations.
     Snapshot = 7,
-    /// A direct message from one node to another through Redis.
+    /// A notice.
     Notice = 8,
     /// A node's statistics for operators.
     Statistics = 9,
@@ -67,7 +67,7 @@ const KINDS: [Kind; 9] = [
 ];
 
 impl Kind {
-    /// `VERSION` is wire version 1. `EXTENDED` is version 2, for the revocations that version 1 cannot express.
+    /// Only the kinds that can carry a revocation have a version 2.
     const fn supports_version(self, version: u8) -> bool {
         version == VERSION || (version == EXTENDED && matches!(self, Self::Revocation | Self::Snapshot))
     }
@@ -99,14 +99,13 @@ impl Context {
         self.field(1, &[channel.number()])
     }
 
-    /// Binds the name (the hashed key) of a cache entry.
+    /// Binds an entry name.
     #[must_use]
     pub fn entry(self, name: &EntryName) -> Self {
         self.field(2, name.as_bytes())
     }
 
-    /// Binds the epoch (or incarnation) of a channel's log, an ID that changes when Redis loses writes, and its
-    /// generation, a counter. A change of either invalidates all L2 values of the channel.
+    /// Binds the epoch and the generation of a channel's log.
     #[must_use]
     pub fn epoch(self, epoch: Epoch, generation: u64) -> Self {
         self.field(3, epoch.as_bytes()).field(4, &generation.to_be_bytes())
@@ -131,7 +130,7 @@ impl Context {
     }
 }
 
-/// Why an envelope did not open. A cached value that does not open is a miss. If a *log entry* does not open, the node
+/// Why an envelope did not open. A cached value that does not open is a miss. If a log entry does not open, the node
 /// may have missed a revocation, so reading that log no longer proves that the node is coherent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]

@@ -1,7 +1,7 @@
 //! Single-flight fills: one node of the cluster loads a key, and the others wait for the value.
 //!
-//! A pure state machine for one fill of one key. Its caller reads L2, takes a short lock there with a random nonce,
-//! runs the loader and stores the value. The machine decides each step.
+//! A *fill* loads one key after an L1 miss. The caller of this pure state machine reads L2, takes a short *lock* there
+//! with a random nonce, runs the loader and stores the value. The machine decides each step.
 //!
 //! ```text
 //! read L2 -> (L2 has a valid value) done
@@ -15,8 +15,8 @@
 //! Every wait is bounded: a fill waits for at most [`FillConfig::max_waits`] holders, for each at most
 //! [`FillConfig::wait`]. It never fails because of L2: without L2 it loads the key itself.
 //!
-//! A key is *on hold* while the application writes its source (such as a database row). A fill loads and returns its
-//! value but does not cache it, because the loader may have read the source before or after the write.
+//! A writer puts a *hold* on a key while it changes the key's source, such as a database row. A fill then loads and
+//! returns the value but does not cache it, because the loader may have read the source before or after the write.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -55,9 +55,8 @@ impl Default for FillConfig {
     }
 }
 
-/// The epoch and L2 generation of a channel's log. An L2 value is valid only while the log has the pair that it was
-/// stored with. The epoch is an ID that changes when the log loses writes. The generation is a counter that is
-/// incremented to invalidate all L2 values of the channel. Each cache key belongs to one channel.
+/// The epoch and generation of a channel's log. An L2 value is valid only while the log has the pair that it was stored
+/// with.
 pub type Place = (Epoch, u64);
 
 /// The result of an attempt to take the lock in L2.
@@ -124,8 +123,8 @@ pub enum Input {
 /// Actions of a fill.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Capture the epoch and the *invalidation versions*, the [counters](crate::freshness) that reveal later
-    /// invalidations. Then read L2, and respond with [`Input::L2Read`].
+    /// Capture the epoch and the [invalidation versions](crate::freshness). Then read L2, and respond with
+    /// [`Input::L2Read`].
     ReadL2,
     /// Take the lock; respond with [`Input::LockAttempted`]. `Some`: the outdated value that the lock may overwrite.
     AcquireLock(Option<Vec<u8>>),

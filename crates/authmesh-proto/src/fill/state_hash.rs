@@ -1,7 +1,4 @@
-//! Hashes the state of a [`Fill`], so that the model checker recognizes states that it has already visited.
-//!
-//! An *epoch* is the ID of a channel's log, and changes when Redis loses writes. A channel's *generation* grows
-//! whenever all of its cache entries are invalidated.
+//! The state hash of a [`Fill`], for the model checker.
 
 use core::hash::{Hash, Hasher};
 

@@ -1,7 +1,5 @@
-//! Decides which nodes may bootstrap (*found*) a cluster for which no Redis is configured. In such a cluster, only
-//! gossip shows whether it already exists. A node's *view* is its list of the other nodes (*members*). It has *joined*,
-//! and so belongs to a cluster, once all of them know it. A node `awaits_cluster` while it lacks revocations that are
-//! known to exist, and `has_stored_revocations` if it has loaded revocations from its snapshot.
+//! Decides which nodes may bootstrap a cluster for which no Redis is configured. In such a cluster, only gossip shows
+//! whether it already exists.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -33,13 +31,13 @@ impl Gossip {
         self.recent.discard_changes();
     }
 
-    /// Sets whether the node lacks revocations that are known to exist. Such a node founds no cluster.
+    /// Sets whether the node lacks revocations that are known to exist. Such a node bootstraps no cluster.
     pub(crate) const fn await_cluster(&mut self, should_wait: bool) {
         self.view.awaits_cluster = should_wait;
     }
 
-    /// Whether a reachable member has not confirmed that it knows this node. Always `false` if Redis is configured
-    /// (`has_log`). A member that knows that revocations are missing withholds the confirmation to block the bootstrap.
+    /// Whether a reachable member has not confirmed that it knows this node. Always `false` if Redis is configured . A
+    /// member that knows that revocations are missing withholds the confirmation to block the bootstrap.
     pub(crate) fn has_unaware_member(&self) -> bool {
         let mut members = self.view.iter();
         !self.config.has_log && members.any(|(_, member)| member.is_up && !member.knows_me)
@@ -57,18 +55,18 @@ impl View {
     /// present, and they must respond at the seeds' addresses. None of them may belong to a cluster, and this node must
     /// have applied all revocations that they have.
     pub(super) fn may_bootstrap(&self, now: Moment, config: &GossipConfig) -> bool {
-        // `synced`: this node has once fetched everything from the member. That may have been long ago, which is
-        // safe, because the node gets a lease only from recent responses.
+        // The last full sync with a member may have been long ago. That is safe, because the node gets a lease only
+        // from recent responses.
         let is_ready_to_bootstrap = |member: &super::view::Member| !member.joined && !member.coherent && member.synced;
         let are_all_present = self.member_count() + 1 >= config.expect && self.has_met_seeds(now);
         !self.awaits_cluster && are_all_present && self.members.values().all(is_ready_to_bootstrap)
     }
 
     /// Whether this node has met all seeds, or a majority after [`SEED_TIMEOUT`]. Without the wait, new nodes that
-    /// outnumber a running cluster could meet each other first, and found a second cluster.
+    /// outnumber a running cluster could meet each other first, and bootstrap a second cluster.
     ///
     /// This node counts toward the majority only if it is a seed itself. Otherwise two nodes that are not seeds could
-    /// each meet half of the seeds, and both found a cluster.
+    /// each meet half of the seeds, and both bootstrap a cluster.
     fn has_met_seeds(&self, now: Moment) -> bool {
         let Some(seeds) = &self.seeds else { return true };
         let responders = seeds.addresses.iter().flatten();

@@ -1,7 +1,6 @@
-//! The wall clocks of the other nodes (*members*). Before a node treats a revocation as expired, it checks its own
-//! clock against that of Redis or, if that is unknown, against the members' clocks. Each gossip response lists the
-//! message *kinds* that its sender supports (`Speaks`). The sender appends its clock and its maximum token lifetime to
-//! that list, encoded as numbers that no kind uses, because older releases would reject a new field.
+//! The wall clocks of the members. Before a node treats a revocation as expired, it checks its own clock against that
+//! of Redis or, if that is unknown, against the members' clocks. Each response carries its sender's clock among the
+//! [announced values](crate::announced).
 
 use alloc::vec::Vec;
 

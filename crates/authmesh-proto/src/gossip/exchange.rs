@@ -1,14 +1,5 @@
-//! Handles the responses of other nodes (*members*). A response to a *poll* (a datagram) says what the member has
-//! applied: its *claim* (unrelated to JWT claims). This node fetches what it lacks over TCP (a *pull*). The claim then
-//! becomes *evidence*, which renews the lease: this node has everything that the member had when it was polled.
-//!
-//! - A *statement* carries one revocation or cache invalidation.
-//! - An *origin* identifies one *run* of a node, from its start to its exit. A *view* is a node's set of members.
-//! - A member numbers the *changes* that it applies, and its *version* is the newest of those numbers.
-//! - A *full sync* compares the *counters* (which statements of each origin are applied) and all *buckets* (parts) of
-//!   the revocation table. Its request is `FullSync`.
-//! - A member *confirms* a statement when it has applied it. A run is *gone* once it has left or was removed.
-//! - `Response::Poll` is the response to a poll, and `Action::Report` reports an event to the operator.
+//! Handles the responses of members. The response to a poll says what the member has applied, and this node pulls what
+//! it lacks. Only then does the response count as evidence.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -77,7 +68,7 @@ pub(super) enum PullStep {
 }
 
 impl Gossip {
-    /// `exchange` is the ID of the request. `response` is `None` if the request failed.
+    /// `response` is `None` if the request failed.
     pub(super) fn on_response(
         &mut self,
         now: Now,
@@ -107,7 +98,7 @@ impl Gossip {
         }
     }
 
-    /// Records a member's state, and returns its claim. `None`: the response must be ignored.
+    /// Records a member's state, and returns what it will prove. `None`: the response must be ignored.
     fn on_state(&mut self, sent_at: Moment, from: Origin, state: &State) -> Option<PendingEvidence> {
         if state.origin != from || self.leave_if_outdated(state) {
             return None;
@@ -117,7 +108,7 @@ impl Gossip {
             true => self.view.decode_ages(&state.evidence),
             false => Vec::new(),
         };
-        // `state.view` is a digest. If it equals this node's, the member is *aware* of every removed run.
+        // A member with this node's view knows of every removed run.
         if state.view == self.view.digests().all {
             self.view.removed.clear_unaware(&from);
         }
@@ -127,7 +118,6 @@ impl Gossip {
         member.heard_at = member.heard_at.max(sent_at);
         member.coherent = state.coherent;
         member.joined = state.joined;
-        // The wire versions and statement kinds that the member supports.
         member.speaks.clone_from(&state.speaks);
         member.announced_at = sent_at;
         Some(PendingEvidence {
@@ -142,9 +132,8 @@ impl Gossip {
         })
     }
 
-    /// Whether a member has applied more of this node's statements (`applied_of_requester`) than this node remembers
-    /// making, as after a restore of its VM. Members would ignore its new statements as duplicates, so the node must
-    /// leave the cluster.
+    /// Whether a member has applied more of this node's statements than this node remembers making, as after a restore
+    /// of its VM. Members would ignore its new statements as duplicates, so the node must leave the cluster.
     fn leave_if_outdated(&mut self, state: &State) -> bool {
         let is_outdated = state.applied_of_requester > self.made_count;
         if is_outdated && !self.view.forgotten {
@@ -172,7 +161,7 @@ impl Gossip {
         let requested = to_confirm.iter().enumerate();
         let confirmed = requested.filter(|(bit, _)| poll_response.confirmed & 1 << bit != 0);
         let mut confirmed: Vec<_> = confirmed.map(|(_, id)| (from, *id)).collect();
-        // If the member has every statement of this node, it confirms all those that callers wait for (`awaited`).
+        // If the member has every statement of this node, it confirms all those that callers wait for .
         if poll_response.state.applied_of_requester >= self.made_count {
             confirmed = self.awaited.keys().map(|id| (from, *id)).collect();
         }
@@ -218,8 +207,8 @@ impl Gossip {
         if has_all_changes && (has_full_sync || self.view.loaded) {
             self.finish_pull(now, pending, revocations);
         } else if self.is_polling_slowly() && !to_confirm.is_empty() {
-            // The node is in slow (*calm*) polling, and polled every member only to deliver new statements. It does not
-            // pull from all of them at once: its routine polls catch up later.
+            // The node polls slowly, and polled every member only to deliver new statements. It does not pull from all
+            // of them at once: its routine polls catch up later.
         } else if since == 0 && !has_full_sync {
             self.full_sync(now.boot, pending, None, revocations);
         } else {
@@ -234,7 +223,6 @@ impl Gossip {
             match change {
                 Change::Statement(id) => all_applied &= id.parse().is_some_and(|id| self.recent.contains(&id)),
                 Change::Revocations { channel, bucket } => buckets.push((*channel, *bucket)),
-                // The member has invalidated all cache entries of the channel. `InvalidateLocally` does so in this L1.
                 Change::ChannelInvalidation { channel, id } => {
                     if let Some(channel) = ChannelId::new(*channel)
                         && self.recent.note_invalidation(now.boot, channel, *id)
@@ -329,7 +317,6 @@ impl Gossip {
                     }
                     return;
                 }
-                // `reached` is the member's version at the end of this page.
                 let target = pending
                     .pending_evidence
                     .as_ref()
@@ -364,8 +351,7 @@ impl Gossip {
                     pending.is_full_sync = true;
                     pending.missing_buckets = differing;
                 }
-                // All cache entries of a *dirty* channel were invalidated, and Redis does not show that yet.
-                // `InvalidateChannel` invalidates them on every node.
+                // Redis does not show yet that the member's dirty channels were invalidated.
                 for channel in dirty.into_iter().filter_map(ChannelId::new) {
                     if !self.dirty.contains(&channel) {
                         self.actions.push_back(Action::InvalidateChannel(channel));
@@ -432,7 +418,7 @@ impl Gossip {
         }
     }
 
-    /// Turns the claim into evidence, now that everything it covers is applied.
+    /// Records the evidence, now that everything it covers is applied.
     fn accept_evidence(&mut self, now: Now, pending: PendingPull) {
         let PendingPull {
             from,
@@ -450,7 +436,6 @@ impl Gossip {
             for channel in self.recent.adopt_counters(now.boot, &counters) {
                 self.actions.push_back(Action::InvalidateLocally(channel));
             }
-            // `FullSyncCompleted` reports a completed full sync.
             self.actions.push_back(Action::Report(Event::FullSyncCompleted(from)));
         }
         let applied_count = self.recent.applied_count(&from);

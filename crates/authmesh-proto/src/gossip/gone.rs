@@ -1,11 +1,7 @@
-//! Gone runs, and the digests by which nodes compare their views. A *run* is one process of a node, and its ID is its
-//! *origin*. A run is *gone* once it has left or was removed. A *view* is the set of runs (*members*) a node knows.
+//! Remembers gone runs, and computes the digests by which nodes compare their views.
 //!
 //! Normally, a view's digest hashes only its members. Nodes need not agree on the gone runs, because each node keeps
 //! a bounded list and evicts different ones. Older releases compare the gone runs too, so they get a digest of both.
-//!
-//! A member is *unaware* while it may not know that another member was removed. `Member::fetched_view_digests` holds the
-//! digests of that member's view, as of when this node last fetched that view and merged it into its own.
 
 use alloc::collections::{BTreeSet, VecDeque};
 
@@ -124,8 +120,8 @@ impl View {
         ViewDigests::new(self.members_digest ^ me.map_or(0, member_digest), self.gone.digest)
     }
 
-    /// The digest to send to a member. If the member is unaware, or its view still has a gone run, the digest
-    /// includes the gone runs, so that the member notices the difference and fetches this view.
+    /// The digest to send to a member. If the member may have missed a removal, or its view still has a gone run, the
+    /// digest includes the gone runs, so that the member notices the difference and fetches this view.
     pub(super) fn digest_for(&self, requester: &Origin) -> u64 {
         let digests = self.digests();
         let member = self.members.get(requester);
@@ -144,7 +140,7 @@ impl View {
         fetched_view_digests.is_some_and(|view| view.matches_digest(digest)) || self.has_same_view(from, digest)
     }
 
-    /// If `from` is unaware, the gone runs must match too.
+    /// If `from` may have missed a removal, the gone runs must match too.
     fn has_same_view(&self, from: &Origin, digest: u64) -> bool {
         let digests = self.digests();
         digests.all == digest || digests.members == digest && !self.removed.is_unaware(from)
@@ -178,7 +174,6 @@ impl View {
         // Once its list of gone runs is full, a node adds only its former members. Otherwise each new entry would evict
         // an old one, which the node would then learn again from another member, forever.
         let was_member = self.contains(&origin) || self.dropped.contains_key(&origin);
-        // `dropped` has the members whose registration in Redis has lapsed. `forget` removes a run for good.
         if was_member || !self.gone.is_full() || self.gone.are_compared {
             self.forget(origin);
         }

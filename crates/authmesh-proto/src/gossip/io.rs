@@ -1,13 +1,4 @@
 //! Inputs and actions of the gossip state machine.
-//!
-//! - A *member* is another node, and the *view* is the set of known members. A *run* of a node lasts until it restarts,
-//!   and is identified by an *origin*. A *registration* is the record that each node keeps renewing in Redis.
-//! - A *statement* carries one revocation or cache invalidation. It has a *position* (in a log) once the log reader has
-//!   read it there.
-//! - A *Redis proof* shows that the node had read all logs at some instant. *Evidence* shows that the node has applied
-//!   everything that a member had applied at some instant.
-//! - An *epoch* is a stretch of a log without lost writes. Starting a new one invalidates the channel's cached entries.
-//! - An *exchange* is one request to a member, with its response.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -160,7 +151,7 @@ pub enum Action {
     RequestByUdp {
         /// The ID of the exchange.
         exchange: u64,
-        /// The member to ask.
+        /// The recipient.
         to: MemberInfo,
         /// The request.
         request: Vec<u8>,
@@ -169,7 +160,7 @@ pub enum Action {
     RequestByTcp {
         /// The ID of the exchange.
         exchange: u64,
-        /// The member to ask.
+        /// The recipient.
         to: MemberInfo,
         /// The request.
         request: Vec<u8>,
@@ -219,7 +210,7 @@ pub enum Event {
     /// This member has applied statements of this node that this node does not remember. This node is therefore an old
     /// copy of itself, such as a virtual machine restored from a memory snapshot. It counts as removed.
     Outdated(Origin),
-    /// This node has completed a full sync with this member: it has taken over that member's data.
+    /// This node has completed a full sync with this member.
     FullSyncCompleted(Origin),
     /// A statement is lost: no member has it.
     LostStatement(StatementId),

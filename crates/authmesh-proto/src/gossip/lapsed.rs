@@ -1,10 +1,8 @@
-//! Drops the members (other nodes) whose *registration*, their heartbeat record in Redis, has *lapsed* (expired).
+//! Drops the members whose registration has lapsed.
 //!
 //! A registration lapses `registration_life` (30 s) after its last write. After `gone_after` (35 s), its member may be
-//! *dropped* from the *view*: the set of known members, by `Origin` (process ID). The same can happen to this node.
-//! A member *confirms* this node by reporting that its own view has this node. `knows_me` records that for one member,
-//! and `is_known_to_all` for all of them. `known_at` is the last time that all members had confirmed this node. A node
-//! has `joined` once they first did. `is_up` means that SWIM reaches a member.
+//! dropped from the view. The same can happen to this node, which then waits until every member has confirmed that its
+//! own view has this node.
 //!
 //! Two partitioned groups of nodes may drop each other: the first while it reaches Redis, and the second when it gets
 //! Redis back. Both would then be coherent, because gossip alone renews the first group's leases for up to
@@ -45,7 +43,7 @@ impl View {
             } else {
                 long_wait
             };
-            // `Moment::ORIGIN` is the clock's zero, so `limit` counts from the member's last activity alone.
+            // Counts `limit` from the member's last activity alone.
             is_overdue(member, limit, Moment::ORIGIN) || outnumbers && is_overdue(member, short_wait, returned_at)
         });
         let lapsed: Vec<Origin> = lapsed.map(|(origin, _)| *origin).collect();
@@ -77,7 +75,7 @@ impl View {
         self.joined && is_recent && (silent_count == 1 || silent_count <= confirming.count())
     }
 
-    /// For how long after Redis last proved it up to date (`proof_at`) this node may renew its lease by gossip alone.
+    /// For how long after its last Redis proof this node may renew its lease by gossip alone.
     pub(super) fn gossip_only_limit(&self, proof_at: Moment, config: &GossipConfig) -> Duration {
         let recent_drops = self
             .dropped

@@ -1,13 +1,7 @@
 //! The messages of gossip: requests, their responses, and broadcast items.
 //!
-//! - A *view* is the set of nodes (*members*) that a node knows. An *origin* identifies one *run* of a node's process.
-//! - A *statement* carries one revocation or invalidation. Its ID is its origin, channel and counter.
-//! - A member numbers the [`Change`]s that it applies. A *version* is such a number, unless it is a *wire version*.
-//! - *Evidence* of a member shows that a node has applied everything that this member had applied at some instant. A
-//!   *Redis proof* shows that a node had read all revocation logs in Redis at some instant.
-//! - A *bucket* is a part of the revocation table.
-//! - The *wire version* is a message's first byte. It is 1 (`VERSION`), or 2 (`EXTENDED`) if the message has a
-//!   revocation that version 1 cannot express, such as one for one user of one client (`Condition::Only`).
+//! A message's first byte is its wire version. That is 1, or 2 if the message has a revocation that version 1 cannot
+//! express.
 //!
 //! All messages are encrypted, and sent between members that have proven that they have the key ring. Their sizes are
 //! limited all the same, since a member may be broken.
@@ -24,7 +18,7 @@ use crate::wire::{self, EXTENDED, VERSION, WireError};
 
 /// Maximum number of statements in [`Poll::confirm`]. Each takes one bit of the response.
 pub(super) const MAX_CONFIRM: usize = 64;
-/// Maximum size of an [`Poll`] or an [`Item`].
+/// Maximum size of a [`Poll`] or an [`Item`].
 pub(super) const MAX_DATAGRAM_BYTES: usize = 1200;
 /// Maximum size of one page of a large response.
 pub(super) const PAGE_BYTES: usize = 512 << 10;
@@ -61,7 +55,7 @@ impl From<StatementId> for WireStatementId {
 }
 
 impl WireStatementId {
-    /// Sorts before every other name.
+    /// Sorts before every other ID.
     pub(super) const FIRST: Self = Self {
         origin: Origin([0; 16]),
         channel: 0,
@@ -104,7 +98,7 @@ pub enum Change {
     },
 }
 
-/// A poll: what have you applied since this version?
+/// A request for the changes after a version.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 pub struct Poll {
     /// The requester has applied the responder's changes up to this version; 0: none.

@@ -4,23 +4,21 @@
 //! carries out its actions ([`Gossip::poll`]), and calls it again at [`Gossip::poll_timeout`]. It reads the node's
 //! revocations, but only the event loop changes them.
 //!
-//! A *statement* carries one revocation or invalidation. An *origin* identifies one run of a node, and the *view* is
-//! the set of members that a node knows. A statement has a *position* once the node has read it from the log in Redis.
-//! A *Redis proof* shows that the node had read all logs at some instant. Each node also keeps a *registration* in
-//! Redis. While Redis proofs keep renewing its lease, a node is *calm*, and polls less often. `now.boot` is the
-//! monotonic clock. `Action::Report` reports an event to the operator, and `speaks` lists the protocol versions and
-//! statement kinds that a node supports.
+//! - A *change* is anything that a node applies. The node numbers its changes, and its *version* is the newest number.
+//! - A *poll* is a datagram that requests a member's changes after a version. A node sends its polls in *rounds*.
+//! - An *exchange* is one request with its response. Responses that do not fit a datagram are pulled over TCP.
+//! - A node that has applied a whole response has *evidence* of that member: it has everything that the member had when
+//!   it was polled.
+//! - A *full sync* compares all state with a member, for a node that cannot catch up from the recent changes.
 //!
-//! Broadcasts are best effort. The guarantee comes from polls, which nodes send each other continuously: *what have you
-//! applied since version v?* A node that has applied the whole response has applied everything that the member had, so
-//! it has **evidence** of that member (`view.rs`). Responses that do not fit a datagram are sent by stream (TCP).
+//! Broadcasts are best effort. The guarantee comes from the polls, which nodes send each other continuously.
 //!
 //! | the response reports | reaction |
 //! | --- | --- |
 //! | a statement that this node does not know | the node applies it. If the statement did not fit the response, the node reads all changes by stream |
-//! | revocations without a statement | the node reads that *bucket* (part) of the member's revocation table |
+//! | revocations without a statement | the node reads that bucket of the member's revocation table |
 //! | a channel was invalidated | the node invalidates it too, once for each invalidation ID |
-//! | more changes than the member remembers | a *full sync*: the two compare their statement counters and bucket digests. The node copies what it lacks, and invalidates the affected channels |
+//! | more changes than the member remembers | a full sync: the two compare their statement counters and bucket digests. The node copies what it lacks, and invalidates the affected channels |
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -80,9 +78,8 @@ pub struct Gossip {
     actions: VecDeque<Action>,
     /// Polls in flight, by exchange ID: the member, when the poll was sent, and the statements that it should confirm.
     polls: BTreeMap<u64, (Origin, Moment, Vec<StatementId>)>,
-    /// Exchanges by stream (*pulls*) by their IDs, at most one for each member.
+    /// Pulls in flight, by exchange ID. There is at most one for each member.
     pulls: BTreeMap<u64, PendingPull>,
-    /// The next ID for an *exchange*: a request and its response.
     next_exchange: u64,
     /// Own statements that a caller waits for, and the members that have confirmed them.
     awaited: BTreeMap<StatementId, BTreeSet<Origin>>,
@@ -90,7 +87,7 @@ pub struct Gossip {
     unsent: Vec<StatementId>,
     flush_at: Moment,
     last_flush: Moment,
-    /// Rate-limits *pushes*: datagrams that send new statements directly to each member.
+    /// Rate-limits the datagrams that push new statements to each member.
     push_budget: PushBudget,
     /// Broadcasts that are sent only if some member does not respond to the push.
     deferred_broadcasts: Vec<DeferredBroadcast>,
@@ -104,7 +101,7 @@ pub struct Gossip {
     made_count: u64,
     /// The channels whose cached entries this node has invalidated, but whose logs in Redis do not show that yet.
     dirty: Vec<ChannelId>,
-    /// Whether the view was *complete* at the last tick: it contained every node that may hold a lease.
+    /// Whether the view contained every node that may hold a lease, at the last tick.
     is_view_complete: bool,
     last_departure: Option<Moment>,
     /// The end of the lease from this node's own Redis proof, as the log reader last reported it.
@@ -158,8 +155,8 @@ impl Gossip {
         &self.config
     }
 
-    /// Until when the node is coherent, by Redis or by gossip; [`Moment::ORIGIN`] (time zero) if it never was.
-    /// `redis_end` is the end of the lease from this node's own Redis proof.
+    /// Until when the node is coherent, by Redis or by gossip; [`Moment::ORIGIN`] if it never was. `redis_end` is the
+    /// end of the lease from this node's own Redis proof.
     #[must_use]
     pub fn coherent_until(&self, now: Moment, redis_end: Moment) -> Moment {
         let (by_redis, by_gossip) = self.leases(now, redis_end);
@@ -209,9 +206,8 @@ impl Gossip {
         self.view.forgotten
     }
 
-    /// Sets the resolved *seeds*, the addresses that a node contacts first. If Redis is not configured, the node does
-    /// not bootstrap a cluster until most seeds have responded. If this is never called, the node bootstraps as soon as
-    /// it has met the expected number of nodes.
+    /// Sets the resolved seeds. If Redis is not configured, the node does not bootstrap a cluster until most seeds have
+    /// responded. If this is never called, the node bootstraps as soon as it has met the expected number of nodes.
     pub fn set_seeds(&mut self, seeds: Seeds) {
         self.view.seeds = Some(seeds);
     }
@@ -376,7 +372,6 @@ impl Gossip {
                 self.view.on_registrations(at, sent_at, list, &self.config);
             }
             Input::Unregistered => self.view.on_unregistered(),
-            // This node has written its own registration. `Registered` is a read of all registrations.
             Input::RegistrationWritten(sent_at) => self.view.on_registered(at, sent_at),
             Input::Proven(proven) => {
                 self.redis_lease_until = proven.plus(self.config.lease);
@@ -400,7 +395,6 @@ impl Gossip {
                     self.recent.store.mark_positioned(&statement.id);
                 }
             }
-            // All cached entries of the channel were invalidated on this node.
             Input::ChannelInvalidated(channel, id) => {
                 self.recent.note_invalidation(at, channel, id);
             }
@@ -446,7 +440,6 @@ impl Gossip {
             self.give_up_lost(at);
         }
         if self.view.try_join(at, &self.config) {
-            // `SelfJoined`: this node has joined the cluster.
             self.actions.push_back(Action::Report(Event::SelfJoined));
         }
         self.report_view_changes(at);
@@ -547,7 +540,7 @@ impl Gossip {
                 return false;
             }
         };
-        // A *restated* revocation is already in force, and is only being committed again to a log that lacks it.
+        // A restatement is already in force, and is only being committed again to a log that lacks it.
         if statement.id.counter == StatementId::RESTATED || self.recent.contains(&statement.id) {
             return true;
         }
@@ -587,7 +580,7 @@ impl Gossip {
         }
     }
 
-    /// Records that members have applied statements. `everywhere` says that every node has now confirmed the statement.
+    /// Records that members have applied statements.
     fn confirm(&mut self, now: Moment, confirmations: &[(Origin, StatementId)]) {
         let is_view_complete = self.view.is_complete(now, &self.config);
         for (origin, id) in confirmations {
@@ -603,8 +596,8 @@ impl Gossip {
         }
     }
 
-    /// Reports which of `ids` the whole view has confirmed. Called when the view changes or becomes complete, and
-    /// when a caller starts to wait.
+    /// Reports which of these statements the whole view has confirmed. Called when the view changes or becomes
+    /// complete, and when a caller starts to wait.
     fn report_confirmed(&mut self, now: Moment, ids: Vec<StatementId>) {
         // With an empty view, "all members have confirmed" proves nothing, so the commit to the log must decide.
         let is_alone = self.view.member_count() == 0 && self.config.has_log;
@@ -640,8 +633,7 @@ impl Gossip {
     }
 
     /// Stops waiting for statements that no member has, although later ones of the same origin arrived. They may have
-    /// been invalidations, so their channels are invalidated: in this node's L1 (`InvalidateLocally`), and on all
-    /// nodes.
+    /// been invalidations, so their channels are invalidated, at once on this node and then on all others.
     fn give_up_lost(&mut self, now: Moment) {
         for (id, missing_since) in self.recent.gaps(now) {
             let all_polled = self

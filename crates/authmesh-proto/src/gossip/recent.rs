@@ -1,12 +1,5 @@
-//! The changes that this node applied recently, numbered by *version*, and a record of all applied *statements*
-//! (revocations and invalidations). Each *origin* (run of a node) numbers its statements in each channel, and that
-//! number is the statement's *counter*. Origin, channel and counter together are its *name*. A statement is
-//! *positioned* once this node has read it from the log in Redis. A *member* is another node.
-//!
-//! The changes say what was applied since a given version. The sets of counters say whether a statement was applied. A
-//! change is a statement, an update of one *bucket* (part) of a channel's revocation table (`Change::Revocations`), or
-//! the *invalidation of a channel*, that is, of all cache entries whose keys hash to it
-//! (`Change::ChannelInvalidation`).
+//! The changes that this node applied recently, and the counters of all statements that it has applied. The changes say
+//! what was applied since a version, and the counters say whether a statement was applied.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -145,7 +138,7 @@ impl RecentStatements {
     /// Counts a statement as applied, and keeps it so that other members can fetch it.
     pub(super) fn offer(&mut self, now: Moment, statement: &Statement, positioned: bool) -> OfferOutcome {
         let id = statement.id;
-        // A *restated* statement only writes a known revocation back to Redis. It has no counter of its own.
+        // A restatement has no counter of its own.
         if id.counter == StatementId::RESTATED || self.contains(&id) {
             return OfferOutcome::Duplicate;
         }
@@ -219,7 +212,7 @@ impl RecentStatements {
         sets.fold(0, |sum, set| sum.saturating_add(set.count()))
     }
 
-    /// The counters of all origins, in the form (`AppliedCounters`) in which they are sent to members.
+    /// The counters of all origins, as they are sent to members.
     pub(super) fn counters(&self) -> Vec<AppliedCounters> {
         let to_wire = |(origin, entry): (&Origin, &OriginCounters)| AppliedCounters {
             origin: *origin,

@@ -1,11 +1,8 @@
 //! Members that were removed although they may still be running.
 //!
 //! A member that leaves gives up its lease first, but a member that others removed may not know of its removal. It
-//! stays coherent while it can compare revocations with a member that is *unaware* of the removal, and for one lease
+//! stays coherent while it can compare revocations with a member that is unaware of the removal, and for one lease
 //! after that. Until that lease ends, no revocation counts as acknowledged by all nodes.
-//!
-//! A *run* is one process of a node, and its ID is its *origin*. A run is *gone* once it has left or was removed. A
-//! node's *view* is the set of runs (*members*) that it knows. A node has *joined* once all its members know it.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -25,8 +22,7 @@ pub(super) struct RemovedMembers {
     unaware: BTreeSet<Origin>,
     /// When the removed members' leases end; `None`: some member is still unaware.
     leases_end: Option<Moment>,
-    /// The same for members that were dropped from the view because their heartbeat record in Redis lapsed (expired).
-    /// `None`: their leases have ended.
+    /// The same for members that were dropped because their registration lapsed. `None`: their leases have ended.
     lapsed_leases_end: Option<Moment>,
 }
 
@@ -37,7 +33,7 @@ impl RemovedMembers {
         self.leases_end = None;
     }
 
-    /// Records that a member with a lapsed record was dropped. Its last lease ends by `until`.
+    /// Records that a member with a lapsed registration was dropped. Its last lease ends by `until`.
     pub(super) fn record_lapsed_lease(&mut self, until: Moment) {
         self.lapsed_leases_end = self.lapsed_leases_end.max(Some(until));
     }
@@ -117,8 +113,8 @@ impl Gossip {
         self.view.gone.contains(origin)
     }
 
-    /// Earlier runs (*starts*) of the node with this name, at any address: members from before this node joined,
-    /// that SWIM does not reach, and that have been silent for `silent_for`.
+    /// Earlier runs of the node with this name, at any address: members from before this node joined, that SWIM does
+    /// not reach, and that have been silent for `silent_for`.
     #[must_use]
     pub fn silent_runs(&self, now: Moment, name: &str, silent_for: Duration) -> Vec<Origin> {
         let silent_runs = self.view.iter().filter(|(_, member)| {

@@ -1,11 +1,4 @@
 //! Responds to the gossip requests of other members. `limit` is always the maximum size of the response, in bytes.
-//!
-//! - A *statement* carries one revocation or invalidation. Its *origin* is the run of the node that made it.
-//! - A statement's ID includes its *counter*: a sequence number within its origin and channel.
-//! - A *change* is anything that this node has applied, and a *version* is the sequence number of a change.
-//! - A *bucket* is a part of the revocation table with its own digest.
-//! - A node's *view* is the members that it knows. Its *evidence* of a member is when it last had all of their changes.
-//! - A *full sync* compares all state, for a requester that cannot catch up from the recent changes.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -39,7 +32,6 @@ impl Gossip {
         revocations: &RevocationTable,
     ) {
         let Ok(request) = Request::decode(request) else {
-            // `Action::Report` reports an event to the operator.
             self.actions.push_back(Action::Report(Event::Malformed(from.origin)));
             return;
         };
@@ -69,17 +61,15 @@ impl Gossip {
 
     /// What this node reports about itself. `with_evidence`: add the age of its evidence of each member.
     fn state(&self, now: Now, requester: Origin, with_evidence: bool) -> State {
-        // The wire formats and statement kinds that this node supports.
         let speaks = self.announcement(now.wall);
         let now = now.boot;
         State {
             origin: self.me.origin,
             version: self.recent.version(),
-            // How many statements this node has made, and how many of the requester's it has applied.
             created: self.made_count,
             applied_of_requester: self.recent.applied_count(&requester),
-            // `blocks_bootstrap`: this node knows that revocations exist, but lacks them. It then denies knowing the
-            // requester, which keeps the requester from bootstrapping a cluster without those revocations.
+            // A node that blocks the bootstrap denies knowing the requester, which keeps the requester from starting a
+            // cluster without the revocations that are known to exist.
             knows_you: self.view.contains(&requester) && !self.view.blocks_bootstrap(),
             coherent: self.view.is_coherent(now, self.redis_lease_until, &self.config),
             joined: self.view.joined,
@@ -98,7 +88,6 @@ impl Gossip {
     }
 
     fn respond_to_poll(&mut self, now: Now, from: Origin, poll: &Poll, limit: usize) -> PollResponse {
-        // `push` has the requester's own new statements.
         self.receive_all(now, Some(from), &poll.push);
         // A requester that wants evidence relies on gossip for its lease. This node polls more often to supply it.
         if poll.evidence {

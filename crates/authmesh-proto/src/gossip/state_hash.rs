@@ -1,9 +1,4 @@
-//! Hashes [`Gossip`] for the model checker, the test that explores all states of a small cluster. States that will
-//! behave alike get the same (*canonical*) hash, so only one of them is explored. Each field is documented in its type.
-//!
-//! In each *round*, a node sends *polls*: requests for the changes that other members have applied. A *pull* fetches
-//! data over TCP. A *statement* is a revocation or an invalidation. An *origin* identifies one run of a node,
-//! and the *view* is the set of members that a node knows. A `PendingEvidence` is what a member has reported about its state.
+//! The state hash of [`Gossip`], for the model checker.
 
 use core::hash::{Hash, Hasher};
 use core::time::Duration;
@@ -68,7 +63,6 @@ impl Gossip {
         if config.period == Duration::MAX {
             // This node never polls, so only the revocations and invalidations that it has applied affect its behavior.
             for (origin, entry) in &recent.origins {
-                // A `set` has the sequence numbers of the applied statements: all up to `upto`, and those in `ahead`.
                 for (channel, set) in &entry.sets {
                     (origin, channel, set.upto, &set.ahead).hash(hasher);
                 }
@@ -197,8 +191,8 @@ impl View {
                 .hash(hasher);
             // Only a node that has not joined yet uses these.
             (!has_joined).then_some((coherent, joined)).hash(hasher);
-            // `completed_at` dates the last fully applied poll. After joining, it is only compared with the time
-            // when a *gap* (a missing statement) was noticed. It precedes all future gaps, so only open gaps matter.
+            // After joining, `completed_at` is only compared with the time when a gap in the counters was noticed. It
+            // precedes all future gaps, so only open gaps matter.
             if has_gaps || !has_joined {
                 let timeout = if has_gaps { Duration::MAX } else { lease };
                 age(now, *completed_at, timeout).hash(hasher);

@@ -1,6 +1,4 @@
-//! Encoded *statements* (revocations and invalidations) in one contiguous buffer, so that a burst needs only about 100
-//! bytes per revocation. A statement's ID consists of the process that made it (*origin*), a channel and a counter. A
-//! statement is *positioned* once this node has read it from the log in Redis, and so knows its position there.
+//! Stores encoded statements in one contiguous buffer, so that a burst needs only about 100 bytes per revocation.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -134,7 +132,7 @@ impl StatementStore {
         });
     }
 
-    /// Removes the first statement in the order of names. Returns it, and whether it is positioned.
+    /// Removes the first statement in the order of IDs. Returns it, and whether it is positioned.
     pub(super) fn pop_first(&mut self) -> Option<(Statement, bool)> {
         let (id, span) = self.spans().next()?;
         let (statement, positioned) = (Statement::decode(self.read(span)), span.positioned);
@@ -147,7 +145,7 @@ impl StatementStore {
         queues.flat_map(|((origin, channel), queue)| queue.iter().map(|span| (to_id(*origin, *channel, span), span)))
     }
 
-    /// The encoded statements after `after`, in the order of their names.
+    /// The encoded statements after `after`, in the order of their IDs.
     pub(super) fn after(&self, after: Option<StatementId>) -> impl Iterator<Item = (StatementId, &[u8])> {
         let from = after.map_or(Unbounded, |after| Included((after.origin, after.channel)));
         let queues = self.queues.range((from, Unbounded));
@@ -158,7 +156,7 @@ impl StatementStore {
         })
     }
 
-    /// The name of each statement, and whether it is positioned.
+    /// The ID of each statement, and whether it is positioned.
     pub(super) fn ids(&self) -> impl Iterator<Item = (StatementId, bool)> {
         self.spans().map(|(id, span)| (id, span.positioned))
     }
@@ -220,7 +218,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
-        /// It behaves like a map from names to statements, however often it moves them.
+        /// It behaves like a map from IDs to statements, however often it moves them.
         #[test]
         fn the_store_behaves_like_a_map(
             steps in proptest::collection::vec((0..8_u8, 0..3_u8, 0..2_u8, 1..40_u64), 0..900),

@@ -1,21 +1,17 @@
-//! The view: the other nodes (*members*), what each of them is known to have applied, and the lease that follows.
+//! The *view*: the members that this node knows, what each of them is known to have applied, and the lease that
+//! follows.
 //!
-//! - A *run* is one process of a node, and its random ID is its *origin*.
-//! - A *registration* is the heartbeat record that each node keeps renewing in Redis.
-//! - A *Redis proof* shows that a node had read all revocation logs at some instant.
-//! - A member *confirms* this node by reporting that its own view has this node.
-//! - A *poll* asks a member for the revocations and invalidations that it has applied since the last poll. A *full
-//!   sync* compares all state with the member.
+//! - A node has *joined* once every member has confirmed that its own view has the node.
+//! - A run is *gone* once it has left or was removed, and cannot return. A node is *forgotten* if its own run is gone.
 //!
-//! **Evidence** of a member: this node has applied everything that the member had applied at some instant. Evidence is
-//! transitive. If this node has applied everything that P had, and P everything that M had, then this node has applied
-//! everything that M had. So members relay evidence with its age, and each node counts that age back from when it sent
-//! its request.
+//! Evidence is transitive. If this node has applied everything that P had, and P everything that M had, then this node
+//! has applied everything that M had. So members relay evidence with its age, and each node counts that age back from
+//! when it sent its request.
 //!
 //! A member enters the view as soon as this node learns of it, from Redis or by gossip. That is safe, because more
 //! members only make a lease harder to hold. A member leaves the view when it says so, when an operator removes it, or
 //! when a new run has its name and address (or its unique name). A node with a fresh Redis proof also drops members
-//! whose registration has *lapsed* (was not renewed in time). A *dropped* member may return, but a *gone* one cannot.
+//! whose registration has lapsed. A dropped member is not gone, and may return.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -52,7 +48,7 @@ pub(super) struct Member {
     pub(super) knows_me: bool,
     /// This node has applied everything that the member had applied at this instant.
     pub(super) evidence: Option<Moment>,
-    /// This node has applied all of the member's changes up to this sequence number.
+    /// This node has applied all of the member's changes up to this version.
     pub(super) synced_version: u64,
     /// Whether this node has completed a full sync with the member.
     pub(super) synced: bool,
@@ -217,7 +213,7 @@ impl View {
         self.gone.insert_permanently(self.me);
     }
 
-    /// Adds or updates a member. `false`: the peer is this node or is gone, or the view (with this node) is full.
+    /// Adds or updates a member. `false`: it is this node or is gone, or the view (with this node) is full.
     pub(super) fn add_member(&mut self, now: Moment, member_info: &MemberInfo, max_members: usize) -> bool {
         if member_info.origin == self.me || self.gone.contains(&member_info.origin) {
             return false;
@@ -439,10 +435,9 @@ impl View {
             return false;
         }
         let has_joined_member = self.members.values().any(|member| member.joined);
-        // `has_log`: Redis is configured.
         self.joined = match config.has_log {
             true => (knows_all_members || has_joined_member) && self.loaded,
-            // The node joins an existing cluster, or bootstraps (founds) one if enough nodes have met.
+            // The node joins an existing cluster, or bootstraps one if enough nodes have met.
             false => has_joined_member && self.loaded || self.may_bootstrap(now, config),
         };
         self.loaded |= self.joined;
@@ -458,7 +453,7 @@ impl View {
         now < self.redis_lease_end(redis_end, config) || now < self.gossip_lease_end(now, config)
     }
 
-    /// Caps `redis_end` at the expiry of this node's registration. [`Moment::ORIGIN`] (time zero) means no lease.
+    /// Caps `redis_end` at the expiry of this node's registration. [`Moment::ORIGIN`] means no lease.
     pub(super) fn redis_lease_end(&self, redis_end: Moment, config: &GossipConfig) -> Moment {
         let is_lease_valid = config.has_log && self.joined && self.is_known_to_all && !self.forgotten;
         match self.registered_at {

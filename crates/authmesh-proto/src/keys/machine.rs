@@ -1,10 +1,4 @@
-//! Decides when to get a newer JWKS, and what *callers* (requests that need a signing key) do until it arrives.
-//!
-//! A *refresh* gets a JWKS, either from another node or by a *fetch* from the issuer (the identity provider). The
-//! *minimum interval* is the shortest allowed time between two fetches. A *generation* is the cluster-wide version of a
-//! JWKS, which the node that fetched it announces to all nodes. The *budget* is a token bucket that limits the
-//! refreshes for unknown key IDs (*kids*), failed signatures and announcements. [`Moment::ORIGIN`] is the monotonic
-//! clock's zero.
+//! Decides when to get a newer JWKS, and what requests that need a signing key do until it arrives.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -137,7 +131,7 @@ pub struct KeyMachine {
     /// The earliest time for the next attempt to get the announced generation.
     catch_up_at: Moment,
     min_interval_ends_at: Moment,
-    /// This node's budget. Unknown kids cannot use the part that is reserved for announcements (`Spender::Cluster`).
+    /// This node's budget. Unknown kids cannot use the part that is reserved for announcements .
     budget: Budget,
     /// Until when this node's budget, or a second one that all nodes share, is known to be spent.
     budget_refills_at: Moment,

@@ -1,8 +1,4 @@
-//! The messages by which nodes share a JWKS: values in L2, and direct requests between nodes (*members*).
-//!
-//! To *seal* a value is to encrypt and authenticate it, and to *open* it is to decrypt it. A sealed value is bound to
-//! its L2 key (`name`), its expiry and its `place`. The place is a pair that the revocation log supplies: an *epoch*,
-//! which changes when Redis loses writes, and a counter. A change of either invalidates ordinary L2 values.
+//! The messages by which nodes share a JWKS: sealed values in L2, and direct requests between members.
 
 use alloc::string::String;
 use alloc::vec::Vec;

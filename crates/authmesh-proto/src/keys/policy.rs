@@ -6,7 +6,7 @@ use core::time::Duration;
 /// Settings of the state machine that refreshes a JWKS ([`KeyMachine`](super::KeyMachine)). One per issuer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyPolicy {
-    /// The *soft lifetime* (time until a refresh) of a JWKS that has no `Cache-Control: max-age`. Default: 10 min.
+    /// The time until a JWKS without `Cache-Control: max-age` is refreshed. Default: 10 min.
     pub soft_lifetime: Duration,
     /// The shortest soft lifetime that an issuer can set with `max-age`. Default: 30 s.
     pub lifetime_floor: Duration,
@@ -37,7 +37,7 @@ pub struct KeyPolicy {
     pub absent_lifetime: Duration,
     /// How many kids that negative cache holds. Default: 1,024.
     pub absent_cap: usize,
-    /// How many times one refresh asks the issuer before it fails. Default: 3.
+    /// How many times one refresh calls the issuer before it fails. Default: 3.
     pub attempts: u32,
     /// How long all attempts of one refresh may take together. No request waits longer for a JWKS. Default: 10 s.
     pub deadline: Duration,

@@ -1,7 +1,4 @@
-//! The log reader's state for one channel. The *watermark* is the last log entry that this node has applied. An *epoch*
-//! (the field `incarnation`) identifies a stretch of the log without lost writes, and to *mint* is to start one. A
-//! *head* is a log's last entry, as a read returned it. A *repair* reads the log or the revocation table, to get the
-//! entries that this node may have missed.
+//! The log reader's state for one channel.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -84,9 +81,8 @@ pub(super) enum LoadPurpose {
 }
 
 impl LoadPurpose {
-    /// The action that invalidates the channel's cached entries. `InvalidateLocally` invalidates all of them.
-    /// `InvalidateAfterLoss` spares introspection responses, which stay usable until they expire, except on sensitive
-    /// routes.
+    /// The action that invalidates the channel's cached entries. After a loss it spares introspection responses, which
+    /// stay usable until they expire, except on sensitive routes.
     pub(super) const fn invalidation(self, id: ChannelId) -> Action {
         match self {
             Self::Adopt { has_loss: true } | Self::BeforeNewEpoch { has_loss: true, .. } => {
@@ -131,7 +127,7 @@ impl ChannelState {
         }
     }
 
-    /// The earliest time at which this node may start another epoch. `Moment::ORIGIN` is the clock's zero: at once.
+    /// The earliest time at which this node may start another epoch.
     pub(super) fn next_epoch_start(&self, config: &FollowerConfig) -> Moment {
         self.last_epoch_start
             .map_or(Moment::ORIGIN, |at| at.plus(config.mint_period))

@@ -1,12 +1,4 @@
-//! Inputs and actions of the log reader, which applies each channel's log of *statements* (revocations and
-//! invalidations). The *head* is a log's last entry, and the *watermark* is the last applied one. A new *epoch* begins
-//! after a log loses writes. A channel's *generation* is a counter whose change invalidates the channel's L2 values.
-//! Each new epoch increments it, and so does each *log-only* entry, whose commit could change nothing but the log. To
-//! *repair* a channel is to fetch the entries that the node has missed.
-//!
-//! The `Moment` in an input is the instant before the read was sent. To *open* an entry is to decrypt it. The *driver*
-//! is the node's event loop. A *notification* is a log entry that arrives by pub/sub. *The table* is a channel's
-//! revocation table in Redis.
+//! Inputs and actions of the log reader. The `Moment` in an input is the instant before the read was sent.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -103,7 +95,6 @@ impl Slice {
     pub(super) fn is_from_restored_log(&self, watermark: &Position) -> bool {
         let starts_generation =
             |entry: &OpenedEntry| matches!(entry.payload, OpenedPayload::Nothing | OpenedPayload::LogOnly(_));
-        // `place` returns the pair (epoch, generation).
         let head_place = self.head.map(|head| head.place());
         let (last_old_position, is_same_generation) = match self.entries.first() {
             Some(first) => (first.head.previous, Some(first.head.place()) == head_place),

@@ -1,14 +1,12 @@
 //! The log reader: applies the revocation logs in Redis, and proves that this node has missed no entry.
 //!
-//! Each of the 64 *channels* (shards) has a log of *statements* (revocations and cache invalidations), and a table of
-//! the unexpired revocations. The *head* is a log's last entry, and the *watermark* is the last entry that this node
-//! has applied. An *epoch* identifies a stretch of a log without lost writes; the field `incarnation` holds it. Each
-//! new epoch increments the channel's *generation*, a counter whose change invalidates the channel's L2 values. To
-//! *load* is to merge the table into this node's revocations. To *recommit* is to write those that the table lacks. A
-//! *repair* reads the log or the table to catch up. A *slice* is a read of a log from the watermark on, and a
-//! *notification* is a log entry that arrives by pub/sub. A channel's `has_unreadable_entry` means that its next entry
-//! cannot be applied. `Action::Report` reports an event to the operator. To *invalidate* a channel is to drop its
-//! cached values.
+//! - The *watermark* of a channel is the last log entry that this node has applied.
+//! - A *notification* is a log entry that arrives by pub/sub.
+//! - A channel is *suspect* if the node may have missed an entry. A *repair* then reads the log or the revocation table
+//!   to catch up.
+//! - A channel is *dirty* while it waits for a new epoch that invalidates its cached values.
+//! - A channel is *settled* while it is neither dirty nor in need of a repair.
+//! - A *Redis proof* is a set of reads that show that the node had applied all logs at some instant.
 //!
 //! This is a pure state machine. The event loop decrypts the entries, gives them to [`LogReader::handle`], executes the
 //! actions of [`LogReader::poll`], and calls [`LogReader::tick`] at [`LogReader::poll_timeout`].
@@ -17,7 +15,7 @@
 //! | --- | --- |
 //! | the entry after the watermark | applies it |
 //! | an entry that it applied recently | ignores the duplicate |
-//! | anything else | reads the log. Until then the channel is *suspect*: it renews no lease, and its L2 values are misses |
+//! | anything else | reads the log. Until then the channel is suspect: it renews no lease, and its L2 values are misses |
 //! | another epoch | **adopts** it: invalidates the channel, loads the revocations, and commits those that the table lacks. It starts no epoch. If the watermark is gone from the log, entries were lost. The invalidation then spares cached introspection responses |
 //! | the same epoch, trimmed past the watermark | **reloads**: invalidates the channel, loads, and goes on from the head. It starts no epoch |
 //! | the same epoch without the watermark | the log lost writes. The log reader loads, commits the missing revocations, **starts an epoch**, and adopts it |
@@ -26,8 +24,8 @@
 //! | an entry that cannot be decrypted | renews no lease, since the entry's content is unknown. The log reader needs a complete revocation table, and a **new epoch** that invalidates whatever the entry may have invalidated |
 //! | a statement of an unknown kind | renews no lease: only a newer version knows what the statement invalidates |
 //!
-//! The log reader also provides the coherence lease. For each channel, it records the instant *before* the newest read
-//! that proved the channel current. The lease ends one lease period after the earliest of these instants.
+//! The log reader also provides the coherence lease. For each channel, it records the instant **before** the newest
+//! read that proved the channel current. The lease ends one lease period after the earliest of these instants.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -140,7 +138,7 @@ impl LogReader {
     }
 
     /// Invalidates a whole channel, because it contains an outdated value for which no invalidation will be logged. The
-    /// channel becomes *dirty*: its L1 entries and L2 values are misses. This node then starts an epoch, which
+    /// channel becomes dirty: its L1 entries and L2 values are misses. This node then starts an epoch, which
     /// invalidates the channel on every node. Call this after the value's source has changed, then [`LogReader::poll`].
     pub fn invalidate_channel(&mut self, id: ChannelId) {
         self.channels[id.index()].dirty = true;
@@ -463,9 +461,9 @@ impl LogReader {
                 self.actions.push_back(Action::StartEpoch(id, expected));
             }
             Phase::Recommitting { .. } => channel.retry_after(now, self.config.retry_period),
-            // A recommit after an adoption has failed. The next load finds what the table still lacks. It waits for
-            // `mint_period`, the minimum time between epochs, because each load invalidates the channel, and Redis may
-            // reject writes for a long time.
+            // A recommit after an adoption has failed. The next load finds what the table still lacks. It waits for the
+            // minimum time between epochs, because each load invalidates the channel, and Redis may reject writes for a
+            // long time.
             _ if !has_succeeded => channel.schedule_reload(now.plus(self.config.mint_period)),
             _ => {}
         }
@@ -518,8 +516,8 @@ impl LogReader {
             }
             OpenedPayload::LogOnly(statement) => {
                 if matches!(statement.body, StatementBody::Revocation(_)) {
-                    // The revocation is in the log, but not in the table (*unmerged*), as its hash slot was migrating.
-                    // Its sender may die before it retries, so a later reload finds and commits what the table lacks.
+                    // The revocation is in the log, but not in the table, as its hash slot was migrating. Its sender
+                    // may die before it retries, so a later reload finds and commits what the table lacks.
                     self.channels[id.index()].schedule_reload(now.plus(self.config.mint_period));
                     self.actions.push_back(Action::NoteLogOnly(statement.id));
                 }

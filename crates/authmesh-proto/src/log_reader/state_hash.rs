@@ -1,9 +1,4 @@
-//! Hashes a [`LogReader`] for the model checker, the test that explores all states of a small cluster. States that will
-//! behave alike get the same (*canonical*) hash, so only one of them is explored. Each field is documented in its type.
-//!
-//! The log reader applies the log of each channel. A log's *head* is its last entry, and the *watermark* is the last
-//! applied entry. An *epoch* is an unbroken stretch of a log, and a head's *place* is its epoch and L2 generation (a
-//! counter of invalidations of the whole channel). A *dirty* channel needs a new epoch to invalidate its cached values.
+//! The state hash of a [`LogReader`], for the model checker.
 
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
@@ -39,8 +34,7 @@ impl LogReader {
                 .iter()
                 .filter(|(target, _)| target.is_none_or(|target| target == id));
             let send_times: Vec<Moment> = channel_reads.map(|(_, sent_at)| *sent_at).collect();
-            // `recent` lists the last applied log positions, and ends with the watermark. This closure counts the reads
-            // that were sent before `recent[index]` was applied.
+            // Counts the reads that were sent before `recent[index]` was applied.
             let reads_before = |index: usize| match channel.recent.get(index) {
                 Some((_, applied_at)) => send_times.iter().filter(|sent_at| applied_at >= sent_at).count(),
                 None => 0,

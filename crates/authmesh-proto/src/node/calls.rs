@@ -1,8 +1,4 @@
-//! Tracks the calls to Redis that are queued or in flight, and dispatches their responses. The log reader applies the
-//! revocation logs, whose entries are *statements* (revocations or cache invalidations). A *head* is a log's last
-//! entry, and a *slice* is a range of its entries. A *table* holds one channel's revocations, split into *buckets*. An
-//! *epoch* is a stretch of a log without lost writes. A *member* is a node, its *registration* is its record in Redis,
-//! and an *origin* identifies one *run* (process) of it. A `Rule` is a safety rule that only the simulator turns off.
+//! Tracks the calls to Redis that are queued or in flight, and dispatches their results.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -55,7 +51,7 @@ impl CallPurpose {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Calls {
     pub(super) last_id: u64,
-    /// Calls in flight, each with its send time on the monotonic clock (`Now::boot`).
+    /// Calls in flight, each with its send time.
     pub(super) pending: BTreeMap<CallId, (CallPurpose, Moment)>,
     /// Calls that are made once the current input has been handled.
     pub(super) queue: VecDeque<(Call, CallPurpose)>,
@@ -183,14 +179,13 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     fn on_commit_ended(&mut self, id: StatementId, result: Option<CallResult>) {
-        // `Attempt::Complete`: the statement is in both the log and the table. `Attempt::LogOnly`: only in the log.
         let attempt = match result {
             Some(CallResult::Committed { entry, replicas }) => {
                 self.notify_log_reader(log_reader::Input::Notification(entry));
                 Attempt::Complete { replicas }
             }
             Some(CallResult::LogOnly) => Attempt::LogOnly,
-            // A deliberate bug for the simulator: treat the failed commit as successful and seen in the log (`SeenInLog`).
+            // A deliberate bug for the simulator: treat the failed commit as successful and seen in the log .
             _ if !self.rules.on(Rule::RetryCommits) => {
                 self.work
                     .push_back(Work::Commit(commit::Input::SeenInLog { id, is_stored: true }));

@@ -1,10 +1,4 @@
-//! Decides how long revocations live and when they have expired. Expired ones are removed, and never applied again. A
-//! *guarantee* is a node's published promise that every revocation lives for at least a given time. It is stored in the
-//! revocation table, under a fixed lookup key (`scope`). A *member* is a node, and its *registration* is its record in
-//! Redis. A *statement* carries one revocation or invalidation, and the log reader reads them from Redis.
-//!
-//! `now.boot` is the monotonic clock, *civil* time is wall-clock time, and `other_clock` is the clock of Redis. `GRACE`
-//! is a margin of one hour for clock skew. A `Rule` is a safety rule that only the simulator turns off.
+//! Decides how long revocations live and when they have expired. Expired ones are removed, and never applied again.
 
 use core::time::Duration;
 
@@ -291,7 +285,7 @@ impl<S: Rules> NodeMachine<S> {
     /// one. A node that did not wait for them would publish a new guarantee with too late a start.
     fn was_channel_just_written(&self, now: Now, scope: ScopeId, shared: &impl SharedState) -> bool {
         let clock = shared.other_clock(now).unwrap_or(now.wall);
-        // The *watermark* is the last log entry that this node has applied. Its ID has the time of the write.
+        // The stream ID of the watermark has the time of the last write.
         let last_entry = self.log_reader.watermark(scope.slot().channel);
         last_entry.is_some_and(|head| head.position.id.millis / 1000 + WRITE_BACK_TIMEOUT.as_secs() > clock)
     }

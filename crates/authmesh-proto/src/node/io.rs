@@ -1,9 +1,4 @@
-//! The inputs and actions of a node's state machine, which the *driver* (the event loop) executes.
-//!
-//! A *statement* carries one revocation or cache invalidation. In Redis, each channel has a *log* of statements, whose
-//! last entry is its *head*, and a *table* of revocations. A new *epoch* of a log invalidates all cached entries of the
-//! channel. *Opened* means decrypted. A *member* is a node of the cluster, and an *origin* identifies one run of a
-//! node. Each node periodically rewrites its *registration* in Redis.
+//! The inputs and actions of a node's state machine.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -36,7 +31,7 @@ pub enum Input {
     CallEnded(CallId, Option<CallResult>),
     /// An event of gossip.
     Gossip(gossip::Input),
-    /// A *notice*: a direct message from a member through Redis, such as the confirmation of a revocation.
+    /// A notice from a member, such as the confirmation of a revocation.
     Notice(Origin, Notice),
     /// The caller that submitted this statement has stopped waiting for it.
     Unawaited(StatementId),
@@ -66,8 +61,8 @@ pub enum Call {
     Heads,
     /// Read a log from a position on. Response: [`CallResult::Log`].
     Log(ChannelId, Position),
-    /// Read the head and the revocation table at the same time. Skip the *buckets* (parts of the table) whose digests
-    /// equal the given ones, because this node already has them. Response: [`CallResult::Table`].
+    /// Read the head and the revocation table at the same time. Skip the buckets whose digests equal the given ones,
+    /// because this node already has them. Response: [`CallResult::Table`].
     Table(ChannelId, Option<Box<Digests>>),
     /// Commit a statement. Response: [`CallResult::Committed`] or [`CallResult::LogOnly`].
     Commit {
@@ -166,7 +161,7 @@ pub struct Table {
     pub log_only: Vec<(Revocation, Epoch, Position)>,
     /// Forged entries, which no node with the key ring has written.
     pub forged: Vec<StoredMark>,
-    /// Whether the table is complete: it matches the checksum (digest) in the head. If not, revocations are missing.
+    /// Whether the table is complete: it matches the root digest in the head. If not, revocations are missing.
     pub is_complete: bool,
     /// Whether the read proves that the table is current, because the server is a writable primary. If not, the
     /// revocations are valid, but the newest may be missing.
@@ -189,7 +184,7 @@ pub enum Message {
     Broadcast(Vec<u8>),
     /// To one member. Its response is [`gossip::Input::Response`].
     Request {
-        /// The ID that pairs the request with its response.
+        /// The ID of the exchange.
         exchange: u64,
         /// The recipient.
         to: MemberInfo,
@@ -214,7 +209,7 @@ pub struct CommitProgress {
     pub logged: Option<u32>,
     /// Another member has applied it.
     pub confirmed: bool,
-    /// The whole cluster, that is, every coherent node, has applied it.
+    /// Every coherent node has applied it.
     pub everywhere: bool,
     /// Every coherent node is guaranteed to have it within one lease. This is more than a write to Redis: either the
     /// statement is `logged` and all members know this node (so it wrote to their log), or `everywhere` is set.
@@ -232,7 +227,7 @@ impl CommitProgress {
 /// A report for operators.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Report {
-    /// From the state machine that reads the logs.
+    /// From the log reader.
     Log(log_reader::Event),
     /// From gossip.
     Gossip(gossip::Event),

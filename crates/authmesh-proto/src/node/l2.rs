@@ -1,10 +1,4 @@
 //! Decides which L2 values are valid.
-//!
-//! A *statement* carries an invalidation of one cache entry, or of a *tag*, which labels a group of entries. It has a
-//! *position* once the log reader has read it there. A channel is *settled* while the log reader has nothing to catch
-//! up on. A value is read together with the *head* (last entry) of its channel's log. A head's *place* is the log's
-//! epoch, which changes when Redis loses writes, and a counter (`generation`). A change of either invalidates
-//! the channel's values. Only the simulator turns a safety `Rule` off.
 
 use alloc::vec::Vec;
 use core::ops::Deref;
@@ -21,16 +15,16 @@ use crate::wire::WireError;
 /// An L2 read that is about to be sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct L2Read {
-    /// The keyed hash of the cache key.
+    /// The entry to read.
     pub name: EntryName,
     /// The instant before the read was sent.
     pub sent_at: Moment,
 }
 
-/// How a node judges an L2 value.
+/// Whether an L2 value may be used.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum L2Validity {
-    /// The value (*record*) is valid, and expires at this Unix time.
+    /// The record is valid, and expires at this Unix time.
     Valid(Record, Unix),
     /// The value has expired or was invalidated, so a fill may replace it.
     Outdated,
@@ -107,7 +101,7 @@ impl<S: Rules> NodeMachine<S> {
     }
 }
 
-/// Judges the value that a read has found.
+/// Validates the value that a read has found.
 ///
 /// `machine` locks the state machine, and is not called while `open` runs. `open` decrypts the value, given its place
 /// and expiry; its error becomes the result. `namespace_tag` is the tag that all entries of this cache must have.
@@ -123,7 +117,7 @@ pub fn validate_l2<S: Rules, M: Deref<Target = NodeMachine<S>>>(
     let (expires, sealed) = match Stored::decode(value) {
         // A value from another epoch or generation is outdated. Not `Outdated`: Redis lets a fill replace it anyway.
         Ok(stored) if (stored.epoch, stored.generation) != head.place() => return L2Validity::Miss,
-        // A hold (a writer is changing the source) needs no check against the log, since it only delays caching.
+        // A hold needs no check against the log, since it only delays caching.
         Ok(stored) if matches!(stored.content, Content::Hold(_)) => return L2Validity::OnHold,
         _ if !machine().is_caught_up_for(read, head) => return L2Validity::Miss,
         Ok(Stored {

@@ -1,17 +1,11 @@
-//! The node's state machine, which handles all input from Redis, members (other nodes) and its own callers.
+//! The node's state machine, which handles all input from Redis, members and its own callers.
 //!
 //! A pure state machine without I/O, clock or randomness of its own. The SDK, the simulator and the model checker
 //! drive the same one, so they test what ships.
 //!
-//! - A *statement* carries one revocation or cache invalidation, and is appended to the log of its channel. It has a
-//!   *position* once this node has read it from that log.
-//! - A *run* lasts from a node's start until it stops. Its ID is its *origin*, and it keeps a *registration* in Redis.
-//! - The log reader applies the logs, and its *watermark* is the last entry that it has applied. A *proof* is a read
-//!   that shows that it has missed nothing.
-//! - A log gets a new *epoch* (`incarnation`) when it has lost writes. That invalidates (*voids*, *bumps*) the cached
-//!   entries whose keys or *tags* (labels for group invalidation) hash to the channel.
-//! - The *driver* is the event loop, and the *ports* are the adapters for Redis and gossip.
-//! - `now.boot` is the monotonic clock, and `Moment::ORIGIN` is its zero. Only tests switch a safety *rule* off.
+//! - The *driver* is the event loop that connects the machine to Redis and gossip.
+//! - The *lease* is the time for which the node stays coherent after it has proved that it has every revocation.
+//! - An *audit* is the periodic comparison of one revocation table in Redis with this node's revocations.
 //!
 //! ```text
 //! ports ── driver ── Input ──> NodeMachine ── Action ──> driver ── ports
@@ -150,23 +144,23 @@ pub struct NodeMachine<S = AllOn> {
     deferred: Option<DeferredInvalidations>,
     calls: Calls,
     outage: Outage,
-    /// The readiness and lease that were last published to request threads.
+    /// The state that was last published to request threads.
     serving_state: ServingState,
     has_snapshot: bool,
     wait: Wait,
-    /// The channels that wait for a new epoch (are *dirty*), as last reported to the gossip machine.
+    /// The dirty channels, as last reported to the gossip machine.
     forwarded_dirty_channels: Vec<ChannelId>,
     forwarded_proof_time: Option<Moment>,
     /// The wall-clock time as a second clock (of Redis or the members) confirms it, to decide what has expired.
     confirmed_time: ConfirmedTime,
-    /// When to check whether this node must publish a *guarantee*: a promise of the minimum lifetime of revocations.
+    /// When to check whether this node must publish a lifetime guarantee.
     next_guarantee: Moment,
     /// Since when the node has been waiting for members to write a lost guarantee back to Redis.
     unguaranteed_since: Option<Moment>,
     /// When to remove expired revocations next, and from which channel.
     next_expiry_sweep: Moment,
     expiry_sweep_channel: usize,
-    /// When to *audit* the next channel: to compare its table in Redis with this node's revocations.
+    /// When to audit the next channel.
     next_audit: Moment,
     work: VecDeque<Work>,
     actions: VecDeque<Action>,
@@ -213,7 +207,7 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Adds gossip. Call it before the first [`NodeMachine::tick`].
     pub fn join(&mut self, mut config: GossipConfig, me: MemberInfo) {
-        // Members learn this node's maximum token lifetime from its list of supported message types (`speaks.kinds`).
+        // Members learn this node's maximum token lifetime from its list of supported statement kinds.
         if !config.speaks.kinds.is_empty() {
             config.speaks.kinds.extend(self.announced_lifetime());
         }
@@ -340,7 +334,7 @@ impl<S: Rules> NodeMachine<S> {
             Input::CallEnded(id, result) => {
                 self.on_call_ended(now, id, result, shared);
                 self.drain_work(now, shared);
-                // If the log reader is up to date (`settled`) and still has not read a committed statement, it never
+                // If the log reader has settled the channel and still has not read a committed statement, it never
                 // will: it skipped the entry by loading the table, or the log lost it. `Settled` repeats the commit.
                 let channels_with_unread = self.commits.unseen();
                 let channels = channels_with_unread.filter(|channel| self.log_reader.settled(*channel).is_some());
@@ -408,7 +402,7 @@ impl<S: Rules> NodeMachine<S> {
     /// Runs all queued work, then publishes the node's [`ServingState`].
     fn run(&mut self, now: Now, shared: &impl SharedState) {
         self.drain_work(now, shared);
-        // Logged statements count as committed once all members know this node (it is *vouched* for).
+        // Logged statements count as committed once all members know this node .
         self.update_unvouched(now);
         // One lease after its commit, a revocation counts as applied by every coherent node.
         self.update_after_lease(now);
@@ -464,8 +458,8 @@ impl<S: Rules> NodeMachine<S> {
         self.forward_proof();
     }
 
-    /// Reports an event. If the log reader switched epochs (`Adopted`) or skipped entries (`Reloaded`), it has
-    /// invalidated the channel's cached entries. Members must do so too, and identify that invalidation by its ID.
+    /// Reports an event. If the log reader has adopted an epoch or reloaded a channel, it has invalidated the channel's
+    /// cached entries. Members must do so too, and identify that invalidation by its ID.
     fn on_log_reader_event(&mut self, event: log_reader::Event) {
         let head = |channel| self.log_reader.watermark(channel);
         let invalidation = match event {
@@ -496,14 +490,14 @@ impl<S: Rules> NodeMachine<S> {
         shared: &impl SharedState,
     ) {
         let id = statement.id;
-        // A *restated* revocation is already in force, and was committed again because Redis lacked it.
+        // A restatement is already in force, and was committed again because Redis lacked it.
         let is_restated = id.counter == StatementId::RESTATED;
         let is_expired = self.is_expired(now, statement);
         // Outside of tests, this is always true: a statement that gossip has delivered is applied again.
         let should_apply = self.rules.on(Rule::ApplyAgainFromLog)
             || id.origin == self.origin
             || !self.gossip.as_ref().is_some_and(|gossip| gossip.has_applied(&id));
-        // Gossip relays new statements. Of a restated one, it only learns which *bucket* (part of the table) changes.
+        // Gossip relays new statements. Of a restatement, it only learns which bucket changes.
         match &statement.body {
             _ if !is_restated => self.forward_to_gossip(gossip::Input::Logged(statement.clone())),
             StatementBody::Revocation(revocation)
@@ -570,7 +564,6 @@ impl<S: Rules> NodeMachine<S> {
                     let failed = commit::Input::AttemptEnded(statement.id, commit::Attempt::Failed);
                     self.work.push_back(Work::Commit(failed));
                 }
-                // `has_log_only_entry`: the log already has the statement, but the table in Redis does not.
                 commit::Action::Commit {
                     statement,
                     has_log_only_entry,
@@ -648,7 +641,7 @@ impl<S: Rules> NodeMachine<S> {
                     self.note_received(&revocations, shared);
                     let expiry_cutoff = self.past_before(now);
                     revocations.retain(|revocation| revocation.expires >= expiry_cutoff);
-                    // A *bucket* is a part of a channel's table. Gossip must learn which buckets have changed.
+                    // Gossip must learn which buckets have changed.
                     let mut new_buckets = Vec::new();
                     let mut revocations = shared::filter_new(&revocations, shared).into_iter();
                     while !revocations.as_slice().is_empty() {
@@ -666,7 +659,6 @@ impl<S: Rules> NodeMachine<S> {
                         new_buckets.map(|(channel, bucket)| Work::Gossip(gossip::Input::Merged(channel, bucket))),
                     );
                 }
-                // `InvalidateLocally` affects only this node, and `InvalidateChannel` all nodes.
                 gossip::Action::InvalidateLocally(channel) => shared.invalidate(Invalidation::Channel(channel)),
                 gossip::Action::InvalidateChannel(channel) => self.invalidate_channel(channel, shared),
                 // Gossip has dropped this statement and invalidated the channel instead, so it needs no commit.
@@ -709,7 +701,6 @@ impl<S: Rules> NodeMachine<S> {
             true => commit_wait(shared.random()),
             false => Duration::ZERO,
         };
-        // `past` is how far back the log is searched for a statement that is older than this run.
         let may_predate_start = self.config.shares_log && now.boot.since(self.started) < self.config.commit.lookback;
         self.work.push_back(Work::Commit(commit::Input::Received {
             statement,
@@ -718,7 +709,7 @@ impl<S: Rules> NodeMachine<S> {
         }));
     }
 
-    /// Tells request threads the node's readiness and lease, and whether the cluster has removed (*forgotten*) it.
+    /// Publishes the serving state to request threads.
     fn publish(&mut self, now: Now, shared: &impl SharedState) {
         let old_lease_end = self.serving_state.coherent_until;
         let log_lease_end = match self.log_covers_all() {

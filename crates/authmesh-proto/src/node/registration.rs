@@ -1,14 +1,8 @@
-//! This node's *registration* (its record in Redis, which it rewrites periodically), and those of the other members. An
-//! *origin* identifies one run (process) of a node. A *statement* carries one revocation or invalidation, and its
-//! *kind* is its type number. To *confirm* a statement is to acknowledge it.
+//! Writes this node's registration, and tracks those of the other members.
 //!
 //! Only registered nodes can get a lease from reading Redis. A node that lists the members after a commit therefore
 //! knows every node that may still lack the commit, unless registrations were lost. After any sign of such a loss, the
 //! node assumes for one lease that unlisted nodes may be coherent.
-//!
-//! `shares_log` means that the logs are in Redis, and not in this node's memory. Each [`Rule`] is a safety rule that is
-//! always on, unless the simulator tests what breaks without it. `now.boot` is the monotonic clock. `Moment::ORIGIN` is
-//! that clock's zero, and is unrelated to a node's origin.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -209,7 +203,8 @@ impl Registration {
     /// The members that must confirm a statement that was committed before these records were read: all others that may
     /// be coherent. `None`: some may be unknown.
     fn required_confirmers(&self, now: Now, me: Origin) -> Option<Vec<Origin>> {
-        // If other members use gossip, a node may hold a lease from gossip although its record is no longer listed.
+        // If other members use gossip, a node may hold a lease from gossip although its registration is no longer
+        // listed.
         let has_gossip = self.states.iter().any(|(id, state)| *id != me && state.has_gossip);
         let are_all_listed = now.boot >= self.unlisted_until && !has_gossip;
         are_all_listed.then(|| {
@@ -236,8 +231,8 @@ impl<S: Rules> NodeMachine<S> {
         if at < self.registration.poll_timeout() {
             return;
         }
-        // The record lists the members that this node knows by gossip: its *view*. Listing a member promises it that
-        // the log has all statements of this node, so `vouches_for` is empty while the log lacks one.
+        // Listing a member in the view promises it that the log has all statements of this node, so `vouches_for` is
+        // empty while the log lacks one.
         let view = self.gossip.as_ref().map(Gossip::vouches_for).unwrap_or_default();
         let registration = &mut self.registration;
         registration.in_flight = true;
@@ -274,8 +269,8 @@ impl<S: Rules> NodeMachine<S> {
                     self.on_unregistered();
                 }
                 if self.config.shares_log {
-                    // `RegistrationWritten` tells gossip of this write, which must happen before the members are read.
-                    // Then, if two nodes register at the same time, one of them sees the other.
+                    // Gossip must learn of this write before the members are read. Then, if two nodes register at the
+                    // same time, one of them sees the other.
                     self.work
                         .push_back(Work::Gossip(gossip::Input::RegistrationWritten(sent_at)));
                 }
@@ -297,7 +292,7 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Handles the check of whether this node's record exists, which is part of each read of the logs' newest entries.
+    /// Handles the check of whether this node's record exists, which is part of each read of the heads.
     pub(super) fn on_registration_checked(&mut self, now: Now, sent_at: Moment, exists: bool) {
         match &mut self.registration.own_record {
             Some(record) if exists => record.found_at = record.found_at.max(sent_at),
@@ -332,7 +327,6 @@ impl<S: Rules> NodeMachine<S> {
         if !self.config.shares_log || !self.rules.on(Rule::ProofsOfMembers) {
             return until;
         }
-        // `proven()` is the time at which the log reader last showed that it was up to date in all logs.
         match self.registration.own_record {
             Some(record) if self.log_reader.proven() >= Some(record.since) => {
                 let record_lifetime = self.config.register_period.saturating_mul(VALID_PERIODS);

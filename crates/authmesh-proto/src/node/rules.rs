@@ -1,9 +1,6 @@
 //! Switches for the node's safety rules. The simulator turns one off to show that its checks detect the resulting bug.
-//! A *statement* carries one revocation or invalidation, and a *head* is the last entry of a log in Redis. A *proof* is
-//! a read that shows that the node has missed no log entry. Each *member* (node) keeps a *registration* in Redis.
-//! A *tag* is a label by which a group of cached values can be invalidated together.
 
-/// A safety rule. A statement's *position* is its place in the log, known once this node has read it there.
+/// A safety rule. All rules are on in production.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule {
     /// L2 is not read for an entry while a statement that invalidates it has no position.

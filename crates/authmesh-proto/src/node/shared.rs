@@ -1,9 +1,4 @@
 //! The state that a node's state machine shares with the threads that serve requests.
-//!
-//! A *statement* carries one revocation or the invalidation of one cache entry. A *scope* is what a revocation covers,
-//! such as a user or a cache tag, so the invalidation of a tag is a revocation too. A *bucket* is a part of a channel's
-//! revocation table. A *position* is a statement's place in the channel's log, within an *epoch* (a stretch without
-//! lost writes). A *member* is another node.
 
 use alloc::vec::Vec;
 
@@ -39,7 +34,7 @@ pub trait SharedState {
     fn extended(&self, _revocations: &[RevocationKey]) {}
     /// A hook that is called for each revocation that this node applies, even if the node already had it.
     fn enforced(&self, _revocation: &Revocation) {}
-    /// The clock for retries and for the node's heartbeat in Redis. Unlike `now.boot`, a test cannot stop it.
+    /// The clock for retries and for the node's registration. Unlike `now.boot`, a test cannot stop it.
     fn elapsed(&self, now: Now) -> Moment {
         now.boot
     }
@@ -56,7 +51,7 @@ pub trait SharedState {
 /// Which cached entries are invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Invalidation {
-    /// The entry with this name (hashed cache key).
+    /// The entry with this name.
     Entry(EntryName),
     /// All entries with a tag.
     Tag(ScopeId),
@@ -85,7 +80,7 @@ pub enum StatementSource {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ServingState {
     /// Until when the node is coherent, which means that it has applied every statement that others may rely on.
-    /// [`Moment::ORIGIN`] (time zero) if it has never been coherent.
+    /// [`Moment::ORIGIN`] if it has never been coherent.
     pub coherent_until: Moment,
     /// The node has read the cluster's revocations, from Redis or from a coherent member. If Redis is empty, the node
     /// may serve with the revocations from its snapshot while it writes them to Redis.
@@ -96,9 +91,8 @@ pub struct ServingState {
     pub forgotten: bool,
 }
 
-/// Applies a statement: changes the revocations, then invalidates. `is_restated`: the statement repeats an earlier
-/// revocation that Redis lacked. If it repeats a known tag invalidation, this returns [`Invalidation::LostTag`], which
-/// the caller needs to execute only if this node has missed a statement.
+/// Applies a statement: changes the revocations, then invalidates. If a restatement repeats a known tag invalidation,
+/// this returns [`Invalidation::LostTag`], which the caller needs to execute only if this node has missed a statement.
 #[must_use]
 pub(super) fn apply(
     now: Now,
@@ -119,7 +113,6 @@ pub(super) fn apply(
             } else if revocation.kind == ScopeKind::Tag {
                 shared.invalidate(Invalidation::Tag(scope));
             } else if has_changed {
-                // `covering_scope` is the revocation's scope, or the whole issuer for a revocation by a claim.
                 shared.revoked(&[revocation.covering_scope()]);
                 shared.extended(&[revocation.key]);
             }

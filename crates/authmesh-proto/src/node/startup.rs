@@ -210,17 +210,15 @@ impl<S: Rules> NodeMachine<S> {
         is_log_authoritative && has_read_log || self.gossip.as_ref().is_some_and(Gossip::loaded)
     }
 
-    /// Detects an outage at startup, after each read of the logs' last entries (*heads*). `has_responded`: Redis
-    /// responded, even with an error.
+    /// Detects an outage at startup, after each read of the heads. An error from Redis counts as a response.
     pub(super) fn on_heads_call_ended(&mut self, now: Now, has_responded: bool) {
         if !self.serving_state.loaded {
             // A log in this node's own memory shows nothing about other nodes.
             let redis_responded = self.config.shares_log && has_responded;
-            // A reachable member that has not confirmed knowing this node (*unaware*) also rules out an outage. It may
-            // withhold the confirmation to block the bootstrap, because it knows that revocations are missing.
+            // A reachable member that has not confirmed knowing this node also rules out an outage. It may withhold the
+            // confirmation to block the bootstrap, because it knows that revocations are missing.
             let member_responded = |gossip: &Gossip| gossip.has_coherent_member() || gossip.has_unaware_member();
             let has_response = redis_responded || self.gossip.as_ref().is_some_and(member_responded);
-            // `record_call` records the result, and returns whether there has been no response for long enough.
             // Silence counts only once the node no longer knows of revocations that it lacks.
             self.serving_state.cut_off = self.outage.record_call(now.boot, has_response || self.wait.is_set());
         }

@@ -1,7 +1,4 @@
-//! Support for the model checker, which explores every state of a [`NodeMachine`] and recognizes states by their hash.
-//!
-//! States that will behave alike get the same (*canonical*) hash. The `log_reader` reads the revocation logs, and
-//! `commits` writes them. `unpositioned` has the cache invalidations that the node has not read from the log yet.
+//! The state hash of a [`NodeMachine`], for the model checker.
 
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
@@ -71,8 +68,7 @@ impl<S: Rules> NodeMachine<S> {
         } = self;
         let uncommitted_count = self.waiting();
         (work.len(), actions.len(), unpositioned, uncommitted_count).hash(hasher);
-        // An L2 read also returns the last entry of the log that its key (`name`) hashes to. `sent_at` is its send
-        // time.
+        // An L2 read also returns the head of its channel's log.
         let reads = reads.iter().map(|read| (Some(read.name.slot().channel), read.sent_at));
         let reads: Vec<(Option<ChannelId>, Moment)> = calls.reads().chain(reads).collect();
         log_reader.hash_state(now, &reads, may_recur, hasher);
@@ -86,7 +82,7 @@ impl<S: Rules> NodeMachine<S> {
 }
 
 impl Calls {
-    /// The channel (`None`: all channels) and send time of each pending Redis call that reads a log's last entry.
+    /// The channel (`None`: all channels) and send time of each pending Redis call that reads a head.
     fn reads(&self) -> impl Iterator<Item = (Option<ChannelId>, Moment)> {
         self.pending.values().filter_map(|(purpose, sent_at)| match purpose {
             CallPurpose::Heads => Some((None, *sent_at)),

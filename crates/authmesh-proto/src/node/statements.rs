@@ -1,10 +1,4 @@
-//! Submits this node's statements (revocations and invalidations), and tracks their commits and confirmations. A
-//! statement's *origin* is the run (process) of the node that made it. *Notices* are direct messages between nodes
-//! through Redis. A *member* is another node, and its *registration* is its record in Redis. A statement's *kind* is
-//! its message type.
-//!
-//! A member *confirms* (acknowledges) a statement when it has applied it. To *settle* a statement is to update its
-//! `CommitProgress`, where `committed` means more than "written to Redis": every coherent node has it within one lease.
+//! Submits this node's statements, and tracks their commits and which members have confirmed them.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
@@ -44,7 +38,7 @@ pub(super) struct TrackedStatement {
     revokes_tokens: bool,
     /// Unlike `progress.logged`, this is also set for an in-memory log that other nodes cannot read.
     is_in_log: bool,
-    /// `progress` at the last settling, so that only changes are reported.
+    /// `progress` as it was last reported, so that only changes are reported.
     last_reported: CommitProgress,
     /// The members that have confirmed it through Redis.
     pub(super) applied_by: BTreeSet<Origin>,
@@ -58,8 +52,8 @@ pub(super) struct Statements {
     counters: [u64; CHANNELS],
     tracked_statements: BTreeMap<StatementId, TrackedStatement>,
     unlogged_count: usize,
-    /// Statements that are in the log, but do not count as committed until this node is *vouched*: registered in Redis,
-    /// and known to every member.
+    /// Statements that are in the log, but do not count as committed until this node is registered in Redis and known
+    /// to every member.
     unvouched: BTreeSet<StatementId>,
     /// For each committed statement, the time by which every coherent node has it.
     deadlines: VecDeque<(Moment, StatementId)>,
@@ -142,10 +136,9 @@ impl<S: Rules> NodeMachine<S> {
         let id = self.statements.allocate_id(self.origin, body.slot().channel);
         let statement = Statement { id, body };
         if let Some(target) = InvalidationTarget::of(&statement.body) {
-            // `target` is the cache key or tag to invalidate. Its L2 reads miss until the statement has a log position.
+            // L2 reads of the target miss until the statement has a position.
             self.unpositioned.add(target);
         }
-        // A hook that runs before the statement takes effect.
         shared.applies(&statement, StatementSource::Here);
         let (log_position, is_repeat) = (None, false);
         let _ = shared::apply(now, &statement.body, log_position, is_repeat, shared);
@@ -174,7 +167,6 @@ impl<S: Rules> NodeMachine<S> {
         match FIRST_KINDS.contains(&kind) {
             true => !registration.any_lacks_kind(now, kind) && gossip.is_none_or(|gossip| !gossip.any_lacks_kind(kind)),
             false => {
-                // `shares_log`: Redis is configured.
                 let all_registered_support = !self.config.shares_log || registration.all_know_kind(now, kind);
                 // A member without gossip announces its kinds only in its registration.
                 let mut unaware_members = gossip.into_iter().flat_map(|gossip| gossip.members_without_kind(kind));
@@ -187,7 +179,6 @@ impl<S: Rules> NodeMachine<S> {
     /// single statements still fit.
     #[must_use]
     pub const fn has_room(&self, count: usize) -> bool {
-        // `outbox` is the limit on uncommitted statements.
         let capacity = match count {
             0 | 1 => self.config.outbox,
             _ => self.config.outbox / 2,
@@ -210,7 +201,7 @@ impl<S: Rules> NodeMachine<S> {
             .count()
     }
 
-    /// The name that the next statement in a channel will have.
+    /// The ID that the next statement in a channel will have.
     #[must_use]
     pub const fn next_statement_id(&self, channel: ChannelId) -> StatementId {
         StatementId {
@@ -224,7 +215,7 @@ impl<S: Rules> NodeMachine<S> {
     pub(super) fn on_logged(&mut self, now: Now, id: StatementId, replicas: u32) {
         let log_reaches_all_nodes = self.log_covers_all();
         let Some(tracked) = self.statements.tracked_statements.get_mut(&id) else {
-            // A statement of another node, which this one wrote to the log. `Ended` says that it needs no more commits.
+            // A foreign statement, which needs no more commits.
             return self.actions.push_back(Action::Ended(id));
         };
         self.statements.unlogged_count -= usize::from(!core::mem::replace(&mut tracked.is_in_log, true));
@@ -234,7 +225,7 @@ impl<S: Rules> NodeMachine<S> {
         self.update_progress(now, id);
     }
 
-    /// Members have confirmed a statement of this node. `is_everywhere`: all nodes that can be coherent have it.
+    /// Members have confirmed a statement of this node.
     pub(super) fn on_confirmed(&mut self, now: Now, id: StatementId, is_everywhere: bool) {
         // A node without gossip members also gets here, and then no other node has confirmed anything.
         let has_members = self.has_gossip_members();
@@ -350,7 +341,7 @@ impl<S: Rules> NodeMachine<S> {
     /// This node has applied a revocation from the log. Its origin may wait for the confirmation.
     pub(super) fn queue_confirmation(&mut self, id: &StatementId) {
         let by_gossip = self.gossip.as_ref().is_some_and(|gossip| gossip.reaches(&id.origin));
-        // Counter 0 means that an earlier revocation was written to Redis again. No caller waits for that.
+        // No caller waits for a restatement.
         if self.config.shares_log && id.origin != self.origin && id.counter > 0 && !by_gossip {
             let applied = self.notices.queued.entry(id.origin).or_default();
             applied.push((id.channel.number(), id.counter));

@@ -1,11 +1,4 @@
 //! Loads, audits and repairs the revocation tables in Redis.
-//!
-//! - Each channel has one *table* in Redis, split into *buckets* with a digest each. The *local table* is this node's
-//!   copy. An *audit* is a periodic comparison of the two, and a *repair* commits what the table in Redis lacks.
-//! - The invalidation of a *tag* (a group of cache entries) is stored as a revocation too. A *log-only* revocation was
-//!   appended to the log without updating the table, which happens while a Redis Cluster slot migrates.
-//! - The log reader applies each channel's log, whose last entry is the *head*. The head has the table's digest. A
-//!   channel is *settled* while the log reader has nothing to repair in it.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -116,8 +109,7 @@ struct Merge {
 
 impl Merge {
     /// The log position to record for the table's tag invalidations, which outdate the L2 values from before it. The
-    /// table stores no positions, so this is the head's, which is at least as new. The epoch (`incarnation`) is the ID
-    /// of the log, and changes when Redis loses writes.
+    /// table stores no positions, so this is the head's, which is at least as new.
     fn position(&self) -> Option<(Epoch, Position)> {
         let head = self.head.filter(|_| self.is_fresh)?;
         Some((head.incarnation, head.position))
@@ -168,8 +160,7 @@ impl<S: Rules> NodeMachine<S> {
         self.tables.audit_count = self.tables.audit_count.wrapping_add(1);
     }
 
-    /// Handles the response to a read. `table` is `None` if the read failed. Its flags `is_complete` and `proves` mean
-    /// the same as [`Merge::is_intact`] and [`Merge::is_fresh`].
+    /// Handles the result of a read. `table` is `None` if the read failed.
     pub(super) fn on_table(
         &mut self,
         now: Now,
@@ -207,8 +198,7 @@ impl<S: Rules> NodeMachine<S> {
                 new_buckets.add(bucket_of(revocation.expires));
             }
             let log_position = table.proves.then_some((*epoch, *position));
-            // `is_restated`: if the revocation is already known, invalidate its tag only if this node has missed a
-            // message.
+            // If the revocation is already known, its tag is invalidated only if this node has missed a statement.
             let (body, is_restated) = (StatementBody::Revocation(revocation.clone()), true);
             if let Some(invalidation) = shared::apply(now, &body, log_position, is_restated, shared) {
                 self.invalidate_if_missed(now, invalidation, shared);
@@ -309,8 +299,7 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Applies a revocation that no caller waits for, and commits it as a *restatement*: a message with no sequence
-    /// number.
+    /// Applies a revocation that no caller waits for, and commits it as a restatement.
     pub(super) fn restate(&mut self, now: Now, revocation: Revocation, shared: &impl SharedState) {
         let (channel, bucket) = (revocation.key.scope.slot().channel, bucket_of(revocation.expires));
         // Only the commit is a restatement. This node applies the revocation as a new one.
@@ -343,7 +332,8 @@ impl<S: Rules> NodeMachine<S> {
         self.repair(channel, repair);
     }
 
-    /// Runs the next step of a repair: first removes the `forged`, then commits the missing revocations one at a time.
+    /// Runs the next step of a repair: first removes the forged entries, then commits the missing revocations one at a
+    /// time.
     fn repair(&mut self, channel: ChannelId, mut repair: Repair) {
         let call = if !repair.forged.is_empty() {
             Call::Purge(channel, core::mem::take(&mut repair.forged))

@@ -1,18 +1,12 @@
-//! The in-memory revocation table. A [`Revocation`]'s *scope* is what it revokes, such as a user, a session or a cache
-//! tag. JWKS announcements are stored as revocations too, and so are [lifetime guarantees](crate::lifetimes): a node's
-//! promises of how long revocations are kept.
+//! The *revocation table*: all revocations that a node knows, in memory. It also stores tag invalidations, JWKS
+//! announcements and [lifetime guarantees](crate::lifetimes).
 //!
 //! Two revocations of the same scope merge by taking the later of their times, so any transport, any order and any
 //! number of copies give the same table. A token is revoked if **any** revocation in its scopes matches it. A
 //! revocation is never evicted. It is removed an hour after the wall clock and the monotonic clock agree that all
 //! tokens it covers have expired. To compare two tables cheaply, each channel's revocations are grouped into *buckets*
-//! by expiry hour. A bucket's digest is the XOR of the digests of its revocations (*elements*), and a channel's *root*
-//! digest is the XOR over its buckets. A place in a channel's log is a [`Position`] and an [`Epoch`]. The epoch is the
-//! log's ID, which changes when Redis loses writes.
-//!
-//! A revocation covers the tokens that were issued up to its `not_before`. Its [`RevocationKey`] is its scope and an
-//! optional *condition*, such as "except this session". `now.boot` is the monotonic clock. A [`Namer`] computes keyed
-//! hashes.
+//! by expiry hour. A bucket's digest is the XOR of the digests of its revocations (*elements*), and a channel's *root
+//! digest* is the XOR over its buckets.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
@@ -113,7 +107,7 @@ pub struct RevocationTable {
     guarantee_count: usize,
     /// For each lifetime in hours (the index), the Unix time of the newest token revocation with that lifetime.
     newest_by_lifetime: Vec<u32>,
-    /// The latest expiry of a revocation with an *extension*: extra data, such as a claim's JSON pointer.
+    /// The latest expiry of a revocation with an extension.
     extended_until: Unix,
 }
 

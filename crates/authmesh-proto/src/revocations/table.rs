@@ -1,12 +1,8 @@
 //! Compact storage for revocations: 48 bytes each. A lookup that finds nothing reads one or two cache lines.
 //!
-//! A revocation's *key* is its *scope* (a keyed hash of what it revokes) and an optional *condition*, such as "except
-//! this session". Its *note* says who made it (`by`), why and when. An *element* is a stored revocation.
-//!
-//! The scope's first bits select its *slot*: a channel, and one of the channel's 64 subdivisions (*stripes*). Eight
-//! stripes form a sorted block. Scopes are evenly distributed, so interpolation search finds one in its block. A
-//! four-byte prefix of each scope is stored separately, so that a search reads little else. With 512 blocks, insertions
-//! stay cheap, and a burst does not fragment the heap.
+//! Eight stripes of a channel form a sorted block. Scopes are evenly distributed, so interpolation search finds one in
+//! its block. A four-byte prefix of each scope is stored separately, so that a search reads little else. With 512
+//! blocks, insertions stay cheap, and a burst does not fragment the heap.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;

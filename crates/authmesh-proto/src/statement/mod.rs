@@ -1,6 +1,6 @@
 //! Statements: the wire messages by which a node announces a change to the cluster.
 //!
-//! A statement carries one [`Revocation`] or one invalidation of a cache key. It is encrypted and idempotent, and may
+//! A *statement* carries one [`Revocation`] or one invalidation of a cache key. It is encrypted and idempotent, and may
 //! arrive on any transport, in any order, and more than once. A *restatement* repeats an existing revocation, for
 //! example for a Redis that has lost it.
 
@@ -23,7 +23,7 @@ pub use revocation::{
 /// The wire message for one revocation or one key invalidation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Statement {
-    /// Its ID: the node process that created or restated it (its *origin*), the channel, and a sequence number.
+    /// Its ID.
     pub id: StatementId,
     /// The revocation or key invalidation.
     pub body: StatementBody,
@@ -34,8 +34,7 @@ pub struct Statement {
 pub enum StatementBody {
     /// Removes one cache entry.
     KeyInvalidation(EntryName),
-    /// A revocation of all tokens in a *scope*, such as a user. The scope can also be a *tag*, which labels a group of
-    /// cache entries; the revocation then invalidates these entries.
+    /// A revocation of all tokens in a scope, or an invalidation of all cache entries with a tag.
     Revocation(Revocation),
 }
 
@@ -49,8 +48,7 @@ impl StatementBody {
         }
     }
 
-    /// The hash bucket (*slot*) of its cache key or scope, which is unrelated to the slots of Redis Cluster. A slot
-    /// belongs to one channel, and has a version counter. Incrementing that counter invalidates the slot's L1 entries.
+    /// The slot of its entry name or scope.
     #[must_use]
     pub fn slot(&self) -> Slot {
         match self {

@@ -1,5 +1,8 @@
-//! Revocations and their encoding. A revocation applies to a *scope*: a set of tokens such as those of one user or
-//! session, or the cache entries with one tag. A `ScopeId` is the keyed hash that identifies a scope.
+//! Revocations and their encoding.
+//!
+//! A revocation applies to a *scope*: the tokens of one user or session, for example, or the cache entries with one
+//! tag. This is unrelated to OAuth scopes. A *condition*, such as "except this session", may narrow it. The *cutoff*
+//! (`not_before`) is the latest `iat` that the revocation covers.
 //!
 //! Wire version 2 encodes what version 1 cannot express: [`Condition::Only`], and revocations by an arbitrary claim.
 //! All other revocations use version 1, so that older nodes can read them.
@@ -137,8 +140,8 @@ impl Extension {
     }
 }
 
-/// A revocation, an invalidated cache tag, or the announcement of a new *generation* (version) of a JWKS. Until
-/// `expires`, everything in the scope that meets the condition and was issued up to `not_before` is invalid.
+/// A revocation, an invalidated cache tag, or the announcement of a new JWKS generation. Until `expires`, everything in
+/// the scope that meets the condition and was issued up to `not_before` is invalid.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Revocation {
     /// Scope and condition.
@@ -147,7 +150,7 @@ pub struct Revocation {
     pub kind: ScopeKind,
     /// The latest revoked `iat`, in whole seconds of the issuer's clock. A token issued in that second is revoked too.
     /// [`ScopeKind::KeySet`] reuses this field. In a JWKS announcement, it holds the generation. In a [lifetime
-    /// guarantee](crate::lifetimes) (a promise to keep revocations for some minimum time), it holds the start time.
+    /// guarantee](crate::lifetimes) , it holds the start time.
     pub not_before: Unix,
     /// When all covered tokens have expired. Always a full hour, because tables group revocations by expiry hour.
     pub expires: Unix,
@@ -175,7 +178,7 @@ pub const fn to_full_hour(at: Unix) -> Unix {
 }
 
 impl Revocation {
-    /// The lowest wire version that can express this revocation: `VERSION` is 1, and `EXTENDED` is 2.
+    /// The lowest wire version that can express this revocation.
     #[must_use]
     pub const fn version(&self) -> u8 {
         match self.extension {

@@ -1,4 +1,4 @@
-//! What must hold in every state.
+//! The invariants that are checked in every state.
 
 use std::fmt::Write as _;
 
@@ -8,9 +8,9 @@ use crate::explorer::scenarios::Kind;
 use crate::explorer::world::{World, channel};
 use crate::search;
 
-/// One failover explains no more new epochs,
+/// The most new epochs that one failover explains.
 const EPOCHS: usize = 4;
-/// ... and no more log entries.
+/// The most log entries that one failover explains.
 const ENTRIES: usize = 16;
 
 impl search::World for World<'_> {
@@ -117,7 +117,7 @@ impl search::World for World<'_> {
         nodes.all(|node| node.calls.is_empty() && node.machine.uncommitted() == 0 && node.is_current(self.logs()))
     }
 
-    /// Also where nobody asks for anything, nothing fails, and all notifications are lost.
+    /// Whether the event also happens without requests, faults and notifications.
     fn happens_by_itself(event: Event) -> bool {
         use Event::{BeginFill, CreateStatement, Expire, Fail, FailOver, Notify, ReceiveGossip};
         !matches!(
@@ -134,7 +134,7 @@ impl search::World for World<'_> {
 }
 
 impl World<'_> {
-    /// What a world at rest must not have.
+    /// Describes anything outdated or missing in a world at rest.
     fn find_stale_state(&self) -> Option<String> {
         let now = self.scenario.version(self.made());
         for n in 0..2 {

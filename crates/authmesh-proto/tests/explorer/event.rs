@@ -1,4 +1,4 @@
-//! What can happen.
+//! The events of the search.
 
 use crate::explorer::fill::Stage;
 use crate::explorer::redis::{Call, Value};
@@ -8,11 +8,11 @@ use crate::explorer::world::{World, channel};
 /// `n` is a node, `c` a channel, `s` a statement, `f` a fill.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Event {
-    /// The source is written, and a node makes the next statement.
+    /// The source is written, and a node creates the next statement.
     CreateStatement { n: usize },
-    /// A node hears of a statement by gossip.
+    /// A node receives a statement by gossip.
     ReceiveGossip { s: u8, n: usize },
-    /// A node waits so long that it commits what it holds for the other one, or could not commit before.
+    /// A node waits until it commits a foreign statement, or retries its own.
     Wait { n: usize },
     /// A node gets the notification of a log entry.
     Notify { n: usize, c: usize, at: u8 },
@@ -20,27 +20,27 @@ pub(crate) enum Event {
     Compare { n: usize, c: usize },
     /// A call reaches Redis.
     ExecuteCall { n: usize, call: usize },
-    /// ... and is answered.
+    /// The result of a call reaches its node.
     DeliverResult { n: usize, call: usize },
-    /// A call fails, or its answer is lost.
+    /// A call fails, or its response is lost.
     Fail { n: usize, call: usize },
     /// A caller misses, and a fill reads L2.
     BeginFill { n: usize },
-    /// The read is carried out,
+    /// An L2 read reaches Redis.
     ExecuteRead { f: usize },
-    /// ... and answered,
+    /// The result of an L2 read reaches its fill.
     DeliverRead { f: usize },
-    /// ... or not in time.
+    /// An L2 read times out.
     Miss { f: usize },
-    /// A fill asks for the lock.
+    /// A fill tries to take the lock.
     Lock { f: usize },
-    /// The lock that a fill waits for is gone,
+    /// The lock that a fill waits for has ended.
     Wake { f: usize },
-    /// ... or it waits no longer.
+    /// A fill stops waiting for a lock.
     GiveUp { f: usize },
-    /// The source has answered.
+    /// The source has responded.
     FinishLoad { f: usize },
-    /// The lock in L2 runs out.
+    /// The lock in L2 expires.
     Expire,
     /// A replica is promoted whose logs end with these entries.
     FailOver { ends: [u8; 2] },
@@ -50,7 +50,7 @@ impl World<'_> {
     pub(crate) fn list(&self, out: &mut Vec<Event>) {
         out.clear();
         if usize::from(self.made()) < self.scenario.statements.len() {
-            // The nodes are alike, so node 0 makes the first statement.
+            // The nodes are symmetric, so node 0 creates the first statement.
             let origins = if self.made() == 0 { 0..1 } else { 0..2 };
             out.extend(origins.map(|n| Event::CreateStatement { n }));
         }
@@ -86,7 +86,7 @@ impl World<'_> {
             }
             let compares = match self.scenario.log_calls {
                 Calls::ThreeSteps => !node.calls.iter().any(|(_, call, _)| *call == Call::Heads),
-                // Where nothing differs nothing happens.
+                // A comparison of equal heads changes nothing.
                 _ => log_reader
                     .settled(channel(c))
                     .is_some_and(|head| head.position != log.head().position),

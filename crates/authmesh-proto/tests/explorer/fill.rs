@@ -1,4 +1,4 @@
-//! Callers that miss: the fills that ship, driven as the SDK does, and L2.
+//! Drives the real fills as the SDK does, against a model of L2.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::explorer::redis::Value;
 use crate::explorer::scenarios::{Calls, Control, Scenario};
 use crate::explorer::world::{KEY, NAME, STEP, World};
 
-/// Locks run out and waits end when the search says so.
+/// Locks expire and waits end only by events of the search.
 const CONFIG: FillConfig = FillConfig {
     lock_ttl: Duration::MAX,
     wait: Duration::MAX,
@@ -32,7 +32,7 @@ pub(crate) struct Flight {
     fill: Fill,
     /// The oldest version that its callers may get.
     min_version: u8,
-    /// An invalidation version that it captured has moved.
+    /// An invalidation version that it captured has changed.
     pub(crate) is_invalid: bool,
     /// The epoch of the key's channel that it captured.
     captured: Option<Epoch>,
@@ -43,11 +43,11 @@ pub(crate) struct Flight {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Stage {
-    /// Its read of L2 is under way.
+    /// Its L2 read is in flight.
     Reading(L2Read),
-    /// ... and has found this.
+    /// Redis has executed its L2 read, with this result.
     Found(L2Read, Head, Value),
-    /// It will ask for the lock, over this value if there is one.
+    /// It will take the lock, over this value if there is one.
     Missed(Option<Value>),
     /// It waits for the lock of another fill.
     Waiting(Nonce),
@@ -105,7 +105,7 @@ impl World<'_> {
         self.drive_fill(free, None);
     }
 
-    /// Something comes in for a fill, and it does what it wants.
+    /// Gives a fill an input, and executes its actions.
     pub(crate) fn drive_fill(&mut self, f: usize, input: Option<Input>) {
         let Some(mut flight) = self.fills[f].take() else { return };
         if let Some(input) = input {
@@ -128,7 +128,7 @@ impl World<'_> {
                 }
                 (Action::AcquireLock(_), _) => flight.stage = Stage::Missed(None),
                 (Action::WaitForLock(holder), _) => flight.stage = Stage::Waiting(holder),
-                // At once: a later read brings no older version.
+                // The source is read at once, because a later read would not return an older version.
                 (Action::Load, _) => flight.stage = Stage::Loaded(self.scenario.version(self.made())),
                 (Action::StoreInL1, Stage::Loaded(version)) => self.store_in_l1(&flight, version),
                 (Action::StoreInL2(place), Stage::Loaded(version)) => {
@@ -152,7 +152,7 @@ impl World<'_> {
         }
     }
 
-    /// The callers get a version, and memory keeps it if it is valid.
+    /// The callers get a version, and L1 keeps it if it is valid.
     fn store_in_l1(&mut self, flight: &Flight, version: u8) {
         if version < flight.min_version {
             self.violation = Some(format!(
@@ -164,20 +164,20 @@ impl World<'_> {
         self.node(flight.node).memory = Some(version).filter(|_| !flight.is_invalid);
     }
 
-    /// A fill's read of L2 is carried out.
+    /// Executes a fill's L2 read.
     pub(crate) fn execute_read(&mut self, f: usize) {
         let (head, value) = (self.logs[KEY].head(), self.value);
         let Some(flight) = &mut self.fills[f] else { return };
         if let Stage::Reading(read) = flight.stage {
             flight.stage = Stage::Found(read, head, value);
-            // What is no record never counts.
+            // Anything but a record is a miss.
             if self.scenario.l2_calls == Calls::OneStep || !matches!(value, Value::Record { .. }) {
                 self.deliver_read(f, true);
             }
         }
     }
 
-    /// ... and is answered, if it is `in_time`.
+    /// Delivers the result of a fill's L2 read, or a timeout.
     pub(crate) fn deliver_read(&mut self, f: usize, in_time: bool) {
         let Some(mut flight) = self.fills[f].take() else { return };
         let Stage::Found(read, head, value) = flight.stage else {
@@ -266,7 +266,7 @@ impl World<'_> {
         self.is_live() && matches!(self.value, Value::Lock(holder, _) if holder == nonce)
     }
 
-    /// A fill asks for the lock.
+    /// A fill tries to take the lock.
     pub(crate) fn acquire_lock(&mut self, f: usize) {
         let Some(flight) = &mut self.fills[f] else { return };
         let (nonce, Stage::Missed(over)) = (flight.fill.nonce(), flight.stage) else {
@@ -288,13 +288,13 @@ impl World<'_> {
             }
         };
         if let (Some(flight), false) = (&mut self.fills[f], matches!(outcome, LeaseOutcome::Taken(..))) {
-            // It stores nothing, or looks again.
+            // It stores nothing, or reads again.
             flight.tag = None;
         }
         self.drive_fill(f, Some(Input::LockAttempted(Some(outcome))));
     }
 
-    /// A fill waits no longer for the lock of another one.
+    /// A fill stops waiting for another fill's lock.
     pub(crate) fn give_up(&mut self, f: usize) {
         if let Some(flight) = &mut self.fills[f] {
             flight.fill.tick(Moment::NEVER);
@@ -316,7 +316,7 @@ impl World<'_> {
 }
 
 impl Flight {
-    /// Its read of L2 has come to this.
+    /// Gives the fill the result of its L2 read.
     fn record_lookup(&mut self, lookup: fill::L2Lookup) {
         let input = Input::L2Read {
             lookup,

@@ -1,27 +1,28 @@
-//! An exhaustive search through what two nodes, their callers and Redis may do.
+//! An exhaustive search of the interleavings of two nodes, their callers and Redis.
 //!
-//! **What happens.** Statements are made: drops of the key or of another one, invalidated tags, revocations. They are
-//! committed, heard by gossip before the log has them, noticed late or not at all. Callers miss, read L2, take a lock,
-//! read the source and store. Locks run out. One failover loses any number of the newest log entries, and brings back
-//! what they had deleted. A call happens at once, is answered later, or is also carried out later.
+//! **Events.** Nodes create statements: invalidations of the key, of another key or of a tag, and revocations. The
+//! statements are committed, arrive by gossip before the log has them, and are noticed late or not at all. Callers
+//! miss, read L2, take a lock, read the source and store. Locks expire. One failover loses any number of the newest log
+//! entries, and restores what they had deleted. A call happens at once, gets its result later, or is also executed
+//! later.
 //!
-//! **What must hold**, in every state and in every answer:
+//! **Invariants**, in every state and in every response:
 //!
-//! 1. Neither memory nor L2 answers with anything older than what the node has applied.
+//! 1. Neither L1 nor L2 returns anything older than what the node has applied.
 //! 2. A caller gets nothing older than what was in force when the caller came.
 //! 3. No epoch starts where nothing was lost. There are at most four new epochs, and no log grows without end.
 //! 4. From every state the nodes come to rest by themselves. At rest, nothing outdated is left, every node and Redis
 //!    have every revocation, and the key can be cached again.
 //!
-//! `scenarios.rs` lists the rules. Each is left out in a scenario that holds with it, and the search must find what goes
-//! wrong. Some rules are kept although the search finds nothing without them:
+//! `scenarios.rs` lists the rules. Each is disabled in a scenario that passes with it, and the search must find a
+//! violation. Some rules are kept although the search finds nothing without them:
 //!
 //! | rule | why it is kept |
 //! | --- | --- |
-//! | raise the versions of a channel *before* its table is loaded | void entries stop answering up to 2 s earlier |
-//! | raise them *after* the load | a load can pass over a drop after a fill has read what the drop voids. That takes more steps than a search visits, so a test of its own takes them |
-//! | a fill stores only in the epoch that it captured | a second lock, for one comparison |
-//! | commit missing revocations *before* a new epoch | the node that starts the epoch may die right after it |
+//! | invalidate a channel **before** its table is loaded | invalid entries stop being served up to 2 s earlier |
+//! | invalidate it again **after** the load | a load can skip an invalidation after a fill has read the old value. That takes more steps than a search visits, so a test of its own takes them |
+//! | a fill stores only in the epoch that it captured | a second safeguard, for one comparison |
+//! | commit missing revocations **before** a new epoch | the node that starts the epoch may die right after it |
 //! | start an epoch only if the log's is still the expected one | otherwise a thousand nodes would start a thousand epochs |
 //!
 //! **Left out:** crashes, joins, logs that are trimmed or read in parts, entries that do not open, leases, more than
@@ -106,7 +107,7 @@ fn states_with_equal_fingerprints_have_equal_successors() {
     }
 }
 
-/// More states than any search visits lie around this way: a load passes over a drop, after a fill has read what it voids.
+/// A load skips an invalidation after a fill has read the old value. No search reaches this path within its limit.
 #[test]
 fn a_value_filled_during_a_load_is_invalidated_afterwards() {
     let call = |n| [Event::ExecuteCall { n, call: 0 }, Event::DeliverResult { n, call: 0 }];

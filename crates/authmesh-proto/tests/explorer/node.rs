@@ -1,4 +1,4 @@
-//! A node: the machine that ships, what it shares with its callers, and its memory.
+//! A node: the real state machine, the state that it shares with its callers, and its L1.
 
 use std::cell::{Cell, RefCell};
 use std::sync::OnceLock;
@@ -29,15 +29,15 @@ pub(crate) struct Node {
     pub(crate) machine: NodeMachine<DisabledRules>,
     pub(crate) shared: NodeState,
     pub(crate) clock: Moment,
-    /// Calls under way, each with what its answer depends on once it was carried out.
+    /// Calls in flight, each with what its result depends on once it was executed.
     pub(crate) calls: Vec<(CallId, Call, Option<[u8; 2]>)>,
-    /// Reads of L2 under way.
+    /// L2 reads in flight.
     pub(crate) reads: Vec<L2Read>,
-    /// The version in memory, as long as it is valid.
+    /// The version in L1, as long as it is valid.
     pub(crate) memory: Option<u8>,
     /// The oldest version that a caller who comes now may get, by everything that this node has applied.
     pub(crate) min_version: u8,
-    /// Its fingerprint, if that was asked for since the last change.
+    /// Its cached fingerprint. Each change clears it.
     pub(crate) fingerprint: Cell<Option<u128>>,
 }
 
@@ -99,7 +99,7 @@ impl Node {
         self.machine.applied(channel(c))
     }
 
-    /// Whether it has applied the logs to their ends, and takes that for true.
+    /// Whether it has applied the logs to their ends, and knows it.
     pub(crate) fn is_current(&self, logs: &[Log]) -> bool {
         let mut logs = logs.iter().enumerate();
         logs.all(|(c, log)| {
@@ -113,7 +113,7 @@ pub(crate) const fn origin(n: usize) -> Origin {
     Origin([1 + n as u8; 16])
 }
 
-/// The rules that a machine leaves out.
+/// The rules that are disabled in a machine.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DisabledRules(&'static [Control]);
 
@@ -161,7 +161,7 @@ pub(crate) const fn scope(channel: ChannelId, number: u8) -> ScopeId {
 
 pub(crate) const TAG: u8 = 0xff;
 
-/// The revocation of a scope. Those of one tag are alike.
+/// The revocation of a scope. Those of one tag are equal.
 pub(crate) fn revocation(scope: ScopeId) -> Revocation {
     Revocation {
         key: RevocationKey::from(scope),

@@ -24,13 +24,13 @@ pub(crate) enum Payload {
     Restatement(u8),
 }
 
-/// A log entry. Stream IDs come again after a failover, nonces do not.
+/// A log entry. Stream IDs repeat after a failover, nonces do not.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Entry {
     pub(crate) head: Head,
     before: Option<u8>,
     pub(crate) payload: Payload,
-    /// What a drop has deleted in L2. A failover that loses the drop brings it back.
+    /// What a key invalidation has deleted in L2. A failover that loses the entry restores it.
     deleted: Value,
 }
 
@@ -50,7 +50,7 @@ pub(crate) enum Value {
     Record {
         version: u8,
         place: Place,
-        /// What its filler had applied in the tag's channel.
+        /// What the node that loaded it had applied in the tag's channel.
         tag: Option<(Epoch, Position)>,
     },
 }
@@ -151,7 +151,7 @@ impl World<'_> {
         matches!(payload, Payload::Statement(s) if self.scenario.kind(s) == Kind::InvalidateKey)
     }
 
-    /// A call is carried out. Returns what its answer depends on: ends of the logs, the new entry, or whether it won.
+    /// Executes a call. Returns what its result depends on: the ends of the logs, the new entry, or whether it won.
     pub(crate) fn redis(&mut self, n: usize, call: Call) -> [u8; 2] {
         let ends = [0, 1].map(|c| self.logs[c].end);
         match call {
@@ -244,7 +244,8 @@ impl World<'_> {
         }
     }
 
-    /// A replica is promoted whose logs end earlier. What the lost drops had deleted is back, locks too.
+    /// Promotes a replica whose logs end earlier. That restores what the lost invalidations had deleted, including
+    /// locks.
     pub(crate) fn fail_over(&mut self, ends: [u8; 2]) {
         self.failed_over = true;
         let log = &self.logs[KEY];

@@ -1,4 +1,4 @@
-//! What is searched, and in which scenario a rule is missed that is left out.
+//! The scenarios of the search, and the controls that disable one rule each.
 
 use authmesh_proto::node::Rule;
 
@@ -6,7 +6,7 @@ use Calls::{OneStep, ThreeSteps, TwoSteps};
 use Control::*;
 use Kind::{InvalidateKey, InvalidateOtherKey, Revoke, Tag};
 
-/// What a statement voids.
+/// What a statement invalidates.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
     /// The key.
@@ -32,14 +32,14 @@ impl Kind {
     }
 }
 
-/// In how many steps a call happens: sent, carried out, answered.
+/// In how many steps a call happens: sent, executed, delivered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Calls {
-    /// All at once. Writes are carried out later.
+    /// All at once. Writes are executed later.
     OneStep,
-    /// It is answered later.
+    /// Its result is delivered later.
     TwoSteps,
-    /// It is carried out later, too.
+    /// It is executed later, too.
     ThreeSteps,
 }
 
@@ -52,14 +52,14 @@ pub(crate) struct Scenario {
     pub(crate) fills: usize,
     /// One failover that loses any number of the newest log entries.
     pub(crate) failover: bool,
-    /// It comes soon after a commit, so that nodes commit drops again that were committed.
+    /// The failover comes soon after a commit, so that nodes recommit their completed invalidations.
     pub(crate) soon: bool,
     /// How many calls may fail.
     pub(crate) failures: usize,
     pub(crate) log_calls: Calls,
     /// Reads of L2, and the request for the lock that follows a miss.
     pub(crate) l2_calls: Calls,
-    /// The rules that are left out.
+    /// The rules that are disabled.
     pub(crate) without: &'static [Control],
 }
 
@@ -115,55 +115,55 @@ impl Scenario {
     }
 }
 
-/// A rule that can be left out: by the node's machine, or by the world around it.
+/// A rule that can be disabled: by the node's machine, or by the world around it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Control {
-    /// An entry in memory is void once an invalidation version has moved that its fill captured.
+    /// An L1 entry is invalid once an invalidation version that its fill captured has changed.
     Stamps,
     /// A notification is applied only if it follows the watermark.
     Link,
     /// A fill stores only while the lock in L2 is its own.
     CompareAndSet,
-    /// All invalidation versions of a channel are raised before its table is loaded.
+    /// A channel is invalidated before its table is loaded.
     InvalidateBeforeLoad,
-    /// ... and again afterwards.
+    /// A channel is invalidated again after its table is loaded.
     InvalidateAfterLoad,
     /// L2 is a miss while a statement about the key has no position.
     MissWhileUnpositioned,
-    /// ... and for a read that was sent before it had one.
+    /// An L2 read is a miss if it was sent before a statement about the key had a position.
     MissIfSentUnpositioned,
     /// What came by gossip is applied again when the log brings it.
     EarlyCopies,
     /// A node that finds a newer epoch adopts it instead of starting one.
     Adopt,
-    /// A value counts only in the epoch in which it was stored.
+    /// A value is valid only in the epoch in which it was stored.
     ValueEpoch,
-    /// A value counts only if the head beside it proves the channel current.
+    /// A value is valid only if the head beside it proves the channel current.
     HeadProves,
     /// An older head proves nothing if its successor was applied before the read was sent.
     HeadSentAt,
     /// Revocations that the table lacks are committed before a new epoch starts.
     RecommitBeforeNewEpoch,
-    /// ... and after one was adopted.
+    /// Revocations that the table lacks are committed after an epoch was adopted.
     RecommitAfterAdoption,
-    /// A statement that a load has passed over is committed again.
+    /// A statement that a load has skipped is committed again.
     Overtaken,
-    /// A node commits what it heard by gossip if nobody else does.
+    /// A node commits a statement from gossip if no other node does.
     HolderCommits,
     /// A record carries the positions of its tags.
     TagPosition,
-    /// ... which count only if the reader has applied these very entries,
+    /// The position of a tag counts only if the reader has applied that very entry.
     TagLineage,
-    /// ... and while the channels of the tags are settled.
+    /// The position of a tag counts only while the tag's channel is settled.
     TagSettled,
     /// A fill may replace what an older epoch has left in L2.
     LockReplacesOutdated,
-    /// A fill may replace a record that a tag has voided.
+    /// A fill may replace a record that a tag has invalidated.
     LockReplacesInvalid,
 }
 
 impl Control {
-    /// The rule that the node's machine leaves out. `None`: the world misbehaves.
+    /// The rule to disable in the node's machine. `None`: the model of its environment breaks the rule.
     pub(crate) const fn rule(self) -> Option<Rule> {
         match self {
             MissWhileUnpositioned => Some(Rule::PositionBeforeRead),
@@ -246,7 +246,7 @@ pub(crate) const FULL: &[Scenario] = &[
     Scenario::new("one revocation, very slow log", &[Revoke(0)], 0).slow(ThreeSteps, OneStep),
 ];
 
-/// A drop that a load passes over: more states than any search visits.
+/// A load skips an invalidation. This scenario has more states than any search visits.
 pub(crate) const OVERTAKEN: Scenario = Scenario::new(
     "a load passes over a invalidation",
     &[InvalidateOtherKey(0), InvalidateKey],
@@ -254,10 +254,11 @@ pub(crate) const OVERTAKEN: Scenario = Scenario::new(
 )
 .slow(ThreeSteps, OneStep);
 
-/// Rules that are left out, where that goes wrong, and how.
+/// The disabled rules, the scenario that needs them, and the expected violation.
 ///
-/// Two of them are missed only together. Raising versions before a load voids what is outdated earlier, by the length of the load; see
-/// [`OVERTAKEN`] for the other one. Committing revocations before a new epoch is needed alone where the node dies after it.
+/// Two of the rules are needed only together with another. Invalidating before a load only removes outdated values
+/// earlier; see [`OVERTAKEN`] for invalidating after it. Committing revocations before a new epoch is needed on its own
+/// only if the node dies after it.
 pub(crate) const CONTROLS: &[(&[Control], Scenario, &str)] = &[
     (&[Stamps], FILL, "from memory with version 0"),
     (&[Link], REVOCATION_AND_INVALIDATION, "does not hold the revocation"),

@@ -21,7 +21,7 @@ use crate::search::FingerprintHasher;
 /// The channel of the key.
 pub(crate) const KEY: usize = 0;
 pub(crate) const NAME: EntryName = EntryName([0; 32]);
-/// Of a node's instants only the order counts.
+/// Only the order of a node's instants matters.
 pub(crate) const STEP: Duration = Duration::from_nanos(1);
 /// Longer than a node waits before it commits a statement of another one.
 const FOREIGN_COMMIT_WAIT: Duration = Duration::from_millis(2001);
@@ -44,7 +44,7 @@ pub(crate) struct World<'a> {
     pub(crate) begun: usize,
     /// How many calls have failed.
     pub(crate) failures: usize,
-    /// A caller got what it must not get.
+    /// Describes an invalid response that a caller got.
     pub(crate) violation: Option<String>,
 }
 
@@ -104,7 +104,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// What a statement revokes, if it is no drop.
+    /// What a statement revokes. `None` for a key invalidation.
     pub(crate) fn scope(&self, s: u8) -> Option<ScopeId> {
         match self.scenario.kind(s) {
             Kind::Tag(c) => Some(scope(channel(c), TAG)),
@@ -142,7 +142,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// A node's machine does something, and its driver what the machine wants.
+    /// Calls a node's machine, and executes its actions.
     fn run(&mut self, n: usize, act: impl FnOnce(&mut NodeMachine<DisabledRules>, Now, &NodeState)) {
         let node = self.node(n);
         node.clock = node.clock.plus(STEP);
@@ -193,7 +193,7 @@ impl<'a> World<'a> {
                 }
             }
         }
-        // Everything up to its watermark counts as applied, also what it has passed by loading a table.
+        // Everything up to its watermark counts as applied, also what it has skipped by loading a table.
         for c in 0..self.scenario.channels() {
             let at = self.nodes[n]
                 .applied(c)
@@ -202,7 +202,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// From now on no caller on this node may get what these statements void.
+    /// From now on no caller on this node may get what these statements invalidate.
     fn require(&mut self, n: usize, statements: u8) {
         let all = (0..self.made()).filter(|s| statements >> s & 1 == 1);
         let versions = all
@@ -249,7 +249,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// What a commit writes. `None`: Redis does not take it, since a rule is left out.
+    /// What a commit writes. `None`: Redis does not take it, since a rule is disabled.
     fn payload(&self, n: usize, statement: &Statement) -> Option<Payload> {
         let mut statements = (0..self.made()).rev();
         let channel = statement.id.channel;
@@ -270,7 +270,7 @@ impl<'a> World<'a> {
         (!self.is_disabled(rule)).then_some(Payload::Restatement(same))
     }
 
-    /// A call reaches Redis. Where calls take one step it is answered at once.
+    /// Executes a call in Redis. If calls take one step, this also delivers the result.
     pub(crate) fn execute(&mut self, n: usize, at: usize) {
         let done = self.redis(n, self.nodes[n].calls[at].1);
         self.node(n).calls[at].2 = Some(done);
@@ -279,7 +279,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// The answer to a call arrives.
+    /// Delivers the result of a call.
     pub(crate) fn deliver_result(&mut self, n: usize, at: usize) {
         let (id, call, done) = self.node(n).calls.remove(at);
         let done = done.unwrap();
@@ -299,7 +299,7 @@ impl<'a> World<'a> {
         self.handle(n, Input::CallEnded(id, None));
     }
 
-    /// The source is written, and a node makes the statement about it.
+    /// The source is written, and a node creates the statement about it.
     pub(crate) fn create_statement(&mut self, n: usize) {
         self.origins.push(n);
         let Statement { id, body } = self.statement(self.made() - 1);
@@ -314,14 +314,14 @@ impl<'a> World<'a> {
         gossip.is_some_and(|gossip| gossip.has_applied(&self.statement_id(s)))
     }
 
-    /// A node hears of a statement by gossip.
+    /// A node receives a statement by gossip.
     pub(crate) fn receive_gossip(&mut self, s: u8, n: usize) {
         let statements = vec![self.statement(s).encode()];
         self.handle(n, Input::Gossip(gossip::Input::Item(Item { statements }.encode())));
     }
 
-    /// Whether a node will commit a statement once it has waited: its own, after a failure, or one that it holds for the other
-    /// node, which is done.
+    /// Whether a node will commit a statement once it has waited: its own, after a failure, or one of the other node,
+    /// which has nothing left to commit.
     pub(crate) fn is_waiting(&self, n: usize) -> bool {
         let (node, other) = (&self.nodes[n], &self.nodes[1 - n].machine);
         let (all, own) = (node.machine.uncommitted(), node.machine.waiting());
@@ -337,7 +337,7 @@ impl<'a> World<'a> {
         self.run(n, |machine, now, shared| machine.tick(now, shared));
     }
 
-    /// A node asks for the heads, and learns that of one channel. Where calls take three steps, both are answered later.
+    /// A node reads the heads, and learns that of one channel. If calls take three steps, it gets both later.
     pub(crate) fn compare(&mut self, n: usize, c: usize) {
         self.handle(n, Input::Disconnected);
         if self.scenario.log_calls != Calls::ThreeSteps {
@@ -362,7 +362,7 @@ impl<'a> World<'a> {
         self.handle(n, Input::Notification(entry));
     }
 
-    /// Equal for worlds that go on alike.
+    /// Equal for worlds that behave alike.
     pub(crate) fn compute_fingerprint(&self) -> u128 {
         let mut hasher = FingerprintHasher::NEW;
         (&self.origins, self.failed_over, self.begun, self.failures).hash(&mut hasher);
@@ -373,7 +373,7 @@ impl<'a> World<'a> {
             log.hash_state(from, &mut hasher);
         }
         [0, 1].map(|n| self.node_fingerprint(n)).hash(&mut hasher);
-        // The fills are alike.
+        // The fills are symmetric.
         let fills = [false, true].map(|swapped| {
             let mut hasher = if swapped {
                 FingerprintHasher::swapping(NONCES)
@@ -393,7 +393,7 @@ impl<'a> World<'a> {
         hasher.finish_u128()
     }
 
-    /// The oldest entry that a node has applied, or will get with an answer.
+    /// The oldest entry that a node has applied, or will get with a result.
     fn oldest(&self, node: &Node, c: usize) -> u8 {
         let responses = node.calls.iter().filter_map(|(_, call, done)| match *call {
             Call::Heads => done.map(|done| done[c]),
@@ -408,7 +408,7 @@ impl<'a> World<'a> {
         let node = &self.nodes[n];
         let fingerprint = node.fingerprint.get().unwrap_or_else(|| {
             let mut hasher = FingerprintHasher::NEW;
-            // By a record with a tag, or as the answer to a commit.
+            // By a record with a tag, or as the result of a commit.
             let is_named = |channel: ChannelId, position: &Position| {
                 let responses = node.calls.iter().any(|(_, call, done)| match (call, done) {
                     (Call::Commit(c, _), Some([at, _])) => self.logs[*c].entry(*at).head.position == *position,

@@ -1,4 +1,4 @@
-//! Vectors of key sets, fetch records, and questions about keys.
+//! Vectors of JWKS records, fetch records, and JWKS requests.
 
 use authmesh_proto::clocks::IssuerOffset;
 use authmesh_proto::ident::{Origin, ScopeId};

@@ -1,4 +1,4 @@
-//! What must hold in every state.
+//! The invariants that are checked in every state.
 
 use authmesh_proto::gossip::Input;
 use authmesh_proto::time::Moment;
@@ -12,7 +12,7 @@ impl World {
         self.node(at).is_some_and(|node| node.until > moment(self.tick))
     }
 
-    /// Whether a node answers: by the real rule, or by the wrong one of a control.
+    /// Whether a node serves requests: by the real rule, or by the wrong one of a control.
     pub(crate) fn coherent(&self, at: NodeIndex) -> bool {
         let now = moment(self.tick);
         let Some(node) = self.node(at) else { return false };
@@ -35,7 +35,7 @@ impl World {
         violation && !node.machine.forgotten() || self.really_coherent(at)
     }
 
-    /// The digest of a node's view, as it tells it.
+    /// The digest of a node's view, as it reports it.
     pub(crate) fn view_digest(&self, at: NodeIndex, to: NodeIndex) -> Option<u64> {
         let mut copy = self.clone();
         copy.control = None;
@@ -50,7 +50,7 @@ impl World {
         tamper::view_in(&response)
     }
 
-    /// What is wrong here.
+    /// Describes the violated invariant, if any.
     pub(crate) fn violation(&self) -> Option<String> {
         for at in 0..NODES {
             let Some(node) = self.node(at) else { continue };
@@ -87,7 +87,7 @@ impl World {
 }
 
 impl World {
-    /// One line on every node.
+    /// Describes all nodes in one line.
     pub(crate) fn describe(&self) -> String {
         let mut line = format!("tick {}:", self.tick);
         for at in 0..NODES {

@@ -1,4 +1,4 @@
-//! What can happen.
+//! The events of the search.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use crate::gossip_explorer::world::{NODES, NodeIndex, StatementIndex, World, mem
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Event {
-    /// A tick with all that happens in it: links, Redis, SWIM, and in which order members ask.
+    /// A tick with all that happens in it: links, Redis, SWIM, and in which order members poll.
     Round {
         links: u16,
         register: u8,
@@ -19,13 +19,13 @@ pub(crate) enum Event {
         backwards: bool,
     },
     Tick,
-    /// A question is answered, with all that follows by stream.
+    /// A request gets its response at once, and so do the pulls that follow.
     Exchange(usize),
-    /// A question arrives; its answer is on its way.
+    /// A request arrives, and its response is in flight.
     DeliverRequest(usize),
-    /// The answer arrives.
+    /// The response arrives.
     DeliverResponse(usize),
-    /// A question arrives; its answer is lost.
+    /// A request arrives, and its response is lost.
     LoseResponse(usize),
     Register(NodeIndex),
     Prove(NodeIndex),
@@ -36,9 +36,9 @@ pub(crate) enum Event {
     Crash(NodeIndex),
     Restart(NodeIndex),
     Join(NodeIndex),
-    /// At one node an operator forgets a start of another that has ended.
+    /// An operator makes one node forget a run that has ended.
     Forget(NodeIndex, Origin),
-    /// A node leaves; one other hears its good-bye.
+    /// A node leaves, and one other node receives its leave message.
     Leave(NodeIndex, NodeIndex),
 }
 
@@ -48,7 +48,7 @@ impl Event {
         matches!(self, Self::Round { .. } | Self::Tick)
     }
 
-    /// What it says of a world in which it is about to happen.
+    /// Describes the event, given the world before it.
     pub(crate) fn describe_event(self, world: &World) -> String {
         let call = |index: usize| {
             let call = &world.calls[index];
@@ -98,7 +98,7 @@ impl fmt::Display for Event {
     }
 }
 
-/// Every choice of these, each taken whole or not at all.
+/// Every subset of these units.
 fn choices<T: Copy>(units: &[T], none: T, with: impl Fn(T, T) -> T + Copy) -> impl Iterator<Item = T> {
     (0..1_u32 << units.len()).map(move |choice| {
         let chosen = units.iter().enumerate().filter(|(at, _)| choice >> at & 1 == 1);
@@ -107,7 +107,7 @@ fn choices<T: Copy>(units: &[T], none: T, with: impl Fn(T, T) -> T + Copy) -> im
 }
 
 impl World {
-    /// What can happen now.
+    /// Lists the events that can happen now.
     pub(crate) fn events(&self, scenario: &Scenario, out: &mut Vec<Event>) {
         out.clear();
         self.statements(scenario, out);
@@ -171,7 +171,7 @@ impl World {
     }
 
     fn rounds(&self, scenario: &Scenario, swim: Swim, backwards: bool, out: &mut Vec<Event>) {
-        // What concerns nobody who is there makes no difference.
+        // Links and registrations of nodes that are not running make no difference.
         let (mut there, mut between) = (0, 0);
         for at in (0..NODES).filter(|at| self.node(*at).is_some()) {
             there |= 1 << at;
@@ -250,7 +250,7 @@ impl World {
         }
     }
 
-    /// What it leads to.
+    /// The world after an event.
     pub(crate) fn step(&self, scenario: &Scenario, event: Event) -> Self {
         let mut next = self.clone();
         match event {

@@ -1,7 +1,8 @@
-//! An exhaustive search of gossip: the real machine, every way of links, Redis, statements and members within bounds.
+//! An exhaustive search of gossip: the real machine, with all combinations of links, Redis, statements and members
+//! within bounds.
 //!
-//! Members come, crash, leave, return and are forgotten; links fail in one or both directions; Redis proves one node
-//! current and not another. Time goes in ticks of a second. What must hold:
+//! Members join, crash, leave, return and are forgotten; links fail in one or both directions; Redis proves one node
+//! current and not another. Time goes in ticks of a second. The invariants are:
 //!
 //! 1. A node that is coherent a lease or more after a receipt was given has applied the statement, or invalidated its
 //!    channel.
@@ -10,9 +11,9 @@
 //! The controls in `scenarios.rs` take a majority for all, drop a member that still holds a lease, relay a proof without
 //! its age, and more.
 //!
-//! **Left out:** tables of revocations, full memories, failovers, clocks of different speed, operators that forget a node
-//! that lives. Without a log, nodes that meet each other before they meet the cluster found one of their own as soon as
-//! they are `expect`. So `expect` must be more than half of all nodes that may ever start.
+//! **Left out:** tables of revocations, full buffers, failovers, clocks of different speed, operators that forget a
+//! running node. Without a log, nodes that meet each other before they meet the cluster bootstrap one of their own as
+//! soon as they are `expect`. So `expect` must be more than half of all nodes that may ever start.
 
 mod check;
 mod event;

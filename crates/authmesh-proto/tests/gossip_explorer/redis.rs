@@ -87,7 +87,7 @@ impl World {
         self.input(at, Input::Proven(moment(tick)));
     }
 
-    /// Whether the log has something that a node's log reader has not passed.
+    /// Whether the log has something that a node's log reader has not seen.
     pub(crate) fn lacks_logged(&self, at: NodeIndex) -> bool {
         let lacks = |number: StatementIndex| {
             self.statement_states[number].logged && self.node(at).is_some_and(|node| !node.seen_in_log[number])
@@ -108,7 +108,7 @@ impl World {
         self.input(at, Input::Logged(Statement { id, body: body(number) }));
     }
 
-    /// A node that holds a statement commits it, and passes it.
+    /// A node commits a statement that it has applied, and reads it from the log.
     pub(crate) fn commit(&mut self, number: StatementIndex, at: NodeIndex) {
         self.statement_states[number].logged = true;
         self.apply_logged(at, number);

@@ -13,21 +13,21 @@ pub(crate) enum Control {
     MajorityLease,
     /// A receipt is given when a majority has confirmed.
     MajorityConfirms,
-    /// A node that comes is coherent as soon as Redis proves it current.
+    /// A node that joins is coherent as soon as Redis proves it current.
     JoinerAtOnce,
-    /// An answer counts although its sender's view has members that the asker does not know.
+    /// A response counts although its sender's view has members that the requester does not know.
     NoContainment,
-    /// Evidence and proofs that are relayed arrive as if they were of now.
+    /// Relayed evidence and proofs arrive without their age.
     NoAge,
-    /// A node's own proofs from Redis count although members may hold it to be gone.
+    /// A node's own proofs from Redis count although members may consider it gone.
     Unvouched,
     /// A member is dropped as soon as it is not heard.
     DropAtOnce,
-    /// What stands in the log is confirmed although members may hold the origin to be gone.
+    /// A logged statement is confirmed although members may consider its origin gone.
     CommittedUnvouched,
 }
 
-/// Whether SWIM gives up whom no link reaches in a round.
+/// Whether SWIM declares a member down if no link reaches it in a round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Swim {
     Never,
@@ -38,18 +38,18 @@ pub(crate) enum Swim {
 /// How fine the steps are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// A tick is one step: any links, Redis for anybody, then all questions over the links there are.
+    /// A tick is one step: any links, Redis for any nodes, then all polls over those links.
     Rounds {
-        /// SWIM may give up whom no link reaches.
+        /// Whether SWIM declares unreachable members down.
         swim: Swim,
-        /// Questions may be asked in the other order.
+        /// Polls may be sent in the reverse order.
         backwards: bool,
     },
-    /// Every question, proof and registration is a step.
+    /// Every request, proof and registration is a step.
     Steps {
-        /// A question may arrive and its answer be lost.
+        /// A request may arrive and its response be lost.
         loses_responses: bool,
-        /// Between a question and its answer anything may happen.
+        /// Anything may happen between a request and its response.
         apart: bool,
     },
 }
@@ -73,19 +73,19 @@ pub(crate) struct Scenario {
     /// Rounds in which everything works, before the search begins; then so many without Redis.
     pub(crate) settle: Tick,
     pub(crate) without_redis: Tick,
-    /// .. and so many in which node 0 is cut off from everything, and the others have Redis.
+    /// The number of rounds after those in which node 0 is cut off from everything, and the others have Redis.
     pub(crate) apart: Tick,
     /// Then Redis loses all registrations.
     pub(crate) is_emptied: bool,
     pub(crate) ticks: Tick,
     pub(crate) mode: Mode,
-    /// For each statement, who may say it: a bit each. Who may commit statements that it holds.
+    /// For each statement, the nodes that may create it: a bit each. `commits` has the nodes that may commit it.
     pub(crate) statements: &'static [u8],
     pub(crate) commits: u8,
-    /// Who may crash, start anew or leave: a bit each.
+    /// Who may crash, restart or leave: a bit each.
     pub(crate) may_end: u8,
     pub(crate) budget: Budget,
-    /// How many ticks an unanswered question stays on its way.
+    /// For how many ticks a request without a response stays in flight.
     pub(crate) slow: u8,
     /// In ticks.
     pub(crate) lease: Tick,
@@ -259,14 +259,14 @@ const LAPSE: Scenario = Scenario {
     ..THREE
 };
 
-/// .. for so long that it is taken in again by the word of registrations alone.
+/// Like `LAPSE`, but for so long that registrations alone readmit node 0.
 const LAPSE_LONGER: Scenario = Scenario {
     name: "three, one lapses, is dropped and comes back, longer",
     ticks: 4,
     ..LAPSE
 };
 
-/// .. and commits, while the others lose Redis.
+/// Like `LAPSE`, but node 0 commits while the others lose Redis.
 const LAPSE_AND_COMMIT: Scenario = Scenario {
     name: "three, one lapses, is dropped and commits",
     redis_always: (0, 0),
@@ -278,7 +278,7 @@ const LAPSE_AND_COMMIT: Scenario = Scenario {
     ..LAPSE
 };
 
-/// .. and Redis returns empty, to some of them.
+/// Like `LAPSE`, but Redis returns empty, and only to some nodes.
 const LAPSE_AND_LOSS: Scenario = Scenario {
     name: "three, one lapses and is dropped, then Redis is emptied",
     redis_always: (0, 0),
@@ -290,7 +290,7 @@ const LAPSE_AND_LOSS: Scenario = Scenario {
     ..LAPSE
 };
 
-/// Node 0 does not write its registration any more, and is not given up by Redis.
+/// Node 0 does not write its registration any more, and can still read Redis.
 const UNWRITTEN: Scenario = Scenario {
     name: "three, one whose registration stands still",
     redis_always: (0b110, 0b110),
@@ -304,7 +304,7 @@ const UNWRITTEN: Scenario = Scenario {
     ..LAPSE
 };
 
-/// Node 0 lapses and is dropped; then 2 comes.
+/// Node 0 lapses and is dropped; then node 2 joins.
 const LAPSE_AND_JOIN: Scenario = Scenario {
     name: "two, one lapses and is dropped, then one comes",
     members: 2,
@@ -435,7 +435,7 @@ pub(crate) const FULL: &[Scenario] = &[
     },
 ];
 
-/// Each rule off, in a scenario that is clean with it.
+/// Each control, with a scenario that passes without it.
 pub(crate) const CONTROLS: &[(Control, Scenario)] = &[
     (Control::MajorityLease, ONE_REDIS),
     (Control::MajorityConfirms, ONE_REDIS),

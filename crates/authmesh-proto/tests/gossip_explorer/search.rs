@@ -38,7 +38,7 @@ impl search::World for SearchState<'_> {
         self.world.fingerprint()
     }
 
-    /// Whether a node answers; whether a receipt was given; and whether a node is there that lacks such a statement.
+    /// Whether a node serves requests; whether a receipt was given; and whether a running node lacks such a statement.
     fn classes(&self) -> u8 {
         let world = &self.world;
         let mut nodes = (0..NODES).filter(|at| world.node(*at).is_some());

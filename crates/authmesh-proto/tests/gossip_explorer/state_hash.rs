@@ -1,4 +1,4 @@
-//! One form for worlds that are alike: instants as ages, those that say nothing any more left out.
+//! The state hash of a world. It has instants as ages, and omits those that no longer matter.
 
 use std::hash::Hash as _;
 use std::time::Duration;

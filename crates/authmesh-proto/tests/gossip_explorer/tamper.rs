@@ -1,14 +1,14 @@
-//! Controls that lie on the way: answers that say what their sender must not have said, or that the asker must not have believed.
+//! Controls that alter responses in transit, so that the requester accepts what it must not.
 
 use authmesh_proto::gossip::message::{Poll, Request, Response, State};
 
 use crate::gossip_explorer::scenarios::Control;
 use crate::gossip_explorer::world::{NodeIndex, World};
 
-/// No age at all.
+/// The age that stands for "no evidence".
 const NONE: u8 = u8::MAX;
 
-/// An answer as it arrives.
+/// A response as it arrives.
 pub(crate) fn alter_response(world: &World, requester: NodeIndex, responder: NodeIndex, bytes: &[u8]) -> Vec<u8> {
     let untouched = bytes.to_vec();
     let Some(control @ (Control::NoContainment | Control::NoAge)) = world.control else {
@@ -23,7 +23,8 @@ pub(crate) fn alter_response(world: &World, requester: NodeIndex, responder: Nod
         _ => return untouched,
     };
     match control {
-        // Taken for a view like the asker's own. Evidence of others is left out: it could not be told whose it is.
+        // The view passes for the requester's own. Evidence of others is removed, since it cannot be matched to
+        // members.
         Control::NoContainment => {
             if let Some(own) = world.view_digest(requester, responder)
                 && own != state.view
@@ -42,12 +43,12 @@ pub(crate) fn alter_response(world: &World, requester: NodeIndex, responder: Nod
     response.encode()
 }
 
-/// A question that brings nothing.
+/// A poll that carries no statements.
 pub(crate) fn empty_poll() -> Vec<u8> {
     Request::Poll(Poll::default()).encode()
 }
 
-/// The digest of the answerer's view.
+/// The digest of the responder's view.
 pub(crate) fn view_in(response: &[u8]) -> Option<u64> {
     match Response::decode(response) {
         Ok(Response::Poll(poll_response)) => Some(poll_response.state.view),

@@ -1,4 +1,4 @@
-//! The world: nodes with the real gossip machine, what is on its way between them, and Redis.
+//! The world: nodes with the real gossip machine, the messages in flight between them, and Redis.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -14,18 +14,18 @@ use authmesh_proto::wire::VERSION;
 use crate::gossip_explorer::scenarios::{Control, Scenario};
 use crate::gossip_explorer::tamper;
 
-/// A node's place: a restart has the same one.
+/// A restarted node keeps its index.
 pub(crate) type NodeIndex = usize;
-/// A statement of the scenario.
+/// An index into the scenario's statements.
 pub(crate) type StatementIndex = usize;
-/// So many ticks since the beginning.
+/// Ticks since the beginning.
 pub(crate) type Tick = u64;
 
 /// The most nodes, and the most statements.
 pub(crate) const NODES: usize = 4;
 pub(crate) const STATEMENTS: usize = 2;
 
-/// How long a tick is. A node asks everybody once in each.
+/// How long a tick is. A node polls every member once in each.
 const TICK: Duration = Duration::from_secs(1);
 const BEGIN: Tick = 1000;
 const WALL: u64 = 1_700_000_000;
@@ -42,7 +42,7 @@ pub(crate) fn tick_of(at: Moment) -> Tick {
     at.since(moment(0)).as_secs()
 }
 
-/// How a node of a start is called.
+/// The identity of one run of a node.
 pub(crate) fn member_info(at: NodeIndex, start: u8) -> MemberInfo {
     MemberInfo {
         origin: Origin([1 + at as u8 + 16 * start; 16]),
@@ -72,21 +72,21 @@ pub(crate) struct Record {
 pub(crate) struct Node {
     pub(crate) machine: Gossip,
     pub(crate) member: MemberInfo,
-    /// When it applied each statement, or voided its channel.
+    /// When it applied each statement, or invalidated its channel.
     pub(crate) applied: [Option<Tick>; STATEMENTS],
-    /// What its log reader has passed.
+    /// Which statements its log reader has seen.
     pub(crate) seen_in_log: [bool; STATEMENTS],
     /// Its newest proof by Redis.
     pub(crate) proven: Option<Tick>,
     /// Until when it is coherent, by the rule of the node's machine.
     pub(crate) until: Moment,
-    /// What it has done in this tick.
+    /// Whether it has registered in this tick.
     pub(crate) has_registered: bool,
     pub(crate) seen: BTreeMap<Origin, Seen>,
     pub(crate) forgotten: bool,
 }
 
-/// A question on its way, or its answer.
+/// A request in flight, or its response.
 #[derive(Debug, Clone)]
 pub(crate) struct Call {
     pub(crate) from: NodeIndex,
@@ -107,7 +107,7 @@ pub(crate) struct StatementState {
     pub(crate) confirmed: Option<Tick>,
 }
 
-/// How often what is rare may still happen.
+/// How often each change of the membership may still happen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub(crate) struct Budget {
     pub(crate) crash: u8,
@@ -131,7 +131,7 @@ pub(crate) struct World {
 }
 
 thread_local! {
-    /// Statements here are drops of entries: no table of revocations ever differs.
+    /// Statements here are key invalidations: no table of revocations ever differs.
     static REVOCATIONS: RevocationTable = RevocationTable::new(16);
 }
 
@@ -238,7 +238,7 @@ impl World {
         self.execute_actions(at);
     }
 
-    /// A node is told something; it does what it wants at once. Returns its answer, if it was asked.
+    /// Gives a node an input, and executes its actions. Returns its response, if the input was a request.
     pub(crate) fn input(&mut self, at: NodeIndex, input: Input) -> Option<Vec<u8>> {
         let now = self.now();
         let node = self.node_mut(at)?;
@@ -276,7 +276,7 @@ impl World {
                     unreachable!("a member is broken")
                 }
                 Action::Merge(revocations) => assert!(revocations.is_empty(), "there are no revocations here"),
-                // A broadcast is a question's load that may come at any time: the question brings it too.
+                // Broadcasts need no model, because polls carry the same statements and may come at any time.
                 Action::Broadcast(_) | Action::InvalidateChannel(_) | Action::Forget(_) | Action::Report(_) => {}
             }
         }
@@ -295,10 +295,10 @@ impl World {
 
     fn call(&mut self, from: NodeIndex, to: &MemberInfo, exchange: u64, request: Vec<u8>, by_stream: bool) {
         let Some(to) = self.index_of(&to.origin) else {
-            // Nobody is there, or another start: the answer never comes.
+            // That run has ended, so no response comes.
             return self.fail_request(from, exchange);
         };
-        // The newer question has all of the older one.
+        // The newer request supersedes the older one.
         let older = self
             .calls
             .iter()
@@ -331,7 +331,7 @@ impl World {
         }
     }
 
-    /// Time goes on; what was not answered is lost, but for slow calls.
+    /// Advances the time. Requests without a response are lost, except for slow calls.
     pub(crate) fn advance_tick(&mut self, scenario: &Scenario) {
         let timeout = u64::from(scenario.slow);
         let tick = self.tick;
@@ -351,7 +351,7 @@ impl World {
         }
     }
 
-    /// A question reaches whom it is for. `false`: it is lost.
+    /// Delivers a request. `false`: it is lost.
     pub(crate) fn deliver_request(&mut self, index: usize) -> bool {
         let call = self.calls[index].clone();
         let from = self.node(call.from).map(|node| node.member.clone());
@@ -372,7 +372,7 @@ impl World {
         true
     }
 
-    /// An answer arrives.
+    /// Delivers a response.
     pub(crate) fn deliver_response(&mut self, index: usize) {
         let call = self.calls.remove(index);
         let Some(response) = call.response else { return };
@@ -384,7 +384,7 @@ impl World {
         self.input(call.from, input);
     }
 
-    /// A question is heard; its answer is lost.
+    /// Delivers a request, and loses its response.
     pub(crate) fn lose_response(&mut self, index: usize) {
         let (from, exchange) = (self.calls[index].from, self.calls[index].exchange);
         self.deliver_request(index);
@@ -393,7 +393,7 @@ impl World {
         self.execute_actions(from);
     }
 
-    /// A question, its answer, and all that follows from it by stream.
+    /// Delivers a request, its response, and the pulls that follow.
     pub(crate) fn exchange(&mut self, index: usize) {
         let (from, to) = (self.calls[index].from, self.calls[index].to);
         let mut index = Some(index);
@@ -420,7 +420,7 @@ impl World {
         }
     }
 
-    /// A whole tick at once: SWIM as the links are, Redis for some, questions over the links that there are.
+    /// A whole tick at once: SWIM according to the links, Redis for some nodes, and polls over the links.
     pub(crate) fn round(&mut self, scenario: &Scenario, links: u16, redis: (u8, u8), swim: bool, backwards: bool) {
         self.advance_tick(scenario);
         for (bit, (a, b)) in pairs().enumerate() {
@@ -533,7 +533,7 @@ impl World {
         }
     }
 
-    /// What the log has counts once nobody may hold its origin to be gone.
+    /// A logged statement is confirmed once no member may consider its origin gone.
     fn settle_receipts(&mut self, at: NodeIndex) {
         for number in 0..STATEMENTS {
             let (Some(id), Some(node)) = (self.statement_states[number].id, self.node(at)) else {
@@ -552,7 +552,7 @@ impl World {
     }
 }
 
-/// Every pair of places once.
+/// Every pair of nodes once.
 pub(crate) fn pairs() -> impl Iterator<Item = (NodeIndex, NodeIndex)> {
     (0..NODES).flat_map(|a| (a + 1..NODES).map(move |b| (a, b)))
 }

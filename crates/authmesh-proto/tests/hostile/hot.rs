@@ -1,4 +1,4 @@
-//! Questions and answers about hot entries.
+//! Requests for hot entries, and their responses.
 
 use authmesh_proto::hot::{HotEntriesRequest, HotEntriesResponse, MAX_HOT};
 use authmesh_proto::ident::{EntryName, ScopeId};

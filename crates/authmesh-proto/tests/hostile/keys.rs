@@ -1,4 +1,4 @@
-//! Key sets, fetch records, and questions about keys.
+//! JWKS records, fetch records, and JWKS requests.
 
 use authmesh_proto::crypto::Kind;
 use authmesh_proto::ident::{EntryName, Epoch, Nonce, Origin, ScopeId};

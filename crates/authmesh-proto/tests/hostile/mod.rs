@@ -1,4 +1,4 @@
-//! Bytes from untrusted sources: every decoder reads what its encoder wrote, and refuses everything else without a
+//! Bytes from untrusted sources: every decoder reads what its encoder wrote, and rejects everything else without a
 //! panic.
 mod hot;
 mod keys;

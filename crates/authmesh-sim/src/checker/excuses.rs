@@ -1,7 +1,7 @@
-//! Excuses: the documented cases in which a check fails and the run still passes.
+//! The documented cases in which a check fails and the simulation still passes.
 //!
-//! A check looks for an excuse only after it has failed. A *run* (one simulation) counts the [`Period`]s in which it
-//! needed each excuse, so that the count does not depend on the rate of requests. A run that exceeds a limit fails.
+//! A check looks for an excuse only after it has failed. A simulation counts the [`Period`]s in which it needed each
+//! excuse, so that the count does not depend on the rate of requests. A run that exceeds a limit fails.
 //! docs/design/protocol/proofs.md links each excuse to the passage that documents it.
 
 use std::fmt;
@@ -19,7 +19,7 @@ pub enum Excuse {
     /// A coherent node missed a confirmed revocation or invalidation, because Redis lost it or failed over, or because
     /// all nodes that had it died.
     LostCommit,
-    /// A revocation's *cutoff* (the last time of issue that it covers) is too early, as its node's clock was behind.
+    /// A revocation's cutoff is too early, as its node's clock was behind.
     ClockBehind,
     /// A revocation covers tokens that were issued after it, because the clock of its node was ahead.
     ClockAhead,
@@ -29,8 +29,7 @@ pub enum Excuse {
     LimitAfterClockAhead,
     /// A node applied the old `max_token_lifetime` to a token that was issued before the limit was raised.
     RaisedLimit,
-    /// A node still used an expired revocation, or *recommitted* it (wrote it to Redis again), because a clock is
-    /// wrong or was just corrected.
+    /// A node still used an expired revocation, or recommitted it, because a clock is wrong or was just corrected.
     ExpiryWithWrongClock,
     /// A starting node recommitted an expired revocation before it had compared its clock with Redis or a member.
     NoSecondClock,
@@ -38,7 +37,7 @@ pub enum Excuse {
     OlderVersion,
     /// An idle cluster wrote to Redis: it merged two revocations of the same tokens, after one of them had expired.
     MergedRevocation,
-    /// An idle cluster wrote to Redis to renew a *guarantee*: a node's promise of how long its revocations are kept.
+    /// An idle cluster wrote to Redis to renew a lifetime guarantee.
     GuaranteeRenewal,
     /// A backup restored revocations under a former encryption key, which delayed a node or required a restart.
     KeyOfBackup,
@@ -78,7 +77,7 @@ pub enum Excuse {
 pub enum Period {
     /// The seconds of a short run, which lasts about a minute.
     Second,
-    /// The about 270 *windows* of a 30-day run: short stretches of activity, between which time is skipped.
+    /// The about 270 windows of a 30-day simulation.
     Window,
     /// The 720 hours of a run that simulates a month of JWKS refreshes.
     Hour,

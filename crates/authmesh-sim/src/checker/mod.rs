@@ -1,13 +1,8 @@
 //! The true history, and the invariants that are checked after each step.
 //!
-//! The checker knows more than any node: when and where a statement was committed, and whether it still exists. A
-//! *statement* carries a revocation or an invalidation of cached keys (a *drop*). A revocation covers the tokens that
-//! were issued up to its *cutoff* (`not_before`).
-//!
-//! A statement is *binding* once Redis has committed it or every member has confirmed it. One lease later, every
-//! coherent node must enforce it. Checks return an `Excuse` if they fail because of a documented limitation. A *scope*
-//! is the hashed ID that a revocation applies to, and a log entry is identified by its nonce. A key of type `usize` is
-//! the number of a cache key. A *tag* labels a group of cache keys that are invalidated together.
+//! The checker knows more than any node: when and where a statement was committed, and whether it still exists. Once
+//! Redis has committed a statement or every member has confirmed it, the statement is binding: one lease later, every
+//! coherent node must enforce it.
 
 mod excuses;
 
@@ -33,7 +28,7 @@ const MAX_SKEW: Unix = 300;
 /// By how many seconds a node can overshoot when it corrects its slow clock: up to one round trip to Redis.
 const MAX_OVERCORRECTION: Unix = 5;
 
-/// Identifies one *run*, the life of a node from a start to its stop: the node's index and the run's number.
+/// Identifies one run: the node's index and the run's number.
 pub type RunId = (usize, u32);
 
 /// The oldest versions of a key that a caller may get. Each write to the database increments the key's version.
@@ -163,7 +158,7 @@ pub struct Checker {
     invalidations: BTreeMap<StatementId, InvalidationRecord>,
     /// The invalidations of each key in order, each with the oldest version that remains valid.
     invalidations_by_key: Vec<Vec<(StatementId, u64)>>,
-    /// By key and cutoff (`not_before`).
+    /// By key and cutoff.
     revocations: BTreeMap<(RevocationKey, Unix), RevocationRecord>,
     applied_states: Vec<AppliedState>,
     /// For each statement that carries a revocation: the revocation's index into `revocations`.
@@ -331,7 +326,8 @@ impl Checker {
         };
         match &statement.body {
             StatementBody::Revocation(revocation) if revocation.kind.is_about_tokens() => {
-                // `whole`: the entry also updated the table. Otherwise nodes that load the table would miss it.
+                // Only an entry that also updated the table counts, because nodes that load the table miss a log-only
+                // entry.
                 let record = self
                     .revocations
                     .get_mut(&(revocation.key, revocation.not_before))
@@ -355,8 +351,8 @@ impl Checker {
         }
     }
 
-    /// Records that `run` has restarted a channel's log (a new *epoch*). That invalidates the whole channel on all
-    /// nodes, so `entry` stands in for every invalidation that `run` had applied in that channel.
+    /// Records that `run` has started an epoch in a channel. That invalidates the whole channel on all nodes, so
+    /// `entry` stands in for every invalidation that `run` had applied in that channel.
     pub fn on_new_epoch(&mut self, run: RunId, entry: &Entry, since: Nanos) {
         let (channel, nonce) = (entry.channel, entry.head.position.nonce);
         for (statement_id, record) in &mut self.invalidations {

@@ -1,9 +1,4 @@
 //! One node's JWKS cache for one issuer. It drives the state machine and its refreshes as the SDK does.
-//!
-//! A *generation* is the cluster-wide version of a JWKS, which nodes announce. `JwksRecord::requested_at` is its fetch
-//! time. *Members* are other nodes. Without Redis, the *owners* of an issuer, two nodes chosen by hash, fetch for all.
-//! `Now::boot` is the monotonic clock. A *defect* is a bug that a test injects on purpose, to show that the checker
-//! finds it.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -140,7 +135,7 @@ impl JwksCache {
         }
     }
 
-    /// The current JWKS, if it is still *trusted*: it was fetched recently enough to verify tokens.
+    /// The current JWKS, if it was fetched recently enough to verify tokens.
     pub(super) fn trusted(&self, now: Moment) -> Option<&CachedJwks> {
         self.jwks.as_ref().filter(|_| now < self.machine.trusted_until())
     }
@@ -201,7 +196,6 @@ impl KeyWorld {
         let nonce = Nonce(self.rng.bytes());
         let cache = self.cache(id);
         let config = RefreshConfig::for_policy(cache.machine.policy());
-        // A node without a trusted JWKS may `search` for one, which is to request it from any member.
         let search = self.has_gossip && cache.trusted(now.boot).is_none();
         let refresh = KeyRefresh::with_search(config, request, nonce, owners.len(), search, self.has_redis, now.boot);
         let active = ActiveRefresh {
@@ -246,8 +240,6 @@ impl KeyWorld {
             action: active.action,
         };
         match action {
-            // `ChargeBudget` takes one fetch from the rate limit for unknown key IDs. `WaitForLock` waits for another
-            // node's lock to end. `nonce` identifies this node as the holder of a lock.
             Action::ReadL2 => self.send(action_id, KeyOp::Read),
             Action::AcquireLock(_) => self.send(action_id, KeyOp::Lock(nonce, lock_ttl)),
             Action::ChargeBudget => self.send(action_id, KeyOp::ChargeBudget),
@@ -292,7 +284,7 @@ impl KeyWorld {
                 active.retry_at = self.on_refresh_end(id, active.request, outcome, proof)
             }
             Action::PublishJwks { changed } => self.publish(action_id, active.l2_version, changed),
-            // Replaces the lock with a fetch record, which keeps other nodes from fetching until it expires.
+            // Other nodes do not fetch until the fetch record expires.
             Action::RecordFetch { failed } => {
                 let ttl = match failed {
                     true => active.retry_at.since(now.boot),
@@ -459,8 +451,7 @@ impl KeyWorld {
             requested_at: local_start.boot,
             max_age,
             changed,
-            // `needs_confirmation` requests a second fetch: keys were removed, or a newer JWKS was announced during
-            // this fetch.
+            // A second fetch is needed if keys were removed, or if a newer JWKS was announced during this fetch.
             needs_confirmation: (has_removed_keys && !self.rules.has_defect(KeyControl::OneAnswerRemoves))
                 || announced > start_generation,
         }
@@ -468,8 +459,6 @@ impl KeyWorld {
 
     fn member_request(&self, id: CacheId, reason: RefreshReason) -> MemberRequest {
         let cache = self.cache(id);
-        // `Cold`: no JWKS is trusted. `Newer`: a generation was announced. `MemberRequest`: another node has requested
-        // a fetch.
         MemberRequest {
             newer_than: cache
                 .jwks
@@ -501,7 +490,6 @@ impl KeyWorld {
         }
         let announced = self.announced_generation(id);
         let cache = self.cache_mut(id);
-        // `record_announcement` passes the announced generation to the state machine.
         cache.machine.record_announcement(now, announced);
         if let Some(request) = cache.machine.tick(now) {
             self.begin_refresh(id, request, true);

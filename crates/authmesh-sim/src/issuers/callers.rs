@@ -1,7 +1,5 @@
-//! The simulated *callers* that need a node's JWKS: users, operators and other nodes (*members*). They wait for
-//! refreshes as in the SDK. A fetch that began after a caller arrived is a *proof*: if the fetched JWKS lacks the
-//! caller's key, that key does not exist. A `CacheId` identifies one node's cached JWKS of one issuer, and the cache's
-//! `machine` is the real state machine that decides when to refresh. A *set* is a JWKS. `boot` is the monotonic clock.
+//! The simulated users, operators and members that need a node's JWKS. They wait for refreshes as in the SDK. Only a
+//! fetch that began after a caller arrived proves that the caller's key does not exist.
 
 use core::time::Duration;
 
@@ -18,12 +16,12 @@ use crate::clock::Nanos;
 /// How many refreshes a caller waits for before it is told that the issuer is unavailable.
 const MAX_ROUNDS: u8 = 2;
 
-/// A member's request to an *owner*: a member that fetches an issuer's JWKS for the cluster when Redis is unavailable.
+/// A member's request to an owner.
 #[derive(Debug, Clone)]
 pub(super) struct MemberRequest {
     /// The JWKS's fetch time must be after this time. Ignored if a real `kid` or `generation` is set.
     pub(super) newer_than: Unix,
-    /// The lowest acceptable generation (the cluster-wide version of the JWKS). 0: any.
+    /// The lowest acceptable generation . 0: any.
     pub(super) generation: u64,
     pub(super) kid: Option<String>,
     /// Whether the JWKS must be fetched after this request arrives.
@@ -134,7 +132,6 @@ impl KeyWorld {
             Goal::Warm => None,
             Goal::Member(_, request) => request.kid.clone(),
         };
-        // The state machine's `want_*` methods say what the caller has to do: start a refresh, wait, or give up.
         let need = match (kid, &caller.goal) {
             (_, Goal::Verify(_) | Goal::Member(..)) if caller.is_cold => cache.machine.want_jwks(now),
             (Some(kid), _) => cache.machine.want_kid(now, &kid),
@@ -173,7 +170,6 @@ impl KeyWorld {
         let now = self.local_time(id.node).boot;
         let jitter = self.rng.next() as u32;
         let cache = self.cache_mut(id);
-        // `Shared`: the node has adopted a JWKS that another node fetched.
         let has_succeeded = matches!(end, RefreshOutcome::Fetched { .. } | RefreshOutcome::Shared { .. });
         let end = match (end, &cache.jwks) {
             (
@@ -251,7 +247,6 @@ impl KeyWorld {
         KeyOutcome::BadSignature
     }
 
-    /// `proof` says whether the outcome is based on a proof.
     fn respond(&mut self, id: CacheId, caller: &Caller, outcome: KeyOutcome, proof: bool) {
         match &caller.goal {
             Goal::Verify(key) => {

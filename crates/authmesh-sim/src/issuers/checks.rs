@@ -1,7 +1,4 @@
-//! Checks every response to a *caller* (a request with a token) and every JWKS fetch against the documented limits.
-//! An *excuse* is a documented limitation that explains a failed check, so that the run still passes.
-//! An issuer *withdraws* a key by removing it from its JWKS. A `CacheId` names one node's copy of one issuer's JWKS.
-//! `withdrawn_within` is the time within which every node refreshes a JWKS. Messages call a JWKS a *set*.
+//! Checks every response to a caller and every JWKS fetch against the documented limits.
 
 use std::collections::VecDeque;
 
@@ -78,7 +75,7 @@ struct IssuerHistory {
     unknown_kid_requests: VecDeque<Nanos>,
     /// Until when forged key IDs use up the rate limit of fetches for unknown keys.
     flooded_until: Nanos,
-    /// The last time that no running node had a trusted JWKS: one that is younger than [`MAX_TRUST_AGE`].
+    /// The last time that no running node had a JWKS younger than [`MAX_TRUST_AGE`].
     jwks_lost_at: Nanos,
 }
 

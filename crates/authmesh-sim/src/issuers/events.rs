@@ -1,5 +1,4 @@
-//! Executes the planned events of the JWKS simulation: key changes, faults, and the arrival of tokens. An
-//! *announcement* tells the nodes the newest version (*generation*) of a JWKS.
+//! Executes the planned events of the JWKS simulation: key changes, faults, and the arrival of tokens.
 
 use super::cache::{CacheId, JwksCache};
 use super::callers::Goal;

@@ -4,10 +4,6 @@
 //! This simulation is separate from the cluster simulation and far smaller, so that it can run every refresh of a
 //! month. Tokens arrive often in the minute after a planned event, such as a key rotation, and rarely at other times.
 //!
-//! A *generation* is the cluster-wide version number of an issuer's JWKS, which nodes announce to each other. An
-//! *action* is a request that a JWKS refresh sends to Redis, to the issuer or to another node. A `CacheId` is a node
-//! and an issuer. `KeyRules` can disable one rule of the protocol, to show that the checks notice.
-//!
 //! | module | what it is |
 //! | --- | --- |
 //! | [`plan`] | the events that a seed generates |
@@ -85,7 +81,7 @@ enum KeyEvent {
     Request(ActionId),
     /// The result of an action reaches its node.
     Finished(ActionId, ActionResult),
-    /// A request reaches the member (node) with this index.
+    /// A request reaches the member with this index.
     MemberRequest(usize, ActionId, MemberRequest),
     /// A node learns the newest generation. Holds the number of the node's run.
     Announcement(CacheId, u64, Announcement),
@@ -98,7 +94,7 @@ enum KeyEvent {
 #[derive(Debug)]
 struct KeyNode {
     is_up: bool,
-    /// How often the node has started. Events of an earlier *run* (start to stop) are dropped.
+    /// How often the node has started. Events of an earlier run are dropped.
     run: u64,
     started: Nanos,
     clock: Clock,
@@ -291,7 +287,7 @@ impl KeyWorld {
             return;
         }
         let wall = self.local_time(action_id.id.node).wall;
-        // `AwaitLockEnd` waits for another node's fetch lock. It is repeated until it gets a reply.
+        // A wait for another node's lock is repeated until it gets a reply.
         let awaited_lock = match &op {
             KeyOp::AwaitLockEnd(nonce) => Some(*nonce),
             _ => None,
@@ -330,7 +326,7 @@ impl KeyWorld {
         self.after(wait, KeyEvent::Finished(action_id, ActionResult::Issuer(result)));
     }
 
-    /// The nodes that this node may ask to fetch for it (*owners*): the first two that precede it in a hash order.
+    /// The owners that this node may ask to fetch for it: the first two nodes that precede it in a hash order.
     fn owners_before(&self, id: CacheId) -> Vec<usize> {
         let rank = |node: usize| {
             let seed = (self.nodes[node].run << 16) | (node << 8 | id.issuer) as u64;

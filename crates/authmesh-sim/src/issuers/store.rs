@@ -1,8 +1,4 @@
 //! The Redis state for one issuer: the newest JWKS, a fetch lock or fetch record, and the counters of the budget.
-//!
-//! A lock lets one node fetch, and its `Nonce` identifies the holder. A fetch record replaces the lock, and tells other
-//! nodes how the fetch ended. The *budget* limits the fetches for unknown key IDs. A *defect* (`KeyControl`) is a bug
-//! that a test injects on purpose, to show that the simulation finds it.
 
 use core::time::Duration;
 
@@ -48,7 +44,7 @@ pub(super) enum KeyOp {
 pub(super) enum Reply {
     /// The response to `Read`: the JWKS with its compare-and-set version, and the lock or fetch record.
     L2Read(Option<(CachedJwks, u64)>, FetchState),
-    /// `Taken`: the node got the lock. `Held`: another node has it. `Present`: there is a fetch record instead.
+    /// The response to `Lock`.
     Locked(LockOutcome),
     /// The response to `ChargeBudget`: how long to wait if the budget is spent, or `None` if the node may fetch.
     RetryAfter(Option<Duration>),
@@ -132,8 +128,7 @@ impl L2State {
         self.slot.filter(|(_, until)| now < *until).map(|(slot, _)| slot)
     }
 
-    /// What a node with this wall clock reads from the slot. `Locked` names the holder of the lock, and `Unknown` means
-    /// that L2 is unusable. `FetchRecord::backoff_left` is the remaining backoff after a failed fetch.
+    /// What a node with this wall clock reads from the key of the lock and the fetch record.
     fn fetch_record(&self, now: Nanos, wall: Unix) -> FetchState {
         match self.slot(now) {
             _ if now < self.unwritable_until => FetchState::Unknown,

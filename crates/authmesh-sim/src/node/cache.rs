@@ -1,10 +1,6 @@
 //! A model of the SDK's cache: L1, single-flight fills, and the validation of L2 records.
 //!
-//! A *stamp* is the value of an invalidation counter from before a fill. An entry is invalid once the counter changes.
-//! An *epoch* is a stretch of a log without lost writes. A *tag* names a group of keys that can be invalidated
-//! together. The *slot* of a key or tag selects its counter in `shared.versions`, and its log. A `version` is
-//! unrelated: every simulated value is just its own version number. A key is an index into `Node::keys`, and its *name*
-//! is its hash. A *record* is a value as L2 stores it. `now.boot` is the monotonic clock.
+//! Each simulated value is just its own version number, and a key is an index into `Node::keys`.
 
 use std::time::Duration;
 
@@ -173,7 +169,8 @@ impl Node {
                     let ttl = nanos(FillConfig::default().lock_ttl);
                     self.start_call(Job::IgnoreResponse, Op::Renew { name, nonce, ttl }, L2_TIMEOUT);
                 }
-                // Would return the value without caching it, because a writer blocks caching. No simulated writer does.
+                // Would return the value without caching it, because the key is on hold. No simulated writer takes a
+                // hold.
                 Action::ReturnUncached => {}
                 Action::StoreInL1 => {
                     if let Some(version) = flight.version {
@@ -235,8 +232,7 @@ impl Node {
         }
     }
 
-    /// The record is valid only while the log has this `epoch` and `generation`. The generation rises when all L2
-    /// values of the channel are invalidated.
+    /// The record is valid only while the log has this epoch and generation.
     fn encode_record(&self, now: Now, flight: &Flight, (epoch, generation): (Epoch, u64)) -> Vec<u8> {
         let tags = self.keys[flight.key].tags.iter().map(|tag| TagPosition {
             tag: *tag,
@@ -259,7 +255,7 @@ impl Node {
         .encode()
     }
 
-    /// Validates bytes that were read from L2, together with `head`, the last entry of the key's log.
+    /// Validates bytes that were read from L2, together with the head of the key's log.
     #[must_use]
     pub fn validate_record(
         &self,
@@ -277,7 +273,6 @@ impl Node {
         let open = |_, _, bytes: &[u8]| wire::decode::<Record>(bytes).map_err(|_| L2Validity::Outdated);
         let read = L2Read { name, sent_at };
         let judgement = node::validate_l2(|| &self.machine, now, &read, (&head, &value), tag, open, &self.shared);
-        // `Valid`: the record is valid. `Outdated`: it is outdated. `OnHold`: a writer blocks caching of the key.
         match judgement {
             L2Validity::Valid(record, _) => match <[u8; 8]>::try_from(&record.value[..]) {
                 Ok(version) => L2Lookup::Valid(u64::from_be_bytes(version)),

@@ -1,10 +1,4 @@
 //! Executes the calls of a node's state machine against the model of Redis.
-//!
-//! A *head* is the last entry of a channel's log, and the *watermark* is the last entry that the node has applied. An
-//! *epoch* is the ID of a log; a log that has lost writes gets a new one. A *statement* is a revocation or an
-//! invalidation. An *origin* identifies one run of a node. A *defect* is a bug that the simulation injects on purpose.
-//! A *log-only* entry was appended to a log without updating the revocation table. A node *registers* in Redis to show
-//! that it is alive.
 
 use authmesh_proto::ident::{CHANNELS, ChannelId, Epoch, Nonce, StatementId};
 use authmesh_proto::log_reader::{OpenedEntry, OpenedPayload, Slice};
@@ -43,7 +37,6 @@ impl Node {
             Call::Heads => Op::Heads,
             Call::Log(channel, from) => Op::Read(channel, from),
             Call::Table(channel, _) => Op::Load(channel),
-            // `has_log_only_entry`: an earlier attempt has left a log-only entry.
             Call::Commit {
                 statement,
                 has_log_only_entry,
@@ -79,7 +72,7 @@ impl Node {
         });
         let reads_heads = heads.is_some();
         self.start_call(Job::Call(id, now.boot, heads), op, timeout);
-        // Also asks whether this node is registered. Both requests share one *job*: the record of a pending call.
+        // Also reads whether this node is registered. Both requests share one job.
         if reads_heads {
             let (job, op) = (self.last_job, Op::IsListed(self.machine.origin()));
             self.outputs.push(Output::Send { job, op, timeout });
@@ -106,8 +99,7 @@ impl Node {
         }
     }
 
-    /// The node's registration in Redis. `sequence` counts its renewals, and `view` is the members that it knows.
-    /// `statement_kinds` also carries a number that encodes the node's maximum token lifetime.
+    /// The node's registration. `statement_kinds` also carries a number that encodes the node's maximum token lifetime.
     fn member_record(&self, sequence: u64, view: &[authmesh_proto::ident::Origin]) -> MemberRecord {
         let kinds = authmesh_proto::statement::KINDS.into_iter();
         MemberRecord {
@@ -163,7 +155,7 @@ impl Node {
             }),
             redis::Answer::Table(table) => CallResult::Table(self.read_table(now, table)?),
             redis::Answer::Committed(entry) => match &entry.payload {
-                // `whole`: not log-only. The invalidation of a cache key is complete even if it is log-only.
+                // A key invalidation is complete even if it is log-only.
                 Payload::Statement { statement, whole }
                     if *whole || matches!(statement.body, StatementBody::KeyInvalidation(_)) =>
                 {

@@ -1,4 +1,4 @@
-//! Corrects a node's clock, and chooses the expiry and the cutoff time (`not_before`) of a new revocation.
+//! Corrects a node's clock, and chooses the expiry and the cutoff of a new revocation.
 //!
 //! The rules match the SDK's `revoke/revoker`, and "Choosing `not_before` and `expires`" in
 //! docs/design/protocol/formats.md.
@@ -55,7 +55,6 @@ impl Node {
         let cutoff_by_other_clocks = redis_upper_bound
             .max(issuer_time)
             .map_or(0, |time| time.min(max_cutoff));
-        // `highest_iat` is the latest `iat` among the tokens that this node has accepted.
         wall.max(self.highest_iat).max(cutoff_by_other_clocks)
     }
 
@@ -83,7 +82,6 @@ impl Node {
         if self.machine.config().max_token_lifetime.is_none() {
             return lifetimes::expires(now.wall.max(not_before), self.max_token_hours);
         }
-        // `latest_wall_time` is the later of this node's wall clock and the cluster's.
         let from = self.machine.latest_wall_time(now, &self.shared).max(not_before);
         self.machine.revocation_expires(now, from, &self.shared)
     }

@@ -1,11 +1,7 @@
 //! A simulated node: the SDK's state machine, with a driver for the simulation.
 //!
 //! This module makes no decisions about coherence. Each Redis call that the machine requests becomes an
-//! [`Output::Send`] with a *job* number, which its response repeats. A *flight* is a single-flight fill of one cache
-//! key. A *statement* carries a revocation or an invalidation. A *run* lasts from a node's start to its stop, and its
-//! ID is an *origin*. A *defect* is a bug that the simulation injects on purpose. A log's *head* is its last entry. To
-//! *seal* is to encrypt, and to `open` is to decrypt. `now.boot` is the monotonic clock, whose zero is
-//! `Moment::ORIGIN`.
+//! [`Output::Send`] with a job number, which its response repeats.
 
 mod cache;
 mod calls;
@@ -50,7 +46,7 @@ const L2_TIMEOUT: u64 = 250 * MS;
 
 #[derive(Debug)]
 pub struct CacheKey {
-    /// The keyed hash of the key.
+    /// The entry name.
     pub name: EntryName,
     /// The hashes of the tags by which its value can be invalidated. The first is the tag of its namespace.
     pub tags: Vec<ScopeId>,
@@ -64,7 +60,7 @@ pub struct GossipSetup {
     pub name: String,
     /// Whether the name is unique in the cluster, so that a new run with this name replaces the previous one.
     pub is_unique: bool,
-    /// How often it writes its registration, the record in Redis that shows that it is alive.
+    /// How often it writes its registration.
     pub register_period: Duration,
 }
 
@@ -143,7 +139,7 @@ pub enum Output {
         expected: Expectation,
     },
     Gossip(Message),
-    /// Send a direct message to a member through Redis pub/sub.
+    /// Send a notice to a member.
     Notify(Origin, Notice),
     /// Redis has committed a statement of this node, or all members have confirmed it.
     Confirmed {
@@ -273,7 +269,7 @@ impl Node {
             let seed = rng.next();
             machine.join(GossipConfig { seed, ..gossip.config }, me);
         }
-        // *Ended* runs are departed members. Older versions include them when they compare member lists.
+        // Older versions include the gone runs when they compare views.
         if let Some(gossip) = machine.gossip_mut() {
             if let Some(max_runs) = bounds.max_gone_runs {
                 gossip.limit_gone_runs(max_runs);
@@ -450,8 +446,8 @@ impl Node {
         self.was_coherent |= self.is_coherent(now);
     }
 
-    /// Reports confirmations. A revocation is tracked until all members have it (`everywhere`). An invalidation is
-    /// tracked only until it is committed.
+    /// Reports confirmations. A revocation is tracked until all members have it . An invalidation is tracked only until
+    /// it is committed.
     fn on_progress(&mut self, now: Now, id: StatementId, progress: CommitProgress) {
         let has_majority = self.rules.has_defect(Defect::MajorityConfirms)
             && self.machine.gossip().is_some_and(|gossip| {
@@ -544,7 +540,7 @@ impl Node {
     fn is_too_long(&self, now: Now, token: &Token) -> bool {
         let lifetime = Duration::from_secs(u64::from(token.hours) * 3600);
         let is_older = self.machine.config().max_token_lifetime.is_none();
-        // A *guarantee* is a node's promise of how long its revocations are kept. A token must not outlive them.
+        // A token must not outlive the lifetime guarantees.
         let guarantees = match is_older || self.rules.has_defect(Defect::FormerLimitsForgotten) {
             true => Vec::new(),
             false => lifetimes::known(&self.revocations(), names::lifetimes_scope()),
@@ -556,10 +552,9 @@ impl Node {
     /// Verifies a token for a route that is served while the node is blind. `None` means that the node does not serve.
     #[must_use]
     pub fn verify_blind(&self, now: Now, token: &Token, bearer: &Bearer) -> Option<BlindResult> {
-        // The *standing* is the node's readiness and lease. `forgotten` means that it was removed from the cluster.
         let serving_state = self.shared.serving_state.get();
-        // A node serves once it has loaded the revocations, or once it finds that nothing responds (`cut_off`).
-        // Until its first lease, a node that has met a write-back serves only if it has a snapshot, as in the SDK.
+        // A node serves once it has loaded the revocations, or once it finds that nothing responds . Until its first
+        // lease, a node that has met a write-back serves only if it has a snapshot, as in the SDK.
         let awaits_writers = !self.was_coherent && self.min_lease_end > Moment::ORIGIN && !self.has_snapshot;
         let has_revocations = serving_state.loaded && !awaits_writers;
         let is_serving = has_revocations || serving_state.cut_off || self.rules.has_defect(Defect::BlindFromBirth);

@@ -1,7 +1,7 @@
-//! Encryption keys: which revocations in Redis a node can decrypt, and which it re-encrypts (*reseals*).
+//! Encryption keys: which revocations in Redis a node can decrypt, and which it re-encrypts.
 //!
-//! The rules match the SDK's `node/rotation.rs` and `node/calls.rs`. An *element* is an encrypted revocation. The
-//! simulation encrypts nothing, and only records the number of each element's key.
+//! The rules match the SDK's `node/rotation.rs` and `node/calls.rs`. The simulation encrypts nothing, and only records
+//! the number of each element's key.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -92,7 +92,7 @@ impl Node {
     /// Decrypts a table for the state machine. Returns `None` if this node lacks a necessary key.
     pub(super) fn read_table(&mut self, now: Now, table: Table) -> Option<node::Table> {
         let revocation_count = self.revocations().count_of(table.channel);
-        // A table without a log (`head`) means that Redis was emptied, so this node writes its revocations back.
+        // A table without a log means that Redis was emptied, so this node writes its revocations back.
         self.is_recommitting |= table.head.is_none() && revocation_count > 0 && self.machine.config().shares_log;
         let expiry_cutoff = self.machine.past_before(now);
         let first_key = self.sealing.first();
@@ -104,7 +104,7 @@ impl Node {
             } else if self.sealing.requires_all_keys {
                 return None;
             } else if element.revocation.key.scope == names::lifetimes_scope() {
-                // This element only says how long revocations live. It revokes no token, so the table stays usable.
+                // A lifetime guarantee revokes no token, so the table stays usable.
                 other_keys.insert(element.key);
             } else if element.revocation.expires >= expiry_cutoff {
                 return None;
@@ -134,7 +134,6 @@ impl Node {
             // No part of the table was skipped as unchanged.
             same: Buckets::NONE,
             log_only: log_only.collect(),
-            // The table is complete if it matches the digest (*root*) in the log's last entry (*head*).
             is_complete: table.root_matches,
             // The server is a writable primary, so the read proves that the table is current.
             proves: true,

@@ -1,5 +1,4 @@
-//! The state that a simulated node's state machine writes and its lookups read. A `Statement` is the message for a
-//! revocation or a cache invalidation. A *tag* labels a group of cache entries.
+//! The state that a simulated node's state machine writes and its lookups read.
 
 use std::cell::{Cell, RefCell};
 
@@ -15,8 +14,8 @@ use super::Output;
 use crate::names;
 use crate::rng::Rng;
 
-/// A reading of the clock of Redis, taken when the node registered there as a member. `sent_at` and `received_at` are
-/// the times of that request and its response, by the node's monotonic clock (`Now::boot`).
+/// A reading of the clock of Redis, taken when the node registered. The times of the request and its response are by
+/// the node's monotonic clock.
 #[derive(Clone, Copy)]
 pub(super) struct ClockReading {
     pub(super) time: Unix,
@@ -25,11 +24,9 @@ pub(super) struct ClockReading {
 }
 
 pub(super) struct NodeState {
-    /// Counters that rise when cached entries are invalidated. Each key or tag hashes to one of them, its *slot*.
     pub(super) versions: InvalidationVersions,
     pub(super) revocation_counter: RevocationCounter,
     pub(super) revocations: RefCell<RevocationTable>,
-    /// The lease and the readiness that the machine last published.
     pub(super) serving_state: Cell<ServingState>,
     pub(super) rng: RefCell<Rng>,
     pub(super) redis_clock: Cell<Option<ClockReading>>,
@@ -86,7 +83,7 @@ impl SharedState for NodeState {
         self.outputs.borrow_mut().push(Output::Applied(statement.id));
     }
 
-    /// Called for each revocation that this node applies. `not_before` is its cutoff time.
+    /// Called for each revocation that this node applies.
     fn enforced(&self, revocation: &Revocation) {
         self.outputs
             .borrow_mut()

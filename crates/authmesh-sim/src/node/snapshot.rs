@@ -28,7 +28,6 @@ impl Node {
             // Lets the node serve these revocations, and makes the members fetch them.
             self.machine.restored();
         }
-        // A defect is a bug that a test injects, to show that the simulation finds it.
         if is_existing && !self.rules.has_defect(Defect::ExistingIgnored) {
             self.machine.expect_revocations();
             // Without a snapshot, the node must get the revocations from Redis or a member.

@@ -2,12 +2,6 @@
 //!
 //! A script is a pure function from a state to effects and a response. Redis replicates the effects, one whole script
 //! at a time.
-//!
-//! A *statement* carries a revocation or an invalidation of a cache key. The *head* describes the last entry of the
-//! log. It has an *epoch*, which changes after lost writes, a *generation*, which rises when the whole channel is
-//! invalidated, and the *root* digest of the table. An L2 value counts only if it has the head's epoch and generation.
-//! A *log-only entry* was appended during a slot migration, without updating the table or L2. An `Origin` identifies
-//! one run of a node (a *member*). Its `MemberRecord` is its registration.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -178,7 +172,7 @@ impl State {
         }
     }
 
-    /// The L2 value under `name` (a hashed cache key), if it has not expired.
+    /// The L2 value under `name` , if it has not expired.
     pub fn value(&self, name: &EntryName, now: Nanos) -> Option<&Vec<u8>> {
         self.values
             .get(name)
@@ -336,8 +330,7 @@ impl State {
         entries
     }
 
-    /// Models `commit.lua`. `first_epoch` is used if there is no log yet. `has_log_only_entry`: an earlier attempt
-    /// has already appended one for this statement. `nonce` identifies the new log entry.
+    /// Models `commit.lua`. `first_epoch` is used if there is no log yet. `nonce` identifies the new log entry.
     fn commit(
         &self,
         statement: &Statement,
@@ -362,7 +355,6 @@ impl State {
                 StatementBody::KeyInvalidation(name) => effects.push(Effect::Delete(*name)),
                 StatementBody::Revocation(revocation) => {
                     let element = Element::new(revocation, key);
-                    // `toggled` is XOR: it adds an element's digest to the root, or removes it again.
                     let (id, mut digest) = (element.id(), element.digest);
                     match self.revocations.get(&id) {
                         // A revocation covers tokens issued up to `not_before`, so the later one wins.
@@ -444,8 +436,7 @@ impl State {
         (Answer::EpochStarted(true), vec![Effect::Append(Rc::new(entry))])
     }
 
-    /// Takes the fill lock. It overwrites a cached value (`Content::Record`) only if that equals `replaceable`.
-    /// Returns `Unborn` if the channel has no log yet.
+    /// Takes the fill lock. It overwrites an L2 record only if that equals `replaceable`.
     fn acquire_lock(
         &self,
         name: EntryName,
@@ -475,7 +466,7 @@ impl State {
     }
 }
 
-/// The conditions under which a script runs. To simulate long periods, a scenario can skip (*fast-forward*) time.
+/// The conditions under which a script runs. To simulate long periods, a scenario can skip time.
 #[derive(Debug, Clone, Copy)]
 pub struct ScriptContext {
     /// The virtual time, without the skipped time.

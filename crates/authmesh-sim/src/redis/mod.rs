@@ -3,10 +3,6 @@
 //! A test in `authmesh-redis` compares the model's responses with those of the Lua scripts. The model adds the faults of
 //! a cluster: a replica that takes over without the newest writes, a deposed primary that responds for a while,
 //! migrating slots, and lost data.
-//!
-//! A *statement* carries a revocation or an invalidation. The *head* of a log is its last entry, an *epoch* is an
-//! unbroken stretch of a log. A lock's `nonce` identifies its holder. A *member* is a node, its `Origin` is its ID, and
-//! its *record* is its registration. An `Element` is a revocation in a table, and an `EntryName` is a hashed cache key.
 
 mod channel;
 
@@ -44,8 +40,7 @@ pub enum Op {
         nonce: Nonce,
         /// The epoch of the log if this is its first entry.
         first_epoch: Epoch,
-        /// Whether an earlier attempt appended a *log-only entry*, because a slot migration kept it from updating the
-        /// table.
+        /// Whether an earlier attempt appended a log-only entry.
         announced: bool,
         /// The caller's wall clock.
         wall: Unix,

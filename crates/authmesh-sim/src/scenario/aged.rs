@@ -6,8 +6,7 @@ use super::{Fault, Scenario, Transports, pick};
 use crate::clock::{MS, SECOND};
 use crate::rng::Rng;
 
-/// The number of 5 s fast-forwards. Each triggers an *audit*: a node compares its revocations with the table of one
-/// channel in Redis. This is enough for all 64 channels.
+/// The number of 5 s fast-forwards. Each triggers an audit, and this is enough for all 64 channels.
 const AUDITS: u64 = 70;
 
 impl Scenario {
@@ -28,7 +27,7 @@ impl Scenario {
                 .faults
                 .push((jump_at, Fault::ClockJump(rng.index(nodes), secs)));
         }
-        // `add_skip` fast-forwards by hours. The node that joins afterwards loads revocations that are already old.
+        // The node that joins after the fast-forward loads revocations that are already old.
         let first_hours = rng.between(12, 22);
         let join_at = scenario.add_skip(FIRST_SKIP_AT, first_hours);
         scenario.faults.push((join_at - RECOVERY_TIME / 2, Fault::Join(nodes)));

@@ -1,5 +1,4 @@
-//! Generates the gossip part of a scenario: network conditions and faults. A node's *registration* is the record that
-//! it keeps writing to Redis to show that it is alive.
+//! Generates the gossip part of a scenario: network conditions and faults.
 
 use std::time::Duration;
 
@@ -148,7 +147,6 @@ impl Scenario {
             Transports::Both => true,
             Transports::Gossip => false,
         };
-        // A trap is a scripted sequence of faults that attacks one rule of the protocol.
         if has_log && rng.per_mille(100) {
             return Self::trap(seed, *pick(&mut rng, &Trap::ALL));
         }
@@ -209,7 +207,7 @@ impl Scenario {
 
     fn add_gossip_faults(&mut self, gossip: &GossipScenario, rng: &mut Rng) {
         if !gossip.has_log {
-            // Without Redis, only the faults of nodes matter. A `Burst` submits a revocation and an invalidation.
+            // Without Redis, only the faults of nodes matter.
             let is_node_fault = |fault: &Fault| {
                 matches!(
                     fault,
@@ -246,8 +244,6 @@ impl Scenario {
         for _ in 0..rng.below(5) {
             let at = rng.between(3 * SECOND, FAULTS_END - SECOND);
             let node = rng.index(self.nodes);
-            // A node restarts after `Crash`, but not after `Die`. `Leave` is a graceful shutdown. With `Forget`, an
-            // operator removes the node from the cluster.
             let fault = match rng.below(12) {
                 0..=5 => Fault::Split {
                     // Bit `n` is the side of node `n`. A `bridge` is a node that still reaches both sides.

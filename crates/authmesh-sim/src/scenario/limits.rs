@@ -1,5 +1,5 @@
-//! Scenarios in which nodes differ in their *limit*, the longest token lifetime that they accept, in hours. Some limits
-//! are raised, and nodes of an older version are upgraded.
+//! Scenarios in which nodes differ in the longest token lifetime that they accept. Some of these limits are raised, and
+//! nodes of an older version are upgraded.
 
 use super::gossip::GossipScenario;
 use super::{Fault, Scenario, Transports, pick};
@@ -8,7 +8,7 @@ use crate::rng::Rng;
 
 /// In seconds.
 pub(super) const HOUR: u64 = 3600;
-/// When the first *skip* happens: a fast-forward of all clocks.
+/// When all clocks are first fast-forwarded.
 pub(super) const FIRST_SKIP_AT: Nanos = 8 * SECOND;
 /// How long nodes need to become coherent again after a fast-forward or a restart.
 pub(super) const RECOVERY_TIME: Nanos = 3 * SECOND;
@@ -71,7 +71,7 @@ impl Scenario {
         at + RECOVERY_TIME
     }
 
-    /// Adds a few revocations after `from`. In a `Burst`, a node submits one revocation and one invalidation.
+    /// Adds a few revocations after `from`.
     fn add_revocations(&mut self, rng: &mut Rng, nodes: usize, from: Nanos) {
         for _ in 0..rng.between(1, 5) {
             let burst = Fault::Burst(rng.index(nodes));

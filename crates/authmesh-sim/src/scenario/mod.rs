@@ -1,8 +1,4 @@
 //! Generates a scenario from a seed: the size of the cluster, its links and clocks, and the schedule of faults.
-//!
-//! A *shard* is a Redis primary with its replica, and a *script* is one write to it. A node's *registration* is the
-//! record in Redis that shows that it is alive. An *epoch* is an unbroken stretch of a log, and ends with lost writes.
-//! A *run* is the simulation of one scenario. *Notifications* are the pub/sub messages that carry new log entries.
 
 mod aged;
 mod demotions;
@@ -22,7 +18,7 @@ use crate::clock::{MAX_DRIFT, MS, Nanos, SECOND};
 use crate::node::Bounds;
 use crate::rng::Rng;
 
-/// When the faults of an ordinary (*short*) run end. The other kind of run simulates 30 days.
+/// When the faults end, except in a 30-day simulation.
 const FAULTS_END: Nanos = 20 * SECOND;
 /// The deadline for all repairs after the last fault. A node may have to wait 10 s before it starts another epoch. It
 /// then reads the logs, loads a table, and commits with the longest back-off.

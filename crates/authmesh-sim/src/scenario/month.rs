@@ -1,7 +1,7 @@
 //! Plans a run of 30 simulated days (a "month"): what happens to the cluster on each day, and when.
 //!
 //! The protocol uses its default periods. Size limits are small, so that 30 days reach them. Each node belongs to one
-//! of two *services*, which may accept different token lifetimes. `Log` and `has_log` stand for Redis.
+//! of two services, which may accept different token lifetimes.
 
 use std::time::Duration;
 

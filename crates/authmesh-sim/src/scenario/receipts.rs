@@ -1,5 +1,4 @@
-//! Tests receipts while nodes join, miss pub/sub notifications, or lose their *registration*: the record in Redis that
-//! tells a revoking node whom to wait for.
+//! Tests receipts while nodes join, miss notifications, or lose their registration.
 
 use super::{Fault, LinkFault, Scenario, pick};
 use crate::clock::{MS, Nanos, SECOND};
@@ -28,7 +27,7 @@ impl Scenario {
             let revoking_node = (node + 1 + rng.index(nodes - 1)) % nodes;
             let duration = rng.between(SECOND, 5 * SECOND);
             scenario.add_late_node(&mut rng, at, duration, node);
-            // Meanwhile, another node submits revocations and invalidations: one of each per `Burst`.
+            // Meanwhile, another node submits revocations and invalidations.
             for burst in 1..10 {
                 let burst_at = at + burst * duration / 10 + rng.below(100 * MS);
                 scenario.faults.push((burst_at, Fault::Burst(revoking_node)));

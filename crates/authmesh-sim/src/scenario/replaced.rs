@@ -1,5 +1,4 @@
-//! A node is replaced at another address, or removed by an operator (`Forget`), while its old process is alive but cut
-//! off. `has_log` means that the cluster has Redis. In a `Burst`, a node submits a revocation and an invalidation.
+//! A node is replaced at another address, or removed by an operator, while its old process is alive but cut off.
 
 use std::time::Duration;
 

@@ -1,7 +1,4 @@
-//! Traps: scenarios built for one adversarial sequence of faults each, which random faults rarely produce.
-//!
-//! A *statement* is a revocation or an invalidation. Nodes *register* in Redis to show that they are alive. A node's
-//! *proof* shows that it is up to date, and renews its lease. `redis_limit` is how long gossip alone renews leases.
+//! Scenarios that each script one adversarial sequence of faults, which random faults rarely produce.
 
 use std::time::Duration;
 
@@ -48,8 +45,8 @@ pub enum Trap {
     CrashedInOutage,
     /// All nodes restart while Redis is unavailable. Redis then returns with the registrations of their earlier runs.
     RestartInOutage,
-    /// A node that accepts tokens of 168 hours, longer than the others, starts. It loses Redis as it publishes that all
-    /// revocations must now live longer (its *lifetime guarantee*).
+    /// A node that accepts tokens of 168 hours, longer than the others, starts. It loses Redis as it publishes its
+    /// lifetime guarantee.
     LostGuarantee,
     /// An isolated node misses a key invalidation. Its sender dies, and Redis loses it before the node reconnects.
     LostInvalidation,
@@ -159,11 +156,9 @@ impl Scenario {
                     duration: 6 * SECOND,
                 };
                 scenario.faults.push((at, partition));
-                // A `Burst` makes a node submit an invalidation and a revocation.
                 for burst in 1..5 {
                     scenario.faults.push((at + burst * SECOND, Fault::Burst(2)));
                 }
-                // `Die` is permanent, a `Crash` ends with a restart, and with `Forget` an operator removes the node.
                 scenario.faults.push((at + 5 * SECOND, Fault::Die(2)));
                 scenario.faults.push((at + 5 * SECOND, Fault::Crash(0, SECOND / 2)));
                 scenario.faults.push((at + 7 * SECOND, Fault::Forget(2)));

@@ -1,9 +1,4 @@
-//! The workload: cache lookups, token checks, and *statements*, which are invalidations and revocations. A *run* lasts
-//! from a node's start to its stop, and a `RunId` is the node's index and the run's number. An `Excuse` is a documented
-//! limitation that explains a failed check. `source` has the version of each cache key in the database, and `month` is
-//! the state of a 30-day scenario. `keys` are cache keys, and a *tag* invalidates a group of them. A `Bearer` has a
-//! token's *scopes*, the hashes by which revocations match it. A *member* is another node, and a *shard* is a Redis
-//! primary. `tally` holds the statistics of the simulation.
+//! The workload: cache lookups, token checks, invalidations and revocations.
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::node::Rejected;
@@ -33,7 +28,7 @@ const MIN_OUTAGE: Nanos = 5 * SECOND;
 pub(super) struct Reachability {
     /// Since when the node has been able to reach all shards. `None` while it cannot.
     connected_since: Option<Nanos>,
-    /// Since when the node has been *cut off*: some shard is unreachable, and so is every coherent member.
+    /// Since when some shard and every coherent member have been unreachable.
     cut_since: Option<Nanos>,
     /// Whether the node was ever cut off for at least `MIN_OUTAGE`.
     was_cut_off: bool,
@@ -138,7 +133,6 @@ impl World {
         }
         // Once the simulation has skipped idle time, older tokens matter too: their revocations may have expired early.
         let uses_all_tokens = self.skipped_secs > 0 && !(self.month.is_active && self.rng.per_mille(500));
-        // `first_token` is the oldest token that may still be valid.
         let in_use = if uses_all_tokens {
             token_count - self.month.first_token
         } else {
@@ -218,7 +212,6 @@ impl World {
         let has_healed = reach
             .connected_since
             .is_some_and(|since| self.now - since > HEALED_WITHIN);
-        // `loaded`: the node has loaded the revocations. `is_existing`: `cluster.existing` forbids serving before that.
         let excuse = match result.loaded {
             // With gossip, a node may also be blind because it waits for a member. Other checks limit that wait.
             true => (!has_healed || self.scenario.gossip.is_some()).then_some(Excuse::BlindNode),
@@ -279,7 +272,6 @@ impl World {
             }
             return;
         }
-        // The ID that the statement will get.
         let id = node.next_statement_id(body.slot().channel);
         self.tally.invalidations += 1;
         let mut topics = vec![Topic::Node(run.0), Topic::Channel(id.channel)];

@@ -1,6 +1,4 @@
-//! The events of the simulation, and what happens when each is due. A *run* lasts from a node's start to its stop. A
-//! `RunId` is the index of the node's *host* (its machine) and the run's number. The *source* is the database behind
-//! the cache.
+//! The events of the simulation, and what happens when each is due.
 
 use std::rc::Rc;
 
@@ -23,7 +21,7 @@ pub(super) enum Event {
     /// A node's call reaches a Redis server.
     CallArrives(RedisCall, Op),
     /// For the injected defect `ProbeBehindHeads`: the check that a server is a primary arrives after the server has
-    /// read the last entries (*heads*) of its logs.
+    /// read the heads of its logs.
     ProbeArrives(RedisCall, Answer),
     /// Something reaches this run of a node, unless the run has ended. A suspended node gets it when it resumes.
     Deliver(RunId, Delivery),
@@ -40,7 +38,7 @@ pub(super) enum Event {
     Subscribe { run: RunId, shard: usize },
     /// A node's timer fires.
     Wake(RunId),
-    /// A node invalidates a cache key whose source was written shortly before.
+    /// A node invalidates a cache key whose value in the database was written shortly before.
     Invalidate { run: RunId, key: usize },
     /// A suspended node resumes, and gets requests before any other event.
     Resume(RunId),
@@ -78,7 +76,7 @@ pub(super) struct RedisCall {
 pub(super) enum Delivery {
     /// The response to a call to Redis. `None`: the call failed or timed out.
     Response { job: u64, response: Option<Answer> },
-    /// A direct message through Redis, from the member with this ID.
+    /// A notice from the member with this origin.
     Notice(Origin, Notice),
     /// The node reloads its key ring, and finds these keys.
     KeyRing(Vec<SealingKey>),

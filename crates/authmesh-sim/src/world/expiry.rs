@@ -1,6 +1,4 @@
-//! Fast-forwarding by hours and days, and the checks of what must have expired afterwards. An `Excuse` is a documented
-//! limitation that explains a failed check. A *host* is the machine of a node, and a failure's name starts with the
-//! number of the violated invariant.
+//! Fast-forwarding by hours and days, and the checks of what must have expired afterwards.
 
 use authmesh_proto::ident::{ChannelId, StatementId};
 use authmesh_proto::statement::StatementBody;
@@ -54,8 +52,7 @@ impl World {
         }
     }
 
-    /// Checks that a node has not written an expired revocation back to Redis. A log entry (*statement*) that writes a
-    /// revocation back has the counter `RESTATED`. `expiry_lag` is how far slow clocks may delay expiry, in seconds.
+    /// Checks that a node has not restated an expired revocation.
     pub(super) fn check_not_revived(&mut self, node: usize, entry: &Entry) {
         let Payload::Statement { statement, .. } = &entry.payload else {
             return;

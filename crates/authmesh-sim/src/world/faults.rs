@@ -1,9 +1,4 @@
-//! Injects faults, and ends them. A *shard* is a Redis primary with its replica. A *deposed* primary still responds
-//! after a failover. Nodes restart a log that has lost writes, which begins a new *epoch*. A *run* lasts from a node's
-//! start to its stop. `lose` is the number of writes that the replica lacks, and `switch_at` is when a node's link
-//! moves from the former primary to the new one. The numbers passed to `trace.record` only tell kinds of events apart.
-//! A *host* is a node's machine, and a *link* is its connection to a shard. A *notification* is a pub/sub message, and
-//! a *defect* is a bug that the simulation injects on purpose.
+//! Injects faults, and ends them.
 
 use std::rc::Rc;
 
@@ -68,8 +63,8 @@ impl World {
                 link.fault = Some(LinkFault::Slow);
                 link.fault_until = end;
                 self.after(slow_for, Event::Fault(Fault::Link(node, shard, LinkFault::Cut, cut)));
-                // Another node revokes (`Burst`) just as the link is cut. This node misses that revocation, but still
-                // receives responses from before the cut.
+                // Another node revokes just as the link is cut. This node misses that revocation, but still receives
+                // responses from before the cut.
                 let revoker = (node + 1) % self.hosts.len();
                 self.after(slow_for, Event::Fault(Fault::Burst(revoker)));
                 self.schedule(end, Event::LinkHealed { node, shard });
@@ -282,8 +277,7 @@ impl World {
         host.run += 1;
         host.is_leaving = false;
         host.will_restart = false;
-        // *Older* nodes run the previous release, which lacks the setting `is_existing`. That setting forbids serving
-        // before the revocations are loaded. `month` is the state of a 30-day scenario.
+        // The previous release lacks the setting `cluster.existing`.
         let starts_older = node < self.scenario.older_nodes && self.now < self.scenario.upgraded_at;
         let is_older = self.month.is_older || starts_older;
         host.runs_older_version = is_older;

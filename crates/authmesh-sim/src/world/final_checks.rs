@@ -1,10 +1,6 @@
 //! The invariants at the end of a simulation, when all faults are repaired and the writes have stopped.
 //!
-//! A *statement* carries a revocation or an invalidation. A *view* is the members that a node knows, by their IDs
-//! (`Origin`). An `Excuse` is a documented limitation that explains a failed check. A table's `root` is its digest,
-//! which the last entry (`head`) of its channel's log repeats. A *run* lasts from a node's start to its stop, and a
-//! *host* is the machine that runs a node. A `Topic` selects the trace lines that a failure shows (`Gossip`: gossip). A
-//! failure's name starts with the number or the kind of the violated invariant.
+//! A failure's name starts with the number or the kind of the violated invariant.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +34,6 @@ impl World {
             let Some(node) = &self.hosts[n].node else { continue };
             let is_coherent = node.is_coherent(now);
             let uncommitted = node.machine.uncommitted();
-            // A channel is *settled*, or *repaired*, once the node has caught up with its log.
             let unrepaired =
                 ChannelId::all().find(|id| self.has_redis() && node.machine.log_reader().settled(*id).is_none());
             if !is_member(node) {
@@ -117,8 +112,7 @@ impl World {
             }
             cutoffs
         };
-        // For each table: its name in messages, its node (`None` for Redis), and each revocation's cutoff
-        // (`not_before`).
+        // For each table: its name in messages, its node (`None` for Redis), and each revocation's cutoff .
         let mut tables: Vec<(String, Option<usize>, BTreeMap<RevocationKey, u64>)> = Vec::new();
         for (n, host) in self.hosts.iter().enumerate() {
             if let Some(node) = host.node.as_ref().filter(|node| is_member(node)) {
@@ -266,7 +260,7 @@ impl World {
         }
     }
 
-    /// Checks that nodes restarted a log (a new *epoch*) no more often than the faults required.
+    /// Checks that nodes started no more epochs than the faults required.
     fn check_epoch_starts(&mut self) {
         for (channel, (epoch_starts, limit)) in self.epoch_starts.clone().into_iter().enumerate() {
             if epoch_starts > limit {

@@ -1,10 +1,5 @@
 //! The gossip network: datagrams may be lost, duplicated or reordered, streams may break, and broadcasts may miss
 //! members. A simple model of SWIM detects failures slowly and makes mistakes.
-//!
-//! A *run* lasts from a node's start to its stop, and its `Origin` is its random ID. A `RunId` is the node's index and
-//! the run's number. A *statement* carries a revocation or an invalidation. A *stream* is a TCP connection.
-//! A *host* is a node's machine, and a *view* is a node's list of members. A `Defect` is a bug that is injected on
-//! purpose, to show that the checker notices it. A *seed* is a configured address at which a node looks for members.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +33,7 @@ const EMPTY_VIEW: u64 = 0;
 const TRACE_CONFIRMED: u64 = 15;
 const TRACE_GOSSIP_EVENT: u64 = 16;
 
-/// A gossip event for one node. An `exchange` is the number by which the requester recognizes the response.
+/// A gossip event for one node.
 #[derive(Debug, Clone)]
 pub(super) enum GossipStep {
     /// A request reaches a member.
@@ -199,7 +194,6 @@ impl World {
 
     pub(super) fn on_gossip_event(&mut self, run: RunId, event: &GossipEvent) {
         self.tally.lost_statements += u64::from(matches!(event, GossipEvent::LostStatement(_)));
-        // `SelfJoined`: the node has joined the cluster.
         if matches!(event, GossipEvent::SelfJoined) && self.hosts[run.0].run == run.1 {
             self.hosts[run.0].joined = Some(self.now);
         }
@@ -578,7 +572,7 @@ fn alter_response(defect: Option<Defect>, bytes: Vec<u8>) -> Vec<u8> {
     };
     match (defect, &mut response) {
         (Some(Defect::AgesLost), Response::Poll(poll_response)) => {
-            // The member claims that it has only just heard from every other member (`evidence`) and from Redis.
+            // The member claims that it has only just heard from every other member and from Redis.
             poll_response.state.evidence.fill(0);
             poll_response.state.redis_age = poll_response.state.redis_age.map(|_| 0);
         }

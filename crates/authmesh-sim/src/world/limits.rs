@@ -1,10 +1,8 @@
 //! Checks the tokens that nodes reject because their lifetime is too long.
 //!
-//! A node's *limit* is the longest token lifetime that it accepts. It may reject a token within its limit only if the
-//! token could outlive a revocation, because revocations were kept for a shorter time when the token was issued. Nodes
-//! learn that from *lifetime guarantees*: published promises that all revocations are kept for at least N hours. This
+//! A node may reject a token within its maximum token lifetime only if the token could outlive a revocation, because
+//! revocations were kept for a shorter time when the token was issued. Nodes learn that from lifetime guarantees. This
 //! module keeps its own history of the guarantees.
-//! An *excuse* lets a failed check pass, because a documented limitation explains it.
 
 use authmesh_proto::lifetimes;
 use authmesh_proto::statement::Revocation;

@@ -1,8 +1,4 @@
 //! Tracks the members that have stopped or were removed, and when the other nodes may rightly keep waiting for them.
-//!
-//! A *run* lasts from a node's start to its stop, and its `Origin` is its random ID. An `Excuse` is a documented
-//! limitation that explains a failed check. A *host* is the simulated machine of one node, and has that node's index.
-//! A *window* is a group of planned events.
 
 use std::collections::BTreeMap;
 
@@ -54,7 +50,7 @@ impl World {
         self.departures.ended.insert(instance.machine.origin(), run);
     }
 
-    /// Whether a run is still running, and was not removed from the cluster (*forgotten*).
+    /// Whether a run is still running, and was not forgotten.
     pub(super) fn is_alive(&self, (node, run): RunId) -> bool {
         self.hosts[node].run == run && self.hosts[node].node.as_ref().is_some_and(|node| !node.is_forgotten())
     }
@@ -83,8 +79,8 @@ impl World {
             });
         }
         let gossip = self.hosts[node].node.as_ref()?.machine.gossip()?;
-        // In the cases below, a node waits for a dead member for `redis_limit`, the time for which gossip alone keeps
-        // nodes coherent. A short wait is over before the simulation ends, so it excuses nothing.
+        // In the cases below, a node waits for a dead member for `redis_limit`. A short wait is over before the
+        // simulation ends, so it excuses nothing.
         if self.scenario.gossip.as_ref()?.redis_limit.as_secs() < 60 {
             return None;
         }

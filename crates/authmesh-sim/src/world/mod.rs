@@ -1,11 +1,6 @@
 //! The simulated world: hosts, Redis, the network between them, and one queue of events in virtual time.
 //!
-//! A *run* is the life of one node from its start to its end. Its `RunId` is (host, number), and its *origin* is its
-//! random ID. A *statement* is a revocation or an invalidation on the wire. An *epoch* is an unbroken stretch of a log.
-//! An *excuse* is a documented limitation that explains a failed check. The *trace* records and hashes all events. The
-//! number passed to its `record` and `count` is an arbitrary code for the kind of event. A `flight` is the number of
-//! one of a node's single-flight fills. `keys` are cache keys, a *tag* labels a group of them, and a *shard* is a Redis
-//! primary. A `Defect` is a bug that is injected to test the checker.
+//! The number that each call to the trace's `record` and `count` passes is an arbitrary code for the kind of event.
 
 mod callers;
 mod clocks;
@@ -90,13 +85,13 @@ pub struct Tally {
     pub lost_statements: u64,
     /// Tokens rejected because their lifetime is too long.
     pub too_long: u64,
-    /// A scenario that lasts a month skips its idle time. *Windows* are the short periods that it does simulate.
+    /// The windows of a 30-day simulation.
     pub windows: u64,
     /// How many nodes were started in these windows.
     pub starts: u64,
     /// How many nodes loaded revocations from their disks.
     pub snapshots_loaded: u64,
-    /// Revocations that cover all earlier tokens (their *cutoff* time is right) although their node's clock was behind.
+    /// Revocations whose cutoff is right although their node's clock was behind.
     pub corrected_cutoffs: u64,
     pub excuses: ExcuseCounts,
 }

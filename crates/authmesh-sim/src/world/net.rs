@@ -1,9 +1,4 @@
-//! Calls to Redis, their responses, and pub/sub notifications. A *deposed* primary is one that a failover has replaced,
-//! but that still responds. The *head* is the last entry of a log. The *probe* precedes a read, and checks that the
-//! server is a primary. A `run` is one lifetime of a node: its index, and a counter that changes at each start and
-//! stop. A `job` is the number that pairs a call with its response. A `Defect` is a bug that a test injects on purpose,
-//! and a *statement* carries one revocation or invalidation. A log starts a new *epoch* (`incarnation`) after it has
-//! lost writes. A *log-only* entry (not `whole`) is appended during a slot migration, without updating the table or L2.
+//! Calls to Redis, their responses, and pub/sub notifications.
 
 use std::rc::Rc;
 
@@ -61,7 +56,7 @@ impl World {
         if !self.has_redis() {
             return self.run_on_local_log(run, job, &op);
         }
-        // The timeout (`response: None`) is always delivered. The node ignores it if the response came first.
+        // The timeout is always delivered. The node ignores it if the response came first.
         self.after(timeout, Event::Deliver(run, Delivery::Response { job, response: None }));
         match op.channel() {
             Some(channel) => self.send_to(run, job, self.shard_of[channel.index()], op),
@@ -171,7 +166,7 @@ impl World {
         self.after(delay, Event::ProbeArrives(RedisCall { swaps, ..call }, heads));
     }
 
-    /// Sends a direct message from one node to another through Redis pub/sub.
+    /// Sends a notice through Redis pub/sub.
     pub(super) fn notify_member(&mut self, from: usize, to: Origin, notice: Notice) {
         let shard = self.shard_of[0];
         let is_recipient = |host: &Host| host.node.as_ref().is_some_and(|node| node.machine.origin() == to);

@@ -1,8 +1,4 @@
-//! Rounds of polls: which other nodes (*members*) a node polls, and which *statements* (revocations and invalidations)
-//! it pushes with each poll. A poll requests the member's recent changes. A completed poll gives *evidence* that the
-//! node has everything that the member had applied. A node is *calm*, and polls rarely, while Redis renews its lease.
-//! The *view* is the node's list of members, each identified by its *origin* (a random ID). A node has *joined* once
-//! every member in its view knows it. A member *confirms* a statement by reporting that it has applied it.
+//! Decides which members a node polls in each round, and which statements it pushes with each poll.
 
 mod pace;
 mod push;
@@ -28,7 +24,8 @@ const MAX_CONFIRMATION_BYTES: usize = 10;
 /// The timeout of a poll, and the interval for polling a member that SWIM does not reach, in multiples of the time
 /// between two rounds (`config.period`).
 const RETRY_PERIODS: u32 = 5;
-/// A calm node polls every member within this many rounds, before the member discards the changes since the last poll.
+/// A node that polls slowly reaches every member within this many rounds, before the member discards the changes since
+/// the last poll.
 const MAX_SLOW_ROUNDS: usize = 256;
 /// A node that lacks evidence polls every member within this many rounds, which is about half a lease.
 const MAX_EVIDENCE_ROUNDS: usize = 8;
@@ -41,7 +38,7 @@ impl Gossip {
         let mut targets = self.missing_confirmers(now);
         match self.pace {
             Pace::Slow { next_poll } => {
-                // A calm node needs no timer: each renewal of its lease by Redis starts a round if a poll is due.
+                // Slow polling needs no timer: each renewal of the lease by Redis starts a round if a poll is due.
                 if targets.is_empty() {
                     self.next_round = Moment::NEVER;
                 }
@@ -57,7 +54,7 @@ impl Gossip {
                 targets.extend(self.choose_fanout());
                 targets.extend(self.choose_early_polls());
                 targets.extend(self.choose_unreachable(now));
-                // A node that was calm until this round makes up for the polls that it skipped.
+                // A node that polled slowly until this round makes up for the polls that it skipped.
                 if was_slow || self.view.joined && self.view.needs_evidence(now, &self.config) {
                     targets.extend(self.choose_stale(now));
                 }
@@ -110,7 +107,7 @@ impl Gossip {
         !member.knows_me || has_never_responded || self.view.removed.is_unaware(origin)
     }
 
-    /// Unsettled members are polled more often than others, so that a node joins even a large cluster within seconds.
+    /// These members are polled more often than others, so that a node joins even a large cluster within seconds.
     fn choose_early_polls(&mut self) -> Vec<Origin> {
         let members = self.view.iter();
         let early_polls = members.filter(|(origin, member)| member.is_up && self.needs_early_poll(origin, member));
@@ -119,8 +116,8 @@ impl Gossip {
         self.choose_some(early_polls, self.config.push_to)
     }
 
-    /// Members of which this node has no evidence from the last half lease. Calm members have little evidence to relay,
-    /// so a node that loses Redis on its own polls each member directly.
+    /// Members of which this node has no evidence from the last half lease. Members that poll slowly have little
+    /// evidence to relay, so a node that loses Redis on its own polls each member directly.
     fn choose_stale(&mut self, now: Moment) -> Vec<Origin> {
         let is_stale = |member: &Member| member.evidence.is_none_or(|at| now.since(at) > self.config.lease / 2);
         let stale = self.view.iter().filter(|(_, member)| member.is_up && is_stale(member));
@@ -161,7 +158,7 @@ impl Gossip {
         members.map(|(origin, _)| *origin).collect()
     }
 
-    /// The first statements of `ids` that fit one poll, each with its encoded form.
+    /// The first of these statements that fit one poll, each with its encoded form.
     fn pushable(&self, ids: &[StatementId]) -> Vec<(StatementId, &[u8])> {
         let mut space = MAX_DATAGRAM_BYTES - FRAME_BYTES;
         let ids = ids.iter().take(MAX_CONFIRM);
@@ -174,7 +171,7 @@ impl Gossip {
     }
 
     /// Polls one member. Pushes the new statements `unsent`, or if there are none, those that it has yet to confirm.
-    /// Returns the ID that pairs the request with its response, or `None` if the member has no address.
+    /// Returns the exchange ID, or `None` if the member has no address.
     fn poll_member(&mut self, now: Moment, origin: Origin, unsent: &[StatementId]) -> Option<u64> {
         let to = self
             .view
@@ -192,8 +189,8 @@ impl Gossip {
             false => unsent.iter().copied().take(MAX_CONFIRM).collect(),
         };
         let pushed = self.pushable(&ids);
-        // The member learns three things only by its own polls: statements that did not fit, channels whose cached
-        // entries this node has invalidated (`dirty`), and removed members. Setting `evidence` makes it poll sooner.
+        // The member learns three things only by its own polls: statements that did not fit, dirty channels, and
+        // removed members. Setting `evidence` makes it poll sooner.
         let member_should_poll =
             pushed.len() < unsent.len() || !self.dirty.is_empty() || self.view.removed.is_unaware(&origin);
         let to_confirm: Vec<StatementId> = pushed.iter().map(|(id, _)| *id).collect();

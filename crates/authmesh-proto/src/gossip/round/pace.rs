@@ -1,9 +1,8 @@
-//! How often a node *polls* other members for what they have applied. A completed poll gives *evidence* that the node
-//! has everything that the member had. A *Redis proof* is a read that shows the same for the logs in Redis.
+//! Decides how often a node polls.
 //!
 //! Evidence from polls renews a lease only when Redis does not. So while Redis proofs arrive on time and the membership
-//! is stable, a node is *calm*: it polls one member with each proof. Otherwise it polls at *full speed*, several
-//! members in every *round* (`period`, 200 ms by default). Fewer polls only yield less evidence, which is always safe.
+//! is stable, a node polls slowly: one member with each proof. Otherwise it polls several members in every round. Fewer
+//! polls only yield less evidence, which is always safe.
 
 use core::time::Duration;
 
@@ -14,7 +13,7 @@ use crate::time::Moment;
 /// member polls for missing evidence itself when Redis becomes unreachable. A member of an older release lacks the
 /// flag, and needs other nodes to relay evidence to it. While there is such a member, all nodes poll at full speed.
 pub(in crate::gossip) const FETCHES_EVIDENCE: u8 = 129;
-/// With fewer rounds per lease, a node is never calm: after a missed proof, it could not collect evidence in time.
+/// With fewer rounds per lease, a node never polls slowly: after a missed proof, it could not collect evidence in time.
 const MIN_ROUNDS_PER_LEASE: u32 = 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -26,7 +25,7 @@ pub(in crate::gossip) enum Pace {
     FullSpeed {
         /// The node stays at full speed at least until then.
         until: Moment,
-        /// The node was calm in its last round, so its next round makes up for the polls that it skipped.
+        /// The node polled slowly in its last round, so its next round makes up for the polls that it skipped.
         was_slow: bool,
     },
 }
@@ -36,7 +35,7 @@ impl Gossip {
         matches!(self.pace, Pace::Slow { .. })
     }
 
-    /// Polls at full speed for the duration of one lease. A calm node starts at once.
+    /// Polls at full speed for the duration of one lease. A node that polled slowly starts at once.
     pub(crate) fn speed_up(&mut self, now: Moment) {
         let was_slow = match self.pace {
             Pace::Slow { .. } => {
@@ -56,20 +55,19 @@ impl Gossip {
     }
 
     /// Whether Redis renews this node's lease, and carries its invalidations to the members. This needs a recent proof,
-    /// and a membership record in Redis that all members know (`vouched`). The node must not have been removed from the
-    /// cluster (`forgotten`), and no invalidation of all cache entries of a channel may still wait for Redis (`dirty`).
+    /// and a registration that all members know. The node must not be forgotten, and no channel may be dirty.
     pub(in crate::gossip) fn relies_on_redis(&self, now: Moment) -> bool {
         now < self.proof_deadline() && self.vouched(now) && !self.view.forgotten && self.dirty.is_empty()
     }
 
-    /// Lets a calm node poll when a Redis proof arrives, so that the poll needs no wake-up of its own.
+    /// Polls when a Redis proof arrives, so that slow polling needs no wake-up of its own.
     pub(in crate::gossip) fn poll_with_proof(&mut self, now: Moment) {
         if matches!(self.pace, Pace::Slow { next_poll } if now >= next_poll) {
             self.next_round = now;
         }
     }
 
-    /// The shortest time between two routine polls of a calm node. It is a bit less than the time between two proofs.
+    /// The shortest time between two slow polls. It is a bit less than the time between two proofs.
     pub(super) fn slow_poll_interval(&self) -> Duration {
         self.config.lease / 4
     }
@@ -82,9 +80,8 @@ impl Gossip {
         }
     }
 
-    /// Whether every member has [`FETCHES_EVIDENCE`], no reachable member is *unsettled*, and the sequence numbers of
-    /// received revocations and invalidations have no *gaps*. An unsettled member has never responded, may not know
-    /// this node, or may not know that another member was removed.
+    /// Whether every member has [`FETCHES_EVIDENCE`], no reachable member needs an early poll, and the counters of
+    /// received statements have no gaps.
     fn may_poll_slowly(&self, now: Moment) -> bool {
         let needs_polls = self.view.iter().any(|(id, member)| {
             let versions = &member.speaks.versions;

@@ -1,10 +1,8 @@
-//! Sends this node's new statements (revocations and invalidations) to the other nodes (*members*). An `Origin` is the
-//! ID of a member.
+//! Sends this node's new statements to the members.
 //!
-//! A *push* is a direct request (a *poll*) that carries statements, which the member confirms in its response. It costs
-//! two datagrams per member. A SWIM broadcast costs about sixteen per member, because every member relays it, but it
-//! also gets around lost datagrams and broken links. A node is *calm* while Redis works and the membership is stable.
-//! A calm node pushes first, and broadcasts only if a member does not respond.
+//! Pushing them inside polls costs two datagrams per member. A SWIM broadcast costs about sixteen per member, because
+//! every member relays it, but it also gets around lost datagrams and broken links. A node that polls slowly pushes
+//! first, and broadcasts only if a member does not respond.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -19,7 +17,7 @@ use crate::time::Moment;
 /// How long a broadcast waits for the responses to a push. It waits longer if Redis has the statements by then.
 const BROADCAST_DELAY: Duration = Duration::from_millis(50);
 /// The setting `push_to` is how many members always get a push. In a larger cluster, all members get one until the
-/// budget is spent: `push_to` times this factor (1,024 pushes by default) in each *round* of polls (`config.period`).
+/// budget is spent: `push_to` times this factor (1,024 pushes by default) in each round.
 const PUSH_BUDGET_FACTOR: usize = 64;
 
 /// Counts the datagrams of pushes to all members, so that a stream of statements cannot overload their sender.
@@ -33,9 +31,9 @@ pub(in crate::gossip) struct PushBudget {
 #[derive(Debug, Clone)]
 pub(in crate::gossip) struct DeferredBroadcast {
     ids: Vec<StatementId>,
-    /// The request (*exchange*) IDs of the pushes without a response.
+    /// The exchange IDs of the pushes without a response.
     unanswered: BTreeSet<u64>,
-    /// When to broadcast, unless the log in Redis has the statements (they are *positioned*) and so delivers them.
+    /// When to broadcast, unless the statements are positioned, so that the log delivers them.
     due: Moment,
     /// When to broadcast in any case.
     deadline: Moment,
@@ -47,7 +45,8 @@ impl Gossip {
         self.flush_at = Moment::NEVER;
         self.last_flush = now;
         let ids = core::mem::take(&mut self.unsent);
-        // A calm node also pushes to members that it knows only from Redis, since SWIM may take a while to find them.
+        // A node that polls slowly also pushes to members that it knows only from Redis, since SWIM may take a while to
+        // find them.
         let members = self
             .view
             .iter()
@@ -65,7 +64,7 @@ impl Gossip {
         let mut unanswered = BTreeSet::new();
         for origin in targets {
             let exchange = self.poll_member(now, origin, &ids);
-            // Wait only for members that SWIM reaches (`is_up`), because a broadcast reaches no others either.
+            // Wait only for members that SWIM reaches, because a broadcast reaches no others either.
             unanswered.extend(exchange.filter(|_| self.is_up(&origin)));
         }
         if defers && !unanswered.is_empty() {
@@ -118,7 +117,7 @@ impl Gossip {
         }
     }
 
-    /// Broadcasts statements, in as few messages (`Item`) as possible.
+    /// Broadcasts statements, in as few items as possible.
     fn broadcast(&mut self, ids: &[StatementId]) {
         let mut item = Item { statements: Vec::new() };
         let mut space = MAX_DATAGRAM_BYTES - FRAME_BYTES;

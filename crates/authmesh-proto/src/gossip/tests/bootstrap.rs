@@ -1,4 +1,4 @@
-//! No second cluster is founded while one is running.
+//! No second cluster is bootstrapped while one is running.
 
 use core::time::Duration;
 use std::vec::Vec;
@@ -17,7 +17,8 @@ fn seeds(named: &[u8], responding: &[u8]) -> Seeds {
     }
 }
 
-/// Whether a member of `group`, which has met only that group, would found a cluster so many seconds after its start.
+/// Whether a member of `group`, which has met only that group, would bootstrap a cluster so many seconds after its
+/// start.
 fn may_bootstrap(group: &[u8], named: &[u8], secs: u64) -> bool {
     group.iter().any(|me| {
         let mut view = View::new(member_info(*me).origin, Moment::ORIGIN);
@@ -53,7 +54,7 @@ fn two_groups_never_both_bootstrap_a_cluster() {
     assert!(bootstrapped > 1000, "{bootstrapped}");
 }
 
-/// The two members of the running cluster have not answered them yet.
+/// The two members of the running cluster have not responded yet.
 #[test]
 fn nodes_that_outnumber_a_running_cluster_wait_for_it() {
     let all = [1, 2, 3, 4, 5];
@@ -98,7 +99,7 @@ fn bootstrap_needs_most_seeds_and_all_names_resolved() {
     assert!(net.coherent(1) && net.coherent(2));
 }
 
-/// A member that has left the view does not count, even if it was the last to answer at its address.
+/// A member that has left the view does not count, even if it was the last to respond at its address.
 #[test]
 fn an_address_counts_only_while_its_node_is_in_the_view() {
     let mut view = View::new(Origin([1; 16]), Moment::ORIGIN);

@@ -163,7 +163,7 @@ fn joining_needs_fewer_nodes_than_bootstrap() {
     assert!(net.coherent(1) && net.coherent(2));
 }
 
-/// A member that asks while SWIM does not reach it is known only by its origin.
+/// A member that polls while SWIM does not reach it is known only by its origin.
 #[test]
 fn a_request_without_a_name_keeps_the_members_name() {
     let mut net = Net::after_secs(3, 3);

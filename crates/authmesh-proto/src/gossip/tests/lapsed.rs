@@ -123,8 +123,8 @@ fn an_old_response_does_not_confirm_a_lapsed_node() {
 #[test]
 fn an_old_list_does_not_drop_a_member_that_polls() {
     let mut net = lapsed();
-    // The second node reads the registrations. Before the list arrives, the first one returns, asks, and learns that it
-    // is a member.
+    // The second node reads the registrations. Before the list arrives, the first one returns, polls, and learns that
+    // it is a member.
     let asked = net.now.boot;
     net.cut.clear();
     net.run(Duration::from_secs(2));

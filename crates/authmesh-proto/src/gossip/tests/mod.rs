@@ -456,7 +456,7 @@ fn a_long_response_comes_in_several_pages() {
     net.partition(&[1], &[2]);
     let names: Vec<_> = (0..6000).map(|at| net.revoke(1, &std::format!("user {at}"))).collect();
     net.node_mut(1).gossip.awaited.clear();
-    // A third node joins that knows nothing, so its first request leads to a comparison of everything.
+    // A third node joins that knows nothing, so its first request leads to a full sync.
     net.input(
         1,
         Input::ChannelInvalidated(ChannelId::new(1).unwrap(), InvalidationId([1; 16])),

@@ -38,7 +38,7 @@ pub(super) fn other_run(number: u8, origin: u8) -> MemberInfo {
     }
 }
 
-/// It takes this many nodes to found a cluster.
+/// It takes this many nodes to bootstrap a cluster.
 pub(super) fn expecting(expect: usize) -> GossipConfig {
     GossipConfig { expect, ..config() }
 }
@@ -281,7 +281,7 @@ impl Net {
                 }
                 Action::Forget(_) => {}
                 Action::Respond { request_id, response } => {
-                    // A token has the number of the requester and the exchange.
+                    // The request ID has the number of the requester and the exchange.
                     let (to, exchange) = ((request_id >> 48) as u8, request_id & 0xffff_ffff_ffff);
                     let response = Some(
                         node.rewrite_response(self.nodes.get(&to).is_some_and(|requester| requester.is_old), response),

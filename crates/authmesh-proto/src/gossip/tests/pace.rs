@@ -1,10 +1,10 @@
-//! A calm node sends few datagrams, and loses nothing by it when Redis fails.
+//! A node that polls slowly sends few datagrams, and loses nothing by it when Redis fails.
 
 use super::*;
 
 const STEP: Duration = Duration::from_millis(50);
 
-/// Nodes that have had Redis for long enough to be calm, and their numbers. The last proof is one second old.
+/// Nodes that have had Redis for long enough to poll slowly, and their numbers. The last proof is one second old.
 fn slowly_polling_cluster(count: u8) -> (Net, Vec<u8>) {
     let (mut net, all) = (Net::connected(count, &with_log()), Vec::from_iter(1..=count));
     net.redis(&all, 10);

@@ -1,8 +1,5 @@
-//! Inputs and actions of a JWKS refresh. The holder of the single-flight lock in L2 calls the issuer, and then replaces
-//! the lock with a record of the outcome for the other nodes (*members*). The *machine* is the
-//! [`KeyMachine`](crate::keys::KeyMachine), which decides when to refresh. A *generation* is the cluster-wide version
-//! of a JWKS. A node that fetches a changed JWKS *announces* its new generation to all members. The *issuer* is the
-//! identity provider, and *callers* are requests that wait for a JWKS.
+//! Inputs and actions of a JWKS refresh. The holder of the lock in L2 calls the issuer, and then replaces the lock with
+//! a fetch record.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -16,15 +13,16 @@ use crate::time::Moment;
 pub struct RefreshConfig {
     /// How long a lock lasts. During a fetch, the holder renews it after each third of this time. Default: 1 s.
     pub lock_ttl: Duration,
-    /// How long all attempts to ask the issuer may take; see [`KeyPolicy::deadline`](crate::keys::KeyPolicy::deadline).
+    /// How long all attempts to call the issuer may take; see
+    /// [`KeyPolicy::deadline`](crate::keys::KeyPolicy::deadline).
     pub deadline: Duration,
     /// The shortest time between two fetches; see [`KeyPolicy::min_interval`](crate::keys::KeyPolicy::min_interval).
     pub min_interval: Duration,
     /// How many successive lock holders a refresh waits for before it calls the issuer without a lock. Default: 3.
     pub max_waits: usize,
-    /// How many members (*owners*) fetch an issuer's JWKS for the cluster when L2 is unavailable. Owners are asked in a
-    /// fixed order until one returns a JWKS. If they report that the issuer must not be called now, the other members
-    /// do not call it either. Default: 2.
+    /// How many owners fetch an issuer's JWKS for the cluster when L2 is unavailable. Owners are asked in a fixed order
+    /// until one returns a JWKS. If they report that the issuer must not be called now, the other members do not call
+    /// it either. Default: 2.
     pub owners: usize,
 }
 
@@ -54,7 +52,7 @@ pub struct SharedJwks {
     pub max_age: Option<Duration>,
     /// Whether the JWKS was fetched later than this node's current one. True if this node has none.
     pub newer: bool,
-    /// Whether the JWKS has the kid (key ID) that the caller needs. False if no particular kid is needed. For
+    /// Whether the JWKS has the kid that the caller needs. False if no particular kid is needed. For
     /// [`REPLACED_KID`](crate::keys::REPLACED_KID), the same as `newer`.
     pub has_kid: bool,
     /// Whether the JWKS was fetched after this refresh began, which proves that a kid missing from it does not exist.
@@ -65,7 +63,7 @@ pub struct SharedJwks {
 /// The state of the L2 entry that holds the lock during a fetch, and the fetch record afterwards.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FetchState {
-    /// L2 does not answer, or there is none.
+    /// L2 does not respond, or there is none.
     Unknown,
     /// There is no valid fetch record or lock. Contains the entry's bytes if it exists but is invalid.
     Absent(Option<Vec<u8>>),
@@ -88,7 +86,7 @@ pub enum LockOutcome {
     Unknown,
 }
 
-/// The result of one attempt to ask the issuer.
+/// The result of one attempt to call the issuer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FetchOutcome {
     /// A usable JWKS, or the response that the current JWKS has not changed.
@@ -130,7 +128,7 @@ pub enum Input {
     LockAttempted(LockOutcome),
     /// The response to [`Action::ChargeBudget`]. `None`: the fetch is allowed. `Some`: rate-limited for this long.
     BudgetCharged(Option<Duration>),
-    /// The lock that [`Action::WaitForLock`] named has ended, or L2 does not answer.
+    /// The lock that [`Action::WaitForLock`] named has ended, or L2 does not respond.
     LockEnded,
     /// The response to [`Action::AskOwner`] or [`Action::SearchMembers`]. `Err(Some(delay))`: the member reports that
     /// the issuer must not be called for that long. `Err(None)`: no member supplied a JWKS.
@@ -165,10 +163,9 @@ pub enum Action {
     /// Take the lock; respond with [`Input::LockAttempted`]. `Some` has the bytes of an invalid entry that the last
     /// read found. The lock may overwrite that entry if it is unchanged.
     AcquireLock(Option<Vec<u8>>),
-    /// Take an attempt from the cluster's *budget*, its rate limit for fetches that unknown kids cause; respond with
-    /// [`Input::BudgetCharged`]. One attempt per
+    /// Take an attempt from the cluster's budget; respond with [`Input::BudgetCharged`]. One attempt per
     /// [`KeyPolicy::unknown_kid_period`](crate::keys::KeyPolicy::unknown_kid_period) is always available, so that a
-    /// flood does not delay a real key for longer. If L2 does not answer, only this node's own budget counts.
+    /// flood does not delay a real key for longer. If L2 does not respond, only this node's own budget counts.
     ChargeBudget,
     /// Wait until this lock has ended; respond with [`Input::LockEnded`]. The next action cancels the wait.
     WaitForLock(Nonce),
@@ -178,7 +175,7 @@ pub enum Action {
     /// ([`JwksRequest::HELD`](crate::keys::JwksRequest::HELD)); respond with [`Input::MemberResponded`]. The members
     /// reply from memory, so nodes never wait for each other.
     SearchMembers,
-    /// Ask the issuer once; respond with [`Input::Fetched`]. Send the `ETag` of the current JWKS, unless the refresh
+    /// Call the issuer once; respond with [`Input::Fetched`]. Send the `ETag` of the current JWKS, unless the refresh
     /// expects a changed JWKS ([`RefreshReason::no_cache`](crate::keys::RefreshReason::no_cache)). If another action
     /// follows before the response, the deadline has passed: cancel the request.
     FetchJwks {

@@ -1,26 +1,25 @@
 //! One single-flight refresh of a JWKS. One node of the cluster calls the issuer, and the others use its result.
 //!
 //! ```text
-//! read the issuer's JWKS (the "set") and its fetch record from L2
-//!   -> the set satisfies this refresh: use it
+//! read the issuer's JWKS and its fetch record from L2
+//!   -> the JWKS satisfies this refresh: use it
 //!   -> another node is fetching: wait until its lock has ended -> read L2
-//!   -> another node has just fetched: take its set, or wait for the minimum interval between fetches -> read L2
+//!   -> another node has just fetched: take its JWKS, or wait for the minimum interval between fetches -> read L2
 //!   -> no other node: take the lock -> (unknown kid: obey the cluster's rate limit) -> fetch, and renew the lock
-//!        -> the set lacks keys that it had before: fetch once more, and bypass all caches
-//!        -> this node still has the lock: use the set, announce its version, store it, leave a fetch record
-//!        -> the lock is lost: read L2, and wait if another node fetches. Use L2's set or the fetched one; no record
-//! L2 absent or down -> ask the owners (the nodes that fetch for the cluster, chosen by hashing) in turn -> fetch
-//! this node has no usable set -> before the fetch and after its failure, ask other nodes (members) for their set
+//!        -> the JWKS lacks keys that it had before: fetch once more, and bypass all caches
+//!        -> this node still has the lock: use the JWKS, announce its generation, store it, leave a fetch record
+//!        -> the lock is lost: read L2, and wait if another node fetches. Use L2's JWKS or its own; no record
+//! L2 absent or down -> ask the owners in turn -> fetch
+//! this node has no usable JWKS -> before the fetch and after its failure, ask members for their JWKS
 //! ```
 //!
 //! The fetch record is a separate L2 entry beside the JWKS. While a node is fetching, the entry is a short lock.
 //! Afterwards it briefly holds the result of the fetch. A failed fetch therefore does not replace the last good JWKS,
 //! and the whole cluster observes the minimum interval and the backoff.
 //!
-//! A fetch that began after this refresh did is a **proof**: a kid (key ID) that is missing from its JWKS does not
-//! exist. A node recognizes such a fetch without a clock: its lock did not exist at the first read. For the proof to be
-//! sound, a fetch under a lock bypasses HTTP caches, and leaves a record of a successful fetch only after its JWKS is
-//! stored.
+//! A fetch that began after this refresh did proves that a kid that is missing from its JWKS does not exist. A node
+//! recognizes such a fetch without a clock: its lock did not exist at the first read. For the proof to be sound, a
+//! fetch under a lock bypasses HTTP caches, and leaves a record of a successful fetch only after its JWKS is stored.
 
 mod io;
 
@@ -42,7 +41,7 @@ pub struct KeyRefresh {
     /// How many owners come before this node, and are therefore asked before it fetches the JWKS itself.
     preceding_owners: usize,
     has_l2: bool,
-    /// How many *searches* are left. In a search, a node without a JWKS asks arbitrary members for theirs.
+    /// How many more times a node without a JWKS may ask arbitrary members for theirs.
     searches_left: u8,
     state: RefreshState,
     started_at: Moment,
@@ -73,7 +72,7 @@ pub struct KeyRefresh {
 struct FetchedJwks {
     requested_at: Moment,
     max_age: Option<Duration>,
-    /// Whether the JWKS needs a new *generation*, its cluster-wide version.
+    /// Whether the JWKS needs a new generation.
     changed: bool,
 }
 
@@ -129,8 +128,7 @@ impl KeyRefresh {
         has_l2: bool,
         now: Moment,
     ) -> Self {
-        // A refresh that another node (`MemberRequest`) or an operator requested needs a new fetch, not a member's
-        // copy.
+        // A refresh that another node or an operator requested needs a new fetch, not a member's copy.
         let may_search =
             can_search && !matches!(request.reason, RefreshReason::MemberRequest | RefreshReason::Operator);
         let mut refresh = Self {
@@ -226,8 +224,6 @@ impl KeyRefresh {
         match (self.state, input) {
             (RefreshState::ReadingL2, Input::L2Read { jwks, fetch_record }) => self.on_l2_read(now, jwks, fetch_record),
             (RefreshState::AcquiringLock, Input::LockAttempted(end)) => self.on_lock(now, end),
-            // `BudgetCharged` is the response to `Action::ChargeBudget`, the check of the rate limit. `None` allows the
-            // fetch.
             (RefreshState::CheckingRateLimit, Input::BudgetCharged(None)) => self.search_or_fetch(now),
             (RefreshState::CheckingRateLimit, Input::BudgetCharged(Some(retry_after))) => {
                 let by_budget = true;
@@ -237,7 +233,6 @@ impl KeyRefresh {
                     self.actions.push_back(Action::ReleaseLock);
                 }
             }
-            // `LockEnded`: the other node's lock has ended.
             (RefreshState::WaitingForLock { .. }, Input::LockEnded) => self.read_l2(),
             (RefreshState::AskingOwner(owner), Input::MemberResponded(response)) => {
                 self.on_owner_response(now, owner, response)
@@ -249,7 +244,6 @@ impl KeyRefresh {
             }
             (RefreshState::AskingAnyMember(fallback), Input::MemberResponded(_)) => self.fall_back(now, fallback),
             (RefreshState::Fetching, Input::Fetched(end)) => self.on_fetch(now, end),
-            // `LockChecked` is the response to `Action::CheckLock`, the check that this node still has the lock.
             (RefreshState::CheckingLock, Input::LockChecked(true)) => self.use_fetched(),
             (RefreshState::CheckingLock, Input::LockChecked(false)) => {
                 // Another node may have taken over. A node that wakes up late must not replace newer results.
@@ -271,8 +265,7 @@ impl KeyRefresh {
 
     fn on_l2_read(&mut self, now: Moment, jwks: Option<SharedJwks>, fetch_record: FetchState) {
         let is_first_read = !core::mem::replace(&mut self.has_read_l2, true);
-        // `FetchRecord(nonce, None)` reports a successful fetch. It is a proof if its lock was absent at the first
-        // read.
+        // The fetch has succeeded. It is a proof if its lock was absent at the first read.
         let proof = match &fetch_record {
             FetchState::Recorded(nonce, None) => !is_first_read && self.initial_lock != Some(*nonce),
             _ => false,
@@ -319,7 +312,7 @@ impl KeyRefresh {
                 self.search_or_fetch(now);
             }
             LockOutcome::Held(nonce) => self.wait_for_lock(now, nonce),
-            // `Present`: another node has left a fetch record since the last look. `Unknown`: L2 is unavailable.
+            // `Present`: another node has left a fetch record since the last read. `Unknown`: L2 is unavailable.
             LockOutcome::Present if self.wait_count < self.config.max_waits => {
                 self.wait_count += 1;
                 self.read_l2();
@@ -379,8 +372,7 @@ impl KeyRefresh {
         }
     }
 
-    /// Whether another node's JWKS satisfies this refresh. `jwks.holds`: it has the wanted kid.
-    /// `RefreshReason::MemberRequest`: another node requested the refresh.
+    /// Whether another node's JWKS satisfies this refresh.
     fn is_sufficient(&self, jwks: &SharedJwks, proof: bool) -> bool {
         match self.request.reason {
             // This node has no trusted JWKS, so any will do.
@@ -497,8 +489,8 @@ impl KeyRefresh {
         self.search_or(now, Fallback::Fetch);
     }
 
-    /// A refresh for an unknown kid first checks the cluster's rate limit (its *budget*), even without a lock.
-    /// Otherwise, a flood of forged kids would bypass the limit on every node that gave up waiting for the lock.
+    /// A refresh for an unknown kid first checks the cluster's budget, even without a lock. Otherwise, a flood of
+    /// forged kids would bypass the limit on every node that gave up waiting for the lock.
     fn begin_fetch(&mut self, now: Moment) {
         if self.request.reason == RefreshReason::UnknownKid
             && self.has_l2
@@ -524,7 +516,7 @@ impl KeyRefresh {
     fn use_fetched(&mut self) {
         let Some(fetched) = self.fetched.take() else { return };
         self.actions.push_back(Action::UseJwks(Source::Issuer));
-        // The caller fills in the generation (the JWKS's version), which it knows once it has installed the JWKS.
+        // The caller fills in the generation , which it knows once it has installed the JWKS.
         let end = RefreshOutcome::Fetched {
             requested_at: fetched.requested_at,
             max_age: fetched.max_age,
@@ -538,7 +530,7 @@ impl KeyRefresh {
         });
     }
 
-    /// Replaces this node's lock with a fetch record (`Action::RecordFetch`) that says whether the fetch `failed`.
+    /// Replaces this node's lock with a fetch record.
     fn leave_fetch_record(&mut self, failed: bool) {
         if self.has_lock {
             self.actions.push_back(Action::RecordFetch { failed });

@@ -115,7 +115,7 @@ fn a_fetch_whose_node_dies_is_repeated_after_the_lock() {
     }
 }
 
-/// A fetch record proves something only if its lock was taken after the refresh first looked.
+/// A fetch record proves something only if its lock was taken after the refresh first read L2.
 #[test]
 fn a_stalled_node_replaces_no_newer_jwks() {
     for seed in seeds(4) {
@@ -293,7 +293,7 @@ fn an_older_jwks_written_to_l2_is_not_used() {
     }
 }
 
-/// One server may have answered with an old JWKS, so the second fetch bypasses all caches.
+/// One server may have responded with an old JWKS, so the second fetch bypasses all caches.
 #[test]
 fn a_key_is_removed_everywhere_after_a_second_fetch() {
     for seed in seeds(4) {
@@ -301,7 +301,7 @@ fn a_key_is_removed_everywhere_after_a_second_fetch() {
         world.publish("k2");
         world.call_and_wait(0, "k2");
         world.run(secs(5));
-        // One server of the issuer answers once without the key.
+        // One server of the issuer responds once without the key.
         world.idp.serve_stale(&["k1"], 1);
         world.run(P.soft_lifetime);
         world.assert_all_hold("k2");

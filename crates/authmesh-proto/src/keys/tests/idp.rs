@@ -52,7 +52,7 @@ pub(super) struct Idp {
     version: u64,
     /// The old JWKS that an edge cache still serves to requests that do not bypass it, and until when.
     edge: Option<(BTreeSet<String>, u64, Moment)>,
-    /// The next answers, this many, come from this old state, to all requests.
+    /// The next responses, this many, come from this old state, to all requests.
     stale_responses: Option<(BTreeSet<String>, u32)>,
 }
 
@@ -85,7 +85,7 @@ impl Idp {
         self.edge = Some((self.keys.clone(), self.version, until));
     }
 
-    /// This many answers come from a server that has only these keys, even to requests that bypass caches.
+    /// This many responses come from a server that has only these keys, even to requests that bypass caches.
     pub(super) fn serve_stale(&mut self, kids: &[&str], answers: u32) {
         self.stale_responses = Some((kids.iter().map(|kid| (*kid).into()).collect(), answers));
     }

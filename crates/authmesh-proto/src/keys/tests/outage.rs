@@ -48,7 +48,7 @@ fn a_cluster_calls_a_down_issuer_no_more_than_one_node() {
     }
 }
 
-/// When the owners answer "not now", the other nodes do not ask the issuer themselves.
+/// When the owners respond "retry later", the other nodes do not ask the issuer themselves.
 #[test]
 fn without_redis_only_the_owners_ask_a_down_issuer() {
     for seed in seeds(25) {
@@ -86,7 +86,7 @@ fn new_nodes_get_the_jwks_of_any_member_while_the_issuer_is_down() {
     }
 }
 
-/// Members that hold a JWKS are found before a caller would give up on an issuer that does not answer.
+/// Members that hold a JWKS are found before a caller would give up on an issuer that does not respond.
 #[test]
 fn a_new_node_does_not_wait_for_an_issuer_that_hangs() {
     for (seed, has_l2) in seeds(4).flat_map(|seed| [(seed, false), (seed, true)]) {
@@ -298,7 +298,7 @@ fn a_scheduled_fetch_bypasses_caches_under_a_lock() {
         let mut world = behind(seed);
         let mut rng = world.rng_of_callers();
         let node = (refreshing + 1 + rng.below(NODES - 1)) % NODES;
-        // The caller's node looks just before the other one has its lock, and asks for a lock just after.
+        // The caller's node reads L2 just before the other one has its lock, and asks for a lock just after.
         let wait = sent.since(world.now).saturating_sub(rng.between(ms(1), ms(5)));
         world.call_in(wait, node, "k2");
         world.run(P.soft_lifetime);

@@ -230,7 +230,7 @@ fn a_refresh_waits_for_the_fetch_of_another_node() {
 
 #[test]
 fn only_a_lock_newer_than_the_first_read_is_a_proof() {
-    // This lock was there at the first look, so its fetch may have begun earlier.
+    // This lock was there at the first read, so its fetch may have begun earlier.
     let mut early = refresh(RefreshReason::UnknownKid);
     read_l2(&mut early, at(0), Some(JWKS), FetchState::Locked(OTHER));
     handle(&mut early, at(1), Input::LockEnded);
@@ -250,7 +250,7 @@ fn only_a_lock_newer_than_the_first_read_is_a_proof() {
         "this lock came later"
     );
 
-    // A fetch record that was there at the first look proves nothing either.
+    // A fetch record that was there at the first read proves nothing either.
     let mut late = refresh(RefreshReason::MemberRequest);
     let then = read_l2(&mut late, at(0), Some(NEWER), FetchState::Recorded(OTHER, None));
     assert_eq!(then, []);
@@ -393,7 +393,7 @@ fn a_node_that_lost_its_lock_replaces_nothing_newer() {
     let mut refresh = late(RefreshReason::UnknownKid);
     let then = read_l2(&mut refresh, at(5), Some(JWKS), FetchState::Locked(OTHER));
     assert_eq!(then, [Action::WaitForLock(OTHER)]);
-    // No other node has fetched, or L2 does not answer. The node uses its own set and leaves no fetch record.
+    // No other node has fetched, or L2 does not respond. The node uses its own JWKS and leaves no fetch record.
     for fetch_record in [
         FetchState::Absent(None),
         FetchState::Unknown,

@@ -320,7 +320,7 @@ fn another_epoch_is_adopted_without_starting_one() {
     assert_eq!(log_reader.settled(C).unwrap().incarnation, Epoch([2; 16]));
 }
 
-/// The log lost nothing, so a new epoch would void L2 for no reason.
+/// The log lost nothing, so a new epoch would invalidate L2 for no reason.
 #[test]
 fn a_node_behind_a_trimmed_log_reloads_and_starts_no_epoch() {
     let mut log_reader = joined();

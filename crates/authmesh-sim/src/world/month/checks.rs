@@ -1,9 +1,6 @@
-//! The invariants of a 30-day simulation. They are checked after each window, which is a group of planned events.
+//! The invariants of a 30-day simulation, which are checked after each window.
 //!
-//! In this simulation, a revocation of the kind `KeySet` is a *lifetime guarantee*: it announces the minimum lifetime
-//! of revocations, and is renewed now and then. An `Excuse` is a documented limitation that explains a failed check. A
-//! *run* lasts from a node's start to its stop, and an *origin* is its ID. A node's *view* is the set of members that
-//! it knows. A *statement* is a revocation or a cache invalidation. A `Topic` selects the trace lines for a failure.
+//! In this simulation, every revocation of the kind `KeySet` is a lifetime guarantee.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +15,7 @@ use crate::clock::{MS, Nanos, SECOND};
 use crate::redis::{Entry, Payload};
 use crate::trace::Topic;
 
-/// Once per period, each node *audits* a table: it compares its revocations with one of the 64 tables in Redis.
+/// Once per period, each node audits one of the 64 tables in Redis.
 const AUDIT_PERIOD_SECS: u64 = 5;
 /// How long a fault-free cluster is observed.
 const STEADY_PERIOD: Nanos = 5 * SECOND;
@@ -46,7 +43,6 @@ impl World {
                     message,
                 })
             };
-            // A channel is `settled` while the node has applied its log and is not repairing it.
             let early_polls = ChannelId::all().find(|id| node.machine.log_reader().settled(*id).is_none());
             if !node.is_coherent(self.local_time(n)) {
                 return problem("liveness: nodes become coherent again", "is not coherent".to_owned());
@@ -90,7 +86,6 @@ impl World {
     /// Checks that an idle cluster causes no needless traffic. Nodes must exchange no revocations by gossip. They then
     /// audit all tables twice: the first pass may repair tables, but the second must commit nothing.
     pub(super) fn stay_idle(&mut self) {
-        // `heal` runs the simulation without new statements until everything is repaired.
         self.heal();
         self.stay_coherent(STEADY_PERIOD);
         // Members open a TCP stream only to exchange revocations, so an idle cluster must open none.

@@ -1,11 +1,4 @@
 //! Executes the planned events of a 30-day run: deployments, crashes, outages and key rotations.
-//!
-//! To *forget* a member is to remove it with `authmesh members forget`. A *silent* member is dead, but some node still
-//! lists it in its *view* of the cluster. An `Excuse` is a documented limitation that explains a failed check. A
-//! *window* is a group of events, after which the invariants are checked. An *origin* is the ID of one *run* of a node,
-//! from its start to its exit. Each node belongs to one of two *services*, whose maximum token lifetimes may differ.
-//! `self.ring` lists the keys of the key ring, with the encrypting key first. The others, and those that were removed,
-//! are *former* keys.
 
 use std::collections::BTreeSet;
 
@@ -46,7 +39,7 @@ impl World {
             }
             ClusterEvent::FullRestart { is_quiet } => {
                 self.crash(self.running());
-                // `is_quiet`: `faults_end` pauses revocations, so that a joining node gets them only from snapshots.
+                // `faults_end` pauses revocations, so that a joining node gets them only from snapshots.
                 if is_quiet {
                     self.scenario.faults_end = self.now;
                 }
@@ -229,7 +222,8 @@ impl World {
 
     /// Handles two known limitations, in which operators must forget dead members. Returns whether any was forgotten.
     ///
-    /// - After Redis is emptied or restored, nodes wait an hour for silent members, unless those are a minority.
+    /// - After Redis is emptied or restored, nodes wait an hour for dead members in their views, unless those are a
+    ///   minority.
     /// - Without Redis, nodes wait for a member if no running node has learned that it stopped.
     pub(super) fn forget_silent(&mut self, waiting_node: usize) -> bool {
         let is_majority = self.month.max_silent > 1 && self.month.max_silent >= self.running().len();
@@ -247,7 +241,8 @@ impl World {
         !excused.is_empty()
     }
 
-    /// Tracks the peak number of silent members after Redis lost data. The number falls as nodes drop them.
+    /// Tracks the peak number of dead members that are still in a view, after Redis lost data. The number falls as
+    /// nodes drop them.
     pub(super) fn count_silent(&mut self) {
         if self.departures.lost_data && self.has_redis() {
             self.month.max_silent = self.month.max_silent.max(self.silent_members().len());

@@ -1,8 +1,5 @@
-//! Runs a cluster for 30 simulated days (a "month"). Events are played in windows of about a minute, and the
-//! invariants are checked after each window. The time between windows is fast-forwarded. A *statement* is a revocation
-//! or an invalidation. In an *audit*, a node compares its revocations with one table in Redis. Each node belongs to one
-//! of two *services*, whose *limit* is their maximum token lifetime. A *silent* member is dead, but still listed.
-//! An operator removes (*forgets*) such a member. An *excuse* is a documented limitation that explains a failed check.
+//! Runs a cluster for 30 simulated days. Events are played in windows of about a minute, and the invariants are checked
+//! after each window. The time between windows is fast-forwarded.
 
 mod checks;
 mod events;
@@ -44,7 +41,7 @@ pub(super) struct MonthState {
     pub(super) is_older: bool,
     /// When the last fault of the current window ends.
     window_end: Nanos,
-    /// The peak number of silent members since Redis lost data in this window.
+    /// The peak number of dead members that were still in a view, since Redis lost data in this window.
     max_silent: usize,
     /// The host index and the member ID of each node that died permanently.
     dead: Vec<(usize, Origin)>,

@@ -46,7 +46,7 @@ impl Caller {
 }
 
 impl KeyNode {
-    /// Whether the current JWKS answers the caller. `proof`: the issuer was asked since the caller came.
+    /// Whether the current JWKS satisfies the caller. `proof`: the issuer was asked since the caller came.
     fn satisfies(&self, now: Moment, caller: &Caller, proof: bool) -> bool {
         let Some(own) = self.own.as_ref().filter(|_| self.is_trusted(now)) else {
             return false;

@@ -110,7 +110,7 @@ impl World {
         self.after(latency, WorldEvent::Execute(job, op));
     }
 
-    /// Carries out a call. If L2 is cut off or cannot answer, the caller gives up.
+    /// Carries out a call. If L2 is cut off or cannot respond, the caller gives up.
     pub(super) fn execute(&mut self, job: Job, op: Op) {
         if !self.l2.up || !self.nodes[job.node].reaches_l2 {
             if let Some(done) = timeout_result(&op) {

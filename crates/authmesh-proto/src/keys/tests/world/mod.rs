@@ -127,7 +127,7 @@ pub(in crate::keys) struct World {
     /// When the issuer published each key.
     published: BTreeMap<String, Moment>,
     pub policy: KeyPolicy,
-    /// The order in which members are asked for the issuer's set.
+    /// The order in which members are asked for the issuer's JWKS.
     order: Vec<usize>,
     queue: BTreeMap<(Moment, u64), WorldEvent>,
     events: u64,
@@ -251,7 +251,7 @@ impl World {
     }
 
     /// Checks two rules. No caller is told that a key does not exist if the issuer had published it before the caller
-    /// came. And the first such answer for a kid follows a request that was sent after the caller came and that
+    /// came. And the first such response for a kid follows a request that was sent after the caller came and that
     /// bypassed all caches.
     #[track_caller]
     pub(in crate::keys) fn assert_sound(&self) {

@@ -51,7 +51,7 @@ struct Flight {
     request: RefreshRequest,
     work: u64,
     owners: Vec<usize>,
-    /// The number of the JWKS's value in L2 at the last look, and its generation.
+    /// The version of the JWKS's value in L2 at the last read, and its generation.
     l2_version_and_generation: (Option<u64>, u64),
     from_l2: Option<JwksRecord>,
     from_member: Option<JwksRecord>,
@@ -277,7 +277,7 @@ impl World {
         );
     }
 
-    /// Asks a few random members for the JWKS that they trust. They answer from memory.
+    /// Asks a few random members for the JWKS that they trust. They respond from memory.
     fn search(&mut self, job: Job) {
         let mut found: Option<JwksRecord> = None;
         for _ in 0..SEARCH_FANOUT {
