@@ -113,11 +113,11 @@ pub(crate) fn explore<W: World>(first: &W, limit: usize) -> Report {
     report.states = from.len();
     if report.violation.is_none()
         && !report.hit_limit
-        && let Some(first_stuck_state) = first_stuck_state(resting, edges, from.len())
+        && let Some(stuck) = first_stuck_state(resting, edges, from.len())
     {
         report.violation = Some(Violation {
             message: "from here the world never comes to rest".into(),
-            trace: build_trace(first, &from, first_stuck_state, None),
+            trace: build_trace(first, &from, stuck, None),
         });
     }
     report

@@ -34,7 +34,7 @@ use crate::queue::take_first;
 use crate::statement::{Statement, StatementBody};
 use crate::time::Moment;
 
-mod state_hash; // Hashes the state, for the model checker.
+mod state_hash;
 #[cfg(test)]
 mod tests;
 

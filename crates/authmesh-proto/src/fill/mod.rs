@@ -25,7 +25,7 @@ use core::time::Duration;
 use crate::ident::{Epoch, Nonce};
 use crate::time::Moment;
 
-mod state_hash; // Hashes the state in a canonical form, for the model checker.
+mod state_hash;
 #[cfg(test)]
 mod tests;
 

@@ -41,7 +41,7 @@ pub(super) struct PendingEvidence {
 pub(super) struct PendingPull {
     pub(super) from: Origin,
     /// What the finished pull proves. `None`: nothing, because it only fetches the member's view.
-    pub(super) pending_evidence: Option<PendingEvidence>,
+    pub(super) evidence: Option<PendingEvidence>,
     pub(super) step: PullStep,
     /// The buckets (channel, bucket) whose revocations are still to be fetched.
     pub(super) missing_buckets: Vec<(u8, u8)>,
@@ -170,7 +170,7 @@ impl Gossip {
         if !confirmed.is_empty() && is_valid {
             self.confirm(now.boot, &confirmed);
         }
-        let Some(pending_evidence) = self.on_state(sent_at, from, &poll_response.state) else {
+        let Some(evidence) = self.on_state(sent_at, from, &poll_response.state) else {
             return;
         };
         let Some(member) = self.view.get(&from) else { return };
@@ -181,15 +181,15 @@ impl Gossip {
         let (since, has_full_sync) = (member.synced_version, member.synced);
         let mut pending = PendingPull {
             from,
-            pending_evidence: Some(pending_evidence.clone()),
+            evidence: Some(evidence.clone()),
             step: PullStep::View,
             missing_buckets: Vec::new(),
             counters: None,
             is_full_sync: since == 0,
         };
         // The evidence of a member does not count while its view has members that this node lacks.
-        if !self.view.covers(&from, pending_evidence.view) {
-            pending.pending_evidence = None;
+        if !self.view.covers(&from, evidence.view) {
+            pending.evidence = None;
             self.start_pull(pending, &Request::View);
             return;
         }
@@ -317,10 +317,7 @@ impl Gossip {
                     }
                     return;
                 }
-                let target = pending
-                    .pending_evidence
-                    .as_ref()
-                    .map_or(0, |pending_evidence| pending_evidence.version);
+                let target = pending.evidence.as_ref().map_or(0, |evidence| evidence.version);
                 if reached < target && reached > since {
                     self.pull_changes(pending, reached);
                 } else if reached >= target {
@@ -343,10 +340,10 @@ impl Gossip {
                 }
                 let is_first_page = pending.counters.is_none();
                 if is_first_page {
-                    let Some(pending_evidence) = self.on_state(sent_at, from, &state) else {
+                    let Some(evidence) = self.on_state(sent_at, from, &state) else {
                         return;
                     };
-                    pending.pending_evidence = Some(pending_evidence);
+                    pending.evidence = Some(evidence);
                     pending.counters = Some(counters);
                     pending.is_full_sync = true;
                     pending.missing_buckets = differing;
@@ -422,12 +419,12 @@ impl Gossip {
     fn accept_evidence(&mut self, now: Now, pending: PendingPull) {
         let PendingPull {
             from,
-            pending_evidence,
+            evidence,
             counters,
             is_full_sync,
             ..
         } = pending;
-        let Some(pending_evidence) = pending_evidence else {
+        let Some(evidence) = evidence else {
             return;
         };
         if let Some(mut counters) = counters {
@@ -439,7 +436,7 @@ impl Gossip {
             self.actions.push_back(Action::Report(Event::FullSyncCompleted(from)));
         }
         let applied_count = self.recent.applied_count(&from);
-        if applied_count > pending_evidence.made_count.saturating_add(MAX_COUNT_LAG) {
+        if applied_count > evidence.made_count.saturating_add(MAX_COUNT_LAG) {
             // Another member reported statements that this origin never made. The origin's own count is right.
             self.recent.forget_origin(&from);
             self.actions.extend(ChannelId::all().map(Action::InvalidateChannel));
@@ -450,25 +447,21 @@ impl Gossip {
             return;
         }
         let Some(member) = self.view.get_mut(&from) else { return };
-        if applied_count < pending_evidence.made_count {
+        if applied_count < evidence.made_count {
             // The member's changes do not go back to its first statement, so some statements are missing here.
             (member.synced_version, member.synced) = (0, false);
             return;
         }
         // Until the member knew this node, its receipts did not wait for this node, so this node may have missed
         // revocations from that time. The pull has fetched them, which is why `knows_me` is set only now.
-        member.knows_me |= pending_evidence.knows_me;
-        member.synced_version = pending_evidence.version;
+        member.knows_me |= evidence.knows_me;
+        member.synced_version = evidence.version;
         member.synced |= is_full_sync;
         // The member may have become coherent after the full sync. Its changes since then are applied here too.
-        if member.synced && pending_evidence.coherent {
+        if member.synced && evidence.coherent {
             self.view.loaded = true;
         }
-        self.view.record_evidence(
-            from,
-            pending_evidence.sent_at,
-            &pending_evidence.ages,
-            pending_evidence.redis_age,
-        );
+        self.view
+            .record_evidence(from, evidence.sent_at, &evidence.ages, evidence.redis_age);
     }
 }

@@ -92,15 +92,15 @@ impl PendingPull {
     fn hash_state(&self, now: Moment, hasher: &mut impl Hasher) {
         let Self {
             from,
-            pending_evidence,
+            evidence,
             step,
             missing_buckets,
             counters,
             is_full_sync,
         } = self;
         (from, missing_buckets, counters, is_full_sync).hash(hasher);
-        pending_evidence.is_some().hash(hasher);
-        if let Some(pending_evidence) = pending_evidence {
+        evidence.is_some().hash(hasher);
+        if let Some(evidence) = evidence {
             let PendingEvidence {
                 sent_at,
                 version,
@@ -110,7 +110,7 @@ impl PendingPull {
                 coherent,
                 view,
                 knows_me,
-            } = pending_evidence;
+            } = evidence;
             (now.since(*sent_at), version, made_count, ages).hash(hasher);
             (redis_age, coherent, view, knows_me).hash(hasher);
         }

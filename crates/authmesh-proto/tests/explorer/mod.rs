@@ -128,7 +128,7 @@ fn a_value_filled_during_a_load_is_invalidated_afterwards() {
             Event::DeliverResult { n: 1, call: 0 },
         ],
     ];
-    let expected = |without| {
+    let run = |without| {
         let scenario = Scenario { without, ..OVERTAKEN };
         let (mut world, mut events) = (World::new(&scenario), Vec::new());
         path.iter().flatten().find_map(|event| {
@@ -142,7 +142,7 @@ fn a_value_filled_during_a_load_is_invalidated_afterwards() {
             world.violation()
         })
     };
-    assert_eq!(expected(&[]), None);
-    let violation = expected(&[Control::InvalidateAfterLoad]);
+    assert_eq!(run(&[]), None);
+    let violation = run(&[Control::InvalidateAfterLoad]);
     assert!(violation.is_some_and(|message| message.contains("from memory with version 0")));
 }

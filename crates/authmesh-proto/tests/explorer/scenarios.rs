@@ -248,7 +248,7 @@ pub(crate) const FULL: &[Scenario] = &[
 
 /// A load skips an invalidation. This scenario has more states than any search visits.
 pub(crate) const OVERTAKEN: Scenario = Scenario::new(
-    "a load passes over a invalidation",
+    "a load skips an invalidation",
     &[InvalidateOtherKey(0), InvalidateKey],
     1,
 )

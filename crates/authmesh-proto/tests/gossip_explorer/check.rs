@@ -18,7 +18,7 @@ impl World {
         let Some(node) = self.node(at) else { return false };
         let lease = node.machine.config().lease;
         let by_redis = node.proven.is_some_and(|tick| moment(tick).plus(lease) > now);
-        let violation = match self.control {
+        let by_wrong_rule = match self.control {
             Some(Control::MajorityLease) => {
                 let fresh = |at: Option<Moment>| at.is_some_and(|at| at.plus(lease) > now);
                 let (mut all, mut of) = (1, 1);
@@ -32,7 +32,7 @@ impl World {
             Some(Control::Unvouched) => by_redis && node.machine.joined(),
             _ => false,
         };
-        violation && !node.machine.forgotten() || self.really_coherent(at)
+        by_wrong_rule && !node.machine.forgotten() || self.really_coherent(at)
     }
 
     /// The digest of a node's view, as it reports it.

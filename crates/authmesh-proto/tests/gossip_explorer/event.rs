@@ -6,7 +6,7 @@ use authmesh_proto::gossip::Input;
 use authmesh_proto::ident::Origin;
 
 use crate::gossip_explorer::scenarios::{Mode, Scenario, Swim};
-use crate::gossip_explorer::world::{NODES, NodeIndex, StatementIndex, World, member, pairs};
+use crate::gossip_explorer::world::{NODES, NodeIndex, StatementIndex, World, member_info, pairs};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Event {
@@ -61,10 +61,10 @@ impl Event {
             )
         };
         match self {
-            Self::Exchange(index) => format!("answered at once: the question to {}", call(index)),
-            Self::DeliverRequest(index) => format!("arrives: the question to {}", call(index)),
-            Self::DeliverResponse(index) => format!("arrives: the answer from {}", call(index)),
-            Self::LoseResponse(index) => format!("arrives, its answer is lost: the question to {}", call(index)),
+            Self::Exchange(index) => format!("answered at once: the request to {}", call(index)),
+            Self::DeliverRequest(index) => format!("arrives: the request to {}", call(index)),
+            Self::DeliverResponse(index) => format!("arrives: the response from {}", call(index)),
+            Self::LoseResponse(index) => format!("arrives, its response is lost: the request to {}", call(index)),
             _ => self.to_string(),
         }
     }
@@ -126,10 +126,10 @@ impl World {
     }
 
     fn statements(&self, scenario: &Scenario, out: &mut Vec<Event>) {
-        for (number, makers) in scenario.statements.iter().enumerate() {
+        for (number, origins) in scenario.statements.iter().enumerate() {
             let state = &self.statement_states[number];
             let Some(id) = state.id else {
-                let may = |at: &NodeIndex| makers >> at & 1 == 1 && self.node(*at).is_some_and(|node| !node.forgotten);
+                let may = |at: &NodeIndex| origins >> at & 1 == 1 && self.node(*at).is_some_and(|node| !node.forgotten);
                 out.extend((0..NODES).filter(may).map(|at| Event::CreateStatement(number, at)));
                 continue;
             };

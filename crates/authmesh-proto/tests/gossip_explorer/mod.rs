@@ -35,7 +35,7 @@ fn report(scenario: &Scenario) -> Report {
     let report = explore(&SearchState::new(scenario), LIMIT);
     let [serving, receipt, lacking, ..] = report.classes;
     print_coverage(&format!(
-        "gossip explorer: {:>2} ticks, {:>7} states, {:>7} steps; a node answers in {serving}, a receipt was given in {receipt}, a \
+        "gossip explorer: {:>2} ticks, {:>7} states, {:>7} steps; a node serves in {serving}, a receipt was given in {receipt}, a \
          node lacks its statement in {lacking}{}: {}",
         report.depth,
         report.states,

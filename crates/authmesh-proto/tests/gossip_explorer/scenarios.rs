@@ -422,7 +422,7 @@ pub(crate) const FULL: &[Scenario] = &[
         ..JOINER
     },
     Scenario {
-        name: "two, every step by itself, slow answers, lost ones",
+        name: "two, every step by itself, slow responses, lost ones",
         members: 2,
         redis: 0b10,
         ticks: 3,

@@ -38,7 +38,7 @@ fn an_unchanged_record_does_not_restore_a_dropped_member() {
     let dead = registered(member_info(9), Duration::from_millis(100), false);
     announce_and_list(&mut net, 3, std::vec![dead.clone()]);
     net.redis(&[1, 2], 2);
-    let names = |net: &Net| -> std::vec::Vec<Origin> {
+    let ids = |net: &Net| -> std::vec::Vec<Origin> {
         let members = net.node(3).gossip.members();
         members.map(|(member_info, ..)| member_info.origin).collect()
     };
@@ -72,23 +72,23 @@ fn a_restarted_node_does_not_wait_for_its_former_run() {
 fn a_new_node_joins_only_with_all_confirmed_statements() {
     let mut net = Net::after_redis(2, 5);
     // The whole view has confirmed these statements, but the log does not have them.
-    let names: std::vec::Vec<_> = (0..100).map(|first| net.invalidate_entry(1, first)).collect();
-    let name = names[50];
+    let ids: std::vec::Vec<_> = (0..100).map(|first| net.invalidate_entry(1, first)).collect();
+    let id = names[50];
     net.secs(2);
-    assert!(net.node(1).everywhere.contains(&name));
+    assert!(net.node(1).everywhere.contains(&id));
     net.node_mut(1).gossip.awaited.clear();
     // So many statements do not fit the small responses, so they must all come by stream.
     net.start(3, with_log());
     net.streams = false;
     net.redis(&[1, 2, 3], 5);
-    assert!(!net.node(3).applied.contains(&name));
+    assert!(!net.node(3).applied.contains(&id));
     assert!(
         !net.coherent(3),
         "Redis alone would admit it without what the others have confirmed"
     );
     net.streams = true;
     net.redis(&[1, 2, 3], 5);
-    assert!(net.coherent(3) && net.node(3).applied.contains(&name));
+    assert!(net.coherent(3) && net.node(3).applied.contains(&id));
 }
 
 #[test]
@@ -97,29 +97,29 @@ fn only_members_that_know_a_node_confirm_its_statements() {
     for number in [2, 3] {
         net.input(number, Input::Gone(member_info(1).origin));
     }
-    let name = net.revoke(1, "alice");
+    let id = net.revoke(1, "alice");
     net.run(Duration::from_millis(20));
     assert!(
         net.has(2, "alice") && net.has(3, "alice"),
         "the others apply it nevertheless"
     );
-    assert!(!net.node(1).everywhere.contains(&name));
+    assert!(!net.node(1).everywhere.contains(&id));
 }
 
 #[test]
 fn members_known_to_others_must_confirm_too() {
     let mut net = Net::after_secs(2, 2);
     net.input(2, Input::Up(member_info(9)));
-    let name = net.revoke(1, "alice");
+    let id = net.revoke(1, "alice");
     net.secs(2);
     assert!(net.has(2, "alice"));
     assert!(
-        !net.node(1).everywhere.contains(&name),
+        !net.node(1).everywhere.contains(&id),
         "node 9 is a member, and has not heard of it"
     );
     net.input(1, Input::Gone(member_info(9).origin));
     net.secs(2);
-    assert!(net.node(1).everywhere.contains(&name));
+    assert!(net.node(1).everywhere.contains(&id));
 }
 
 #[test]
@@ -130,15 +130,15 @@ fn an_old_redis_proof_ends_confirmations() {
     };
     let mut net = Net::connected(2, &config);
     net.redis(&[1, 2], 3);
-    let name = net.revoke(1, "alice");
+    let id = net.revoke(1, "alice");
     net.secs(1);
-    assert!(net.node(1).everywhere.contains(&name));
+    assert!(net.node(1).everywhere.contains(&id));
     net.secs(30);
-    let name = net.revoke(1, "bob");
+    let id = net.revoke(1, "bob");
     net.secs(2);
     assert!(net.has(2, "bob"));
     assert!(
-        !net.node(1).everywhere.contains(&name),
+        !net.node(1).everywhere.contains(&id),
         "others may have dropped both nodes"
     );
 }
@@ -179,13 +179,13 @@ fn a_request_without_a_name_keeps_the_members_name() {
             limit: 1200,
         };
         net.input(number, asked);
-        let names = net
+        let ids = net
             .node(number)
             .gossip
             .members()
             .map(|(member_info, ..)| member_info.name);
         assert!(
-            names.into_iter().all(|name| !name.is_empty()),
+            names.into_iter().all(|id| !name.is_empty()),
             "node {number} still knows its name"
         );
     }

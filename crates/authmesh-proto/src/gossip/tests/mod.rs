@@ -54,13 +54,13 @@ fn too_few_nodes_do_not_bootstrap_a_cluster() {
 #[test]
 fn all_members_apply_and_confirm_a_statement() {
     let mut net = Net::after_secs(5, 2);
-    let name = net.revoke(2, "alice");
+    let id = net.revoke(2, "alice");
     net.run(Duration::from_millis(10));
     for number in 1..=5 {
         assert!(net.has(number, "alice"), "node {number}");
     }
-    assert!(net.node(2).everywhere.contains(&name));
-    let confirmations = net.node(2).gossip.confirmations(&name).unwrap();
+    assert!(net.node(2).everywhere.contains(&id));
+    let confirmations = net.node(2).gossip.confirmations(&id).unwrap();
     assert_eq!((confirmations.confirmed.len(), confirmations.missing.len()), (4, 0));
 }
 
@@ -70,13 +70,13 @@ fn polls_deliver_statements_without_broadcasts() {
     net.secs(3);
     net.broadcasts = false;
     let revocation = net.revoke(1, "alice");
-    let drop = net.invalidate_entry(3, 9);
+    let invalidation = net.invalidate_entry(3, 9);
     net.node_mut(1).gossip.awaited.clear();
     net.node_mut(3).gossip.awaited.clear();
     net.secs(3);
     for number in 1..=8 {
         assert!(net.has(number, "alice"), "node {number}");
-        assert!(net.node(number).applied.contains(&revocation) && net.node(number).applied.contains(&drop));
+        assert!(net.node(number).applied.contains(&revocation) && net.node(number).applied.contains(&invalidation));
     }
 }
 
@@ -89,10 +89,7 @@ fn losing_half_of_the_datagrams_loses_no_statement() {
         .collect();
     net.secs(5);
     for number in 1..=6 {
-        let missing = names
-            .iter()
-            .filter(|name| !net.node(number).applied.contains(name))
-            .count();
+        let missing = names.iter().filter(|id| !net.node(number).applied.contains(id)).count();
         assert_eq!(missing, 0, "node {number}");
     }
 }
@@ -107,17 +104,14 @@ fn a_cut_off_member_ends_all_leases() {
         !net.coherent(1),
         "the missing member may have a lease that the others do not know of"
     );
-    let name = net.revoke(1, "alice");
+    let id = net.revoke(1, "alice");
     net.secs(2);
-    assert!(!net.node(1).everywhere.contains(&name));
-    assert_eq!(
-        net.node(1).gossip.confirmations(&name).unwrap().missing,
-        [member_info(4)]
-    );
+    assert!(!net.node(1).everywhere.contains(&id));
+    assert_eq!(net.node(1).gossip.confirmations(&id).unwrap().missing, [member_info(4)]);
     net.heal();
     net.secs(2);
     assert!((1..=4).all(|number| net.coherent(number) && net.has(number, "alice")));
-    assert!(net.node(1).everywhere.contains(&name));
+    assert!(net.node(1).everywhere.contains(&id));
 }
 
 #[test]
@@ -206,12 +200,12 @@ fn a_node_cut_off_for_long_invalidates_what_it_missed() {
     let mut net = Net::connected(3, &short_memory());
     net.secs(3);
     net.partition(&[3], &[1, 2]);
-    let drop = net.invalidate_entry(1, 77);
+    let invalidation = net.invalidate_entry(1, 77);
     net.secs(60);
     net.heal();
     net.secs(8);
-    assert!(net.node(3).gossip.has_applied(&drop) && !net.node(3).applied.contains(&drop));
-    assert!(net.node(3).invalidated_locally.contains(&drop.channel));
+    assert!(net.node(3).gossip.has_applied(&invalidation) && !net.node(3).applied.contains(&invalidation));
+    assert!(net.node(3).invalidated_locally.contains(&invalidation.channel));
     assert!((1..=3).all(|number| net.coherent(number)));
 }
 
@@ -466,7 +460,7 @@ fn a_long_response_comes_in_several_pages() {
     net.start(3, config());
     net.secs(3);
     assert!(
-        names.iter().all(|name| net.node(3).applied.contains(name)),
+        names.iter().all(|id| net.node(3).applied.contains(id)),
         "every statement itself arrived"
     );
     assert!(
@@ -511,16 +505,16 @@ fn a_member_with_an_unknown_view_confirms_nothing() {
     net.secs(1);
     net.nodes.insert(1, sleeper);
     net.cut.extend([(1, 3), (3, 1)]);
-    let name = net.revoke(1, "alice");
+    let id = net.revoke(1, "alice");
     net.secs(2);
     assert!(net.has(2, "alice"));
     assert!(
-        !net.node(1).everywhere.contains(&name),
+        !net.node(1).everywhere.contains(&id),
         "node 3 has confirmed nothing, and may be coherent"
     );
     net.heal();
     net.secs(2);
-    assert!(net.node(1).everywhere.contains(&name));
+    assert!(net.node(1).everywhere.contains(&id));
 }
 
 #[test]
@@ -537,15 +531,15 @@ fn each_member_confirms_a_statement_once() {
 fn confirmations_count_once_redis_is_back() {
     let mut net = Net::after_redis(3, 5);
     net.secs(3700);
-    let name = net.revoke(1, "alice");
+    let id = net.revoke(1, "alice");
     net.secs(2);
     assert!(net.has(3, "alice"));
     assert!(
-        !net.node(1).everywhere.contains(&name),
+        !net.node(1).everywhere.contains(&id),
         "others may have dropped this view"
     );
     net.redis(&[1, 2, 3], 3);
-    assert!(net.node(1).everywhere.contains(&name));
+    assert!(net.node(1).everywhere.contains(&id));
 }
 
 #[test]
@@ -554,7 +548,7 @@ fn many_statements_are_confirmed_with_little_traffic() {
     let names: Vec<_> = (0..5000).map(|at| net.revoke(1, &std::format!("user {at}"))).collect();
     net.bytes = 0;
     net.secs(6);
-    assert!(names.iter().all(|name| net.node(1).everywhere.contains(name)));
+    assert!(ids.iter().all(|id| net.node(1).everywhere.contains(id)));
     assert!((1..=8).all(|number| net.coherent(number)));
     // A revocation takes about 90 bytes. Broadcasts bring each one once; the requests list what is missing.
     let all = 5000 * 90 * 7;

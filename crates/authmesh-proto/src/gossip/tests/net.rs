@@ -74,18 +74,18 @@ pub(super) struct GossipNode {
 impl GossipNode {
     /// Rewrites a response as this node's version would send it.
     fn rewrite_response(&self, requester_is_old: bool, response: Vec<u8>) -> Vec<u8> {
-        let Ok(Response::Poll(mut tell)) = Response::decode(&response) else {
+        let Ok(Response::Poll(mut poll_response)) = Response::decode(&response) else {
             return response;
         };
         let all = self.gossip.view.digests().all;
         if self.is_old {
-            tell.state.view = all;
+            poll_response.state.view = all;
         }
         assert!(
-            !requester_is_old || tell.state.view == all,
+            !requester_is_old || poll_response.state.view == all,
             "an old node would not know this view"
         );
-        Response::Poll(tell).encode()
+        Response::Poll(poll_response).encode()
     }
 }
 

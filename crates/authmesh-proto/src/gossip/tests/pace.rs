@@ -114,9 +114,9 @@ fn a_revocation_takes_one_round_trip_and_one_poll_for_each_member() {
     net.read_redis(&all);
     net.run(STEP);
     net.polls = 0;
-    let name = net.revoke(1, "alice");
+    let id = net.revoke(1, "alice");
     net.run(Duration::from_millis(2));
-    assert!(net.node(1).everywhere.contains(&name) && all.iter().all(|number| net.has(*number, "alice")));
+    assert!(net.node(1).everywhere.contains(&id) && all.iter().all(|number| net.has(*number, "alice")));
     net.run(Duration::from_millis(900));
     assert_eq!((net.polls, net.items, net.pulls), (79, 0, 0));
 }
@@ -130,9 +130,9 @@ fn a_push_opens_no_streams_to_members_with_many_changes() {
         net.run(Duration::from_millis(5));
     }
     net.pulls = 0;
-    let name = net.revoke(1, "alice");
+    let id = net.revoke(1, "alice");
     net.run(STEP);
-    assert!(net.node(1).everywhere.contains(&name));
+    assert!(net.node(1).everywhere.contains(&id));
     assert_eq!(net.pulls, 0);
 }
 
@@ -142,9 +142,9 @@ fn an_unanswered_push_is_broadcast_and_repeated() {
         let (mut net, all) = slowly_polling_cluster(20);
         net.read_redis(&all);
         net.cut.insert((1, 2));
-        let name = net.revoke(1, "alice");
+        let id = net.revoke(1, "alice");
         if is_logged {
-            log(&mut net, 1, &name);
+            log(&mut net, 1, &id);
         }
         net.run(delay - Duration::from_millis(1));
         assert_eq!(net.items, 0);
@@ -152,7 +152,7 @@ fn an_unanswered_push_is_broadcast_and_repeated() {
         assert_eq!(net.items, 1);
         net.cut.clear();
         net.run(5 * STEP);
-        assert!(net.node(1).everywhere.contains(&name));
+        assert!(net.node(1).everywhere.contains(&id));
     }
 }
 
@@ -196,9 +196,9 @@ fn members_that_swim_has_not_found_get_pushes_and_are_polled_in_turn() {
     let since = net.now.boot;
     net.redis(&all, 12);
     assert!(net.node(1).gossip.has_evidence_of_all(since, None));
-    let name = net.revoke(1, "alice");
+    let id = net.revoke(1, "alice");
     net.run(Duration::from_millis(2));
-    assert!(net.node(1).everywhere.contains(&name));
+    assert!(net.node(1).everywhere.contains(&id));
 }
 
 /// After a log has lost writes, a node keeps its cached entries only if every member responds within two seconds.

@@ -16,13 +16,13 @@ fn cut_off() -> Net {
 fn statements_are_everywhere_once_a_removed_member_has_no_lease() {
     let mut net = cut_off();
     net.input(1, Input::Forget(member_info(3).origin));
-    let name = net.revoke(1, "alice");
+    let id = net.revoke(1, "alice");
     while net.coherent(3) {
-        assert!(!net.has(3, "alice") && !net.node(1).everywhere.contains(&name));
+        assert!(!net.has(3, "alice") && !net.node(1).everywhere.contains(&id));
         net.run(Duration::from_millis(100));
     }
     net.secs(1);
-    assert!(net.has(2, "alice") && net.node(1).everywhere.contains(&name));
+    assert!(net.has(2, "alice") && net.node(1).everywhere.contains(&id));
 }
 
 #[test]
@@ -33,15 +33,15 @@ fn every_member_must_know_that_one_was_removed() {
     net.cut.extend([(1, 3), (3, 1)]);
     net.streams = false;
     net.input(1, Input::Forget(member_info(3).origin));
-    let name = net.revoke(1, "alice");
+    let id = net.revoke(1, "alice");
     net.secs(10);
     assert!(
-        !net.node(1).everywhere.contains(&name),
+        !net.node(1).everywhere.contains(&id),
         "the second node cannot read the view of the first"
     );
     net.streams = true;
     net.secs(10);
-    assert!(net.node(1).everywhere.contains(&name));
+    assert!(net.node(1).everywhere.contains(&id));
     assert!(net.node(3).gossip.forgotten());
 }
 
@@ -52,7 +52,7 @@ fn no_statement_waits_for_a_member_that_has_left() {
     for number in [1, 2] {
         net.input(number, Input::Gone(member_info(3).origin));
     }
-    let name = net.revoke(1, "alice");
+    let id = net.revoke(1, "alice");
     net.run(Duration::from_millis(500));
-    assert!(net.node(1).everywhere.contains(&name));
+    assert!(net.node(1).everywhere.contains(&id));
 }

@@ -86,8 +86,8 @@ impl Idp {
     }
 
     /// This many responses come from a server that has only these keys, even to requests that bypass caches.
-    pub(super) fn serve_stale(&mut self, kids: &[&str], answers: u32) {
-        self.stale_responses = Some((kids.iter().map(|kid| (*kid).into()).collect(), answers));
+    pub(super) fn serve_stale(&mut self, kids: &[&str], responses: u32) {
+        self.stale_responses = Some((kids.iter().map(|kid| (*kid).into()).collect(), responses));
     }
 
     pub(super) fn requests(&self) -> usize {

@@ -43,10 +43,10 @@ impl World {
                     message,
                 })
             };
-            let early_polls = ChannelId::all().find(|id| node.machine.log_reader().settled(*id).is_none());
+            let unsettled = ChannelId::all().find(|id| node.machine.log_reader().settled(*id).is_none());
             if !node.is_coherent(self.local_time(n)) {
                 return problem("liveness: nodes become coherent again", "is not coherent".to_owned());
-            } else if let Some(channel) = early_polls.filter(|_| self.has_redis()) {
+            } else if let Some(channel) = unsettled.filter(|_| self.has_redis()) {
                 return problem(
                     "liveness: every channel is repaired",
                     format!("does not follow {channel:?}"),

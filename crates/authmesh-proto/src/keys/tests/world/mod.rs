@@ -244,10 +244,10 @@ impl World {
         let (before, since) = (self.outcomes.len(), self.now);
         self.call_in(Duration::ZERO, node, kid);
         let its = |outcome: &&Outcome| outcome.node == node && outcome.kid == kid && outcome.since == since;
-        let summary = |world: &Self| world.outcomes[before..].iter().find(its).cloned();
+        let find_outcome = |world: &Self| world.outcomes[before..].iter().find(its).cloned();
         let until = self.now.plus(Duration::from_secs(120));
-        self.run_while(until, |world| summary(world).is_none());
-        summary(self).unwrap_or_else(|| panic!("seed {}: the caller got no answer", self.seed))
+        self.run_while(until, |world| find_outcome(world).is_none());
+        find_outcome(self).unwrap_or_else(|| panic!("seed {}: the caller got no answer", self.seed))
     }
 
     /// Checks two rules. No caller is told that a key does not exist if the issuer had published it before the caller
