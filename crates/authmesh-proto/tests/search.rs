@@ -62,7 +62,8 @@ pub(crate) fn explore<W: World>(first: &W, limit: usize) -> Report {
     let mut visited = HashMap::from([(first.fingerprint(), 0_u32)]);
     // From which state each was reached first, and how.
     let mut from: Vec<Option<(u32, W::Event)>> = vec![None];
-    // Each as the world before it and the event that leads to it: many have the same one before them, and worlds are large.
+    // Each as the world before it and the event that leads to it: many have the same one before them, and worlds are
+    // large.
     let mut open = VecDeque::from([(Rc::new(first.clone()), None, 0_u32)]);
     let mut later = VecDeque::new();
     let (mut resting, mut edges) = (Vec::new(), Vec::new());

@@ -18,7 +18,7 @@
 //! | [`rules`] | safety rules that can be disabled, to show that the checker then finds a violation |
 //! | [`issuers`] | a separate, smaller simulation: a month of JWKS refreshes |
 //! | [`spread`] | gossip among up to 1,024 nodes: whether it works, and how much traffic it takes |
-//! | [`trace`] | the events of a run, as a hash and as text |
+//! | [`trace`] | the events of a simulation, as a hash and as text |
 #![forbid(unsafe_code)]
 
 mod bearer;

@@ -44,7 +44,8 @@ windows (--month, --day) or hours (--issuers) in which each excuse was needed.
 
 Exit codes: 0 if all invariants held, 1 if one was violated, 2 if the arguments are invalid.";
 
-/// How many seeds each thread runs between progress updates. 30-day runs take longer, so their batches are smaller.
+/// How many seeds each thread runs between progress updates. 30-day simulations take longer, so their batches are
+/// smaller.
 const BATCH_SEEDS: u64 = 100;
 const MONTH_BATCH_SEEDS: u64 = 5;
 

@@ -2,7 +2,7 @@
 
 use authmesh_proto::node::{self, Rule};
 
-/// A defect that a run injects by disabling one rule.
+/// A defect that a simulation injects by disabling one rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Defect {
     /// A pub/sub notification of a log entry is applied even if earlier entries are missing.
@@ -180,7 +180,7 @@ impl Defect {
         Self::EndedCompared,
     ];
 
-    /// Defects in starting with a snapshot or with `cluster.existing`, which only 30-day runs simulate.
+    /// Defects in starting with a snapshot or with `cluster.existing`, which only 30-day simulations have.
     pub const FOR_STARTS: [Self; 2] = [Self::SnapshotsUnshared, Self::ExistingIgnored];
 
     /// Defects that let a node without history release a node that waits for the revocations.
@@ -224,8 +224,8 @@ impl Rules {
     }
 }
 
-// The state machines ask whether a rule is on. Each rule is on unless this run injects the defect beside it, whose
-// description above also explains the rule.
+// The state machines ask whether a rule is on. Each rule is on unless this simulation injects the defect beside it,
+// whose description above also explains the rule.
 impl node::Rules for Rules {
     fn on(&self, rule: Rule) -> bool {
         self.defect

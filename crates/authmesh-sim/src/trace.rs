@@ -1,5 +1,5 @@
-//! The ordered events of a run. They are always hashed, so that two runs can be compared, and are kept as text only on
-//! request.
+//! The ordered events of a simulation. They are always hashed, so that two simulations can be compared, and are kept as
+//! text only on request.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -112,7 +112,7 @@ pub enum Input {
         /// Whether the node is coherent. A blind node takes no lock, because it could not store a valid value.
         coherent: bool,
     },
-    /// The response to [`Action::AcquireLock`]. `None`: L2 did not answer.
+    /// The response to [`Action::AcquireLock`]. `None`: L2 did not respond.
     LockAttempted(Option<LeaseOutcome>),
     /// The response to [`Action::WaitForLock`]: the lock has ended, or L2 did not respond.
     LockEnded,

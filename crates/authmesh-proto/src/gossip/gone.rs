@@ -146,8 +146,9 @@ impl View {
         digests.all == digest || digests.members == digest && !self.removed.is_unaware(from)
     }
 
-    /// Clears a member's `fetched_view_digests` once its view equals this node's. If nodes leave later, the member's view can
-    /// shrink back to the old digest. A stale `fetched_view_digests` would then keep this node from learning that they left.
+    /// Clears a member's `fetched_view_digests` once its view equals this node's. If nodes leave later, the member's
+    /// view can shrink back to the old digest. A stale `fetched_view_digests` would then keep this node from learning
+    /// that they left.
     pub(super) fn clear_fetched_view_if_equal(&mut self, from: &Origin, digest: u64) {
         if self.has_same_view(from, digest)
             && let Some(member) = self.members.get_mut(from)

@@ -35,7 +35,7 @@ impl search::World for World<'_> {
             for (from, version) in [("memory", node.memory), ("L2", self.in_l2(n))] {
                 if let Some(version) = version.filter(|version| *version < min_version) {
                     return Some(format!(
-                        "node {n} answers from {from} with version {version}, although it has applied what voids everything \
+                        "node {n} answers from {from} with version {version}, although it has invalidated everything \
                          older than version {min_version}"
                     ));
                 }

@@ -76,7 +76,8 @@ impl World<'_> {
         for (c, log) in self.logs().iter().enumerate() {
             let log_reader = node.machine.log_reader();
             let watermark = log_reader.watermark(channel(c)).unwrap();
-            // Notifications may be lost, late or repeated. Those that do not follow the watermark only lead to a comparison of heads.
+            // Notifications may be lost, late or repeated. Those that do not follow the watermark only lead to a
+            // comparison of heads.
             for (at, entry) in log.entries.iter().enumerate() {
                 let follows = entry.head.previous == Some(watermark.position)
                     || self.is_disabled(Control::Link) && entry.head.position.id > watermark.position.id;

@@ -156,8 +156,8 @@ impl World<'_> {
     fn store_in_l1(&mut self, flight: &Flight, version: u8) {
         if version < flight.min_version {
             self.violation = Some(format!(
-                "a fill on node {} answers with version {version}, although everything older than version {} was void when \
-                 its callers came",
+                "a fill on node {} answers with version {version}, although everything older than version {} was \
+                 invalid when its callers came",
                 flight.node, flight.min_version
             ));
         }

@@ -112,7 +112,8 @@ fn states_with_equal_fingerprints_have_equal_successors() {
 fn a_value_filled_during_a_load_is_invalidated_afterwards() {
     let call = |n| [Event::ExecuteCall { n, call: 0 }, Event::DeliverResult { n, call: 0 }];
     let path = [
-        // Node 0 makes a statement, which is lost, and starts an epoch: it reads heads, log and table, and adopts its epoch.
+        // Node 0 makes a statement, which is lost, and starts an epoch: it reads heads, log and table, and adopts its
+        // epoch.
         vec![Event::CreateStatement { n: 0 }],
         call(0).to_vec(),
         vec![Event::FailOver { ends: [0, 0] }, Event::Compare { n: 0, c: 0 }],

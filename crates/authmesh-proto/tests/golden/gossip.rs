@@ -124,7 +124,7 @@ fn the_response_to_a_poll() {
     assert_eq!(
         (reader.varint(), reader.byte(), reader.array()),
         (2, 63, seq::<16>(0x50)),
-        "an invalidated channel, reason"
+        "an invalidated channel: channel, reason"
     );
     assert_eq!(reader.list(|reader| reader.counted().to_vec()), [[9, 8]], "statements");
     assert_eq!(reader.varint(), 1, "confirmed");

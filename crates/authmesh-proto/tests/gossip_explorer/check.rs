@@ -75,7 +75,8 @@ impl World {
                     let had = other.applied[number].is_some_and(|tick| tick < evidence);
                     if !is_old && had && node.applied[number].is_none() {
                         return Some(format!(
-                            "node {at} has evidence of node {of}, {} ticks old, but not statement {number}, which that had before",
+                            "node {at} has evidence of node {of}, {} ticks old, but not statement {number}, \
+                             which that node had before",
                             self.tick - evidence
                         ));
                     }

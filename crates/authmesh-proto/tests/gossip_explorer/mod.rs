@@ -6,10 +6,11 @@
 //!
 //! 1. A node that is coherent a lease or more after a receipt was given has applied the statement, or invalidated its
 //!    channel.
-//! 2. A node with evidence of another one, from some instant, has applied everything that the other had applied by then.
+//! 2. A node with evidence of another one, from some instant, has applied everything that the other had applied by
+//!    then.
 //!
-//! The controls in `scenarios.rs` take a majority for all, drop a member that still holds a lease, relay a proof without
-//! its age, and more.
+//! The controls in `scenarios.rs` take a majority for all, drop a member that still holds a lease, relay a proof
+//! without its age, and more.
 //!
 //! **Left out:** tables of revocations, full buffers, failovers, clocks of different speed, operators that forget a
 //! running node. Without a log, nodes that meet each other before they meet the cluster bootstrap one of their own as
@@ -35,8 +36,8 @@ fn report(scenario: &Scenario) -> Report {
     let report = explore(&SearchState::new(scenario), LIMIT);
     let [serving, receipt, lacking, ..] = report.classes;
     print_coverage(&format!(
-        "gossip explorer: {:>2} ticks, {:>7} states, {:>7} steps; a node serves in {serving}, a receipt was given in {receipt}, a \
-         node lacks its statement in {lacking}{}: {}",
+        "gossip explorer: {:>2} ticks, {:>7} states, {:>7} steps; a node serves in {serving}, \
+         a receipt was given in {receipt}, a node lacks its statement in {lacking}{}: {}",
         report.depth,
         report.states,
         report.steps,

@@ -62,8 +62,8 @@ pub(crate) struct Scenario {
     pub(crate) has_log: bool,
     /// Who may ever reach Redis: a bit each.
     pub(crate) redis: u8,
-    /// In rounds: who writes its registration, and who is proven current, in every one; and what may be so besides, each
-    /// unit as a whole.
+    /// In rounds: who writes its registration, and who is proven current, in every one; and what may be so besides,
+    /// each unit as a whole.
     pub(crate) redis_always: (u8, u8),
     pub(crate) redis_units: &'static [(u8, u8)],
     /// In rounds: the links that are always there, and those that may be, each unit as a whole. A bit for each of

@@ -23,7 +23,7 @@ fn all() -> HotEntriesRequest {
 
 proptest! {
     #[test]
-    fn requests_and_responses_about_hot_entries_round_trip(request in any_request(), names in vec(any::<[u8; 32]>(), 0..40)) {
+    fn hot_entry_messages_round_trip(request in any_request(), names in vec(any::<[u8; 32]>(), 0..40)) {
         prop_assert_eq!(HotEntriesRequest::decode(&request.encode()), Ok(request));
         let response = HotEntriesResponse { names: names.into_iter().map(EntryName).collect() };
         prop_assert_eq!(HotEntriesResponse::decode(&response.encode(), &all()), Ok(response));

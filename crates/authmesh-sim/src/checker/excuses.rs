@@ -1,12 +1,12 @@
 //! The documented cases in which a check fails and the simulation still passes.
 //!
 //! A check looks for an excuse only after it has failed. A simulation counts the [`Period`]s in which it needed each
-//! excuse, so that the count does not depend on the rate of requests. A run that exceeds a limit fails.
+//! excuse, so that the count does not depend on the rate of requests. A simulation that exceeds a limit fails.
 //! docs/design/protocol/proofs.md links each excuse to the passage that documents it.
 
 use std::fmt;
 
-/// The invariant that a run violates if it needs an excuse too often.
+/// The invariant that a simulation violates if it needs an excuse too often.
 pub const EXCUSES_ARE_BOUNDED: &str = "excuses are bounded";
 
 /// A documented reason why a failed check is not a violation.
@@ -72,24 +72,24 @@ pub enum Excuse {
     KeysWithWrongClock,
 }
 
-/// The unit of time in which a run counts its excuses.
+/// The unit of time in which a simulation counts its excuses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Period {
-    /// The seconds of a short run, which lasts about a minute.
+    /// The seconds of a short simulation, which lasts about a minute.
     Second,
     /// The about 270 windows of a 30-day simulation.
     Window,
-    /// The 720 hours of a run that simulates a month of JWKS refreshes.
+    /// The 720 hours of a simulated month of JWKS refreshes.
     Hour,
 }
 
-/// For each excuse, in the order of the enum: in how many seconds, windows and hours one run may need it.
+/// For each excuse, in the order of the enum: in how many seconds, windows and hours one simulation may need it.
 ///
-/// Whether nodes still wait for a member is checked only at the end of a short run, so those excuses have the limit 1.
-/// Scenarios set a clock up to 11.6 days ahead, which affects tokens for that long plus a week, so the excuses for a
-/// clock that is ahead have high limits. The other limits are at most about twice what the worst run needs, among
-/// 10,000 short runs, 200 runs of each special scenario and 1,000 months of each kind. An excuse that those runs
-/// rarely or never need has a limit of up to 5.
+/// Whether nodes still wait for a member is checked only at the end of a short simulation, so those excuses have the
+/// limit 1. Scenarios set a clock up to 11.6 days ahead, which affects tokens for that long plus a week, so the excuses
+/// for a clock that is ahead have high limits. The other limits are at most about twice what the worst simulation
+/// needs, among 10,000 short simulations, 200 simulations of each special scenario and 1,000 months of each kind. An
+/// excuse that those simulations rarely or never need has a limit of up to 5.
 const LIMITS: [(Excuse, [u64; 3]); 27] = [
     (Excuse::BlindNode, [8, 2, 0]),
     (Excuse::StartInOutage, [5, 60, 0]),
@@ -125,7 +125,7 @@ impl Excuse {
         LIMITS.into_iter().map(|(excuse, _)| excuse)
     }
 
-    /// In how many periods one run may need this excuse.
+    /// In how many periods one simulation may need this excuse.
     #[must_use]
     pub const fn limit(self, period: Period) -> u64 {
         LIMITS[self as usize].1[period as usize]
@@ -136,26 +136,26 @@ impl Excuse {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Usage {
     periods: u64,
-    runs: u64,
-    max_periods_per_run: u64,
+    simulations: u64,
+    max_periods: u64,
     limit: u64,
     /// The index of the period in which the excuse was last needed.
     last_period: Option<u64>,
 }
 
-/// How often each excuse was needed, in one run or in the sum of several.
+/// How often each excuse was needed, in one simulation or in the sum of several.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct ExcuseCounts([Usage; LIMITS.len()]);
 
 impl ExcuseCounts {
-    /// Records that a run needs an excuse in the period with this index.
+    /// Records that a simulation needs an excuse in the period with this index.
     ///
     /// # Errors
-    /// The message of a violation, if the run has now needed the excuse in more periods than its limit allows.
+    /// The message of a violation, if the simulation has now needed the excuse in more periods than its limit allows.
     pub fn record(&mut self, excuse: Excuse, unit: Period, index: u64) -> Result<(), String> {
         let usage = &mut self.0[excuse as usize];
         usage.periods += u64::from(usage.last_period.replace(index) != Some(index));
-        (usage.runs, usage.max_periods_per_run, usage.limit) = (1, usage.periods, excuse.limit(unit));
+        (usage.simulations, usage.max_periods, usage.limit) = (1, usage.periods, excuse.limit(unit));
         match usage.periods > usage.limit {
             true => Err(format!(
                 "the run needs the excuse {excuse:?} in more than {} periods (unit: {unit:?})",
@@ -174,8 +174,8 @@ impl ExcuseCounts {
     pub fn add(&mut self, other: &Self) {
         for (sum, usage) in self.0.iter_mut().zip(&other.0) {
             sum.periods += usage.periods;
-            sum.runs += usage.runs;
-            sum.max_periods_per_run = sum.max_periods_per_run.max(usage.max_periods_per_run);
+            sum.simulations += usage.simulations;
+            sum.max_periods = sum.max_periods.max(usage.max_periods);
             sum.limit = sum.limit.max(usage.limit);
         }
     }
@@ -198,11 +198,11 @@ impl fmt::Display for ExcuseCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "excuse                  runs  periods  most in one run  limit")?;
         for (excuse, usage) in self.needed() {
-            let (name, runs, periods) = (format!("{excuse:?}"), usage.runs, usage.periods);
+            let (name, simulations, periods) = (format!("{excuse:?}"), usage.simulations, usage.periods);
             write!(
                 f,
-                "\n{name:<20}  {runs:>6}  {periods:>7}  {:>15}  {:>5}",
-                usage.max_periods_per_run, usage.limit
+                "\n{name:<20}  {simulations:>6}  {periods:>7}  {:>15}  {:>5}",
+                usage.max_periods, usage.limit
             )?;
         }
         Ok(())
@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_may_need_each_excuse_up_to_its_limit() {
+    fn a_simulation_may_need_each_excuse_up_to_its_limit() {
         assert!(Excuse::all().map(|excuse| excuse as usize).eq(0..LIMITS.len()));
         for period in [Period::Second, Period::Window, Period::Hour] {
             let mut counts = ExcuseCounts::default();

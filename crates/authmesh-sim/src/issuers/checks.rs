@@ -19,7 +19,7 @@ use crate::trace::{Seconds, Topic};
 
 const HOUR: Nanos = 3600 * SECOND;
 
-/// Event counts. Tests check them, because a run in which nothing happens proves nothing.
+/// Event counts. Tests check them, because a simulation in which nothing happens proves nothing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct IssuerTally {
     pub accepted: u64,

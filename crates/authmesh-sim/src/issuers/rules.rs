@@ -1,6 +1,6 @@
 //! Negative controls of the JWKS simulation. Each one injects a defect, to show that the checker notices.
 
-/// A defect that a run injects by disabling one rule.
+/// A defect that a simulation injects by disabling one rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyControl {
     /// Nodes fetch a JWKS without the single-flight lock, so each one calls the issuer.

@@ -1,7 +1,7 @@
 //! A model of Redis Cluster: primaries that own channels, each with a replica that may lag.
 //!
-//! A test in `authmesh-redis` compares the model's responses with those of the Lua scripts. The model adds the faults of
-//! a cluster: a replica that takes over without the newest writes, a deposed primary that responds for a while,
+//! A test in `authmesh-redis` compares the model's responses with those of the Lua scripts. The model adds the faults
+//! of a cluster: a replica that takes over without the newest writes, a deposed primary that responds for a while,
 //! migrating slots, and lost data.
 
 mod channel;

@@ -11,7 +11,7 @@ use super::{FAULTS_END, Fault, Scenario, Trap, pick};
 use crate::clock::{MS, Nanos, SECOND};
 use crate::rng::Rng;
 
-/// A run lasts about a minute, so the registration periods are scaled down from their defaults.
+/// A simulation lasts about a minute, so the registration periods are scaled down from their defaults.
 const REGISTER_PERIOD: Duration = Duration::from_secs(3);
 const REGISTRATION_LIFE: (Duration, Duration) = (Duration::from_secs(9), Duration::from_secs(12));
 /// How long nodes may still list a dead member. Its registration must be unchanged for `STALE_AFTER` plus a 3 s lease.

@@ -144,8 +144,8 @@ pub struct Scenario {
     /// rejected and retried. A real node first retries, and appends if the migration lasts, so both cases occur.
     pub appends_log_only: bool,
     /// Whether a former primary accepts writes while it still responds. Off by default, because such writes can fail a
-    /// run: a cache invalidation is lost if its sender dies before it commits again at the new primary, and the nodes
-    /// may start one more epoch than the simulation's checker allows.
+    /// simulation: a cache invalidation is lost if its sender dies before it commits again at the new primary, and the
+    /// nodes may start one more epoch than the simulation's checker allows.
     pub deposed_writes: bool,
     /// The mean time between two requests of the workload.
     pub call_interval: Nanos,
@@ -169,7 +169,7 @@ pub struct Scenario {
     pub lifetimes: Vec<u16>,
     /// The limits on each node's sizes and TTLs.
     pub bounds: Bounds,
-    /// The plan of a 30-day run, or `None` for a short run.
+    /// The plan of a 30-day simulation, or `None` for a short one.
     pub month: Option<Month>,
 }
 
@@ -192,7 +192,7 @@ impl Scenario {
 
     fn generate(seed: u64, nodes: usize, mut rng: Rng) -> Self {
         let latency = *pick(&mut rng, &[(MS / 5, MS), (MS / 2, 5 * MS), (2 * MS, 40 * MS)]);
-        // Lost writes cannot be detected in a trimmed log, so a run with a small log loses no writes.
+        // Lost writes cannot be detected in a trimmed log, so a simulation with a small log loses no writes.
         let small_log = rng.per_mille(200);
         let mut scenario = Self {
             seed,

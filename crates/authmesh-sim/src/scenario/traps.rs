@@ -9,7 +9,7 @@ use crate::rng::Rng;
 
 const FAULTS_START: Nanos = 7 * SECOND;
 const FAULTS_END: Nanos = 40 * SECOND;
-/// How long a run continues after its faults have ended.
+/// How long a simulation continues after its faults have ended.
 const RECOVERY_TIME: Nanos = HEALED_WITHIN + 25 * SECOND;
 /// A duration that is long enough for a fault to last until all faults end, whenever it starts.
 const TO_THE_END: Nanos = FAULTS_END + DROPPED_WITHIN;

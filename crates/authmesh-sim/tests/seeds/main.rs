@@ -71,7 +71,7 @@ fn assert_seeds_hold(seeds: std::ops::Range<u64>, scenario: impl Fn(u64) -> Scen
 #[test]
 fn every_invariant_holds_in_every_seed() {
     let tally = assert_seeds_hold(0..SEEDS, Scenario::from_seed);
-    // A run in which nothing happens proves nothing.
+    // A simulation in which nothing happens proves nothing.
     let Tally {
         hits,
         from_l2,
@@ -333,7 +333,8 @@ fn gossip_works_up_to_the_limit_of_members() {
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
 fn every_invariant_holds_with_a_thousand_nodes() {
     let mut scenario = Scenario::with_nodes(7, 1000);
-    // Only the size matters here. One second of a thousand nodes is as much work as the whole run of a small cluster.
+    // Only the size matters here. One second of a thousand nodes is as much work as the whole simulation of a small
+    // cluster.
     scenario.call_interval = 5_000_000;
     assert_holds(&simulate(&scenario, Rules::default()));
 }

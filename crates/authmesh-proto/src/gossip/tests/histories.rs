@@ -38,20 +38,20 @@ fn an_unchanged_record_does_not_restore_a_dropped_member() {
     let dead = registered(member_info(9), Duration::from_millis(100), false);
     announce_and_list(&mut net, 3, std::vec![dead.clone()]);
     net.redis(&[1, 2], 2);
-    let ids = |net: &Net| -> std::vec::Vec<Origin> {
+    let origins = |net: &Net| -> std::vec::Vec<Origin> {
         let members = net.node(3).gossip.members();
         members.map(|(member_info, ..)| member_info.origin).collect()
     };
     assert!(
-        !names(&net).contains(&member_info(9).origin),
+        !origins(&net).contains(&member_info(9).origin),
         "the others have dropped it"
     );
     announce_and_list(&mut net, 3, std::vec![dead]);
-    assert!(!names(&net).contains(&member_info(9).origin));
+    assert!(!origins(&net).contains(&member_info(9).origin));
     let moves = registered(member_info(9), Duration::from_millis(100), true);
     announce_and_list(&mut net, 3, std::vec![moves]);
     assert!(
-        names(&net).contains(&member_info(9).origin),
+        origins(&net).contains(&member_info(9).origin),
         "a member whose record changes is running"
     );
 }
@@ -73,7 +73,7 @@ fn a_new_node_joins_only_with_all_confirmed_statements() {
     let mut net = Net::after_redis(2, 5);
     // The whole view has confirmed these statements, but the log does not have them.
     let ids: std::vec::Vec<_> = (0..100).map(|first| net.invalidate_entry(1, first)).collect();
-    let id = names[50];
+    let id = ids[50];
     net.secs(2);
     assert!(net.node(1).everywhere.contains(&id));
     net.node_mut(1).gossip.awaited.clear();
@@ -179,13 +179,13 @@ fn a_request_without_a_name_keeps_the_members_name() {
             limit: 1200,
         };
         net.input(number, asked);
-        let ids = net
+        let names = net
             .node(number)
             .gossip
             .members()
             .map(|(member_info, ..)| member_info.name);
         assert!(
-            names.into_iter().all(|id| !name.is_empty()),
+            names.into_iter().all(|name| !name.is_empty()),
             "node {number} still knows its name"
         );
     }

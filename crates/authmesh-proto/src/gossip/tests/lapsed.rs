@@ -8,7 +8,8 @@ use crate::gossip::message::{PollResponse, Response, State};
 use crate::gossip::{Action, Input, Registered, Speaks};
 use crate::time::Moment;
 
-/// Two members, of which the first was cut off from Redis and from the other one until its registration lapsed and was removed.
+/// Two members, of which the first was cut off from Redis and from the other one until its registration lapsed and was
+/// removed.
 fn lapsed() -> Net {
     let mut net = Net::after_redis(2, 2);
     assert!(net.coherent(1) && net.coherent(2));

@@ -84,12 +84,12 @@ fn polls_deliver_statements_without_broadcasts() {
 fn losing_half_of_the_datagrams_loses_no_statement() {
     let mut net = Net::after_secs(6, 3);
     net.loss = 50;
-    let names: Vec<_> = (0..40)
+    let ids: Vec<_> = (0..40)
         .map(|at| net.revoke(1 + at % 6, &std::format!("user {at}")))
         .collect();
     net.secs(5);
     for number in 1..=6 {
-        let missing = names.iter().filter(|id| !net.node(number).applied.contains(id)).count();
+        let missing = ids.iter().filter(|id| !net.node(number).applied.contains(id)).count();
         assert_eq!(missing, 0, "node {number}");
     }
 }
@@ -448,7 +448,7 @@ fn messages_of_another_wire_version_are_rejected() {
 fn a_long_response_comes_in_several_pages() {
     let mut net = Net::after_secs(2, 2);
     net.partition(&[1], &[2]);
-    let names: Vec<_> = (0..6000).map(|at| net.revoke(1, &std::format!("user {at}"))).collect();
+    let ids: Vec<_> = (0..6000).map(|at| net.revoke(1, &std::format!("user {at}"))).collect();
     net.node_mut(1).gossip.awaited.clear();
     // A third node joins that knows nothing, so its first request leads to a full sync.
     net.input(
@@ -460,7 +460,7 @@ fn a_long_response_comes_in_several_pages() {
     net.start(3, config());
     net.secs(3);
     assert!(
-        names.iter().all(|id| net.node(3).applied.contains(id)),
+        ids.iter().all(|id| net.node(3).applied.contains(id)),
         "every statement itself arrived"
     );
     assert!(
@@ -545,7 +545,7 @@ fn confirmations_count_once_redis_is_back() {
 #[test]
 fn many_statements_are_confirmed_with_little_traffic() {
     let mut net = Net::after_secs(8, 3);
-    let names: Vec<_> = (0..5000).map(|at| net.revoke(1, &std::format!("user {at}"))).collect();
+    let ids: Vec<_> = (0..5000).map(|at| net.revoke(1, &std::format!("user {at}"))).collect();
     net.bytes = 0;
     net.secs(6);
     assert!(ids.iter().all(|id| net.node(1).everywhere.contains(id)));

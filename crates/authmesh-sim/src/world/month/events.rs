@@ -1,4 +1,4 @@
-//! Executes the planned events of a 30-day run: deployments, crashes, outages and key rotations.
+//! Executes the planned events of a 30-day simulation: deployments, crashes, outages and key rotations.
 
 use std::collections::BTreeSet;
 
