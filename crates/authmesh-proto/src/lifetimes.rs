@@ -209,7 +209,7 @@ mod tests {
     }
 
     /// Adds the guarantee that is due, if any, to `known`. Returns whether one was due.
-    fn give(known: &mut Vec<Guarantee>, hours: u16, now: Unix, shorter: Unix) -> bool {
+    fn publish_due(known: &mut Vec<Guarantee>, hours: u16, now: Unix, shorter: Unix) -> bool {
         let wall_time = WallTimeRange {
             earliest: now,
             latest: now,
@@ -250,28 +250,31 @@ mod tests {
     fn the_first_limit_restricts_no_one() {
         let mut known = vec![];
         assert_eq!(limit(&known, Some(NOW), NOW), hours(168));
-        assert!(give(&mut known, 24, NOW, 0) && !give(&mut known, 24, NOW + HOUR, 0));
+        assert!(publish_due(&mut known, 24, NOW, 0) && !publish_due(&mut known, 24, NOW + HOUR, 0));
         assert_eq!(limit(&known, Some(NOW - 9 * HOUR), NOW), hours(24));
         assert!(
-            !give(&mut known, 24, NOW + HOUR, NOW),
+            !publish_due(&mut known, 24, NOW + HOUR, NOW),
             "shorter revocations of older members break nothing"
         );
-        assert!(give(&mut known, 24, NOW + 25 * HOUR, 0), "a day later it is said again");
+        assert!(
+            publish_due(&mut known, 24, NOW + 25 * HOUR, 0),
+            "a day later it is said again"
+        );
         assert_eq!(known[0].since, 0);
     }
 
     #[test]
     fn tokens_from_before_a_raised_limit_keep_the_former_one() {
         let mut known = vec![];
-        give(&mut known, 24, NOW, 0);
+        publish_due(&mut known, 24, NOW, 0);
         let raised = NOW + 30 * HOUR;
-        assert!(give(&mut known, 168, raised, NOW + 20 * HOUR));
+        assert!(publish_due(&mut known, 168, raised, NOW + 20 * HOUR));
         assert_eq!(limit(&known, Some(raised - 1), raised), hours(24));
         assert_eq!(limit(&known, None, raised), hours(24));
         assert_eq!(limit(&known, Some(raised), raised), hours(168));
         // A member that has not seen the new guarantee keeps making short revocations for a while.
-        assert!(!give(&mut known, 168, raised + 60, raised - 1));
-        assert!(give(&mut known, 168, raised + 120, raised + 70));
+        assert!(!publish_due(&mut known, 168, raised + 60, raised - 1));
+        assert!(publish_due(&mut known, 168, raised + 120, raised + 70));
         assert_eq!(limit(&known, Some(raised + 70), raised + 120), hours(24));
         assert_eq!(limit(&known, Some(raised + 71), raised + 120), hours(168));
         assert_eq!(
@@ -284,15 +287,15 @@ mod tests {
     #[test]
     fn a_member_that_returns_has_the_limit_that_it_had() {
         let mut known = vec![];
-        give(&mut known, 168, NOW, 0);
-        give(&mut known, 24, NOW, 0);
+        publish_due(&mut known, 168, NOW, 0);
+        publish_due(&mut known, 24, NOW, 0);
         let soon = NOW + 100 * HOUR;
-        assert!(!give(&mut known, 168, NOW + HOUR, 0) && give(&mut known, 168, soon, 0));
+        assert!(!publish_due(&mut known, 168, NOW + HOUR, 0) && publish_due(&mut known, 168, soon, 0));
         assert_eq!(limit(&known, Some(NOW - HOUR), soon), hours(168));
         // After 8 days, the guarantee has expired on every node.
         let late = soon + 9 * DAY;
-        assert!(give(&mut known, 24, late - HOUR, 0), "{known:?}");
-        assert!(give(&mut known, 168, late, 0));
+        assert!(publish_due(&mut known, 24, late - HOUR, 0), "{known:?}");
+        assert!(publish_due(&mut known, 168, late, 0));
         assert_eq!(limit(&known, Some(late - HOUR), late), hours(24), "{known:?}");
     }
 }

@@ -24,7 +24,7 @@ pub(super) struct PendingEvidence {
     pub(super) sent_at: Moment,
     /// The version of the member's newest change, and how many statements it has made.
     pub(super) version: u64,
-    pub(super) made_count: u64,
+    pub(super) created_count: u64,
     /// How long ago the member last caught up with each other member, and with Redis.
     pub(super) ages: Vec<(Origin, Duration)>,
     pub(super) redis_age: Option<Duration>,
@@ -123,7 +123,7 @@ impl Gossip {
         Some(PendingEvidence {
             sent_at,
             version: state.version,
-            made_count: state.created,
+            created_count: state.created,
             ages,
             redis_age: state.redis_age.map(|age| Duration::from_millis(age.into())),
             knows_me,
@@ -135,7 +135,7 @@ impl Gossip {
     /// Whether a member has applied more of this node's statements than this node remembers making, as after a restore
     /// of its VM. Members would ignore its new statements as duplicates, so the node must leave the cluster.
     fn leave_if_outdated(&mut self, state: &State) -> bool {
-        let is_outdated = state.applied_of_requester > self.made_count;
+        let is_outdated = state.applied_of_requester > self.created_count;
         if is_outdated && !self.view.forgotten {
             self.actions.push_back(Action::Report(Event::Outdated(state.origin)));
             self.view.leave();
@@ -162,7 +162,7 @@ impl Gossip {
         let confirmed = requested.filter(|(bit, _)| poll_response.confirmed & 1 << bit != 0);
         let mut confirmed: Vec<_> = confirmed.map(|(_, id)| (from, *id)).collect();
         // If the member has every statement of this node, it confirms all those that callers wait for .
-        if poll_response.state.applied_of_requester >= self.made_count {
+        if poll_response.state.applied_of_requester >= self.created_count {
             confirmed = self.awaited.keys().map(|id| (from, *id)).collect();
         }
         // A confirmation counts only if the member's view has this node, and no member unknown to this node.
@@ -436,7 +436,7 @@ impl Gossip {
             self.actions.push_back(Action::Report(Event::FullSyncCompleted(from)));
         }
         let applied_count = self.recent.applied_count(&from);
-        if applied_count > evidence.made_count.saturating_add(MAX_COUNT_LAG) {
+        if applied_count > evidence.created_count.saturating_add(MAX_COUNT_LAG) {
             // Another member reported statements that this origin never made. The origin's own count is right.
             self.recent.forget_origin(&from);
             self.actions.extend(ChannelId::all().map(Action::InvalidateChannel));
@@ -447,7 +447,7 @@ impl Gossip {
             return;
         }
         let Some(member) = self.view.get_mut(&from) else { return };
-        if applied_count < evidence.made_count {
+        if applied_count < evidence.created_count {
             // The member's changes do not go back to its first statement, so some statements are missing here.
             (member.synced_version, member.synced) = (0, false);
             return;

@@ -98,7 +98,7 @@ pub struct Gossip {
     next_trim: Moment,
     rng_state: u64,
     /// How many statements this node has made.
-    made_count: u64,
+    created_count: u64,
     /// The channels whose cached entries this node has invalidated, but whose logs in Redis do not show that yet.
     dirty: Vec<ChannelId>,
     /// Whether the view contained every node that may hold a lease, at the last tick.
@@ -137,7 +137,7 @@ impl Gossip {
             rounds: config.seed,
             next_trim: now.plus(TRIM_PERIOD),
             rng_state: config.seed | 1,
-            made_count: 0,
+            created_count: 0,
             dirty: Vec::new(),
             is_view_complete: false,
             last_departure: None,
@@ -378,7 +378,7 @@ impl Gossip {
                 self.view.record_proof(at, proven, &self.config);
                 self.poll_with_proof(at);
             }
-            Input::Created(statement) => self.on_made(at, &statement),
+            Input::Created(statement) => self.on_created(at, &statement),
             Input::Await(id) => {
                 self.awaited.entry(id).or_default();
                 self.report_confirmed(at, Vec::from([id]));
@@ -508,10 +508,10 @@ impl Gossip {
         self.report_confirmed(now, self.awaited_ids());
     }
 
-    fn on_made(&mut self, now: Moment, statement: &Statement) {
+    fn on_created(&mut self, now: Moment, statement: &Statement) {
         // `recent` never rejects an own statement: its capacity exceeds the node's limit on uncommitted statements.
         self.recent.offer(now, statement, /* is_in_log */ false);
-        self.made_count += 1;
+        self.created_count += 1;
         self.unsent.push(statement.id);
         self.flush_at = self.flush_at.min(self.last_flush.plus(BATCH_DELAY).max(now));
     }

@@ -66,7 +66,7 @@ impl Gossip {
         State {
             origin: self.me.origin,
             version: self.recent.version(),
-            created: self.made_count,
+            created: self.created_count,
             applied_of_requester: self.recent.applied_count(&requester),
             // A node that blocks the bootstrap denies knowing the requester, which keeps the requester from starting a
             // cluster without the revocations that are known to exist.
@@ -135,7 +135,7 @@ impl Gossip {
     fn changes_within(&self, requester: Origin, since: u64, space: &mut usize) -> Option<Vec<Change>> {
         let mut changes = Vec::new();
         for (_, change) in self.recent.since(since)? {
-            if is_made_by(&change, requester) {
+            if is_created_by(&change, requester) {
                 continue;
             }
             *space = space.checked_sub(MAX_CHANGE_BYTES)?;
@@ -168,7 +168,7 @@ impl Gossip {
                 Change::Statement(id) => id.parse(),
                 _ => None,
             };
-            if is_made_by(&change, requester) || id.is_some_and(|id| applied.contains(&id)) {
+            if is_created_by(&change, requester) || id.is_some_and(|id| applied.contains(&id)) {
                 continue;
             }
             let statement = id.and_then(|id| self.recent.statement(&id));
@@ -277,7 +277,7 @@ impl Gossip {
     }
 }
 
-fn is_made_by(change: &Change, requester: Origin) -> bool {
+fn is_created_by(change: &Change, requester: Origin) -> bool {
     match change {
         Change::Statement(id) => id.parse().is_some_and(|id| id.origin == requester),
         _ => false,

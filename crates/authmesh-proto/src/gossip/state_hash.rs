@@ -51,7 +51,7 @@ impl Gossip {
             rounds: _,
             next_trim,
             rng_state: _,
-            made_count,
+            created_count,
             dirty,
             is_view_complete,
             last_departure: _,
@@ -79,7 +79,7 @@ impl Gossip {
         for pending in pulls.values() {
             pending.hash_state(now, hasher);
         }
-        (awaited, unsent, made_count, dirty, is_view_complete, has_left).hash(hasher);
+        (awaited, unsent, created_count, dirty, is_view_complete, has_left).hash(hasher);
         (*flush_at != Moment::NEVER).hash(hasher);
         (flush_at.since(now), last_flush.plus(BATCH_DELAY).since(now)).hash(hasher);
         next_round.since(now).hash(hasher);
@@ -104,14 +104,14 @@ impl PendingPull {
             let PendingEvidence {
                 sent_at,
                 version,
-                made_count,
+                created_count,
                 ages,
                 redis_age,
                 coherent,
                 view,
                 knows_me,
             } = evidence;
-            (now.since(*sent_at), version, made_count, ages).hash(hasher);
+            (now.since(*sent_at), version, created_count, ages).hash(hasher);
             (redis_age, coherent, view, knows_me).hash(hasher);
         }
         match step {

@@ -21,7 +21,7 @@ const MAX_CONCURRENT_READS: usize = 8;
 pub(super) enum CallPurpose {
     Heads,
     /// Read the log entries that the log reader has missed.
-    Follow(ChannelId),
+    ReadLog(ChannelId),
     Table {
         channel: ChannelId,
         read_purpose: ReadPurpose,
@@ -90,7 +90,7 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     pub(super) fn read_log(&mut self, channel: ChannelId, from: Position) {
-        self.queue_call(Call::Log(channel, from), CallPurpose::Follow(channel));
+        self.queue_call(Call::Log(channel, from), CallPurpose::ReadLog(channel));
     }
 
     pub(super) fn search(&mut self, channel: ChannelId, from: Position) {
@@ -127,7 +127,7 @@ impl<S: Rules> NodeMachine<S> {
                 };
                 self.notify_log_reader(log_reader::Input::Heads(sent_at, heads));
             }
-            (CallPurpose::Follow(channel), result) => {
+            (CallPurpose::ReadLog(channel), result) => {
                 let slice = match result {
                     Some(CallResult::Log(slice)) => Some(slice),
                     _ => None,

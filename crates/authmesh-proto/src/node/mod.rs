@@ -115,7 +115,7 @@ impl Default for NodeConfig {
 #[derive(Debug, Clone)]
 enum Work {
     /// `None` runs the log reader's timers.
-    Follow(Option<log_reader::Input>),
+    LogReader(Option<log_reader::Input>),
     Commit(commit::Input),
     Gossip(gossip::Input),
 }
@@ -385,7 +385,7 @@ impl<S: Rules> NodeMachine<S> {
         self.log_reader.invalidate_channel(channel);
         let invalidation_id = InvalidationId(shared.random());
         self.work.extend([
-            Work::Follow(None),
+            Work::LogReader(None),
             Work::Gossip(gossip::Input::ChannelInvalidated(channel, invalidation_id)),
         ]);
     }
@@ -396,7 +396,7 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     fn notify_log_reader(&mut self, input: log_reader::Input) {
-        self.work.push_back(Work::Follow(Some(input)));
+        self.work.push_back(Work::LogReader(Some(input)));
     }
 
     /// Runs all queued work, then publishes the node's [`ServingState`].
@@ -418,7 +418,7 @@ impl<S: Rules> NodeMachine<S> {
     fn drain_work(&mut self, now: Now, shared: &impl SharedState) {
         while let Some(work) = take_first(&mut self.work) {
             match work {
-                Work::Follow(input) => self.log_reader_step(now, input, shared),
+                Work::LogReader(input) => self.log_reader_step(now, input, shared),
                 Work::Commit(input) => self.commit_step(now, Some(input), shared),
                 Work::Gossip(input) => self.gossip_step(now, Some(input), shared),
             }

@@ -86,7 +86,7 @@ impl Calls {
     fn reads(&self) -> impl Iterator<Item = (Option<ChannelId>, Moment)> {
         self.pending.values().filter_map(|(purpose, sent_at)| match purpose {
             CallPurpose::Heads => Some((None, *sent_at)),
-            CallPurpose::Follow(channel) | CallPurpose::Table { channel, .. } => Some((Some(*channel), *sent_at)),
+            CallPurpose::ReadLog(channel) | CallPurpose::Table { channel, .. } => Some((Some(*channel), *sent_at)),
             _ => None,
         })
     }

@@ -100,7 +100,7 @@ struct Merge {
     equal_buckets: Buckets,
     repair: Repair,
     /// Whether the table matches the digest in the head. If not, the table is damaged.
-    is_intact: bool,
+    is_complete: bool,
     /// Whether the table was read from a writable primary. If not, it may lack the newest revocations.
     is_fresh: bool,
     /// The buckets in which this node lacked a revocation.
@@ -225,7 +225,7 @@ impl<S: Rules> NodeMachine<S> {
             head: table.head,
             equal_buckets: table.same,
             repair,
-            is_intact: table.is_complete,
+            is_complete: table.is_complete,
             is_fresh: table.proves,
             new_buckets,
         });
@@ -257,12 +257,12 @@ impl<S: Rules> NodeMachine<S> {
             read_purpose,
             sent_at,
             head,
-            is_intact,
+            is_complete,
             ..
         } = merge;
         if let Some(position) = merge
             .position()
-            .filter(|_| is_intact && read_purpose == ReadPurpose::Load)
+            .filter(|_| is_complete && read_purpose == ReadPurpose::Load)
         {
             // The tag invalidations in the omitted buckets get the head's position too.
             shared.change(|local_table| local_table.position_tags(channel, position, merge.equal_buckets));
@@ -280,7 +280,7 @@ impl<S: Rules> NodeMachine<S> {
             }
             ReadPurpose::Load => {
                 self.tables.repairs.insert(channel, merge.repair);
-                if is_intact {
+                if is_complete {
                     self.tables.damaged.remove(&channel);
                     self.notify_log_reader(log_reader::Input::Loaded(channel, sent_at, Some(head)));
                 } else {
@@ -289,7 +289,7 @@ impl<S: Rules> NodeMachine<S> {
                 }
             }
             ReadPurpose::Audit if !merge.is_fresh => {}
-            ReadPurpose::Audit if is_intact => self.repair(channel, merge.repair),
+            ReadPurpose::Audit if is_complete => self.repair(channel, merge.repair),
             ReadPurpose::Audit => {
                 // This node's revocations may be complete, but a joining node could not load the damaged table.
                 // Invalidating the channel's cached entries also makes the log reader reload and repair the table.

@@ -54,7 +54,11 @@ impl Node {
             },
             commit: CommitConfig {
                 lookback: Duration::ZERO,
-                retention: if scenario.soon { NEVER } else { Duration::ZERO },
+                retention: if scenario.fails_over_soon {
+                    NEVER
+                } else {
+                    Duration::ZERO
+                },
                 ..CommitConfig::default()
             },
             register_period: NEVER,

@@ -53,7 +53,7 @@ pub(crate) struct Scenario {
     /// One failover that loses any number of the newest log entries.
     pub(crate) failover: bool,
     /// The failover comes soon after a commit, so that nodes recommit their completed invalidations.
-    pub(crate) soon: bool,
+    pub(crate) fails_over_soon: bool,
     /// How many calls may fail.
     pub(crate) failures: usize,
     pub(crate) log_calls: Calls,
@@ -70,7 +70,7 @@ impl Scenario {
             statements,
             fills,
             failover: true,
-            soon: false,
+            fails_over_soon: false,
             failures: 0,
             log_calls: OneStep,
             l2_calls: OneStep,
@@ -86,10 +86,10 @@ impl Scenario {
         }
     }
 
-    const fn soon(self, name: &'static str) -> Self {
+    const fn fails_over_soon(self, name: &'static str) -> Self {
         Self {
             name,
-            soon: true,
+            fails_over_soon: true,
             ..self
         }
     }
@@ -203,13 +203,13 @@ pub(crate) const ORDINARY: &[Scenario] = &[
     INVALIDATION,
     INVALIDATION_SLOW,
     FILL,
-    FILL.soon("one invalidation, one fill, soon lost"),
+    FILL.fails_over_soon("one invalidation, one fill, soon lost"),
     REVOCATION,
-    INVALIDATION_SLOW.soon("one invalidation, slow log, soon lost"),
+    INVALIDATION_SLOW.fails_over_soon("one invalidation, slow log, soon lost"),
     FILL_SLOW,
     FILLS,
     TAG,
-    TAG.soon("tag in another channel, one fill, soon lost"),
+    TAG.fails_over_soon("tag in another channel, one fill, soon lost"),
     REVOCATION_SLOW,
     REVOCATION_AND_INVALIDATION,
 ];
@@ -217,9 +217,9 @@ pub(crate) const ORDINARY: &[Scenario] = &[
 /// What the full run searches beside it.
 pub(crate) const FULL: &[Scenario] = &[
     TAG_TWICE,
-    FILLS.soon("one invalidation, two fills, slow L2, soon lost"),
-    FILL_SLOW.soon("one invalidation, one fill, slow log and L2, soon lost"),
-    REVOCATION_AND_INVALIDATION.soon("one revocation, another key invalidated, a failure, soon lost"),
+    FILLS.fails_over_soon("one invalidation, two fills, slow L2, soon lost"),
+    FILL_SLOW.fails_over_soon("one invalidation, one fill, slow log and L2, soon lost"),
+    REVOCATION_AND_INVALIDATION.fails_over_soon("one revocation, another key invalidated, a failure, soon lost"),
     Scenario::new("tag in another channel, one fill, slow log and L2", &[Tag(1)], 1).slow(TwoSteps, ThreeSteps),
     Scenario::new("tag in the key's channel, two fills, slow L2", &[Tag(0)], 2).slow(OneStep, ThreeSteps),
     Scenario {

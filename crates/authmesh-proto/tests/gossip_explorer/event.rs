@@ -241,7 +241,7 @@ impl World {
                 }
             }
             for other in 0..NODES {
-                if self.finds(at, other) {
+                if self.can_discover(at, other) {
                     out.push(Event::Up(at, other));
                 } else if other != at && self.budget.down > 0 {
                     out.push(Event::Down(at, other));

@@ -71,7 +71,7 @@ pub(crate) struct Scenario {
     pub(crate) links_always: u16,
     pub(crate) links: &'static [u16],
     /// Rounds in which everything works, before the search begins; then so many without Redis.
-    pub(crate) settle: Tick,
+    pub(crate) warm_up_rounds: Tick,
     pub(crate) without_redis: Tick,
     /// The number of rounds after those in which node 0 is cut off from everything, and the others have Redis.
     pub(crate) apart: Tick,
@@ -86,7 +86,7 @@ pub(crate) struct Scenario {
     pub(crate) may_end: u8,
     pub(crate) budget: Budget,
     /// For how many ticks a request without a response stays in flight.
-    pub(crate) slow: u8,
+    pub(crate) timeout_ticks: u8,
     /// In ticks.
     pub(crate) lease: Tick,
     pub(crate) registration_life: Tick,
@@ -102,7 +102,7 @@ impl Scenario {
 
     /// The tick in which the search begins.
     pub(crate) const fn begin(&self) -> Tick {
-        self.settle + self.without_redis + self.apart
+        self.warm_up_rounds + self.without_redis + self.apart
     }
 
     pub(crate) fn config(&self) -> GossipConfig {
@@ -136,7 +136,7 @@ fn or_never(count: Tick) -> Duration {
     }
 }
 
-const NOTHING: Budget = Budget {
+const NO_CHANGES: Budget = Budget {
     crash: 0,
     restart: 0,
     join: 0,
@@ -176,7 +176,7 @@ const THREE: Scenario = Scenario {
     redis_units: &[],
     links_always: 0,
     links: &[LINK_01, LINK_02, LINK_12],
-    settle: 6,
+    warm_up_rounds: 6,
     without_redis: 0,
     apart: 0,
     is_emptied: false,
@@ -185,8 +185,8 @@ const THREE: Scenario = Scenario {
     statements: &[0b001],
     commits: 0b111,
     may_end: 0,
-    budget: NOTHING,
-    slow: 0,
+    budget: NO_CHANGES,
+    timeout_ticks: 0,
     lease: 2,
     registration_life: NEVER,
     gone_after: NEVER,
@@ -226,7 +226,7 @@ const JOINER: Scenario = Scenario {
     ticks: 3,
     mode: FORWARDS,
     commits: 0b010,
-    budget: Budget { join: 1, ..NOTHING },
+    budget: Budget { join: 1, ..NO_CHANGES },
     ..THREE
 };
 
@@ -238,7 +238,7 @@ const LINE: Scenario = Scenario {
     links: &[LINK_01, LINK_12, LINK_23],
     mode: FORWARDS,
     commits: 0,
-    budget: Budget { join: 2, ..NOTHING },
+    budget: Budget { join: 2, ..NO_CHANGES },
     ..THREE
 };
 
@@ -318,7 +318,7 @@ const LAPSE_AND_JOIN: Scenario = Scenario {
     ticks: 6,
     mode: GIVING_UP,
     commits: 0,
-    budget: Budget { join: 1, ..NOTHING },
+    budget: Budget { join: 1, ..NO_CHANGES },
     registration_life: 2,
     gone_after: 2,
     ..THREE
@@ -384,7 +384,10 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         mode: SWIM,
         statements: &[0b11],
         may_end: 0b11,
-        budget: Budget { restart: 1, ..NOTHING },
+        budget: Budget {
+            restart: 1,
+            ..NO_CHANGES
+        },
         ..CUTS
     },
     Scenario {
@@ -395,7 +398,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
             crash: 1,
             leave: 1,
             forget: 1,
-            ..NOTHING
+            ..NO_CHANGES
         },
         lease: 2,
         mode: FORWARDS,
@@ -430,7 +433,7 @@ pub(crate) const FULL: &[Scenario] = &[
             loses_responses: true,
             apart: true,
         },
-        slow: 1,
+        timeout_ticks: 1,
         ..THREE
     },
 ];

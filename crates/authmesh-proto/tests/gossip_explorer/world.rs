@@ -156,7 +156,7 @@ impl World {
             world.start(scenario, at);
         }
         let all = (u8::MAX, u8::MAX);
-        for _ in 0..scenario.settle {
+        for _ in 0..scenario.warm_up_rounds {
             world.round(scenario, u16::MAX, all, false, false);
         }
         for at in 0..scenario.members {
@@ -333,7 +333,7 @@ impl World {
 
     /// Advances the time. Requests without a response are lost, except for slow calls.
     pub(crate) fn advance_tick(&mut self, scenario: &Scenario) {
-        let timeout = u64::from(scenario.slow);
+        let timeout = u64::from(scenario.timeout_ticks);
         let tick = self.tick;
         let (lost, kept): (Vec<Call>, Vec<Call>) =
             self.calls.drain(..).partition(|call| call.sent + timeout < tick + 1);
@@ -462,7 +462,7 @@ impl World {
     }
 
     /// Whether `a` should learn that `b` is there.
-    pub(crate) fn finds(&self, a: NodeIndex, b: NodeIndex) -> bool {
+    pub(crate) fn can_discover(&self, a: NodeIndex, b: NodeIndex) -> bool {
         let (Some(one), Some(other)) = (self.node(a), self.node(b)) else {
             return false;
         };
@@ -471,7 +471,7 @@ impl World {
     }
 
     pub(crate) fn up(&mut self, a: NodeIndex, b: NodeIndex) {
-        if self.finds(a, b)
+        if self.can_discover(a, b)
             && let Some(other) = self.node(b).map(|node| node.member.clone())
         {
             self.input(a, Input::Up(other));

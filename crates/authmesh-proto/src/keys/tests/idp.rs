@@ -24,7 +24,7 @@ pub(super) enum Behavior {
     /// "Not modified" to every request.
     NotModified,
     /// 429, with `Retry-After`.
-    TooMany(Duration),
+    RateLimited(Duration),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub(super) enum IdpResponse {
     NotModified,
     Refused,
     WrongType,
-    TooMany(Duration),
+    RateLimited(Duration),
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -123,7 +123,7 @@ impl Idp {
             Behavior::Slow => return (Duration::from_secs(2_000), self.current(now, request.no_cache, etag)),
             Behavior::WrongType => return (wait, IdpResponse::WrongType),
             Behavior::NotModified => return (wait, IdpResponse::NotModified),
-            Behavior::TooMany(retry_after) => return (wait, IdpResponse::TooMany(retry_after)),
+            Behavior::RateLimited(retry_after) => return (wait, IdpResponse::RateLimited(retry_after)),
             Behavior::Healthy | Behavior::Down | Behavior::Flapping(_) => {}
         }
         if let Some((kids, left)) = &mut self.stale_responses

@@ -294,7 +294,7 @@ fn not_modified_confirms_a_jwks_but_never_replaces_one() {
 #[test]
 fn retry_after_is_respected() {
     each(|world| {
-        world.idp.behavior = Behavior::TooMany(secs(20));
+        world.idp.behavior = Behavior::RateLimited(secs(20));
         let before = world.now;
         assert_eq!(world.call_and_wait(0, "k2").reply, CallerResult::Unavailable);
         for n in 0..200 {

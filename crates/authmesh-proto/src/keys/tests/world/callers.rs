@@ -113,9 +113,9 @@ impl World {
             CallerAction::Fetch(refresh) => {
                 caller.wait = refresh.number;
                 caller.proves = true;
-                let ask_members = matches!(caller.requester, Requester::Own);
+                let asks_owners = matches!(caller.requester, Requester::Own);
                 self.nodes[number].callers.push(caller);
-                self.begin(number, refresh, ask_members);
+                self.begin(number, refresh, asks_owners);
             }
             CallerAction::Wait { refresh, proves } => {
                 caller.wait = refresh;

@@ -155,9 +155,9 @@ impl KeyNode {
 }
 
 impl World {
-    pub(super) fn begin(&mut self, number: usize, request: RefreshRequest, ask_members: bool) {
+    pub(super) fn begin(&mut self, number: usize, request: RefreshRequest, asks_owners: bool) {
         let mut owners = Vec::new();
-        if ask_members && self.gossip {
+        if asks_owners && self.gossip {
             let before = self.order.iter().copied().take_while(|other| *other != number);
             owners = before.filter(|other| self.nodes[*other].up).take(2).collect();
         }
@@ -381,7 +381,7 @@ impl World {
             (IdpResponse::NotModified, Some(own)) => (own.document.clone(), own.etag.clone()),
             (IdpResponse::NotModified | IdpResponse::WrongType, _) => return failed(None, false),
             (IdpResponse::Refused, _) => return failed(None, true),
-            (IdpResponse::TooMany(retry_after), _) => return failed(Some(retry_after), false),
+            (IdpResponse::RateLimited(retry_after), _) => return failed(Some(retry_after), false),
         };
         let announced = node.machine.announced_generation();
         let own = node.own.as_ref().map_or(0, |own| own.generation);
