@@ -28,7 +28,7 @@ const HEADER_BYTES: usize = 3 + 16 + 8 + 32 + 1 + 32 + 16 + 4;
 /// The state of a channel's log after its last entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Head {
-    /// The log's epoch : a random ID that changes whenever the log has lost writes.
+    /// The log's epoch: a random ID that changes whenever the log has lost writes.
     pub incarnation: Epoch,
     /// The L2 generation, a counter. Incrementing it invalidates all L2 values of the channel.
     pub generation: u64,

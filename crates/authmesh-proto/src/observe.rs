@@ -61,7 +61,7 @@ pub struct Element {
 /// The digest and age of a value that a member holds in its L1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct ValueSummary {
-    /// The keyed digest of the value and of the entry's name .
+    /// The keyed digest of the value and of the entry's name.
     pub digest: Digest,
     /// When the value was read from its source, by the wall clock of the node that read it.
     pub filled_at: Unix,

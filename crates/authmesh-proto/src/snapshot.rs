@@ -98,7 +98,7 @@ pub fn read_header(bytes: &[u8; HEADER]) -> Result<SnapshotId, SnapshotError> {
 
 impl Part {
     /// Returns the part as the file stores it: its length, then its envelope. `number` is the part's index in the
-    /// snapshot. The part is encoded in wire version 1 , unless one of its revocations needs version 2.
+    /// snapshot. The part is encoded in wire version 1, unless one of its revocations needs version 2.
     #[must_use]
     pub fn seal(&self, sealer: &Sealer, id: &SnapshotId, number: u64, nonce: [u8; NONCE_BYTES]) -> Vec<u8> {
         let version = self

@@ -13,12 +13,12 @@ impl Fill {
         // The pattern is exhaustive, so that a new field causes a compile error here.
         let Self {
             config: _,
-            nonce, // The random ID of the fill, and of its lock.
+            nonce,
             state,
-            captured_epoch, // The epoch just before the L2 read.
-            lock_place,     // The (epoch, generation) in which the lock was taken.
-            on_hold,        // Whether a writer is changing the value's source.
-            waited_for,     // The IDs of the locks that the fill has waited for.
+            captured_epoch,
+            lock_place,
+            on_hold,
+            waited_for,
             actions,
         } = self;
         (nonce, on_hold, actions.len()).hash(hasher);

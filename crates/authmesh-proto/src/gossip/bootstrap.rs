@@ -36,7 +36,7 @@ impl Gossip {
         self.view.awaits_cluster = should_wait;
     }
 
-    /// Whether a reachable member has not confirmed that it knows this node. Always `false` if Redis is configured . A
+    /// Whether a reachable member has not confirmed that it knows this node. Always `false` if Redis is configured. A
     /// member that knows that revocations are missing withholds the confirmation to block the bootstrap.
     pub(crate) fn has_unaware_member(&self) -> bool {
         let mut members = self.view.iter();

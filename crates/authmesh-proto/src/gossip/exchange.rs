@@ -161,7 +161,7 @@ impl Gossip {
         let requested = to_confirm.iter().enumerate();
         let confirmed = requested.filter(|(bit, _)| poll_response.confirmed & 1 << bit != 0);
         let mut confirmed: Vec<_> = confirmed.map(|(_, id)| (from, *id)).collect();
-        // If the member has every statement of this node, it confirms all those that callers wait for .
+        // If the member has every statement of this node, it confirms all those that callers wait for.
         if poll_response.state.applied_of_requester >= self.created_count {
             confirmed = self.awaited.keys().map(|id| (from, *id)).collect();
         }

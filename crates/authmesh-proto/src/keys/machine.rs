@@ -131,7 +131,7 @@ pub struct KeyMachine {
     /// The earliest time for the next attempt to get the announced generation.
     catch_up_at: Moment,
     min_interval_ends_at: Moment,
-    /// This node's budget. Unknown kids cannot use the part that is reserved for announcements .
+    /// This node's budget. Unknown kids cannot use the part that is reserved for announcements.
     budget: Budget,
     /// Until when this node's budget, or a second one that all nodes share, is known to be spent.
     budget_refills_at: Moment,

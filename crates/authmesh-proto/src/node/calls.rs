@@ -185,7 +185,7 @@ impl<S: Rules> NodeMachine<S> {
                 Attempt::Complete { replicas }
             }
             Some(CallResult::LogOnly) => Attempt::LogOnly,
-            // A deliberate bug for the simulator: treat the failed commit as successful and seen in the log .
+            // A deliberate bug for the simulator: treat the failed commit as successful and seen in the log.
             _ if !self.rules.on(Rule::RetryCommits) => {
                 self.work
                     .push_back(Work::Commit(commit::Input::SeenInLog { id, is_stored: true }));

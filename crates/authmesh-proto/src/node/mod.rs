@@ -402,7 +402,7 @@ impl<S: Rules> NodeMachine<S> {
     /// Runs all queued work, then publishes the node's [`ServingState`].
     fn run(&mut self, now: Now, shared: &impl SharedState) {
         self.drain_work(now, shared);
-        // Logged statements count as committed once all members know this node .
+        // Logged statements count as committed once all members know this node.
         self.update_unvouched(now);
         // One lease after its commit, a revocation counts as applied by every coherent node.
         self.update_after_lease(now);

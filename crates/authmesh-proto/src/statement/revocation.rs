@@ -150,7 +150,7 @@ pub struct Revocation {
     pub kind: ScopeKind,
     /// The latest revoked `iat`, in whole seconds of the issuer's clock. A token issued in that second is revoked too.
     /// [`ScopeKind::KeySet`] reuses this field. In a JWKS announcement, it holds the generation. In a [lifetime
-    /// guarantee](crate::lifetimes) , it holds the start time.
+    /// guarantee](crate::lifetimes), it holds the start time.
     pub not_before: Unix,
     /// When all covered tokens have expired. Always a full hour, because tables group revocations by expiry hour.
     pub expires: Unix,

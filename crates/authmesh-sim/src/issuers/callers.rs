@@ -21,7 +21,7 @@ const MAX_ROUNDS: u8 = 2;
 pub(super) struct MemberRequest {
     /// The JWKS's fetch time must be after this time. Ignored if a real `kid` or `generation` is set.
     pub(super) newer_than: Unix,
-    /// The lowest acceptable generation . 0: any.
+    /// The lowest acceptable generation. 0: any.
     pub(super) generation: u64,
     pub(super) kid: Option<String>,
     /// Whether the JWKS must be fetched after this request arrives.

@@ -46,7 +46,7 @@ impl Node {
                 first_epoch: Epoch(rng.bytes()),
                 announced: has_log_only_entry,
                 wall: now.wall,
-                key: self.sealing.first(), // The key of the key ring that encrypts.
+                key: self.sealing.first(),
             },
             Call::StartEpoch(channel, expected) => Op::StartEpoch {
                 channel,
@@ -57,7 +57,7 @@ impl Node {
             Call::Register { sequence, view } => {
                 Op::Register(self.machine.origin(), self.member_record(sequence, &view))
             }
-            Call::Forget(origin) => Op::Forget(origin), // Removes a node's registration.
+            Call::Forget(origin) => Op::Forget(origin),
             // `Purge` never gets here: `local_response` handles it.
             Call::Members | Call::Purge(..) => Op::List,
         };

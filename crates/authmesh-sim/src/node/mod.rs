@@ -446,7 +446,7 @@ impl Node {
         self.was_coherent |= self.is_coherent(now);
     }
 
-    /// Reports confirmations. A revocation is tracked until all members have it . An invalidation is tracked only until
+    /// Reports confirmations. A revocation is tracked until all members have it. An invalidation is tracked only until
     /// it is committed.
     fn on_progress(&mut self, now: Now, id: StatementId, progress: CommitProgress) {
         let has_majority = self.rules.has_defect(Defect::MajorityConfirms)
@@ -553,7 +553,7 @@ impl Node {
     #[must_use]
     pub fn verify_blind(&self, now: Now, token: &Token, bearer: &Bearer) -> Option<BlindResult> {
         let serving_state = self.shared.serving_state.get();
-        // A node serves once it has loaded the revocations, or once it finds that nothing responds . Until its first
+        // A node serves once it has loaded the revocations, or once it finds that nothing responds. Until its first
         // lease, a node that has met a write-back serves only if it has a snapshot, as in the SDK.
         let awaits_writers = !self.was_coherent && self.min_lease_end > Moment::ORIGIN && !self.has_snapshot;
         let has_revocations = serving_state.loaded && !awaits_writers;

@@ -172,7 +172,7 @@ impl State {
         }
     }
 
-    /// The L2 value under `name` , if it has not expired.
+    /// The L2 value under `name`, if it has not expired.
     pub fn value(&self, name: &EntryName, now: Nanos) -> Option<&Vec<u8>> {
         self.values
             .get(name)

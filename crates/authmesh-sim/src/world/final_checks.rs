@@ -112,7 +112,7 @@ impl World {
             }
             cutoffs
         };
-        // For each table: its name in messages, its node (`None` for Redis), and each revocation's cutoff .
+        // For each table: its name in messages, its node (`None` for Redis), and each revocation's cutoff.
         let mut tables: Vec<(String, Option<usize>, BTreeMap<RevocationKey, u64>)> = Vec::new();
         for (n, host) in self.hosts.iter().enumerate() {
             if let Some(node) = host.node.as_ref().filter(|node| is_member(node)) {

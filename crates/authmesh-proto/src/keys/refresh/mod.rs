@@ -516,7 +516,7 @@ impl KeyRefresh {
     fn use_fetched(&mut self) {
         let Some(fetched) = self.fetched.take() else { return };
         self.actions.push_back(Action::UseJwks(Source::Issuer));
-        // The caller fills in the generation , which it knows once it has installed the JWKS.
+        // The caller fills in the generation, which it knows once it has installed the JWKS.
         let end = RefreshOutcome::Fetched {
             requested_at: fetched.requested_at,
             max_age: fetched.max_age,
