@@ -86,7 +86,11 @@ fn feed(bytes: &[u8]) -> Result<(), TestCaseError> {
 
 proptest! {
     #[test]
-    fn jwks_and_fetch_records_round_trip_sealed(jwks in any_jwks(), fetch_record in any_fetch_record(), nonce in any::<[u8; 24]>()) {
+    fn jwks_and_fetch_records_round_trip_sealed(
+        jwks in any_jwks(),
+        fetch_record in any_fetch_record(),
+        nonce in any::<[u8; 24]>(),
+    ) {
         let bytes = sealed(jwks.seal(&sealer(), &NAME, PLACE, 5, nonce));
         prop_assert_eq!(JwksRecord::open(&sealer(), &NAME, PLACE, 5, &bytes), Ok(jwks));
         let bytes = sealed(fetch_record.seal(&sealer(), &NAME, PLACE, 5, nonce));
