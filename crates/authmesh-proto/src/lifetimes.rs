@@ -1,7 +1,7 @@
-//! How long revocations live: as long as the longest token that any member (node) of the cluster accepts.
+//! How long revocations live: as long as the longest token that any member of the cluster accepts.
 //!
 //! Each member knows only its own maximum token lifetime. To make all members keep revocations long enough, a member
-//! publishes a [`Guarantee`]: "since T, every revocation lives at least N hours". A guarantee is encoded as a
+//! publishes a *lifetime guarantee*: "since T, every revocation lives at least N hours". A guarantee is encoded as a
 //! [`Revocation`] that matches no token. It therefore reaches Redis, each node's memory and snapshots, and even members
 //! of older releases, which do not understand guarantees, store and forward it.
 //!
@@ -28,21 +28,21 @@ pub(crate) const CLOCK_SKEW_SECS: u64 = 330;
 
 /// How long a guarantee stays valid after a member last published it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Remembered {
+pub enum GuaranteeTerm {
     /// 7 to 8 days, so that the guarantee outlives every token that the member has accepted.
-    ForAWeek,
+    Week,
     /// One day, and the guarantee has no start (`since` is 0). Used while the cluster may have members of an
     /// older release, which do not announce their maximum token lifetime.
-    ForADay,
+    Day,
 }
 
-impl Remembered {
+impl GuaranteeTerm {
     /// The lifetime of a guarantee, and the remaining time at which it is renewed. Members reject a revocation that
     /// lives longer than 8 days, so one hour is left for rounding the expiry up.
     const fn lifetime_and_renewal_secs(self) -> (u64, u64) {
         match self {
-            Self::ForAWeek => (8 * DAY - HOUR, 7 * DAY),
-            Self::ForADay => (DAY, DAY / 2),
+            Self::Week => (8 * DAY - HOUR, 7 * DAY),
+            Self::Day => (DAY, DAY / 2),
         }
     }
 }
@@ -80,8 +80,8 @@ pub const fn expires(from: Unix, hours: u16) -> Unix {
     to_full_hour(from.saturating_add(hours as u64 * HOUR + CLOCK_SKEW_SECS))
 }
 
-/// The inverse of [`expires`]: the `hours` and `from` of a revocation. `from` is the later of its creation time
-/// (`note.at`) and the last `iat` that it covers (`not_before`).
+/// The inverse of [`expires`]: the `hours` and `from` of a revocation. `from` is the later of its creation time and its
+/// cutoff.
 #[must_use]
 pub fn hours_of(revocation: &Revocation) -> (u16, Unix) {
     let from = revocation.note.at.max(revocation.not_before);
@@ -105,7 +105,7 @@ pub fn known(table: &RevocationTable, scope: ScopeId) -> Vec<Guarantee> {
         .collect()
 }
 
-/// The scope (the lookup key in the revocation table) under which all guarantees are stored.
+/// The scope under which all guarantees are stored.
 #[must_use]
 pub fn scope(namer: &Namer) -> ScopeId {
     namer.scope(ScopeKind::KeySet, PSEUDO_ISSUER, b"")
@@ -132,14 +132,14 @@ pub fn due(
     hours: u16,
     now: WallTimeRange,
     shorter_at: Unix,
-    term: Remembered,
+    term: GuaranteeTerm,
 ) -> Option<Guarantee> {
     let (latest_now, now) = (now.latest, now.earliest);
     let (lifetime, renew_within) = term.lifetime_and_renewal_secs();
     let unexpired = || guarantees.iter().filter(|entry| entry.until > now);
     let long_enough = unexpired().filter(|entry| entry.hours >= hours);
     let since = match long_enough.map(|entry| entry.since).min() {
-        _ if term == Remembered::ForADay => 0,
+        _ if term == GuaranteeTerm::Day => 0,
         // A sufficient guarantee exists, and no shorter revocation has broken it.
         Some(since) if since == 0 || shorter_at < since => since,
         // There is no sign that any member ever had a shorter limit.
@@ -209,12 +209,12 @@ mod tests {
     }
 
     /// Adds the guarantee that is due, if any, to `known`. Returns whether one was due.
-    fn give(known: &mut Vec<Guarantee>, hours: u16, now: Unix, shorter: Unix) -> bool {
-        let civil = WallTimeRange {
+    fn publish_due(known: &mut Vec<Guarantee>, hours: u16, now: Unix, shorter: Unix) -> bool {
+        let wall_time = WallTimeRange {
             earliest: now,
             latest: now,
         };
-        let due = due(known, hours, civil, shorter, Remembered::ForAWeek);
+        let due = due(known, hours, wall_time, shorter, GuaranteeTerm::Week);
         if let Some(due) = due {
             known.retain(|known| known.hours != hours);
             known.push(due);
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revocation_lives_as_long_as_the_tokens_that_it_voids() {
+    fn a_revocation_lives_as_long_as_the_tokens_that_it_covers() {
         for lifetime in [1, 24, 168] {
             for from in [NOW, NOW + 1, NOW + 3599] {
                 let ends = expires(from, lifetime);
@@ -250,28 +250,31 @@ mod tests {
     fn the_first_limit_restricts_no_one() {
         let mut known = vec![];
         assert_eq!(limit(&known, Some(NOW), NOW), hours(168));
-        assert!(give(&mut known, 24, NOW, 0) && !give(&mut known, 24, NOW + HOUR, 0));
+        assert!(publish_due(&mut known, 24, NOW, 0) && !publish_due(&mut known, 24, NOW + HOUR, 0));
         assert_eq!(limit(&known, Some(NOW - 9 * HOUR), NOW), hours(24));
         assert!(
-            !give(&mut known, 24, NOW + HOUR, NOW),
+            !publish_due(&mut known, 24, NOW + HOUR, NOW),
             "shorter revocations of older members break nothing"
         );
-        assert!(give(&mut known, 24, NOW + 25 * HOUR, 0), "a day later it is said again");
+        assert!(
+            publish_due(&mut known, 24, NOW + 25 * HOUR, 0),
+            "a day later it is said again"
+        );
         assert_eq!(known[0].since, 0);
     }
 
     #[test]
     fn tokens_from_before_a_raised_limit_keep_the_former_one() {
         let mut known = vec![];
-        give(&mut known, 24, NOW, 0);
+        publish_due(&mut known, 24, NOW, 0);
         let raised = NOW + 30 * HOUR;
-        assert!(give(&mut known, 168, raised, NOW + 20 * HOUR));
+        assert!(publish_due(&mut known, 168, raised, NOW + 20 * HOUR));
         assert_eq!(limit(&known, Some(raised - 1), raised), hours(24));
         assert_eq!(limit(&known, None, raised), hours(24));
         assert_eq!(limit(&known, Some(raised), raised), hours(168));
         // A member that has not seen the new guarantee keeps making short revocations for a while.
-        assert!(!give(&mut known, 168, raised + 60, raised - 1));
-        assert!(give(&mut known, 168, raised + 120, raised + 70));
+        assert!(!publish_due(&mut known, 168, raised + 60, raised - 1));
+        assert!(publish_due(&mut known, 168, raised + 120, raised + 70));
         assert_eq!(limit(&known, Some(raised + 70), raised + 120), hours(24));
         assert_eq!(limit(&known, Some(raised + 71), raised + 120), hours(168));
         assert_eq!(
@@ -284,15 +287,15 @@ mod tests {
     #[test]
     fn a_member_that_returns_has_the_limit_that_it_had() {
         let mut known = vec![];
-        give(&mut known, 168, NOW, 0);
-        give(&mut known, 24, NOW, 0);
+        publish_due(&mut known, 168, NOW, 0);
+        publish_due(&mut known, 24, NOW, 0);
         let soon = NOW + 100 * HOUR;
-        assert!(!give(&mut known, 168, NOW + HOUR, 0) && give(&mut known, 168, soon, 0));
+        assert!(!publish_due(&mut known, 168, NOW + HOUR, 0) && publish_due(&mut known, 168, soon, 0));
         assert_eq!(limit(&known, Some(NOW - HOUR), soon), hours(168));
         // After 8 days, the guarantee has expired on every node.
         let late = soon + 9 * DAY;
-        assert!(give(&mut known, 24, late - HOUR, 0), "{known:?}");
-        assert!(give(&mut known, 168, late, 0));
+        assert!(publish_due(&mut known, 24, late - HOUR, 0), "{known:?}");
+        assert!(publish_due(&mut known, 168, late, 0));
         assert_eq!(limit(&known, Some(late - HOUR), late), hours(24), "{known:?}");
     }
 }

@@ -5,11 +5,10 @@
 //! part: length (4) | envelope
 //! ```
 //!
-//! Sizes are in bytes. An *envelope* is an encrypted and authenticated value: *sealing* creates it, and *opening*
-//! decrypts it. Each envelope contains up to [`MAX_PART_REVOCATIONS`] revocations and a flag for the last part. It is
-//! bound to the cluster, the snapshot ID and the part number, so parts of different snapshots cannot be mixed, and a
-//! missing part is detected. If a file is truncated, the complete parts are still used: only a node of this cluster can
-//! have written them, and each revocation is valid by itself.
+//! Sizes are in bytes. Each envelope contains up to [`MAX_PART_REVOCATIONS`] revocations and a flag for the last part.
+//! It is bound to the cluster, the snapshot ID and the part number, so parts of different snapshots cannot be mixed,
+//! and a missing part is detected. If a file is truncated, the complete parts are still used: only a node of this
+//! cluster can have written them, and each revocation is valid by itself.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -46,7 +45,7 @@ pub struct Part {
 #[non_exhaustive]
 pub enum SnapshotError {
     /// The file does not begin like a snapshot.
-    NotOne,
+    NotASnapshot,
     /// The file has another format version.
     Version(u8),
     /// The file ends early.
@@ -62,7 +61,7 @@ pub enum SnapshotError {
 impl fmt::Display for SnapshotError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotOne => f.write_str("the file is not a revocation snapshot"),
+            Self::NotASnapshot => f.write_str("the file is not a revocation snapshot"),
             Self::Version(v) => write!(f, "the snapshot has version {v}, but this node reads version {VERSION}"),
             Self::Truncated => f.write_str("the file is truncated"),
             Self::TrailingBytes => f.write_str("extra bytes follow the last part"),
@@ -87,19 +86,19 @@ pub fn header(id: &SnapshotId) -> [u8; HEADER] {
 /// Reads what [`header`] wrote.
 ///
 /// # Errors
-/// [`SnapshotError::NotOne`] and [`SnapshotError::Version`].
+/// [`SnapshotError::NotASnapshot`] and [`SnapshotError::Version`].
 pub fn read_header(bytes: &[u8; HEADER]) -> Result<SnapshotId, SnapshotError> {
-    let rest = bytes.strip_prefix(MAGIC).ok_or(SnapshotError::NotOne)?;
-    let (version, id) = rest.split_first().ok_or(SnapshotError::NotOne)?;
+    let rest = bytes.strip_prefix(MAGIC).ok_or(SnapshotError::NotASnapshot)?;
+    let (version, id) = rest.split_first().ok_or(SnapshotError::NotASnapshot)?;
     if *version != VERSION {
         return Err(SnapshotError::Version(*version));
     }
-    id.try_into().map_err(|_| SnapshotError::NotOne)
+    id.try_into().map_err(|_| SnapshotError::NotASnapshot)
 }
 
 impl Part {
     /// Returns the part as the file stores it: its length, then its envelope. `number` is the part's index in the
-    /// snapshot. The part is encoded in wire version 1 (`VERSION`), unless one of its revocations needs version 2.
+    /// snapshot. The part is encoded in wire version 1, unless one of its revocations needs version 2.
     #[must_use]
     pub fn seal(&self, sealer: &Sealer, id: &SnapshotId, number: u64, nonce: [u8; NONCE_BYTES]) -> Vec<u8> {
         let version = self
@@ -219,6 +218,6 @@ mod tests {
         assert_eq!(read_header(&newer), Err(SnapshotError::Version(2)));
         let mut other = good;
         other[0] = b'A';
-        assert_eq!(read_header(&other), Err(SnapshotError::NotOne));
+        assert_eq!(read_header(&other), Err(SnapshotError::NotASnapshot));
     }
 }

@@ -1,7 +1,7 @@
 //! Tests the orders that freshness relies on, under random interleavings: code that applies a statement changes the map
 //! **first** and then the counter; code that reads loads the revocation counter **first** and then checks the map; a
 //! fill captures the invalidation versions **first** and then reads its source. The controls swap one of these orders,
-//! and the model must find an answer that was void.
+//! and the model must find a stale response.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -23,12 +23,12 @@ const NOW: Now = Now {
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Orders {
     Correct,
-    /// Bump, then change the map.
-    ApplierTurned,
+    /// Increment the counter, then change the map.
+    ApplierReversed,
     /// Check the map, then load the revocation counter.
-    ReaderTurned,
+    ReaderReversed,
     /// Read the source, then capture the invalidation version.
-    FillTurned,
+    FillReversed,
 }
 
 /// What one node shares between its threads.
@@ -46,8 +46,8 @@ struct World {
     /// The cached record: the source version that its fill read, and the stamp that it captured.
     record: Option<(u64, Stamp)>,
     name: EntryName,
-    /// What is fully applied: up to which issue time tokens are void, and the oldest version that may be served.
-    void_up_to: u64,
+    /// What is fully applied: up to which issue time tokens are revoked, and the oldest version that may be served.
+    revoked_up_to: u64,
     least_version: u64,
 }
 
@@ -70,7 +70,7 @@ impl World {
             record: None,
             name: namer.entry("ns", b"key"),
             namer,
-            void_up_to: 0,
+            revoked_up_to: 0,
             least_version: 1,
         }
     }
@@ -99,8 +99,8 @@ enum Thread {
         revocation_counter: u64,
         step: u8,
     },
-    /// Writes the source, then drops the record.
-    Dropper { step: u8 },
+    /// Writes the source, then invalidates the record.
+    Invalidator { step: u8 },
     /// Fills the record repeatedly.
     Filler {
         stamp: Option<Stamp>,
@@ -115,22 +115,22 @@ enum Thread {
     },
 }
 
-/// An answer that was already void when it was requested.
+/// A response that was already invalid when it was requested.
 #[derive(Debug)]
-struct Voided(#[allow(dead_code)] String);
+struct StaleResponse(#[allow(dead_code)] String);
 
 impl Thread {
-    fn advance(&mut self, world: &mut World) -> Result<(), Voided> {
-        let turned = |orders| world.orders == orders;
+    fn advance(&mut self, world: &mut World) -> Result<(), StaleResponse> {
+        let reversed = |orders| world.orders == orders;
         match self {
             Self::Revoker { not_before, step } => {
-                match (*step, turned(Orders::ApplierTurned)) {
+                match (*step, reversed(Orders::ApplierReversed)) {
                     (0, false) | (1, true) => world.revocation(*not_before),
                     (1, false) | (0, true) => world.revocation_counter.bump(),
                     _ => return Ok(()),
                 }
                 if *step == 1 {
-                    world.void_up_to = world.void_up_to.max(*not_before);
+                    world.revoked_up_to = world.revoked_up_to.max(*not_before);
                 }
                 *step += 1;
             }
@@ -140,24 +140,24 @@ impl Thread {
                 step,
             } => match *step {
                 0 => {
-                    *asked = world.void_up_to;
+                    *asked = world.revoked_up_to;
                     *revocation_counter = world.revocation_counter.load();
                     *step = 1;
                 }
                 1 if world.checked.load(Ordering::Acquire) == *revocation_counter => {
                     *step = 0;
                     if ISSUED_AT <= *asked {
-                        return Err(Voided(format!(
+                        return Err(StaleResponse(format!(
                             "a revoked token was served because its stamp was current (revoked up to {asked})"
                         )));
                     }
                 }
                 1 => {
-                    let void = world.revocations.check(&world.scopes).is_some();
-                    *step = if void { 0 } else { 2 };
+                    let is_invalid = world.revocations.check(&world.scopes).is_some();
+                    *step = if is_invalid { 0 } else { 2 };
                 }
                 _ => {
-                    let stamp = if turned(Orders::ReaderTurned) {
+                    let stamp = if reversed(Orders::ReaderReversed) {
                         world.revocation_counter.load()
                     } else {
                         *revocation_counter
@@ -165,19 +165,19 @@ impl Thread {
                     world.checked.store(stamp, Ordering::Release);
                     *step = 0;
                     if ISSUED_AT <= *asked {
-                        return Err(Voided(format!(
+                        return Err(StaleResponse(format!(
                             "a revoked token was served after a check (revoked up to {asked})"
                         )));
                     }
                 }
             },
-            Self::Dropper { step } => {
+            Self::Invalidator { step } => {
                 match *step {
                     0 => world.source += 1,
                     1 => {
                         let written = world.source;
                         world.versions.bump(world.name.slot());
-                        // Every later answer must have what was written before this bump.
+                        // Every later response must have what was written before this increment.
                         world.least_version = written;
                     }
                     _ => return Ok(()),
@@ -186,7 +186,7 @@ impl Thread {
             }
             Self::Filler { stamp, version, step } => {
                 let slot = world.name.slot();
-                match (*step, turned(Orders::FillTurned)) {
+                match (*step, reversed(Orders::FillReversed)) {
                     (0, false) | (1, true) => *stamp = Some(world.versions.capture(slot)),
                     (1, false) | (0, true) => *version = world.source,
                     _ => world.record = stamp.map(|stamp| (*version, stamp)),
@@ -201,7 +201,7 @@ impl Thread {
                     && world.versions.is_current(stamp)
                     && *version < *least
                 {
-                    return Err(Voided(format!(
+                    return Err(StaleResponse(format!(
                         "version {version} was served, but the reader must get at least {least}"
                     )));
                 }
@@ -233,8 +233,8 @@ fn threads() -> Vec<Thread> {
         Thread::Revoker { not_before: 5, step: 0 },
         reader.clone(),
         reader,
-        Thread::Dropper { step: 0 },
-        Thread::Dropper { step: 0 },
+        Thread::Invalidator { step: 0 },
+        Thread::Invalidator { step: 0 },
         filler.clone(),
         filler,
         getter.clone(),
@@ -242,7 +242,7 @@ fn threads() -> Vec<Thread> {
     ]
 }
 
-fn run(orders: Orders, schedule: &[usize]) -> Result<(), Voided> {
+fn run(orders: Orders, schedule: &[usize]) -> Result<(), StaleResponse> {
     let mut world = World::new(orders);
     let mut threads = threads();
     schedule.iter().try_for_each(|next| {
@@ -251,7 +251,7 @@ fn run(orders: Orders, schedule: &[usize]) -> Result<(), Voided> {
     })
 }
 
-/// Searches for a schedule that serves a void answer. All runs try the same schedules.
+/// Searches for a schedule that serves a stale response. All runs try the same schedules.
 fn search(orders: Orders) -> Result<(), TestError<Vec<usize>>> {
     let config = Config {
         cases: 8_000,
@@ -265,13 +265,13 @@ fn search(orders: Orders) -> Result<(), TestError<Vec<usize>>> {
 }
 
 #[test]
-fn no_interleaving_serves_a_void_answer() {
+fn no_interleaving_serves_a_stale_response() {
     search(Orders::Correct).unwrap();
 }
 
 #[test]
-fn a_reversed_order_serves_a_void_answer() {
-    for orders in [Orders::ApplierTurned, Orders::ReaderTurned, Orders::FillTurned] {
+fn a_reversed_order_serves_a_stale_response() {
+    for orders in [Orders::ApplierReversed, Orders::ReaderReversed, Orders::FillReversed] {
         let found = search(orders);
         let Err(TestError::Fail(why, schedule)) = found else {
             panic!("{orders:?}: the model finds no fault: {found:?}");
@@ -283,8 +283,8 @@ fn a_reversed_order_serves_a_void_answer() {
 }
 
 #[test]
-fn real_threads_never_see_a_void_value_as_current() {
-    // The same with real atomics: what was read before a bump that a reader has seen is never current again.
+fn real_threads_never_see_a_stale_value_as_current() {
+    // The same with real atomics: what was read before an increment that a reader has seen is never current again.
     let versions = Arc::new(InvalidationVersions::new());
     let source = Arc::new(AtomicU64::new(0));
     let done = Arc::new(AtomicU64::new(0));
@@ -315,7 +315,7 @@ fn real_threads_never_see_a_void_value_as_current() {
     writer.join().unwrap();
 }
 
-/// The cheap snapshot may fail to give a stamp, but must never give one from after a bump.
+/// The cheap snapshot may fail to give a stamp, but must never give one from after an increment.
 #[test]
 fn a_snapshot_gives_no_stamp_of_a_changed_channel() {
     let versions = InvalidationVersions::new();

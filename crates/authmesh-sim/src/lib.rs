@@ -2,7 +2,11 @@
 //!
 //! The simulation has up to 1,000 nodes that run the real state machines of [`authmesh_proto`], a model of Redis
 //! Cluster and its network links, and clocks that drift, jump and stop. One event queue in virtual time replaces
-//! threads, sleeps and the real clock. The same seed gives the same trace.
+//! threads, sleeps and the real clock. The same seed gives the same trace. ¶
+//! - A *host* is a simulated machine, which runs one node at a time.
+//! - A *defect* is a bug that is injected on purpose, to show that the checker notices it.
+//! - An *excuse* is a documented limitation that explains a failed check, so that the simulation still passes.
+//! - A *window* is a group of planned events in a 30-day simulation. The time between windows is skipped.
 //!
 //! | module | what it is |
 //! | --- | --- |
@@ -14,7 +18,7 @@
 //! | [`rules`] | safety rules that can be disabled, to show that the checker then finds a violation |
 //! | [`issuers`] | a separate, smaller simulation: a month of JWKS refreshes |
 //! | [`spread`] | gossip among up to 1,024 nodes: whether it works, and how much traffic it takes |
-//! | [`trace`] | the events of a run, as a hash and as text |
+//! | [`trace`] | the events of a simulation, as a hash and as text |
 #![forbid(unsafe_code)]
 
 mod bearer;

@@ -44,7 +44,8 @@ windows (--month, --day) or hours (--issuers) in which each excuse was needed.
 
 Exit codes: 0 if all invariants held, 1 if one was violated, 2 if the arguments are invalid.";
 
-/// How many seeds each thread runs between progress updates. 30-day runs take longer, so their batches are smaller.
+/// How many seeds each thread runs between progress updates. 30-day simulations take longer, so their batches are
+/// smaller.
 const BATCH_SEEDS: u64 = 100;
 const MONTH_BATCH_SEEDS: u64 = 5;
 
@@ -73,8 +74,7 @@ impl DisabledRule {
     }
 }
 
-/// The command-line options, which `HELP` describes. There, a *statement* is a revocation or a cache invalidation, a
-/// *deposed* primary has been replaced by a failover, and an *excuse* is a known limitation that explains a failure.
+/// The command-line options, which `HELP` describes.
 #[derive(Default)]
 struct Options {
     seeds: u64,
@@ -204,7 +204,6 @@ fn simulate_cluster(seed: u64, options: &Options) -> Outcome {
         },
     };
     scenario.deposed_writes = options.deposed_writes;
-    // A *log-only* entry is in a log in Redis, while its revocation is not in the table yet.
     scenario.appends_log_only |= options.appends_log_only;
     simulate(
         &scenario,
@@ -223,8 +222,8 @@ fn print_violation<T>(outcome: &Outcome<T>) {
     eprintln!("  {} {}", Seconds(violation.at), violation.message);
 }
 
-/// Runs each seed with `run_one`, and sums the event counts (the *tally*) with `add`. Prints the sum and its `excuses`.
-/// Returns whether all invariants held.
+/// Runs each seed with `run_one`, and sums the tallies with `add`. Prints the sum and its `excuses`. Returns whether
+/// all invariants held.
 fn run<T: Default + Debug + Send>(
     options: &Options,
     run_one: impl Fn(u64) -> Outcome<T> + Sync,

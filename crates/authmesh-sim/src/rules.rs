@@ -1,14 +1,8 @@
 //! Negative controls. Each one injects a defect into the nodes or the simulation, to show that the checker notices.
-//!
-//! A *statement* is the message that carries a revocation or an invalidation. Its *position* is its place in the log in
-//! Redis, which a node learns by reading it there. The *head* is the last entry of a log. A *view* is the members that
-//! a node knows. Nodes *register* in Redis to show that they are alive. A *Redis proof* is a read of all heads that
-//! shows that a node has missed nothing, and grants a *Redis lease*. A *tag* names a group of cache entries. A *scope*
-//! is the set of tokens that a revocation names, and its *cutoff* is the latest `iat` that it covers.
 
 use authmesh_proto::node::{self, Rule};
 
-/// A defect that a run injects by disabling one rule.
+/// A defect that a simulation injects by disabling one rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Defect {
     /// A pub/sub notification of a log entry is applied even if earlier entries are missing.
@@ -29,7 +23,7 @@ pub enum Defect {
     StampsIgnored,
     /// Cached verdicts are served without checking the revocation counter.
     CounterIgnored,
-    /// L2 is read although an invalidation (*drop*) of the key has no position yet.
+    /// L2 is read although an invalidation of the key has no position yet.
     EarlyDropsReadable,
     /// An L2 record is used without checking the head of its channel.
     L2WithoutHead,
@@ -186,7 +180,7 @@ impl Defect {
         Self::EndedCompared,
     ];
 
-    /// Defects in starting with a snapshot or with `cluster.existing`, which only 30-day runs simulate.
+    /// Defects in starting with a snapshot or with `cluster.existing`, which only 30-day simulations have.
     pub const FOR_STARTS: [Self; 2] = [Self::SnapshotsUnshared, Self::ExistingIgnored];
 
     /// Defects that let a node without history release a node that waits for the revocations.
@@ -230,8 +224,8 @@ impl Rules {
     }
 }
 
-// The state machines ask whether a rule is on. Each rule is on unless this run injects the defect beside it, whose
-// description above also explains the rule.
+// The state machines ask whether a rule is on. Each rule is on unless this simulation injects the defect beside it,
+// whose description above also explains the rule.
 impl node::Rules for Rules {
     fn on(&self, rule: Rule) -> bool {
         self.defect

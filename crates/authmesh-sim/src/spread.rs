@@ -1,9 +1,9 @@
-//! Checks and measures gossip in a large cluster: whether all nodes join and stay coherent, how fast a *statement* (a
-//! revocation or an invalidation) spreads, and how much traffic that takes.
+//! Checks and measures gossip in a large cluster: whether all nodes join and stay coherent, how fast a statement
+//! spreads, and how much traffic that takes.
 //!
 //! Only the gossip state machines run. SWIM reports every member as up from the start. Redis lists the members and
 //! renews leases, but carries no statements. There are no best-effort broadcasts, because only direct messages and
-//! *polls* (datagrams that ask a member for its news) are guaranteed to spread a statement.
+//! polls are guaranteed to spread a statement.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -198,10 +198,10 @@ impl Cluster {
                 };
                 self.transmit(to, by_stream, request.len(), SpreadEvent::Request(requester, request));
             }
-            Action::Respond { response: answer, .. } => {
+            Action::Respond { response, .. } => {
                 if let Some(to) = self.requester.take() {
-                    let (bytes, response) = (answer.len(), SpreadEvent::Response(to.exchange, answer));
-                    self.transmit(to.node, to.by_stream, bytes, response);
+                    let (bytes, event) = (response.len(), SpreadEvent::Response(to.exchange, response));
+                    self.transmit(to.node, to.by_stream, bytes, event);
                 }
             }
             Action::Apply(_) => self.nodes[node].applied_at = Some(self.now),
@@ -250,8 +250,7 @@ impl Cluster {
             SpreadEvent::ReadRedis => {
                 if self.nodes[node].has_redis {
                     let now = local_time(self.now).boot;
-                    // The node renews its registration (`RegistrationWritten`), and has read all logs to their ends
-                    // (`Proven`).
+                    // The node renews its registration, and gets a Redis proof.
                     self.nodes[node].redis_lease_end = now.plus(self.nodes[node].machine.config().lease);
                     self.input(node, Some(Input::RegistrationWritten(now)));
                     self.input(node, Some(Input::Proven(now)));
@@ -291,8 +290,7 @@ impl Cluster {
     /// Starts all nodes, and runs until they have joined and have polled each other.
     fn join(&mut self, has_redis: bool) {
         let count = self.nodes.len();
-        // A node's record in Redis (its *registration*), which was just renewed (`unchanged_for` is zero, and
-        // `was_renewed` is true). `knows_me` says that the record lists the reading node as a member.
+        // A registration that was just renewed, and whose view has the reading node.
         let register = |number| Registered {
             info: member_info(number),
             unchanged_for: Duration::ZERO,
@@ -350,20 +348,20 @@ impl Cluster {
 
         // The last node creates the invalidation of a cache entry, and waits for the confirmations.
         let (start, sender, entry) = (self.now, self.nodes.len() - 1, EntryName([9; 32]));
-        let statement_name = StatementId {
+        let statement_id = StatementId {
             origin: member_info(sender).origin,
             channel: entry.slot().channel,
             counter: self.report.phases.len() as u64 + 1,
         };
         let statement = Statement {
-            id: statement_name,
+            id: statement_id,
             body: StatementBody::KeyInvalidation(entry),
         };
         self.nodes[sender].applied_at = Some(start);
         self.input(sender, Some(Input::Created(statement)));
-        self.input(sender, Some(Input::Await(statement_name)));
+        self.input(sender, Some(Input::Await(statement_id)));
         self.run(RECEIPT_TIMEOUT, |cluster| cluster.confirmed_at.is_some());
-        self.input(sender, Some(Input::Unawait(statement_name)));
+        self.input(sender, Some(Input::Unawait(statement_id)));
         let mut applied_times = self.nodes.iter().map(|node| node.applied_at);
         let last_applied = applied_times.try_fold(start, |last, at| Some(last.max(at?)));
         let elapsed = |at: Nanos| Duration::from_nanos(at - start);

@@ -8,7 +8,7 @@ fn ms(millis: u64) -> Moment {
     Moment::ORIGIN.plus(Duration::from_millis(millis))
 }
 
-/// A drop of an entry in channel 0.
+/// A key invalidation in channel 0.
 fn statement(counter: u64) -> Statement {
     let body = StatementBody::KeyInvalidation(EntryName([0; 32]));
     Statement {
@@ -40,32 +40,32 @@ fn started() -> (Commits, StatementId) {
     (commits, statement(1).id)
 }
 
-const WHOLE: Attempt = Attempt::Complete { replicas: 2 };
+const COMPLETE: Attempt = Attempt::Complete { replicas: 2 };
 const POSITIONED: Action = Action::Positioned(InvalidationTarget::Entry(EntryName([0; 32])));
 
 #[test]
-fn a_statement_is_done_when_answered_and_passed() {
-    let (mut commits, name) = started();
-    commits.handle(ms(1), Input::AttemptEnded(name, WHOLE));
+fn a_statement_is_done_once_committed_and_seen_in_the_log() {
+    let (mut commits, id) = started();
+    commits.handle(ms(1), Input::AttemptEnded(id, COMPLETE));
     assert_eq!(drain(&mut commits), vec![]);
-    commits.handle(ms(2), Input::Passed { name, whole: true });
-    assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(name, 2)]);
+    commits.handle(ms(2), Input::SeenInLog { id, is_stored: true });
+    assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(id, 2)]);
     assert!(commits.is_empty());
 
-    let (mut commits, name) = started();
-    commits.handle(ms(1), Input::Passed { name, whole: true });
+    let (mut commits, id) = started();
+    commits.handle(ms(1), Input::SeenInLog { id, is_stored: true });
     assert_eq!(drain(&mut commits), vec![POSITIONED]);
-    commits.handle(ms(2), Input::AttemptEnded(name, WHOLE));
-    assert_eq!(drain(&mut commits), vec![Action::Done(name, 2)]);
+    commits.handle(ms(2), Input::AttemptEnded(id, COMPLETE));
+    assert_eq!(drain(&mut commits), vec![Action::Done(id, 2)]);
     assert_eq!(commits.poll_timeout(), Moment::NEVER);
 }
 
 #[test]
 fn failed_attempts_are_repeated_with_doubled_waits() {
-    let (mut commits, name) = started();
+    let (mut commits, id) = started();
     let mut now = 0;
     for wait in [50, 100, 200, 400, 800, 1600, 2000, 2000] {
-        commits.handle(ms(now), Input::AttemptEnded(name, Attempt::Failed));
+        commits.handle(ms(now), Input::AttemptEnded(id, Attempt::Failed));
         assert_eq!(commits.poll_timeout(), ms(now + wait));
         commits.tick(ms(now + wait - 1));
         assert_eq!(drain(&mut commits), vec![]);
@@ -76,71 +76,71 @@ fn failed_attempts_are_repeated_with_doubled_waits() {
 }
 
 #[test]
-fn a_commit_with_a_lost_answer_is_done_once_the_log_shows_it() {
+fn a_commit_with_a_lost_response_is_done_once_the_log_shows_it() {
     // The log shows it first.
-    let (mut commits, name) = started();
-    commits.handle(ms(1), Input::Passed { name, whole: true });
-    commits.handle(ms(2), Input::AttemptEnded(name, Attempt::Failed));
-    assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(name, 0)]);
-    // The failed answer comes first. The next attempt is not made.
-    let (mut commits, name) = started();
-    commits.handle(ms(1), Input::AttemptEnded(name, Attempt::Failed));
-    commits.handle(ms(2), Input::Passed { name, whole: true });
-    assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(name, 0)]);
+    let (mut commits, id) = started();
+    commits.handle(ms(1), Input::SeenInLog { id, is_stored: true });
+    commits.handle(ms(2), Input::AttemptEnded(id, Attempt::Failed));
+    assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(id, 0)]);
+    // The failure comes first. The next attempt is not made.
+    let (mut commits, id) = started();
+    commits.handle(ms(1), Input::AttemptEnded(id, Attempt::Failed));
+    commits.handle(ms(2), Input::SeenInLog { id, is_stored: true });
+    assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(id, 0)]);
     assert_eq!(commits.poll_timeout(), Moment::NEVER);
     // While an attempt is in progress, its response is awaited: it says how many replicas hold the statement.
-    let (mut commits, name) = started();
-    commits.handle(ms(1), Input::AttemptEnded(name, Attempt::Failed));
+    let (mut commits, id) = started();
+    commits.handle(ms(1), Input::AttemptEnded(id, Attempt::Failed));
     commits.tick(ms(51));
-    commits.handle(ms(52), Input::Passed { name, whole: true });
+    commits.handle(ms(52), Input::SeenInLog { id, is_stored: true });
     assert_eq!(drain(&mut commits), vec![commit(1, false), POSITIONED]);
-    commits.handle(ms(53), Input::AttemptEnded(name, WHOLE));
-    assert_eq!(drain(&mut commits), vec![Action::Done(name, 2)]);
+    commits.handle(ms(53), Input::AttemptEnded(id, COMPLETE));
+    assert_eq!(drain(&mut commits), vec![Action::Done(id, 2)]);
 }
 
 #[test]
 fn a_statement_that_a_settled_channel_lacks_is_recommitted() {
-    let (mut commits, name) = started();
-    // Nothing happens before the commit was answered.
-    commits.handle(ms(1), Input::Settled(name.channel));
+    let (mut commits, id) = started();
+    // Nothing happens before the commit has a response.
+    commits.handle(ms(1), Input::Settled(id.channel));
     assert_eq!(drain(&mut commits), vec![]);
-    commits.handle(ms(2), Input::AttemptEnded(name, WHOLE));
-    assert_eq!(commits.unpassed().collect::<Vec<_>>(), vec![name.channel]);
-    commits.handle(ms(3), Input::Settled(name.channel));
+    commits.handle(ms(2), Input::AttemptEnded(id, COMPLETE));
+    assert_eq!(commits.unseen().collect::<Vec<_>>(), vec![id.channel]);
+    commits.handle(ms(3), Input::Settled(id.channel));
     assert_eq!(drain(&mut commits), vec![commit(1, false)]);
-    assert_eq!(commits.unpassed().count(), 0);
+    assert_eq!(commits.unseen().count(), 0);
     // The response of the first attempt does not count for the second.
-    commits.handle(ms(4), Input::Passed { name, whole: true });
+    commits.handle(ms(4), Input::SeenInLog { id, is_stored: true });
     assert_eq!(drain(&mut commits), vec![POSITIONED]);
-    commits.handle(ms(5), Input::AttemptEnded(name, Attempt::Complete { replicas: 0 }));
-    assert_eq!(drain(&mut commits), vec![Action::Done(name, 0)]);
+    commits.handle(ms(5), Input::AttemptEnded(id, Attempt::Complete { replicas: 0 }));
+    assert_eq!(drain(&mut commits), vec![Action::Done(id, 0)]);
 }
 
 #[test]
 fn a_log_only_statement_is_committed_until_it_has_its_effect() {
-    let (mut commits, name) = started();
-    commits.handle(ms(1), Input::AttemptEnded(name, Attempt::LogOnly));
-    commits.handle(ms(2), Input::Passed { name, whole: false });
+    let (mut commits, id) = started();
+    commits.handle(ms(1), Input::AttemptEnded(id, Attempt::LogOnly));
+    commits.handle(ms(2), Input::SeenInLog { id, is_stored: false });
     // Every log reader has it, and the whole L2 of the channel is invalid, so it has a position. It is not done.
     assert_eq!(drain(&mut commits), vec![POSITIONED]);
     commits.tick(ms(51));
     assert_eq!(drain(&mut commits), vec![commit(1, true)]);
-    commits.handle(ms(52), Input::AttemptEnded(name, WHOLE));
+    commits.handle(ms(52), Input::AttemptEnded(id, COMPLETE));
     assert_eq!(drain(&mut commits), vec![]);
-    commits.handle(ms(53), Input::Passed { name, whole: true });
-    assert_eq!(drain(&mut commits), vec![Action::Done(name, 2)]);
+    commits.handle(ms(53), Input::SeenInLog { id, is_stored: true });
+    assert_eq!(drain(&mut commits), vec![Action::Done(id, 2)]);
 }
 
 #[test]
-fn late_answers_change_nothing() {
-    let (mut commits, name) = started();
-    commits.handle(ms(1), Input::Passed { name, whole: true });
-    commits.handle(ms(1), Input::AttemptEnded(name, WHOLE));
+fn late_responses_change_nothing() {
+    let (mut commits, id) = started();
+    commits.handle(ms(1), Input::SeenInLog { id, is_stored: true });
+    commits.handle(ms(1), Input::AttemptEnded(id, COMPLETE));
     drain(&mut commits);
     for input in [
-        Input::AttemptEnded(name, Attempt::Failed),
-        Input::Passed { name, whole: true },
-        Input::Settled(name.channel),
+        Input::AttemptEnded(id, Attempt::Failed),
+        Input::SeenInLog { id, is_stored: true },
+        Input::Settled(id.channel),
     ] {
         commits.handle(ms(2), input);
     }
@@ -154,38 +154,38 @@ fn each_statement_has_its_own_wait() {
     commits.handle(ms(1), Input::Created(statement(2)));
     assert_eq!(drain(&mut commits), vec![commit(2, false)]);
     commits.handle(ms(2), Input::AttemptEnded(first, Attempt::Failed));
-    commits.handle(ms(3), Input::AttemptEnded(statement(2).id, WHOLE));
+    commits.handle(ms(3), Input::AttemptEnded(statement(2).id, COMPLETE));
     commits.handle(ms(4), Input::Settled(first.channel));
-    // Only the answered one is committed again. The other waits for its own time.
+    // Only the one with a response is committed again. The other waits for its own time.
     assert_eq!(drain(&mut commits), vec![commit(2, false)]);
     assert_eq!(commits.poll_timeout(), ms(52));
 }
 
 #[test]
 fn unpositioned_statements_are_counted_for_each_entry() {
-    let voids = InvalidationTarget::Entry(EntryName([3; 32]));
+    let target = InvalidationTarget::Entry(EntryName([3; 32]));
     let mut unpositioned = Unpositioned::default();
-    unpositioned.positioned(&voids);
-    unpositioned.add(voids);
-    unpositioned.add(voids);
-    unpositioned.positioned(&voids);
-    assert!(unpositioned.holds(&voids));
-    unpositioned.positioned(&voids);
-    assert!(!unpositioned.holds(&voids));
+    unpositioned.remove(&target);
+    unpositioned.add(target);
+    unpositioned.add(target);
+    unpositioned.remove(&target);
+    assert!(unpositioned.contains(&target));
+    unpositioned.remove(&target);
+    assert!(!unpositioned.contains(&target));
 }
 
-/// Commits and passes a statement at an instant.
+/// Commits a statement, and reads it from the log at an instant.
 fn finish(commits: &mut Commits, id: StatementId, at: u64) {
-    commits.handle(ms(at), Input::AttemptEnded(id, WHOLE));
-    commits.handle(ms(at), Input::Passed { name: id, whole: true });
+    commits.handle(ms(at), Input::AttemptEnded(id, COMPLETE));
+    commits.handle(ms(at), Input::SeenInLog { id, is_stored: true });
 }
 
 #[test]
-fn a_drop_that_a_deposed_primary_took_is_committed_again() {
-    let (mut commits, name) = started();
-    finish(&mut commits, name, 1);
+fn an_invalidation_accepted_by_a_deposed_primary_is_recommitted() {
+    let (mut commits, id) = started();
+    finish(&mut commits, id, 1);
     drain(&mut commits);
-    commits.handle(ms(59_000), Input::Adopted(name.channel));
+    commits.handle(ms(59_000), Input::Adopted(id.channel));
     let again = [
         Action::Unpositioned(InvalidationTarget::Entry(EntryName([0; 32]))),
         commit(1, false),
@@ -195,26 +195,26 @@ fn a_drop_that_a_deposed_primary_took_is_committed_again() {
         again,
         "and meanwhile no value of L2 may count as newer"
     );
-    finish(&mut commits, name, 59_001);
-    assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(name, 2)]);
+    finish(&mut commits, id, 59_001);
+    assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(id, 2)]);
     // It is done again. Much later, no primary can have been about to be deposed then.
-    commits.handle(ms(119_002), Input::Adopted(name.channel));
+    commits.handle(ms(119_002), Input::Adopted(id.channel));
     assert_eq!(drain(&mut commits), vec![]);
 }
 
 #[test]
-fn adopting_a_log_repeats_no_drop_of_another_channel() {
-    let (mut commits, name) = started();
-    finish(&mut commits, name, 1);
+fn adopting_a_log_repeats_no_invalidation_of_another_channel() {
+    let (mut commits, id) = started();
+    finish(&mut commits, id, 1);
     drain(&mut commits);
     commits.handle(ms(2), Input::Adopted(ChannelId::new(63).unwrap()));
     assert_eq!(drain(&mut commits), vec![]);
 }
 
-/// Three drops are done, and only the last two are remembered.
-fn after_three_drops() -> Commits {
+/// Three invalidations are done, and only the last two are remembered.
+fn after_three_invalidations() -> Commits {
     let mut commits = Commits::new(CommitConfig {
-        remembered: 2,
+        max_completed: 2,
         ..CommitConfig::default()
     });
     for n in 1..=3 {
@@ -226,8 +226,8 @@ fn after_three_drops() -> Commits {
 }
 
 #[test]
-fn too_many_lost_drops_invalidate_the_channel() {
-    let mut commits = after_three_drops();
+fn too_many_lost_invalidations_invalidate_the_channel() {
+    let mut commits = after_three_invalidations();
     let channel = statement(1).id.channel;
     commits.handle(ms(9), Input::Adopted(channel));
     let actions = drain(&mut commits);
@@ -237,18 +237,18 @@ fn too_many_lost_drops_invalidate_the_channel() {
         Some(&Action::InvalidateChannel(channel)),
         "the first drop is no longer remembered"
     );
-    // A drop that was forgotten long ago does not matter.
-    let mut commits = after_three_drops();
+    // An invalidation that was forgotten long ago does not matter.
+    let mut commits = after_three_invalidations();
     commits.handle(ms(70_000), Input::Adopted(channel));
     assert_eq!(drain(&mut commits), vec![]);
 }
 
-/// A node that has just joined hears a statement of another node.
-fn heard(commits: &mut Commits, at: u64, counter: u64, wait: u64) {
-    let input = Input::Held {
+/// A node that has just joined receives a statement of another node.
+fn received(commits: &mut Commits, at: u64, counter: u64, wait: u64) {
+    let input = Input::Received {
         statement: statement(counter),
         wait: Duration::from_millis(wait),
-        behind: true,
+        may_predate_start: true,
     };
     commits.handle(ms(at), input);
 }
@@ -256,17 +256,17 @@ fn heard(commits: &mut Commits, at: u64, counter: u64, wait: u64) {
 #[test]
 fn a_joiner_searches_the_log_before_it_commits_for_others() {
     let mut commits = Commits::new(CommitConfig::default());
-    heard(&mut commits, 0, 1, 2_000);
-    heard(&mut commits, 0, 2, 3_000);
+    received(&mut commits, 0, 1, 2_000);
+    received(&mut commits, 0, 2, 3_000);
     commits.tick(ms(1_999));
     assert_eq!(drain(&mut commits), vec![]);
     // One read of the log serves both.
     let (first, second) = (statement(1).id, statement(2).id);
     commits.tick(ms(2_000));
     assert_eq!(drain(&mut commits), vec![Action::Search(first.channel)]);
-    let found = Input::Passed {
-        name: first,
-        whole: true,
+    let found = Input::SeenInLog {
+        id: first,
+        is_stored: true,
     };
     commits.handle(ms(2_001), found);
     assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(first, 0)]);
@@ -283,7 +283,7 @@ fn a_joiner_searches_the_log_before_it_commits_for_others() {
 fn a_search_covers_the_newest_epoch_up_to_the_watermark() {
     let mut commits = Commits::new(CommitConfig::default());
     for counter in 1..=4 {
-        heard(&mut commits, 0, counter, 2_000);
+        received(&mut commits, 0, counter, 2_000);
     }
     let entry = |epoch: u8, millis: u64, payload: OpenedPayload| OpenedEntry {
         channel: statement(1).id.channel,
@@ -301,7 +301,7 @@ fn a_search_covers_the_newest_epoch_up_to_the_watermark() {
     };
     let logged = |counter| OpenedPayload::Statement(statement(counter));
     let watermark = entry(1, 5_000_000, OpenedPayload::Nothing).head;
-    assert_eq!(commits.past(&watermark).id.millis, 5_000_000 - 1_200_000);
+    assert_eq!(commits.search_start(&watermark).id.millis, 5_000_000 - 1_200_000);
 
     let page = vec![
         entry(0, 4_000_000, logged(1)),
@@ -309,7 +309,7 @@ fn a_search_covers_the_newest_epoch_up_to_the_watermark() {
         entry(1, 4_500_001, logged(9)),
         entry(1, 4_900_000, OpenedPayload::LogOnly(statement(3))),
     ];
-    let (found, next) = commits.found(page, &watermark);
+    let (found, next) = commits.find_pending(page, &watermark);
     assert_eq!(found, [(statement(2), true), (statement(3), false)]);
     let next = next.expect("the watermark was not reached").id;
     assert_eq!((next.millis, next.sequence), (4_900_000, 1));
@@ -319,26 +319,26 @@ fn a_search_covers_the_newest_epoch_up_to_the_watermark() {
         entry(1, 5_000_001, logged(4)),
     ];
     assert_eq!(
-        commits.found(page, &watermark),
+        commits.find_pending(page, &watermark),
         (vec![], None),
         "entries after the watermark are left to the log reader"
     );
-    assert_eq!(commits.found(vec![], &watermark), (vec![], None));
+    assert_eq!(commits.find_pending(vec![], &watermark), (vec![], None));
 }
 
 /// During a burst, origins commit their statements later than other nodes would.
 #[test]
 fn a_statement_is_left_to_its_origin_while_that_commits_others() {
     let mut commits = Commits::new(CommitConfig::default());
-    let held = Input::Held {
+    let held = Input::Received {
         statement: statement(1_000),
         wait: Duration::from_secs(2),
-        behind: false,
+        may_predate_start: false,
     };
     commits.handle(ms(0), held);
     let passes = |commits: &mut Commits, at: u64| {
         let id = statement(at + 1).id;
-        commits.handle(ms(at), Input::Passed { name: id, whole: true });
+        commits.handle(ms(at), Input::SeenInLog { id, is_stored: true });
     };
     for at in (1_500..4_500).step_by(500) {
         passes(&mut commits, at);
@@ -350,7 +350,7 @@ fn a_statement_is_left_to_its_origin_while_that_commits_others() {
 
     // Or lives on, but does not commit this one.
     let mut commits = Commits::new(CommitConfig::default());
-    heard(&mut commits, 0, 1_000, 2_000);
+    received(&mut commits, 0, 1_000, 2_000);
     let begins = (1..).map(|n| n * 500).find(|at| {
         passes(&mut commits, *at);
         !drain(&mut commits).is_empty()
@@ -359,7 +359,7 @@ fn a_statement_is_left_to_its_origin_while_that_commits_others() {
 }
 
 #[test]
-fn in_a_storm_statements_wait_for_their_turn() {
+fn a_burst_of_statements_is_queued() {
     let mut commits = Commits::new(CommitConfig::default());
     let all = u64::try_from(MAX_OWN_IN_FLIGHT).unwrap() + 3;
     for counter in 1..=all {
@@ -368,9 +368,9 @@ fn in_a_storm_statements_wait_for_their_turn() {
     assert_eq!(drain(&mut commits).len(), MAX_OWN_IN_FLIGHT);
     // One that another node has committed needs no turn.
     let id = statement(all - 2).id;
-    commits.handle(ms(1), Input::Passed { name: id, whole: true });
+    commits.handle(ms(1), Input::SeenInLog { id, is_stored: true });
     assert_eq!(drain(&mut commits), vec![POSITIONED, Action::Done(id, 0)]);
-    commits.handle(ms(1), Input::AttemptEnded(statement(1).id, WHOLE));
+    commits.handle(ms(1), Input::AttemptEnded(statement(1).id, COMPLETE));
     commits.handle(ms(1), Input::AttemptEnded(statement(2).id, Attempt::Failed));
     let next = drain(&mut commits);
     assert_eq!(next, vec![commit(all - 1, false), commit(all, false)]);

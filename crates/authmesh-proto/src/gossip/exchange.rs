@@ -1,20 +1,11 @@
-//! Handles the responses of other nodes (*members*). A response to a *poll* (a datagram) says what the member has
-//! applied: its *claim* (unrelated to JWT claims). This node fetches what it lacks over TCP (a *pull*). The claim then
-//! becomes *evidence*, which renews the lease: this node has everything that the member had when it was polled.
-//!
-//! - A *statement* carries one revocation or cache invalidation.
-//! - An *origin* identifies one *run* of a node, from its start to its exit. A *view* is a node's set of members.
-//! - A member numbers the *changes* that it applies, and its *version* is the newest of those numbers.
-//! - A *full sync* compares the *counters* (which statements of each origin are applied) and all *buckets* (parts) of
-//!   the revocation table. Its request is `FullSync`.
-//! - A member *confirms* a statement when it has applied it. A run is *gone* once it has left or was removed.
-//! - `Response::Poll` is the response to a poll, and `Action::Report` reports an event to the operator.
+//! Handles the responses of members. The response to a poll says what the member has applied, and this node pulls what
+//! it lacks. Only then does the response count as evidence.
 
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::gone::ViewDigests;
-use super::message::{Change, Counted, PollResponse, Request, Response, State, WireStatementId, parse_bucket};
+use super::message::{AppliedCounters, Change, PollResponse, Request, Response, State, WireStatementId, parse_bucket};
 use super::view::View;
 use super::{Action, Event, Gossip};
 use crate::ident::{CHANNELS, ChannelId, Digest, Origin, StatementId};
@@ -28,12 +19,12 @@ const MAX_COUNT_LAG: u64 = 16_384;
 
 /// What a member's response proves once this node has applied everything that the member had applied.
 #[derive(Debug, Clone)]
-pub(super) struct Claim {
+pub(super) struct PendingEvidence {
     /// When this node sent the request.
     pub(super) sent_at: Moment,
     /// The version of the member's newest change, and how many statements it has made.
     pub(super) version: u64,
-    pub(super) made_count: u64,
+    pub(super) created_count: u64,
     /// How long ago the member last caught up with each other member, and with Redis.
     pub(super) ages: Vec<(Origin, Duration)>,
     pub(super) redis_age: Option<Duration>,
@@ -50,12 +41,12 @@ pub(super) struct Claim {
 pub(super) struct PendingPull {
     pub(super) from: Origin,
     /// What the finished pull proves. `None`: nothing, because it only fetches the member's view.
-    pub(super) claim: Option<Claim>,
+    pub(super) evidence: Option<PendingEvidence>,
     pub(super) step: PullStep,
     /// The buckets (channel, bucket) whose revocations are still to be fetched.
     pub(super) missing_buckets: Vec<(u8, u8)>,
     /// The member's counters, which this node adopts at the end of a full sync.
-    pub(super) counters: Option<Vec<Counted>>,
+    pub(super) counters: Option<Vec<AppliedCounters>>,
     /// Whether the pull covers everything that the member ever applied.
     pub(super) is_full_sync: bool,
 }
@@ -64,13 +55,20 @@ pub(super) struct PendingPull {
 #[derive(Debug, Clone)]
 pub(super) enum PullStep {
     View,
-    Changes { since: u64 },
-    Everything { sent_at: Moment, baseline: Vec<Counted> },
-    Buckets { requested: Vec<(u8, u8, Digest)> },
+    Changes {
+        since: u64,
+    },
+    FullSync {
+        sent_at: Moment,
+        baseline: Vec<AppliedCounters>,
+    },
+    Buckets {
+        requested: Vec<(u8, u8, Digest)>,
+    },
 }
 
 impl Gossip {
-    /// `exchange` is the ID of the request. `response` is `None` if the request failed.
+    /// `response` is `None` if the request failed.
     pub(super) fn on_response(
         &mut self,
         now: Now,
@@ -80,9 +78,9 @@ impl Gossip {
     ) {
         if let Some((from, sent_at, to_confirm)) = self.polls.remove(&exchange) {
             match response.map(Response::decode) {
-                Some(Ok(Response::Poll(tell))) => {
-                    self.note_push_answered(exchange);
-                    self.on_poll_response(now, from, sent_at, &to_confirm, tell, revocations);
+                Some(Ok(Response::Poll(poll_response))) => {
+                    self.record_push_response(exchange);
+                    self.on_poll_response(now, from, sent_at, &to_confirm, poll_response, revocations);
                 }
                 Some(_) => self.actions.push_back(Action::Report(Event::Malformed(from))),
                 None => {}
@@ -100,8 +98,8 @@ impl Gossip {
         }
     }
 
-    /// Records a member's state, and returns its claim. `None`: the response must be ignored.
-    fn on_state(&mut self, sent_at: Moment, from: Origin, state: &State) -> Option<Claim> {
+    /// Records a member's state, and returns what it will prove. `None`: the response must be ignored.
+    fn on_state(&mut self, sent_at: Moment, from: Origin, state: &State) -> Option<PendingEvidence> {
         if state.origin != from || self.leave_if_outdated(state) {
             return None;
         }
@@ -110,7 +108,7 @@ impl Gossip {
             true => self.view.decode_ages(&state.evidence),
             false => Vec::new(),
         };
-        // `state.view` is a digest. If it equals this node's, the member is *aware* of every removed run.
+        // A member with this node's view knows of every removed run.
         if state.view == self.view.digests().all {
             self.view.removed.clear_unaware(&from);
         }
@@ -120,13 +118,12 @@ impl Gossip {
         member.heard_at = member.heard_at.max(sent_at);
         member.coherent = state.coherent;
         member.joined = state.joined;
-        // The wire versions and statement kinds that the member supports.
         member.speaks.clone_from(&state.speaks);
         member.announced_at = sent_at;
-        Some(Claim {
+        Some(PendingEvidence {
             sent_at,
             version: state.version,
-            made_count: state.created,
+            created_count: state.created,
             ages,
             redis_age: state.redis_age.map(|age| Duration::from_millis(age.into())),
             knows_me,
@@ -135,11 +132,10 @@ impl Gossip {
         })
     }
 
-    /// Whether a member has applied more of this node's statements (`applied_of_requester`) than this node remembers
-    /// making, as after a restore of its VM. Members would ignore its new statements as duplicates, so the node must
-    /// leave the cluster.
+    /// Whether a member has applied more of this node's statements than this node remembers making, as after a restore
+    /// of its VM. Members would ignore its new statements as duplicates, so the node must leave the cluster.
     fn leave_if_outdated(&mut self, state: &State) -> bool {
-        let is_outdated = state.applied_of_requester > self.made_count;
+        let is_outdated = state.applied_of_requester > self.created_count;
         if is_outdated && !self.view.forgotten {
             self.actions.push_back(Action::Report(Event::Outdated(state.origin)));
             self.view.leave();
@@ -153,28 +149,28 @@ impl Gossip {
         from: Origin,
         sent_at: Moment,
         to_confirm: &[StatementId],
-        tell: PollResponse,
+        poll_response: PollResponse,
         revocations: &RevocationTable,
     ) {
-        let all_applied = self.receive_all(now, Some(from), &tell.statements);
+        let all_applied = self.receive_all(now, Some(from), &poll_response.statements);
         // A response from a later run at the same address proves nothing about the polled run.
-        if tell.state.origin != from || self.leave_if_outdated(&tell.state) {
+        if poll_response.state.origin != from || self.leave_if_outdated(&poll_response.state) {
             return;
         }
-        // `tell.confirmed` has one bit for each statement of `to_confirm`.
+        // `poll_response.confirmed` has one bit for each statement of `to_confirm`.
         let requested = to_confirm.iter().enumerate();
-        let confirmed = requested.filter(|(bit, _)| tell.confirmed & 1 << bit != 0);
+        let confirmed = requested.filter(|(bit, _)| poll_response.confirmed & 1 << bit != 0);
         let mut confirmed: Vec<_> = confirmed.map(|(_, id)| (from, *id)).collect();
-        // If the member has every statement of this node, it confirms all those that callers wait for (`awaited`).
-        if tell.state.applied_of_requester >= self.made_count {
+        // If the member has every statement of this node, it confirms all those that callers wait for.
+        if poll_response.state.applied_of_requester >= self.created_count {
             confirmed = self.awaited.keys().map(|id| (from, *id)).collect();
         }
         // A confirmation counts only if the member's view has this node, and no member unknown to this node.
-        let is_valid = tell.state.knows_you && self.view.covers(&from, tell.state.view);
+        let is_valid = poll_response.state.knows_you && self.view.covers(&from, poll_response.state.view);
         if !confirmed.is_empty() && is_valid {
             self.confirm(now.boot, &confirmed);
         }
-        let Some(claim) = self.on_state(sent_at, from, &tell.state) else {
+        let Some(evidence) = self.on_state(sent_at, from, &poll_response.state) else {
             return;
         };
         let Some(member) = self.view.get(&from) else { return };
@@ -185,15 +181,15 @@ impl Gossip {
         let (since, has_full_sync) = (member.synced_version, member.synced);
         let mut pending = PendingPull {
             from,
-            claim: Some(claim.clone()),
+            evidence: Some(evidence.clone()),
             step: PullStep::View,
             missing_buckets: Vec::new(),
             counters: None,
             is_full_sync: since == 0,
         };
         // The evidence of a member does not count while its view has members that this node lacks.
-        if !self.view.covers(&from, claim.view) {
-            pending.claim = None;
+        if !self.view.covers(&from, evidence.view) {
+            pending.evidence = None;
             self.start_pull(pending, &Request::View);
             return;
         }
@@ -203,16 +199,16 @@ impl Gossip {
         {
             member.fetched_view_digests = None;
         }
-        let has_all_changes = tell
+        let has_all_changes = poll_response
             .changes
             .is_some_and(|changes| self.apply_changes(now, &changes, &mut pending.missing_buckets));
         // An older release does not list the revocations that it loaded from its snapshot as changes. So the changes
         // suffice only after a full sync, or once this node has `loaded` the cluster's revocations.
         if has_all_changes && (has_full_sync || self.view.loaded) {
             self.finish_pull(now, pending, revocations);
-        } else if self.is_calm() && !to_confirm.is_empty() {
-            // The node is in slow (*calm*) polling, and polled every member only to deliver new statements. It does not
-            // pull from all of them at once: its routine polls catch up later.
+        } else if self.is_polling_slowly() && !to_confirm.is_empty() {
+            // The node polls slowly, and polled every member only to deliver new statements. It does not pull from all
+            // of them at once: its routine polls catch up later.
         } else if since == 0 && !has_full_sync {
             self.full_sync(now.boot, pending, None, revocations);
         } else {
@@ -225,9 +221,8 @@ impl Gossip {
         let mut all_applied = true;
         for change in changes {
             match change {
-                Change::Statement(name) => all_applied &= name.parse().is_some_and(|name| self.recent.contains(&name)),
+                Change::Statement(id) => all_applied &= id.parse().is_some_and(|id| self.recent.contains(&id)),
                 Change::Revocations { channel, bucket } => buckets.push((*channel, *bucket)),
-                // The member has invalidated all cache entries of the channel. `InvalidateLocally` does so in this L1.
                 Change::ChannelInvalidation { channel, id } => {
                     if let Some(channel) = ChannelId::new(*channel)
                         && self.recent.note_invalidation(now.boot, channel, *id)
@@ -246,7 +241,7 @@ impl Gossip {
         &mut self,
         now: Moment,
         mut pending: PendingPull,
-        after: Option<(Vec<Counted>, WireStatementId)>,
+        after: Option<(Vec<AppliedCounters>, WireStatementId)>,
         revocations: &RevocationTable,
     ) {
         let (baseline, after) = match after {
@@ -264,7 +259,7 @@ impl Gossip {
             digests,
             after,
         };
-        pending.step = PullStep::Everything { sent_at: now, baseline };
+        pending.step = PullStep::FullSync { sent_at: now, baseline };
         self.start_pull(pending, &request);
     }
 
@@ -278,21 +273,23 @@ impl Gossip {
         let from = pending.from;
         match (core::mem::replace(&mut pending.step, PullStep::View), response) {
             (PullStep::View, Response::View { members, gone }) => {
-                let digests = ViewDigests::from_listing(members.iter().map(|info| &info.origin), &gone);
+                let digests = ViewDigests::from_listing(members.iter().map(|member_info| &member_info.origin), &gone);
                 for origin in &gone {
                     self.remove_by(*origin, View::learn_gone);
                 }
                 self.view.on_member_view(&from, &members, &gone);
                 let cap = self.config.member_cap;
-                for info in members.iter().take(cap) {
-                    self.remove_if_earlier_run(info);
-                    self.view.learn_from_view(now.boot, info, cap);
+                for member_info in members.iter().take(cap) {
+                    self.remove_if_earlier_run(member_info);
+                    self.view.learn_from_view(now.boot, member_info, cap);
                 }
                 let sender = self.view.get(&from);
                 if sender.is_some_and(|member| member.joined && member.coherent) {
                     self.view.drop_unlisted(now.boot, &members, &self.config);
                 }
-                let lists_gone_run = members.iter().any(|info| self.view.gone.contains(&info.origin));
+                let lists_gone_run = members
+                    .iter()
+                    .any(|member_info| self.view.gone.contains(&member_info.origin));
                 // While the member's view keeps these digests, this node need not fetch the view again.
                 if let Some(member) = self.view.get_mut(&from) {
                     member.fetched_view_digests = Some(digests);
@@ -320,8 +317,7 @@ impl Gossip {
                     }
                     return;
                 }
-                // `reached` is the member's version at the end of this page.
-                let target = pending.claim.as_ref().map_or(0, |claim| claim.version);
+                let target = pending.evidence.as_ref().map_or(0, |evidence| evidence.version);
                 if reached < target && reached > since {
                     self.pull_changes(pending, reached);
                 } else if reached >= target {
@@ -329,7 +325,7 @@ impl Gossip {
                 }
             }
             (
-                PullStep::Everything { sent_at, baseline },
+                PullStep::FullSync { sent_at, baseline },
                 Response::FullSync {
                     state,
                     counters,
@@ -344,16 +340,15 @@ impl Gossip {
                 }
                 let is_first_page = pending.counters.is_none();
                 if is_first_page {
-                    let Some(claim) = self.on_state(sent_at, from, &state) else {
+                    let Some(evidence) = self.on_state(sent_at, from, &state) else {
                         return;
                     };
-                    pending.claim = Some(claim);
+                    pending.evidence = Some(evidence);
                     pending.counters = Some(counters);
                     pending.is_full_sync = true;
                     pending.missing_buckets = differing;
                 }
-                // All cache entries of a *dirty* channel were invalidated, and Redis does not show that yet.
-                // `InvalidateChannel` invalidates them on every node.
+                // Redis does not show yet that the member's dirty channels were invalidated.
                 for channel in dirty.into_iter().filter_map(ChannelId::new) {
                     if !self.dirty.contains(&channel) {
                         self.actions.push_back(Action::InvalidateChannel(channel));
@@ -414,33 +409,34 @@ impl Gossip {
             .take(CHANNELS * BUCKETS)
             .collect();
         if requests.is_empty() {
-            self.accept_claim(now, pending);
+            self.accept_evidence(now, pending);
         } else {
             self.pull_buckets(pending, requests, None);
         }
     }
 
-    /// Turns the claim into evidence, now that everything it covers is applied.
-    fn accept_claim(&mut self, now: Now, pending: PendingPull) {
+    /// Records the evidence, now that everything it covers is applied.
+    fn accept_evidence(&mut self, now: Now, pending: PendingPull) {
         let PendingPull {
             from,
-            claim,
+            evidence,
             counters,
             is_full_sync,
             ..
         } = pending;
-        let Some(claim) = claim else { return };
+        let Some(evidence) = evidence else {
+            return;
+        };
         if let Some(mut counters) = counters {
             // This node itself knows best which statements it has made.
             counters.retain(|entry| entry.origin != self.me.origin);
             for channel in self.recent.adopt_counters(now.boot, &counters) {
                 self.actions.push_back(Action::InvalidateLocally(channel));
             }
-            // `FullSyncCompleted` reports a completed full sync.
             self.actions.push_back(Action::Report(Event::FullSyncCompleted(from)));
         }
         let applied_count = self.recent.applied_count(&from);
-        if applied_count > claim.made_count.saturating_add(MAX_COUNT_LAG) {
+        if applied_count > evidence.created_count.saturating_add(MAX_COUNT_LAG) {
             // Another member reported statements that this origin never made. The origin's own count is right.
             self.recent.forget_origin(&from);
             self.actions.extend(ChannelId::all().map(Action::InvalidateChannel));
@@ -451,21 +447,21 @@ impl Gossip {
             return;
         }
         let Some(member) = self.view.get_mut(&from) else { return };
-        if applied_count < claim.made_count {
+        if applied_count < evidence.created_count {
             // The member's changes do not go back to its first statement, so some statements are missing here.
             (member.synced_version, member.synced) = (0, false);
             return;
         }
         // Until the member knew this node, its receipts did not wait for this node, so this node may have missed
         // revocations from that time. The pull has fetched them, which is why `knows_me` is set only now.
-        member.knows_me |= claim.knows_me;
-        member.synced_version = claim.version;
+        member.knows_me |= evidence.knows_me;
+        member.synced_version = evidence.version;
         member.synced |= is_full_sync;
         // The member may have become coherent after the full sync. Its changes since then are applied here too.
-        if member.synced && claim.coherent {
+        if member.synced && evidence.coherent {
             self.view.loaded = true;
         }
         self.view
-            .record_evidence(from, claim.sent_at, &claim.ages, claim.redis_age);
+            .record_evidence(from, evidence.sent_at, &evidence.ages, evidence.redis_age);
     }
 }

@@ -4,40 +4,38 @@
 //! carries out its actions ([`Gossip::poll`]), and calls it again at [`Gossip::poll_timeout`]. It reads the node's
 //! revocations, but only the event loop changes them.
 //!
-//! A *statement* carries one revocation or invalidation. An *origin* identifies one run of a node, and the *view* is
-//! the set of members that a node knows. A statement has a *position* once the node has read it from the log in Redis.
-//! A *Redis proof* shows that the node had read all logs at some instant. Each node also keeps a *registration* in
-//! Redis. While Redis proofs keep renewing its lease, a node is *calm*, and polls less often. `now.boot` is the
-//! monotonic clock. `Action::Report` reports an event to the operator, and `speaks` lists the protocol versions and
-//! statement kinds that a node supports.
+//! - A *change* is anything that a node applies. The node numbers its changes, and its *version* is the newest number.
+//! - A *poll* is a datagram that requests a member's changes after a version. A node sends its polls in *rounds*.
+//! - An *exchange* is one request with its response. Responses that do not fit a datagram are pulled over TCP.
+//! - A node that has applied a whole response has *evidence* of that member: it has everything that the member had when
+//!   it was polled.
+//! - A *full sync* compares all state with a member, for a node that cannot catch up from the recent changes.
 //!
-//! Broadcasts are best effort. The guarantee comes from polls, which nodes send each other continuously: *what have you
-//! applied since version v?* A node that has applied the whole response has applied everything that the member had, so
-//! it has **evidence** of that member (`view.rs`). Responses that do not fit a datagram are sent by stream (TCP).
+//! Broadcasts are best effort. The guarantee comes from the polls, which nodes send each other continuously.
 //!
 //! | the response reports | reaction |
 //! | --- | --- |
 //! | a statement that this node does not know | the node applies it. If the statement did not fit the response, the node reads all changes by stream |
-//! | revocations without a statement | the node reads that *bucket* (part) of the member's revocation table |
+//! | revocations without a statement | the node reads that bucket of the member's revocation table |
 //! | a channel was invalidated | the node invalidates it too, once for each invalidation ID |
-//! | more changes than the member remembers | a *full sync*: the two compare their statement counters and bucket digests. The node copies what it lacks, and invalidates the affected channels |
+//! | more changes than the member remembers | a full sync: the two compare their statement counters and bucket digests. The node copies what it lacks, and invalidates the affected channels |
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-mod answer;
-mod canon;
+mod bootstrap;
 mod clocks;
 mod exchange;
-mod founding;
 mod gone;
 mod io;
 mod lapsed;
 pub mod message;
 mod recent;
 mod removed;
+mod requests;
 mod round;
+mod state_hash;
 mod store;
 mod view;
 
@@ -53,7 +51,7 @@ use recent::{OfferOutcome, RecentStatements};
 use round::{DeferredBroadcast, FETCHES_EVIDENCE, Pace, PushBudget};
 use view::{View, ViewChange};
 
-pub use founding::Seeds;
+pub use bootstrap::Seeds;
 pub use io::{Action, Confirmations, Event, GossipConfig, Input, Registered};
 pub use message::{InvalidationId, MemberInfo, Speaks};
 
@@ -80,9 +78,8 @@ pub struct Gossip {
     actions: VecDeque<Action>,
     /// Polls in flight, by exchange ID: the member, when the poll was sent, and the statements that it should confirm.
     polls: BTreeMap<u64, (Origin, Moment, Vec<StatementId>)>,
-    /// Exchanges by stream (*pulls*) by their IDs, at most one for each member.
+    /// Pulls in flight, by exchange ID. There is at most one for each member.
     pulls: BTreeMap<u64, PendingPull>,
-    /// The next ID for an *exchange*: a request and its response.
     next_exchange: u64,
     /// Own statements that a caller waits for, and the members that have confirmed them.
     awaited: BTreeMap<StatementId, BTreeSet<Origin>>,
@@ -90,7 +87,7 @@ pub struct Gossip {
     unsent: Vec<StatementId>,
     flush_at: Moment,
     last_flush: Moment,
-    /// Rate-limits *pushes*: datagrams that send new statements directly to each member.
+    /// Rate-limits the datagrams that push new statements to each member.
     push_budget: PushBudget,
     /// Broadcasts that are sent only if some member does not respond to the push.
     deferred_broadcasts: Vec<DeferredBroadcast>,
@@ -101,10 +98,10 @@ pub struct Gossip {
     next_trim: Moment,
     rng_state: u64,
     /// How many statements this node has made.
-    made_count: u64,
+    created_count: u64,
     /// The channels whose cached entries this node has invalidated, but whose logs in Redis do not show that yet.
     dirty: Vec<ChannelId>,
-    /// Whether the view was *complete* at the last tick: it contained every node that may hold a lease.
+    /// Whether the view contained every node that may hold a lease, at the last tick.
     is_view_complete: bool,
     last_departure: Option<Moment>,
     /// The end of the lease from this node's own Redis proof, as the log reader last reported it.
@@ -134,13 +131,13 @@ impl Gossip {
             deferred_broadcasts: Vec::new(),
             pace: Pace::FullSpeed {
                 until: now,
-                was_calm: false,
+                was_slow: false,
             },
             next_round: now,
             rounds: config.seed,
             next_trim: now.plus(TRIM_PERIOD),
             rng_state: config.seed | 1,
-            made_count: 0,
+            created_count: 0,
             dirty: Vec::new(),
             is_view_complete: false,
             last_departure: None,
@@ -158,8 +155,8 @@ impl Gossip {
         &self.config
     }
 
-    /// Until when the node is coherent, by Redis or by gossip; [`Moment::ORIGIN`] (time zero) if it never was.
-    /// `redis_end` is the end of the lease from this node's own Redis proof.
+    /// Until when the node is coherent, by Redis or by gossip; [`Moment::ORIGIN`] if it never was. `redis_end` is the
+    /// end of the lease from this node's own Redis proof.
     #[must_use]
     pub fn coherent_until(&self, now: Moment, redis_end: Moment) -> Moment {
         let (by_redis, by_gossip) = self.leases(now, redis_end);
@@ -209,9 +206,8 @@ impl Gossip {
         self.view.forgotten
     }
 
-    /// Sets the resolved *seeds*, the addresses that a node contacts first. If Redis is not configured, the node does
-    /// not bootstrap a cluster until most seeds have responded. If this is never called, the node bootstraps as soon as
-    /// it has met the expected number of nodes.
+    /// Sets the resolved seeds. If Redis is not configured, the node does not bootstrap a cluster until most seeds have
+    /// responded. If this is never called, the node bootstraps as soon as it has met the expected number of nodes.
     pub fn set_seeds(&mut self, seeds: Seeds) {
         self.view.seeds = Some(seeds);
     }
@@ -232,14 +228,14 @@ impl Gossip {
 
     /// Whether this node has joined, and polls its members.
     #[must_use]
-    pub fn asks_members(&self) -> bool {
+    pub fn polls_members(&self) -> bool {
         self.view.joined && self.config.period != Duration::MAX
     }
 
     /// Whether this node has applied everything that any node had applied at `since`. That holds if all members have
     /// responded to a later poll, and no member has left since the Redis proof at `proof_time`.
     #[must_use]
-    pub fn heard_all(&self, since: Moment, proof_time: Option<Moment>) -> bool {
+    pub fn has_evidence_of_all(&self, since: Moment, proof_time: Option<Moment>) -> bool {
         let mut members = self.view.iter();
         self.last_departure <= proof_time && members.all(|(_, member)| member.completed_at > Some(since))
     }
@@ -253,7 +249,7 @@ impl Gossip {
 
     /// Whether there is a coherent member from which this node can get the cluster's revocations.
     #[must_use]
-    pub fn hears_coherent_member(&self) -> bool {
+    pub fn has_coherent_member(&self) -> bool {
         let mut members = self.view.iter();
         members.any(|(_, member)| member.is_up && member.joined && member.coherent)
     }
@@ -284,18 +280,18 @@ impl Gossip {
     /// Whether every member has announced by gossip that it supports a statement kind.
     #[must_use]
     pub fn all_know_kind(&self, kind: u16) -> bool {
-        self.unaware_of(kind).next().is_none()
+        self.members_without_kind(kind).next().is_none()
     }
 
     /// The members that have not announced by gossip that they know a statement kind.
-    pub fn unaware_of(&self, kind: u16) -> impl Iterator<Item = &Origin> {
+    pub fn members_without_kind(&self, kind: u16) -> impl Iterator<Item = &Origin> {
         let members = self.view.iter();
         members.filter_map(move |(origin, member)| (!member.speaks.kinds.contains(&kind)).then_some(origin))
     }
 
     /// Whether any member has announced a list of statement kinds that lacks `kind`.
     #[must_use]
-    pub fn denies_kind(&self, kind: u16) -> bool {
+    pub fn any_lacks_kind(&self, kind: u16) -> bool {
         self.view.iter().any(|(_, member)| {
             let kinds = &member.speaks.kinds;
             !kinds.is_empty() && !kinds.contains(&kind)
@@ -310,15 +306,15 @@ impl Gossip {
             .view
             .iter()
             .partition::<Vec<_>, _>(|(origin, _)| confirmed_by.contains(origin));
-        let peers = |members: Vec<(&Origin, _)>| {
+        let to_infos = |members: Vec<(&Origin, _)>| {
             members
                 .into_iter()
                 .filter_map(|(origin, _)| self.view.member_info(origin))
                 .collect()
         };
         Some(Confirmations {
-            confirmed: peers(confirmed),
-            missing: peers(missing),
+            confirmed: to_infos(confirmed),
+            missing: to_infos(missing),
         })
     }
 
@@ -341,7 +337,7 @@ impl Gossip {
             return Moment::NEVER;
         }
         let due = self.next_round.min(self.flush_at).min(self.next_broadcast());
-        match self.is_calm() {
+        match self.is_polling_slowly() {
             true => due.min(self.proof_deadline()),
             false => due,
         }
@@ -357,7 +353,7 @@ impl Gossip {
     pub fn handle(&mut self, now: Now, input: Input, revocations: &RevocationTable) {
         let at = now.boot;
         match input {
-            Input::Up(info) => self.on_up(at, &info),
+            Input::Up(member_info) => self.on_up(at, &member_info),
             Input::Down(origin) => {
                 if let Some(member) = self.view.get_mut(&origin) {
                     member.is_up = false;
@@ -376,23 +372,22 @@ impl Gossip {
                 self.view.on_registrations(at, sent_at, list, &self.config);
             }
             Input::Unregistered => self.view.on_unregistered(),
-            // This node has written its own registration. `Registered` is a read of all registrations.
             Input::RegistrationWritten(sent_at) => self.view.on_registered(at, sent_at),
             Input::Proven(proven) => {
                 self.redis_lease_until = proven.plus(self.config.lease);
                 self.view.record_proof(at, proven, &self.config);
                 self.poll_with_proof(at);
             }
-            Input::Created(statement) => self.on_made(at, &statement),
-            Input::Await(name) => {
-                self.awaited.entry(name).or_default();
-                self.report_confirmed(at, Vec::from([name]));
+            Input::Created(statement) => self.on_created(at, &statement),
+            Input::Await(id) => {
+                self.awaited.entry(id).or_default();
+                self.report_confirmed(at, Vec::from([id]));
             }
-            Input::Unawait(name) => {
-                self.awaited.remove(&name);
+            Input::Unawait(id) => {
+                self.awaited.remove(&id);
             }
             Input::Confirmed(from, ids) => {
-                let confirmed: Vec<_> = ids.into_iter().map(|name| (from, name)).collect();
+                let confirmed: Vec<_> = ids.into_iter().map(|id| (from, id)).collect();
                 self.confirm(at, &confirmed);
             }
             Input::Logged(statement) => {
@@ -400,7 +395,6 @@ impl Gossip {
                     self.recent.store.mark_positioned(&statement.id);
                 }
             }
-            // All cached entries of the channel were invalidated on this node.
             Input::ChannelInvalidated(channel, id) => {
                 self.recent.note_invalidation(at, channel, id);
             }
@@ -446,23 +440,22 @@ impl Gossip {
             self.give_up_lost(at);
         }
         if self.view.try_join(at, &self.config) {
-            // `SelfJoined`: this node has joined the cluster.
             self.actions.push_back(Action::Report(Event::SelfJoined));
         }
         self.report_view_changes(at);
         self.view.removed.tick(at, self.config.lease);
         let was_complete = core::mem::replace(&mut self.is_view_complete, self.view.is_complete(at, &self.config));
         if self.is_view_complete && !was_complete {
-            self.report_confirmed(at, self.awaited_names());
+            self.report_confirmed(at, self.awaited_ids());
         }
     }
 
-    fn on_up(&mut self, now: Moment, info: &MemberInfo) {
-        for earlier_run in self.view.superseded_by(info) {
+    fn on_up(&mut self, now: Moment, member_info: &MemberInfo) {
+        for earlier_run in self.view.superseded_by(member_info) {
             self.remove(earlier_run);
         }
-        if self.view.add_member(now, info, self.config.member_cap)
-            && let Some(member) = self.view.get_mut(&info.origin)
+        if self.view.add_member(now, member_info, self.config.member_cap)
+            && let Some(member) = self.view.get_mut(&member_info.origin)
         {
             member.is_up = true;
             member.heard_at = now;
@@ -512,13 +505,13 @@ impl Gossip {
             };
             self.actions.push_back(Action::Report(event));
         }
-        self.report_confirmed(now, self.awaited_names());
+        self.report_confirmed(now, self.awaited_ids());
     }
 
-    fn on_made(&mut self, now: Moment, statement: &Statement) {
+    fn on_created(&mut self, now: Moment, statement: &Statement) {
         // `recent` never rejects an own statement: its capacity exceeds the node's limit on uncommitted statements.
         self.recent.offer(now, statement, /* is_in_log */ false);
-        self.made_count += 1;
+        self.created_count += 1;
         self.unsent.push(statement.id);
         self.flush_at = self.flush_at.min(self.last_flush.plus(BATCH_DELAY).max(now));
     }
@@ -547,7 +540,7 @@ impl Gossip {
                 return false;
             }
         };
-        // A *restated* revocation is already in force, and is only being committed again to a log that lacks it.
+        // A restatement is already in force, and is only being committed again to a log that lacks it.
         if statement.id.counter == StatementId::RESTATED || self.recent.contains(&statement.id) {
             return true;
         }
@@ -587,7 +580,7 @@ impl Gossip {
         }
     }
 
-    /// Records that members have applied statements. `everywhere` says that every node has now confirmed the statement.
+    /// Records that members have applied statements.
     fn confirm(&mut self, now: Moment, confirmations: &[(Origin, StatementId)]) {
         let is_view_complete = self.view.is_complete(now, &self.config);
         for (origin, id) in confirmations {
@@ -603,8 +596,8 @@ impl Gossip {
         }
     }
 
-    /// Reports which of `names` the whole view has confirmed. Called when the view changes or becomes complete, and
-    /// when a caller starts to wait.
+    /// Reports which of these statements the whole view has confirmed. Called when the view changes or becomes
+    /// complete, and when a caller starts to wait.
     fn report_confirmed(&mut self, now: Moment, ids: Vec<StatementId>) {
         // With an empty view, "all members have confirmed" proves nothing, so the commit to the log must decide.
         let is_alone = self.view.member_count() == 0 && self.config.has_log;
@@ -619,7 +612,7 @@ impl Gossip {
         }
     }
 
-    fn awaited_names(&self) -> Vec<StatementId> {
+    fn awaited_ids(&self) -> Vec<StatementId> {
         self.awaited.keys().copied().collect()
     }
 
@@ -640,19 +633,18 @@ impl Gossip {
     }
 
     /// Stops waiting for statements that no member has, although later ones of the same origin arrived. They may have
-    /// been invalidations, so their channels are invalidated: in this node's L1 (`InvalidateLocally`), and on all
-    /// nodes.
+    /// been invalidations, so their channels are invalidated, at once on this node and then on all others.
     fn give_up_lost(&mut self, now: Moment) {
-        for (name, missing_since) in self.recent.gaps(now) {
+        for (id, missing_since) in self.recent.gaps(now) {
             let all_polled = self
                 .view
                 .iter()
                 .all(|(_, member)| member.completed_at.is_some_and(|at| at > missing_since));
             if all_polled && now.since(missing_since) > self.config.lease {
-                self.recent.give_up(now, &name);
-                self.actions.push_back(Action::InvalidateLocally(name.channel));
-                self.actions.push_back(Action::InvalidateChannel(name.channel));
-                self.actions.push_back(Action::Report(Event::LostStatement(name)));
+                self.recent.give_up(now, &id);
+                self.actions.push_back(Action::InvalidateLocally(id.channel));
+                self.actions.push_back(Action::InvalidateChannel(id.channel));
+                self.actions.push_back(Action::Report(Event::LostStatement(id)));
             }
         }
     }

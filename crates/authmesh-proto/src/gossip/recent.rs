@@ -1,18 +1,11 @@
-//! The changes that this node applied recently, numbered by *version*, and a record of all applied *statements*
-//! (revocations and invalidations). Each *origin* (run of a node) numbers its statements in each channel, and that
-//! number is the statement's *counter*. Origin, channel and counter together are its *name*. A statement is
-//! *positioned* once this node has read it from the log in Redis. A *member* is another node.
-//!
-//! The changes say what was applied since a given version. The sets of counters say whether a statement was applied. A
-//! change is a statement, an update of one *bucket* (part) of a channel's revocation table (`Change::Revocations`), or
-//! the *invalidation of a channel*, that is, of all cache entries whose keys hash to it
-//! (`Change::ChannelInvalidation`).
+//! The changes that this node applied recently, and the counters of all statements that it has applied. The changes say
+//! what was applied since a version, and the counters say whether a statement was applied.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::message::{Change, Counted, InvalidationId};
+use super::message::{AppliedCounters, Change, InvalidationId};
 use super::store::StatementStore;
 use crate::ident::{ChannelId, Origin, StatementId};
 use crate::statement::Statement;
@@ -145,7 +138,7 @@ impl RecentStatements {
     /// Counts a statement as applied, and keeps it so that other members can fetch it.
     pub(super) fn offer(&mut self, now: Moment, statement: &Statement, positioned: bool) -> OfferOutcome {
         let id = statement.id;
-        // A *restated* statement only writes a known revocation back to Redis. It has no counter of its own.
+        // A restatement has no counter of its own.
         if id.counter == StatementId::RESTATED || self.contains(&id) {
             return OfferOutcome::Duplicate;
         }
@@ -219,9 +212,9 @@ impl RecentStatements {
         sets.fold(0, |sum, set| sum.saturating_add(set.count()))
     }
 
-    /// The counters of all origins, in the form (`Counted`) in which they are sent to members.
-    pub(super) fn counters(&self) -> Vec<Counted> {
-        let to_wire = |(origin, entry): (&Origin, &OriginCounters)| Counted {
+    /// The counters of all origins, as they are sent to members.
+    pub(super) fn counters(&self) -> Vec<AppliedCounters> {
+        let to_wire = |(origin, entry): (&Origin, &OriginCounters)| AppliedCounters {
             origin: *origin,
             channels: entry
                 .sets
@@ -234,7 +227,7 @@ impl RecentStatements {
 
     /// Adopts another member's counters, including those of statements that this node has not received. Those may have
     /// been invalidations, so the caller must invalidate the channels that this returns.
-    pub(super) fn adopt_counters(&mut self, now: Moment, counters: &[Counted]) -> BTreeSet<ChannelId> {
+    pub(super) fn adopt_counters(&mut self, now: Moment, counters: &[AppliedCounters]) -> BTreeSet<ChannelId> {
         let mut stale_channels = BTreeSet::new();
         for counted in counters {
             if !self.origins.contains_key(&counted.origin) && self.origins.len() >= self.origin_cap {
@@ -396,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn no_statement_is_kept_for_longer_than_its_life_once_the_log_has_it() {
+    fn logged_statements_are_removed_after_the_retention() {
         let mut recent = RecentStatements::new(LIFE, 100, 10, true);
         recent.offer(at(1), &invalidation(1), true);
         recent.offer(at(1), &invalidation(2), false);

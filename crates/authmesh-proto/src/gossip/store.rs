@@ -1,6 +1,4 @@
-//! Encoded *statements* (revocations and invalidations) in one contiguous buffer, so that a burst needs only about 100
-//! bytes per revocation. A statement's ID consists of the process that made it (*origin*), a channel and a counter. A
-//! statement is *positioned* once this node has read it from the log in Redis, and so knows its position there.
+//! Stores encoded statements in one contiguous buffer, so that a burst needs only about 100 bytes per revocation.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -134,7 +132,7 @@ impl StatementStore {
         });
     }
 
-    /// Removes the first statement in the order of names. Returns it, and whether it is positioned.
+    /// Removes the first statement in the order of IDs. Returns it, and whether it is positioned.
     pub(super) fn pop_first(&mut self) -> Option<(Statement, bool)> {
         let (id, span) = self.spans().next()?;
         let (statement, positioned) = (Statement::decode(self.read(span)), span.positioned);
@@ -144,22 +142,22 @@ impl StatementStore {
 
     fn spans(&self) -> impl Iterator<Item = (StatementId, &StatementSpan)> {
         let queues = self.queues.iter();
-        queues.flat_map(|((origin, channel), queue)| queue.iter().map(|span| (to_name(*origin, *channel, span), span)))
+        queues.flat_map(|((origin, channel), queue)| queue.iter().map(|span| (to_id(*origin, *channel, span), span)))
     }
 
-    /// The encoded statements after `after`, in the order of their names.
+    /// The encoded statements after `after`, in the order of their IDs.
     pub(super) fn after(&self, after: Option<StatementId>) -> impl Iterator<Item = (StatementId, &[u8])> {
         let from = after.map_or(Unbounded, |after| Included((after.origin, after.channel)));
         let queues = self.queues.range((from, Unbounded));
         queues.flat_map(move |((origin, channel), queue)| {
-            let first = queue.partition_point(|span| Some(to_name(*origin, *channel, span)) <= after);
+            let first = queue.partition_point(|span| Some(to_id(*origin, *channel, span)) <= after);
             let spans = queue.range(first..);
-            spans.map(|span| (to_name(*origin, *channel, span), self.read(span)))
+            spans.map(|span| (to_id(*origin, *channel, span), self.read(span)))
         })
     }
 
-    /// The name of each statement, and whether it is positioned.
-    pub(super) fn names(&self) -> impl Iterator<Item = (StatementId, bool)> {
+    /// The ID of each statement, and whether it is positioned.
+    pub(super) fn ids(&self) -> impl Iterator<Item = (StatementId, bool)> {
         self.spans().map(|(id, span)| (id, span.positioned))
     }
 
@@ -186,7 +184,7 @@ fn search(queue: &VecDeque<StatementSpan>, counter: u64) -> Result<usize, usize>
     queue.binary_search_by_key(&counter, |span| span.counter)
 }
 
-const fn to_name(origin: Origin, channel: ChannelId, span: &StatementSpan) -> StatementId {
+const fn to_id(origin: Origin, channel: ChannelId, span: &StatementSpan) -> StatementId {
     StatementId {
         origin,
         channel,
@@ -220,9 +218,9 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
-        /// It behaves like a map from names to statements, however often it moves them.
+        /// It behaves like a map from IDs to statements, however often it moves them.
         #[test]
-        fn it_is_a_map(
+        fn the_store_behaves_like_a_map(
             steps in proptest::collection::vec((0..8_u8, 0..3_u8, 0..2_u8, 1..40_u64), 0..900),
         ) {
             let (mut store, mut model) = (StatementStore::default(), BTreeMap::new());

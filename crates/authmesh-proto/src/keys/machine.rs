@@ -1,10 +1,4 @@
-//! Decides when to get a newer JWKS, and what *callers* (requests that need a signing key) do until it arrives.
-//!
-//! A *refresh* gets a JWKS, either from another node or by a *fetch* from the issuer (the identity provider). The
-//! *minimum interval* is the shortest allowed time between two fetches. A *generation* is the cluster-wide version of a
-//! JWKS, which the node that fetched it announces to all nodes. The *budget* is a token bucket that limits the
-//! refreshes for unknown key IDs (*kids*), failed signatures and announcements. [`Moment::ORIGIN`] is the monotonic
-//! clock's zero.
+//! Decides when to get a newer JWKS, and what requests that need a signing key do until it arrives.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -137,7 +131,7 @@ pub struct KeyMachine {
     /// The earliest time for the next attempt to get the announced generation.
     catch_up_at: Moment,
     min_interval_ends_at: Moment,
-    /// This node's budget. Unknown kids cannot use the part that is reserved for announcements (`Spender::Cluster`).
+    /// This node's budget. Unknown kids cannot use the part that is reserved for announcements.
     budget: Budget,
     /// Until when this node's budget, or a second one that all nodes share, is known to be spent.
     budget_refills_at: Moment,
@@ -262,14 +256,14 @@ impl KeyMachine {
         if self.in_progress.is_some() {
             return None;
         }
-        if let Some((_, why)) = self.planned.take_if(|(at, _)| now >= *at) {
-            return Some(self.begin(why));
+        if let Some((_, reason)) = self.planned.take_if(|(at, _)| now >= *at) {
+            return Some(self.begin(reason));
         }
         if now < self.retry_at.max(self.min_interval_ends_at) {
             return None;
         }
         if self.announced_generation > self.generation && now >= self.catch_up_at {
-            match self.budget.draw(now, Spender::Cluster) {
+            match self.budget.take(now, Spender::Cluster) {
                 Ok(()) => return Some(self.begin(RefreshReason::Newer(self.announced_generation))),
                 Err(wait) => self.catch_up_at = now.plus(wait),
             }
@@ -286,7 +280,7 @@ impl KeyMachine {
         if now < self.replaced_key_check_at() {
             return None;
         }
-        if let Err(wait) = self.budget.draw(now, Spender::Request) {
+        if let Err(wait) = self.budget.take(now, Spender::Request) {
             self.budget_refills_at = now.plus(wait);
             return None;
         }
@@ -334,7 +328,7 @@ impl KeyMachine {
             return wait_for_running(refresh);
         }
         if now < self.retry_at {
-            return not_now(self.retry_at.since(now));
+            return retry_later(self.retry_at.since(now));
         }
         // A caller without any JWKS does not wait for the minimum interval, so its fetch replaces the planned one.
         if let Some((_, RefreshReason::UnknownKid)) = self.planned.take() {
@@ -357,10 +351,10 @@ impl KeyMachine {
         }
         let blocked_until = self.retry_at.max(self.budget_refills_at);
         if now < blocked_until {
-            return not_now(blocked_until.since(now));
+            return retry_later(blocked_until.since(now));
         }
-        if let Err(wait) = self.budget.draw(now, Spender::Request) {
-            return not_now(wait);
+        if let Err(wait) = self.budget.take(now, Spender::Request) {
+            return retry_later(wait);
         }
         self.wanted_kid = Some(kid.into());
         self.begin_or_plan(now, now, RefreshReason::UnknownKid)
@@ -387,7 +381,7 @@ impl KeyMachine {
             return self.wait_for_planned();
         }
         if now < self.retry_at {
-            return not_now(self.retry_at.since(now));
+            return retry_later(self.retry_at.since(now));
         }
         self.begin_or_plan(now, now, RefreshReason::MemberRequest)
     }
@@ -442,7 +436,7 @@ impl KeyMachine {
                 if let Some(refresh) = refresh.filter(|refresh| refresh.reason == RefreshReason::UnknownKid) {
                     // Each attempt costs one unit of the budget. `want_kid` has already paid for the first.
                     for _ in 1..refresh.attempts {
-                        let _ = self.budget.draw(now, Spender::Request);
+                        let _ = self.budget.take(now, Spender::Request);
                     }
                 }
                 // Otherwise one forged token would cause retries for as long as the issuer is down.
@@ -516,13 +510,13 @@ impl KeyMachine {
     }
 
     /// Begins a refresh now, or plans it if `earliest` or the end of the minimum interval is still ahead.
-    fn begin_or_plan(&mut self, now: Moment, earliest: Moment, why: RefreshReason) -> CallerAction {
+    fn begin_or_plan(&mut self, now: Moment, earliest: Moment, reason: RefreshReason) -> CallerAction {
         let at = self.min_interval_ends_at.max(earliest);
         if now < at {
-            self.planned = Some((at, why));
+            self.planned = Some((at, reason));
             return self.wait_for_planned();
         }
-        CallerAction::Fetch(self.begin(why))
+        CallerAction::Fetch(self.begin(reason))
     }
 
     const fn wait_for_planned(&self) -> CallerAction {
@@ -551,6 +545,6 @@ const fn wait_for_running(request: RefreshRequest) -> CallerAction {
     CallerAction::Wait { refresh, proves: false }
 }
 
-const fn not_now(retry_after: Duration) -> CallerAction {
+const fn retry_later(retry_after: Duration) -> CallerAction {
     CallerAction::RetryLater { retry_after }
 }

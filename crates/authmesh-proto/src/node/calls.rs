@@ -1,8 +1,4 @@
-//! Tracks the calls to Redis that are queued or in flight, and dispatches their responses. The log reader applies the
-//! revocation logs, whose entries are *statements* (revocations or cache invalidations). A *head* is a log's last
-//! entry, and a *slice* is a range of its entries. A *table* holds one channel's revocations, split into *buckets*. An
-//! *epoch* is a stretch of a log without lost writes. A *member* is a node, its *registration* is its record in Redis,
-//! and an *origin* identifies one *run* (process) of it. A `Rule` is a safety rule that only the simulator turns off.
+//! Tracks the calls to Redis that are queued or in flight, and dispatches their results.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -25,7 +21,7 @@ const MAX_CONCURRENT_READS: usize = 8;
 pub(super) enum CallPurpose {
     Heads,
     /// Read the log entries that the log reader has missed.
-    Follow(ChannelId),
+    ReadLog(ChannelId),
     Table {
         channel: ChannelId,
         read_purpose: ReadPurpose,
@@ -55,7 +51,7 @@ impl CallPurpose {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Calls {
     pub(super) last_id: u64,
-    /// Calls in flight, each with its send time on the monotonic clock (`Now::boot`).
+    /// Calls in flight, each with its send time.
     pub(super) pending: BTreeMap<CallId, (CallPurpose, Moment)>,
     /// Calls that are made once the current input has been handled.
     pub(super) queue: VecDeque<(Call, CallPurpose)>,
@@ -94,28 +90,34 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     pub(super) fn read_log(&mut self, channel: ChannelId, from: Position) {
-        self.queue_call(Call::Log(channel, from), CallPurpose::Follow(channel));
+        self.queue_call(Call::Log(channel, from), CallPurpose::ReadLog(channel));
     }
 
     pub(super) fn search(&mut self, channel: ChannelId, from: Position) {
         self.queue_call(Call::Log(channel, from), CallPurpose::Search(channel));
     }
 
-    /// `answer` is `None` if the call failed.
-    pub(super) fn on_answer(&mut self, now: Now, id: CallId, answer: Option<CallResult>, shared: &impl SharedState) {
+    /// `result` is `None` if the call failed.
+    pub(super) fn on_call_ended(
+        &mut self,
+        now: Now,
+        id: CallId,
+        result: Option<CallResult>,
+        shared: &impl SharedState,
+    ) {
         let Some((purpose, sent_at)) = self.calls.pending.remove(&id) else {
             return;
         };
         self.calls.reads_in_flight -= usize::from(purpose.needs_read_slot());
-        match (purpose, answer) {
-            (CallPurpose::Heads, answer) => {
-                let is_rejected = matches!(answer, Some(CallResult::Heads(None)));
+        match (purpose, result) {
+            (CallPurpose::Heads, result) => {
+                let is_rejected = matches!(result, Some(CallResult::Heads(None)));
                 if is_rejected {
                     // Redis returned an error, so it is up and may have revocations. The node must load them first.
                     self.expect_revocations();
                 }
-                self.on_heads_call_ended(now, answer.is_some());
-                let heads = match answer {
+                self.on_heads_call_ended(now, result.is_some());
+                let heads = match result {
                     Some(CallResult::Heads(Some(Heads { heads, registered }))) => {
                         // The same call also reports whether this node's registration exists.
                         self.on_registration_checked(now, sent_at, registered);
@@ -125,8 +127,8 @@ impl<S: Rules> NodeMachine<S> {
                 };
                 self.notify_log_reader(log_reader::Input::Heads(sent_at, heads));
             }
-            (CallPurpose::Follow(channel), answer) => {
-                let slice = match answer {
+            (CallPurpose::ReadLog(channel), result) => {
+                let slice = match result {
                     Some(CallResult::Log(slice)) => Some(slice),
                     _ => None,
                 };
@@ -138,9 +140,9 @@ impl<S: Rules> NodeMachine<S> {
                     read_purpose,
                     skips_buckets,
                 },
-                answer,
+                result,
             ) => {
-                let table = match answer {
+                let table = match result {
                     Some(CallResult::Table(table)) => Some(table),
                     _ => None,
                 };
@@ -149,45 +151,44 @@ impl<S: Rules> NodeMachine<S> {
             (CallPurpose::Search(channel), Some(CallResult::Log(slice))) => {
                 self.on_searched(now, channel, slice.entries, shared);
             }
-            (CallPurpose::Commit(name), answer) => self.on_commit_answered(name, answer),
-            (CallPurpose::Repair(channel, repair), answer) => self.on_repaired(channel, repair, answer.as_ref()),
-            (CallPurpose::StartEpoch(channel), answer) => {
-                let is_started = matches!(answer, Some(CallResult::EpochStarted(true)));
+            (CallPurpose::Commit(statement_id), result) => self.on_commit_ended(statement_id, result),
+            (CallPurpose::Repair(channel, repair), result) => self.on_repaired(channel, repair, result.as_ref()),
+            (CallPurpose::StartEpoch(channel), result) => {
+                let is_started = matches!(result, Some(CallResult::EpochStarted(true)));
                 self.notify_log_reader(log_reader::Input::EpochStarted(channel, is_started));
             }
-            (CallPurpose::Register, answer) => {
-                let existed = match answer {
+            (CallPurpose::Register, result) => {
+                let existed = match result {
                     Some(CallResult::Registered(existed)) => Some(existed),
                     _ => None,
                 };
                 self.on_registered(now, shared.elapsed(now), sent_at, existed);
             }
-            (CallPurpose::Members, answer) => {
-                let members = match answer {
+            (CallPurpose::Members, result) => {
+                let members = match result {
                     Some(CallResult::Members(members)) => Some(members),
                     _ => None,
                 };
                 self.on_members(now, sent_at, members);
             }
-            (CallPurpose::RemoveOldRun(origin), answer) => self.on_run_removed(now, origin, answer.is_some()),
+            (CallPurpose::RemoveOldRun(origin), result) => self.on_run_removed(now, origin, result.is_some()),
             // Read the registrations again, so that gossip sees the removal and drops the member.
             (CallPurpose::RemoveRegistration, Some(_)) => self.request_members(None),
             (CallPurpose::Search(_) | CallPurpose::RemoveRegistration, _) => {}
         }
     }
 
-    fn on_commit_answered(&mut self, id: StatementId, answer: Option<CallResult>) {
-        // `Attempt::Complete`: the statement is in both the log and the table. `Attempt::LogOnly`: only in the log.
-        let attempt = match answer {
+    fn on_commit_ended(&mut self, id: StatementId, result: Option<CallResult>) {
+        let attempt = match result {
             Some(CallResult::Committed { entry, replicas }) => {
                 self.notify_log_reader(log_reader::Input::Notification(entry));
                 Attempt::Complete { replicas }
             }
             Some(CallResult::LogOnly) => Attempt::LogOnly,
-            // A deliberate bug for the simulator: treat the failed commit as successful and seen in the log (`Passed`).
+            // A deliberate bug for the simulator: treat the failed commit as successful and seen in the log.
             _ if !self.rules.on(Rule::RetryCommits) => {
                 self.work
-                    .push_back(Work::Commit(commit::Input::Passed { name: id, whole: true }));
+                    .push_back(Work::Commit(commit::Input::SeenInLog { id, is_stored: true }));
                 Attempt::Complete { replicas: 0 }
             }
             _ => Attempt::Failed,

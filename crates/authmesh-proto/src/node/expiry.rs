@@ -1,10 +1,4 @@
-//! Decides how long revocations live and when they have expired. Expired ones are removed, and never applied again. A
-//! *guarantee* is a node's published promise that every revocation lives for at least a given time. It is stored in the
-//! revocation table, under a fixed lookup key (`scope`). A *member* is a node, and its *registration* is its record in
-//! Redis. A *statement* carries one revocation or invalidation, and the log reader reads them from Redis.
-//!
-//! `now.boot` is the monotonic clock, *civil* time is wall-clock time, and `other_clock` is the clock of Redis. `GRACE`
-//! is a margin of one hour for clock skew. A `Rule` is a safety rule that only the simulator turns off.
+//! Decides how long revocations live and when they have expired. Expired ones are removed, and never applied again.
 
 use core::time::Duration;
 
@@ -13,7 +7,7 @@ use super::{NodeMachine, Rule, Rules};
 use crate::announced::{self, LONGEST_HOURS};
 use crate::gossip::Gossip;
 use crate::ident::{CHANNELS, ChannelId, ScopeId};
-use crate::lifetimes::{self, CLOCK_SKEW_SECS, Guarantee, Remembered, WallTimeRange};
+use crate::lifetimes::{self, CLOCK_SKEW_SECS, Guarantee, GuaranteeTerm, WallTimeRange};
 use crate::revocations::GRACE;
 use crate::statement::{KIND_KEY_SET, Statement, StatementBody};
 use crate::time::{Moment, Now, Unix};
@@ -30,7 +24,7 @@ pub(super) const MIN_PLAUSIBLE_TIME: Unix = 1_500_000_000;
 const MAX_REDIS_CLOCK_AHEAD: u64 = 20 * 3600;
 
 /// How often expired revocations are removed: from one channel at a time, so that no request waits long for the table.
-pub(super) const COLLECT_PERIOD: Duration = Duration::from_secs(1);
+pub(super) const EXPIRY_SWEEP_PERIOD: Duration = Duration::from_secs(1);
 
 /// The wall-clock time that two clocks confirm: this node's own, and that of Redis or else of most members.
 ///
@@ -146,7 +140,7 @@ impl<S: Rules> NodeMachine<S> {
         self.read_members_clocks(now, shared);
         // Catches up on missed periods, for example after a suspend.
         let missed_periods = now.boot.since(self.next_expiry_sweep).as_secs().min(CHANNELS as u64);
-        self.next_expiry_sweep = now.boot.plus(COLLECT_PERIOD);
+        self.next_expiry_sweep = now.boot.plus(EXPIRY_SWEEP_PERIOD);
         let stable_cutoff = self.confirmed_time.stable_at(now.boot).saturating_sub(GRACE.as_secs());
         let has_second_clock = self.confirmed_time.readings.is_some();
         for _ in 0..=missed_periods {
@@ -160,7 +154,7 @@ impl<S: Rules> NodeMachine<S> {
             };
             if let Some(channel) = ChannelId::all().nth(self.expiry_sweep_channel % CHANNELS) {
                 self.expiry_sweep_channel = self.expiry_sweep_channel.wrapping_add(1);
-                shared.change(|revocations| revocations.collect_channel(channel, now, cutoff, shared.namer()));
+                shared.change(|revocations| revocations.remove_expired_in(channel, now, cutoff, shared.namer()));
             }
         }
     }
@@ -267,8 +261,8 @@ impl<S: Rules> NodeMachine<S> {
             earliest: other_time.map_or(now.wall, |other_time| other_time.min(now.wall)),
             latest: self.latest_wall_time(now, shared).saturating_sub(wait_time.as_secs()),
         };
-        let upgrade_guarantee = is_upgrade.then_some((LONGEST_HOURS, Remembered::ForADay));
-        for (hours, validity) in upgrade_guarantee.into_iter().chain([(own_hours, Remembered::ForAWeek)]) {
+        let upgrade_guarantee = is_upgrade.then_some((LONGEST_HOURS, GuaranteeTerm::Day));
+        for (hours, validity) in upgrade_guarantee.into_iter().chain([(own_hours, GuaranteeTerm::Week)]) {
             let guarantee = shared.read(|table| {
                 let guarantees = lifetimes::known(table, scope);
                 let last_shorter_revocation_at = table.revoked_for_less(hours);
@@ -291,7 +285,7 @@ impl<S: Rules> NodeMachine<S> {
     /// one. A node that did not wait for them would publish a new guarantee with too late a start.
     fn was_channel_just_written(&self, now: Now, scope: ScopeId, shared: &impl SharedState) -> bool {
         let clock = shared.other_clock(now).unwrap_or(now.wall);
-        // The *watermark* is the last log entry that this node has applied. Its ID has the time of the write.
+        // The stream ID of the watermark has the time of the last write.
         let last_entry = self.log_reader.watermark(scope.slot().channel);
         last_entry.is_some_and(|head| head.position.id.millis / 1000 + WRITE_BACK_TIMEOUT.as_secs() > clock)
     }
@@ -368,7 +362,7 @@ mod tests {
         }
         fn invalidate(&self, _what: Invalidation) {}
         fn revoked(&self, _scopes: &[ScopeId]) {}
-        fn publish(&self, _standing: ServingState) {}
+        fn publish(&self, _state: ServingState) {}
         fn applies(&self, _statement: &Statement, _from: StatementSource) {}
         fn other_clock(&self, _now: Now) -> Option<Unix> {
             self.other_clock.get()
@@ -442,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_past_by_two_clocks_is_not_applied_from_any_source() {
+    fn a_revocation_expired_by_two_clocks_is_not_applied_from_any_source() {
         for (expires, other_clock, applied) in [
             (NOON - 2 * HOUR, NOON, 0),
             (NOON - HOUR, NOON, 1),
@@ -617,7 +611,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_before_a_second_clock_was_known_is_not_kept() {
+    fn expired_revocations_are_removed_once_a_second_clock_is_known() {
         let (mut node, shared) = node();
         node.confirmed_time = ConfirmedTime::default();
         shared.other_clock.set(None);
@@ -641,7 +635,7 @@ mod tests {
     }
 
     #[test]
-    fn two_clocks_count_only_once_both_have_said_so_for_an_hour() {
+    fn the_time_is_confirmed_only_after_an_hour_of_agreement() {
         let minutes = |minutes: u64| Moment::ORIGIN.plus(Duration::from_secs(9000 + minutes * 60));
         let mut time = ConfirmedTime::default();
         assert_eq!((time.at(minutes(0)), time.stable_at(minutes(0))), (0, 0));

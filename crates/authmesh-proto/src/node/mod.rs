@@ -1,17 +1,11 @@
-//! The node's state machine, which handles all input from Redis, members (other nodes) and its own callers.
+//! The node's state machine, which handles all input from Redis, members and its own callers.
 //!
 //! A pure state machine without I/O, clock or randomness of its own. The SDK, the simulator and the model checker
 //! drive the same one, so they test what ships.
 //!
-//! - A *statement* carries one revocation or cache invalidation, and is appended to the log of its channel. It has a
-//!   *position* once this node has read it from that log.
-//! - A *run* lasts from a node's start until it stops. Its ID is its *origin*, and it keeps a *registration* in Redis.
-//! - The log reader applies the logs, and its *watermark* is the last entry that it has applied. A *proof* is a read
-//!   that shows that it has missed nothing.
-//! - A log gets a new *epoch* (`incarnation`) when it has lost writes. That invalidates (*voids*, *bumps*) the cached
-//!   entries whose keys or *tags* (labels for group invalidation) hash to the channel.
-//! - The *driver* is the event loop, and the *ports* are the adapters for Redis and gossip.
-//! - `now.boot` is the monotonic clock, and `Moment::ORIGIN` is its zero. Only tests switch a safety *rule* off.
+//! - The *driver* is the event loop that connects the machine to Redis and gossip.
+//! - The *lease* is the time for which the node stays coherent after it has proved that it has every revocation.
+//! - An *audit* is the periodic comparison of one revocation table in Redis with this node's revocations.
 //!
 //! ```text
 //! ports ── driver ── Input ──> NodeMachine ── Action ──> driver ── ports
@@ -34,7 +28,6 @@
 //! calls [`NodeMachine::tick`] at [`NodeMachine::poll_timeout`].
 
 mod calls;
-mod canon;
 mod expiry;
 mod io;
 mod l2;
@@ -42,6 +35,7 @@ mod registration;
 mod rules;
 mod shared;
 mod startup;
+mod state_hash;
 mod statements;
 mod tables;
 
@@ -61,7 +55,7 @@ use crate::statement::{Revocation, Statement, StatementBody};
 use crate::time::{Moment, Now};
 
 use calls::{CallPurpose, Calls};
-use expiry::{COLLECT_PERIOD, ConfirmedTime};
+use expiry::{ConfirmedTime, EXPIRY_SWEEP_PERIOD};
 pub use io::{
     Action, CALL_TIMEOUT, Call, CallId, CallResult, CommitProgress, Heads, Input, Members, Message, Report, Table,
 };
@@ -121,7 +115,7 @@ impl Default for NodeConfig {
 #[derive(Debug, Clone)]
 enum Work {
     /// `None` runs the log reader's timers.
-    Follow(Option<log_reader::Input>),
+    LogReader(Option<log_reader::Input>),
     Commit(commit::Input),
     Gossip(gossip::Input),
 }
@@ -150,23 +144,23 @@ pub struct NodeMachine<S = AllOn> {
     deferred: Option<DeferredInvalidations>,
     calls: Calls,
     outage: Outage,
-    /// The readiness and lease that were last published to request threads.
-    standing: ServingState,
+    /// The state that was last published to request threads.
+    serving_state: ServingState,
     has_snapshot: bool,
     wait: Wait,
-    /// The channels that wait for a new epoch (are *dirty*), as last reported to the gossip machine.
+    /// The dirty channels, as last reported to the gossip machine.
     forwarded_dirty_channels: Vec<ChannelId>,
     forwarded_proof_time: Option<Moment>,
     /// The wall-clock time as a second clock (of Redis or the members) confirms it, to decide what has expired.
     confirmed_time: ConfirmedTime,
-    /// When to check whether this node must publish a *guarantee*: a promise of the minimum lifetime of revocations.
+    /// When to check whether this node must publish a lifetime guarantee.
     next_guarantee: Moment,
     /// Since when the node has been waiting for members to write a lost guarantee back to Redis.
     unguaranteed_since: Option<Moment>,
     /// When to remove expired revocations next, and from which channel.
     next_expiry_sweep: Moment,
     expiry_sweep_channel: usize,
-    /// When to *audit* the next channel: to compare its table in Redis with this node's revocations.
+    /// When to audit the next channel.
     next_audit: Moment,
     work: VecDeque<Work>,
     actions: VecDeque<Action>,
@@ -194,7 +188,7 @@ impl<S: Rules> NodeMachine<S> {
             deferred: None,
             calls: Calls::default(),
             outage: Outage::new(now),
-            standing: ServingState::default(),
+            serving_state: ServingState::default(),
             has_snapshot: false,
             wait: Wait::default(),
             forwarded_dirty_channels: Vec::new(),
@@ -202,7 +196,7 @@ impl<S: Rules> NodeMachine<S> {
             confirmed_time: ConfirmedTime::default(),
             next_guarantee: now,
             unguaranteed_since: None,
-            next_expiry_sweep: now.plus(COLLECT_PERIOD),
+            next_expiry_sweep: now.plus(EXPIRY_SWEEP_PERIOD),
             expiry_sweep_channel: 0,
             next_audit: now.plus(config.log_reader.audit_period),
             work: VecDeque::new(),
@@ -213,7 +207,7 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Adds gossip. Call it before the first [`NodeMachine::tick`].
     pub fn join(&mut self, mut config: GossipConfig, me: MemberInfo) {
-        // Members learn this node's maximum token lifetime from its list of supported message types (`speaks.kinds`).
+        // Members learn this node's maximum token lifetime from its list of supported statement kinds.
         if !config.speaks.kinds.is_empty() {
             config.speaks.kinds.extend(self.announced_lifetime());
         }
@@ -262,7 +256,7 @@ impl<S: Rules> NodeMachine<S> {
     /// The node's readiness and lease, which decide whether it may serve requests.
     #[must_use]
     pub const fn serving_state(&self) -> ServingState {
-        self.standing
+        self.serving_state
     }
 
     /// The last position that this node has applied in the log of a channel.
@@ -336,13 +330,13 @@ impl<S: Rules> NodeMachine<S> {
             Input::Disconnected => self.notify_log_reader(log_reader::Input::Disconnected),
             Input::Gossip(input) => self.work.push_back(Work::Gossip(input)),
             Input::Notice(from, notice) => self.on_notice(now, from, &notice),
-            Input::Unawaited(name) => self.on_unawaited(name),
-            Input::CallEnded(id, answer) => {
-                self.on_answer(now, id, answer, shared);
+            Input::Unawaited(id) => self.on_unawaited(id),
+            Input::CallEnded(id, result) => {
+                self.on_call_ended(now, id, result, shared);
                 self.drain_work(now, shared);
-                // If the log reader is up to date (`settled`) and still has not read a committed statement, it never
+                // If the log reader has settled the channel and still has not read a committed statement, it never
                 // will: it skipped the entry by loading the table, or the log lost it. `Settled` repeats the commit.
-                let channels_with_unread = self.commits.unpassed();
+                let channels_with_unread = self.commits.unseen();
                 let channels = channels_with_unread.filter(|channel| self.log_reader.settled(*channel).is_some());
                 let channels = channels.map(|channel| Work::Commit(commit::Input::Settled(channel)));
                 self.work.extend(channels);
@@ -391,7 +385,7 @@ impl<S: Rules> NodeMachine<S> {
         self.log_reader.invalidate_channel(channel);
         let invalidation_id = InvalidationId(shared.random());
         self.work.extend([
-            Work::Follow(None),
+            Work::LogReader(None),
             Work::Gossip(gossip::Input::ChannelInvalidated(channel, invalidation_id)),
         ]);
     }
@@ -402,16 +396,16 @@ impl<S: Rules> NodeMachine<S> {
     }
 
     fn notify_log_reader(&mut self, input: log_reader::Input) {
-        self.work.push_back(Work::Follow(Some(input)));
+        self.work.push_back(Work::LogReader(Some(input)));
     }
 
     /// Runs all queued work, then publishes the node's [`ServingState`].
     fn run(&mut self, now: Now, shared: &impl SharedState) {
         self.drain_work(now, shared);
-        // Logged statements count as committed once all members know this node (it is *vouched* for).
-        self.settle_unvouched(now);
+        // Logged statements count as committed once all members know this node.
+        self.update_unvouched(now);
         // One lease after its commit, a revocation counts as applied by every coherent node.
-        self.settle_after_lease(now);
+        self.update_after_lease(now);
         self.resolve_deferred_invalidations(now, shared);
         self.read_members(now);
         self.update_wait(now, shared);
@@ -424,7 +418,7 @@ impl<S: Rules> NodeMachine<S> {
     fn drain_work(&mut self, now: Now, shared: &impl SharedState) {
         while let Some(work) = take_first(&mut self.work) {
             match work {
-                Work::Follow(input) => self.log_reader_step(now, input, shared),
+                Work::LogReader(input) => self.log_reader_step(now, input, shared),
                 Work::Commit(input) => self.commit_step(now, Some(input), shared),
                 Work::Gossip(input) => self.gossip_step(now, Some(input), shared),
             }
@@ -439,14 +433,14 @@ impl<S: Rules> NodeMachine<S> {
             None => self.log_reader.tick(now.boot),
         }
         // A statement whose commit reached the log, but not the table. The next action applies it.
-        let mut log_only_name = None;
+        let mut log_only_id = None;
         while let Some(action) = self.log_reader.poll() {
             match action {
                 log_reader::Action::Apply(statement, epoch, position) => {
-                    let is_stored = log_only_name.take() != Some(statement.id);
+                    let is_stored = log_only_id.take() != Some(statement.id);
                     self.apply_from_log(now, &statement, is_stored, (epoch, position), shared);
                 }
-                log_reader::Action::NoteLogOnly(id) => log_only_name = Some(id),
+                log_reader::Action::NoteLogOnly(id) => log_only_id = Some(id),
                 log_reader::Action::InvalidateLocally(channel) => shared.invalidate(Invalidation::Channel(channel)),
                 log_reader::Action::InvalidateAfterLoss(channel) => {
                     self.invalidate_if_missed(now, Invalidation::LostChannel(channel), shared);
@@ -464,8 +458,8 @@ impl<S: Rules> NodeMachine<S> {
         self.forward_proof();
     }
 
-    /// Reports an event. If the log reader switched epochs (`Adopted`) or skipped entries (`Reloaded`), it has
-    /// invalidated the channel's cached entries. Members must do so too, and identify that invalidation by its ID.
+    /// Reports an event. If the log reader has adopted an epoch or reloaded a channel, it has invalidated the channel's
+    /// cached entries. Members must do so too, and identify that invalidation by its ID.
     fn on_log_reader_event(&mut self, event: log_reader::Event) {
         let head = |channel| self.log_reader.watermark(channel);
         let invalidation = match event {
@@ -476,7 +470,7 @@ impl<S: Rules> NodeMachine<S> {
             _ => None,
         };
         if let Some((channel, invalidation_id)) = invalidation {
-            self.tell_gossip(gossip::Input::ChannelInvalidated(
+            self.forward_to_gossip(gossip::Input::ChannelInvalidated(
                 channel,
                 InvalidationId(invalidation_id),
             ));
@@ -496,20 +490,20 @@ impl<S: Rules> NodeMachine<S> {
         shared: &impl SharedState,
     ) {
         let id = statement.id;
-        // A *restated* revocation is already in force, and was committed again because Redis lacked it.
+        // A restatement is already in force, and was committed again because Redis lacked it.
         let is_restated = id.counter == StatementId::RESTATED;
         let is_expired = self.is_expired(now, statement);
         // Outside of tests, this is always true: a statement that gossip has delivered is applied again.
         let should_apply = self.rules.on(Rule::ApplyAgainFromLog)
             || id.origin == self.origin
             || !self.gossip.as_ref().is_some_and(|gossip| gossip.has_applied(&id));
-        // Gossip relays new statements. Of a restated one, it only learns which *bucket* (part of the table) changes.
+        // Gossip relays new statements. Of a restatement, it only learns which bucket changes.
         match &statement.body {
-            _ if !is_restated => self.tell_gossip(gossip::Input::Logged(statement.clone())),
+            _ if !is_restated => self.forward_to_gossip(gossip::Input::Logged(statement.clone())),
             StatementBody::Revocation(revocation)
                 if self.gossip.is_some() && !is_expired && !shared.read(|table| table.covers(revocation)) =>
             {
-                self.tell_gossip(gossip::Input::Merged(id.channel, bucket_of(revocation.expires)));
+                self.forward_to_gossip(gossip::Input::Merged(id.channel, bucket_of(revocation.expires)));
             }
             _ => {}
         }
@@ -525,15 +519,13 @@ impl<S: Rules> NodeMachine<S> {
             self.queue_confirmation(&id);
         }
         if self.gossip.is_some() || id.origin == self.origin {
-            self.work.push_back(Work::Commit(commit::Input::Passed {
-                name: id,
-                whole: is_stored,
-            }));
+            self.work
+                .push_back(Work::Commit(commit::Input::SeenInLog { id, is_stored }));
         }
     }
 
     /// Forwards an input from the log to gossip, unless the log is private to this node.
-    fn tell_gossip(&mut self, input: gossip::Input) {
+    fn forward_to_gossip(&mut self, input: gossip::Input) {
         if self.config.shares_log && self.gossip.is_some() && self.rules.on(Rule::ChangesBeforeProof) {
             self.work.push_back(Work::Gossip(input));
         }
@@ -572,7 +564,6 @@ impl<S: Rules> NodeMachine<S> {
                     let failed = commit::Input::AttemptEnded(statement.id, commit::Attempt::Failed);
                     self.work.push_back(Work::Commit(failed));
                 }
-                // `has_log_only_entry`: the log already has the statement, but the table in Redis does not.
                 commit::Action::Commit {
                     statement,
                     has_log_only_entry,
@@ -589,10 +580,10 @@ impl<S: Rules> NodeMachine<S> {
                 // Looks for pending statements in the part of the log that precedes the watermark.
                 commit::Action::Search(channel) => {
                     if let Some(watermark) = self.log_reader.watermark(channel) {
-                        self.search(channel, self.commits.past(&watermark));
+                        self.search(channel, self.commits.search_start(&watermark));
                     }
                 }
-                commit::Action::Positioned(target) => self.unpositioned.positioned(&target),
+                commit::Action::Positioned(target) => self.unpositioned.remove(&target),
                 commit::Action::Unpositioned(target) => self.unpositioned.add(target),
                 commit::Action::InvalidateChannel(channel) => self.invalidate_channel(channel, shared),
                 commit::Action::Done(id, replicas) => self.on_logged(now, id, replicas),
@@ -605,7 +596,7 @@ impl<S: Rules> NodeMachine<S> {
         let Some(watermark) = self.log_reader.watermark(channel) else {
             return;
         };
-        let (statements, next) = self.commits.found(entries, &watermark);
+        let (statements, next) = self.commits.find_pending(entries, &watermark);
         for (statement, is_stored) in statements {
             let log_position = (watermark.incarnation, watermark.position);
             self.apply_from_log(now, &statement, is_stored, log_position, shared);
@@ -650,7 +641,7 @@ impl<S: Rules> NodeMachine<S> {
                     self.note_received(&revocations, shared);
                     let expiry_cutoff = self.past_before(now);
                     revocations.retain(|revocation| revocation.expires >= expiry_cutoff);
-                    // A *bucket* is a part of a channel's table. Gossip must learn which buckets have changed.
+                    // Gossip must learn which buckets have changed.
                     let mut new_buckets = Vec::new();
                     let mut revocations = shared::filter_new(&revocations, shared).into_iter();
                     while !revocations.as_slice().is_empty() {
@@ -668,18 +659,14 @@ impl<S: Rules> NodeMachine<S> {
                         new_buckets.map(|(channel, bucket)| Work::Gossip(gossip::Input::Merged(channel, bucket))),
                     );
                 }
-                // `InvalidateLocally` affects only this node, and `InvalidateChannel` all nodes.
                 gossip::Action::InvalidateLocally(channel) => shared.invalidate(Invalidation::Channel(channel)),
                 gossip::Action::InvalidateChannel(channel) => self.invalidate_channel(channel, shared),
                 // Gossip has dropped this statement and invalidated the channel instead, so it needs no commit.
-                gossip::Action::Forget(name) => {
-                    self.actions.push_back(Action::Ended(name));
-                    self.work.push_back(Work::Commit(commit::Input::Forgotten(name)));
+                gossip::Action::Forget(id) => {
+                    self.actions.push_back(Action::Ended(id));
+                    self.work.push_back(Work::Commit(commit::Input::Abandoned(id)));
                 }
-                gossip::Action::Confirmed {
-                    id: name,
-                    everywhere: by_all,
-                } => self.on_confirmed(now, name, by_all),
+                gossip::Action::Confirmed { id, everywhere } => self.on_confirmed(now, id, everywhere),
                 gossip::Action::Report(event) => {
                     if matches!(event, gossip::Event::Joined(_) | gossip::Event::Left(_)) {
                         self.registration.register_soon();
@@ -708,42 +695,41 @@ impl<S: Rules> NodeMachine<S> {
             let _ = shared::apply(now, &statement.body, None, false, shared);
         }
         if !may_commit {
-            return self.tell_gossip(gossip::Input::Logged(statement));
+            return self.forward_to_gossip(gossip::Input::Logged(statement));
         }
         let wait = match self.config.shares_log {
             true => commit_wait(shared.random()),
             false => Duration::ZERO,
         };
-        // `past` is how far back the log is searched for a statement that is older than this run.
-        let may_predate_start = self.config.shares_log && now.boot.since(self.started) < self.config.commit.past;
-        self.work.push_back(Work::Commit(commit::Input::Held {
+        let may_predate_start = self.config.shares_log && now.boot.since(self.started) < self.config.commit.lookback;
+        self.work.push_back(Work::Commit(commit::Input::Received {
             statement,
             wait,
-            behind: may_predate_start,
+            may_predate_start,
         }));
     }
 
-    /// Tells request threads the node's readiness and lease, and whether the cluster has removed (*forgotten*) it.
+    /// Publishes the serving state to request threads.
     fn publish(&mut self, now: Now, shared: &impl SharedState) {
-        let old_lease_end = self.standing.coherent_until;
+        let old_lease_end = self.serving_state.coherent_until;
         let log_lease_end = match self.log_covers_all() {
             true => self.redis_lease_end(),
             false => Moment::ORIGIN,
         };
-        self.standing.forgotten = self.is_forgotten();
-        self.standing.loaded |= self.has_revocations();
-        self.standing.coherent_until = match &self.gossip {
+        self.serving_state.forgotten = self.is_forgotten();
+        self.serving_state.loaded |= self.has_revocations();
+        self.serving_state.coherent_until = match &self.gossip {
             _ if self.wait.is_pending() => Moment::ORIGIN,
             None if !self.config.shares_log && self.wait.is_set() => Moment::ORIGIN,
             None if !self.config.shares_log => Moment::NEVER,
             // The lease is not renewed until the deferred invalidations are decided.
-            _ if self.deferred.is_some() && !self.standing.forgotten => old_lease_end,
+            _ if self.deferred.is_some() && !self.serving_state.forgotten => old_lease_end,
             None if self.has_left => old_lease_end,
             // Earlier proofs stay valid.
             None => old_lease_end.max(log_lease_end),
             Some(gossip) => gossip.renewed(old_lease_end, now.boot, log_lease_end),
         };
-        shared.publish(self.standing);
+        shared.publish(self.serving_state);
     }
 }
 
@@ -791,7 +777,7 @@ impl<S: Rules> NodeMachine<S> {
         if now.boot < self.next_run_removal || gossip.forgotten() {
             return;
         }
-        let silent_runs = gossip.silent_starts(now.boot, name, OLD_RUN_SILENCE);
+        let silent_runs = gossip.silent_runs(now.boot, name, OLD_RUN_SILENCE);
         if !self.config.shares_log {
             return silent_runs.into_iter().for_each(|origin| self.forget_old_run(origin));
         }
@@ -838,7 +824,7 @@ impl<S: Rules> NodeMachine<S> {
         let stale = decrypted.chain(undecryptable).filter(|(origin, has_lapsed)| {
             let is_removed = gossip.is_some_and(|gossip| gossip.has_removed(origin));
             // A member that still gossips is kept, because after a removal every member would have to confirm it again.
-            let is_heard = gossip.is_some_and(|gossip| gossip.hears(origin));
+            let is_heard = gossip.is_some_and(|gossip| gossip.is_up(origin));
             *origin != self.origin && (*has_lapsed && !is_heard || is_removed)
         });
         stale.map(|(origin, _)| origin).collect()
@@ -860,7 +846,7 @@ impl<S: Rules> NodeMachine<S> {
     /// Invalidates entries. An invalidation that is needed only if a statement was lost waits for the members.
     fn invalidate_if_missed(&mut self, now: Now, invalidation: Invalidation, shared: &impl SharedState) {
         let is_loss = matches!(invalidation, Invalidation::LostChannel(_) | Invalidation::LostTag(_));
-        let Some(gossip) = self.gossip.as_mut().filter(|gossip| is_loss && gossip.asks_members()) else {
+        let Some(gossip) = self.gossip.as_mut().filter(|gossip| is_loss && gossip.polls_members()) else {
             return shared.invalidate(invalidation);
         };
         gossip.speed_up(now.boot);
@@ -887,16 +873,18 @@ impl<S: Rules> NodeMachine<S> {
         let (Some(deferred), Some(gossip)) = (&self.deferred, &self.gossip) else {
             return;
         };
-        let heard_all = match self.rules.on(Rule::AnswersAfterLoss) {
-            true => gossip.heard_all(deferred.last_deferred_at, deferred.last_proof_before_loss),
+        let has_evidence_of_all = match self.rules.on(Rule::AnswersAfterLoss) {
+            true => gossip.has_evidence_of_all(deferred.last_deferred_at, deferred.last_proof_before_loss),
             false => true,
         };
-        if !heard_all && now.boot < deferred.deadline {
+        if !has_evidence_of_all && now.boot < deferred.deadline {
             return;
         }
         let deferred = self.deferred.take().into_iter();
         let pending = deferred.flat_map(|deferred| deferred.invalidations);
-        pending.filter(|_| !heard_all).for_each(|item| shared.invalidate(item));
+        pending
+            .filter(|_| !has_evidence_of_all)
+            .for_each(|item| shared.invalidate(item));
     }
 }
 
@@ -908,7 +896,7 @@ mod tests {
 
     /// The record's key was removed from the ring, so no node can decrypt the record.
     #[test]
-    fn a_record_that_no_one_can_open_is_removed_when_it_stands_still() {
+    fn an_undecryptable_registration_is_removed_once_it_stops_changing() {
         let (dead, live) = (Origin([2; 16]), Origin([3; 16]));
         let start = Moment::ORIGIN.plus(Duration::from_secs(100));
         let mut node = NodeMachine::new(NodeConfig::default(), Origin([1; 16]), AllOn, start);

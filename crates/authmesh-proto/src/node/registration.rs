@@ -1,14 +1,8 @@
-//! This node's *registration* (its record in Redis, which it rewrites periodically), and those of the other members. An
-//! *origin* identifies one run (process) of a node. A *statement* carries one revocation or invalidation, and its
-//! *kind* is its type number. To *confirm* a statement is to acknowledge it.
+//! Writes this node's registration, and tracks those of the other members.
 //!
 //! Only registered nodes can get a lease from reading Redis. A node that lists the members after a commit therefore
 //! knows every node that may still lack the commit, unless registrations were lost. After any sign of such a loss, the
 //! node assumes for one lease that unlisted nodes may be coherent.
-//!
-//! `shares_log` means that the logs are in Redis, and not in this node's memory. Each [`Rule`] is a safety rule that is
-//! always on, unless the simulator tests what breaks without it. `now.boot` is the monotonic clock. `Moment::ORIGIN` is
-//! that clock's zero, and is unrelated to a node's origin.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -126,7 +120,7 @@ impl Registration {
     }
 
     /// Whether any live member's registration lacks this statement kind.
-    pub(super) fn denies_kind(&self, now: Now, kind: u16) -> bool {
+    pub(super) fn any_lacks_kind(&self, now: Now, kind: u16) -> bool {
         let mut states = self.states.values().filter(|state| !state.kinds.contains(&kind));
         states.any(|state| now.boot.since(state.changed_at) < STALE_AFTER)
     }
@@ -145,7 +139,7 @@ impl Registration {
 
     /// Whether all members have been read, and every live one announces that it knows a statement kind.
     pub(super) fn all_know_kind(&self, now: Now, kind: u16) -> bool {
-        self.listed_at.is_some() && self.unreadable.is_empty() && !self.denies_kind(now, kind)
+        self.listed_at.is_some() && self.unreadable.is_empty() && !self.any_lacks_kind(now, kind)
     }
 
     /// Whether the last read showed that a member has no record, or has not written it for `limit`. `None`: `limit` has
@@ -209,7 +203,8 @@ impl Registration {
     /// The members that must confirm a statement that was committed before these records were read: all others that may
     /// be coherent. `None`: some may be unknown.
     fn required_confirmers(&self, now: Now, me: Origin) -> Option<Vec<Origin>> {
-        // If other members use gossip, a node may hold a lease from gossip although its record is no longer listed.
+        // If other members use gossip, a node may hold a lease from gossip although its registration is no longer
+        // listed.
         let has_gossip = self.states.iter().any(|(id, state)| *id != me && state.has_gossip);
         let are_all_listed = now.boot >= self.unlisted_until && !has_gossip;
         are_all_listed.then(|| {
@@ -236,8 +231,8 @@ impl<S: Rules> NodeMachine<S> {
         if at < self.registration.poll_timeout() {
             return;
         }
-        // The record lists the members that this node knows by gossip: its *view*. Listing a member promises it that
-        // the log has all statements of this node, so `vouches_for` is empty while the log lacks one.
+        // Listing a member in the view promises it that the log has all statements of this node, so `vouches_for` is
+        // empty while the log lacks one.
         let view = self.gossip.as_ref().map(Gossip::vouches_for).unwrap_or_default();
         let registration = &mut self.registration;
         registration.in_flight = true;
@@ -274,8 +269,8 @@ impl<S: Rules> NodeMachine<S> {
                     self.on_unregistered();
                 }
                 if self.config.shares_log {
-                    // `RegistrationWritten` tells gossip of this write, which must happen before the members are read.
-                    // Then, if two nodes register at the same time, one of them sees the other.
+                    // Gossip must learn of this write before the members are read. Then, if two nodes register at the
+                    // same time, one of them sees the other.
                     self.work
                         .push_back(Work::Gossip(gossip::Input::RegistrationWritten(sent_at)));
                 }
@@ -297,7 +292,7 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Handles the check of whether this node's record exists, which is part of each read of the logs' newest entries.
+    /// Handles the check of whether this node's record exists, which is part of each read of the heads.
     pub(super) fn on_registration_checked(&mut self, now: Now, sent_at: Moment, exists: bool) {
         match &mut self.registration.own_record {
             Some(record) if exists => record.found_at = record.found_at.max(sent_at),
@@ -332,7 +327,6 @@ impl<S: Rules> NodeMachine<S> {
         if !self.config.shares_log || !self.rules.on(Rule::ProofsOfMembers) {
             return until;
         }
-        // `proven()` is the time at which the log reader last showed that it was up to date in all logs.
         match self.registration.own_record {
             Some(record) if self.log_reader.proven() >= Some(record.since) => {
                 let record_lifetime = self.config.register_period.saturating_mul(VALID_PERIODS);
@@ -351,15 +345,15 @@ impl<S: Rules> NodeMachine<S> {
     /// Reads the members if they are needed. One read at a time serves all statements that were committed before it.
     pub(super) fn read_members(&mut self, now: Now) {
         if self.registration.current_batch.is_none()
-            && let Some(names) = self.registration.next_batch.take()
+            && let Some(ids) = self.registration.next_batch.take()
         {
-            self.registration.current_batch = Some(names);
+            self.registration.current_batch = Some(ids);
             self.call(now, Call::Members, CallPurpose::Members);
         }
     }
 
     pub(super) fn on_members(&mut self, now: Now, sent_at: Moment, members: Option<Members>) {
-        let names = self.registration.current_batch.take().unwrap_or_default();
+        let ids = self.registration.current_batch.take().unwrap_or_default();
         let Some(mut members) = members else {
             // The read failed. No retry is needed: every coherent node has these statements after one lease anyway.
             return;
@@ -385,7 +379,7 @@ impl<S: Rules> NodeMachine<S> {
         // `remove_old_runs` removes this node's earlier runs only once `listed_at` is set. An earlier run that is still
         // alive then finds this run's record when it registers again.
         self.registration.listed_at = is_listed.then_some(sent_at);
-        self.require_confirmations(now, &names);
+        self.require_confirmations(now, &ids);
     }
 
     /// Requires the currently registered members to confirm these statements, unless some members may be unknown.

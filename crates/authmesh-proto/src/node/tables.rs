@@ -1,11 +1,4 @@
 //! Loads, audits and repairs the revocation tables in Redis.
-//!
-//! - Each channel has one *table* in Redis, split into *buckets* with a digest each. The *local table* is this node's
-//!   copy. An *audit* is a periodic comparison of the two, and a *repair* commits what the table in Redis lacks.
-//! - The invalidation of a *tag* (a group of cache entries) is stored as a revocation too. A *log-only* revocation was
-//!   appended to the log without updating the table, which happens while a Redis Cluster slot migrates.
-//! - The log reader applies each channel's log, whose last entry is the *head*. The head has the table's digest. A
-//!   channel is *settled* while the log reader has nothing to repair in it.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -68,7 +61,7 @@ pub(super) enum ReadPurpose {
 #[derive(Debug, Clone, Default, Hash)]
 pub(super) struct Repair {
     /// Table entries that were not written by a node with the key ring.
-    garbage: Vec<StoredMark>,
+    forged: Vec<StoredMark>,
     /// The revocations to commit, each with `true` if the log already has it. The flag keeps the commit from appending
     /// the revocation again while a Redis Cluster slot migrates.
     missing: VecDeque<(Revocation, bool)>,
@@ -85,7 +78,7 @@ impl Repair {
             (revocation, is_in_log)
         });
         Self {
-            garbage: table.forged.clone(),
+            forged: table.forged.clone(),
             missing: missing.collect(),
             succeeded: true,
             is_awaited: false,
@@ -107,7 +100,7 @@ struct Merge {
     equal_buckets: Buckets,
     repair: Repair,
     /// Whether the table matches the digest in the head. If not, the table is damaged.
-    is_intact: bool,
+    is_complete: bool,
     /// Whether the table was read from a writable primary. If not, it may lack the newest revocations.
     is_fresh: bool,
     /// The buckets in which this node lacked a revocation.
@@ -116,8 +109,7 @@ struct Merge {
 
 impl Merge {
     /// The log position to record for the table's tag invalidations, which outdate the L2 values from before it. The
-    /// table stores no positions, so this is the head's, which is at least as new. The epoch (`incarnation`) is the ID
-    /// of the log, and changes when Redis loses writes.
+    /// table stores no positions, so this is the head's, which is at least as new.
     fn position(&self) -> Option<(Epoch, Position)> {
         let head = self.head.filter(|_| self.is_fresh)?;
         Some((head.incarnation, head.position))
@@ -168,8 +160,7 @@ impl<S: Rules> NodeMachine<S> {
         self.tables.audit_count = self.tables.audit_count.wrapping_add(1);
     }
 
-    /// Handles the response to a read. `table` is `None` if the read failed. Its flags `is_complete` and `proves` mean
-    /// the same as [`Merge::is_intact`] and [`Merge::is_fresh`].
+    /// Handles the result of a read. `table` is `None` if the read failed.
     pub(super) fn on_table(
         &mut self,
         now: Now,
@@ -207,8 +198,7 @@ impl<S: Rules> NodeMachine<S> {
                 new_buckets.add(bucket_of(revocation.expires));
             }
             let log_position = table.proves.then_some((*epoch, *position));
-            // `is_restated`: if the revocation is already known, invalidate its tag only if this node has missed a
-            // message.
+            // If the revocation is already known, its tag is invalidated only if this node has missed a statement.
             let (body, is_restated) = (StatementBody::Revocation(revocation.clone()), true);
             if let Some(invalidation) = shared::apply(now, &body, log_position, is_restated, shared) {
                 self.invalidate_if_missed(now, invalidation, shared);
@@ -235,7 +225,7 @@ impl<S: Rules> NodeMachine<S> {
             head: table.head,
             equal_buckets: table.same,
             repair,
-            is_intact: table.is_complete,
+            is_complete: table.is_complete,
             is_fresh: table.proves,
             new_buckets,
         });
@@ -267,12 +257,12 @@ impl<S: Rules> NodeMachine<S> {
             read_purpose,
             sent_at,
             head,
-            is_intact,
+            is_complete,
             ..
         } = merge;
         if let Some(position) = merge
             .position()
-            .filter(|_| is_intact && read_purpose == ReadPurpose::Load)
+            .filter(|_| is_complete && read_purpose == ReadPurpose::Load)
         {
             // The tag invalidations in the omitted buckets get the head's position too.
             shared.change(|local_table| local_table.position_tags(channel, position, merge.equal_buckets));
@@ -290,7 +280,7 @@ impl<S: Rules> NodeMachine<S> {
             }
             ReadPurpose::Load => {
                 self.tables.repairs.insert(channel, merge.repair);
-                if is_intact {
+                if is_complete {
                     self.tables.damaged.remove(&channel);
                     self.notify_log_reader(log_reader::Input::Loaded(channel, sent_at, Some(head)));
                 } else {
@@ -299,7 +289,7 @@ impl<S: Rules> NodeMachine<S> {
                 }
             }
             ReadPurpose::Audit if !merge.is_fresh => {}
-            ReadPurpose::Audit if is_intact => self.repair(channel, merge.repair),
+            ReadPurpose::Audit if is_complete => self.repair(channel, merge.repair),
             ReadPurpose::Audit => {
                 // This node's revocations may be complete, but a joining node could not load the damaged table.
                 // Invalidating the channel's cached entries also makes the log reader reload and repair the table.
@@ -309,8 +299,7 @@ impl<S: Rules> NodeMachine<S> {
         }
     }
 
-    /// Applies a revocation that no caller waits for, and commits it as a *restatement*: a message with no sequence
-    /// number.
+    /// Applies a revocation that no caller waits for, and commits it as a restatement.
     pub(super) fn restate(&mut self, now: Now, revocation: Revocation, shared: &impl SharedState) {
         let (channel, bucket) = (revocation.key.scope.slot().channel, bucket_of(revocation.expires));
         // Only the commit is a restatement. This node applies the revocation as a new one.
@@ -343,10 +332,11 @@ impl<S: Rules> NodeMachine<S> {
         self.repair(channel, repair);
     }
 
-    /// Runs the next step of a repair: first removes the `forged`, then commits the missing revocations one at a time.
+    /// Runs the next step of a repair: first removes the forged entries, then commits the missing revocations one at a
+    /// time.
     fn repair(&mut self, channel: ChannelId, mut repair: Repair) {
-        let call = if !repair.garbage.is_empty() {
-            Call::Purge(channel, core::mem::take(&mut repair.garbage))
+        let call = if !repair.forged.is_empty() {
+            Call::Purge(channel, core::mem::take(&mut repair.forged))
         } else if let Some((revocation, is_in_log)) = repair.missing.pop_front() {
             let id = StatementId::restatement(self.origin, channel);
             let body = StatementBody::Revocation(revocation);
@@ -363,8 +353,8 @@ impl<S: Rules> NodeMachine<S> {
         self.queue_call(call, CallPurpose::Repair(channel, repair));
     }
 
-    pub(super) fn on_repaired(&mut self, channel: ChannelId, mut repair: Repair, answer: Option<&CallResult>) {
-        let has_succeeded = matches!(answer, Some(CallResult::Done | CallResult::Committed { .. }));
+    pub(super) fn on_repaired(&mut self, channel: ChannelId, mut repair: Repair, result: Option<&CallResult>) {
+        let has_succeeded = matches!(result, Some(CallResult::Done | CallResult::Committed { .. }));
         repair.succeeded &= has_succeeded;
         if !has_succeeded && !repair.is_awaited {
             self.tables.unrepaired.insert(channel);

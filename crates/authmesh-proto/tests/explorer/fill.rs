@@ -1,4 +1,4 @@
-//! Callers that miss: the fills that ship, driven as the SDK does, and L2.
+//! Drives the real fills as the SDK does, against a model of L2.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use authmesh_proto::fill::{self, Action, Fill, FillConfig, Input, LeaseOutcome};
 use authmesh_proto::ident::{Epoch, Nonce, Position};
 use authmesh_proto::log::Head;
-use authmesh_proto::node::{Judgement, L2Read, judge};
+use authmesh_proto::node::{L2Read, L2Validity, validate_l2};
 use authmesh_proto::record::{Content, Record, Stored, TagPosition};
 use authmesh_proto::time::{Moment, Now, Unix};
 
@@ -15,9 +15,9 @@ use crate::explorer::redis::Value;
 use crate::explorer::scenarios::{Calls, Control, Scenario};
 use crate::explorer::world::{KEY, NAME, STEP, World};
 
-/// Locks run out and waits end when the search says so.
+/// Locks expire and waits end only by events of the search.
 const CONFIG: FillConfig = FillConfig {
-    lock: Duration::MAX,
+    lock_ttl: Duration::MAX,
     wait: Duration::MAX,
     ..FillConfig::DEFAULT
 };
@@ -31,9 +31,9 @@ pub(crate) struct Flight {
     pub(crate) node: usize,
     fill: Fill,
     /// The oldest version that its callers may get.
-    need: u8,
-    /// An invalidation version that it captured has moved.
-    pub(crate) void: bool,
+    min_version: u8,
+    /// An invalidation version that it captured has changed.
+    pub(crate) is_invalid: bool,
     /// The epoch of the key's channel that it captured.
     captured: Option<Epoch>,
     /// What its node had applied in the tag's channel.
@@ -43,11 +43,11 @@ pub(crate) struct Flight {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Stage {
-    /// Its read of L2 is under way.
-    Asked(L2Read),
-    /// ... and has found this.
+    /// Its L2 read is in flight.
+    Reading(L2Read),
+    /// Redis has executed its L2 read, with this result.
     Found(L2Read, Head, Value),
-    /// It will ask for the lock, over this value if there is one.
+    /// It will take the lock, over this value if there is one.
     Missed(Option<Value>),
     /// It waits for the lock of another fill.
     Waiting(Nonce),
@@ -56,15 +56,15 @@ pub(crate) enum Stage {
 }
 
 impl Flight {
-    pub(crate) fn canonical(&self, into: &mut impl Hasher) {
-        self.fill.canonical(Moment::ORIGIN, into);
-        (self.node, self.need, self.void, self.captured, self.tag).hash(into);
+    pub(crate) fn hash_state(&self, hasher: &mut impl Hasher) {
+        self.fill.hash_state(Moment::ORIGIN, hasher);
+        (self.node, self.min_version, self.is_invalid, self.captured, self.tag).hash(hasher);
         match self.stage {
-            Stage::Asked(_) => 0_u8.hash(into),
-            Stage::Found(_, head, value) => (1_u8, head.position, value).hash(into),
-            Stage::Missed(over) => (2_u8, over).hash(into),
-            Stage::Waiting(_) => 3_u8.hash(into),
-            Stage::Loaded(version) => (4_u8, version).hash(into),
+            Stage::Reading(_) => 0_u8.hash(hasher),
+            Stage::Found(_, head, value) => (1_u8, head.position, value).hash(hasher),
+            Stage::Missed(over) => (2_u8, over).hash(hasher),
+            Stage::Waiting(_) => 3_u8.hash(hasher),
+            Stage::Loaded(version) => (4_u8, version).hash(hasher),
         }
     }
 }
@@ -96,49 +96,49 @@ impl World<'_> {
         self.fills[free] = Some(Flight {
             node: n,
             fill: Fill::new(CONFIG, nonce.unwrap()),
-            need: self.nodes[n].need,
-            void: false,
+            min_version: self.nodes[n].min_version,
+            is_invalid: false,
             captured: None,
             tag: None,
             stage: Stage::Missed(None),
         });
-        self.fly(free, None);
+        self.drive_fill(free, None);
     }
 
-    /// Something comes in for a fill, and it does what it wants.
-    pub(crate) fn fly(&mut self, f: usize, input: Option<Input>) {
+    /// Gives a fill an input, and executes its actions.
+    pub(crate) fn drive_fill(&mut self, f: usize, input: Option<Input>) {
         let Some(mut flight) = self.fills[f].take() else { return };
         if let Some(input) = input {
             flight.fill.handle(Moment::ORIGIN, input);
         }
         while let Some(action) = flight.fill.poll() {
             match (action, flight.stage) {
-                (Action::Look, _) => {
+                (Action::ReadL2, _) => {
                     let node = &self.nodes[flight.node];
-                    flight.void = false;
+                    flight.is_invalid = false;
                     flight.captured = node.applied(KEY).map(|(epoch, _)| epoch);
                     flight.tag = self.scenario.tag().and_then(|c| node.applied(c));
                     match read(node) {
-                        Some(read) => flight.stage = Stage::Asked(read),
-                        None => flight.found(fill::Look::Nothing),
+                        Some(read) => flight.stage = Stage::Reading(read),
+                        None => flight.record_lookup(fill::L2Lookup::Miss),
                     }
                 }
-                (Action::Lock(over), Stage::Found(_, _, value)) => {
+                (Action::AcquireLock(over), Stage::Found(_, _, value)) => {
                     flight.stage = Stage::Missed(over.map(|_| value));
                 }
-                (Action::Lock(_), _) => flight.stage = Stage::Missed(None),
-                (Action::Wait(holder), _) => flight.stage = Stage::Waiting(holder),
-                // At once: a later read brings no older version.
+                (Action::AcquireLock(_), _) => flight.stage = Stage::Missed(None),
+                (Action::WaitForLock(holder), _) => flight.stage = Stage::Waiting(holder),
+                // The source is read at once, because a later read would not return an older version.
                 (Action::Load, _) => flight.stage = Stage::Loaded(self.scenario.version(self.made())),
-                (Action::Keep, Stage::Loaded(version)) => self.keep(&flight, version),
-                (Action::Store(place), Stage::Loaded(version)) => {
-                    if self.holds_lock(flight.fill.nonce()) || self.lacks(Control::CompareAndSet) {
+                (Action::StoreInL1, Stage::Loaded(version)) => self.store_in_l1(&flight, version),
+                (Action::StoreInL2(place), Stage::Loaded(version)) => {
+                    if self.holds_lock(flight.fill.nonce()) || self.is_disabled(Control::CompareAndSet) {
                         let tag = flight.tag;
                         self.value = Value::Record { version, place, tag };
                     }
                 }
-                (Action::Release, _) if self.holds_lock(flight.fill.nonce()) => self.value = Value::Nothing,
-                (Action::Release, _) => {}
+                (Action::ReleaseLock, _) if self.holds_lock(flight.fill.nonce()) => self.value = Value::Nothing,
+                (Action::ReleaseLock, _) => {}
                 other => unreachable!("no time passes, and nothing is on hold: {other:?}"),
             }
         }
@@ -146,56 +146,56 @@ impl World<'_> {
             self.fills[f] = Some(flight);
         }
         match self.fills[f].as_ref().map(|flight| flight.stage) {
-            Some(Stage::Asked(_)) if self.scenario.l2_calls != Calls::ThreeSteps => self.fetch(f),
-            Some(Stage::Missed(_)) if self.scenario.l2_calls == Calls::OneStep => self.lock(f),
+            Some(Stage::Reading(_)) if self.scenario.l2_calls != Calls::ThreeSteps => self.execute_read(f),
+            Some(Stage::Missed(_)) if self.scenario.l2_calls == Calls::OneStep => self.acquire_lock(f),
             _ => {}
         }
     }
 
-    /// The callers get a version, and memory keeps it if it is valid.
-    fn keep(&mut self, flight: &Flight, version: u8) {
-        if version < flight.need {
-            self.wrong = Some(format!(
-                "a fill on node {} answers with version {version}, although everything older than version {} was void when \
-                 its callers came",
-                flight.node, flight.need
+    /// The callers get a version, and L1 keeps it if it is valid.
+    fn store_in_l1(&mut self, flight: &Flight, version: u8) {
+        if version < flight.min_version {
+            self.violation = Some(format!(
+                "a fill on node {} answers with version {version}, although everything older than version {} was \
+                 invalid when its callers came",
+                flight.node, flight.min_version
             ));
         }
-        self.node(flight.node).memory = Some(version).filter(|_| !flight.void);
+        self.node(flight.node).memory = Some(version).filter(|_| !flight.is_invalid);
     }
 
-    /// A fill's read of L2 is carried out.
-    pub(crate) fn fetch(&mut self, f: usize) {
+    /// Executes a fill's L2 read.
+    pub(crate) fn execute_read(&mut self, f: usize) {
         let (head, value) = (self.logs[KEY].head(), self.value);
         let Some(flight) = &mut self.fills[f] else { return };
-        if let Stage::Asked(read) = flight.stage {
+        if let Stage::Reading(read) = flight.stage {
             flight.stage = Stage::Found(read, head, value);
-            // What is no record never counts.
+            // Anything but a record is a miss.
             if self.scenario.l2_calls == Calls::OneStep || !matches!(value, Value::Record { .. }) {
-                self.look(f, true);
+                self.deliver_read(f, true);
             }
         }
     }
 
-    /// ... and is answered, if it is `in_time`.
-    pub(crate) fn look(&mut self, f: usize, in_time: bool) {
+    /// Delivers the result of a fill's L2 read, or a timeout.
+    pub(crate) fn deliver_read(&mut self, f: usize, in_time: bool) {
         let Some(mut flight) = self.fills[f].take() else { return };
         let Stage::Found(read, head, value) = flight.stage else {
             return;
         };
-        match self.judge(flight.node, read, head, value) {
-            Judgement::Counts(record, _) if in_time => return self.keep(&flight, record.value[0]),
-            Judgement::Void if in_time => flight.found(fill::Look::Void(Vec::new())),
-            _ => flight.found(fill::Look::Nothing),
+        match self.validate_l2(flight.node, read, head, value) {
+            L2Validity::Valid(record, _) if in_time => return self.store_in_l1(&flight, record.value[0]),
+            L2Validity::Outdated if in_time => flight.record_lookup(fill::L2Lookup::Outdated(Vec::new())),
+            _ => flight.record_lookup(fill::L2Lookup::Miss),
         }
         self.fills[f] = Some(flight);
-        self.fly(f, None);
+        self.drive_fill(f, None);
     }
 
-    fn judge(&self, n: usize, read: L2Read, head: Head, value: Value) -> Judgement {
+    fn validate_l2(&self, n: usize, read: L2Read, head: Head, value: Value) -> L2Validity {
         let (node, tag) = (&self.nodes[n], self.tag());
         let (content, place, record) = match value {
-            Value::Nothing => return Judgement::Nothing,
+            Value::Nothing => return L2Validity::Miss,
             Value::Lock(nonce, place) => (Content::Lock(nonce), place, None),
             Value::Record {
                 version,
@@ -203,7 +203,7 @@ impl World<'_> {
                 tag: filled,
             } => {
                 let applied = match self.scenario.tag() {
-                    Some(c) if self.lacks(Control::TagPosition) => node.applied(c),
+                    Some(c) if self.is_disabled(Control::TagPosition) => node.applied(c),
                     Some(_) => filled,
                     // Nothing is known about the tag, so any position will do.
                     None => node.applied(KEY),
@@ -218,24 +218,24 @@ impl World<'_> {
                 (Content::Record { expires, sealed }, place, Some(record))
             }
         };
-        let place = if self.lacks(Control::ValueEpoch) {
+        let place = if self.is_disabled(Control::ValueEpoch) {
             head.place()
         } else {
             place
         };
         let stored = Stored {
-            incarnation: place.0,
+            epoch: place.0,
             generation: place.1,
             content,
         };
-        let asked = if self.lacks(Control::HeadAsked) {
+        let sent_at = if self.is_disabled(Control::HeadSentAt) {
             Moment::ORIGIN
         } else {
-            read.asked
+            read.sent_at
         };
-        let read = L2Read { asked, ..read };
-        let open = |_, _, _: &[u8]| record.ok_or(Judgement::Void);
-        judge(
+        let read = L2Read { sent_at, ..read };
+        let open = |_, _, _: &[u8]| record.ok_or(L2Validity::Outdated);
+        validate_l2(
             || &node.machine,
             node.now(),
             &read,
@@ -249,8 +249,8 @@ impl World<'_> {
     /// The version that a read of L2 gets that begins now on a node.
     pub(crate) fn in_l2(&self, n: usize) -> Option<u8> {
         let Value::Record { .. } = self.value else { return None };
-        match self.judge(n, read(&self.nodes[n])?, self.logs[KEY].head(), self.value) {
-            Judgement::Counts(record, _) => Some(record.value[0]),
+        match self.validate_l2(n, read(&self.nodes[n])?, self.logs[KEY].head(), self.value) {
+            L2Validity::Valid(record, _) => Some(record.value[0]),
             _ => None,
         }
     }
@@ -266,17 +266,19 @@ impl World<'_> {
         self.is_live() && matches!(self.value, Value::Lock(holder, _) if holder == nonce)
     }
 
-    /// A fill asks for the lock.
+    /// A fill tries to take the lock.
     pub(crate) fn acquire_lock(&mut self, f: usize) {
         let Some(flight) = &mut self.fills[f] else { return };
         let (nonce, Stage::Missed(over)) = (flight.fill.nonce(), flight.stage) else {
             return;
         };
-        let is_void = over == Some(self.value) && !self.lacks(Control::VoidGivesWay);
+        let is_outdated = over == Some(self.value) && !self.is_disabled(Control::LockReplacesInvalid);
         let outcome = match self.value {
             Value::Lock(holder, _) if self.is_live() && holder != nonce => LeaseOutcome::Held(holder),
-            Value::Record { .. } if self.is_live() && !is_void => LeaseOutcome::Present,
-            Value::Lock(..) | Value::Record { .. } if !self.is_live() && self.lacks(Control::LockReplacesOutdated) => {
+            Value::Record { .. } if self.is_live() && !is_outdated => LeaseOutcome::Present,
+            Value::Lock(..) | Value::Record { .. }
+                if !self.is_live() && self.is_disabled(Control::LockReplacesOutdated) =>
+            {
                 LeaseOutcome::Unborn
             }
             _ => {
@@ -286,18 +288,18 @@ impl World<'_> {
             }
         };
         if let (Some(flight), false) = (&mut self.fills[f], matches!(outcome, LeaseOutcome::Taken(..))) {
-            // It stores nothing, or looks again.
+            // It stores nothing, or reads again.
             flight.tag = None;
         }
-        self.fly(f, Some(Input::Locked(Some(outcome))));
+        self.drive_fill(f, Some(Input::LockAttempted(Some(outcome))));
     }
 
-    /// A fill waits no longer for the lock of another one.
+    /// A fill stops waiting for another fill's lock.
     pub(crate) fn give_up(&mut self, f: usize) {
         if let Some(flight) = &mut self.fills[f] {
             flight.fill.tick(Moment::NEVER);
         }
-        self.fly(f, None);
+        self.drive_fill(f, None);
     }
 
     /// Whether a fill that begins now on a node can use what is in L2, or replace it.
@@ -314,13 +316,13 @@ impl World<'_> {
 }
 
 impl Flight {
-    /// Its read of L2 has come to this.
-    fn found(&mut self, look: fill::Look) {
-        let looked = Input::Looked {
-            look,
+    /// Gives the fill the result of its L2 read.
+    fn record_lookup(&mut self, lookup: fill::L2Lookup) {
+        let input = Input::L2Read {
+            lookup,
             captured: self.captured.take(),
             coherent: true,
         };
-        self.fill.handle(Moment::ORIGIN, looked);
+        self.fill.handle(Moment::ORIGIN, input);
     }
 }

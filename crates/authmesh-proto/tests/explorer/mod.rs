@@ -1,33 +1,34 @@
-//! An exhaustive search through what two nodes, their callers and Redis may do.
+//! An exhaustive search of the interleavings of two nodes, their callers and Redis.
 //!
-//! **What happens.** Statements are made: drops of the key or of another one, invalidated tags, revocations. They are
-//! committed, heard by gossip before the log has them, noticed late or not at all. Callers miss, read L2, take a lock,
-//! read the source and store. Locks run out. One failover loses any number of the newest log entries, and brings back
-//! what they had deleted. A call happens at once, is answered later, or is also carried out later.
+//! **Events.** Nodes create statements: invalidations of the key, of another key or of a tag, and revocations. The
+//! statements are committed, arrive by gossip before the log has them, and are noticed late or not at all. Callers
+//! miss, read L2, take a lock, read the source and store. Locks expire. One failover loses any number of the newest log
+//! entries, and restores what they had deleted. A call happens at once, gets its result later, or is also executed
+//! later.
 //!
-//! **What must hold**, in every state and in every answer:
+//! **Invariants**, in every state and in every response:
 //!
-//! 1. Neither memory nor L2 answers with anything older than what the node has applied.
+//! 1. Neither L1 nor L2 returns anything older than what the node has applied.
 //! 2. A caller gets nothing older than what was in force when the caller came.
 //! 3. No epoch starts where nothing was lost. There are at most four new epochs, and no log grows without end.
 //! 4. From every state the nodes come to rest by themselves. At rest, nothing outdated is left, every node and Redis
 //!    have every revocation, and the key can be cached again.
 //!
-//! `scenarios.rs` lists the rules. Each is left out in a scenario that holds with it, and the search must find what goes
-//! wrong. Some rules are kept although the search finds nothing without them:
+//! `scenarios.rs` lists the rules. Each is disabled in a scenario that passes with it, and the search must find a
+//! violation. Some rules are kept although the search finds nothing without them:
 //!
 //! | rule | why it is kept |
 //! | --- | --- |
-//! | raise the versions of a channel *before* its table is loaded | void entries stop answering up to 2 s earlier |
-//! | raise them *after* the load | a load can pass over a drop after a fill has read what the drop voids. That takes more steps than a search visits, so a test of its own takes them |
-//! | a fill stores only in the epoch that it captured | a second lock, for one comparison |
-//! | commit missing revocations *before* a new epoch | the node that starts the epoch may die right after it |
+//! | invalidate a channel **before** its table is loaded | invalid entries stop being served up to 2 s earlier |
+//! | invalidate it again **after** the load | a load can skip an invalidation after a fill has read the old value. That takes more steps than a search visits, so a test of its own takes them |
+//! | a fill stores only in the epoch that it captured | a second safeguard, for one comparison |
+//! | commit missing revocations **before** a new epoch | the node that starts the epoch may die right after it |
 //! | start an epoch only if the log's is still the expected one | otherwise a thousand nodes would start a thousand epochs |
 //!
 //! **Left out:** crashes, joins, logs that are trimmed or read in parts, entries that do not open, leases, more than
 //! one failover. The simulator has these.
 
-use crate::search::{Report, World as _, explore, fingerprints_hide_nothing, is_full, say};
+use crate::search::{Report, World as _, check_fingerprints, explore, is_full, print_coverage};
 use event::Event;
 use scenarios::{CONTROLS, Control, FULL, ORDINARY, OVERTAKEN, Scenario};
 use world::World;
@@ -45,13 +46,13 @@ const LIMIT: usize = 1_500_000;
 
 fn report(scenario: &Scenario) -> Report {
     let report = explore(&World::new(scenario), LIMIT);
-    say(&format!(
+    print_coverage(&format!(
         "explorer: {:>9} states, {:>9} steps, depth {:>2}, {:>6} at rest{}: {}{:?}",
         report.states,
         report.steps,
         report.depth,
         report.classes[0],
-        if report.cut { ", ended at its limit" } else { "" },
+        if report.hit_limit { ", ended at its limit" } else { "" },
         scenario.name,
         scenario.without,
     ));
@@ -59,16 +60,21 @@ fn report(scenario: &Scenario) -> Report {
 }
 
 #[test]
-fn every_interleaving_keeps_what_was_applied() {
+fn no_interleaving_serves_an_invalidated_value() {
     let more = if is_full() { FULL } else { &[] };
     for (number, scenario) in ORDINARY.iter().chain(more).enumerate() {
         let report = report(scenario);
-        if let Some(wrong) = report.wrong {
-            panic!("{}: {}\n    {}", scenario.name, wrong.what, wrong.trace.join("\n    "));
+        if let Some(violation) = report.violation {
+            panic!(
+                "{}: {}\n    {}",
+                scenario.name,
+                violation.message,
+                violation.trace.join("\n    ")
+            );
         }
         assert!(report.classes[0] > 0, "{}: nothing ever comes to rest", scenario.name);
         assert!(
-            !report.cut || number >= ORDINARY.len(),
+            !report.hit_limit || number >= ORDINARY.len(),
             "{}: too many states",
             scenario.name
         );
@@ -76,55 +82,57 @@ fn every_interleaving_keeps_what_was_applied() {
 }
 
 #[test]
-fn each_rule_that_is_left_out_is_missed() {
+fn each_disabled_rule_causes_a_violation() {
     let mut unnoticed = Vec::new();
-    for (without, scenario, finding) in CONTROLS {
+    for (without, scenario, expected) in CONTROLS {
         let scenario = Scenario { without, ..*scenario };
-        let wrong = report(&scenario).wrong;
-        let (what, trace) = wrong.map_or_else(Default::default, |wrong| (wrong.what, wrong.trace));
-        say(&format!("    {} steps: {what}", trace.len()));
+        let violation = report(&scenario).violation;
+        let (message, trace) =
+            violation.map_or_else(Default::default, |violation| (violation.message, violation.trace));
+        print_coverage(&format!("    {} steps: {message}", trace.len()));
         println!("    {}\n", trace.join("\n    "));
-        if !what.contains(finding) {
-            unnoticed.push((without, finding));
+        if !message.contains(expected) {
+            unnoticed.push((without, expected));
         }
     }
     assert!(unnoticed.is_empty(), "not found: {unnoticed:?}");
 }
 
 #[test]
-fn worlds_with_one_fingerprint_go_on_alike() {
+fn states_with_equal_fingerprints_have_equal_successors() {
     let small = &ORDINARY[..5];
     for scenario in if is_full() { ORDINARY } else { small } {
-        let alike = fingerprints_hide_nothing(&World::new(scenario));
+        let alike = check_fingerprints(&World::new(scenario));
         assert_eq!(alike, Ok(()), "{}", scenario.name);
     }
 }
 
-/// More states than any search visits lie around this way: a load passes over a drop, after a fill has read what it voids.
+/// A load skips an invalidation after a fill has read the old value. No search reaches this path within its limit.
 #[test]
-fn the_bump_after_a_load_voids_what_was_filled_meanwhile() {
-    let call = |n| [Event::CarryOut { n, call: 0 }, Event::Answer { n, call: 0 }];
-    let way = [
-        // Node 0 makes a statement, which is lost, and starts an epoch: it reads heads, log and table, and adopts its epoch.
-        vec![Event::Make { n: 0 }],
+fn a_value_filled_during_a_load_is_invalidated_afterwards() {
+    let call = |n| [Event::ExecuteCall { n, call: 0 }, Event::DeliverResult { n, call: 0 }];
+    let path = [
+        // Node 0 makes a statement, which is lost, and starts an epoch: it reads heads, log and table, and adopts its
+        // epoch.
+        vec![Event::CreateStatement { n: 0 }],
         call(0).to_vec(),
         vec![Event::FailOver { ends: [0, 0] }, Event::Compare { n: 0, c: 0 }],
         call(0).repeat(6),
         // Node 1 notices the epoch, and will load the table.
         vec![Event::Compare { n: 1, c: 0 }],
         call(1).repeat(2),
-        vec![Event::Begin { n: 1 }, Event::Make { n: 0 }],
+        vec![Event::BeginFill { n: 1 }, Event::CreateStatement { n: 0 }],
         call(0).to_vec(),
         vec![
-            Event::CarryOut { n: 1, call: 0 },
-            Event::Land { f: 0 },
-            Event::Answer { n: 1, call: 0 },
+            Event::ExecuteCall { n: 1, call: 0 },
+            Event::FinishLoad { f: 0 },
+            Event::DeliverResult { n: 1, call: 0 },
         ],
     ];
-    let finding = |without| {
+    let run = |without| {
         let scenario = Scenario { without, ..OVERTAKEN };
         let (mut world, mut events) = (World::new(&scenario), Vec::new());
-        way.iter().flatten().find_map(|event| {
+        path.iter().flatten().find_map(|event| {
             world.events(&mut events);
             assert!(
                 events.contains(event),
@@ -132,10 +140,10 @@ fn the_bump_after_a_load_voids_what_was_filled_meanwhile() {
                 world.describe()
             );
             world = world.step(*event);
-            world.wrong()
+            world.violation()
         })
     };
-    assert_eq!(finding(&[]), None);
-    let wrong = finding(&[Control::BumpAfterLoad]);
-    assert!(wrong.is_some_and(|what| what.contains("from memory with version 0")));
+    assert_eq!(run(&[]), None);
+    let violation = run(&[Control::InvalidateAfterLoad]);
+    assert!(violation.is_some_and(|message| message.contains("from memory with version 0")));
 }

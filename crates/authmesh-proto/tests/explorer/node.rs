@@ -1,4 +1,4 @@
-//! A node: the machine that ships, what it shares with its callers, and its memory.
+//! A node: the real state machine, the state that it shares with its callers, and its L1.
 
 use std::cell::{Cell, RefCell};
 use std::sync::OnceLock;
@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use authmesh_proto::commit::CommitConfig;
 use authmesh_proto::crypto::{KeyRing, Namer, ScopeKind};
-use authmesh_proto::gossip::{GossipConfig, Peer};
+use authmesh_proto::gossip::{GossipConfig, MemberInfo};
 use authmesh_proto::ident::{ChannelId, Digest, Epoch, Origin, Position, ScopeId, StatementId};
 use authmesh_proto::log_reader::FollowerConfig;
 use authmesh_proto::node::{
-    CallId, Invalidation, L2Read, NodeConfig, NodeMachine, Rule, Rules, SharedState, Standing, StatementSource,
+    CallId, Invalidation, L2Read, NodeConfig, NodeMachine, Rule, Rules, ServingState, SharedState, StatementSource,
 };
-use authmesh_proto::revocations::{Revocations, element_digest};
+use authmesh_proto::revocations::{RevocationTable, element_digest};
 use authmesh_proto::statement::{Note, Revocation, RevocationKey, Statement};
 use authmesh_proto::time::{Moment, Now, Unix};
 
@@ -26,19 +26,19 @@ const NEVER: Duration = Duration::MAX;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
-    pub(crate) machine: NodeMachine<Without>,
+    pub(crate) machine: NodeMachine<DisabledRules>,
     pub(crate) shared: NodeState,
     pub(crate) clock: Moment,
-    /// Calls under way, each with what its answer depends on once it was carried out.
+    /// Calls in flight, each with what its result depends on once it was executed.
     pub(crate) calls: Vec<(CallId, Call, Option<[u8; 2]>)>,
-    /// Reads of L2 under way.
+    /// L2 reads in flight.
     pub(crate) reads: Vec<L2Read>,
-    /// The version in memory, as long as it is valid.
+    /// The version in L1, as long as it is valid.
     pub(crate) memory: Option<u8>,
     /// The oldest version that a caller who comes now may get, by everything that this node has applied.
-    pub(crate) need: u8,
-    /// Its fingerprint, if that was asked for since the last change.
-    pub(crate) print: Cell<Option<u128>>,
+    pub(crate) min_version: u8,
+    /// Its cached fingerprint. Each change clears it.
+    pub(crate) fingerprint: Cell<Option<u128>>,
 }
 
 impl Node {
@@ -46,15 +46,19 @@ impl Node {
         let config = NodeConfig {
             log_reader: FollowerConfig {
                 watermark_period: NEVER,
-                lock: NEVER,
+                lease: NEVER,
                 repair_period: Duration::ZERO,
                 mint_period: Duration::ZERO,
                 retry_period: Duration::ZERO,
                 audit_period: NEVER,
             },
             commit: CommitConfig {
-                past: Duration::ZERO,
-                remember: if scenario.soon { NEVER } else { Duration::ZERO },
+                lookback: Duration::ZERO,
+                retention: if scenario.fails_over_soon {
+                    NEVER
+                } else {
+                    Duration::ZERO
+                },
                 ..CommitConfig::default()
             },
             register_period: NEVER,
@@ -68,12 +72,12 @@ impl Node {
             gone_after: NEVER,
             ..GossipConfig::default()
         };
-        let me = Peer {
+        let me = MemberInfo {
             origin: origin(n),
             address: String::new(),
             name: String::new(),
         };
-        let machine = NodeMachine::new(config, origin(n), Without(scenario.without), Moment::ORIGIN);
+        let machine = NodeMachine::new(config, origin(n), DisabledRules(scenario.without), Moment::ORIGIN);
         let mut machine = machine.of_channels(scenario.channels());
         machine.join(gossip, me);
         Self {
@@ -83,8 +87,8 @@ impl Node {
             calls: Vec::new(),
             reads: Vec::new(),
             memory: None,
-            need: 0,
-            print: Cell::new(None),
+            min_version: 0,
+            fingerprint: Cell::new(None),
         }
     }
 
@@ -99,7 +103,7 @@ impl Node {
         self.machine.applied(channel(c))
     }
 
-    /// Whether it has applied the logs to their ends, and takes that for true.
+    /// Whether it has applied the logs to their ends, and knows it.
     pub(crate) fn is_current(&self, logs: &[Log]) -> bool {
         let mut logs = logs.iter().enumerate();
         logs.all(|(c, log)| {
@@ -113,11 +117,11 @@ pub(crate) const fn origin(n: usize) -> Origin {
     Origin([1 + n as u8; 16])
 }
 
-/// The rules that a machine leaves out.
+/// The rules that are disabled in a machine.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Without(&'static [Control]);
+pub(crate) struct DisabledRules(&'static [Control]);
 
-impl Rules for Without {
+impl Rules for DisabledRules {
     fn on(&self, rule: Rule) -> bool {
         // Registrations and receipts are not searched.
         let is_searched = !matches!(rule, Rule::ProofsOfMembers | Rule::AwaitMembers);
@@ -143,7 +147,7 @@ pub(crate) enum Effect {
 
 thread_local! {
     /// One real table serves all nodes: it is large, and has few revocations.
-    static TABLE: RefCell<(Held, Revocations)> = RefCell::new((Held::new(), Revocations::new(16)));
+    static TABLE: RefCell<(Held, RevocationTable)> = RefCell::new((Held::new(), RevocationTable::new(16)));
     static DIGESTS: RefCell<Vec<(ScopeId, Digest)>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -161,7 +165,7 @@ pub(crate) const fn scope(channel: ChannelId, number: u8) -> ScopeId {
 
 pub(crate) const TAG: u8 = 0xff;
 
-/// The revocation of a scope. Those of one tag are alike.
+/// The revocation of a scope. Those of one tag are equal.
 pub(crate) fn revocation(scope: ScopeId) -> Revocation {
     Revocation {
         key: RevocationKey::from(scope),
@@ -190,16 +194,16 @@ pub(crate) fn digested(scope: ScopeId) -> (Revocation, Digest) {
 }
 
 impl SharedState for NodeState {
-    fn read<T>(&self, read: impl FnOnce(&Revocations) -> T) -> T {
+    fn read<T>(&self, read: impl FnOnce(&RevocationTable) -> T) -> T {
         self.change(|table| read(table))
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut Revocations) -> T) -> T {
+    fn change<T>(&self, change: impl FnOnce(&mut RevocationTable) -> T) -> T {
         TABLE.with_borrow_mut(|(held, table)| {
             if *held != *self.held.borrow() {
                 let now = |boot, wall| Now { boot, wall };
                 for (scope, _) in held.iter() {
-                    table.collect_channel(scope.slot().channel, now(Moment::NEVER, Unix::MAX), 0, namer());
+                    table.remove_expired_in(scope.slot().channel, now(Moment::NEVER, Unix::MAX), 0, namer());
                 }
                 held.clone_from(&self.held.borrow());
                 for (scope, position) in held.iter() {
@@ -227,10 +231,10 @@ impl SharedState for NodeState {
 
     fn revoked(&self, _scopes: &[ScopeId]) {}
 
-    fn publish(&self, _standing: Standing) {}
+    fn publish(&self, _state: ServingState) {}
 
     fn applies(&self, statement: &Statement, _from: StatementSource) {
-        self.effects.borrow_mut().push(Effect::Applied(statement.name));
+        self.effects.borrow_mut().push(Effect::Applied(statement.id));
     }
 
     fn namer(&self) -> &Namer {

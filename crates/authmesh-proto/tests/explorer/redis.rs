@@ -7,7 +7,7 @@ use authmesh_proto::fill::Place;
 use authmesh_proto::ident::{Digest, Epoch, Nonce, Position, StreamId};
 use authmesh_proto::log::Head;
 use authmesh_proto::log_reader::{OpenedEntry, OpenedPayload, Slice};
-use authmesh_proto::node::{Answer, Heads, Table};
+use authmesh_proto::node::{CallResult, Heads, Table};
 use authmesh_proto::revocations::Buckets;
 
 use crate::explorer::node::digested;
@@ -21,16 +21,16 @@ pub(crate) enum Payload {
     Epoch(usize),
     Statement(u8),
     /// The revocation of a statement, committed again.
-    Again(u8),
+    Restatement(u8),
 }
 
-/// A log entry. Stream IDs come again after a failover, nonces do not.
+/// A log entry. Stream IDs repeat after a failover, nonces do not.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Entry {
     pub(crate) head: Head,
     before: Option<u8>,
     pub(crate) payload: Payload,
-    /// What a drop has deleted in L2. A failover that loses the drop brings it back.
+    /// What a key invalidation has deleted in L2. A failover that loses the entry restores it.
     deleted: Value,
 }
 
@@ -50,7 +50,7 @@ pub(crate) enum Value {
     Record {
         version: u8,
         place: Place,
-        /// What its filler had applied in the tag's channel.
+        /// What the node that loaded it had applied in the tag's channel.
         tag: Option<(Epoch, Position)>,
     },
 }
@@ -97,7 +97,7 @@ impl Log {
     /// The statements in the log up to an entry, a bit each.
     pub(crate) fn statements(&self, upto: u8) -> u8 {
         self.back_from(upto).fold(0, |all, at| match self.entry(at).payload {
-            Payload::Statement(s) | Payload::Again(s) => all | 1 << s,
+            Payload::Statement(s) | Payload::Restatement(s) => all | 1 << s,
             Payload::Epoch(_) => all,
         })
     }
@@ -113,7 +113,7 @@ impl Log {
         let mut nonce = [0; 16];
         nonce[..3].copy_from_slice(&[self.channel as u8, u8::from(failed_over), millis as u8]);
         let place = match (before, payload) {
-            (Some(head), Payload::Statement(_) | Payload::Again(_)) => head.place(),
+            (Some(head), Payload::Statement(_) | Payload::Restatement(_)) => head.place(),
             (before, _) => (Epoch(nonce), before.map_or(1, |head| head.generation + 1)),
         };
         let head = Head {
@@ -138,27 +138,27 @@ impl Log {
     }
 
     /// Feeds a hasher with what can still be read where every node has applied the entry `from` or a newer one.
-    pub(crate) fn canonical(&self, from: u8, into: &mut impl Hasher) {
-        (self.head().position, self.statements(self.end), self.statements(from)).hash(into);
+    pub(crate) fn hash_state(&self, from: u8, hasher: &mut impl Hasher) {
+        (self.head().position, self.statements(self.end), self.statements(from)).hash(hasher);
         for entry in self.entries.iter().skip(usize::from(from) + 1) {
-            (entry.head.position, entry.head.previous, entry.payload).hash(into);
+            (entry.head.position, entry.head.previous, entry.payload).hash(hasher);
         }
     }
 }
 
 impl World<'_> {
-    fn drops_key(&self, payload: Payload) -> bool {
-        matches!(payload, Payload::Statement(s) if self.scenario.kind(s) == Kind::Drop)
+    fn is_key_invalidation(&self, payload: Payload) -> bool {
+        matches!(payload, Payload::Statement(s) if self.scenario.kind(s) == Kind::InvalidateKey)
     }
 
-    /// A call is carried out. Returns what its answer depends on: ends of the logs, the new entry, or whether it won.
+    /// Executes a call. Returns what its result depends on: the ends of the logs, the new entry, or whether it won.
     pub(crate) fn redis(&mut self, n: usize, call: Call) -> [u8; 2] {
         let ends = [0, 1].map(|c| self.logs[c].end);
         match call {
             Call::Heads => ends,
             Call::Log(c, _) | Call::Table(c) => [ends[c], 0],
             Call::Commit(c, payload) => {
-                let deleted = match self.drops_key(payload) {
+                let deleted = match self.is_key_invalidation(payload) {
                     true => std::mem::replace(&mut self.value, Value::Nothing),
                     false => Value::Nothing,
                 };
@@ -168,7 +168,7 @@ impl World<'_> {
                 let wins = Some(self.logs[c].head().incarnation) == expected;
                 if wins {
                     // Who has started it matters only where epochs are not adopted.
-                    let by = if self.lacks(Control::Adopt) { n } else { 0 };
+                    let by = if self.is_disabled(Control::Adopt) { n } else { 0 };
                     self.logs[c].append(Payload::Epoch(by), Value::Nothing, self.failed_over);
                 }
                 [u8::from(wins), 0]
@@ -176,11 +176,11 @@ impl World<'_> {
         }
     }
 
-    pub(crate) fn answer_to(&self, n: usize, call: Call, done: [u8; 2]) -> Answer {
+    pub(crate) fn call_result(&self, n: usize, call: Call, done: [u8; 2]) -> CallResult {
         match call {
             Call::Heads => {
                 let heads = self.logs.iter().zip(done).map(|(log, end)| Some(log.entry(end).head));
-                Answer::Heads(Some(Heads {
+                CallResult::Heads(Some(Heads {
                     heads: heads.take(self.scenario.channels()).collect(),
                     registered: true,
                 }))
@@ -194,13 +194,13 @@ impl World<'_> {
                     Payload::Epoch(by) => Some(by),
                     _ => None,
                 });
-                if self.lacks(Control::Adopt) && epoch != Some(n) {
+                if self.is_disabled(Control::Adopt) && epoch != Some(n) {
                     // As if the log had gone back to an older epoch.
                     head.generation = 0;
                 }
                 let first = log.entry(entries[0]).head.position;
                 entries.retain(|at| log.entry(*at).head.position.id >= from.id);
-                Answer::Log(Slice {
+                CallResult::Log(Slice {
                     head: Some(head),
                     first: Some(first),
                     entries: entries.into_iter().map(|at| self.opened(c, at)).collect(),
@@ -213,20 +213,20 @@ impl World<'_> {
                     .filter_map(|s| self.scope(s))
                     .collect();
                 scopes.dedup();
-                Answer::Table(Table {
+                CallResult::Table(Table {
                     head: Some(self.logs[c].entry(done[0]).head),
                     revocations: scopes.into_iter().map(digested).collect(),
                     same: Buckets::NONE,
-                    whole: true,
+                    is_complete: true,
                     proves: true,
                     ..Table::default()
                 })
             }
-            Call::Commit(c, _) => Answer::Committed {
+            Call::Commit(c, _) => CallResult::Committed {
                 entry: self.opened(c, done[0]),
                 replicas: 0,
             },
-            Call::StartEpoch(..) => Answer::EpochStarted(done[0] == 1),
+            Call::StartEpoch(..) => CallResult::EpochStarted(done[0] == 1),
         }
     }
 
@@ -239,17 +239,21 @@ impl World<'_> {
             payload: match entry.payload {
                 Payload::Epoch(_) => OpenedPayload::Nothing,
                 Payload::Statement(s) => OpenedPayload::Statement(self.statement(s)),
-                Payload::Again(s) => OpenedPayload::Statement(self.restatement(s)),
+                Payload::Restatement(s) => OpenedPayload::Statement(self.restatement(s)),
             },
         }
     }
 
-    /// A replica is promoted whose logs end earlier. What the lost drops had deleted is back, locks too.
+    /// Promotes a replica whose logs end earlier. That restores what the lost invalidations had deleted, including
+    /// locks.
     pub(crate) fn fail_over(&mut self, ends: [u8; 2]) {
         self.failed_over = true;
         let log = &self.logs[KEY];
         let lost = log.back_from(log.end).take_while(|at| *at != ends[KEY]);
-        if let Some(first) = lost.filter(|at| self.drops_key(log.entry(*at).payload)).last() {
+        if let Some(first) = lost
+            .filter(|at| self.is_key_invalidation(log.entry(*at).payload))
+            .last()
+        {
             self.value = log.entry(first).deleted;
         }
         for (log, end) in self.logs.iter_mut().zip(ends) {

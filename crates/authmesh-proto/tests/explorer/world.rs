@@ -8,23 +8,23 @@ use authmesh_proto::gossip;
 use authmesh_proto::gossip::message::Item;
 use authmesh_proto::ident::{ChannelId, EntryName, Position, ScopeId, StatementId};
 use authmesh_proto::member::MemberRecord;
-use authmesh_proto::node::{self, Action, Answer, Heads, Input, Invalidation, Members, NodeMachine};
-use authmesh_proto::statement::{Body, KINDS, Statement};
+use authmesh_proto::node::{self, Action, CallResult, Heads, Input, Invalidation, Members, NodeMachine};
+use authmesh_proto::statement::{KINDS, Statement, StatementBody};
 use authmesh_proto::time::{Moment, Now};
 
 use crate::explorer::fill::{Flight, NONCES};
-use crate::explorer::node::{Effect, Node, NodeState, TAG, Without, origin, revocation, scope};
+use crate::explorer::node::{DisabledRules, Effect, Node, NodeState, TAG, origin, revocation, scope};
 use crate::explorer::redis::{Call, Log, Payload, Value};
 use crate::explorer::scenarios::{Calls, Control, Kind, Scenario};
-use crate::search::Lanes;
+use crate::search::FingerprintHasher;
 
 /// The channel of the key.
 pub(crate) const KEY: usize = 0;
 pub(crate) const NAME: EntryName = EntryName([0; 32]);
-/// Of a node's instants only the order counts.
+/// Only the order of a node's instants matters.
 pub(crate) const STEP: Duration = Duration::from_nanos(1);
 /// Longer than a node waits before it commits a statement of another one.
-const PATIENCE: Duration = Duration::from_millis(2001);
+const FOREIGN_COMMIT_WAIT: Duration = Duration::from_millis(2001);
 
 pub(crate) fn channel(c: usize) -> ChannelId {
     ChannelId::new(c as u8).unwrap()
@@ -37,15 +37,15 @@ pub(crate) struct World<'a> {
     pub(crate) value: Value,
     pub(crate) failed_over: bool,
     /// The node that has made each statement.
-    makers: Vec<usize>,
+    origins: Vec<usize>,
     pub(crate) nodes: [Rc<Node>; 2],
     pub(crate) fills: [Option<Flight>; 2],
     /// How many fills have begun.
     pub(crate) begun: usize,
     /// How many calls have failed.
     pub(crate) failures: usize,
-    /// A caller got what it must not get.
-    pub(crate) wrong: Option<String>,
+    /// Describes an invalid response that a caller got.
+    pub(crate) violation: Option<String>,
 }
 
 impl<'a> World<'a> {
@@ -56,22 +56,22 @@ impl<'a> World<'a> {
             logs: [0, 1].map(Log::new),
             value: Value::Nothing,
             failed_over: !scenario.failover,
-            makers: Vec::new(),
+            origins: Vec::new(),
             nodes: [0, 1].map(|n| Rc::new(Node::new(scenario, n))),
             fills: [None, None],
             begun: 0,
             failures: 0,
-            wrong: None,
+            violation: None,
         };
         for n in 0..2 {
             world.run(n, |machine, now, shared| machine.tick(now, shared));
             while let Some((.., done)) = world.nodes[n].calls.first() {
                 match done {
-                    None => world.carry_out(n, 0),
-                    Some(_) => world.answer(n, 0),
+                    None => world.execute(n, 0),
+                    Some(_) => world.deliver_result(n, 0),
                 }
             }
-            assert_eq!(world.nodes[n].machine.standing().coherent_until, Moment::NEVER);
+            assert_eq!(world.nodes[n].machine.serving_state().coherent_until, Moment::NEVER);
         }
         world
     }
@@ -79,24 +79,24 @@ impl<'a> World<'a> {
     /// A node, to be changed.
     pub(crate) fn node(&mut self, n: usize) -> &mut Node {
         let node = Rc::make_mut(&mut self.nodes[n]);
-        node.print.set(None);
+        node.fingerprint.set(None);
         node
     }
 
-    pub(crate) fn lacks(&self, control: Control) -> bool {
+    pub(crate) fn is_disabled(&self, control: Control) -> bool {
         self.scenario.without.contains(&control)
     }
 
     pub(crate) fn made(&self) -> u8 {
-        self.makers.len() as u8
+        self.origins.len() as u8
     }
 
     pub(crate) fn logs(&self) -> &[Log] {
         &self.logs[..self.scenario.channels()]
     }
 
-    fn name(&self, s: u8) -> StatementId {
-        let of = |s: u8| (self.makers[usize::from(s)], self.scenario.kind(s).channel());
+    fn statement_id(&self, s: u8) -> StatementId {
+        let of = |s: u8| (self.origins[usize::from(s)], self.scenario.kind(s).channel());
         StatementId {
             origin: origin(of(s).0),
             channel: channel(of(s).1),
@@ -104,12 +104,12 @@ impl<'a> World<'a> {
         }
     }
 
-    /// What a statement revokes, if it is no drop.
+    /// What a statement revokes. `None` for a key invalidation.
     pub(crate) fn scope(&self, s: u8) -> Option<ScopeId> {
         match self.scenario.kind(s) {
             Kind::Tag(c) => Some(scope(channel(c), TAG)),
             Kind::Revoke(c) => Some(scope(channel(c), s)),
-            Kind::Drop | Kind::DropOther(_) => None,
+            Kind::InvalidateKey | Kind::InvalidateOtherKey(_) => None,
         }
     }
 
@@ -119,31 +119,31 @@ impl<'a> World<'a> {
 
     pub(crate) fn statement(&self, s: u8) -> Statement {
         let body = match (self.scope(s), self.scenario.kind(s)) {
-            (Some(scope), _) => Body::Revocation(revocation(scope)),
-            (None, Kind::Drop) => Body::Drop(NAME),
+            (Some(scope), _) => StatementBody::Revocation(revocation(scope)),
+            (None, Kind::InvalidateKey) => StatementBody::KeyInvalidation(NAME),
             (None, other) => {
                 let mut name = [0xff; 32];
                 name[0] = (other.channel() as u8) << 2;
-                Body::Drop(EntryName(name))
+                StatementBody::KeyInvalidation(EntryName(name))
             }
         };
         Statement {
-            name: self.name(s),
+            id: self.statement_id(s),
             body,
         }
     }
 
     /// A statement that is committed again. It does not matter by whom.
     pub(crate) fn restatement(&self, s: u8) -> Statement {
-        let Statement { name: id, body } = self.statement(s);
+        let Statement { id, body } = self.statement(s);
         Statement {
-            name: StatementId::restatement(origin(2), id.channel),
+            id: StatementId::restatement(origin(2), id.channel),
             body,
         }
     }
 
-    /// A node's machine does something, and its driver what the machine wants.
-    fn run(&mut self, n: usize, act: impl FnOnce(&mut NodeMachine<Without>, Now, &NodeState)) {
+    /// Calls a node's machine, and executes its actions.
+    fn run(&mut self, n: usize, act: impl FnOnce(&mut NodeMachine<DisabledRules>, Now, &NodeState)) {
         let node = self.node(n);
         node.clock = node.clock.plus(STEP);
         let now = node.now();
@@ -156,7 +156,7 @@ impl<'a> World<'a> {
         }
     }
 
-    pub(crate) fn tell(&mut self, n: usize, input: Input) {
+    pub(crate) fn handle(&mut self, n: usize, input: Input) {
         self.run(n, |machine, now, shared| machine.handle(now, input, shared));
     }
 
@@ -164,34 +164,36 @@ impl<'a> World<'a> {
     fn take_effect(&mut self, n: usize) {
         for effect in self.nodes[n].shared.effects.take() {
             match effect {
-                Effect::Applied(name) => {
-                    let s = (0..self.made()).find(|s| self.name(*s) == name);
+                Effect::Applied(id) => {
+                    let s = (0..self.made()).find(|s| self.statement_id(*s) == id);
                     self.require(n, s.map_or(0, |s| 1 << s));
                 }
                 Effect::Invalidated(what) => {
                     let (key, tag) = (NAME.slot().channel, self.tag());
-                    let voids = match what {
+                    let invalidates = match what {
                         Invalidation::Entry(name) => name == NAME,
                         Invalidation::Tag(scope) | Invalidation::LostTag(scope) => scope == tag,
                         Invalidation::Channel(channel) | Invalidation::LostChannel(channel) => {
                             let rule = match self.nodes[n].machine.log_reader().settled(channel) {
-                                Some(_) => Control::BumpAfterLoad,
-                                None => Control::BumpBeforeLoad,
+                                Some(_) => Control::InvalidateAfterLoad,
+                                None => Control::InvalidateBeforeLoad,
                             };
-                            !self.lacks(rule) && (channel == key || channel == tag.slot().channel)
+                            !self.is_disabled(rule) && (channel == key || channel == tag.slot().channel)
                         }
                     };
-                    if voids && (!self.lacks(Control::Stamps) || what == Invalidation::Entry(NAME)) {
+                    if invalidates && (!self.is_disabled(Control::Stamps) || what == Invalidation::Entry(NAME)) {
                         self.node(n).memory = None;
                     }
-                    if voids && !self.lacks(Control::Stamps) {
+                    if invalidates && !self.is_disabled(Control::Stamps) {
                         let fills = self.fills.iter_mut().flatten();
-                        fills.filter(|fill| fill.node == n).for_each(|fill| fill.void = true);
+                        fills
+                            .filter(|fill| fill.node == n)
+                            .for_each(|fill| fill.is_invalid = true);
                     }
                 }
             }
         }
-        // Everything up to its watermark counts as applied, also what it has passed by loading a table.
+        // Everything up to its watermark counts as applied, also what it has skipped by loading a table.
         for c in 0..self.scenario.channels() {
             let at = self.nodes[n]
                 .applied(c)
@@ -200,15 +202,15 @@ impl<'a> World<'a> {
         }
     }
 
-    /// From now on no caller on this node may get what these statements void.
+    /// From now on no caller on this node may get what these statements invalidate.
     fn require(&mut self, n: usize, statements: u8) {
         let all = (0..self.made()).filter(|s| statements >> s & 1 == 1);
         let versions = all
-            .filter(|s| self.scenario.kind(*s).voids_key())
+            .filter(|s| self.scenario.kind(*s).invalidates_key())
             .map(|s| self.scenario.version(s + 1));
         let version = versions.max().unwrap_or(0);
-        if version > self.nodes[n].need {
-            self.node(n).need = version;
+        if version > self.nodes[n].min_version {
+            self.node(n).min_version = version;
         }
     }
 
@@ -219,10 +221,10 @@ impl<'a> World<'a> {
             node::Call::Table(channel, _) => Call::Table(channel.index()),
             node::Call::StartEpoch(channel, expected) => Call::StartEpoch(channel.index(), expected),
             node::Call::Commit { statement, .. } => match self.payload(n, &statement) {
-                Some(payload) => Call::Commit(statement.name.channel.index(), payload),
+                Some(payload) => Call::Commit(statement.id.channel.index(), payload),
                 // It never succeeds, or seems to.
-                None if statement.name.counter > 0 => return,
-                None => return self.tell(n, Input::Answer(id, Some(Answer::Done))),
+                None if statement.id.counter > 0 => return,
+                None => return self.handle(n, Input::CallEnded(id, Some(CallResult::Done))),
             },
             node::Call::Members => {
                 // The other node has no need to confirm anything here.
@@ -230,57 +232,59 @@ impl<'a> World<'a> {
                     records: vec![(self.nodes[n].machine.origin(), record())],
                     ..Members::default()
                 };
-                return self.tell(n, Input::Answer(id, Some(Answer::Members(members))));
+                return self.handle(n, Input::CallEnded(id, Some(CallResult::Members(members))));
             }
-            node::Call::Register { .. } => return self.tell(n, Input::Answer(id, Some(Answer::Registered(true)))),
+            node::Call::Register { .. } => {
+                return self.handle(n, Input::CallEnded(id, Some(CallResult::Registered(true))));
+            }
             node::Call::Forget(_) | node::Call::Purge(..) => {
-                return self.tell(n, Input::Answer(id, Some(Answer::Done)));
+                return self.handle(n, Input::CallEnded(id, Some(CallResult::Done)));
             }
         };
         let calls = &mut self.node(n).calls;
         calls.push((id, call, None));
         let last = calls.len() - 1;
         if matches!(call, Call::Log(..) | Call::Table(_)) && self.scenario.log_calls != Calls::ThreeSteps {
-            self.carry_out(n, last);
+            self.execute(n, last);
         }
     }
 
-    /// What a commit writes. `None`: Redis does not take it, since a rule is left out.
+    /// What a commit writes. `None`: Redis does not take it, since a rule is disabled.
     fn payload(&self, n: usize, statement: &Statement) -> Option<Payload> {
         let mut statements = (0..self.made()).rev();
-        let channel = statement.name.channel;
-        if statement.name.counter > 0 {
-            let payload = Payload::Statement(statements.find(|s| self.name(*s) == statement.name)?);
+        let channel = statement.id.channel;
+        if statement.id.counter > 0 {
+            let payload = Payload::Statement(statements.find(|s| self.statement_id(*s) == statement.id)?);
             let again = self.logs[channel.index()]
                 .entries
                 .iter()
                 .any(|entry| entry.payload == payload);
-            let is_own = statement.name.origin == origin(n);
-            return (!again || !is_own || !self.lacks(Control::Overtaken)).then_some(payload);
+            let is_own = statement.id.origin == origin(n);
+            return (!again || !is_own || !self.is_disabled(Control::Overtaken)).then_some(payload);
         }
         let rule = match self.nodes[n].machine.log_reader().settled(channel) {
             Some(_) => Control::RecommitAfterAdoption,
             None => Control::RecommitBeforeNewEpoch,
         };
         let same = statements.find(|s| self.statement(*s).body == statement.body)?;
-        (!self.lacks(rule)).then_some(Payload::Again(same))
+        (!self.is_disabled(rule)).then_some(Payload::Restatement(same))
     }
 
-    /// A call reaches Redis. Where calls take one step it is answered at once.
-    pub(crate) fn carry_out(&mut self, n: usize, at: usize) {
+    /// Executes a call in Redis. If calls take one step, this also delivers the result.
+    pub(crate) fn execute(&mut self, n: usize, at: usize) {
         let done = self.redis(n, self.nodes[n].calls[at].1);
         self.node(n).calls[at].2 = Some(done);
         if self.scenario.log_calls == Calls::OneStep {
-            self.answer(n, at);
+            self.deliver_result(n, at);
         }
     }
 
-    /// The answer to a call arrives.
-    pub(crate) fn answer(&mut self, n: usize, at: usize) {
+    /// Delivers the result of a call.
+    pub(crate) fn deliver_result(&mut self, n: usize, at: usize) {
         let (id, call, done) = self.node(n).calls.remove(at);
         let done = done.unwrap();
-        let answer = self.answer_to(n, call, done);
-        self.tell(n, Input::Answer(id, Some(answer)));
+        let result = self.call_result(n, call, done);
+        self.handle(n, Input::CallEnded(id, Some(result)));
         if let Call::Table(c) = call {
             // Its revocations are in force, whatever the node makes of the log.
             let revoked = (0..self.made()).filter(|s| self.scope(*s).is_some());
@@ -292,59 +296,59 @@ impl<'a> World<'a> {
     pub(crate) fn fail(&mut self, n: usize, at: usize) {
         self.failures += 1;
         let (id, ..) = self.node(n).calls.remove(at);
-        self.tell(n, Input::Answer(id, None));
+        self.handle(n, Input::CallEnded(id, None));
     }
 
-    /// The source is written, and a node makes the statement about it.
-    pub(crate) fn make(&mut self, n: usize) {
-        self.makers.push(n);
-        let Statement { name, body } = self.statement(self.made() - 1);
+    /// The source is written, and a node creates the statement about it.
+    pub(crate) fn create_statement(&mut self, n: usize) {
+        self.origins.push(n);
+        let Statement { id, body } = self.statement(self.made() - 1);
         self.run(n, |machine, now, shared| {
             machine.submit(now, vec![body], shared).unwrap();
-            machine.handle(now, Input::Unawaited(name), shared);
+            machine.handle(now, Input::Unawaited(id), shared);
         });
     }
 
-    pub(crate) fn has_heard(&self, s: u8, n: usize) -> bool {
+    pub(crate) fn has_received(&self, s: u8, n: usize) -> bool {
         let gossip = self.nodes[n].machine.gossip();
-        gossip.is_some_and(|gossip| gossip.has_applied(&self.name(s)))
+        gossip.is_some_and(|gossip| gossip.has_applied(&self.statement_id(s)))
     }
 
-    /// A node hears of a statement by gossip.
-    pub(crate) fn hear(&mut self, s: u8, n: usize) {
+    /// A node receives a statement by gossip.
+    pub(crate) fn receive_gossip(&mut self, s: u8, n: usize) {
         let statements = vec![self.statement(s).encode()];
-        self.tell(n, Input::Gossip(gossip::Input::Item(Item { statements }.encode())));
+        self.handle(n, Input::Gossip(gossip::Input::Item(Item { statements }.encode())));
     }
 
-    /// Whether a node will commit a statement once it has waited: its own, after a failure, or one that it holds for the other
-    /// node, which is done.
+    /// Whether a node will commit a statement once it has waited: its own, after a failure, or one of the other node,
+    /// which has nothing left to commit.
     pub(crate) fn is_waiting(&self, n: usize) -> bool {
         let (node, other) = (&self.nodes[n], &self.nodes[1 - n].machine);
         let (all, own) = (node.machine.uncommitted(), node.machine.waiting());
         let has_failed = own > 0 && node.calls.is_empty();
-        let holds = all > own && other.waiting() == 0 && !self.lacks(Control::HolderCommits);
+        let holds = all > own && other.waiting() == 0 && !self.is_disabled(Control::HolderCommits);
         node.is_current(self.logs()) && (has_failed || holds)
     }
 
     /// A node waits so long that it commits what is left to commit.
     pub(crate) fn wait(&mut self, n: usize) {
         let node = self.node(n);
-        node.clock = node.clock.plus(PATIENCE);
+        node.clock = node.clock.plus(FOREIGN_COMMIT_WAIT);
         self.run(n, |machine, now, shared| machine.tick(now, shared));
     }
 
-    /// A node asks for the heads, and learns that of one channel. Where calls take three steps, both are answered later.
+    /// A node reads the heads, and learns that of one channel. If calls take three steps, it gets both later.
     pub(crate) fn compare(&mut self, n: usize, c: usize) {
-        self.tell(n, Input::Disconnected);
+        self.handle(n, Input::Disconnected);
         if self.scenario.log_calls != Calls::ThreeSteps {
             let (id, ..) = self.node(n).calls.pop().unwrap();
             let known = |c| self.nodes[n].machine.log_reader().watermark(channel(c));
             let mut heads: Vec<_> = (0..self.scenario.channels()).map(known).collect();
             heads[c] = Some(self.logs[c].head());
             let registered = true;
-            self.tell(
+            self.handle(
                 n,
-                Input::Answer(id, Some(Answer::Heads(Some(Heads { heads, registered })))),
+                Input::CallEnded(id, Some(CallResult::Heads(Some(Heads { heads, registered })))),
             );
         }
     }
@@ -352,80 +356,84 @@ impl<'a> World<'a> {
     /// A node gets a log notification.
     pub(crate) fn notify(&mut self, n: usize, c: usize, at: u8) {
         let mut entry = self.opened(c, at);
-        if self.lacks(Control::Link) {
+        if self.is_disabled(Control::Link) {
             entry.head.previous = self.nodes[n].applied(c).map(|(_, position)| position);
         }
-        self.tell(n, Input::Notification(entry));
+        self.handle(n, Input::Notification(entry));
     }
 
-    /// Equal for worlds that go on alike.
-    pub(crate) fn print(&self) -> u128 {
-        let mut into = Lanes::NEW;
-        (&self.makers, self.failed_over, self.begun, self.failures).hash(&mut into);
+    /// Equal for worlds that behave alike.
+    pub(crate) fn compute_fingerprint(&self) -> u128 {
+        let mut hasher = FingerprintHasher::NEW;
+        (&self.origins, self.failed_over, self.begun, self.failures).hash(&mut hasher);
         for (c, log) in self.logs().iter().enumerate() {
             let applied = self.nodes.iter().map(|node| self.oldest(node, c)).min();
             // A failover may bring any entry back.
             let from = applied.filter(|_| self.failed_over).unwrap_or(0);
-            log.canonical(from, &mut into);
+            log.hash_state(from, &mut hasher);
         }
-        [0, 1].map(|n| self.print_of(n)).hash(&mut into);
-        // The fills are alike.
+        [0, 1].map(|n| self.node_fingerprint(n)).hash(&mut hasher);
+        // The fills are symmetric.
         let fills = [false, true].map(|swapped| {
-            let mut into = if swapped { Lanes::swapping(NONCES) } else { Lanes::NEW };
-            self.value.hash(&mut into);
-            self.deleted().for_each(|value| value.hash(&mut into));
+            let mut hasher = if swapped {
+                FingerprintHasher::swapping(NONCES)
+            } else {
+                FingerprintHasher::NEW
+            };
+            self.value.hash(&mut hasher);
+            self.deleted().for_each(|value| value.hash(&mut hasher));
             let mut fills: Vec<&Flight> = self.fills.iter().flatten().collect();
             if swapped {
                 fills.reverse();
             }
-            fills.iter().for_each(|fill| fill.canonical(&mut into));
-            (fills.len(), into.both())
+            fills.iter().for_each(|fill| fill.hash_state(&mut hasher));
+            (fills.len(), hasher.finish_u128())
         });
-        fills.iter().min().hash(&mut into);
-        into.both()
+        fills.iter().min().hash(&mut hasher);
+        hasher.finish_u128()
     }
 
-    /// The oldest entry that a node has applied, or will get with an answer.
+    /// The oldest entry that a node has applied, or will get with a result.
     fn oldest(&self, node: &Node, c: usize) -> u8 {
-        let answers = node.calls.iter().filter_map(|(_, call, done)| match *call {
+        let responses = node.calls.iter().filter_map(|(_, call, done)| match *call {
             Call::Heads => done.map(|done| done[c]),
             Call::Log(of, _) | Call::Table(of) | Call::Commit(of, _) if of == c => done.map(|done| done[0]),
             _ => None,
         });
         let watermark = node.applied(c).and_then(|(_, position)| self.logs[c].find(&position));
-        answers.chain(watermark).min().unwrap_or(0)
+        responses.chain(watermark).min().unwrap_or(0)
     }
 
-    fn print_of(&self, n: usize) -> u128 {
+    fn node_fingerprint(&self, n: usize) -> u128 {
         let node = &self.nodes[n];
-        let print = node.print.get().unwrap_or_else(|| {
-            let mut into = Lanes::NEW;
-            // By a record with a tag, or as the answer to a commit.
+        let fingerprint = node.fingerprint.get().unwrap_or_else(|| {
+            let mut hasher = FingerprintHasher::NEW;
+            // By a record with a tag, or as the result of a commit.
             let is_named = |channel: ChannelId, position: &Position| {
-                let answers = node.calls.iter().any(|(_, call, done)| match (call, done) {
+                let responses = node.calls.iter().any(|(_, call, done)| match (call, done) {
                     (Call::Commit(c, _), Some([at, _])) => self.logs[*c].entry(*at).head.position == *position,
                     _ => false,
                 });
-                answers || self.scenario.tag() == Some(channel.index())
+                responses || self.scenario.tag() == Some(channel.index())
             };
             let now = node.clock.plus(STEP);
-            node.machine.canonical(now, &node.reads, is_named, &mut into);
+            node.machine.hash_state(now, &node.reads, is_named, &mut hasher);
             for (_, call, done) in &node.calls {
                 // Entries have numbers that tell how many were lost, and nonces that do not.
                 let nonce = |c: usize, at: u8| self.logs[c].entry(at).head.position.nonce;
-                call.hash(&mut into);
+                call.hash(&mut hasher);
                 done.map(|done| match *call {
-                    Call::Heads => [0, 1].map(|c| nonce(c, done[c])).hash(&mut into),
-                    Call::Log(c, _) | Call::Table(c) | Call::Commit(c, _) => nonce(c, done[0]).hash(&mut into),
-                    Call::StartEpoch(..) => done.hash(&mut into),
+                    Call::Heads => [0, 1].map(|c| nonce(c, done[c])).hash(&mut hasher),
+                    Call::Log(c, _) | Call::Table(c) | Call::Commit(c, _) => nonce(c, done[0]).hash(&mut hasher),
+                    Call::StartEpoch(..) => done.hash(&mut hasher),
                 })
-                .hash(&mut into);
+                .hash(&mut hasher);
             }
-            (&*node.shared.held.borrow(), node.memory, node.need).hash(&mut into);
-            into.both()
+            (&*node.shared.held.borrow(), node.memory, node.min_version).hash(&mut hasher);
+            hasher.finish_u128()
         });
-        node.print.set(Some(print));
-        print
+        node.fingerprint.set(Some(fingerprint));
+        fingerprint
     }
 }
 

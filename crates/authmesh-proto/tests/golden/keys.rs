@@ -1,4 +1,4 @@
-//! Vectors of key sets, fetch records, and questions about keys.
+//! Vectors of JWKS records, fetch records, and JWKS requests.
 
 use authmesh_proto::clocks::IssuerOffset;
 use authmesh_proto::ident::{Origin, ScopeId};
@@ -9,11 +9,11 @@ use authmesh_proto::wire::{self, WireError};
 use super::reader::Reader;
 use super::{assert_bytes, hex, seq, values};
 
-const KEY_SET: &str = "
+const JWKS: &str = "
     fb2c01fc02f1536501fb5802010422763722707172737475767778797a7b7c7d7e7f0b7b226b657973223a5b5d7d
 ";
 
-fn read_set(reader: &mut Reader<'_>) {
+fn read_jwks(reader: &mut Reader<'_>) {
     assert_eq!(reader.varint(), 300, "generation");
     assert_eq!(reader.varint(), 1_700_000_002, "when the issuer was asked");
     assert_eq!(reader.option(Reader::varint), Some(600), "max-age, in seconds");
@@ -24,12 +24,12 @@ fn read_set(reader: &mut Reader<'_>) {
 }
 
 #[test]
-fn a_key_set() {
-    assert_bytes(&wire::encode(&values::key_set()), KEY_SET);
-    let bytes = hex(KEY_SET);
-    assert_eq!(wire::decode::<JwksRecord>(&bytes), Ok(values::key_set()));
+fn a_jwks() {
+    assert_bytes(&wire::encode(&values::jwks_record()), JWKS);
+    let bytes = hex(JWKS);
+    assert_eq!(wire::decode::<JwksRecord>(&bytes), Ok(values::jwks_record()));
     let mut reader = Reader(&bytes);
-    read_set(&mut reader);
+    read_jwks(&mut reader);
     reader.end();
 }
 
@@ -62,23 +62,23 @@ fn the_offset_of_an_issuers_clock() {
     }
 }
 
-const QUESTION: &str = "
+const REQUEST: &str = "
     01ffff18191a1b1c1d1e1f2021222324252627fb2b01fc00f15365fb2c010107323032362d313101
 ";
 
 #[test]
-fn a_question_about_keys() {
-    let question = JwksRequest {
+fn a_jwks_request() {
+    let request = JwksRequest {
         issuer: ScopeId(seq(0x18)),
         have: (299, 1_700_000_000),
         generation: 300,
         kid: Some("2026-11".into()),
         afresh: true,
     };
-    assert_bytes(&question.encode(), QUESTION);
-    let bytes = hex(QUESTION);
+    assert_bytes(&request.encode(), REQUEST);
+    let bytes = hex(REQUEST);
     assert!(JwksRequest::matches(&bytes));
-    assert_eq!(JwksRequest::decode(&bytes), Ok(question));
+    assert_eq!(JwksRequest::decode(&bytes), Ok(request));
 
     let mut reader = Reader(&bytes);
     assert_eq!(
@@ -100,7 +100,7 @@ fn a_question_about_keys() {
 }
 
 #[test]
-fn other_requests_are_not_questions_about_keys() {
+fn other_requests_are_not_jwks_requests() {
     for request in [&[][..], &[1], &[1, 0xff], &[1, 0xff, 0], &[1, 0, 0xff]] {
         assert!(!JwksRequest::matches(request), "{request:?}");
         assert!(JwksRequest::decode(request).is_err(), "{request:?}");
@@ -110,18 +110,18 @@ fn other_requests_are_not_questions_about_keys() {
 }
 
 #[test]
-fn answers_about_keys() {
-    let answer = JwksResponse::Jwks {
-        jwks: values::key_set(),
+fn jwks_responses() {
+    let response = JwksResponse::Jwks {
+        jwks: values::jwks_record(),
         proof: true,
     };
-    let bytes = answer.encode();
-    assert_bytes(&bytes, &["01ffff 00", KEY_SET, "01"].concat());
-    assert_eq!(JwksResponse::decode(&bytes), Ok(answer));
+    let bytes = response.encode();
+    assert_bytes(&bytes, &["01ffff 00", JWKS, "01"].concat());
+    assert_eq!(JwksResponse::decode(&bytes), Ok(response));
     let mut reader = Reader(&bytes);
     assert_eq!(reader.array(), [1, 0xff, 0xff], "version; the prefix of the question");
     assert_eq!(reader.varint(), 0, "a set");
-    read_set(&mut reader);
+    read_jwks(&mut reader);
     assert_eq!(reader.byte(), 1, "the issuer was asked after the question came");
     reader.end();
 
@@ -141,10 +141,10 @@ const STATEMENT: &str = "
 
 #[test]
 fn a_statement_of_a_generation() {
-    assert_bytes(&values::key_set_statement().encode(), STATEMENT);
+    assert_bytes(&values::jwks_statement().encode(), STATEMENT);
     let bytes = hex(STATEMENT);
     let statement = Statement::decode(&bytes).unwrap();
-    assert_eq!(statement, values::key_set_statement());
+    assert_eq!(statement, values::jwks_statement());
     assert_eq!(statement.body.kind(), KIND_KEY_SET);
 
     let mut reader = Reader(&bytes);
@@ -154,7 +154,7 @@ fn a_statement_of_a_generation() {
     assert_eq!(reader.varint(), 3, "kind: revocation of a key set");
     let body = reader.counted();
     reader.end();
-    assert_eq!(wire::decode::<Revocation>(body), Ok(values::key_set_revocation()));
+    assert_eq!(wire::decode::<Revocation>(body), Ok(values::jwks_announcement()));
 
     let mut body = Reader(body);
     assert_eq!(body.array(), seq::<16>(0x18), "scope");
@@ -174,7 +174,7 @@ fn a_statement_of_a_generation() {
 #[test]
 fn a_generation_has_its_own_statement_kind() {
     // The kind is the byte after origin, channel and counter.
-    for (golden, at) in [(values::key_set_statement(), 18), (values::revocation_statement(), 26)] {
+    for (golden, at) in [(values::jwks_statement(), 18), (values::revocation_statement(), 26)] {
         let mut bytes = golden.encode();
         assert!(matches!(bytes[at], 2 | 3), "{bytes:?}");
         bytes[at] ^= 1;

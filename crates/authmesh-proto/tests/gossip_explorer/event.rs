@@ -1,4 +1,4 @@
-//! What can happen.
+//! The events of the search.
 
 use std::fmt;
 
@@ -6,40 +6,40 @@ use authmesh_proto::gossip::Input;
 use authmesh_proto::ident::Origin;
 
 use crate::gossip_explorer::scenarios::{Mode, Scenario, Swim};
-use crate::gossip_explorer::world::{At, NODES, Said, World, member_info, pairs};
+use crate::gossip_explorer::world::{NODES, NodeIndex, StatementIndex, World, member_info, pairs};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Event {
-    /// A tick with all that happens in it: links, Redis, SWIM, and in which order members ask.
+    /// A tick with all that happens in it: links, Redis, SWIM, and in which order members poll.
     Round {
         links: u16,
-        announce: u8,
+        register: u8,
         prove: u8,
         swim: bool,
         backwards: bool,
     },
     Tick,
-    /// A question is answered, with all that follows by stream.
+    /// A request gets its response at once, and so do the pulls that follow.
     Exchange(usize),
-    /// A question arrives; its answer is on its way.
-    Reach(usize),
-    /// The answer arrives.
-    Answer(usize),
-    /// A question arrives; its answer is lost.
-    HalfExchange(usize),
-    Announce(At),
-    Prove(At),
-    Say(Said, At),
-    Commit(Said, At),
-    Up(At, At),
-    Down(At, At),
-    Crash(At),
-    Restart(At),
-    Join(At),
-    /// At one node an operator forgets a start of another that has ended.
-    Forget(At, Origin),
-    /// A node leaves; one other hears its good-bye.
-    Leave(At, At),
+    /// A request arrives, and its response is in flight.
+    DeliverRequest(usize),
+    /// The response arrives.
+    DeliverResponse(usize),
+    /// A request arrives, and its response is lost.
+    LoseResponse(usize),
+    Register(NodeIndex),
+    Prove(NodeIndex),
+    CreateStatement(StatementIndex, NodeIndex),
+    Commit(StatementIndex, NodeIndex),
+    Up(NodeIndex, NodeIndex),
+    Down(NodeIndex, NodeIndex),
+    Crash(NodeIndex),
+    Restart(NodeIndex),
+    Join(NodeIndex),
+    /// An operator makes one node forget a run that has ended.
+    Forget(NodeIndex, Origin),
+    /// A node leaves, and one other node receives its leave message.
+    Leave(NodeIndex, NodeIndex),
 }
 
 impl Event {
@@ -48,11 +48,11 @@ impl Event {
         matches!(self, Self::Round { .. } | Self::Tick)
     }
 
-    /// What it says of a world in which it is about to happen.
-    pub(crate) fn tell(self, world: &World) -> String {
+    /// Describes the event, given the world before it.
+    pub(crate) fn describe_event(self, world: &World) -> String {
         let call = |index: usize| {
             let call = &world.calls[index];
-            let by = if call.large { "stream" } else { "datagram" };
+            let by = if call.by_stream { "stream" } else { "datagram" };
             format!(
                 "{} of {} by {by}, sent {} ticks ago",
                 call.to,
@@ -61,10 +61,10 @@ impl Event {
             )
         };
         match self {
-            Self::Exchange(index) => format!("answered at once: the question to {}", call(index)),
-            Self::Reach(index) => format!("arrives: the question to {}", call(index)),
-            Self::Answer(index) => format!("arrives: the answer from {}", call(index)),
-            Self::HalfExchange(index) => format!("arrives, its answer is lost: the question to {}", call(index)),
+            Self::Exchange(index) => format!("answered at once: the request to {}", call(index)),
+            Self::DeliverRequest(index) => format!("arrives: the request to {}", call(index)),
+            Self::DeliverResponse(index) => format!("arrives: the response from {}", call(index)),
+            Self::LoseResponse(index) => format!("arrives, its response is lost: the request to {}", call(index)),
             _ => self.to_string(),
         }
     }
@@ -75,16 +75,16 @@ impl fmt::Display for Event {
         match self {
             Self::Round {
                 links,
-                announce,
+                register,
                 prove,
                 swim,
                 backwards,
             } => {
                 let linked = pairs().enumerate().filter(|(bit, _)| links >> bit & 1 == 1);
                 let linked: Vec<String> = linked.map(|(_, (a, b))| format!("{a}-{b}")).collect();
-                let places = |mask: u8| -> Vec<At> { (0..NODES).filter(|at| mask >> at & 1 == 1).collect() };
-                let (announce, prove) = (places(*announce), places(*prove));
-                write!(f, "a tick: links {linked:?}, registered {announce:?}, proven {prove:?}")?;
+                let places = |mask: u8| -> Vec<NodeIndex> { (0..NODES).filter(|at| mask >> at & 1 == 1).collect() };
+                let (register, prove) = (places(*register), places(*prove));
+                write!(f, "a tick: links {linked:?}, registered {register:?}, proven {prove:?}")?;
                 if *swim {
                     write!(f, ", the others are given up")?;
                 }
@@ -98,7 +98,7 @@ impl fmt::Display for Event {
     }
 }
 
-/// Every choice of these, each taken whole or not at all.
+/// Every subset of these units.
 fn choices<T: Copy>(units: &[T], none: T, with: impl Fn(T, T) -> T + Copy) -> impl Iterator<Item = T> {
     (0..1_u32 << units.len()).map(move |choice| {
         let chosen = units.iter().enumerate().filter(|(at, _)| choice >> at & 1 == 1);
@@ -107,17 +107,17 @@ fn choices<T: Copy>(units: &[T], none: T, with: impl Fn(T, T) -> T + Copy) -> im
 }
 
 impl World {
-    /// What can happen now.
+    /// Lists the events that can happen now.
     pub(crate) fn events(&self, scenario: &Scenario, out: &mut Vec<Event>) {
         out.clear();
         self.statements(scenario, out);
-        self.rare(scenario, out);
+        self.membership_events(scenario, out);
         let end = self.tick >= scenario.begin() + scenario.ticks;
         match scenario.mode {
             Mode::Rounds { swim, backwards } if !end => self.rounds(scenario, swim, backwards, out),
             Mode::Rounds { .. } => {}
-            Mode::Steps { half, apart } => {
-                self.steps(scenario, half, apart, out);
+            Mode::Steps { loses_responses, apart } => {
+                self.steps(scenario, loses_responses, apart, out);
                 if !end {
                     out.push(Event::Tick);
                 }
@@ -126,24 +126,24 @@ impl World {
     }
 
     fn statements(&self, scenario: &Scenario, out: &mut Vec<Event>) {
-        for (said, makers) in scenario.statements.iter().enumerate() {
-            let fate = &self.fates[said];
-            let Some(name) = fate.name else {
-                let may = |at: &At| makers >> at & 1 == 1 && self.node(*at).is_some_and(|node| !node.forgotten);
-                out.extend((0..NODES).filter(may).map(|at| Event::Say(said, at)));
+        for (number, origins) in scenario.statements.iter().enumerate() {
+            let state = &self.statement_states[number];
+            let Some(id) = state.id else {
+                let may = |at: &NodeIndex| origins >> at & 1 == 1 && self.node(*at).is_some_and(|node| !node.forgotten);
+                out.extend((0..NODES).filter(may).map(|at| Event::CreateStatement(number, at)));
                 continue;
             };
-            if scenario.has_log && !fate.logged {
-                let may = |at: &At| {
-                    let holds = |node: &crate::gossip_explorer::world::Node| node.machine.has_applied(&name);
+            if scenario.has_log && !state.logged {
+                let may = |at: &NodeIndex| {
+                    let holds = |node: &crate::gossip_explorer::world::Node| node.machine.has_applied(&id);
                     scenario.commits >> at & 1 == 1 && self.node(*at).is_some_and(holds)
                 };
-                out.extend((0..NODES).filter(may).map(|at| Event::Commit(said, at)));
+                out.extend((0..NODES).filter(may).map(|at| Event::Commit(number, at)));
             }
         }
     }
 
-    fn rare(&self, scenario: &Scenario, out: &mut Vec<Event>) {
+    fn membership_events(&self, scenario: &Scenario, out: &mut Vec<Event>) {
         let budget = self.budget;
         for at in 0..NODES {
             let is_there = self.node(at).is_some();
@@ -157,21 +157,21 @@ impl World {
                 out.push(Event::Join(at));
             }
             if is_there && budget.leave > 0 && scenario.may_end >> at & 1 == 1 {
-                let hears = (0..NODES).filter(|other| *other != at && self.node(*other).is_some());
-                out.extend(hears.map(|other| Event::Leave(at, other)));
+                let witnesses = (0..NODES).filter(|other| *other != at && self.node(*other).is_some());
+                out.extend(witnesses.map(|other| Event::Leave(at, other)));
             }
             if budget.forget > 0
                 && let Some(node) = self.node(at)
             {
                 let members = node.machine.members();
-                let ended = members.filter(|(member_info, ..)| self.place_of(&member_info.origin).is_none());
-                out.extend(ended.map(|(member_info, ..)| Event::Forget(at, member_info.origin)));
+                let ended = members.filter(|(member, ..)| self.index_of(&member.origin).is_none());
+                out.extend(ended.map(|(member, ..)| Event::Forget(at, member.origin)));
             }
         }
     }
 
     fn rounds(&self, scenario: &Scenario, swim: Swim, backwards: bool, out: &mut Vec<Event>) {
-        // What concerns nobody who is there makes no difference.
+        // Links and registrations of nodes that are not running make no difference.
         let (mut there, mut between) = (0, 0);
         for at in (0..NODES).filter(|at| self.node(*at).is_some()) {
             there |= 1 << at;
@@ -188,11 +188,11 @@ impl World {
         let units = scenario
             .redis_units
             .iter()
-            .map(|(announce, prove)| (announce & there, prove & there));
+            .map(|(register, prove)| (register & there, prove & there));
         let units: Vec<(u8, u8)> = units.filter(|unit| *unit != (0, 0)).collect();
         for links in choices(&links, scenario.links_always & between, |a, b| a | b) {
             let with = |a: (u8, u8), b: (u8, u8)| (a.0 | b.0, a.1 | b.1);
-            for (announce, prove) in choices(&units, scenario.redis_always, with) {
+            for (register, prove) in choices(&units, scenario.redis_always, with) {
                 for (give_up, order) in [(false, false), (false, true), (true, false), (true, true)] {
                     let swims = match swim {
                         Swim::Never => !give_up,
@@ -202,7 +202,7 @@ impl World {
                     if swims && (!order || backwards && links.count_ones() > 1) {
                         out.push(Event::Round {
                             links,
-                            announce,
+                            register,
                             prove,
                             swim: give_up,
                             backwards: order,
@@ -213,35 +213,35 @@ impl World {
         }
     }
 
-    fn steps(&self, scenario: &Scenario, half: bool, apart: bool, out: &mut Vec<Event>) {
+    fn steps(&self, scenario: &Scenario, loses_responses: bool, apart: bool, out: &mut Vec<Event>) {
         for (index, call) in self.calls.iter().enumerate() {
-            if call.answer.is_some() {
-                out.push(Event::Answer(index));
+            if call.response.is_some() {
+                out.push(Event::DeliverResponse(index));
                 continue;
             }
             if self.node(call.to).is_none() {
                 continue;
             }
             match apart {
-                true => out.push(Event::Reach(index)),
+                true => out.push(Event::DeliverRequest(index)),
                 false => out.push(Event::Exchange(index)),
             }
-            if half && !call.large {
-                out.push(Event::HalfExchange(index));
+            if loses_responses && !call.by_stream {
+                out.push(Event::LoseResponse(index));
             }
         }
         for at in 0..NODES {
             let Some(node) = self.node(at) else { continue };
             if scenario.has_log && scenario.redis >> at & 1 == 1 {
-                if !node.announced_now {
-                    out.push(Event::Announce(at));
+                if !node.has_registered {
+                    out.push(Event::Register(at));
                 }
                 if node.proven != Some(self.tick) || self.lacks_logged(at) {
                     out.push(Event::Prove(at));
                 }
             }
             for other in 0..NODES {
-                if self.finds(at, other) {
+                if self.can_discover(at, other) {
                     out.push(Event::Up(at, other));
                 } else if other != at && self.budget.down > 0 {
                     out.push(Event::Down(at, other));
@@ -250,28 +250,28 @@ impl World {
         }
     }
 
-    /// What it leads to.
+    /// The world after an event.
     pub(crate) fn step(&self, scenario: &Scenario, event: Event) -> Self {
         let mut next = self.clone();
         match event {
             Event::Round {
                 links,
-                announce,
+                register,
                 prove,
                 swim,
                 backwards,
-            } => next.round(scenario, links, (announce, prove), swim, backwards),
-            Event::Tick => next.pass(scenario),
+            } => next.round(scenario, links, (register, prove), swim, backwards),
+            Event::Tick => next.advance_tick(scenario),
             Event::Exchange(index) => next.exchange(index),
-            Event::Reach(index) => {
-                next.reach(index);
+            Event::DeliverRequest(index) => {
+                next.deliver_request(index);
             }
-            Event::Answer(index) => next.answer(index),
-            Event::HalfExchange(index) => next.half_exchange(index),
-            Event::Announce(at) => next.announce(at),
+            Event::DeliverResponse(index) => next.deliver_response(index),
+            Event::LoseResponse(index) => next.lose_response(index),
+            Event::Register(at) => next.register(at),
             Event::Prove(at) => next.prove(at),
-            Event::Say(said, at) => next.say(said, at),
-            Event::Commit(said, at) => next.commit(said, at),
+            Event::CreateStatement(number, at) => next.create_statement(number, at),
+            Event::Commit(number, at) => next.commit(number, at),
             Event::Up(a, b) => next.up(a, b),
             Event::Down(a, b) => {
                 next.budget.down -= 1;
@@ -295,11 +295,11 @@ impl World {
                 next.budget.forget -= 1;
                 next.input(at, Input::Gone(origin));
             }
-            Event::Leave(at, hearer) => {
+            Event::Leave(at, witness) => {
                 next.budget.leave -= 1;
                 let origin = member_info(at, next.starts[at]).origin;
                 next.stop(at);
-                next.input(hearer, Input::Gone(origin));
+                next.input(witness, Input::Gone(origin));
             }
         }
         next

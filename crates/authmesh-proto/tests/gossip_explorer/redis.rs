@@ -6,24 +6,24 @@ use authmesh_proto::gossip::{Input, Registered};
 use authmesh_proto::ident::Origin;
 use authmesh_proto::statement::Statement;
 
-use crate::gossip_explorer::world::{At, Record, STATEMENTS, Said, Seen, World, body, moment, ticks};
+use crate::gossip_explorer::world::{NodeIndex, Record, STATEMENTS, Seen, StatementIndex, World, body, moment, ticks};
 
 impl World {
     /// A node writes its registration, reads all, and removes those that have lapsed.
-    pub(crate) fn announce(&mut self, at: At) {
+    pub(crate) fn register(&mut self, at: NodeIndex) {
         let Some(node) = self.node(at) else { return };
         let record = Record {
-            peer: node.peer.clone(),
+            member: node.member.clone(),
             written: self.tick,
             view: node.machine.vouches_for().into_iter().collect(),
         };
-        let me = node.peer.origin;
+        let me = node.member.origin;
         if self.records.insert(me, Rc::new(record)).is_none() {
             self.input(at, Input::Unregistered);
         }
-        self.input(at, Input::Announced(moment(self.tick)));
+        self.input(at, Input::RegistrationWritten(moment(self.tick)));
         if let Some(node) = self.node_mut(at) {
-            node.announced_now = true;
+            node.has_registered = true;
         }
         let lapsed = self.read_registrations(at);
         if !lapsed.is_empty() {
@@ -33,52 +33,52 @@ impl World {
     }
 
     /// A node reads the registrations. Returns those that it removes.
-    fn read_registrations(&mut self, at: At) -> Vec<Origin> {
+    fn read_registrations(&mut self, at: NodeIndex) -> Vec<Origin> {
         let (tick, records) = (self.tick, self.records.clone());
         let Some(node) = self.node_mut(at) else {
             return Vec::new();
         };
-        let me = node.peer.origin;
+        let me = node.member.origin;
         let mut list = Vec::new();
         for (origin, record) in &records {
             let seen = node.seen.entry(*origin).or_insert(Seen {
                 written: record.written,
                 since: tick,
-                moves: false,
+                was_renewed: false,
             });
             if seen.written != record.written {
                 *seen = Seen {
                     written: record.written,
                     since: tick,
-                    moves: true,
+                    was_renewed: true,
                 };
             }
             list.push(Registered {
-                peer: record.peer.clone(),
-                still_for: ticks(tick - seen.since),
-                moves: seen.moves,
+                info: record.member.clone(),
+                unchanged_for: ticks(tick - seen.since),
+                was_renewed: seen.was_renewed,
                 knows_me: record.view.contains(&me),
             });
         }
         let config = node.machine.config();
         let limit = config.gone_after.saturating_add(config.lease);
         let has_lapsed = |member: &&Registered| {
-            let origin = &member.peer.origin;
-            *origin != me && member.still_for > limit && !node.machine.hears(origin)
+            let origin = &member.info.origin;
+            *origin != me && member.unchanged_for > limit && !node.machine.is_up(origin)
         };
         let lapsed = list
             .iter()
             .filter(has_lapsed)
-            .map(|member| member.peer.origin)
+            .map(|member| member.info.origin)
             .collect();
         self.input(at, Input::Registered(moment(self.tick), list));
         lapsed
     }
 
     /// A node's log reader applies what the log has, and proves that it is current.
-    pub(crate) fn prove(&mut self, at: At) {
-        for said in 0..STATEMENTS {
-            self.pass_logged(at, said);
+    pub(crate) fn prove(&mut self, at: NodeIndex) {
+        for number in 0..STATEMENTS {
+            self.apply_logged(at, number);
         }
         let tick = self.tick;
         if let Some(node) = self.node_mut(at) {
@@ -87,28 +87,30 @@ impl World {
         self.input(at, Input::Proven(moment(tick)));
     }
 
-    /// Whether the log has something that a node's log reader has not passed.
-    pub(crate) fn lacks_logged(&self, at: At) -> bool {
-        let lacks = |said: Said| self.fates[said].logged && self.node(at).is_some_and(|node| !node.passed[said]);
+    /// Whether the log has something that a node's log reader has not seen.
+    pub(crate) fn lacks_logged(&self, at: NodeIndex) -> bool {
+        let lacks = |number: StatementIndex| {
+            self.statement_states[number].logged && self.node(at).is_some_and(|node| !node.seen_in_log[number])
+        };
         (0..STATEMENTS).any(lacks)
     }
 
-    fn pass_logged(&mut self, at: At, said: Said) {
-        let (Some(name), true) = (self.fates[said].name, self.fates[said].logged) else {
+    fn apply_logged(&mut self, at: NodeIndex, number: StatementIndex) {
+        let (Some(id), true) = (self.statement_states[number].id, self.statement_states[number].logged) else {
             return;
         };
         let tick = self.tick;
         let Some(node) = self.node_mut(at) else { return };
-        if std::mem::replace(&mut node.passed[said], true) {
+        if std::mem::replace(&mut node.seen_in_log[number], true) {
             return;
         }
-        node.applied[said].get_or_insert(tick);
-        self.input(at, Input::Logged(Statement { name, body: body(said) }));
+        node.applied[number].get_or_insert(tick);
+        self.input(at, Input::Logged(Statement { id, body: body(number) }));
     }
 
-    /// A node that holds a statement commits it, and passes it.
-    pub(crate) fn commit(&mut self, said: Said, at: At) {
-        self.fates[said].logged = true;
-        self.pass_logged(at, said);
+    /// A node commits a statement that it has applied, and reads it from the log.
+    pub(crate) fn commit(&mut self, number: StatementIndex, at: NodeIndex) {
+        self.statement_states[number].logged = true;
+        self.apply_logged(at, number);
     }
 }

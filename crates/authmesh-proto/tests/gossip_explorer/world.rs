@@ -1,31 +1,31 @@
-//! The world: nodes with the real gossip machine, what is on its way between them, and Redis.
+//! The world: nodes with the real gossip machine, the messages in flight between them, and Redis.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use authmesh_proto::gossip::{Action, Event as Told, Gossip, GossipConfig, Input, Peer, Speaks};
+use authmesh_proto::gossip::{Action, Event as GossipEvent, Gossip, GossipConfig, Input, MemberInfo, Speaks};
 use authmesh_proto::ident::{EntryName, Origin, StatementId};
-use authmesh_proto::revocations::Revocations;
-use authmesh_proto::statement::{Body, KINDS, Statement};
+use authmesh_proto::revocations::RevocationTable;
+use authmesh_proto::statement::{KINDS, Statement, StatementBody};
 use authmesh_proto::time::{Moment, Now};
 use authmesh_proto::wire::VERSION;
 
 use crate::gossip_explorer::scenarios::{Control, Scenario};
 use crate::gossip_explorer::tamper;
 
-/// A node's place: a restart has the same one.
-pub(crate) type At = usize;
-/// A statement of the scenario.
-pub(crate) type Said = usize;
-/// So many ticks since the beginning.
+/// A restarted node keeps its index.
+pub(crate) type NodeIndex = usize;
+/// An index into the scenario's statements.
+pub(crate) type StatementIndex = usize;
+/// Ticks since the beginning.
 pub(crate) type Tick = u64;
 
 /// The most nodes, and the most statements.
 pub(crate) const NODES: usize = 4;
 pub(crate) const STATEMENTS: usize = 2;
 
-/// How long a tick is. A node asks everybody once in each.
+/// How long a tick is. A node polls every member once in each.
 const TICK: Duration = Duration::from_secs(1);
 const BEGIN: Tick = 1000;
 const WALL: u64 = 1_700_000_000;
@@ -42,9 +42,9 @@ pub(crate) fn tick_of(at: Moment) -> Tick {
     at.since(moment(0)).as_secs()
 }
 
-/// How a node of a start is called.
-pub(crate) fn member_info(at: At, start: u8) -> Peer {
-    Peer {
+/// The identity of one run of a node.
+pub(crate) fn member_info(at: NodeIndex, start: u8) -> MemberInfo {
+    MemberInfo {
         origin: Origin([1 + at as u8 + 16 * start; 16]),
         address: format!("10.0.0.{at}:7946"),
         name: format!("n{at}"),
@@ -56,13 +56,13 @@ pub(crate) fn member_info(at: At, start: u8) -> Peer {
 pub(crate) struct Seen {
     pub(crate) written: Tick,
     pub(crate) since: Tick,
-    pub(crate) moves: bool,
+    pub(crate) was_renewed: bool,
 }
 
 /// A registration in Redis.
 #[derive(Debug, Clone)]
 pub(crate) struct Record {
-    pub(crate) info: Peer,
+    pub(crate) member: MemberInfo,
     pub(crate) written: Tick,
     pub(crate) view: Vec<Origin>,
 }
@@ -71,43 +71,43 @@ pub(crate) struct Record {
 #[derive(Debug, Clone)]
 pub(crate) struct Node {
     pub(crate) machine: Gossip,
-    pub(crate) info: Peer,
-    /// When it applied each statement, or voided its channel.
+    pub(crate) member: MemberInfo,
+    /// When it applied each statement, or invalidated its channel.
     pub(crate) applied: [Option<Tick>; STATEMENTS],
-    /// What its log reader has passed.
-    pub(crate) passed: [bool; STATEMENTS],
+    /// Which statements its log reader has seen.
+    pub(crate) seen_in_log: [bool; STATEMENTS],
     /// Its newest proof by Redis.
     pub(crate) proven: Option<Tick>,
     /// Until when it is coherent, by the rule of the node's machine.
     pub(crate) until: Moment,
-    /// What it has done in this tick.
-    pub(crate) announced_now: bool,
+    /// Whether it has registered in this tick.
+    pub(crate) has_registered: bool,
     pub(crate) seen: BTreeMap<Origin, Seen>,
     pub(crate) forgotten: bool,
 }
 
-/// A question on its way, or its answer.
+/// A request in flight, or its response.
 #[derive(Debug, Clone)]
 pub(crate) struct Call {
-    pub(crate) from: At,
-    pub(crate) to: At,
-    pub(crate) large: bool,
+    pub(crate) from: NodeIndex,
+    pub(crate) to: NodeIndex,
+    pub(crate) by_stream: bool,
     pub(crate) exchange: u64,
     pub(crate) sent: Tick,
     pub(crate) request: Rc<[u8]>,
-    pub(crate) answer: Option<Rc<[u8]>>,
+    pub(crate) response: Option<Rc<[u8]>>,
 }
 
 /// What became of a statement.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Fate {
-    pub(crate) name: Option<StatementId>,
+pub(crate) struct StatementState {
+    pub(crate) id: Option<StatementId>,
     pub(crate) logged: bool,
     /// When its receipt was given.
     pub(crate) confirmed: Option<Tick>,
 }
 
-/// How often what is rare may still happen.
+/// How often each change of the membership may still happen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub(crate) struct Budget {
     pub(crate) crash: u8,
@@ -124,19 +124,19 @@ pub(crate) struct World {
     pub(crate) nodes: [Option<Rc<Node>>; NODES],
     pub(crate) starts: [u8; NODES],
     pub(crate) calls: Vec<Call>,
-    pub(crate) fates: [Fate; STATEMENTS],
+    pub(crate) statement_states: [StatementState; STATEMENTS],
     pub(crate) records: BTreeMap<Origin, Rc<Record>>,
     pub(crate) budget: Budget,
     pub(crate) control: Option<Control>,
 }
 
 thread_local! {
-    /// Statements here are drops of entries: no table of revocations ever differs.
-    static REVOCATIONS: Revocations = Revocations::new(16);
+    /// Statements here are key invalidations: no table of revocations ever differs.
+    static REVOCATIONS: RevocationTable = RevocationTable::new(16);
 }
 
-pub(crate) fn body(said: Said) -> Body {
-    Body::Drop(EntryName([1 + said as u8 * 97; 32]))
+pub(crate) fn body(number: StatementIndex) -> StatementBody {
+    StatementBody::KeyInvalidation(EntryName([1 + number as u8 * 97; 32]))
 }
 
 impl World {
@@ -147,7 +147,7 @@ impl World {
             nodes: Default::default(),
             starts: [0; NODES],
             calls: Vec::new(),
-            fates: Default::default(),
+            statement_states: Default::default(),
             records: BTreeMap::new(),
             budget: scenario.budget,
             control: scenario.control,
@@ -156,7 +156,7 @@ impl World {
             world.start(scenario, at);
         }
         let all = (u8::MAX, u8::MAX);
-        for _ in 0..scenario.settle {
+        for _ in 0..scenario.warm_up_rounds {
             world.round(scenario, u16::MAX, all, false, false);
         }
         for at in 0..scenario.members {
@@ -192,90 +192,92 @@ impl World {
         }
     }
 
-    pub(crate) fn node(&self, at: At) -> Option<&Node> {
+    pub(crate) fn node(&self, at: NodeIndex) -> Option<&Node> {
         self.nodes[at].as_deref()
     }
 
-    pub(crate) fn node_mut(&mut self, at: At) -> Option<&mut Node> {
+    pub(crate) fn node_mut(&mut self, at: NodeIndex) -> Option<&mut Node> {
         self.nodes[at].as_mut().map(Rc::make_mut)
     }
 
-    pub(crate) fn place_of(&self, origin: &Origin) -> Option<At> {
-        (0..NODES).find(|at| self.node(*at).is_some_and(|node| node.member_info.origin == *origin))
+    pub(crate) fn index_of(&self, origin: &Origin) -> Option<NodeIndex> {
+        (0..NODES).find(|at| self.node(*at).is_some_and(|node| node.member.origin == *origin))
     }
 
-    pub(crate) fn start(&mut self, scenario: &Scenario, at: At) {
-        let member_info = member_info(at, self.starts[at]);
+    pub(crate) fn start(&mut self, scenario: &Scenario, at: NodeIndex) {
+        let member = member_info(at, self.starts[at]);
         let config = GossipConfig {
             seed: at as u64,
             ..scenario.config()
         };
         self.nodes[at] = Some(Rc::new(Node {
-            machine: Gossip::new(config, member_info.clone(), moment(self.tick)),
-            member_info,
+            machine: Gossip::new(config, member.clone(), moment(self.tick)),
+            member,
             applied: [None; STATEMENTS],
-            passed: [false; STATEMENTS],
+            seen_in_log: [false; STATEMENTS],
             proven: None,
             until: Moment::ORIGIN,
-            announced_now: false,
+            has_registered: false,
             seen: BTreeMap::new(),
             forgotten: false,
         }));
         self.tick_node(at);
     }
 
-    pub(crate) fn stop(&mut self, at: At) {
+    pub(crate) fn stop(&mut self, at: NodeIndex) {
         self.nodes[at] = None;
         self.calls
-            .retain(|call| call.from != at && (call.to != at || call.answer.is_some()));
+            .retain(|call| call.from != at && (call.to != at || call.response.is_some()));
     }
 
-    fn tick_node(&mut self, at: At) {
+    fn tick_node(&mut self, at: NodeIndex) {
         let now = self.now();
         if let Some(node) = self.node_mut(at) {
             node.machine.tick(now);
         }
-        self.carry_out(at);
+        self.execute_actions(at);
     }
 
-    /// A node is told something; it does what it wants at once. Returns its answer, if it was asked.
-    pub(crate) fn input(&mut self, at: At, input: Input) -> Option<Vec<u8>> {
+    /// Gives a node an input, and executes its actions. Returns its response, if the input was a request.
+    pub(crate) fn input(&mut self, at: NodeIndex, input: Input) -> Option<Vec<u8>> {
         let now = self.now();
         let node = self.node_mut(at)?;
         REVOCATIONS.with(|revocations| node.machine.handle(now, input, revocations));
-        self.carry_out(at)
+        self.execute_actions(at)
     }
 
-    fn carry_out(&mut self, at: At) -> Option<Vec<u8>> {
-        let mut answered = None;
+    fn execute_actions(&mut self, at: NodeIndex) -> Option<Vec<u8>> {
+        let mut last_response = None;
         loop {
             let tick = self.tick;
             let node = self.node_mut(at)?;
             let Some(action) = node.machine.poll() else { break };
             match action {
                 Action::Apply(statement) => {
-                    if let Some(said) = self.said(&statement.name) {
+                    if let Some(number) = self.statement_index(&statement.id) {
                         let node = self.node_mut(at)?;
-                        node.applied[said].get_or_insert(tick);
+                        node.applied[number].get_or_insert(tick);
                     }
                 }
-                Action::BumpChannel(channel) => {
-                    for said in 0..STATEMENTS {
-                        if body(said).slot().channel == channel && self.fates[said].name.is_some() {
+                Action::InvalidateLocally(channel) => {
+                    for number in 0..STATEMENTS {
+                        if body(number).slot().channel == channel && self.statement_states[number].id.is_some() {
                             let node = self.node_mut(at)?;
-                            node.applied[said].get_or_insert(tick);
+                            node.applied[number].get_or_insert(tick);
                         }
                     }
                 }
-                Action::Ask { exchange, to, request } => self.call(at, &to, exchange, request, false),
-                Action::Pull { exchange, to, request } => self.call(at, &to, exchange, request, true),
-                Action::Answer { answer, .. } => answered = Some(answer),
-                Action::Confirmed { name, whole } => self.on_confirmed(at, name, whole),
-                Action::Tell(Told::Forgotten) => node.forgotten = true,
-                Action::Tell(Told::Malformed(_) | Told::Lied(_)) => unreachable!("a member is broken"),
+                Action::RequestByUdp { exchange, to, request } => self.call(at, &to, exchange, request, false),
+                Action::RequestByTcp { exchange, to, request } => self.call(at, &to, exchange, request, true),
+                Action::Respond { response, .. } => last_response = Some(response),
+                Action::Confirmed { id, everywhere } => self.on_confirmed(at, id, everywhere),
+                Action::Report(GossipEvent::Forgotten) => node.forgotten = true,
+                Action::Report(GossipEvent::Malformed(_) | GossipEvent::PhantomStatements(_)) => {
+                    unreachable!("a member is broken")
+                }
                 Action::Merge(revocations) => assert!(revocations.is_empty(), "there are no revocations here"),
-                // A broadcast is a question's load that may come at any time: the question brings it too.
-                Action::Broadcast(_) | Action::InvalidateChannel(_) | Action::Forget(_) | Action::Tell(_) => {}
+                // Broadcasts need no model, because polls carry the same statements and may come at any time.
+                Action::Broadcast(_) | Action::InvalidateChannel(_) | Action::Forget(_) | Action::Report(_) => {}
             }
         }
         let now = moment(self.tick);
@@ -284,140 +286,143 @@ impl World {
         let log_reader = node.proven.map_or(Moment::ORIGIN, |tick| moment(tick).plus(lease));
         node.until = node.machine.renewed(node.until, now, log_reader);
         self.settle_receipts(at);
-        answered
+        last_response
     }
 
-    fn said(&self, id: &StatementId) -> Option<Said> {
-        (0..STATEMENTS).find(|said| self.fates[*said].name.as_ref() == Some(id))
+    fn statement_index(&self, id: &StatementId) -> Option<StatementIndex> {
+        (0..STATEMENTS).find(|number| self.statement_states[*number].id.as_ref() == Some(id))
     }
 
-    fn call(&mut self, from: At, to: &Peer, exchange: u64, request: Vec<u8>, large: bool) {
-        let Some(to) = self.place_of(&to.origin) else {
-            // Nobody is there, or another start: the answer never comes.
-            return self.unanswered(from, exchange);
+    fn call(&mut self, from: NodeIndex, to: &MemberInfo, exchange: u64, request: Vec<u8>, by_stream: bool) {
+        let Some(to) = self.index_of(&to.origin) else {
+            // That run has ended, so no response comes.
+            return self.fail_request(from, exchange);
         };
-        // The newer question has all of the older one.
+        // The newer request supersedes the older one.
         let older = self
             .calls
             .iter()
-            .position(|call| (call.from, call.to, call.large, call.sent) == (from, to, large, self.tick));
+            .position(|call| (call.from, call.to, call.by_stream, call.sent) == (from, to, by_stream, self.tick));
         if let Some(older) = older {
             let older = self.calls.remove(older);
-            self.unanswered(from, older.exchange);
+            self.fail_request(from, older.exchange);
         }
         self.calls.push(Call {
             from,
             to,
-            large,
+            by_stream,
             exchange,
             sent: self.tick,
             request: request.into(),
-            answer: None,
+            response: None,
         });
         self.calls
-            .sort_by_key(|call| (call.from, call.to, call.large, call.sent));
+            .sort_by_key(|call| (call.from, call.to, call.by_stream, call.sent));
     }
 
-    fn unanswered(&mut self, at: At, exchange: u64) {
+    fn fail_request(&mut self, at: NodeIndex, exchange: u64) {
         let now = self.now();
         if let Some(node) = self.node_mut(at) {
-            let input = Input::Answered { exchange, answer: None };
+            let input = Input::Response {
+                exchange,
+                response: None,
+            };
             REVOCATIONS.with(|revocations| node.machine.handle(now, input, revocations));
         }
     }
 
-    /// Time goes on; what was not answered is lost, but for slow calls.
-    pub(crate) fn pass(&mut self, scenario: &Scenario) {
-        let patience = u64::from(scenario.slow);
+    /// Advances the time. Requests without a response are lost, except for slow calls.
+    pub(crate) fn advance_tick(&mut self, scenario: &Scenario) {
+        let timeout = u64::from(scenario.timeout_ticks);
         let tick = self.tick;
         let (lost, kept): (Vec<Call>, Vec<Call>) =
-            self.calls.drain(..).partition(|call| call.sent + patience < tick + 1);
+            self.calls.drain(..).partition(|call| call.sent + timeout < tick + 1);
         self.calls = kept;
         for call in lost {
-            self.unanswered(call.from, call.exchange);
-            self.carry_out(call.from);
+            self.fail_request(call.from, call.exchange);
+            self.execute_actions(call.from);
         }
         self.tick += 1;
         for at in 0..NODES {
             if let Some(node) = self.node_mut(at) {
-                node.announced_now = false;
+                node.has_registered = false;
                 self.tick_node(at);
             }
         }
     }
 
-    /// A question reaches whom it is for. `false`: it is lost.
-    pub(crate) fn reach(&mut self, index: usize) -> bool {
+    /// Delivers a request. `false`: it is lost.
+    pub(crate) fn deliver_request(&mut self, index: usize) -> bool {
         let call = self.calls[index].clone();
-        let from = self.node(call.from).map(|node| node.member_info.clone());
+        let from = self.node(call.from).map(|node| node.member.clone());
         let Some(from) = from else { return false };
-        let input = Input::Asked {
-            token: 0,
+        let input = Input::Request {
+            request_id: 0,
             from,
             request: call.request.to_vec(),
-            limit: if call.large { 1 << 20 } else { 1200 },
+            limit: if call.by_stream { 1 << 20 } else { 1200 },
         };
-        let Some(answer) = self.input(call.to, input) else {
+        let Some(response) = self.input(call.to, input) else {
             return false;
         };
         let place = |other: &Call| (other.from, other.exchange) == (call.from, call.exchange);
         if let Some(call) = self.calls.iter_mut().find(|other| place(other)) {
-            call.answer = Some(answer.into());
+            call.response = Some(response.into());
         }
         true
     }
 
-    /// An answer arrives.
-    pub(crate) fn answer(&mut self, index: usize) {
+    /// Delivers a response.
+    pub(crate) fn deliver_response(&mut self, index: usize) {
         let call = self.calls.remove(index);
-        let Some(answer) = call.answer else { return };
-        let answer = tamper::answer(self, call.from, call.to, &answer);
-        let input = Input::Answered {
+        let Some(response) = call.response else { return };
+        let response = tamper::alter_response(self, call.from, call.to, &response);
+        let input = Input::Response {
             exchange: call.exchange,
-            answer: Some(answer),
+            response: Some(response),
         };
         self.input(call.from, input);
     }
 
-    /// A question is heard; its answer is lost.
-    pub(crate) fn half_exchange(&mut self, index: usize) {
+    /// Delivers a request, and loses its response.
+    pub(crate) fn lose_response(&mut self, index: usize) {
         let (from, exchange) = (self.calls[index].from, self.calls[index].exchange);
-        self.reach(index);
+        self.deliver_request(index);
         self.calls.retain(|call| (call.from, call.exchange) != (from, exchange));
-        self.unanswered(from, exchange);
-        self.carry_out(from);
+        self.fail_request(from, exchange);
+        self.execute_actions(from);
     }
 
-    /// A question, its answer, and all that follows from it by stream.
+    /// Delivers a request, its response, and the pulls that follow.
     pub(crate) fn exchange(&mut self, index: usize) {
         let (from, to) = (self.calls[index].from, self.calls[index].to);
         let mut index = Some(index);
         while let Some(at) = index {
             let exchange = self.calls[at].exchange;
-            let reached = self.reach(at);
+            let reached = self.deliver_request(at);
             let at = self
                 .calls
                 .iter()
                 .position(|call| (call.from, call.exchange) == (from, exchange));
             match (reached, at) {
-                (true, Some(at)) => self.answer(at),
+                (true, Some(at)) => self.deliver_response(at),
                 (_, Some(at)) => {
                     self.calls.remove(at);
-                    self.unanswered(from, exchange);
-                    self.carry_out(from);
+                    self.fail_request(from, exchange);
+                    self.execute_actions(from);
                 }
                 (_, None) => {}
             }
             index = self
                 .calls
                 .iter()
-                .position(|call| (call.from, call.to, call.large) == (from, to, true) && call.answer.is_none());
+                .position(|call| (call.from, call.to, call.by_stream) == (from, to, true) && call.response.is_none());
         }
     }
 
-    /// A whole tick at once: SWIM as the links are, Redis for some, questions over the links that there are.
+    /// A whole tick at once: SWIM according to the links, Redis for some nodes, and polls over the links.
     pub(crate) fn round(&mut self, scenario: &Scenario, links: u16, redis: (u8, u8), swim: bool, backwards: bool) {
-        self.pass(scenario);
+        self.advance_tick(scenario);
         for (bit, (a, b)) in pairs().enumerate() {
             let is_linked = links >> bit & 1 == 1;
             for (a, b) in [(a, b), (b, a)] {
@@ -429,15 +434,15 @@ impl World {
             }
         }
         if scenario.has_log {
-            let (announce, prove) = redis;
-            for at in (0..NODES).filter(|at| announce >> at & 1 == 1) {
-                self.announce(at);
+            let (register, prove) = redis;
+            for at in (0..NODES).filter(|at| register >> at & 1 == 1) {
+                self.register(at);
             }
             for at in (0..NODES).filter(|at| prove >> at & 1 == 1) {
                 self.prove(at);
             }
         }
-        let mut order: Vec<(At, At)> = pairs()
+        let mut order: Vec<(NodeIndex, NodeIndex)> = pairs()
             .enumerate()
             .filter(|(bit, _)| links >> bit & 1 == 1)
             .flat_map(|(_, (a, b))| [(a, b), (b, a)])
@@ -449,7 +454,7 @@ impl World {
             let asked = self
                 .calls
                 .iter()
-                .position(|call| (call.from, call.to, call.answer.is_none()) == (a, b, true));
+                .position(|call| (call.from, call.to, call.response.is_none()) == (a, b, true));
             if let Some(index) = asked {
                 self.exchange(index);
             }
@@ -457,104 +462,98 @@ impl World {
     }
 
     /// Whether `a` should learn that `b` is there.
-    pub(crate) fn finds(&self, a: At, b: At) -> bool {
+    pub(crate) fn can_discover(&self, a: NodeIndex, b: NodeIndex) -> bool {
         let (Some(one), Some(other)) = (self.node(a), self.node(b)) else {
             return false;
         };
-        let up = |(member_info, is_up, _): (Peer, bool, _)| is_up && member_info.origin == other.member_info.origin;
+        let up = |(member, is_up, _): (MemberInfo, bool, _)| is_up && member.origin == other.member.origin;
         a != b && !one.machine.members().any(up)
     }
 
-    pub(crate) fn up(&mut self, a: At, b: At) {
-        if self.finds(a, b)
-            && let Some(other) = self.node(b).map(|node| node.member_info.clone())
+    pub(crate) fn up(&mut self, a: NodeIndex, b: NodeIndex) {
+        if self.can_discover(a, b)
+            && let Some(other) = self.node(b).map(|node| node.member.clone())
         {
             self.input(a, Input::Up(other));
         }
     }
 
-    pub(crate) fn down(&mut self, a: At, b: At) {
+    pub(crate) fn down(&mut self, a: NodeIndex, b: NodeIndex) {
         let Some(node) = self.node(a) else { return };
         let former: Vec<Origin> = node
             .machine
             .members()
-            .filter(|(member_info, is_up, _)| *is_up && member_info.address == self::member_info(b, 0).address)
-            .map(|(member_info, ..)| member_info.origin)
+            .filter(|(member, is_up, _)| *is_up && member.address == self::member_info(b, 0).address)
+            .map(|(member, ..)| member.origin)
             .collect();
         for origin in former {
             self.input(a, Input::Down(origin));
         }
     }
 
-    pub(crate) fn say(&mut self, said: Said, at: At) {
+    pub(crate) fn create_statement(&mut self, number: StatementIndex, at: NodeIndex) {
         let Some(node) = self.node(at) else { return };
         let id = StatementId {
-            origin: node.member_info.origin,
-            channel: body(said).slot().channel,
+            origin: node.member.origin,
+            channel: body(number).slot().channel,
             counter: 1,
         };
-        self.fates[said].name = Some(id);
+        self.statement_states[number].id = Some(id);
         let tick = self.tick;
         if let Some(node) = self.node_mut(at) {
-            node.applied[said] = Some(tick);
+            node.applied[number] = Some(tick);
         }
-        self.input(
-            at,
-            Input::Made(Statement {
-                name: id,
-                body: body(said),
-            }),
-        );
+        self.input(at, Input::Created(Statement { id, body: body(number) }));
         self.input(at, Input::Await(id));
     }
 
-    fn on_confirmed(&mut self, at: At, id: StatementId, whole: bool) {
+    fn on_confirmed(&mut self, at: NodeIndex, id: StatementId, everywhere: bool) {
         let Some(node) = self.node(at) else { return };
         let by_majority = self.control == Some(Control::MajorityConfirms) && {
             let all = node.machine.members().count() + 1;
             let by = node.machine.confirmations(&id).map_or(0, |by| by.confirmed.len());
             2 * (by + 1) > all
         };
-        if whole || by_majority {
+        if everywhere || by_majority {
             self.confirmed(at, &id);
         }
     }
 
-    fn confirmed(&mut self, at: At, id: &StatementId) {
-        let Some(said) = self.said(id) else { return };
+    fn confirmed(&mut self, at: NodeIndex, id: &StatementId) {
+        let Some(number) = self.statement_index(id) else { return };
         let tick = self.tick;
-        self.fates[said].confirmed.get_or_insert(tick);
+        self.statement_states[number].confirmed.get_or_insert(tick);
         self.unawait(at, *id);
     }
 
-    fn unawait(&mut self, at: At, id: StatementId) {
+    fn unawait(&mut self, at: NodeIndex, id: StatementId) {
         let now = self.now();
         if let Some(node) = self.node_mut(at) {
             REVOCATIONS.with(|revocations| node.machine.handle(now, Input::Unawait(id), revocations));
         }
     }
 
-    /// What the log has counts once nobody may hold its origin to be gone.
-    fn settle_receipts(&mut self, at: At) {
-        for said in 0..STATEMENTS {
-            let (Some(name), Some(node)) = (self.fates[said].name, self.node(at)) else {
+    /// A logged statement is confirmed once no member may consider its origin gone.
+    fn settle_receipts(&mut self, at: NodeIndex) {
+        for number in 0..STATEMENTS {
+            let (Some(id), Some(node)) = (self.statement_states[number].id, self.node(at)) else {
                 continue;
             };
             let vouched = node.machine.vouched(moment(self.tick)) || self.control == Some(Control::CommittedUnvouched);
-            if self.fates[said].confirmed.is_none()
-                && name.origin == node.member_info.origin
-                && node.passed[said]
+            if self.statement_states[number].confirmed.is_none()
+                && id.origin == node.member.origin
+                && node.seen_in_log[number]
                 && vouched
                 && !node.forgotten
             {
-                self.confirmed(at, &name);
+                self.confirmed(at, &id);
             }
         }
     }
 }
 
-/// Every pair of places once.
-pub(crate) fn pairs() -> impl Iterator<Item = (At, At)> {
+/// Every pair of nodes once.
+pub(crate) fn pairs() -> impl Iterator<Item = (NodeIndex, NodeIndex)> {
     (0..NODES).flat_map(|a| (a + 1..NODES).map(move |b| (a, b)))
 }
 

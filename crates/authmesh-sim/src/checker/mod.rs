@@ -1,13 +1,8 @@
 //! The true history, and the invariants that are checked after each step.
 //!
-//! The checker knows more than any node: when and where a statement was committed, and whether it still exists. A
-//! *statement* carries a revocation or an invalidation of cached keys (a *drop*). A revocation covers the tokens that
-//! were issued up to its *cutoff* (`not_before`).
-//!
-//! A statement is *binding* once Redis has committed it or every member has confirmed it. One lease later, every
-//! coherent node must enforce it. Checks return an `Excuse` if they fail because of a documented limitation. A *scope*
-//! is the hashed ID that a revocation applies to, and a log entry is identified by its nonce. A key of type `usize` is
-//! the number of a cache key. A *tag* labels a group of cache keys that are invalidated together.
+//! The checker knows more than any node: when and where a statement was committed, and whether it still exists. Once
+//! Redis has committed a statement or every member has confirmed it, the statement is binding: one lease later, every
+//! coherent node must enforce it.
 
 mod excuses;
 
@@ -33,7 +28,7 @@ const MAX_SKEW: Unix = 300;
 /// By how many seconds a node can overshoot when it corrects its slow clock: up to one round trip to Redis.
 const MAX_OVERCORRECTION: Unix = 5;
 
-/// Identifies one *run*, the life of a node from a start to its stop: the node's index and the run's number.
+/// Identifies one run: the node's index and the run's number.
 pub type RunId = (usize, u32);
 
 /// The oldest versions of a key that a caller may get. Each write to the database increments the key's version.
@@ -120,7 +115,7 @@ pub struct RevocationTime {
 }
 
 #[derive(Debug)]
-struct DropRecord {
+struct InvalidationRecord {
     at: Nanos,
     /// The invalidated keys, each with its oldest valid version.
     keys: Vec<(usize, u64)>,
@@ -160,14 +155,14 @@ struct AppliedState {
 
 #[derive(Debug)]
 pub struct Checker {
-    drops: BTreeMap<StatementId, DropRecord>,
+    invalidations: BTreeMap<StatementId, InvalidationRecord>,
     /// The invalidations of each key in order, each with the oldest version that remains valid.
-    drops_by_key: Vec<Vec<(StatementId, u64)>>,
-    /// By key and cutoff (`not_before`).
+    invalidations_by_key: Vec<Vec<(StatementId, u64)>>,
+    /// By key and cutoff.
     revocations: BTreeMap<(RevocationKey, Unix), RevocationRecord>,
     applied_states: Vec<AppliedState>,
     /// For each statement that carries a revocation: the revocation's index into `revocations`.
-    names: BTreeMap<StatementId, (RevocationKey, Unix)>,
+    revocation_ids: BTreeMap<StatementId, (RevocationKey, Unix)>,
     key_count: usize,
     /// Whether a commit is binding only once its sender has learned that it succeeded, as in a cluster with gossip.
     needs_receipt: bool,
@@ -181,14 +176,14 @@ impl Checker {
     #[must_use]
     pub fn new(nodes: usize, keys: usize, needs_receipt: bool) -> Self {
         Self {
-            drops: BTreeMap::new(),
-            drops_by_key: vec![Vec::new(); keys],
+            invalidations: BTreeMap::new(),
+            invalidations_by_key: vec![Vec::new(); keys],
             revocations: BTreeMap::new(),
             applied_states: vec![AppliedState::default(); nodes],
             key_count: keys,
             needs_receipt,
             receipts_unreliable_until: 0,
-            names: BTreeMap::new(),
+            revocation_ids: BTreeMap::new(),
             violation: None,
         }
     }
@@ -215,8 +210,8 @@ impl Checker {
 
     /// Records that a run has ended and lost its state.
     pub fn on_stop(&mut self, run: RunId) {
-        let drops = self.drops.values_mut().map(|record| &mut record.copies);
-        for copies in drops.chain(self.revocations.values_mut().map(|record| &mut record.copies)) {
+        let invalidations = self.invalidations.values_mut().map(|record| &mut record.copies);
+        for copies in invalidations.chain(self.revocations.values_mut().map(|record| &mut record.copies)) {
             if copies.holders.remove(&run) {
                 copies.unbind_if_lost();
             }
@@ -226,10 +221,10 @@ impl Checker {
     /// Records an upcoming key or tag invalidation, which invalidates all older versions of `keys`.
     pub fn on_invalidate(&mut self, id: StatementId, at: Nanos, keys: Vec<(usize, u64)>) {
         for (key, version) in &keys {
-            self.drops_by_key[*key].push((id, *version));
+            self.invalidations_by_key[*key].push((id, *version));
         }
         let copies = Copies::default();
-        self.drops.insert(id, DropRecord { at, keys, copies });
+        self.invalidations.insert(id, InvalidationRecord { at, keys, copies });
     }
 
     /// Records an upcoming revocation.
@@ -246,7 +241,7 @@ impl Checker {
             });
         record.expires = record.expires.max(revocation.expires);
         record.times.push(time);
-        self.names.insert(id, (revocation.key, revocation.not_before));
+        self.revocation_ids.insert(id, (revocation.key, revocation.not_before));
     }
 
     /// Whether a node has extended the revocation's expiry by merging it with an older revocation of the same tokens.
@@ -266,30 +261,30 @@ impl Checker {
 
     /// Prunes invalidations from before `at` and revocations up to `not_before`, whose values and tokens have expired.
     pub fn prune(&mut self, at: Nanos, not_before: Unix) {
-        self.drops.retain(|_, record| record.at >= at);
-        for drops in &mut self.drops_by_key {
-            drops.retain(|(name, _)| self.drops.contains_key(name));
+        self.invalidations.retain(|_, record| record.at >= at);
+        for invalidations in &mut self.invalidations_by_key {
+            invalidations.retain(|(statement_id, _)| self.invalidations.contains_key(statement_id));
         }
         self.revocations.retain(|(_, cutoff), _| *cutoff > not_before);
-        self.names
+        self.revocation_ids
             .retain(|_, revocation| self.revocations.contains_key(revocation));
     }
 
-    /// Records that Redis, or with `by_all` every member, has confirmed a statement. `joined_at` is when the
+    /// Records that Redis, or with `everywhere` every member, has confirmed a statement. `joined_at` is when the
     /// statement's sender joined the cluster.
-    pub fn on_confirm(&mut self, id: StatementId, now: Nanos, by_all: bool, joined_at: Nanos) {
-        let copies = match self.names.get(&id) {
+    pub fn on_confirm(&mut self, id: StatementId, now: Nanos, everywhere: bool, joined_at: Nanos) {
+        let copies = match self.revocation_ids.get(&id) {
             Some(revocation) => self.revocations.get_mut(revocation).map(|record| &mut record.copies),
-            None => self.drops.get_mut(&id).map(|record| &mut record.copies),
+            None => self.invalidations.get_mut(&id).map(|record| &mut record.copies),
         };
         let Some(copies) = copies else { return };
         copies.confirmed_at.get_or_insert(now);
-        if by_all {
+        if everywhere {
             copies.receipt_at.get_or_insert(now);
             copies.sender_joined_at = joined_at;
             copies.all_confirmed_at.get_or_insert(now);
         }
-        if by_all && now >= self.receipts_unreliable_until {
+        if everywhere && now >= self.receipts_unreliable_until {
             copies.required_since.get_or_insert(now);
         }
     }
@@ -302,12 +297,12 @@ impl Checker {
 
     /// The keys that a statement invalidates.
     pub fn invalidated_keys(&self, id: &StatementId) -> impl Iterator<Item = usize> + '_ {
-        let record = self.drops.get(id).into_iter();
+        let record = self.invalidations.get(id).into_iter();
         record.flat_map(|record| record.keys.iter().map(|(key, _)| *key))
     }
 
     pub fn on_apply(&mut self, run: RunId, id: StatementId) {
-        if let Some(record) = self.drops.get_mut(&id) {
+        if let Some(record) = self.invalidations.get_mut(&id) {
             record.copies.holders.insert(run);
             for (key, version) in &record.keys {
                 let applied_version = &mut self.applied_states[run.0].versions[*key];
@@ -331,14 +326,18 @@ impl Checker {
         };
         match &statement.body {
             StatementBody::Revocation(revocation) if revocation.kind.is_about_tokens() => {
-                // `whole`: the entry also updated the table. Otherwise nodes that load the table would miss it.
+                // Only an entry that also updated the table counts, because nodes that load the table miss a log-only
+                // entry.
                 let record = self
                     .revocations
                     .get_mut(&(revocation.key, revocation.not_before))
                     .filter(|_| *whole);
                 record.map(|record| &mut record.copies)
             }
-            _ => self.drops.get_mut(&statement.id).map(|record| &mut record.copies),
+            _ => self
+                .invalidations
+                .get_mut(&statement.id)
+                .map(|record| &mut record.copies),
         }
     }
 
@@ -352,12 +351,12 @@ impl Checker {
         }
     }
 
-    /// Records that `run` has restarted a channel's log (a new *epoch*). That invalidates the whole channel on all
-    /// nodes, so `entry` stands in for every invalidation that `run` had applied in that channel.
+    /// Records that `run` has started an epoch in a channel. That invalidates the whole channel on all nodes, so
+    /// `entry` stands in for every invalidation that `run` had applied in that channel.
     pub fn on_new_epoch(&mut self, run: RunId, entry: &Entry, since: Nanos) {
         let (channel, nonce) = (entry.channel, entry.head.position.nonce);
-        for (name, record) in &mut self.drops {
-            if name.channel == channel && record.copies.holders.contains(&run) {
+        for (statement_id, record) in &mut self.invalidations {
+            if statement_id.channel == channel && record.copies.holders.contains(&run) {
                 record.copies.entries.insert(nonce, (channel, since));
             }
         }
@@ -367,7 +366,7 @@ impl Checker {
     pub fn on_lost_entries(&mut self, entries: &[Rc<Entry>]) {
         for entry in entries {
             if entry.payload == Payload::NewEpoch {
-                for record in self.drops.values_mut() {
+                for record in self.invalidations.values_mut() {
                     record.copies.entries.remove(&entry.head.position.nonce);
                 }
             }
@@ -380,8 +379,8 @@ impl Checker {
 
     /// Records that the logs and tables of these channels were deleted.
     pub fn on_wipe(&mut self, is_wiped: impl Fn(ChannelId) -> bool) {
-        let drops = self.drops.values_mut().map(|record| &mut record.copies);
-        for copies in drops.chain(self.revocations.values_mut().map(|record| &mut record.copies)) {
+        let invalidations = self.invalidations.values_mut().map(|record| &mut record.copies);
+        for copies in invalidations.chain(self.revocations.values_mut().map(|record| &mut record.copies)) {
             let old_len = copies.entries.len();
             copies.entries.retain(|_, (channel, _)| !is_wiped(*channel));
             if copies.entries.len() < old_len {
@@ -404,8 +403,12 @@ impl Checker {
     pub fn expectation(&self, node: usize, key: usize, now: Nanos, is_coherent: bool) -> Expectation {
         // Versions only increase, so the newest matching invalidation decides. A blind node gets 0, which allows all.
         let newest_version = |is_match: &dyn Fn(&Copies) -> bool| {
-            let mut drops = self.drops_by_key[key].iter().rev().take_while(|_| is_coherent);
-            let newest = drops.find(|(name, _)| self.drops.get(name).is_some_and(|record| is_match(&record.copies)));
+            let mut invalidations = self.invalidations_by_key[key].iter().rev().take_while(|_| is_coherent);
+            let newest = invalidations.find(|(statement_id, _)| {
+                self.invalidations
+                    .get(statement_id)
+                    .is_some_and(|record| is_match(&record.copies))
+            });
             newest.map_or(0, |(_, version)| *version)
         };
         let is_binding = |copies: &Copies| {
@@ -652,7 +655,7 @@ impl Checker {
     #[must_use]
     pub fn required_versions(&self, is_alive: impl Fn(RunId) -> bool) -> Vec<u64> {
         let mut required = vec![0; self.key_count];
-        for record in self.drops.values() {
+        for record in self.invalidations.values() {
             if survives(&record.copies, &is_alive) {
                 for (key, version) in &record.keys {
                     required[*key] = required[*key].max(*version);

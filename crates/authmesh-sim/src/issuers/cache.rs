@@ -1,9 +1,4 @@
 //! One node's JWKS cache for one issuer. It drives the state machine and its refreshes as the SDK does.
-//!
-//! A *generation* is the cluster-wide version of a JWKS, which nodes announce. `JwksRecord::requested_at` is its fetch
-//! time. *Members* are other nodes. Without Redis, the *owners* of an issuer, two nodes chosen by hash, fetch for all.
-//! `Now::boot` is the monotonic clock. A *defect* is a bug that a test injects on purpose, to show that the checker
-//! finds it.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,14 +41,14 @@ pub(super) struct ActionId {
 #[derive(Debug, Clone)]
 pub(super) struct CachedJwks {
     /// The JWKS. Its `document` is just a list of keys: two bytes of key ID, and two of index.
-    pub(super) set: JwksRecord,
+    pub(super) record: JwksRecord,
     /// When the request to the issuer was sent, by the simulation's exact clock. Only the checker reads it.
     pub(super) sent: Nanos,
 }
 
 impl CachedJwks {
     fn iter(&self) -> impl Iterator<Item = Key> {
-        self.set.document.chunks_exact(4).map(|bytes| Key {
+        self.record.document.chunks_exact(4).map(|bytes| Key {
             kid: Kid::from_be_bytes([bytes[0], bytes[1]]),
             index: u16::from_be_bytes([bytes[2], bytes[3]]),
         })
@@ -104,8 +99,8 @@ struct ActiveRefresh {
 
 impl ActiveRefresh {
     fn record_member_jwks(&mut self, jwks: &CachedJwks) {
-        let generation = self.member_jwks.as_ref().map_or(0, |member| member.set.generation);
-        if jwks.set.generation > generation {
+        let generation = self.member_jwks.as_ref().map_or(0, |member| member.record.generation);
+        if jwks.record.generation > generation {
             self.member_jwks = Some(jwks.clone());
         }
     }
@@ -140,7 +135,7 @@ impl JwksCache {
         }
     }
 
-    /// The current JWKS, if it is still *trusted*: it was fetched recently enough to verify tokens.
+    /// The current JWKS, if it was fetched recently enough to verify tokens.
     pub(super) fn trusted(&self, now: Moment) -> Option<&CachedJwks> {
         self.jwks.as_ref().filter(|_| now < self.machine.trusted_until())
     }
@@ -152,7 +147,7 @@ impl JwksCache {
     }
 
     fn generation(&self) -> u64 {
-        self.jwks.as_ref().map_or(0, |jwks| jwks.set.generation)
+        self.jwks.as_ref().map_or(0, |jwks| jwks.record.generation)
     }
 }
 
@@ -170,20 +165,21 @@ impl KeyWorld {
         let policy = cache.machine.policy();
         let age = match self.rules.has_defect(KeyControl::AgesForgotten) {
             true => Duration::ZERO,
-            false => jwks.set.age(self.local_time(id.node).wall, MAX_SKEW)?,
+            false => jwks.record.age(self.local_time(id.node).wall, MAX_SKEW)?,
         };
         let min_generation = self.announced_generation(id).max(cache.generation());
-        if age >= policy.max_trust_age || jwks.set.generation < min_generation {
+        if age >= policy.max_trust_age || jwks.record.generation < min_generation {
             return None;
         }
-        let is_newer =
-            |own: &CachedJwks| jwks.set.requested_at > own.set.requested_at || jwks.set.generation > own.set.generation;
+        let is_newer = |own: &CachedJwks| {
+            jwks.record.requested_at > own.record.requested_at || jwks.record.generation > own.record.generation
+        };
         let newer = cache.jwks.as_ref().is_none_or(is_newer);
         let has_wanted_key = |kid| jwks.has_kid(kid) || (kid == REPLACED_KID && newer);
         Some(SharedJwks {
-            generation: jwks.set.generation,
+            generation: jwks.record.generation,
             age,
-            max_age: jwks.set.max_age(),
+            max_age: jwks.record.max_age(),
             newer,
             has_kid: cache.machine.wanted_kid().is_some_and(has_wanted_key),
             proof: is_proof,
@@ -200,7 +196,6 @@ impl KeyWorld {
         let nonce = Nonce(self.rng.bytes());
         let cache = self.cache(id);
         let config = RefreshConfig::for_policy(cache.machine.policy());
-        // A node without a trusted JWKS may `search` for one, which is to request it from any member.
         let search = self.has_gossip && cache.trusted(now.boot).is_none();
         let refresh = KeyRefresh::with_search(config, request, nonce, owners.len(), search, self.has_redis, now.boot);
         let active = ActiveRefresh {
@@ -245,11 +240,9 @@ impl KeyWorld {
             action: active.action,
         };
         match action {
-            // `ChargeBudget` takes one fetch from the rate limit for unknown key IDs. `WaitForLock` waits for another
-            // node's lock to end. `nonce` identifies this node as the holder of a lock.
             Action::ReadL2 => self.send(action_id, KeyOp::Read),
             Action::AcquireLock(_) => self.send(action_id, KeyOp::Lock(nonce, lock_ttl)),
-            Action::ChargeBudget => self.send(action_id, KeyOp::TakeAttempt),
+            Action::ChargeBudget => self.send(action_id, KeyOp::ChargeBudget),
             Action::WaitForLock(holder) => self.send(action_id, KeyOp::AwaitLockEnd(holder)),
             // Both renew the lock, but only `CheckLock` waits to learn whether the node still has it.
             Action::RenewLock => self.send(action_id, KeyOp::Renew(nonce, lock_ttl, false)),
@@ -268,7 +261,7 @@ impl KeyWorld {
             Action::SearchMembers => {
                 let response = self
                     .newest_member_jwks(id)
-                    .map_or(MemberResponse::Nothing, |jwks| MemberResponse::Set(jwks, false));
+                    .map_or(MemberResponse::Nothing, |jwks| MemberResponse::Jwks(jwks, false));
                 let wait = self.draw_latency() + self.draw_latency();
                 self.after(wait, KeyEvent::Finished(action_id, ActionResult::Members(response)));
             }
@@ -291,7 +284,7 @@ impl KeyWorld {
                 active.retry_at = self.on_refresh_end(id, active.request, outcome, proof)
             }
             Action::PublishJwks { changed } => self.publish(action_id, active.l2_version, changed),
-            // Replaces the lock with a fetch record, which keeps other nodes from fetching until it expires.
+            // Other nodes do not fetch until the fetch record expires.
             Action::RecordFetch { failed } => {
                 let ttl = match failed {
                     true => active.retry_at.since(now.boot),
@@ -303,7 +296,7 @@ impl KeyWorld {
                 };
                 self.send(
                     action_id,
-                    KeyOp::Settle(fetch_record, now.wall + ttl.as_secs() + 1, ttl),
+                    KeyOp::RecordFetch(fetch_record, now.wall + ttl.as_secs() + 1, ttl),
                 );
             }
         }
@@ -335,7 +328,7 @@ impl KeyWorld {
         };
         let now = self.local_time(id.node);
         let trust_secs = self.cache(id).machine.policy().max_trust_age.as_secs();
-        let generation = jwks.set.generation;
+        let generation = jwks.record.generation;
         let (last_generation, expires) = self.cache(id).announced;
         let is_announced = last_generation >= generation && expires >= now.wall + trust_secs;
         let mut wait = 0;
@@ -348,7 +341,7 @@ impl KeyWorld {
         }
         match self.has_redis {
             true => {
-                let ttl = Duration::from_secs((jwks.set.requested_at + trust_secs).saturating_sub(now.wall));
+                let ttl = Duration::from_secs((jwks.record.requested_at + trust_secs).saturating_sub(now.wall));
                 self.after(wait, KeyEvent::Redis(action_id, KeyOp::Put(jwks, l2_version, ttl)));
             }
             false => self.after(
@@ -366,15 +359,15 @@ impl KeyWorld {
         };
         if active.action == action_id.action {
             let input = match result {
-                ActionResult::Redis(Reply::Looked(l2_value, fetch_record)) => {
+                ActionResult::Redis(Reply::L2Read(l2_value, fetch_record)) => {
                     self.on_l2_read(id, &mut active, l2_value, fetch_record)
                 }
                 ActionResult::Redis(Reply::Locked(end)) => Input::LockAttempted(end),
                 ActionResult::Redis(Reply::RetryAfter(wait)) => Input::BudgetCharged(wait),
-                ActionResult::Redis(Reply::Gone) => Input::LockEnded,
-                ActionResult::Redis(Reply::Holds(holds)) => Input::LockChecked(holds),
+                ActionResult::Redis(Reply::LockEnded) => Input::LockEnded,
+                ActionResult::Redis(Reply::LockChecked(has_lock)) => Input::LockChecked(has_lock),
                 ActionResult::Redis(Reply::Stored(stored)) => Input::Published(stored),
-                ActionResult::Members(MemberResponse::Set(jwks, proof)) => {
+                ActionResult::Members(MemberResponse::Jwks(jwks, proof)) => {
                     let summary = self.summarize(id, &jwks, proof);
                     active.record_member_jwks(&jwks);
                     active.from_member = Some(jwks);
@@ -398,7 +391,7 @@ impl KeyWorld {
         fetch_record: FetchState,
     ) -> Input {
         (active.l2_version, active.l2_generation) = match &l2_value {
-            Some((jwks, version)) => (Some(*version), jwks.set.generation),
+            Some((jwks, version)) => (Some(*version), jwks.record.generation),
             None => (None, 0),
         };
         let summary = l2_value.as_ref().and_then(|(jwks, _)| self.summarize(id, jwks, false));
@@ -433,7 +426,7 @@ impl KeyWorld {
         // Reuse the generation that another node has given these keys, if it is the newest. Otherwise assign a new one,
         // unless the keys are unchanged and their generation is current.
         let (generation, changed) = match member_with_same_keys {
-            Some(member) if member.set.generation >= newest => (member.set.generation, false),
+            Some(member) if member.record.generation >= newest => (member.record.generation, false),
             _ if old_keys.as_ref() != Some(&keys) || own_generation < announced || own_generation == 0 => {
                 (newest.max(active.l2_generation) + 1, true)
             }
@@ -441,7 +434,7 @@ impl KeyWorld {
         };
         let (sent_at, local_start, start_generation) = active.fetch_start;
         let max_age = self.issuers[id.issuer].max_age;
-        let set = JwksRecord {
+        let record = JwksRecord {
             generation,
             requested_at: local_start.wall,
             max_age: max_age.map(|age| age.as_secs() as u32),
@@ -453,13 +446,12 @@ impl KeyWorld {
                 .flat_map(u16::to_be_bytes)
                 .collect(),
         };
-        active.from_issuer = Some(CachedJwks { set, sent: sent_at });
+        active.from_issuer = Some(CachedJwks { record, sent: sent_at });
         FetchOutcome::Succeeded {
             requested_at: local_start.boot,
             max_age,
             changed,
-            // `needs_confirmation` requests a second fetch: keys were removed, or a newer JWKS was announced during
-            // this fetch.
+            // A second fetch is needed if keys were removed, or if a newer JWKS was announced during this fetch.
             needs_confirmation: (has_removed_keys && !self.rules.has_defect(KeyControl::OneAnswerRemoves))
                 || announced > start_generation,
         }
@@ -467,14 +459,12 @@ impl KeyWorld {
 
     fn member_request(&self, id: CacheId, reason: RefreshReason) -> MemberRequest {
         let cache = self.cache(id);
-        // `Cold`: no JWKS is trusted. `Newer`: a generation was announced. `MemberRequest`: another node has requested
-        // a fetch.
         MemberRequest {
             newer_than: cache
                 .jwks
                 .as_ref()
                 .filter(|_| reason != RefreshReason::Cold)
-                .map_or(0, |jwks| jwks.set.requested_at),
+                .map_or(0, |jwks| jwks.record.requested_at),
             generation: match reason {
                 RefreshReason::Newer(generation) => generation,
                 _ => 0,
@@ -500,7 +490,6 @@ impl KeyWorld {
         }
         let announced = self.announced_generation(id);
         let cache = self.cache_mut(id);
-        // `record_announcement` passes the announced generation to the state machine.
         cache.machine.record_announcement(now, announced);
         if let Some(request) = cache.machine.tick(now) {
             self.begin_refresh(id, request, true);

@@ -1,7 +1,5 @@
-//! The simulated *callers* that need a node's JWKS: users, operators and other nodes (*members*). They wait for
-//! refreshes as in the SDK. A fetch that began after a caller arrived is a *proof*: if the fetched JWKS lacks the
-//! caller's key, that key does not exist. A `CacheId` identifies one node's cached JWKS of one issuer, and the cache's
-//! `machine` is the real state machine that decides when to refresh. A *set* is a JWKS. `boot` is the monotonic clock.
+//! The simulated users, operators and members that need a node's JWKS. They wait for refreshes as in the SDK. Only a
+//! fetch that began after a caller arrived proves that the caller's key does not exist.
 
 use core::time::Duration;
 
@@ -18,12 +16,12 @@ use crate::clock::Nanos;
 /// How many refreshes a caller waits for before it is told that the issuer is unavailable.
 const MAX_ROUNDS: u8 = 2;
 
-/// A member's request to an *owner*: a member that fetches an issuer's JWKS for the cluster when Redis is unavailable.
+/// A member's request to an owner.
 #[derive(Debug, Clone)]
 pub(super) struct MemberRequest {
     /// The JWKS's fetch time must be after this time. Ignored if a real `kid` or `generation` is set.
     pub(super) newer_than: Unix,
-    /// The lowest acceptable generation (the cluster-wide version of the JWKS). 0: any.
+    /// The lowest acceptable generation. 0: any.
     pub(super) generation: u64,
     pub(super) kid: Option<String>,
     /// Whether the JWKS must be fetched after this request arrives.
@@ -34,16 +32,16 @@ impl MemberRequest {
     fn is_satisfied_by(&self, jwks: &CachedJwks) -> bool {
         let kid = self.kid.as_deref().filter(|kid| *kid != REPLACED_KID);
         let is_specific = kid.is_some() || self.generation > 0;
-        jwks.set.generation >= self.generation
+        jwks.record.generation >= self.generation
             && kid.is_none_or(|kid| jwks.has_kid(kid))
-            && (is_specific || jwks.set.requested_at > self.newer_than)
+            && (is_specific || jwks.record.requested_at > self.newer_than)
     }
 }
 
 #[derive(Debug, Clone)]
 pub(super) enum MemberResponse {
     /// The member's JWKS, and whether it was fetched after the request arrived.
-    Set(CachedJwks, bool),
+    Jwks(CachedJwks, bool),
     /// The member may not call the issuer for this long.
     RetryAfter(Duration),
     /// The member has no JWKS.
@@ -134,7 +132,6 @@ impl KeyWorld {
             Goal::Warm => None,
             Goal::Member(_, request) => request.kid.clone(),
         };
-        // The state machine's `want_*` methods say what the caller has to do: start a refresh, wait, or give up.
         let need = match (kid, &caller.goal) {
             (_, Goal::Verify(_) | Goal::Member(..)) if caller.is_cold => cache.machine.want_jwks(now),
             (Some(kid), _) => cache.machine.want_kid(now, &kid),
@@ -173,7 +170,6 @@ impl KeyWorld {
         let now = self.local_time(id.node).boot;
         let jitter = self.rng.next() as u32;
         let cache = self.cache_mut(id);
-        // `Shared`: the node has adopted a JWKS that another node fetched.
         let has_succeeded = matches!(end, RefreshOutcome::Fetched { .. } | RefreshOutcome::Shared { .. });
         let end = match (end, &cache.jwks) {
             (
@@ -184,7 +180,7 @@ impl KeyWorld {
             ) => RefreshOutcome::Fetched {
                 requested_at,
                 max_age,
-                generation: jwks.set.generation,
+                generation: jwks.record.generation,
             },
             (end, _) => end,
         };
@@ -251,7 +247,6 @@ impl KeyWorld {
         KeyOutcome::BadSignature
     }
 
-    /// `proof` says whether the outcome is based on a proof.
     fn respond(&mut self, id: CacheId, caller: &Caller, outcome: KeyOutcome, proof: bool) {
         match &caller.goal {
             Goal::Verify(key) => {
@@ -268,14 +263,14 @@ impl KeyWorld {
                 let jwks = cache.trusted(now).cloned();
                 let response = match (jwks, outcome) {
                     (Some(jwks), KeyOutcome::Unavailable) if request.is_satisfied_by(&jwks) => {
-                        MemberResponse::Set(jwks, false)
+                        MemberResponse::Jwks(jwks, false)
                     }
                     (_, KeyOutcome::Unavailable) => {
                         // At least one second, as in the SDK.
                         let wait = cache.machine.retry_at().since(now);
                         MemberResponse::RetryAfter(wait.max(Duration::from_secs(1)))
                     }
-                    (Some(jwks), _) => MemberResponse::Set(jwks, proof),
+                    (Some(jwks), _) => MemberResponse::Jwks(jwks, proof),
                     (None, _) => MemberResponse::Nothing,
                 };
                 let wait = self.draw_latency();

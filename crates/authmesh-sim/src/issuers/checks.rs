@@ -1,7 +1,4 @@
-//! Checks every response to a *caller* (a request with a token) and every JWKS fetch against the documented limits.
-//! An *excuse* is a documented limitation that explains a failed check, so that the run still passes.
-//! An issuer *withdraws* a key by removing it from its JWKS. A `CacheId` names one node's copy of one issuer's JWKS.
-//! `withdrawn_within` is the time within which every node refreshes a JWKS. Messages call a JWKS a *set*.
+//! Checks every response to a caller and every JWKS fetch against the documented limits.
 
 use std::collections::VecDeque;
 
@@ -22,7 +19,7 @@ use crate::trace::{Seconds, Topic};
 
 const HOUR: Nanos = 3600 * SECOND;
 
-/// Event counts. Tests check them, because a run in which nothing happens proves nothing.
+/// Event counts. Tests check them, because a simulation in which nothing happens proves nothing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct IssuerTally {
     pub accepted: u64,
@@ -78,7 +75,7 @@ struct IssuerHistory {
     unknown_kid_requests: VecDeque<Nanos>,
     /// Until when forged key IDs use up the rate limit of fetches for unknown keys.
     flooded_until: Nanos,
-    /// The last time that no running node had a trusted JWKS: one that is younger than [`MAX_TRUST_AGE`].
+    /// The last time that no running node had a JWKS younger than [`MAX_TRUST_AGE`].
     jwks_lost_at: Nanos,
 }
 
@@ -369,10 +366,10 @@ impl KeyWorld {
     }
 
     /// Checks a request to an issuer against the rate limits. With wrong clocks, every node may fetch.
-    pub(super) fn check_request(&mut self, id: CacheId, why: RefreshReason) {
+    pub(super) fn check_request(&mut self, id: CacheId, reason: RefreshReason) {
         let now = self.now;
         self.checker.tally.requests += 1;
-        self.note(id, || format!("node {} asks: {why:?}", id.node));
+        self.note(id, || format!("node {} asks: {reason:?}", id.node));
         let recovered_at = self.checker.recovered_at(id.issuer);
         // With Redis, one node fetches for all (`is_shared`). With only gossip, a few nodes fetch. With neither, each
         // node fetches for itself (`is_alone`).
@@ -393,7 +390,7 @@ impl KeyWorld {
             now,
             HOUR + RECOVERED_WITHIN + withdrawn_within(max_age),
         );
-        let (count, limit, retries) = if why == RefreshReason::UnknownKid {
+        let (count, limit, retries) = if reason == RefreshReason::UnknownKid {
             history.unknown_kid_requests.push_back(now);
             retain_recent(&mut history.unknown_kid_requests, now, UNKNOWN_KID_WINDOW);
             (history.unknown_kid_requests.len(), MAX_UNKNOWN_KID_FETCHES, 0)
@@ -416,7 +413,7 @@ impl KeyWorld {
                 _ => Some(Excuse::KeysWithoutRedis),
             };
             let message = format!(
-                "request {count}, {why:?}; {} of each of {fetchers} are allowed",
+                "request {count}, {reason:?}; {} of each of {fetchers} are allowed",
                 limit + retries
             );
             self.excuse_or_fail(excuse, "one node asks the issuer for all", id, &message);

@@ -1,10 +1,6 @@
 //! A model of the SDK's cache: L1, single-flight fills, and the validation of L2 records.
 //!
-//! A *stamp* is the value of an invalidation counter from before a fill. An entry is invalid once the counter changes.
-//! An *epoch* is a stretch of a log without lost writes. A *tag* names a group of keys that can be invalidated
-//! together. The *slot* of a key or tag selects its counter in `shared.versions`, and its log. A `version` is
-//! unrelated: every simulated value is just its own version number. A key is an index into `Node::keys`, and its *name*
-//! is its hash. A *record* is a value as L2 stores it. `now.boot` is the monotonic clock.
+//! Each simulated value is just its own version number, and a key is an index into `Node::keys`.
 
 use std::time::Duration;
 
@@ -173,7 +169,8 @@ impl Node {
                     let ttl = nanos(FillConfig::default().lock_ttl);
                     self.start_call(Job::IgnoreResponse, Op::Renew { name, nonce, ttl }, L2_TIMEOUT);
                 }
-                // Would return the value without caching it, because a writer blocks caching. No simulated writer does.
+                // Would return the value without caching it, because the key is on hold. No simulated writer takes a
+                // hold.
                 Action::ReturnUncached => {}
                 Action::StoreInL1 => {
                     if let Some(version) = flight.version {
@@ -235,8 +232,7 @@ impl Node {
         }
     }
 
-    /// The record is valid only while the log has this `epoch` and `generation`. The generation rises when all L2
-    /// values of the channel are invalidated.
+    /// The record is valid only while the log has this epoch and generation.
     fn encode_record(&self, now: Now, flight: &Flight, (epoch, generation): (Epoch, u64)) -> Vec<u8> {
         let tags = self.keys[flight.key].tags.iter().map(|tag| TagPosition {
             tag: *tag,
@@ -259,9 +255,16 @@ impl Node {
         .encode()
     }
 
-    /// Validates bytes that were read from L2, together with `head`, the last entry of the key's log.
+    /// Validates bytes that were read from L2, together with the head of the key's log.
     #[must_use]
-    pub fn judge(&self, now: Now, key: usize, head: Option<Head>, value: Option<Vec<u8>>, sent_at: Moment) -> L2Lookup {
+    pub fn validate_record(
+        &self,
+        now: Now,
+        key: usize,
+        head: Option<Head>,
+        value: Option<Vec<u8>>,
+        sent_at: Moment,
+    ) -> L2Lookup {
         let (Some(head), Some(value)) = (head, value) else {
             return L2Lookup::Miss;
         };
@@ -270,7 +273,6 @@ impl Node {
         let open = |_, _, bytes: &[u8]| wire::decode::<Record>(bytes).map_err(|_| L2Validity::Outdated);
         let read = L2Read { name, sent_at };
         let judgement = node::validate_l2(|| &self.machine, now, &read, (&head, &value), tag, open, &self.shared);
-        // `Valid`: the record is valid. `Outdated`: it is outdated. `OnHold`: a writer blocks caching of the key.
         match judgement {
             L2Validity::Valid(record, _) => match <[u8; 8]>::try_from(&record.value[..]) {
                 Ok(version) => L2Lookup::Valid(u64::from_be_bytes(version)),
@@ -281,13 +283,13 @@ impl Node {
         }
     }
 
-    pub(super) fn on_l2_read(&mut self, now: Now, id: u64, read: L2Read, answer: Option<Answer>) {
+    pub(super) fn on_l2_read(&mut self, now: Now, id: u64, read: L2Read, response: Option<Answer>) {
         let Some(mut flight) = self.take_flight(id) else { return };
-        let lookup = match answer {
-            Some(Answer::Looked(head, value)) => self.judge(now, flight.key, head, value, read.sent_at),
+        let lookup = match response {
+            Some(Answer::Looked(head, value)) => self.validate_record(now, flight.key, head, value, read.sent_at),
             _ => L2Lookup::Miss,
         };
-        let look = match lookup {
+        let lookup = match lookup {
             L2Lookup::Valid(version) => {
                 flight.version = Some(version);
                 let entry = self.store_in_l1(now, &flight, version);
@@ -298,16 +300,16 @@ impl Node {
         };
         let position = flight.log_positions[self.keys[flight.key].name.slot().channel.index()];
         let input = Input::L2Read {
-            lookup: look,
+            lookup,
             captured: position.map(|(epoch, _)| epoch),
             coherent: self.is_coherent(now),
         };
         self.advance(now, flight, Some(input));
     }
 
-    pub(super) fn on_lock(&mut self, now: Now, id: u64, answer: Option<Answer>) {
+    pub(super) fn on_lock(&mut self, now: Now, id: u64, response: Option<Answer>) {
         let Some(flight) = self.take_flight(id) else { return };
-        let outcome = match answer {
+        let outcome = match response {
             Some(Answer::Locked(outcome)) => Some(outcome),
             _ => None,
         };

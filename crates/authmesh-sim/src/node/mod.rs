@@ -1,11 +1,7 @@
 //! A simulated node: the SDK's state machine, with a driver for the simulation.
 //!
 //! This module makes no decisions about coherence. Each Redis call that the machine requests becomes an
-//! [`Output::Send`] with a *job* number, which its response repeats. A *flight* is a single-flight fill of one cache
-//! key. A *statement* carries a revocation or an invalidation. A *run* lasts from a node's start to its stop, and its
-//! ID is an *origin*. A *defect* is a bug that the simulation injects on purpose. A log's *head* is its last entry. To
-//! *seal* is to encrypt, and to `open` is to decrypt. `now.boot` is the monotonic clock, whose zero is
-//! `Moment::ORIGIN`.
+//! [`Output::Send`] with a job number, which its response repeats.
 
 mod cache;
 mod calls;
@@ -50,7 +46,7 @@ const L2_TIMEOUT: u64 = 250 * MS;
 
 #[derive(Debug)]
 pub struct CacheKey {
-    /// The keyed hash of the key.
+    /// The entry name.
     pub name: EntryName,
     /// The hashes of the tags by which its value can be invalidated. The first is the tag of its namespace.
     pub tags: Vec<ScopeId>,
@@ -64,7 +60,7 @@ pub struct GossipSetup {
     pub name: String,
     /// Whether the name is unique in the cluster, so that a new run with this name replaces the previous one.
     pub is_unique: bool,
-    /// How often it writes its registration, the record in Redis that shows that it is alive.
+    /// How often it writes its registration.
     pub register_period: Duration,
 }
 
@@ -143,13 +139,13 @@ pub enum Output {
         expected: Expectation,
     },
     Gossip(Message),
-    /// Send a direct message to a member through Redis pub/sub.
+    /// Send a notice to a member.
     Notify(Origin, Notice),
     /// Redis has committed a statement of this node, or all members have confirmed it.
     Confirmed {
-        name: StatementId,
+        id: StatementId,
         /// Whether every coherent node has applied the statement. If not, it is only committed.
-        whole: bool,
+        everywhere: bool,
     },
     LogReaderEvent(Event),
     GossipEvent(gossip::Event),
@@ -273,13 +269,13 @@ impl Node {
             let seed = rng.next();
             machine.join(GossipConfig { seed, ..gossip.config }, me);
         }
-        // *Ended* runs are departed members. Older versions include them when they compare member lists.
+        // Older versions include the gone runs when they compare views.
         if let Some(gossip) = machine.gossip_mut() {
             if let Some(max_runs) = bounds.max_gone_runs {
-                gossip.remember_ended(max_runs);
+                gossip.limit_gone_runs(max_runs);
             }
             if is_older || rules.has_defect(Defect::EndedCompared) {
-                gossip.compare_ended();
+                gossip.compare_gone_runs();
             }
         }
         Self {
@@ -398,9 +394,9 @@ impl Node {
     /// Fails if some member may not support the statement, or if the revocation table is full.
     pub fn submit(&mut self, now: Now, body: StatementBody) -> Result<(), Rejected> {
         let is_revocation = matches!(&body, StatementBody::Revocation(revocation) if revocation.kind.is_about_tokens());
-        let names = self.machine.submit(now, vec![body], &self.shared)?;
+        let ids = self.machine.submit(now, vec![body], &self.shared)?;
         self.revoking
-            .extend(names.into_iter().filter(|_| is_revocation).map(|name| (name, false)));
+            .extend(ids.into_iter().filter(|_| is_revocation).map(|id| (id, false)));
         self.drive(now);
         Ok(())
     }
@@ -411,12 +407,12 @@ impl Node {
     }
 
     /// Handles the response to a call. `None` means that the call failed or timed out.
-    pub fn on_response(&mut self, now: Now, job: u64, answer: Option<Answer>) {
+    pub fn on_response(&mut self, now: Now, job: u64, response: Option<Answer>) {
         match self.jobs.remove(&job) {
-            Some(Job::Call(id, sent_at, heads)) => self.on_call_result(now, job, (id, sent_at, heads), answer),
-            Some(Job::ReadL2 { flight, read }) => self.on_l2_read(now, flight, read, answer),
-            Some(Job::Lock { flight }) => self.on_lock(now, flight, answer),
-            Some(Job::Reseal(channel)) => self.reseal(now, channel, answer),
+            Some(Job::Call(id, sent_at, heads)) => self.on_call_result(now, job, (id, sent_at, heads), response),
+            Some(Job::ReadL2 { flight, read }) => self.on_l2_read(now, flight, read, response),
+            Some(Job::Lock { flight }) => self.on_lock(now, flight, response),
+            Some(Job::Reseal(channel)) => self.reseal(now, channel, response),
             Some(Job::IgnoreResponse) | None => {}
         }
         self.drive(now);
@@ -429,7 +425,7 @@ impl Node {
                 Action::Call(id, call) => self.make_call(now, id, call),
                 Action::Send(message) => self.outputs.push(Output::Gossip(message)),
                 Action::Notify(to, notice) => self.outputs.push(Output::Notify(to, notice)),
-                Action::Progress(name, progress) => self.on_progress(now, name, progress),
+                Action::Progress(id, progress) => self.on_progress(now, id, progress),
                 Action::Report(Report::Log(event)) => self.outputs.push(Output::LogReaderEvent(event)),
                 Action::Report(Report::Gossip(event)) => self.outputs.push(Output::GossipEvent(event)),
                 // A statement needs no more commits. The simulation tracks `CommitProgress` instead.
@@ -450,8 +446,8 @@ impl Node {
         self.was_coherent |= self.is_coherent(now);
     }
 
-    /// Reports confirmations. A revocation is tracked until all members have it (`everywhere`). An invalidation is
-    /// tracked only until it is committed.
+    /// Reports confirmations. A revocation is tracked until all members have it. An invalidation is tracked only until
+    /// it is committed.
     fn on_progress(&mut self, now: Now, id: StatementId, progress: CommitProgress) {
         let has_majority = self.rules.has_defect(Defect::MajorityConfirms)
             && self.machine.gossip().is_some_and(|gossip| {
@@ -459,15 +455,15 @@ impl Node {
                 let ack_count = gossip.confirmations(&id).map_or(0, |acks| acks.confirmed.len());
                 2 * (ack_count + 1) > view_size
             });
-        let whole = progress.everywhere || has_majority;
+        let everywhere = progress.everywhere || has_majority;
         let was_committed = match self.revoking.get_mut(&id) {
             Some(committed) => std::mem::replace(committed, progress.committed),
             None => false,
         };
-        if whole || progress.committed && !was_committed {
-            self.outputs.push(Output::Confirmed { name: id, whole });
+        if everywhere || progress.committed && !was_committed {
+            self.outputs.push(Output::Confirmed { id, everywhere });
         }
-        if whole || progress.committed && !self.revoking.contains_key(&id) {
+        if everywhere || progress.committed && !self.revoking.contains_key(&id) {
             self.revoking.remove(&id);
             // Tells the machine that no caller waits for this statement any more.
             self.machine.handle(now, Input::Unawaited(id), &self.shared);
@@ -485,12 +481,12 @@ impl Node {
         };
         let ids = self.revoking.keys().copied().filter(is_confirmed);
         self.outputs
-            .extend(ids.map(|id| Output::Confirmed { name: id, whole: true }));
+            .extend(ids.map(|id| Output::Confirmed { id, everywhere: true }));
     }
 
     /// The lease of the machine, unless a defect changes it.
     fn lease(&self) -> Moment {
-        let until = self.shared.standing.get().coherent_until;
+        let until = self.shared.serving_state.get().coherent_until;
         let lease = FollowerConfig::default().lease;
         let Some(defect) = self.rules.defect else { return until };
         let redis_lease = self.machine.log_reader().coherent_until();
@@ -544,7 +540,7 @@ impl Node {
     fn is_too_long(&self, now: Now, token: &Token) -> bool {
         let lifetime = Duration::from_secs(u64::from(token.hours) * 3600);
         let is_older = self.machine.config().max_token_lifetime.is_none();
-        // A *guarantee* is a node's promise of how long its revocations are kept. A token must not outlive them.
+        // A token must not outlive the lifetime guarantees.
         let guarantees = match is_older || self.rules.has_defect(Defect::FormerLimitsForgotten) {
             true => Vec::new(),
             false => lifetimes::known(&self.revocations(), names::lifetimes_scope()),
@@ -556,16 +552,15 @@ impl Node {
     /// Verifies a token for a route that is served while the node is blind. `None` means that the node does not serve.
     #[must_use]
     pub fn verify_blind(&self, now: Now, token: &Token, bearer: &Bearer) -> Option<BlindResult> {
-        // The *standing* is the node's readiness and lease. `forgotten` means that it was removed from the cluster.
-        let standing = self.shared.standing.get();
-        // A node serves once it has loaded the revocations, or once it finds that nothing responds (`cut_off`).
-        // Until its first lease, a node that has met a write-back serves only if it has a snapshot, as in the SDK.
+        let serving_state = self.shared.serving_state.get();
+        // A node serves once it has loaded the revocations, or once it finds that nothing responds. Until its first
+        // lease, a node that has met a write-back serves only if it has a snapshot, as in the SDK.
         let awaits_writers = !self.was_coherent && self.min_lease_end > Moment::ORIGIN && !self.has_snapshot;
-        let has_revocations = standing.loaded && !awaits_writers;
-        let is_serving = has_revocations || standing.cut_off || self.rules.has_defect(Defect::BlindFromBirth);
-        (is_serving && !standing.forgotten).then(|| BlindResult {
+        let has_revocations = serving_state.loaded && !awaits_writers;
+        let is_serving = has_revocations || serving_state.cut_off || self.rules.has_defect(Defect::BlindFromBirth);
+        (is_serving && !serving_state.forgotten).then(|| BlindResult {
             accepted: !bearer.is_revoked(&self.revocations(), self.rules) && !self.is_too_long(now, token),
-            loaded: standing.loaded,
+            loaded: serving_state.loaded,
         })
     }
 
@@ -578,7 +573,7 @@ impl Node {
 
     /// The ID that this node's next statement in a channel will have.
     #[must_use]
-    pub fn next_name(&self, channel: ChannelId) -> StatementId {
+    pub fn next_statement_id(&self, channel: ChannelId) -> StatementId {
         self.machine.next_statement_id(channel)
     }
 }

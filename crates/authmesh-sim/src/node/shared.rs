@@ -1,5 +1,4 @@
-//! The state that a simulated node's state machine writes and its lookups read. A `Statement` is the message for a
-//! revocation or a cache invalidation. A *tag* labels a group of cache entries.
+//! The state that a simulated node's state machine writes and its lookups read.
 
 use std::cell::{Cell, RefCell};
 
@@ -15,8 +14,8 @@ use super::Output;
 use crate::names;
 use crate::rng::Rng;
 
-/// A reading of the clock of Redis, taken when the node registered there as a member. `sent_at` and `received_at` are
-/// the times of that request and its response, by the node's monotonic clock (`Now::boot`).
+/// A reading of the clock of Redis, taken when the node registered. The times of the request and its response are by
+/// the node's monotonic clock.
 #[derive(Clone, Copy)]
 pub(super) struct ClockReading {
     pub(super) time: Unix,
@@ -25,12 +24,10 @@ pub(super) struct ClockReading {
 }
 
 pub(super) struct NodeState {
-    /// Counters that rise when cached entries are invalidated. Each key or tag hashes to one of them, its *slot*.
     pub(super) versions: InvalidationVersions,
     pub(super) revocation_counter: RevocationCounter,
     pub(super) revocations: RefCell<RevocationTable>,
-    /// The lease and the readiness that the machine last published.
-    pub(super) standing: Cell<ServingState>,
+    pub(super) serving_state: Cell<ServingState>,
     pub(super) rng: RefCell<Rng>,
     pub(super) redis_clock: Cell<Option<ClockReading>>,
     /// Events that wait to be passed to the simulation.
@@ -45,7 +42,7 @@ impl NodeState {
             versions: InvalidationVersions::new(),
             revocation_counter: RevocationCounter::new(),
             revocations: RefCell::new(RevocationTable::new(max_revocations)),
-            standing: Cell::default(),
+            serving_state: Cell::default(),
             rng: RefCell::new(rng),
             redis_clock: Cell::new(None),
             outputs: RefCell::default(),
@@ -77,8 +74,8 @@ impl SharedState for NodeState {
         self.revocation_counter.bump();
     }
 
-    fn publish(&self, standing: ServingState) {
-        self.standing.set(standing);
+    fn publish(&self, serving_state: ServingState) {
+        self.serving_state.set(serving_state);
     }
 
     /// Called before a statement takes effect on this node.
@@ -86,7 +83,7 @@ impl SharedState for NodeState {
         self.outputs.borrow_mut().push(Output::Applied(statement.id));
     }
 
-    /// Called for each revocation that this node applies. `not_before` is its cutoff time.
+    /// Called for each revocation that this node applies.
     fn enforced(&self, revocation: &Revocation) {
         self.outputs
             .borrow_mut()

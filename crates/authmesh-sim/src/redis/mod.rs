@@ -1,12 +1,8 @@
 //! A model of Redis Cluster: primaries that own channels, each with a replica that may lag.
 //!
-//! A test in `authmesh-redis` compares the model's responses with those of the Lua scripts. The model adds the faults of
-//! a cluster: a replica that takes over without the newest writes, a deposed primary that responds for a while,
+//! A test in `authmesh-redis` compares the model's responses with those of the Lua scripts. The model adds the faults
+//! of a cluster: a replica that takes over without the newest writes, a deposed primary that responds for a while,
 //! migrating slots, and lost data.
-//!
-//! A *statement* carries a revocation or an invalidation. The *head* of a log is its last entry, an *epoch* is an
-//! unbroken stretch of a log. A lock's `nonce` identifies its holder. A *member* is a node, its `Origin` is its ID, and
-//! its *record* is its registration. An `Element` is a revocation in a table, and an `EntryName` is a hashed cache key.
 
 mod channel;
 
@@ -44,8 +40,7 @@ pub enum Op {
         nonce: Nonce,
         /// The epoch of the log if this is its first entry.
         first_epoch: Epoch,
-        /// Whether an earlier attempt appended a *log-only entry*, because a slot migration kept it from updating the
-        /// table.
+        /// Whether an earlier attempt appended a log-only entry.
         announced: bool,
         /// The caller's wall clock.
         wall: Unix,
@@ -110,11 +105,11 @@ impl Op {
             | Self::Reseal { channel, .. }
             | Self::StartEpoch { channel, .. } => Some(*channel),
             Self::Commit { statement, .. } => Some(statement.id.channel),
-            Self::Look(id)
-            | Self::Lock { name: id, .. }
-            | Self::Renew { name: id, .. }
-            | Self::Store { name: id, .. }
-            | Self::Release { name: id, .. } => Some(id.slot().channel),
+            Self::Look(name)
+            | Self::Lock { name, .. }
+            | Self::Renew { name, .. }
+            | Self::Store { name, .. }
+            | Self::Release { name, .. } => Some(name.slot().channel),
         }
     }
 }
@@ -263,8 +258,8 @@ impl Shard {
                 .filter(|deposed| script.now < deposed.answers_until)
                 .ok_or(CallError)?;
             let state = &mut deposed.states[channel.index()];
-            let (mut answer, effects) = state.run(op, script)?;
-            if let Answer::Members(_, history_id) = &mut answer {
+            let (mut response, effects) = state.run(op, script)?;
+            if let Answer::Members(_, history_id) = &mut response {
                 // The deposed primary still has the ID from before the failover.
                 *history_id = self.history_id - 1;
             }
@@ -272,20 +267,20 @@ impl Shard {
                 return Err(CallError);
             }
             effects.iter().for_each(|effect| state.apply(effect, cap));
-            return Ok((answer, appended_entries(&effects)));
+            return Ok((response, appended_entries(&effects)));
         }
         if script.now < self.down_until {
             return Err(CallError);
         }
-        let (mut answer, effects) = self.states[channel.index()].run(op, script)?;
-        if let Answer::Members(_, history_id) = &mut answer {
+        let (mut response, effects) = self.states[channel.index()].run(op, script)?;
+        if let Answer::Members(_, history_id) = &mut response {
             *history_id = self.history_id;
         }
         let entries = appended_entries(&effects);
         if !effects.is_empty() {
             self.write(channel, effects);
         }
-        Ok((answer, entries))
+        Ok((response, entries))
     }
 
     pub fn heads(&self, channels: &[ChannelId], at_deposed: bool, now: Nanos) -> Result<Answer, CallError> {

@@ -1,19 +1,15 @@
 //! Generates a scenario from a seed: the size of the cluster, its links and clocks, and the schedule of faults.
-//!
-//! A *shard* is a Redis primary with its replica, and a *script* is one write to it. A node's *registration* is the
-//! record in Redis that shows that it is alive. An *epoch* is an unbroken stretch of a log, and ends with lost writes.
-//! A *run* is the simulation of one scenario. *Notifications* are the pub/sub messages that carry new log entries.
 
 mod aged;
 mod demotions;
+mod gossip;
 mod limits;
-mod mesh;
 mod month;
 mod receipts;
 mod replaced;
 mod traps;
 
-pub use mesh::{Direction, GossipScenario, Transports};
+pub use gossip::{Direction, GossipScenario, Transports};
 pub use month::{ClusterEvent, Evidence, Month, RedisRecovery, Rotation, Window};
 pub use traps::Trap;
 
@@ -22,7 +18,7 @@ use crate::clock::{MAX_DRIFT, MS, Nanos, SECOND};
 use crate::node::Bounds;
 use crate::rng::Rng;
 
-/// When the faults of an ordinary (*short*) run end. The other kind of run simulates 30 days.
+/// When the faults end, except in a 30-day simulation.
 const FAULTS_END: Nanos = 20 * SECOND;
 /// The deadline for all repairs after the last fault. A node may have to wait 10 s before it starts another epoch. It
 /// then reads the logs, loads a table, and commits with the longest back-off.
@@ -148,8 +144,8 @@ pub struct Scenario {
     /// rejected and retried. A real node first retries, and appends if the migration lasts, so both cases occur.
     pub appends_log_only: bool,
     /// Whether a former primary accepts writes while it still responds. Off by default, because such writes can fail a
-    /// run: a cache invalidation is lost if its sender dies before it commits again at the new primary, and the nodes
-    /// may start one more epoch than the simulation's checker allows.
+    /// simulation: a cache invalidation is lost if its sender dies before it commits again at the new primary, and the
+    /// nodes may start one more epoch than the simulation's checker allows.
     pub deposed_writes: bool,
     /// The mean time between two requests of the workload.
     pub call_interval: Nanos,
@@ -173,7 +169,7 @@ pub struct Scenario {
     pub lifetimes: Vec<u16>,
     /// The limits on each node's sizes and TTLs.
     pub bounds: Bounds,
-    /// The plan of a 30-day run, or `None` for a short run.
+    /// The plan of a 30-day simulation, or `None` for a short one.
     pub month: Option<Month>,
 }
 
@@ -196,7 +192,7 @@ impl Scenario {
 
     fn generate(seed: u64, nodes: usize, mut rng: Rng) -> Self {
         let latency = *pick(&mut rng, &[(MS / 5, MS), (MS / 2, 5 * MS), (2 * MS, 40 * MS)]);
-        // Lost writes cannot be detected in a trimmed log, so a run with a small log loses no writes.
+        // Lost writes cannot be detected in a trimmed log, so a simulation with a small log loses no writes.
         let small_log = rng.per_mille(200);
         let mut scenario = Self {
             seed,

@@ -1,9 +1,8 @@
-//! A node is replaced at another address, or removed by an operator (`Forget`), while its old process is alive but cut
-//! off. `has_log` means that the cluster has Redis. In a `Burst`, a node submits a revocation and an invalidation.
+//! A node is replaced at another address, or removed by an operator, while its old process is alive but cut off.
 
 use std::time::Duration;
 
-use super::mesh::GossipScenario;
+use super::gossip::GossipScenario;
 use super::{Fault, HEALED_WITHIN, LinkFault, Scenario, pick};
 use crate::clock::{MS, Nanos, SECOND};
 use crate::rng::Rng;

@@ -1,9 +1,4 @@
-//! The workload: cache lookups, token checks, and *statements*, which are invalidations and revocations. A *run* lasts
-//! from a node's start to its stop, and a `RunId` is the node's index and the run's number. An `Excuse` is a documented
-//! limitation that explains a failed check. `source` has the version of each cache key in the database, and `month` is
-//! the state of a 30-day scenario. `keys` are cache keys, and a *tag* invalidates a group of them. A `Bearer` has a
-//! token's *scopes*, the hashes by which revocations match it. A *member* is another node, and a *shard* is a Redis
-//! primary. `tally` holds the statistics of the simulation.
+//! The workload: cache lookups, token checks, invalidations and revocations.
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::node::Rejected;
@@ -33,7 +28,7 @@ const MIN_OUTAGE: Nanos = 5 * SECOND;
 pub(super) struct Reachability {
     /// Since when the node has been able to reach all shards. `None` while it cannot.
     connected_since: Option<Nanos>,
-    /// Since when the node has been *cut off*: some shard is unreachable, and so is every coherent member.
+    /// Since when some shard and every coherent member have been unreachable.
     cut_since: Option<Nanos>,
     /// Whether the node was ever cut off for at least `MIN_OUTAGE`.
     was_cut_off: bool,
@@ -138,7 +133,6 @@ impl World {
         }
         // Once the simulation has skipped idle time, older tokens matter too: their revocations may have expired early.
         let uses_all_tokens = self.skipped_secs > 0 && !(self.month.is_active && self.rng.per_mille(500));
-        // `first_token` is the oldest token that may still be valid.
         let in_use = if uses_all_tokens {
             token_count - self.month.first_token
         } else {
@@ -218,7 +212,6 @@ impl World {
         let has_healed = reach
             .connected_since
             .is_some_and(|since| self.now - since > HEALED_WITHIN);
-        // `loaded`: the node has loaded the revocations. `is_existing`: `cluster.existing` forbids serving before that.
         let excuse = match result.loaded {
             // With gossip, a node may also be blind because it waits for a member. Other checks limit that wait.
             true => (!has_healed || self.scenario.gossip.is_some()).then_some(Excuse::BlindNode),
@@ -240,7 +233,7 @@ impl World {
             .and_then(|gossip| gossip.must_be_coherent_from);
         if must_be_coherent_from.is_some_and(|at| self.now >= at) {
             let message = format!("node {node} is not coherent, although only Redis fails");
-            let topics = vec![Topic::Node(node), Topic::Mesh];
+            let topics = vec![Topic::Node(node), Topic::Gossip];
             self.fail("availability: nodes stay coherent without Redis", topics, message);
         }
     }
@@ -279,22 +272,21 @@ impl World {
             }
             return;
         }
-        // The ID that the statement will get.
-        let name = node.next_name(body.slot().channel);
+        let id = node.next_statement_id(body.slot().channel);
         self.tally.invalidations += 1;
-        let mut topics = vec![Topic::Node(run.0), Topic::Channel(name.channel)];
+        let mut topics = vec![Topic::Node(run.0), Topic::Channel(id.channel)];
         topics.extend(keys.iter().map(|key| Topic::Key(*key)));
         let source = &self.source;
         self.trace.record(self.now, &topics, TRACE_INVALIDATE, || {
-            let drops: Vec<String> = keys
+            let invalidated: Vec<String> = keys
                 .iter()
                 .map(|key| format!("{key} before {}", source[*key]))
                 .collect();
-            let (node, drops) = (run.0, drops.join(", "));
-            format!("node {node} drops key {drops} as {:?} {}", name.channel, name.counter)
+            let (node, invalidated) = (run.0, invalidated.join(", "));
+            format!("node {node} drops key {invalidated} as {:?} {}", id.channel, id.counter)
         });
         let keys = keys.into_iter().map(|key| (key, self.source[key])).collect();
-        self.checker.on_invalidate(name, elapsed, keys);
+        self.checker.on_invalidate(id, elapsed, keys);
         // This cannot fail: every member supports the statement, and the table has room.
         let _ = node.submit(now, body);
         self.drain_outputs(run);
@@ -338,10 +330,10 @@ impl World {
         let Some(node) = &mut self.hosts[run.0].node else {
             return;
         };
-        let name = node.next_name(scope.slot().channel);
+        let id = node.next_statement_id(scope.slot().channel);
         match node.submit(now, StatementBody::Revocation(revocation.clone())) {
             Ok(()) => {
-                self.checker.on_revoke(name, &revocation, subject, time);
+                self.checker.on_revoke(id, &revocation, subject, time);
                 self.track_revocation(run.0, &revocation);
                 self.tally.corrected_cutoffs += u64::from(clock_error < 0 && not_before >= time.at);
                 if self.month.is_active && !self.has_redis() {

@@ -1,10 +1,6 @@
 //! The invariants at the end of a simulation, when all faults are repaired and the writes have stopped.
 //!
-//! A *statement* carries a revocation or an invalidation. A *view* is the members that a node knows, by their IDs
-//! (`Origin`). An `Excuse` is a documented limitation that explains a failed check. A table's `root` is its digest,
-//! which the last entry (`head`) of its channel's log repeats. A *run* lasts from a node's start to its stop, and a
-//! *host* is the machine that runs a node. A `Topic` selects the trace lines that a failure shows (`Mesh`: gossip). A
-//! failure's name starts with the number or the kind of the violated invariant.
+//! A failure's name starts with the number or the kind of the violated invariant.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +34,6 @@ impl World {
             let Some(node) = &self.hosts[n].node else { continue };
             let is_coherent = node.is_coherent(now);
             let uncommitted = node.machine.uncommitted();
-            // A channel is *settled*, or *repaired*, once the node has caught up with its log.
             let unrepaired =
                 ChannelId::all().find(|id| self.has_redis() && node.machine.log_reader().settled(*id).is_none());
             if !is_member(node) {
@@ -49,7 +44,7 @@ impl World {
                 let channel = channel.map(Topic::Channel);
                 channel
                     .into_iter()
-                    .chain([Topic::Node(n), Topic::Mesh])
+                    .chain([Topic::Node(n), Topic::Gossip])
                     .collect::<Vec<_>>()
             };
             let excuse = self.excuse_for_stall(n).filter(|_| !is_coherent);
@@ -84,7 +79,7 @@ impl World {
                 let (head, value) = (state.head(), state.value(&name, self.elapsed()).cloned());
                 let l1_hit = node.l1_version(now, key).map(|version| (version, "memory"));
                 // Validates the L2 value as the node would in a lookup.
-                let l2_hit = match node.judge(now, key, head, value, now.boot) {
+                let l2_hit = match node.validate_record(now, key, head, value, now.boot) {
                     L2Lookup::Valid(version) if self.has_redis() => Some((version, "L2")),
                     L2Lookup::Valid(_) | L2Lookup::Invalid(_) | L2Lookup::Miss => None,
                 };
@@ -117,8 +112,7 @@ impl World {
             }
             cutoffs
         };
-        // For each table: its name in messages, its node (`None` for Redis), and each revocation's cutoff
-        // (`not_before`).
+        // For each table: its name in messages, its node (`None` for Redis), and each revocation's cutoff.
         let mut tables: Vec<(String, Option<usize>, BTreeMap<RevocationKey, u64>)> = Vec::new();
         for (n, host) in self.hosts.iter().enumerate() {
             if let Some(node) = host.node.as_ref().filter(|node| is_member(node)) {
@@ -221,7 +215,7 @@ impl World {
         excuses.into_iter().for_each(|excuse| self.excuse(excuse));
         for (invariant, n, message) in problems {
             let message = format!("after all repairs node {n} {message}");
-            self.fail(invariant, vec![Topic::Mesh, Topic::Node(n)], message);
+            self.fail(invariant, vec![Topic::Gossip, Topic::Node(n)], message);
         }
     }
 
@@ -266,7 +260,7 @@ impl World {
         }
     }
 
-    /// Checks that nodes restarted a log (a new *epoch*) no more often than the faults required.
+    /// Checks that nodes started no more epochs than the faults required.
     fn check_epoch_starts(&mut self) {
         for (channel, (epoch_starts, limit)) in self.epoch_starts.clone().into_iter().enumerate() {
             if epoch_starts > limit {

@@ -1,10 +1,5 @@
 //! The gossip network: datagrams may be lost, duplicated or reordered, streams may break, and broadcasts may miss
 //! members. A simple model of SWIM detects failures slowly and makes mistakes.
-//!
-//! A *run* lasts from a node's start to its stop, and its `Origin` is its random ID. A `RunId` is the node's index and
-//! the run's number. A *statement* carries a revocation or an invalidation. A *stream* is a TCP connection.
-//! A *host* is a node's machine, and a *view* is a node's list of members. A `Defect` is a bug that is injected on
-//! purpose, to show that the checker notices it. A *seed* is a configured address at which a node looks for members.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +33,7 @@ const EMPTY_VIEW: u64 = 0;
 const TRACE_CONFIRMED: u64 = 15;
 const TRACE_GOSSIP_EVENT: u64 = 16;
 
-/// A gossip event for one node. An `exchange` is the number by which the requester recognizes the response.
+/// A gossip event for one node.
 #[derive(Debug, Clone)]
 pub(super) enum GossipStep {
     /// A request reaches a member.
@@ -181,32 +176,33 @@ impl World {
         }
     }
 
-    /// Records that Redis, or with `by_all` every member, has confirmed a node's statement.
-    pub(super) fn on_confirmed(&mut self, node: usize, id: StatementId, by_all: bool) {
+    /// Records that Redis, or with `everywhere` every member, has confirmed a node's statement.
+    pub(super) fn on_confirmed(&mut self, node: usize, id: StatementId, everywhere: bool) {
         let mut topics = vec![Topic::Node(node), Topic::Channel(id.channel)];
         topics.extend(self.checker.invalidated_keys(&id).map(Topic::Key));
         self.trace.record(self.now, &topics, TRACE_CONFIRMED, || {
-            let by = if by_all { "by the whole view" } else { "by the log" };
+            let by = if everywhere { "by the whole view" } else { "by the log" };
             format!("{:?} {} of node {node} is confirmed {by}", id.channel, id.counter)
         });
-        match by_all {
+        match everywhere {
             true => self.tally.confirmed_by_all += 1,
             false => self.tally.committed += 1,
         }
         let joined_at = self.hosts[node].joined.unwrap_or(0);
-        self.checker.on_confirm(id, self.now, by_all, joined_at);
+        self.checker.on_confirm(id, self.now, everywhere, joined_at);
     }
 
     pub(super) fn on_gossip_event(&mut self, run: RunId, event: &GossipEvent) {
         self.tally.lost_statements += u64::from(matches!(event, GossipEvent::LostStatement(_)));
-        // `SelfJoined`: the node has joined the cluster.
         if matches!(event, GossipEvent::SelfJoined) && self.hosts[run.0].run == run.1 {
             self.hosts[run.0].joined = Some(self.now);
         }
-        self.trace
-            .record(self.now, &[Topic::Node(run.0), Topic::Mesh], TRACE_GOSSIP_EVENT, || {
-                format!("node {} reports {event:?}", run.0)
-            });
+        self.trace.record(
+            self.now,
+            &[Topic::Node(run.0), Topic::Gossip],
+            TRACE_GOSSIP_EVENT,
+            || format!("node {} reports {event:?}", run.0),
+        );
     }
 
     fn node_origin(&self, node: usize) -> Option<Origin> {
@@ -248,7 +244,7 @@ impl World {
         self.rng.per_mille(duplicates)
     }
 
-    fn send_response(&mut self, run: RunId, request_id: u64, answer: Vec<u8>) {
+    fn send_response(&mut self, run: RunId, request_id: u64, response: Vec<u8>) {
         let Some(request) = self.network.pending.remove(&request_id) else {
             return;
         };
@@ -259,12 +255,12 @@ impl World {
             return;
         }
         let has_snapshot = self.hosts[run.0].node.as_ref().is_some_and(Node::has_snapshot);
-        let answer = match has_snapshot && self.has_defect(Defect::SnapshotsUnshared) {
-            true => hide_differences(answer),
-            false => answer,
+        let response = match has_snapshot && self.has_defect(Defect::SnapshotsUnshared) {
+            true => hide_differences(response),
+            false => response,
         };
         let delay = self.draw_latency();
-        let step = GossipStep::Response(request.exchange, Some(answer));
+        let step = GossipStep::Response(request.exchange, Some(response));
         if !request.by_stream && self.draw_duplicate() {
             let copy_delay = self.draw_latency();
             self.gossip_after(copy_delay, request.requester, step.clone());
@@ -560,33 +556,33 @@ fn node_at(address: &str) -> Option<usize> {
 
 /// For the defect `SnapshotsUnshared`: a full sync sends only the revocations of recent statements.
 fn hide_differences(bytes: Vec<u8>) -> Vec<u8> {
-    let Ok(mut answer) = Response::decode(&bytes) else {
+    let Ok(mut response) = Response::decode(&bytes) else {
         return bytes;
     };
-    if let Response::FullSync { differing, .. } = &mut answer {
+    if let Response::FullSync { differing, .. } = &mut response {
         differing.clear();
     }
-    answer.encode()
+    response.encode()
 }
 
 /// Alters a member's response as the defect requires.
 fn alter_response(defect: Option<Defect>, bytes: Vec<u8>) -> Vec<u8> {
-    let Some(Ok(mut answer)) = defect.map(|_| Response::decode(&bytes)) else {
+    let Some(Ok(mut response)) = defect.map(|_| Response::decode(&bytes)) else {
         return bytes;
     };
-    match (defect, &mut answer) {
-        (Some(Defect::AgesLost), Response::Poll(tell)) => {
-            // The member claims that it has only just heard from every other member (`evidence`) and from Redis.
-            tell.state.evidence.fill(0);
-            tell.state.redis_age = tell.state.redis_age.map(|_| 0);
+    match (defect, &mut response) {
+        (Some(Defect::AgesLost), Response::Poll(poll_response)) => {
+            // The member claims that it has only just heard from every other member and from Redis.
+            poll_response.state.evidence.fill(0);
+            poll_response.state.redis_age = poll_response.state.redis_age.map(|_| 0);
         }
-        (Some(Defect::NoAntiEntropy), Response::Poll(tell)) => {
+        (Some(Defect::NoAntiEntropy), Response::Poll(poll_response)) => {
             // The member claims to have made no statements, and to have applied no changes.
-            tell.state.created = 0;
-            tell.changes = Some(Vec::new());
-            tell.statements.clear();
+            poll_response.state.created = 0;
+            poll_response.changes = Some(Vec::new());
+            poll_response.statements.clear();
         }
-        (Some(Defect::ViewsNotCompared), Response::Poll(tell)) => tell.state.view = EMPTY_VIEW,
+        (Some(Defect::ViewsNotCompared), Response::Poll(poll_response)) => poll_response.state.view = EMPTY_VIEW,
         (Some(Defect::ViewsNotCompared), Response::FullSync { state, .. }) => state.view = EMPTY_VIEW,
         (Some(Defect::ViewsNotCompared), Response::View { members, gone }) => {
             members.clear();
@@ -594,5 +590,5 @@ fn alter_response(defect: Option<Defect>, bytes: Vec<u8>) -> Vec<u8> {
         }
         _ => return bytes,
     }
-    answer.encode()
+    response.encode()
 }

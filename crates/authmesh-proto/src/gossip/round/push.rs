@@ -1,10 +1,8 @@
-//! Sends this node's new statements (revocations and invalidations) to the other nodes (*members*). An `Origin` is the
-//! ID of a member.
+//! Sends this node's new statements to the members.
 //!
-//! A *push* is a direct request (a *poll*) that carries statements, which the member confirms in its response. It costs
-//! two datagrams per member. A SWIM broadcast costs about sixteen per member, because every member relays it, but it
-//! also gets around lost datagrams and broken links. A node is *calm* while Redis works and the membership is stable.
-//! A calm node pushes first, and broadcasts only if a member does not respond.
+//! Pushing them inside polls costs two datagrams per member. A SWIM broadcast costs about sixteen per member, because
+//! every member relays it, but it also gets around lost datagrams and broken links. A node that polls slowly pushes
+//! first, and broadcasts only if a member does not respond.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -19,7 +17,7 @@ use crate::time::Moment;
 /// How long a broadcast waits for the responses to a push. It waits longer if Redis has the statements by then.
 const BROADCAST_DELAY: Duration = Duration::from_millis(50);
 /// The setting `push_to` is how many members always get a push. In a larger cluster, all members get one until the
-/// budget is spent: `push_to` times this factor (1,024 pushes by default) in each *round* of polls (`config.period`).
+/// budget is spent: `push_to` times this factor (1,024 pushes by default) in each round.
 const PUSH_BUDGET_FACTOR: usize = 64;
 
 /// Counts the datagrams of pushes to all members, so that a stream of statements cannot overload their sender.
@@ -32,10 +30,10 @@ pub(in crate::gossip) struct PushBudget {
 /// A broadcast that is cancelled if every member responds to the push of its statements.
 #[derive(Debug, Clone)]
 pub(in crate::gossip) struct DeferredBroadcast {
-    names: Vec<StatementId>,
-    /// The request (*exchange*) IDs of the pushes without a response.
+    ids: Vec<StatementId>,
+    /// The exchange IDs of the pushes without a response.
     unanswered: BTreeSet<u64>,
-    /// When to broadcast, unless the log in Redis has the statements (they are *positioned*) and so delivers them.
+    /// When to broadcast, unless the statements are positioned, so that the log delivers them.
     due: Moment,
     /// When to broadcast in any case.
     deadline: Moment,
@@ -47,27 +45,31 @@ impl Gossip {
         self.flush_at = Moment::NEVER;
         self.last_flush = now;
         let ids = core::mem::take(&mut self.unsent);
-        // A calm node also pushes to members that it knows only from Redis, since SWIM may take a while to find them.
-        let members = self.view.iter().filter(|(_, member)| member.is_up || self.is_calm());
+        // A node that polls slowly also pushes to members that it knows only from Redis, since SWIM may take a while to
+        // find them.
+        let members = self
+            .view
+            .iter()
+            .filter(|(_, member)| member.is_up || self.is_polling_slowly());
         let mut targets: Vec<Origin> = members.map(|(origin, _)| *origin).collect();
         let reaches_all = self.spend_push_budget(now, targets.len());
         if !reaches_all {
             targets = self.choose_some(self.view.reachable(), self.config.push_to);
         }
         let fits_one_datagram = || self.pushable(&ids).len() == ids.len();
-        let defers = reaches_all && self.is_calm() && !self.has_left && fits_one_datagram();
+        let defers = reaches_all && self.is_polling_slowly() && !self.has_left && fits_one_datagram();
         if !defers {
             self.broadcast(&ids);
         }
         let mut unanswered = BTreeSet::new();
         for origin in targets {
             let exchange = self.poll_member(now, origin, &ids);
-            // Wait only for members that SWIM reaches (`hears`), because a broadcast reaches no others either.
-            unanswered.extend(exchange.filter(|_| self.hears(&origin)));
+            // Wait only for members that SWIM reaches, because a broadcast reaches no others either.
+            unanswered.extend(exchange.filter(|_| self.is_up(&origin)));
         }
         if defers && !unanswered.is_empty() {
             self.deferred_broadcasts.push(DeferredBroadcast {
-                names: ids,
+                ids,
                 unanswered,
                 due: now.plus(BROADCAST_DELAY),
                 deadline: now.plus(self.config.period),
@@ -91,7 +93,7 @@ impl Gossip {
     }
 
     /// Records a member's response to a poll, which may be a push.
-    pub(in crate::gossip) fn note_push_answered(&mut self, exchange: u64) {
+    pub(in crate::gossip) fn record_push_response(&mut self, exchange: u64) {
         self.deferred_broadcasts.retain_mut(|deferred| {
             deferred.unanswered.remove(&exchange);
             !deferred.unanswered.is_empty()
@@ -105,17 +107,17 @@ impl Gossip {
 
     pub(in crate::gossip) fn send_due_broadcasts(&mut self, now: Moment) {
         for mut deferred in core::mem::take(&mut self.deferred_broadcasts) {
-            if now >= deferred.due && deferred.names.iter().all(|id| self.recent.is_positioned(id)) {
+            if now >= deferred.due && deferred.ids.iter().all(|id| self.recent.is_positioned(id)) {
                 deferred.due = deferred.deadline;
             }
             match now >= deferred.due {
-                true => self.broadcast(&deferred.names),
+                true => self.broadcast(&deferred.ids),
                 false => self.deferred_broadcasts.push(deferred),
             }
         }
     }
 
-    /// Broadcasts statements, in as few messages (`Item`) as possible.
+    /// Broadcasts statements, in as few items as possible.
     fn broadcast(&mut self, ids: &[StatementId]) {
         let mut item = Item { statements: Vec::new() };
         let mut space = MAX_DATAGRAM_BYTES - FRAME_BYTES;

@@ -8,7 +8,8 @@ use crate::gossip::message::{PollResponse, Response, State};
 use crate::gossip::{Action, Input, Registered, Speaks};
 use crate::time::Moment;
 
-/// Two members, of which the first was cut off from Redis and from the other one until its registration lapsed and was removed.
+/// Two members, of which the first was cut off from Redis and from the other one until its registration lapsed and was
+/// removed.
 fn lapsed() -> Net {
     let mut net = Net::after_redis(2, 2);
     assert!(net.coherent(1) && net.coherent(2));
@@ -62,7 +63,7 @@ fn an_old_record_does_not_confirm_a_lapsed_node() {
 }
 
 #[test]
-fn an_old_answer_does_not_confirm_a_lapsed_node() {
+fn an_old_response_does_not_confirm_a_lapsed_node() {
     let mut net = lapsed();
     let view = net.node(1).gossip.view.digests().all;
     let ask = |net: &mut Net| {
@@ -121,10 +122,10 @@ fn an_old_answer_does_not_confirm_a_lapsed_node() {
 }
 
 #[test]
-fn an_old_list_does_not_drop_a_member_that_asks() {
+fn an_old_list_does_not_drop_a_member_that_polls() {
     let mut net = lapsed();
-    // The second node reads the registrations. Before the list arrives, the first one returns, asks, and learns that it
-    // is a member.
+    // The second node reads the registrations. Before the list arrives, the first one returns, polls, and learns that
+    // it is a member.
     let asked = net.now.boot;
     net.cut.clear();
     net.run(Duration::from_secs(2));

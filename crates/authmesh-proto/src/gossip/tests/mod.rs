@@ -6,8 +6,8 @@ use net::{Net, config, expecting, member_info, other_run};
 use super::message::{Poll, Request, Response};
 use super::*;
 
-mod ended;
-mod founding;
+mod bootstrap;
+mod gone;
 mod histories;
 mod lapsed;
 mod net;
@@ -35,7 +35,7 @@ fn broadcast_of(statement: &Statement) -> Input {
 }
 
 #[test]
-fn nodes_that_find_each_other_found_a_cluster() {
+fn nodes_that_find_each_other_bootstrap_a_cluster() {
     let mut net = Net::connected(3, &expecting(3));
     net.secs(2);
     for number in 1..=3 {
@@ -45,7 +45,7 @@ fn nodes_that_find_each_other_found_a_cluster() {
 }
 
 #[test]
-fn too_few_nodes_do_not_found_a_cluster() {
+fn too_few_nodes_do_not_bootstrap_a_cluster() {
     let mut net = Net::connected(2, &expecting(3));
     net.secs(10);
     assert!(!net.coherent(1) && !net.coherent(2));
@@ -54,29 +54,29 @@ fn too_few_nodes_do_not_found_a_cluster() {
 #[test]
 fn all_members_apply_and_confirm_a_statement() {
     let mut net = Net::after_secs(5, 2);
-    let name = net.revoke(2, "alice");
+    let id = net.revoke(2, "alice");
     net.run(Duration::from_millis(10));
     for number in 1..=5 {
         assert!(net.has(number, "alice"), "node {number}");
     }
-    assert!(net.node(2).whole.contains(&name));
-    let confirmations = net.node(2).gossip.confirmations(&name).unwrap();
+    assert!(net.node(2).everywhere.contains(&id));
+    let confirmations = net.node(2).gossip.confirmations(&id).unwrap();
     assert_eq!((confirmations.confirmed.len(), confirmations.missing.len()), (4, 0));
 }
 
 #[test]
-fn questions_deliver_statements_without_broadcasts() {
+fn polls_deliver_statements_without_broadcasts() {
     let mut net = Net::connected(8, &GossipConfig { push_to: 0, ..config() });
     net.secs(3);
     net.broadcasts = false;
     let revocation = net.revoke(1, "alice");
-    let drop = net.drop_entry(3, 9);
+    let invalidation = net.invalidate_entry(3, 9);
     net.node_mut(1).gossip.awaited.clear();
     net.node_mut(3).gossip.awaited.clear();
     net.secs(3);
     for number in 1..=8 {
         assert!(net.has(number, "alice"), "node {number}");
-        assert!(net.node(number).applied.contains(&revocation) && net.node(number).applied.contains(&drop));
+        assert!(net.node(number).applied.contains(&revocation) && net.node(number).applied.contains(&invalidation));
     }
 }
 
@@ -84,15 +84,12 @@ fn questions_deliver_statements_without_broadcasts() {
 fn losing_half_of_the_datagrams_loses_no_statement() {
     let mut net = Net::after_secs(6, 3);
     net.loss = 50;
-    let names: Vec<_> = (0..40)
+    let ids: Vec<_> = (0..40)
         .map(|at| net.revoke(1 + at % 6, &std::format!("user {at}")))
         .collect();
     net.secs(5);
     for number in 1..=6 {
-        let missing = names
-            .iter()
-            .filter(|name| !net.node(number).applied.contains(name))
-            .count();
+        let missing = ids.iter().filter(|id| !net.node(number).applied.contains(id)).count();
         assert_eq!(missing, 0, "node {number}");
     }
 }
@@ -107,17 +104,14 @@ fn a_cut_off_member_ends_all_leases() {
         !net.coherent(1),
         "the missing member may have a lease that the others do not know of"
     );
-    let name = net.revoke(1, "alice");
+    let id = net.revoke(1, "alice");
     net.secs(2);
-    assert!(!net.node(1).whole.contains(&name));
-    assert_eq!(
-        net.node(1).gossip.confirmations(&name).unwrap().missing,
-        [member_info(4)]
-    );
+    assert!(!net.node(1).everywhere.contains(&id));
+    assert_eq!(net.node(1).gossip.confirmations(&id).unwrap().missing, [member_info(4)]);
     net.heal();
     net.secs(2);
     assert!((1..=4).all(|number| net.coherent(number) && net.has(number, "alice")));
-    assert!(net.node(1).whole.contains(&name));
+    assert!(net.node(1).everywhere.contains(&id));
 }
 
 #[test]
@@ -183,11 +177,11 @@ fn leases_do_not_need_a_member_that_has_left() {
 }
 
 #[test]
-fn a_new_node_takes_over_what_changes_no_longer_show() {
+fn a_new_node_gets_discarded_changes_by_a_full_sync() {
     let mut net = Net::connected(3, &short_memory());
     net.secs(3);
     net.revoke(1, "alice");
-    net.drop_entry(2, 77);
+    net.invalidate_entry(2, 77);
     net.secs(60);
     net.start(4, short_memory());
     net.secs(3);
@@ -196,7 +190,7 @@ fn a_new_node_takes_over_what_changes_no_longer_show() {
     let events = &net.node(4).events;
     assert!(events.iter().any(|event| matches!(event, Event::FullSyncCompleted(_))));
     assert!(
-        (1..=3).all(|number| net.node(number).bumped.is_empty()),
+        (1..=3).all(|number| net.node(number).invalidated_locally.is_empty()),
         "a new node makes no other node invalidate a channel"
     );
 }
@@ -206,12 +200,12 @@ fn a_node_cut_off_for_long_invalidates_what_it_missed() {
     let mut net = Net::connected(3, &short_memory());
     net.secs(3);
     net.partition(&[3], &[1, 2]);
-    let drop = net.drop_entry(1, 77);
+    let invalidation = net.invalidate_entry(1, 77);
     net.secs(60);
     net.heal();
     net.secs(8);
-    assert!(net.node(3).gossip.has_applied(&drop) && !net.node(3).applied.contains(&drop));
-    assert!(net.node(3).bumped.contains(&drop.channel));
+    assert!(net.node(3).gossip.has_applied(&invalidation) && !net.node(3).applied.contains(&invalidation));
+    assert!(net.node(3).invalidated_locally.contains(&invalidation.channel));
     assert!((1..=3).all(|number| net.coherent(number)));
 }
 
@@ -231,9 +225,9 @@ fn each_node_invalidates_a_channel_once_per_reason() {
     net.input(1, Input::ChannelInvalidated(channel, InvalidationId([9; 16])));
     net.secs(5);
     for number in 2..=4 {
-        assert_eq!(net.node(number).bumped, [channel], "node {number}");
+        assert_eq!(net.node(number).invalidated_locally, [channel], "node {number}");
     }
-    assert!(net.node(1).bumped.is_empty(), "node 1 did so itself");
+    assert!(net.node(1).invalidated_locally.is_empty(), "node 1 did so itself");
 }
 
 #[test]
@@ -242,7 +236,7 @@ fn a_lost_statement_invalidates_its_channel() {
     // The first statement is lost with its origin, and only the second one reaches the others.
     net.broadcasts = false;
     net.partition(&[3], &[1, 2]);
-    let lost = net.drop_entry(3, 50);
+    let lost = net.invalidate_entry(3, 50);
     let origin = member_info(3).origin;
     let second = Statement {
         id: StatementId { counter: 2, ..lost },
@@ -362,7 +356,7 @@ fn a_lapsed_registration_ends_the_lease_by_redis() {
 }
 
 #[test]
-fn an_implausible_expiry_is_refused() {
+fn an_implausible_expiry_is_rejected() {
     let mut net = Net::after_secs(2, 2);
     let mut revocation = net.revocation("alice");
     revocation.expires += 400 * 24 * net::HOUR;
@@ -443,7 +437,7 @@ fn invalid_messages_of_members_change_nothing() {
 }
 
 #[test]
-fn messages_of_another_wire_version_are_refused() {
+fn messages_of_another_wire_version_are_rejected() {
     let mut request = Request::Poll(Poll::default()).encode();
     request[0] = 2;
     assert!(Request::decode(&request).is_err());
@@ -451,12 +445,12 @@ fn messages_of_another_wire_version_are_refused() {
 }
 
 #[test]
-fn a_long_answer_comes_in_several_pages() {
+fn a_long_response_comes_in_several_pages() {
     let mut net = Net::after_secs(2, 2);
     net.partition(&[1], &[2]);
-    let names: Vec<_> = (0..6000).map(|at| net.revoke(1, &std::format!("user {at}"))).collect();
+    let ids: Vec<_> = (0..6000).map(|at| net.revoke(1, &std::format!("user {at}"))).collect();
     net.node_mut(1).gossip.awaited.clear();
-    // A third node joins that knows nothing, so its first request leads to a comparison of everything.
+    // A third node joins that knows nothing, so its first request leads to a full sync.
     net.input(
         1,
         Input::ChannelInvalidated(ChannelId::new(1).unwrap(), InvalidationId([1; 16])),
@@ -466,10 +460,13 @@ fn a_long_answer_comes_in_several_pages() {
     net.start(3, config());
     net.secs(3);
     assert!(
-        names.iter().all(|name| net.node(3).applied.contains(name)),
+        ids.iter().all(|id| net.node(3).applied.contains(id)),
         "every statement itself arrived"
     );
-    assert!(net.node(3).bumped.is_empty(), "so no channel had to be invalidated");
+    assert!(
+        net.node(3).invalidated_locally.is_empty(),
+        "so no channel had to be invalidated"
+    );
 }
 
 #[test]
@@ -508,16 +505,16 @@ fn a_member_with_an_unknown_view_confirms_nothing() {
     net.secs(1);
     net.nodes.insert(1, sleeper);
     net.cut.extend([(1, 3), (3, 1)]);
-    let name = net.revoke(1, "alice");
+    let id = net.revoke(1, "alice");
     net.secs(2);
     assert!(net.has(2, "alice"));
     assert!(
-        !net.node(1).whole.contains(&name),
+        !net.node(1).everywhere.contains(&id),
         "node 3 has confirmed nothing, and may be coherent"
     );
     net.heal();
     net.secs(2);
-    assert!(net.node(1).whole.contains(&name));
+    assert!(net.node(1).everywhere.contains(&id));
 }
 
 #[test]
@@ -534,21 +531,24 @@ fn each_member_confirms_a_statement_once() {
 fn confirmations_count_once_redis_is_back() {
     let mut net = Net::after_redis(3, 5);
     net.secs(3700);
-    let name = net.revoke(1, "alice");
+    let id = net.revoke(1, "alice");
     net.secs(2);
     assert!(net.has(3, "alice"));
-    assert!(!net.node(1).whole.contains(&name), "others may have dropped this view");
+    assert!(
+        !net.node(1).everywhere.contains(&id),
+        "others may have dropped this view"
+    );
     net.redis(&[1, 2, 3], 3);
-    assert!(net.node(1).whole.contains(&name));
+    assert!(net.node(1).everywhere.contains(&id));
 }
 
 #[test]
 fn many_statements_are_confirmed_with_little_traffic() {
     let mut net = Net::after_secs(8, 3);
-    let names: Vec<_> = (0..5000).map(|at| net.revoke(1, &std::format!("user {at}"))).collect();
+    let ids: Vec<_> = (0..5000).map(|at| net.revoke(1, &std::format!("user {at}"))).collect();
     net.bytes = 0;
     net.secs(6);
-    assert!(names.iter().all(|name| net.node(1).whole.contains(name)));
+    assert!(ids.iter().all(|id| net.node(1).everywhere.contains(id)));
     assert!((1..=8).all(|number| net.coherent(number)));
     // A revocation takes about 90 bytes. Broadcasts bring each one once; the requests list what is missing.
     let all = 5000 * 90 * 7;

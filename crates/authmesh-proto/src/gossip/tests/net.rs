@@ -38,7 +38,7 @@ pub(super) fn other_run(number: u8, origin: u8) -> MemberInfo {
     }
 }
 
-/// It takes this many nodes to found a cluster.
+/// It takes this many nodes to bootstrap a cluster.
 pub(super) fn expecting(expect: usize) -> GossipConfig {
     GossipConfig { expect, ..config() }
 }
@@ -60,10 +60,10 @@ pub(super) struct GossipNode {
     pub(super) revocations: RevocationTable,
     pub(super) member: MemberInfo,
     pub(super) applied: BTreeSet<StatementId>,
-    pub(super) bumped: Vec<ChannelId>,
+    pub(super) invalidated_locally: Vec<ChannelId>,
     pub(super) invalidated: Vec<ChannelId>,
     pub(super) events: Vec<Event>,
-    pub(super) whole: BTreeSet<StatementId>,
+    pub(super) everywhere: BTreeSet<StatementId>,
     /// How many confirmations the node has reported.
     pub(super) confirmations: usize,
     counters: BTreeMap<ChannelId, u64>,
@@ -73,19 +73,19 @@ pub(super) struct GossipNode {
 
 impl GossipNode {
     /// Rewrites a response as this node's version would send it.
-    fn answer(&self, asker_is_old: bool, answer: Vec<u8>) -> Vec<u8> {
-        let Ok(Response::Poll(mut tell)) = Response::decode(&answer) else {
-            return answer;
+    fn rewrite_response(&self, requester_is_old: bool, response: Vec<u8>) -> Vec<u8> {
+        let Ok(Response::Poll(mut poll_response)) = Response::decode(&response) else {
+            return response;
         };
         let all = self.gossip.view.digests().all;
         if self.is_old {
-            tell.state.view = all;
+            poll_response.state.view = all;
         }
         assert!(
-            !asker_is_old || tell.state.view == all,
+            !requester_is_old || poll_response.state.view == all,
             "an old node would not know this view"
         );
-        Response::Poll(tell).encode()
+        Response::Poll(poll_response).encode()
     }
 }
 
@@ -93,9 +93,9 @@ enum Packet {
     Item(Vec<u8>),
     /// The requester, the exchange, the request, and the most bytes that the response may have.
     Request(MemberInfo, u64, Vec<u8>, usize),
-    Answer {
+    Response {
         exchange: u64,
-        answer: Option<Vec<u8>>,
+        response: Option<Vec<u8>>,
     },
 }
 
@@ -196,10 +196,10 @@ impl Net {
             revocations: RevocationTable::new(100_000),
             member: member_info.clone(),
             applied: BTreeSet::new(),
-            bumped: Vec::new(),
+            invalidated_locally: Vec::new(),
             invalidated: Vec::new(),
             events: Vec::new(),
-            whole: BTreeSet::new(),
+            everywhere: BTreeSet::new(),
             confirmations: 0,
             counters: BTreeMap::new(),
             is_old: self.starts_old,
@@ -270,27 +270,23 @@ impl Net {
                         }
                     }
                 }
-                Action::InvalidateLocally(channel) => node.bumped.push(channel),
+                Action::InvalidateLocally(channel) => node.invalidated_locally.push(channel),
                 Action::InvalidateChannel(channel) => node.invalidated.push(channel),
                 Action::Report(event) => node.events.push(event),
                 Action::Confirmed { id, everywhere } => {
                     node.confirmations += 1;
                     if everywhere {
-                        node.whole.insert(id);
+                        node.everywhere.insert(id);
                     }
                 }
                 Action::Forget(_) => {}
                 Action::Respond { request_id, response } => {
-                    // A token has the number of the requester and the exchange.
+                    // The request ID has the number of the requester and the exchange.
                     let (to, exchange) = ((request_id >> 48) as u8, request_id & 0xffff_ffff_ffff);
-                    let response = Some(node.answer(self.nodes.get(&to).is_some_and(|asker| asker.is_old), response));
-                    out.push((
-                        to,
-                        Packet::Answer {
-                            exchange,
-                            answer: response,
-                        },
-                    ));
+                    let response = Some(
+                        node.rewrite_response(self.nodes.get(&to).is_some_and(|requester| requester.is_old), response),
+                    );
+                    out.push((to, Packet::Response { exchange, response }));
                 }
                 Action::Broadcast(item) => {
                     self.items += 1;
@@ -311,7 +307,13 @@ impl Net {
                     let limit = 1 << 20;
                     match to {
                         Some(to) => out.push((to, Packet::Request(from, exchange, request, limit))),
-                        None => out.push((number, Packet::Answer { exchange, answer: None })),
+                        None => out.push((
+                            number,
+                            Packet::Response {
+                                exchange,
+                                response: None,
+                            },
+                        )),
                     }
                 }
             }
@@ -340,7 +342,7 @@ impl Net {
         let (small, size) = match &message {
             Packet::Item(item) => (true, item.len()),
             Packet::Request(_, _, request, limit) => (*limit <= 1200, request.len()),
-            Packet::Answer { answer, .. } => (true, answer.as_ref().map_or(0, Vec::len)),
+            Packet::Response { response, .. } => (true, response.as_ref().map_or(0, Vec::len)),
         };
         self.bytes += size;
         let is_lost = small && (self.random >> 33) % 100 < self.loss;
@@ -351,7 +353,13 @@ impl Net {
             // Streams fail if the link is cut, and the node notices it late.
             (true, Packet::Request(_, exchange, _, limit)) if limit > 1200 => {
                 at = self.now.boot.plus(Duration::from_secs(2));
-                (from, Packet::Answer { exchange, answer: None })
+                (
+                    from,
+                    Packet::Response {
+                        exchange,
+                        response: None,
+                    },
+                )
             }
             (true, _) => return,
         };
@@ -410,10 +418,7 @@ impl Net {
     fn deliver(&mut self, to: u8, message: Packet) {
         match message {
             Packet::Item(item) => self.input(to, Input::Item(item)),
-            Packet::Answer {
-                exchange,
-                answer: response,
-            } => self.input(to, Input::Response { exchange, response }),
+            Packet::Response { exchange, response } => self.input(to, Input::Response { exchange, response }),
             Packet::Request(from, exchange, request, limit) => {
                 let Some(number) = self.number_of(&from) else { return };
                 let request_id = u64::from(number) << 48 | exchange;
@@ -452,7 +457,7 @@ impl Net {
         }
     }
 
-    pub(super) fn drop_entry(&mut self, number: u8, first: u8) -> StatementId {
+    pub(super) fn invalidate_entry(&mut self, number: u8, first: u8) -> StatementId {
         self.state(number, StatementBody::KeyInvalidation(EntryName([first; 32])))
     }
 

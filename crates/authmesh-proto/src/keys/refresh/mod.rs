@@ -1,26 +1,25 @@
 //! One single-flight refresh of a JWKS. One node of the cluster calls the issuer, and the others use its result.
 //!
 //! ```text
-//! read the issuer's JWKS (the "set") and its fetch record from L2
-//!   -> the set satisfies this refresh: use it
+//! read the issuer's JWKS and its fetch record from L2
+//!   -> the JWKS satisfies this refresh: use it
 //!   -> another node is fetching: wait until its lock has ended -> read L2
-//!   -> another node has just fetched: take its set, or wait for the minimum interval between fetches -> read L2
+//!   -> another node has just fetched: take its JWKS, or wait for the minimum interval between fetches -> read L2
 //!   -> no other node: take the lock -> (unknown kid: obey the cluster's rate limit) -> fetch, and renew the lock
-//!        -> the set lacks keys that it had before: fetch once more, and bypass all caches
-//!        -> this node still has the lock: use the set, announce its version, store it, leave a fetch record
-//!        -> the lock is lost: read L2, and wait if another node fetches. Use L2's set or the fetched one; no record
-//! L2 absent or down -> ask the owners (the nodes that fetch for the cluster, chosen by hashing) in turn -> fetch
-//! this node has no usable set -> before the fetch and after its failure, ask other nodes (members) for their set
+//!        -> the JWKS lacks keys that it had before: fetch once more, and bypass all caches
+//!        -> this node still has the lock: use the JWKS, announce its generation, store it, leave a fetch record
+//!        -> the lock is lost: read L2, and wait if another node fetches. Use L2's JWKS or its own; no record
+//! L2 absent or down -> ask the owners in turn -> fetch
+//! this node has no usable JWKS -> before the fetch and after its failure, ask members for their JWKS
 //! ```
 //!
 //! The fetch record is a separate L2 entry beside the JWKS. While a node is fetching, the entry is a short lock.
 //! Afterwards it briefly holds the result of the fetch. A failed fetch therefore does not replace the last good JWKS,
 //! and the whole cluster observes the minimum interval and the backoff.
 //!
-//! A fetch that began after this refresh did is a **proof**: a kid (key ID) that is missing from its JWKS does not
-//! exist. A node recognizes such a fetch without a clock: its lock did not exist at the first read. For the proof to be
-//! sound, a fetch under a lock bypasses HTTP caches, and leaves a record of a successful fetch only after its JWKS is
-//! stored.
+//! A fetch that began after this refresh did proves that a kid that is missing from its JWKS does not exist. A node
+//! recognizes such a fetch without a clock: its lock did not exist at the first read. For the proof to be sound, a
+//! fetch under a lock bypasses HTTP caches, and leaves a record of a successful fetch only after its JWKS is stored.
 
 mod io;
 
@@ -42,7 +41,7 @@ pub struct KeyRefresh {
     /// How many owners come before this node, and are therefore asked before it fetches the JWKS itself.
     preceding_owners: usize,
     has_l2: bool,
-    /// How many *searches* are left. In a search, a node without a JWKS asks arbitrary members for theirs.
+    /// How many more times a node without a JWKS may ask arbitrary members for theirs.
     searches_left: u8,
     state: RefreshState,
     started_at: Moment,
@@ -60,7 +59,7 @@ pub struct KeyRefresh {
     is_confirming_removal: bool,
     bypasses_caches: bool,
     /// Kept until this node knows whether it still has the lock.
-    fetched: Option<FetchedSet>,
+    fetched: Option<FetchedJwks>,
     /// The shortest retry delay reported by the owners that may not call the issuer now.
     owner_retry_after: Option<Duration>,
     fetch_deadline: Moment,
@@ -70,10 +69,10 @@ pub struct KeyRefresh {
 
 /// The result of a successful fetch ([`FetchOutcome::Succeeded`]).
 #[derive(Debug, Clone, Copy)]
-struct FetchedSet {
+struct FetchedJwks {
     requested_at: Moment,
     max_age: Option<Duration>,
-    /// Whether the JWKS needs a new *generation*, its cluster-wide version.
+    /// Whether the JWKS needs a new generation.
     changed: bool,
 }
 
@@ -129,8 +128,7 @@ impl KeyRefresh {
         has_l2: bool,
         now: Moment,
     ) -> Self {
-        // A refresh that another node (`MemberRequest`) or an operator requested needs a new fetch, not a member's
-        // copy.
+        // A refresh that another node or an operator requested needs a new fetch, not a member's copy.
         let may_search =
             can_search && !matches!(request.reason, RefreshReason::MemberRequest | RefreshReason::Operator);
         let mut refresh = Self {
@@ -226,8 +224,6 @@ impl KeyRefresh {
         match (self.state, input) {
             (RefreshState::ReadingL2, Input::L2Read { jwks, fetch_record }) => self.on_l2_read(now, jwks, fetch_record),
             (RefreshState::AcquiringLock, Input::LockAttempted(end)) => self.on_lock(now, end),
-            // `BudgetCharged` is the response to `Action::ChargeBudget`, the check of the rate limit. `None` allows the
-            // fetch.
             (RefreshState::CheckingRateLimit, Input::BudgetCharged(None)) => self.search_or_fetch(now),
             (RefreshState::CheckingRateLimit, Input::BudgetCharged(Some(retry_after))) => {
                 let by_budget = true;
@@ -237,10 +233,9 @@ impl KeyRefresh {
                     self.actions.push_back(Action::ReleaseLock);
                 }
             }
-            // `LockEnded`: the other node's lock has ended.
             (RefreshState::WaitingForLock { .. }, Input::LockEnded) => self.read_l2(),
-            (RefreshState::AskingOwner(owner), Input::MemberResponded(answer)) => {
-                self.on_owner_response(now, owner, answer)
+            (RefreshState::AskingOwner(owner), Input::MemberResponded(response)) => {
+                self.on_owner_response(now, owner, response)
             }
             (RefreshState::AskingAnyMember(_), Input::MemberResponded(Ok(jwks)))
                 if self.is_sufficient(&jwks, false) =>
@@ -249,7 +244,6 @@ impl KeyRefresh {
             }
             (RefreshState::AskingAnyMember(fallback), Input::MemberResponded(_)) => self.fall_back(now, fallback),
             (RefreshState::Fetching, Input::Fetched(end)) => self.on_fetch(now, end),
-            // `LockChecked` is the response to `Action::CheckLock`, the check that this node still has the lock.
             (RefreshState::CheckingLock, Input::LockChecked(true)) => self.use_fetched(),
             (RefreshState::CheckingLock, Input::LockChecked(false)) => {
                 // Another node may have taken over. A node that wakes up late must not replace newer results.
@@ -269,10 +263,9 @@ impl KeyRefresh {
         }
     }
 
-    fn on_l2_read(&mut self, now: Moment, set: Option<SharedJwks>, fetch_record: FetchState) {
+    fn on_l2_read(&mut self, now: Moment, jwks: Option<SharedJwks>, fetch_record: FetchState) {
         let is_first_read = !core::mem::replace(&mut self.has_read_l2, true);
-        // `FetchRecord(nonce, None)` reports a successful fetch. It is a proof if its lock was absent at the first
-        // read.
+        // The fetch has succeeded. It is a proof if its lock was absent at the first read.
         let proof = match &fetch_record {
             FetchState::Recorded(nonce, None) => !is_first_read && self.initial_lock != Some(*nonce),
             _ => false,
@@ -283,8 +276,8 @@ impl KeyRefresh {
                 FetchState::Unknown | FetchState::Absent(_) => None,
             };
         }
-        if let Some(set) = set.filter(|set| self.is_sufficient(set, proof)) {
-            return self.use_shared_set(now, Source::L2, &set, proof);
+        if let Some(jwks) = jwks.filter(|jwks| self.is_sufficient(jwks, proof)) {
+            return self.use_shared_jwks(now, Source::L2, &jwks, proof);
         }
         match fetch_record {
             // Another node is fetching.
@@ -319,7 +312,7 @@ impl KeyRefresh {
                 self.search_or_fetch(now);
             }
             LockOutcome::Held(nonce) => self.wait_for_lock(now, nonce),
-            // `Present`: another node has left a fetch record since the last look. `Unknown`: L2 is unavailable.
+            // `Present`: another node has left a fetch record since the last read. `Unknown`: L2 is unavailable.
             LockOutcome::Present if self.wait_count < self.config.max_waits => {
                 self.wait_count += 1;
                 self.read_l2();
@@ -328,9 +321,11 @@ impl KeyRefresh {
         }
     }
 
-    fn on_owner_response(&mut self, now: Moment, owner: usize, answer: Result<SharedJwks, Option<Duration>>) {
-        match answer {
-            Ok(set) if self.is_sufficient(&set, set.proof) => self.use_shared_set(now, Source::Member, &set, set.proof),
+    fn on_owner_response(&mut self, now: Moment, owner: usize, response: Result<SharedJwks, Option<Duration>>) {
+        match response {
+            Ok(jwks) if self.is_sufficient(&jwks, jwks.proof) => {
+                self.use_shared_jwks(now, Source::Member, &jwks, jwks.proof)
+            }
             Err(Some(retry_after)) => {
                 // The owner is backing off. It may be the only node that cannot reach the issuer, so ask the next.
                 self.owner_retry_after = Some(self.owner_retry_after.map_or(retry_after, |wait| wait.min(retry_after)));
@@ -356,7 +351,7 @@ impl KeyRefresh {
                 changed,
                 ..
             } => {
-                self.fetched = Some(FetchedSet {
+                self.fetched = Some(FetchedJwks {
                     requested_at,
                     max_age,
                     changed,
@@ -377,32 +372,31 @@ impl KeyRefresh {
         }
     }
 
-    /// Whether another node's JWKS satisfies this refresh. `set.holds`: it has the wanted kid.
-    /// `RefreshReason::MemberRequest`: another node requested the refresh.
-    fn is_sufficient(&self, set: &SharedJwks, proof: bool) -> bool {
+    /// Whether another node's JWKS satisfies this refresh.
+    fn is_sufficient(&self, jwks: &SharedJwks, proof: bool) -> bool {
         match self.request.reason {
             // This node has no trusted JWKS, so any will do.
             RefreshReason::Cold => true,
             // A periodic refresh, or a check of an old JWKS that came from another node.
-            RefreshReason::Due | RefreshReason::Confirm => set.newer,
-            RefreshReason::UnknownKid => set.has_kid || proof,
-            RefreshReason::Newer(generation) => set.generation >= generation,
+            RefreshReason::Due | RefreshReason::Confirm => jwks.newer,
+            RefreshReason::UnknownKid => jwks.has_kid || proof,
+            RefreshReason::Newer(generation) => jwks.generation >= generation,
             RefreshReason::MemberRequest | RefreshReason::Operator => proof,
         }
     }
 
-    fn use_shared_set(&mut self, now: Moment, source: Source, set: &SharedJwks, proof: bool) {
+    fn use_shared_jwks(&mut self, now: Moment, source: Source, jwks: &SharedJwks, proof: bool) {
         self.actions.push_back(Action::UseJwks(source));
         // With a proof, the JWKS is no older than this refresh, whatever the nodes' clocks say. Without this cap, clock
         // skew would make the JWKS due again immediately, in a loop.
         let age = match proof {
-            true => set.age.min(now.since(self.started_at)),
-            false => set.age,
+            true => jwks.age.min(now.since(self.started_at)),
+            false => jwks.age,
         };
         let end = RefreshOutcome::Shared {
             age,
-            max_age: set.max_age,
-            generation: set.generation,
+            max_age: jwks.max_age,
+            generation: jwks.generation,
         };
         self.end(end, proof);
     }
@@ -483,8 +477,8 @@ impl KeyRefresh {
 
     /// Uses a member's JWKS, and stores it in L2 for other nodes. Leaves no fetch record, since the issuer was not
     /// called.
-    fn use_search_result(&mut self, now: Moment, set: &SharedJwks) {
-        self.use_shared_set(now, Source::Member, set, false);
+    fn use_search_result(&mut self, now: Moment, jwks: &SharedJwks) {
+        self.use_shared_jwks(now, Source::Member, jwks, false);
         if self.has_l2 {
             self.state = RefreshState::Publishing { is_own_fetch: false };
             self.actions.push_back(Action::PublishJwks { changed: false });
@@ -495,8 +489,8 @@ impl KeyRefresh {
         self.search_or(now, Fallback::Fetch);
     }
 
-    /// A refresh for an unknown kid first checks the cluster's rate limit (its *budget*), even without a lock.
-    /// Otherwise, a flood of forged kids would bypass the limit on every node that gave up waiting for the lock.
+    /// A refresh for an unknown kid first checks the cluster's budget, even without a lock. Otherwise, a flood of
+    /// forged kids would bypass the limit on every node that gave up waiting for the lock.
     fn begin_fetch(&mut self, now: Moment) {
         if self.request.reason == RefreshReason::UnknownKid
             && self.has_l2
@@ -522,7 +516,7 @@ impl KeyRefresh {
     fn use_fetched(&mut self) {
         let Some(fetched) = self.fetched.take() else { return };
         self.actions.push_back(Action::UseJwks(Source::Issuer));
-        // The caller fills in the generation (the JWKS's version), which it knows once it has installed the JWKS.
+        // The caller fills in the generation, which it knows once it has installed the JWKS.
         let end = RefreshOutcome::Fetched {
             requested_at: fetched.requested_at,
             max_age: fetched.max_age,
@@ -536,7 +530,7 @@ impl KeyRefresh {
         });
     }
 
-    /// Replaces this node's lock with a fetch record (`Action::RecordFetch`) that says whether the fetch `failed`.
+    /// Replaces this node's lock with a fetch record.
     fn leave_fetch_record(&mut self, failed: bool) {
         if self.has_lock {
             self.actions.push_back(Action::RecordFetch { failed });

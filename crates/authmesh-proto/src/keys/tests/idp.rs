@@ -12,7 +12,7 @@ use crate::time::Moment;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Behavior {
-    Well,
+    Healthy,
     /// No connection.
     Down,
     /// Down and up by turns, each for this long.
@@ -24,7 +24,7 @@ pub(super) enum Behavior {
     /// "Not modified" to every request.
     NotModified,
     /// 429, with `Retry-After`.
-    TooMany(Duration),
+    RateLimited(Duration),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub(super) enum IdpResponse {
     NotModified,
     Refused,
     WrongType,
-    TooMany(Duration),
+    RateLimited(Duration),
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -52,21 +52,21 @@ pub(super) struct Idp {
     version: u64,
     /// The old JWKS that an edge cache still serves to requests that do not bypass it, and until when.
     edge: Option<(BTreeSet<String>, u64, Moment)>,
-    /// The next answers, this many, come from this old state, to all requests.
-    confused: Option<(BTreeSet<String>, u32)>,
+    /// The next responses, this many, come from this old state, to all requests.
+    stale_responses: Option<(BTreeSet<String>, u32)>,
 }
 
 impl Idp {
     pub(super) fn new() -> Self {
         Self {
-            behavior: Behavior::Well,
+            behavior: Behavior::Healthy,
             latency: (ms(20), ms(120)),
             max_age: None,
             received: Vec::new(),
             keys: ["k1".into()].into(),
             version: 1,
             edge: None,
-            confused: None,
+            stale_responses: None,
         }
     }
 
@@ -85,9 +85,9 @@ impl Idp {
         self.edge = Some((self.keys.clone(), self.version, until));
     }
 
-    /// This many answers come from a server that has only these keys, even to requests that bypass caches.
-    pub(super) fn confuse(&mut self, kids: &[&str], answers: u32) {
-        self.confused = Some((kids.iter().map(|kid| (*kid).into()).collect(), answers));
+    /// This many responses come from a server that has only these keys, even to requests that bypass caches.
+    pub(super) fn serve_stale(&mut self, kids: &[&str], responses: u32) {
+        self.stale_responses = Some((kids.iter().map(|kid| (*kid).into()).collect(), responses));
     }
 
     pub(super) fn requests(&self) -> usize {
@@ -107,7 +107,7 @@ impl Idp {
     }
 
     /// Takes a request. Returns the response, and how long it takes.
-    pub(super) fn ask(
+    pub(super) fn respond(
         &mut self,
         now: Moment,
         request: IdpRequest,
@@ -123,10 +123,10 @@ impl Idp {
             Behavior::Slow => return (Duration::from_secs(2_000), self.current(now, request.no_cache, etag)),
             Behavior::WrongType => return (wait, IdpResponse::WrongType),
             Behavior::NotModified => return (wait, IdpResponse::NotModified),
-            Behavior::TooMany(retry_after) => return (wait, IdpResponse::TooMany(retry_after)),
-            Behavior::Well | Behavior::Down | Behavior::Flapping(_) => {}
+            Behavior::RateLimited(retry_after) => return (wait, IdpResponse::RateLimited(retry_after)),
+            Behavior::Healthy | Behavior::Down | Behavior::Flapping(_) => {}
         }
-        if let Some((kids, left)) = &mut self.confused
+        if let Some((kids, left)) = &mut self.stale_responses
             && *left > 0
         {
             *left -= 1;

@@ -5,7 +5,7 @@ use std::format;
 use super::cluster::{NODES, P, seeds, started, warm};
 use super::idp::Behavior;
 use super::single::{assert_old_key_never_waited, warm_alone};
-use super::world::{Verdict, World};
+use super::world::{CallerResult, World};
 use super::{ms, secs};
 
 /// The most requests that a single node makes, in ten runs, if its issuer is down for an hour.
@@ -21,7 +21,7 @@ fn most_of_one_node(seed: u64) -> usize {
 
 /// The failure of another node counts like a node's own, so the whole cluster backs off together.
 #[test]
-fn a_cluster_asks_a_down_issuer_no_more_than_one_node() {
+fn a_cluster_calls_a_down_issuer_no_more_than_one_node() {
     for seed in seeds(10) {
         let one = most_of_one_node(seed);
         let mut world = warm(seed);
@@ -36,19 +36,19 @@ fn a_cluster_asks_a_down_issuer_no_more_than_one_node() {
             "seed {seed}: {all} requests of all nodes, {one} of a single one"
         );
         assert_eq!(
-            world.count_of(Verdict::Served),
+            world.count_of(CallerResult::Served),
             3_600,
             "seed {seed}: all nodes keep using their set"
         );
         assert_old_key_never_waited(&world);
-        world.idp.behavior = Behavior::Well;
+        world.idp.behavior = Behavior::Healthy;
         world.publish("k2");
         world.run(secs(35));
         world.assert_all_hold("k2");
     }
 }
 
-/// When the owners answer "not now", the other nodes do not ask the issuer themselves.
+/// When the owners respond "retry later", the other nodes do not ask the issuer themselves.
 #[test]
 fn without_redis_only_the_owners_ask_a_down_issuer() {
     for seed in seeds(25) {
@@ -62,7 +62,7 @@ fn without_redis_only_the_owners_ask_a_down_issuer() {
             "seed {seed}: {all} requests of all nodes, {one} of a single one"
         );
         world.assert_all_hold("k1");
-        world.idp.behavior = Behavior::Well;
+        world.idp.behavior = Behavior::Healthy;
         world.publish("k2");
         world.run(secs(90));
         world.assert_all_hold("k2");
@@ -71,7 +71,7 @@ fn without_redis_only_the_owners_ask_a_down_issuer() {
 
 /// Whichever members have it: those that are asked first may be new as well.
 #[test]
-fn new_nodes_get_the_set_of_any_member_while_the_issuer_is_down() {
+fn new_nodes_get_the_jwks_of_any_member_while_the_issuer_is_down() {
     for (seed, has_l2) in seeds(4).flat_map(|seed| [(seed, false), (seed, true)]) {
         let mut world = started(seed, has_l2);
         world.idp.behavior = Behavior::Down;
@@ -86,7 +86,7 @@ fn new_nodes_get_the_set_of_any_member_while_the_issuer_is_down() {
     }
 }
 
-/// Members that hold a JWKS are found before a caller would give up on an issuer that does not answer.
+/// Members that hold a JWKS are found before a caller would give up on an issuer that does not respond.
 #[test]
 fn a_new_node_does_not_wait_for_an_issuer_that_hangs() {
     for (seed, has_l2) in seeds(4).flat_map(|seed| [(seed, false), (seed, true)]) {
@@ -95,8 +95,8 @@ fn a_new_node_does_not_wait_for_an_issuer_that_hangs() {
         world.l2.empty();
         let new = world.owner();
         world.restart(new);
-        let outcome = world.ask(new, "k1");
-        assert_eq!(outcome.reply, Verdict::Served, "seed {seed}");
+        let outcome = world.call_and_wait(new, "k1");
+        assert_eq!(outcome.reply, CallerResult::Served, "seed {seed}");
         assert!(outcome.waited() < secs(1), "seed {seed}: {outcome:?}");
     }
 }
@@ -108,18 +108,18 @@ fn a_key_is_removed_everywhere_by_a_node_that_heard_of_no_generation() {
     for seed in seeds(4) {
         let mut world = World::new(seed, NODES, P);
         world.l2.exists = false;
-        world.keeps_stated = false;
+        world.keeps_announced = false;
         world.start();
         world.run(secs(5));
         world.publish("k2");
-        world.ask(0, "k2");
+        world.call_and_wait(0, "k2");
         world.run(secs(5));
         let new = world.owner();
         world.restart(new);
         world.run(secs(5));
         world.publish("k3");
         world.idp.withdraw("k1");
-        world.ask(new, "k3");
+        world.call_and_wait(new, "k3");
         world.run(secs(5));
         for node in &world.nodes {
             assert!(!node.trusts(world.now, "k1"), "seed {seed}: node {}", node.number);
@@ -140,7 +140,7 @@ fn an_owner_that_cannot_reach_the_issuer_stops_no_refresh() {
             world.call_in(ms(3), node, "k2");
         }
         world.run(secs(15));
-        assert_eq!(world.count_of(Verdict::Served), NODES - 1, "seed {seed}");
+        assert_eq!(world.count_of(CallerResult::Served), NODES - 1, "seed {seed}");
         let requests = world.idp.requests_since(before);
         assert!(requests <= 3, "seed {seed}: {requests}");
     }
@@ -157,13 +157,13 @@ fn an_issuer_that_returns_gets_one_request() {
             world.run(secs(1));
         }
         assert_eq!(
-            world.count_of(Verdict::CouldNotAsk),
+            world.count_of(CallerResult::Unavailable),
             world.outcomes.len(),
             "seed {seed}"
         );
         let tried = world.idp.requests();
         assert!(tried <= 40, "seed {seed}: {tried}");
-        world.idp.behavior = Behavior::Well;
+        world.idp.behavior = Behavior::Healthy;
         // A node that read the last fetch record late waits for an eighth of it.
         world.run(P.backoff_ceiling / 8 * 9 + secs(2));
         world.assert_all_hold("k1");
@@ -187,7 +187,7 @@ fn a_slow_issuer_delays_only_new_keys() {
         assert_old_key_never_waited(&world);
         let new = world.outcomes.iter().filter(|outcome| outcome.kid == "k2");
         for outcome in new {
-            assert_eq!(outcome.reply, Verdict::CouldNotAsk, "seed {seed}: {outcome:?}");
+            assert_eq!(outcome.reply, CallerResult::Unavailable, "seed {seed}: {outcome:?}");
             assert!(outcome.waited() <= P.deadline + secs(2), "seed {seed}: {outcome:?}");
         }
         let asked = world.idp.requests();
@@ -212,12 +212,12 @@ fn a_flood_of_unknown_kids_stays_within_the_clusters_budget() {
         let published = world.now;
         let mut node = 0;
         loop {
-            let outcome = world.ask(node, "real");
+            let outcome = world.call_and_wait(node, "real");
             assert!(
-                !matches!(outcome.reply, Verdict::Unknown { .. }),
+                !matches!(outcome.reply, CallerResult::Unknown { .. }),
                 "seed {seed}: {outcome:?}"
             );
-            if outcome.reply == Verdict::Served {
+            if outcome.reply == CallerResult::Served {
                 break;
             }
             node = (node + 1) % NODES;
@@ -272,7 +272,7 @@ fn an_outdated_cache_does_not_hide_a_new_key() {
         let wrong = world
             .outcomes
             .iter()
-            .find(|outcome| outcome.kid == "k2" && outcome.reply != Verdict::Served);
+            .find(|outcome| outcome.kid == "k2" && outcome.reply != CallerResult::Served);
         assert!(wrong.is_none(), "seed {seed}: {wrong:?}");
         world.assert_sound();
     }
@@ -298,11 +298,14 @@ fn a_scheduled_fetch_bypasses_caches_under_a_lock() {
         let mut world = behind(seed);
         let mut rng = world.rng_of_callers();
         let node = (refreshing + 1 + rng.below(NODES - 1)) % NODES;
-        // The caller's node looks just before the other one has its lock, and asks for a lock just after.
+        // The caller's node reads L2 just before the other one has its lock, and asks for a lock just after.
         let wait = sent.since(world.now).saturating_sub(rng.between(ms(1), ms(5)));
         world.call_in(wait, node, "k2");
         world.run(P.soft_lifetime);
-        let wrong = world.outcomes.iter().find(|outcome| outcome.reply != Verdict::Served);
+        let wrong = world
+            .outcomes
+            .iter()
+            .find(|outcome| outcome.reply != CallerResult::Served);
         assert!(wrong.is_none(), "seed {seed}: {wrong:?}");
     }
 }

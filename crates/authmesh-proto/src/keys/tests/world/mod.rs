@@ -51,7 +51,7 @@ impl Rng {
 pub(in crate::keys) struct KeyRules {
     pub lock: bool,
     pub proof: bool,
-    pub second_look: bool,
+    pub second_fetch: bool,
     pub fetch_record: bool,
     pub generation: bool,
 }
@@ -60,20 +60,20 @@ impl KeyRules {
     pub(in crate::keys) const ALL: Self = Self {
         lock: true,
         proof: true,
-        second_look: true,
+        second_fetch: true,
         fetch_record: true,
         generation: true,
     };
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::keys) enum Verdict {
+pub(in crate::keys) enum CallerResult {
     Served,
     /// The key does not exist. `remembered`: an earlier fetch has shown it.
     Unknown {
         remembered: bool,
     },
-    CouldNotAsk,
+    Unavailable,
 }
 
 #[derive(Debug, Clone)]
@@ -82,7 +82,7 @@ pub(in crate::keys) struct Outcome {
     pub kid: String,
     pub since: Moment,
     pub at: Moment,
-    pub reply: Verdict,
+    pub reply: CallerResult,
 }
 
 impl Outcome {
@@ -94,18 +94,18 @@ impl Outcome {
 enum WorldEvent {
     Timer(usize, Moment),
     Call(usize, String),
-    Operate(Job, Op),
-    Back(Job, Completion),
+    Execute(Job, Op),
+    Completed(Job, Completion),
     Request {
         job: Job,
         no_cache: bool,
         etag: Option<String>,
     },
-    Heard(usize, u64, u64),
-    Question {
+    Announcement(usize, u64, u64),
+    MemberRequest {
         job: Job,
         to: usize,
-        question: JwksRequest,
+        request: JwksRequest,
     },
 }
 
@@ -117,9 +117,9 @@ pub(in crate::keys) struct World {
     pub l2: L2,
     pub nodes: Vec<KeyNode>,
     /// The generation that the cluster has announced.
-    pub stated: u64,
+    pub announced: u64,
     /// Whether restarted nodes still know the announced generation.
-    pub keeps_stated: bool,
+    pub keeps_announced: bool,
     /// Whether nodes can ask members and exchange statements without L2.
     pub gossip: bool,
     pub rules: KeyRules,
@@ -127,7 +127,7 @@ pub(in crate::keys) struct World {
     /// When the issuer published each key.
     published: BTreeMap<String, Moment>,
     pub policy: KeyPolicy,
-    /// The order in which members are asked for the issuer's set.
+    /// The order in which members are asked for the issuer's JWKS.
     order: Vec<usize>,
     queue: BTreeMap<(Moment, u64), WorldEvent>,
     events: u64,
@@ -147,8 +147,8 @@ impl World {
             idp: Idp::new(),
             l2: L2::new(),
             nodes: Vec::new(),
-            stated: 0,
-            keeps_stated: true,
+            announced: 0,
+            keeps_announced: true,
             gossip: true,
             rules: KeyRules::ALL,
             outcomes: Vec::new(),
@@ -182,7 +182,7 @@ impl World {
     }
 
     /// The latency of one message in the cluster.
-    fn hop(&mut self) -> Duration {
+    fn latency(&mut self) -> Duration {
         match self.rng.below(20) {
             0 => self.rng.between(ms(2), ms(20)),
             _ => self.rng.between(Duration::from_micros(100), ms(1)),
@@ -202,8 +202,8 @@ impl World {
         let at = self.now.plus(wait);
         self.nodes[node].timer = Some(at);
         self.at(at, WorldEvent::Timer(node, at));
-        if self.stated > 0 {
-            self.after(wait, WorldEvent::Heard(node, starts, self.stated));
+        if self.announced > 0 {
+            self.after(wait, WorldEvent::Announcement(node, starts, self.announced));
         }
     }
 
@@ -240,23 +240,23 @@ impl World {
 
     /// Sends one caller, and waits for its response.
     #[track_caller]
-    pub(in crate::keys) fn ask(&mut self, node: usize, kid: &str) -> Outcome {
+    pub(in crate::keys) fn call_and_wait(&mut self, node: usize, kid: &str) -> Outcome {
         let (before, since) = (self.outcomes.len(), self.now);
         self.call_in(Duration::ZERO, node, kid);
         let its = |outcome: &&Outcome| outcome.node == node && outcome.kid == kid && outcome.since == since;
-        let told = |world: &Self| world.outcomes[before..].iter().find(its).cloned();
+        let find_outcome = |world: &Self| world.outcomes[before..].iter().find(its).cloned();
         let until = self.now.plus(Duration::from_secs(120));
-        self.run_while(until, |world| told(world).is_none());
-        told(self).unwrap_or_else(|| panic!("seed {}: the caller got no answer", self.seed))
+        self.run_while(until, |world| find_outcome(world).is_none());
+        find_outcome(self).unwrap_or_else(|| panic!("seed {}: the caller got no answer", self.seed))
     }
 
     /// Checks two rules. No caller is told that a key does not exist if the issuer had published it before the caller
-    /// came. And the first such answer for a kid follows a request that was sent after the caller came and that
+    /// came. And the first such response for a kid follows a request that was sent after the caller came and that
     /// bypassed all caches.
     #[track_caller]
     pub(in crate::keys) fn assert_sound(&self) {
         for outcome in &self.outcomes {
-            let Verdict::Unknown { remembered } = outcome.reply else {
+            let CallerResult::Unknown { remembered } = outcome.reply else {
                 continue;
             };
             let known = self.published.get(&outcome.kid).is_some_and(|at| *at <= outcome.since);
@@ -294,10 +294,10 @@ impl World {
 
     fn dispatch(&mut self, event: WorldEvent) {
         let whose = match &event {
-            WorldEvent::Timer(node, _) | WorldEvent::Call(node, _) | WorldEvent::Heard(node, ..) => Some(*node),
-            WorldEvent::Back(job, _) => Some(job.node),
-            WorldEvent::Question { to, .. } => Some(*to),
-            WorldEvent::Operate(..) | WorldEvent::Request { .. } => None,
+            WorldEvent::Timer(node, _) | WorldEvent::Call(node, _) | WorldEvent::Announcement(node, ..) => Some(*node),
+            WorldEvent::Completed(job, _) => Some(job.node),
+            WorldEvent::MemberRequest { to, .. } => Some(*to),
+            WorldEvent::Execute(..) | WorldEvent::Request { .. } => None,
         };
         if let Some(node) = whose {
             let stalled = self.nodes[node].stalled_until;
@@ -309,34 +309,38 @@ impl World {
             // A timer that was set again has another time.
             WorldEvent::Timer(node, at) if self.nodes[node].timer == Some(at) => {
                 self.nodes[node].timer = None;
-                self.pump(node);
+                self.tick_node(node);
             }
             WorldEvent::Call(node, kid) if self.nodes[node].up => self.call(node, kid),
-            WorldEvent::Heard(node, starts, generation) if self.nodes[node].starts == starts && self.nodes[node].up => {
+            WorldEvent::Announcement(node, starts, generation)
+                if self.nodes[node].starts == starts && self.nodes[node].up =>
+            {
                 let now = self.nodes[node].moment(self.now);
                 self.nodes[node].machine.record_announcement(now, generation);
-                self.pump(node);
+                self.tick_node(node);
             }
-            WorldEvent::Operate(job, op) if self.lives(&job) => self.operate(job, op),
-            WorldEvent::Request { job, no_cache, etag } if self.lives(&job) => {
+            WorldEvent::Execute(job, op) if self.is_current(&job) => self.execute(job, op),
+            WorldEvent::Request { job, no_cache, etag } if self.is_current(&job) => {
                 let request = IdpRequest {
                     at: self.now,
                     node: job.node,
                     no_cache,
                 };
-                let (wait, answer) = match self.nodes[job.node].reaches_idp {
-                    true => self.idp.ask(self.now, request, etag.as_deref(), &mut self.rng),
+                let (wait, response) = match self.nodes[job.node].reaches_idp {
+                    true => self.idp.respond(self.now, request, etag.as_deref(), &mut self.rng),
                     false => (ms(1), IdpResponse::Refused),
                 };
-                self.after(wait, WorldEvent::Back(job, Completion::Fetched(answer)));
+                self.after(wait, WorldEvent::Completed(job, Completion::Fetched(response)));
             }
-            WorldEvent::Back(job, done) if self.lives(&job) => self.on_result(job, done),
-            WorldEvent::Question { job, to, question } if self.nodes[to].up => self.question(to, job, question),
+            WorldEvent::Completed(job, done) if self.is_current(&job) => self.on_result(job, done),
+            WorldEvent::MemberRequest { job, to, request } if self.nodes[to].up => {
+                self.on_member_request(to, job, request)
+            }
             _ => {}
         }
     }
 
-    fn lives(&self, job: &Job) -> bool {
+    fn is_current(&self, job: &Job) -> bool {
         self.nodes[job.node].starts == job.starts
     }
 
@@ -351,15 +355,15 @@ impl World {
         let starts = self.nodes[node].starts + 1;
         self.nodes[node] = KeyNode::new(node, self.policy, self.now);
         self.nodes[node].starts = starts;
-        if !self.keeps_stated {
-            self.stated = 0;
+        if !self.keeps_announced {
+            self.announced = 0;
         }
         self.wake(node, Duration::ZERO);
     }
 
     /// The JWKS in L2.
     pub(in crate::keys) fn shared(&self) -> Option<JwksRecord> {
-        self.l2.set.as_ref().map(|(set, _)| set.clone())
+        self.l2.jwks.as_ref().map(|(jwks, _)| jwks.clone())
     }
 
     /// The node that holds the lock.
@@ -375,7 +379,7 @@ impl World {
     }
 
     /// How many callers got this response.
-    pub(in crate::keys) fn count_of(&self, reply: Verdict) -> usize {
+    pub(in crate::keys) fn count_of(&self, reply: CallerResult) -> usize {
         self.outcomes.iter().filter(|outcome| outcome.reply == reply).count()
     }
 

@@ -1,27 +1,24 @@
-//! Hashes the state of a [`Fill`], so that the model checker recognizes states that it has already visited.
-//!
-//! An *epoch* is the ID of a channel's log, and changes when Redis loses writes. A channel's *generation* grows
-//! whenever all of its cache entries are invalidated.
+//! The state hash of a [`Fill`], for the model checker.
 
 use core::hash::{Hash, Hasher};
 
 use super::{Fill, FillState};
-use crate::canon::ms_until;
+use crate::state_hash::ms_until;
 use crate::time::Moment;
 
 impl Fill {
     /// Hashes all state that affects this fill's behavior from `now` on.
     #[doc(hidden)]
-    pub fn canonical(&self, now: Moment, hasher: &mut impl Hasher) {
+    pub fn hash_state(&self, now: Moment, hasher: &mut impl Hasher) {
         // The pattern is exhaustive, so that a new field causes a compile error here.
         let Self {
             config: _,
-            nonce, // The random ID of the fill, and of its lock.
+            nonce,
             state,
-            captured_epoch, // The epoch just before the L2 read.
-            lock_place,     // The (epoch, generation) in which the lock was taken.
-            on_hold,        // Whether a writer is changing the value's source.
-            waited_for,     // The IDs of the locks that the fill has waited for.
+            captured_epoch,
+            lock_place,
+            on_hold,
+            waited_for,
             actions,
         } = self;
         (nonce, on_hold, actions.len()).hash(hasher);

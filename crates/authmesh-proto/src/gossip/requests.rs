@@ -1,17 +1,10 @@
 //! Responds to the gossip requests of other members. `limit` is always the maximum size of the response, in bytes.
-//!
-//! - A *statement* carries one revocation or invalidation. Its *origin* is the run of the node that made it.
-//! - A statement's ID includes its *counter*: a sequence number within its origin and channel.
-//! - A *change* is anything that this node has applied, and a *version* is the sequence number of a change.
-//! - A *bucket* is a part of the revocation table with its own digest.
-//! - A node's *view* is the members that it knows. Its *evidence* of a member is when it last had all of their changes.
-//! - A *full sync* compares all state, for a requester that cannot catch up from the recent changes.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::message::{
-    Change, Counted, MAX_CONFIRM, MemberInfo, PAGE_BYTES, Poll, PollResponse, Request, Response, State,
+    AppliedCounters, Change, MAX_CONFIRM, MemberInfo, PAGE_BYTES, Poll, PollResponse, Request, Response, State,
     WireStatementId, parse_bucket,
 };
 use super::round::LENGTH_BYTES;
@@ -39,7 +32,6 @@ impl Gossip {
         revocations: &RevocationTable,
     ) {
         let Ok(request) = Request::decode(request) else {
-            // `Action::Report` reports an event to the operator.
             self.actions.push_back(Action::Report(Event::Malformed(from.origin)));
             return;
         };
@@ -48,14 +40,14 @@ impl Gossip {
             self.view.record_request(now.boot, &from.origin);
         }
         let response = match request {
-            Request::Poll(ask) => Response::Poll(self.answer_poll(now, from.origin, &ask, limit)),
-            Request::Changes { since, counters } => self.answer_changes(from.origin, since, &counters, limit),
+            Request::Poll(poll) => Response::Poll(self.respond_to_poll(now, from.origin, &poll, limit)),
+            Request::Changes { since, counters } => self.respond_with_changes(from.origin, since, &counters, limit),
             Request::FullSync {
                 counters,
                 digests,
                 after,
-            } => self.answer_full_sync(now, from.origin, &counters, &digests, after, limit, revocations),
-            Request::Buckets { buckets, after } => self.answer_buckets(&buckets, after, revocations),
+            } => self.respond_with_full_sync(now, from.origin, &counters, &digests, after, limit, revocations),
+            Request::Buckets { buckets, after } => self.respond_with_buckets(&buckets, after, revocations),
             Request::View => {
                 let (members, gone) = self.view.members_and_gone(self.me.clone());
                 Response::View { members, gone }
@@ -69,18 +61,16 @@ impl Gossip {
 
     /// What this node reports about itself. `with_evidence`: add the age of its evidence of each member.
     fn state(&self, now: Now, requester: Origin, with_evidence: bool) -> State {
-        // The wire formats and statement kinds that this node supports.
         let speaks = self.announcement(now.wall);
         let now = now.boot;
         State {
             origin: self.me.origin,
             version: self.recent.version(),
-            // How many statements this node has made, and how many of the requester's it has applied.
-            created: self.made_count,
+            created: self.created_count,
             applied_of_requester: self.recent.applied_count(&requester),
-            // `blocks_founding`: this node knows that revocations exist, but lacks them. It then denies knowing the
-            // requester, which keeps the requester from bootstrapping a cluster without those revocations.
-            knows_you: self.view.contains(&requester) && !self.view.blocks_founding(),
+            // A node that blocks the bootstrap denies knowing the requester, which keeps the requester from starting a
+            // cluster without the revocations that are known to exist.
+            knows_you: self.view.contains(&requester) && !self.view.blocks_bootstrap(),
             coherent: self.view.is_coherent(now, self.redis_lease_until, &self.config),
             joined: self.view.joined,
             view: self.view.digest_for(&requester),
@@ -97,16 +87,15 @@ impl Gossip {
         }
     }
 
-    fn answer_poll(&mut self, now: Now, from: Origin, ask: &Poll, limit: usize) -> PollResponse {
-        // `push` has the requester's own new statements.
-        self.receive_all(now, Some(from), &ask.push);
+    fn respond_to_poll(&mut self, now: Now, from: Origin, poll: &Poll, limit: usize) -> PollResponse {
+        self.receive_all(now, Some(from), &poll.push);
         // A requester that wants evidence relies on gossip for its lease. This node polls more often to supply it.
-        if ask.evidence {
+        if poll.evidence {
             self.speed_up(now.boot);
         }
-        // Bit n says that this node has applied the nth statement in `ask.confirm`.
+        // Bit n says that this node has applied the nth statement in `poll.confirm`.
         let mut confirmed = 0;
-        for (bit, (channel, counter)) in ask.confirm.iter().enumerate().take(MAX_CONFIRM) {
+        for (bit, (channel, counter)) in poll.confirm.iter().enumerate().take(MAX_CONFIRM) {
             let id = ChannelId::new(*channel).map(|channel| StatementId {
                 origin: from,
                 channel,
@@ -116,12 +105,12 @@ impl Gossip {
                 confirmed |= 1 << bit;
             }
         }
-        let state = self.state(now, from, ask.evidence);
+        let state = self.state(now, from, poll.evidence);
         // Each age in `evidence` and each supported wire format takes one byte, and a statement kind at most three.
         let overhead =
             RESPONSE_OVERHEAD_BYTES + state.evidence.len() + state.speaks.versions.len() + 3 * state.speaks.kinds.len();
         let mut space = limit.saturating_sub(overhead);
-        let changes = self.changes_within(from, ask.since, &mut space);
+        let changes = self.changes_within(from, poll.since, &mut space);
         let mut statements = Vec::new();
         for change in changes.iter().flatten() {
             let Change::Statement(id) = change else { continue };
@@ -146,7 +135,7 @@ impl Gossip {
     fn changes_within(&self, requester: Origin, since: u64, space: &mut usize) -> Option<Vec<Change>> {
         let mut changes = Vec::new();
         for (_, change) in self.recent.since(since)? {
-            if is_made_by(&change, requester) {
+            if is_created_by(&change, requester) {
                 continue;
             }
             *space = space.checked_sub(MAX_CHANGE_BYTES)?;
@@ -157,7 +146,13 @@ impl Gossip {
 
     /// One page of the changes after `since`, without the statements that the requester has (`counters`). `reached` is
     /// the version up to which the page is complete. `changes: None` means that this node no longer has them all.
-    fn answer_changes(&self, requester: Origin, since: u64, counters: &[Counted], limit: usize) -> Response {
+    fn respond_with_changes(
+        &self,
+        requester: Origin,
+        since: u64,
+        counters: &[AppliedCounters],
+        limit: usize,
+    ) -> Response {
         let applied = RequesterCounters::new(counters);
         let Some(recent_changes) = self.recent.since(since) else {
             return Response::Changes {
@@ -173,7 +168,7 @@ impl Gossip {
                 Change::Statement(id) => id.parse(),
                 _ => None,
             };
-            if is_made_by(&change, requester) || id.is_some_and(|id| applied.contains(&id)) {
+            if is_created_by(&change, requester) || id.is_some_and(|id| applied.contains(&id)) {
                 continue;
             }
             let statement = id.and_then(|id| self.recent.statement(&id));
@@ -196,11 +191,11 @@ impl Gossip {
     /// One page of the stored statements that the requester lacks. The first page also lists the buckets whose digests
     /// differ from the requester's. `after` is the previous page's `next`, and `None` for the first page.
     #[expect(clippy::too_many_arguments, reason = "the fields of one request")]
-    fn answer_full_sync(
+    fn respond_with_full_sync(
         &self,
         now: Now,
         requester: Origin,
-        counters: &[Counted],
+        counters: &[AppliedCounters],
         digests: &[Digest],
         after: Option<WireStatementId>,
         limit: usize,
@@ -249,7 +244,7 @@ impl Gossip {
     /// One page of the revocations in the requested buckets, each given as (channel, bucket, the requester's digest).
     /// `after` is the last revocation of the previous page, and applies only to the first bucket. The response's `next`
     /// is the index in `buckets` at which to continue, and the `after` for that request.
-    fn answer_buckets(
+    fn respond_with_buckets(
         &self,
         buckets: &[(u8, u8, Digest)],
         after: Option<RevocationKey>,
@@ -282,7 +277,7 @@ impl Gossip {
     }
 }
 
-fn is_made_by(change: &Change, requester: Origin) -> bool {
+fn is_created_by(change: &Change, requester: Origin) -> bool {
     match change {
         Change::Statement(id) => id.parse().is_some_and(|id| id.origin == requester),
         _ => false,
@@ -294,7 +289,7 @@ fn is_made_by(change: &Change, requester: Origin) -> bool {
 struct RequesterCounters<'a>(BTreeMap<(Origin, u8), (u64, &'a [u64])>);
 
 impl<'a> RequesterCounters<'a> {
-    fn new(counters: &'a [Counted]) -> Self {
+    fn new(counters: &'a [AppliedCounters]) -> Self {
         let ranges = counters.iter().flat_map(|counted| {
             let channels = counted.channels.iter();
             channels.map(|(channel, upto, ahead)| ((counted.origin, *channel), (*upto, ahead.as_slice())))

@@ -1,20 +1,14 @@
-//! Hashes [`Commits`], the writes to Redis that a node has pending, for the model checker. States that will behave
-//! alike get the same (*canonical*) hash. Times are hashed relative to `now`. `age` returns `None` for a time that
-//! is too old to matter.
-//!
-//! Each commit writes one *statement*: a revocation or an invalidation. It is `foreign` if another node made it,
-//! and `is_stored` once it has taken effect in Redis. `unpassed` has the committed statements that this node has not
-//! read back from the log. `completed` has the recently finished invalidations, and `evicted` notes its overflows.
+//! The state hash of [`Commits`], for the model checker.
 
 use core::hash::{Hash, Hasher};
 
 use super::{ACTIVE_WINDOW, Commits, PendingCommit};
-use crate::canon::{age, ms_until};
+use crate::state_hash::{age, ms_until};
 use crate::time::Moment;
 
 impl Commits {
-    /// Hashes all state that affects behavior from `now` on. Pending commits are hashed by `name`, their unique ID.
-    pub(crate) fn canonical(&self, now: Moment, hasher: &mut impl Hasher) {
+    /// Hashes all state that affects behavior from `now` on.
+    pub(crate) fn hash_state(&self, now: Moment, hasher: &mut impl Hasher) {
         // The pattern is exhaustive, so that a new field causes a compile error here. Ignored fields are redundant.
         let Self {
             config,
@@ -23,13 +17,13 @@ impl Commits {
             own_in_flight: _,
             queued,
             last_seen,
-            unpassed,
+            unseen,
             due,
             completed,
             evicted,
             actions,
         } = self;
-        (actions.len(), pending.len(), unpassed, queued).hash(hasher);
+        (actions.len(), pending.len(), unseen, queued).hash(hasher);
         for (id, commit) in pending {
             let PendingCommit {
                 statement: _,
@@ -47,19 +41,19 @@ impl Commits {
             (id, replicas, is_seen_in_log, is_stored, had_log_only_attempt).hash(hasher);
             let due_in = due.map(|due| ms_until(now, due));
             (foreign, needs_search, due_in, in_flight, failed_attempts).hash(hasher);
-            // Only foreign statements are deferred: they are left to their maker (`origin`) while it is committing.
+            // Only foreign statements are deferred.
             if *foreign {
                 (deferrals, age(now, last_seen.get(&id.origin).copied(), ACTIVE_WINDOW)).hash(hasher);
             }
         }
         due.iter().for_each(|(_, id)| id.hash(hasher));
         for (at, statement) in completed {
-            if let Some(age) = age(now, Some(*at), config.remember) {
+            if let Some(age) = age(now, Some(*at), config.retention) {
                 (age, statement.id).hash(hasher);
             }
         }
         for (channel, at) in evicted {
-            (channel, age(now, Some(*at), config.remember)).hash(hasher);
+            (channel, age(now, Some(*at), config.retention)).hash(hasher);
         }
     }
 }

@@ -1,14 +1,9 @@
-//! Hashes [`Gossip`] for the model checker, the test that explores all states of a small cluster. States that will
-//! behave alike get the same (*canonical*) hash, so only one of them is explored. Each field is documented in its type.
-//!
-//! In each *round*, a node sends *polls*: requests for the changes that other members have applied. A *pull* fetches
-//! data over TCP. A *statement* is a revocation or an invalidation. An *origin* identifies one run of a node,
-//! and the *view* is the set of members that a node knows. A `Claim` is what a member has reported about its state.
+//! The state hash of [`Gossip`], for the model checker.
 
 use core::hash::{Hash, Hasher};
 use core::time::Duration;
 
-use super::exchange::{Claim, PendingPull, PullStep};
+use super::exchange::{PendingEvidence, PendingPull, PullStep};
 use super::recent::RecentStatements;
 use super::view::{Member, View};
 use super::{BATCH_DELAY, Gossip, GossipConfig};
@@ -32,7 +27,7 @@ impl Gossip {
     /// ages beyond their timeout hash alike. Request IDs, the random state and the node's name are left out. So equal
     /// hashes mean equal behavior only if `fanout` covers all members, so that no round chooses members at random.
     /// Call it only after [`Gossip::poll`] has drained the action queue.
-    pub fn canonical(&self, now: Moment, hasher: &mut impl Hasher) {
+    pub fn hash_state(&self, now: Moment, hasher: &mut impl Hasher) {
         // The pattern is exhaustive, so that a new field causes a compile error here.
         let Self {
             config,
@@ -56,7 +51,7 @@ impl Gossip {
             rounds: _,
             next_trim,
             rng_state: _,
-            made_count,
+            created_count,
             dirty,
             is_view_complete,
             last_departure: _,
@@ -68,24 +63,23 @@ impl Gossip {
         if config.period == Duration::MAX {
             // This node never polls, so only the revocations and invalidations that it has applied affect its behavior.
             for (origin, entry) in &recent.origins {
-                // A `set` has the sequence numbers of the applied statements: all up to `upto`, and those in `ahead`.
                 for (channel, set) in &entry.sets {
                     (origin, channel, set.upto, &set.ahead).hash(hasher);
                 }
             }
             return;
         }
-        recent.canonical(now, hasher);
-        view.canonical(now, config, recent.has_gaps(), hasher);
+        recent.hash_state(now, hasher);
+        view.hash_state(now, config, recent.has_gaps(), hasher);
         polls.len().hash(hasher);
         for (origin, sent_at, ids) in polls.values() {
             (origin, now.since(*sent_at), ids).hash(hasher);
         }
         pulls.len().hash(hasher);
         for pending in pulls.values() {
-            pending.canonical(now, hasher);
+            pending.hash_state(now, hasher);
         }
-        (awaited, unsent, made_count, dirty, is_view_complete, has_left).hash(hasher);
+        (awaited, unsent, created_count, dirty, is_view_complete, has_left).hash(hasher);
         (*flush_at != Moment::NEVER).hash(hasher);
         (flush_at.since(now), last_flush.plus(BATCH_DELAY).since(now)).hash(hasher);
         next_round.since(now).hash(hasher);
@@ -95,42 +89,42 @@ impl Gossip {
 }
 
 impl PendingPull {
-    fn canonical(&self, now: Moment, hasher: &mut impl Hasher) {
+    fn hash_state(&self, now: Moment, hasher: &mut impl Hasher) {
         let Self {
             from,
-            claim,
+            evidence,
             step,
             missing_buckets,
             counters,
             is_full_sync,
         } = self;
         (from, missing_buckets, counters, is_full_sync).hash(hasher);
-        claim.is_some().hash(hasher);
-        if let Some(claim) = claim {
-            let Claim {
+        evidence.is_some().hash(hasher);
+        if let Some(evidence) = evidence {
+            let PendingEvidence {
                 sent_at,
                 version,
-                made_count,
+                created_count,
                 ages,
                 redis_age,
                 coherent,
                 view,
                 knows_me,
-            } = claim;
-            (now.since(*sent_at), version, made_count, ages).hash(hasher);
+            } = evidence;
+            (now.since(*sent_at), version, created_count, ages).hash(hasher);
             (redis_age, coherent, view, knows_me).hash(hasher);
         }
         match step {
             PullStep::View => 0_u8.hash(hasher),
             PullStep::Changes { since } => (1_u8, since).hash(hasher),
-            PullStep::Everything { sent_at, baseline } => (2_u8, now.since(*sent_at), baseline).hash(hasher),
+            PullStep::FullSync { sent_at, baseline } => (2_u8, now.since(*sent_at), baseline).hash(hasher),
             PullStep::Buckets { requested } => (3_u8, requested).hash(hasher),
         }
     }
 }
 
 impl View {
-    fn canonical(&self, now: Moment, config: &GossipConfig, has_gaps: bool, hasher: &mut impl Hasher) {
+    fn hash_state(&self, now: Moment, config: &GossipConfig, has_gaps: bool, hasher: &mut impl Hasher) {
         let Self {
             me: _,
             started: _,
@@ -160,7 +154,7 @@ impl View {
         for (origin, member) in members {
             let Member {
                 address,
-                name: id,
+                name,
                 is_up,
                 // Only `NodeMachine` uses these two fields, to remove earlier runs of its node.
                 predates_join: _,
@@ -181,7 +175,7 @@ impl View {
                 lists_gone_run,
                 next_poll,
             } = member;
-            (origin, address, id, is_up, was_renewed, knows_me, lists_gone_run).hash(hasher);
+            (origin, address, name, is_up, was_renewed, knows_me, lists_gone_run).hash(hasher);
             if config.gone_after != Duration::MAX {
                 let max_idle = config.gone_after.max(config.redis_limit).saturating_add(lease);
                 age(now, Some(*last_active), max_idle).hash(hasher);
@@ -197,15 +191,15 @@ impl View {
                 .hash(hasher);
             // Only a node that has not joined yet uses these.
             (!has_joined).then_some((coherent, joined)).hash(hasher);
-            // `completed_at` dates the last fully applied poll. After joining, it is only compared with the time
-            // when a *gap* (a missing statement) was noticed. It precedes all future gaps, so only open gaps matter.
+            // After joining, `completed_at` is only compared with the time when a gap in the counters was noticed. It
+            // precedes all future gaps, so only open gaps matter.
             if has_gaps || !has_joined {
                 let timeout = if has_gaps { Duration::MAX } else { lease };
                 age(now, *completed_at, timeout).hash(hasher);
             }
             next_poll.since(now).hash(hasher);
         }
-        removed.canonical(now).hash(hasher);
+        removed.hash_state(now).hash(hasher);
         (&gone.origins, changes.len(), forgotten, joined, is_known_to_all, loaded).hash(hasher);
         let redis_limit = zero_if_unlimited(config.redis_limit);
         for (origin, at) in dropped {
@@ -239,7 +233,7 @@ impl RecentStatements {
         sets.any(|set| set.gap_since.is_some())
     }
 
-    fn canonical(&self, now: Moment, hasher: &mut impl Hasher) {
+    fn hash_state(&self, now: Moment, hasher: &mut impl Hasher) {
         let Self {
             retention: _,
             cap: _,
@@ -257,7 +251,7 @@ impl RecentStatements {
         for (at, change) in changes {
             (self.if_trimming(now.since(*at)), change).hash(hasher);
         }
-        for id in store.names() {
+        for id in store.ids() {
             id.hash(hasher);
         }
         for (origin, entry) in origins {

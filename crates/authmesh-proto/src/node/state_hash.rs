@@ -1,7 +1,4 @@
-//! Support for the model checker, which explores every state of a [`NodeMachine`] and recognizes states by their hash.
-//!
-//! States that will behave alike get the same (*canonical*) hash. The `log_reader` reads the revocation logs, and
-//! `commits` writes them. `unpositioned` has the cache invalidations that the node has not read from the log yet.
+//! The state hash of a [`NodeMachine`], for the model checker.
 
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
@@ -9,9 +6,9 @@ use core::hash::{Hash, Hasher};
 use super::calls::{CallPurpose, Calls};
 use super::l2::L2Read;
 use super::{NodeMachine, Rules};
-use crate::canon::ms_until;
 use crate::ident::{ChannelId, Position};
 use crate::log_reader::LogReader;
+use crate::state_hash::ms_until;
 use crate::time::Moment;
 
 impl<S: Rules> NodeMachine<S> {
@@ -29,7 +26,7 @@ impl<S: Rules> NodeMachine<S> {
     /// The fields that the pattern ignores are constant in the model checker's scenarios. In those, the node has
     /// already joined the cluster, no revocation table is damaged, no caller waits, and no revocation expires.
     #[doc(hidden)]
-    pub fn canonical(
+    pub fn hash_state(
         &self,
         now: Moment,
         reads: &[L2Read],
@@ -55,7 +52,7 @@ impl<S: Rules> NodeMachine<S> {
             deferred: _,
             calls,
             outage: _,
-            standing,
+            serving_state,
             has_snapshot: _,
             wait: _,
             forwarded_dirty_channels: _,
@@ -71,31 +68,30 @@ impl<S: Rules> NodeMachine<S> {
         } = self;
         let uncommitted_count = self.waiting();
         (work.len(), actions.len(), unpositioned, uncommitted_count).hash(hasher);
-        // An L2 read also returns the last entry of the log that its key (`name`) hashes to. `sent_at` is its send
-        // time.
+        // An L2 read also returns the head of its channel's log.
         let reads = reads.iter().map(|read| (Some(read.name.slot().channel), read.sent_at));
         let reads: Vec<(Option<ChannelId>, Moment)> = calls.reads().chain(reads).collect();
-        log_reader.canonical(now, &reads, may_recur, hasher);
-        commits.canonical(now, hasher);
+        log_reader.hash_state(now, &reads, may_recur, hasher);
+        commits.hash_state(now, hasher);
         if let Some(gossip) = gossip {
-            gossip.canonical(now, hasher);
+            gossip.hash_state(now, hasher);
         }
-        calls.canonical(hasher);
-        ms_until(now, standing.coherent_until).hash(hasher);
+        calls.hash_state(hasher);
+        ms_until(now, serving_state.coherent_until).hash(hasher);
     }
 }
 
 impl Calls {
-    /// The channel (`None`: all channels) and send time of each pending Redis call that reads a log's last entry.
+    /// The channel (`None`: all channels) and send time of each pending Redis call that reads a head.
     fn reads(&self) -> impl Iterator<Item = (Option<ChannelId>, Moment)> {
         self.pending.values().filter_map(|(purpose, sent_at)| match purpose {
             CallPurpose::Heads => Some((None, *sent_at)),
-            CallPurpose::Follow(channel) | CallPurpose::Table { channel, .. } => Some((Some(*channel), *sent_at)),
+            CallPurpose::ReadLog(channel) | CallPurpose::Table { channel, .. } => Some((Some(*channel), *sent_at)),
             _ => None,
         })
     }
 
-    fn canonical(&self, hasher: &mut impl Hasher) {
+    fn hash_state(&self, hasher: &mut impl Hasher) {
         let Self {
             last_id: _,
             pending,

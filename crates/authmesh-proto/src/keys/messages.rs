@@ -1,8 +1,4 @@
-//! The messages by which nodes share a JWKS: values in L2, and direct requests between nodes (*members*).
-//!
-//! To *seal* a value is to encrypt and authenticate it, and to *open* it is to decrypt it. A sealed value is bound to
-//! its L2 key (`name`), its expiry and its `place`. The place is a pair that the revocation log supplies: an *epoch*,
-//! which changes when Redis loses writes, and a counter. A change of either invalidates ordinary L2 values.
+//! The messages by which nodes share a JWKS: sealed values in L2, and direct requests between members.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -85,8 +81,8 @@ impl JwksRecord {
         expires: Unix,
         sealed: &[u8],
     ) -> Result<Self, RecordError> {
-        let set: Self = open_as(Kind::KeySet, sealer, name, place, expires, sealed)?;
-        set.check_limits().map_err(RecordError::Wire)
+        let jwks: Self = open_as(Kind::KeySet, sealer, name, place, expires, sealed)?;
+        jwks.check_limits().map_err(RecordError::Wire)
     }
 
     fn check_limits(self) -> Result<Self, WireError> {
@@ -197,10 +193,10 @@ impl JwksRequest {
     /// # Errors
     /// If the bytes are malformed or have another wire version.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        let question: Self = wire::unframe(&PREFIX, bytes)?;
-        match &question.kid {
+        let request: Self = wire::unframe(&PREFIX, bytes)?;
+        match &request.kid {
             Some(kid) if kid.len() > MAX_KID_BYTES => Err(WireError::Malformed),
-            _ => Ok(question),
+            _ => Ok(request),
         }
     }
 }
