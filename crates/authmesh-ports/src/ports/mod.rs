@@ -30,8 +30,8 @@
 //! | bare | log-only: in the log, but not in the table |
 //! | figures | a member's statistics |
 //!
-//! See also [`Statement`](authmesh_proto::statement::Statement), [`Origin`](authmesh_proto::ident::Origin),
-//! [`Epoch`](authmesh_proto::ident::Epoch) and [`Head`](authmesh_proto::log::Head).
+//! See also [`Statement`](authmesh_proto::statement::Statement), [`Origin`],
+//! [`Epoch`] and [`Head`].
 
 mod bus;
 mod clock;
