@@ -170,9 +170,6 @@ fn notices_look_like_the_other_lines() {
     assert_eq!((&line["level"], &line["fields"]["log"]), (&json!("WARN"), &json!(7)));
     use_json(false);
     let line = stderr.notice(lost);
-    assert!(
-        line.contains("Z  WARN authmesh_core::log: lines are missing here"),
-        "{line}"
-    );
+    assert!(line.contains("Z  WARN authmesh::log: lines are missing here"), "{line}");
     assert!(line.ends_with(" log=7 audit=2\n"), "{line}");
 }

@@ -94,7 +94,7 @@ pub(super) fn endpoints() -> Vec<Endpoint<AdminState>> {
             problems TARGET_PROBLEMS, problems REVOKE_PROBLEMS;
 
         /// Lists this node's revocations, paginated and in a stable order.
-        GET "/v1/marks" as revocations, Read, list::list;
+        GET "/v1/marks" as marks, Read, list::list;
 
         /// Lists the revocations that affect a target, including revocations of the target's whole issuer.
         POST "/v1/marks/explain" as explainMarks, Read, list::explain, problems TARGET_PROBLEMS;
