@@ -113,9 +113,9 @@ impl<S: Rules> NodeMachine<S> {
         self.confirmed_time.at(now.boot)
     }
 
-    /// The expiry cutoff: revocations that expired before it are never applied. It lags an hour, for clock skew.
+    /// Revocations that expired before this time are never applied. It lags an hour, for clock skew.
     #[must_use]
-    pub fn past_before(&self, now: Now) -> Unix {
+    pub fn expiry_cutoff(&self, now: Now) -> Unix {
         self.expired_by(now).saturating_sub(GRACE.as_secs())
     }
 
@@ -129,7 +129,7 @@ impl<S: Rules> NodeMachine<S> {
 
     pub(super) fn is_expired(&mut self, now: Now, statement: &Statement) -> bool {
         self.note_unchecked_revocations();
-        matches!(&statement.body, StatementBody::Revocation(revocation) if revocation.expires < self.past_before(now))
+        matches!(&statement.body, StatementBody::Revocation(revocation) if revocation.expires < self.expiry_cutoff(now))
     }
 
     /// Removes expired revocations from the channels whose turn it is.
@@ -148,7 +148,7 @@ impl<S: Rules> NodeMachine<S> {
                 // Removes revocations that would not have been applied if the second clock had been known.
                 true => {
                     self.confirmed_time.unchecked_channels -= 1;
-                    self.past_before(now)
+                    self.expiry_cutoff(now)
                 }
                 false => stable_cutoff,
             };

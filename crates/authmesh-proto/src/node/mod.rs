@@ -639,7 +639,7 @@ impl<S: Rules> NodeMachine<S> {
                     // If no second clock confirms the time, this schedules a later check for expired revocations.
                     self.note_unchecked_revocations();
                     self.note_received(&revocations, shared);
-                    let expiry_cutoff = self.past_before(now);
+                    let expiry_cutoff = self.expiry_cutoff(now);
                     revocations.retain(|revocation| revocation.expires >= expiry_cutoff);
                     // Gossip must learn which buckets have changed.
                     let mut new_buckets = Vec::new();

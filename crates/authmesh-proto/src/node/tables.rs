@@ -188,7 +188,7 @@ impl<S: Rules> NodeMachine<S> {
         // Until another machine's clock confirms the time, the node may apply expired revocations, and must check them
         // later.
         self.note_unchecked_revocations();
-        let expiry_cutoff = self.past_before(now);
+        let expiry_cutoff = self.expiry_cutoff(now);
         // Applies the revocations that may be only in the log. An audit skips them: the log reader has applied them
         // already.
         let log_only = table.log_only.iter().filter(|_| read_purpose == ReadPurpose::Load);

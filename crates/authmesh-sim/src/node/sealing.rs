@@ -94,7 +94,7 @@ impl Node {
         let revocation_count = self.revocations().count_of(table.channel);
         // A table without a log means that Redis was emptied, so this node writes its revocations back.
         self.is_recommitting |= table.head.is_none() && revocation_count > 0 && self.machine.config().shares_log;
-        let expiry_cutoff = self.machine.past_before(now);
+        let expiry_cutoff = self.machine.expiry_cutoff(now);
         let first_key = self.sealing.first();
         let (mut revocations, mut other_keys) = (Vec::with_capacity(table.revocations.len()), BTreeSet::new());
         for element in table.revocations {

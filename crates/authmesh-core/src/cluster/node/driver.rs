@@ -597,7 +597,7 @@ async fn load_table(node: &Node, channel: ChannelId, known_digests: Option<Diges
         }
     }
     let (mut revocations, mut forged) = (Vec::with_capacity(table.marks.len()), Vec::new());
-    let expiry_cutoff = node.machine().past_before(node.now());
+    let expiry_cutoff = node.machine().expiry_cutoff(node.now());
     let current_key = node.codec.sealer().key_ids().next();
     let guarantee_scope = lifetimes::scope(&node.codec.namer);
     // The encryption keys that the table uses besides the current one. Such entries will be re-encrypted.

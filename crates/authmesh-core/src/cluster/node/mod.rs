@@ -296,12 +296,12 @@ impl Node {
         limits
     }
 
-    /// The expiry cutoff for services that stream revocations from this node: they can drop those that expired before
-    /// it. It is rounded down to the hour, and is at least an hour ago by all known clocks.
-    pub(crate) fn expiry_cutoff(&self) -> Unix {
+    /// Followers can drop the revocations that expired before this time. It is rounded down to the hour, and is at
+    /// least an hour ago by all known clocks.
+    pub(crate) fn follower_expiry_cutoff(&self) -> Unix {
         let now = self.now();
         // Expired revocations are kept for a grace period of one hour.
-        let cutoff = match self.machine().past_before(now) {
+        let cutoff = match self.machine().expiry_cutoff(now) {
             // No second clock has confirmed the time. Ours may have jumped ahead, so cap it at start time plus uptime.
             0 => {
                 let started = self.feed.started_at;

@@ -154,7 +154,7 @@ impl Follower {
         if !std::mem::replace(&mut self.has_sent_header, true) {
             // The follower needs the key to compute scopes. It may delete revocations that expired before
             // `expiry_cutoff`.
-            let (hash_key, expiry_cutoff) = (encode_key(&node), node.expiry_cutoff());
+            let (hash_key, expiry_cutoff) = (encode_key(&node), node.follower_expiry_cutoff());
             return Some(json!({ "key": hash_key, "issuers": self.issuers(), "past": expiry_cutoff }));
         }
         if self.pending_page.is_some() {
