@@ -275,7 +275,7 @@ impl RevocationTable {
 
     /// [`RevocationTable::apply`] for a revocation from this node's snapshot. An expired revocation stays in effect for
     /// [`GRACE`], in case the clock is wrong, but is not written back to Redis.
-    pub fn apply_kept(&mut self, now: Now, revocation: Revocation, namer: &Namer) -> bool {
+    pub fn apply_from_snapshot(&mut self, now: Now, revocation: Revocation, namer: &Namer) -> bool {
         self.apply_inner(now, revocation, None, None, true, namer)
     }
 

@@ -18,8 +18,7 @@ impl Node {
     pub fn start(&mut self, now: Now, snapshot: &[Revocation], is_existing: bool) {
         for revocation in snapshot {
             let mut revocations = self.shared.revocations.borrow_mut();
-            // `apply_kept` is for revocations from disk, which stay in effect a while after their expiry.
-            revocations.apply_kept(now, revocation.clone(), names::namer());
+            revocations.apply_from_snapshot(now, revocation.clone(), names::namer());
             self.outputs
                 .push(Output::RevocationApplied(revocation.key, revocation.not_before));
         }

@@ -622,7 +622,7 @@ impl Node {
         let mut table = self.revocations_mut();
         for revocation in revocations {
             // Also applies a revocation that has recently expired, in case the clock is wrong.
-            table.apply_kept(now, revocation, &self.codec.namer);
+            table.apply_from_snapshot(now, revocation, &self.codec.namer);
         }
         drop(table);
         self.validity.revocation_counter.bump();
