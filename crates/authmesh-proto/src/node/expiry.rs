@@ -338,11 +338,11 @@ mod tests {
     use crate::log_reader;
     use crate::node::io::{Call, Table};
     use crate::node::tables::ReadPurpose;
-    use crate::node::{Action, AllOn, Invalidation, NodeConfig, ServingState, StatementSource};
+    use crate::node::{Action, AllRules, Invalidation, NodeConfig, ServingState, StatementSource};
     use crate::revocations::{RevocationTable, element_digest};
     use crate::statement::{Note, Revocation, RevocationKey};
 
-    type Delivery<'a> = &'a dyn Fn(&mut NodeMachine<AllOn>, &TestState);
+    type Delivery<'a> = &'a dyn Fn(&mut NodeMachine<AllRules>, &TestState);
 
     const HOUR: u64 = 3600;
     const NOON: Unix = 500_000 * HOUR;
@@ -383,14 +383,14 @@ mod tests {
     }
 
     /// A node at noon, whose clock and that of Redis agree.
-    fn node() -> (NodeMachine<AllOn>, TestState) {
+    fn node() -> (NodeMachine<AllRules>, TestState) {
         let ring = KeyRing::new([1; 32], [[2; 32]]).unwrap();
         let shared = TestState {
             held: RefCell::new(RevocationTable::new(10)),
             other_clock: Cell::new(Some(NOON)),
             namer: Namer::new(&ring, "test"),
         };
-        let mut node = NodeMachine::new(NodeConfig::default(), Origin([1; 16]), AllOn, at(0).boot);
+        let mut node = NodeMachine::new(NodeConfig::default(), Origin([1; 16]), AllRules, at(0).boot);
         node.read_clocks(at(0), &shared);
         (node, shared)
     }
@@ -476,7 +476,7 @@ mod tests {
         let (mut node, shared) = node();
         let statement = revocation(NOON + 5 * HOUR);
         node.apply_from_log(at(0), &statement, true, log_position(), &shared);
-        let restated = |node: &mut NodeMachine<AllOn>, hours| {
+        let restated = |node: &mut NodeMachine<AllRules>, hours| {
             shared.other_clock.set(Some(at(hours).wall));
             node.read_clocks(at(hours), &shared);
             let reading = (statement.id.channel, ReadPurpose::Audit, false);
@@ -520,12 +520,12 @@ mod tests {
     }
 
     /// A node that accepts tokens of 168 h. Its logs guarantee 24 h, and were written `written_before` seconds ago.
-    fn with_a_longer_limit(written_before: u64, shared: &TestState) -> NodeMachine<AllOn> {
+    fn with_a_longer_limit(written_before: u64, shared: &TestState) -> NodeMachine<AllRules> {
         let config = NodeConfig {
             max_token_lifetime: Some(Duration::from_secs(168 * HOUR)),
             ..NodeConfig::default()
         };
-        let mut node = NodeMachine::new(config, Origin([1; 16]), AllOn, at(0).boot);
+        let mut node = NodeMachine::new(config, Origin([1; 16]), AllRules, at(0).boot);
         let (epoch, mut position) = log_position();
         position.id.millis = (NOON - written_before) * 1000;
         let head = Head {
@@ -551,7 +551,7 @@ mod tests {
     }
 
     /// After how many seconds a node first guarantees 168 h, and since when.
-    fn first_start(node: &mut NodeMachine<AllOn>, ahead: u64, shared: &TestState) -> Option<(u64, Unix)> {
+    fn first_start(node: &mut NodeMachine<AllRules>, ahead: u64, shared: &TestState) -> Option<(u64, Unix)> {
         let scope = lifetimes::scope(shared.namer());
         (0..60).find_map(|secs| {
             let now = Now {

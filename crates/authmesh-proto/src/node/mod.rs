@@ -62,7 +62,7 @@ pub use io::{
 pub use l2::{L2Read, L2Validity, validate_l2};
 use registration::Registration;
 pub use registration::STALE_AFTER;
-pub use rules::{AllOn, Rule, Rules};
+pub use rules::{AllRules, Rule, Rules};
 pub use shared::{Invalidation, ServingState, SharedState, StatementSource};
 pub use startup::RevocationSummary;
 use startup::Wait;
@@ -122,7 +122,7 @@ enum Work {
 
 /// One run of a node.
 #[derive(Debug, Clone)]
-pub struct NodeMachine<S = AllOn> {
+pub struct NodeMachine<S = AllRules> {
     rules: S,
     config: NodeConfig,
     origin: Origin,
@@ -899,7 +899,7 @@ mod tests {
     fn an_undecryptable_registration_is_removed_once_it_stops_changing() {
         let (dead, live) = (Origin([2; 16]), Origin([3; 16]));
         let start = Moment::ORIGIN.plus(Duration::from_secs(100));
-        let mut node = NodeMachine::new(NodeConfig::default(), Origin([1; 16]), AllOn, start);
+        let mut node = NodeMachine::new(NodeConfig::default(), Origin([1; 16]), AllRules, start);
         for secs in (0..60).step_by(10) {
             let now = Now {
                 boot: start.plus(Duration::from_secs(secs)),

@@ -53,9 +53,9 @@ pub trait Rules {
 
 /// For production: every rule is on, and the compiler removes the checks.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct AllOn;
+pub struct AllRules;
 
-impl Rules for AllOn {
+impl Rules for AllRules {
     #[inline(always)]
     fn on(&self, _rule: Rule) -> bool {
         true

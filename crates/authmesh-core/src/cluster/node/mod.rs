@@ -34,7 +34,7 @@ use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce, Origin, Position
 use authmesh_proto::lifetimes;
 use authmesh_proto::log_reader::FollowerConfig;
 use authmesh_proto::member::MemberStatistics;
-use authmesh_proto::node::{AllOn, Invalidation, NodeConfig, NodeMachine, ServingState, SharedState, StatementSource};
+use authmesh_proto::node::{AllRules, Invalidation, NodeConfig, NodeMachine, ServingState, SharedState, StatementSource};
 use authmesh_proto::revocations::{GRACE, RevocationMatch, RevocationTable};
 use authmesh_proto::statement::{Revocation, RevocationKey, Statement};
 use authmesh_proto::time::{Moment, Now, Unix};
@@ -191,8 +191,7 @@ impl Node {
             codec: Arc::new(parts.codec),
             validity: Validity::new(parts.is_alone, parts.revocation_cap, now.boot),
             feed: feed::RevocationFeed::new(now),
-            // `AllOn` enables every rule of the protocol. Only tests turn rules off.
-            machine: Mutex::new(NodeMachine::new(config, origin, AllOn, now.boot)),
+            machine: Mutex::new(NodeMachine::new(config, origin, AllRules, now.boot)),
             statements: statements::Statements::default(),
             extensions: parts.extensions,
             counters: Counters::default(),
