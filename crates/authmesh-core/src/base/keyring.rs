@@ -104,7 +104,7 @@ impl RingFile {
         let syntax_hint =
             "is not TOML with `naming = \"...\"` and `sealing = [\"...\"]`; `authmesh keyring generate` creates one";
         let encoded: RingDocument = toml::from_str(&text).map_err(|_| to_error(syntax_hint))?;
-        let key = |text: &str| -> Option<Key> { STANDARD.decode(text::bare(text)).ok()?.try_into().ok() };
+        let key = |text: &str| -> Option<Key> { STANDARD.decode(text::unquote(text)).ok()?.try_into().ok() };
         let naming = key(&encoded.naming).ok_or_else(|| to_error("`naming` is not 32 bytes in base64"))?;
         let sealing: Option<Vec<Key>> = encoded.sealing.iter().map(|text| key(text)).collect();
         let sealing = sealing.ok_or_else(|| to_error("a key of `sealing` is not 32 bytes in base64"))?;

@@ -243,7 +243,7 @@ impl Imported {
                 return Err(Error::Invalid(problem));
             }
         }
-        if text::bare(&self.owner) != self.owner || self.owner.contains(text::is_invisible) {
+        if text::unquote(&self.owner) != self.owner || self.owner.contains(text::is_invisible) {
             let problem = "`owner` has surrounding white space, quotation marks or an invisible character, so revoking \
                            the user would miss this key: trim the ID in the export";
             return Err(Error::Invalid(problem.into()));

@@ -4,7 +4,7 @@
 
 use percent_encoding::percent_decode_str;
 
-use super::{bare as trim_and_unquote, is_invisible};
+use super::{unquote, is_invisible};
 use crate::base::limits;
 use crate::jose::base64url;
 
@@ -37,16 +37,16 @@ pub fn cleaned(input: &str) -> String {
     let uncommented = [" # ", " // "].iter().fold(input, |id, comment| {
         id.split_once(comment).map_or(id, |(before, _)| before)
     });
-    let mut id = trim_and_unquote(trim_and_unquote(uncommented).trim_end_matches([',', ';']));
+    let mut id = unquote(unquote(uncommented).trim_end_matches([',', ';']));
     // Programs write `="0012"` or `'0012` so that spreadsheets keep the leading zeros.
     let formula = id.strip_prefix('=').map(str::trim);
     if let Some(text) = formula.filter(|text| text.len() > 2 && text.starts_with('"') && text.ends_with('"')) {
-        id = trim_and_unquote(text);
+        id = unquote(text);
     }
     id = id.strip_prefix('\'').unwrap_or(id);
     let after_bullet = id.strip_prefix(BULLETS);
     let list_item = after_bullet.filter(|rest| rest.starts_with(char::is_whitespace));
-    let id = list_item.map_or(id, trim_and_unquote);
+    let id = list_item.map_or(id, unquote);
     id.replace(is_invisible, "")
 }
 

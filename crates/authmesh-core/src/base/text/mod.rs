@@ -83,16 +83,18 @@ pub fn line(text: &str) -> Option<&str> {
 
 /// Strips surrounding white space, invisible characters and quotation marks from a value.
 #[must_use]
-pub fn bare(text: &str) -> &str {
-    let mut bare = text.trim_matches(is_blank);
-    while let Some(inside) = unquoted(bare) {
-        bare = inside.trim_matches(is_blank);
+pub fn unquote(text: &str) -> &str {
+    let mut rest = text.trim_matches(is_blank);
+    while let Some(inside) = inside_quotes(rest) {
+        rest = inside.trim_matches(is_blank);
     }
-    bare
+    rest
 }
 
+pub use unquote as bare;
+
 /// The text between quotation marks. `None` for `"a", "b"`, which has two pairs.
-fn unquoted(text: &str) -> Option<&str> {
+fn inside_quotes(text: &str) -> Option<&str> {
     const PAIRS: [(char, char); 6] = [('"', '"'), ('\'', '\''), ('`', '`'), ('“', '”'), ('‘', '’'), ('„', '“')];
     PAIRS.into_iter().find_map(|(open, close)| {
         let inside = text.strip_prefix(open)?.strip_suffix(close)?;
@@ -108,15 +110,15 @@ pub fn list(text: &str) -> Vec<String> {
         list: Vec<String>,
     }
     let split = |text: &str| -> Vec<String> {
-        match bare(text) {
+        match unquote(text) {
             "" => Vec::new(),
-            text => text.split(',').map(|entry| bare(entry).to_owned()).collect(),
+            text => text.split(',').map(|entry| unquote(entry).to_owned()).collect(),
         }
     };
     match in_brackets(text) {
         None => split(text),
         Some(inside) => match toml::from_str::<Document>(&format!("list = [{inside}]")) {
-            Ok(document) => document.list.iter().map(|entry| bare(entry).to_owned()).collect(),
+            Ok(document) => document.list.iter().map(|entry| unquote(entry).to_owned()).collect(),
             Err(_) => split(inside),
         },
     }
@@ -125,7 +127,7 @@ pub fn list(text: &str) -> Vec<String> {
 /// The text between the brackets of a list.
 #[must_use]
 pub fn in_brackets(text: &str) -> Option<&str> {
-    bare(text).strip_prefix('[')?.strip_suffix(']')
+    unquote(text).strip_prefix('[')?.strip_suffix(']')
 }
 
 /// Describes an obvious mistake in a value, if there is one. The message is worded to follow the name of a setting, and
@@ -145,7 +147,7 @@ pub fn unfit(text: &str) -> Option<String> {
     if let Some((.., placeholder)) = find_placeholder(text) {
         return Some(format!("still has a placeholder ({placeholder}): fill it in"));
     }
-    (text.len() > 1 && unquoted(text).is_some())
+    (text.len() > 1 && inside_quotes(text).is_some())
         .then(|| "has quotation marks inside of its quotes: remove the inner ones".to_owned())
 }
 
@@ -308,13 +310,13 @@ mod tests {
             "\u{feff}orders-api\u{200b}",
             "\u{a0}\"orders-api\" ",
         ] {
-            assert_eq!(bare(text), "orders-api", "{text:?}");
+            assert_eq!(unquote(text), "orders-api", "{text:?}");
         }
         for text in ["", " ", "\"\"", "''", "\u{200b}", "\" \""] {
-            assert_eq!(bare(text), "", "{text:?}");
+            assert_eq!(unquote(text), "", "{text:?}");
         }
         for text in ["\"a\", \"b\"", "orders \"api\"", "it's", "\"", "\"a"] {
-            assert_eq!(bare(text), text);
+            assert_eq!(unquote(text), text);
         }
     }
 

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::Value;
 
-use super::{bare, is_invisible, is_placeholder};
+use super::{unquote, is_invisible, is_placeholder};
 
 /// What programs print in place of a missing token.
 const NULL_WORDS: [&str; 4] = ["null", "undefined", "None", "nil"];
@@ -25,7 +25,7 @@ const SCHEMES: [&str; 2] = ["bearer", "dpop"];
 /// Why the token is ambiguous or missing. The message continues a sentence that begins with the name of the input, as
 /// in "FILE contains no token". It does not quote the input.
 pub fn token(text: &str) -> Result<String, String> {
-    if is_placeholder(bare(text)) {
+    if is_placeholder(unquote(text)) {
         return Err(PLACEHOLDER_ERROR.to_owned());
     }
     let mut candidates = find_candidates(text)?;
@@ -280,7 +280,7 @@ fn strip_labels(line: &str) -> &str {
 
 /// A word without the characters that cannot be at the ends of a token.
 fn trim_word(piece: &str) -> &str {
-    let piece = bare(piece).trim_matches(|c: char| c.is_control() || "\"'`“”‘’,;%".contains(c));
+    let piece = unquote(piece).trim_matches(|c: char| c.is_control() || "\"'`“”‘’,;%".contains(c));
     let piece = piece.strip_suffix("\\n").unwrap_or(piece);
     piece.trim_end_matches('\\')
 }

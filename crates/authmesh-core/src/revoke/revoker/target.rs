@@ -12,7 +12,7 @@ use super::collapse::{API_KEYS_SUFFIX, TokenSubject};
 use super::combined::{Claim, NOT_COMBINED};
 use crate::base::error::{RevokeError, VerifyError};
 use crate::base::limits;
-use crate::base::text::{bare, id};
+use crate::base::text::{unquote, id};
 use crate::jose::{self, CompactJws, base64url};
 use crate::verify::claims::{self, Doubt};
 use crate::verify::issuer::Issuer;
@@ -356,7 +356,7 @@ impl Target {
     /// One target for each spelling of its IDs. The first one has the IDs as they were given.
     pub(super) fn spellings(&self) -> Result<Vec<Self>, RevokeError> {
         let spellings: Vec<_> = match &self.0 {
-            TargetKind::AnySpelling(_, _, value) if bare(value).is_empty() => Vec::new(),
+            TargetKind::AnySpelling(_, _, value) if unquote(value).is_empty() => Vec::new(),
             TargetKind::AnySpelling(_, _, value) if id::is_token(value) => {
                 return Err(RevokeError::BadValue("the ID is a whole token: revoke it as a token"));
             }

@@ -396,7 +396,7 @@ fn read_credential(path: &Path, option: &str) -> Result<String, Failure> {
             ))
         })?;
     let text = text::decode(&bytes).unwrap_or_default();
-    let text = text::bare(&text);
+    let text = text::unquote(&text);
     if text.is_empty() || text.len() as u64 > limit {
         return Err(Failure::new(format!(
             "{option}: the file must contain the admin credential and nothing else, at most {limit} bytes"

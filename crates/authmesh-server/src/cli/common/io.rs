@@ -117,7 +117,7 @@ impl Io<'_> {
     pub(crate) fn var(&self, name: &str) -> Option<&str> {
         let variable = self.env.iter().find(|(key, _)| key == name);
         variable
-            .map(|(_, value)| text::bare(value))
+            .map(|(_, value)| text::unquote(value))
             .filter(|value| !value.is_empty())
     }
 

@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use authmesh_core::text::{self, bare as unquote};
+use authmesh_core::text::{self, unquote};
 use authmesh_core::{KeyPolicy, UpstreamRules};
 use authmesh_oidc::SigningKey;
 use authmesh_oidc::presets::Provider;

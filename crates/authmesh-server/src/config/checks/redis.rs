@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::path::Path;
 
-use authmesh_core::text::bare as unquote;
+use authmesh_core::text::unquote;
 
 use super::common::reject_if_set;
 use crate::config::base::problem::Diagnostics;

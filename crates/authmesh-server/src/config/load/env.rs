@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use authmesh_core::text::bare as unquote;
+use authmesh_core::text::unquote;
 
 use crate::config::base::problem::{Diagnostics, Location, printable_name};
 use crate::config::base::{rules, suggest};

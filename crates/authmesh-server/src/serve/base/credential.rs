@@ -20,7 +20,7 @@ pub(crate) fn bearer(headers: &HeaderMap) -> Option<&str> {
         return None;
     };
     let (scheme, credential) = value.to_str().ok()?.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then(|| text::bare(credential))
+    scheme.eq_ignore_ascii_case("bearer").then(|| text::unquote(credential))
 }
 
 /// A listener's credential, which can be replaced at runtime.

@@ -72,7 +72,7 @@ pub(super) fn parse(text: &str, column: Option<&str>) -> Result<List, String> {
         })?;
         append_rows(&mut rows, value)?;
     }
-    let column = column.map(text::bare);
+    let column = column.map(text::unquote);
     let first_object = rows.iter().find_map(|row| parse_object(row));
     let mut page_faults = Vec::new();
     match (column, first_object) {

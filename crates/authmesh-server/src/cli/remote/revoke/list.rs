@@ -213,7 +213,7 @@ fn parse_lines(text: &str) -> Result<List, String> {
 }
 
 fn parse_table(text: &str, column: &str) -> Result<List, String> {
-    let column = text::bare(column);
+    let column = text::unquote(column);
     let is_column = |cell: &String| cell.eq_ignore_ascii_case(column);
     // The separator is the one that divides the header into the most columns.
     let headers = [&[','][..], &[';'], &['\t'], &['|'], &[]]
@@ -249,7 +249,7 @@ fn parse_table(text: &str, column: &str) -> Result<List, String> {
     // A line inside a quoted cell is either a row hidden by a stray quotation mark, or real text such as an address.
     // Real text rarely has all columns and an ID that resembles `own_id`, the ID of the enclosing row.
     let looks_like_row = |text: &str, own_id: Option<&String>| {
-        let cells: Vec<_> = text.split(separators).take(width).map(text::bare).collect();
+        let cells: Vec<_> = text.split(separators).take(width).map(text::unquote).collect();
         let is_id = |id: &&str| {
             !id.is_empty() && own_id.is_none_or(|own_id| character_classes(own_id) == character_classes(id))
         };
@@ -305,7 +305,7 @@ impl Header<'_> {
     /// Fails if the row may be the header of a second table, whose IDs are in another column.
     fn reject_other_header(&self, row: &Row<'_>) -> Result<(), String> {
         let id = row.cells.get(self.index).map_or("", String::as_str);
-        let is_column = |cell: &str| text::bare(cell).eq_ignore_ascii_case(&self.row.cells[self.index]);
+        let is_column = |cell: &str| text::unquote(cell).eq_ignore_ascii_case(&self.row.cells[self.index]);
         let has_column = match &*row.cells {
             // The second table may have another separator.
             [line] => line.split([',', ';', '\t', '|']).any(is_column),
@@ -435,7 +435,7 @@ impl<'a> Rows<'a> {
         let Some(mut quoted) = trimmed.strip_prefix('"') else {
             let (cell, rest) = self.rest.split_at(self.rest.find(is_end).unwrap_or(self.rest.len()));
             self.rest = rest;
-            return Ok(text::bare(cell).to_owned());
+            return Ok(text::unquote(cell).to_owned());
         };
         let (mut cell, first_line) = (String::new(), self.line);
         loop {
@@ -457,7 +457,7 @@ impl<'a> Rows<'a> {
         if !self.rest.is_empty() && !self.rest.starts_with(is_end) {
             return Err(format!("line {first_line} has text after a closing quotation mark"));
         }
-        Ok(text::bare(&cell).to_owned())
+        Ok(text::unquote(&cell).to_owned())
     }
 }
 

@@ -59,7 +59,7 @@ impl<E: Fn(&str) -> Option<String>> Variables<E> {
     /// The value without surrounding spaces and quotation marks. `None` if it is unset or empty.
     fn get(&self, name: &str) -> Option<String> {
         let value = (self.env)(name)?;
-        Some(text::bare(&value).to_owned()).filter(|value| !value.is_empty())
+        Some(text::unquote(&value).to_owned()).filter(|value| !value.is_empty())
     }
 
     /// Returns the name and value of the signal's own variable, or else of the general variable.

@@ -142,7 +142,7 @@ impl AdminAccess {
     /// Opens a session with a credential or the one-time code. Returns the cookie to set.
     pub(crate) fn sign_in(&self, presented: &str, is_https: bool) -> Option<(AdminCaller, String)> {
         // Strips white space and quotation marks that were pasted with the credential.
-        let presented = text::bare(presented);
+        let presented = text::unquote(presented);
         let redeemed_credential = self.redeem_code(presented);
         let presented = redeemed_credential.as_ref().map_or(presented, Secret::expose);
         let caller = self.find_caller(presented)?;
