@@ -10,7 +10,7 @@ use authmesh_core::{AuthMesh, Builder, CommitState, Fault, Outcome, Policy, Rule
 use serde_json::{Value, json};
 
 use crate::support::{
-    Holder, Request, START, TestIssuer, builder, clocked, eventually, manual_clock, node, policy, refused, twin,
+    Holder, Request, START, TestIssuer, builder, manual_clock_cluster, eventually, manual_clock, node, policy, refused, with_malleated_signature,
 };
 
 const URI: &str = "https://api.example.com/orders";
@@ -98,7 +98,7 @@ impl World {
     /// Brings the token into memory, so that every later answer is a hit.
     async fn warm(&self) {
         eventually("the token is in memory", || async {
-            let proof = self.proof(&format!("warm {}", next()));
+            let proof = self.proof(&format!("warm {}", unique_number()));
             self.present(&proof).await.unwrap() == Outcome::Hit
         })
         .await;
@@ -110,7 +110,7 @@ impl World {
     }
 }
 
-fn next() -> u64 {
+fn unique_number() -> u64 {
     use std::sync::atomic::{AtomicU64, Ordering};
     static NEXT: AtomicU64 = AtomicU64::new(0);
     NEXT.fetch_add(1, Ordering::Relaxed)
@@ -288,9 +288,9 @@ async fn a_proof_with_a_flipped_bit_is_refused() {
     let good = world.proof("1").into_bytes();
     let verifier = world.mesh.verifier();
     for bit in 0..good.len() * 8 {
-        let mut bent = good.clone();
-        bent[bit / 8] ^= 1 << (bit % 8);
-        let refused = verifier.answer_presented(&presented(&world.token, &bent)).await;
+        let mut corrupted = good.clone();
+        corrupted[bit / 8] ^= 1 << (bit % 8);
+        let refused = verifier.answer_presented(&presented(&world.token, &corrupted)).await;
         assert!(refused.is_err(), "bit {bit}");
     }
     world.present(std::str::from_utf8(&good).unwrap()).await.unwrap();
@@ -311,7 +311,7 @@ async fn a_proof_is_accepted_once() {
     // The same proof with another signature is still the same proof.
     let again = world.proof("2");
     world.present(&again).await.unwrap();
-    assert_eq!(world.present(&twin(&again)).await.unwrap_err(), replayed);
+    assert_eq!(world.present(&with_malleated_signature(&again)).await.unwrap_err(), replayed);
     let resigned = world.proof("2");
     assert_ne!(resigned, again);
     assert_eq!(world.present(&resigned).await.unwrap_err(), replayed);
@@ -378,7 +378,7 @@ async fn one_client_cannot_fill_the_replay_cache() {
 
 #[tokio::test]
 async fn a_policy_can_demand_a_nonce_of_any_node() {
-    let (clock, cluster, issuer) = clocked();
+    let (clock, cluster, issuer) = manual_clock_cluster();
     let mut demanding = policy(issuer.url(), issuer.rules());
     demanding.dpop.require_nonce = true;
     let (a, b) = (node("a", &cluster, &issuer).await, node("b", &cluster, &issuer).await);
@@ -386,7 +386,7 @@ async fn a_policy_can_demand_a_nonce_of_any_node() {
     let holder = Holder::new();
     let token = issuer.token_with(json!({ "cnf": holder.cnf() }));
     let present = async |verifier: &Verifier, claims: Value| {
-        let jti = next().to_string();
+        let jti = unique_number().to_string();
         let proof = holder.proof_with(&request(&token, issuer.now(), &jti), json!({}), claims);
         verifier.answer_presented(&presented(&token, &proof)).await.map(drop)
     };

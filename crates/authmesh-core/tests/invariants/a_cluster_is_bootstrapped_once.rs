@@ -9,7 +9,7 @@ use authmesh_core::memory::{Cluster, HubGossip};
 use authmesh_core::proto::log_reader::FollowerConfig;
 use authmesh_core::{Outcome, Subject, VerifyError};
 
-use crate::support::{Site, Testbed, builder, eventually, is_revoked, pass, until, wired};
+use crate::support::{Site, Testbed, builder, eventually, is_revoked, pass, until, faulty_wire};
 
 /// A node with the default periods, since time passes in seconds here.
 async fn start(testbed: &Testbed, name: &str, expect: usize, gossip: &Arc<HubGossip>) -> Site {
@@ -86,7 +86,7 @@ async fn a_node_at_an_empty_redis_waits_for_a_member() {
     let revoked = a.mesh.revoke(Subject::new(testbed.issuer.url(), "alice"));
     revoked.await.unwrap();
 
-    let other = wired(&Cluster::new());
+    let other = faulty_wire(&Cluster::new());
     let alone = builder("alone", &testbed.issuer).existing_cluster(true);
     let alone = alone.join(Arc::clone(&other)).start().await.unwrap();
     for _ in 0..20 {

@@ -17,8 +17,8 @@ use authmesh_testkit::Op;
 use serde_json::{Value, json};
 
 use crate::support::{
-    START, TestIssuer, Wire, accepted, builder, builder_with, clocked, eventually, is_revoked, join, policy, poll_once,
-    soon, until, wired,
+    START, TestIssuer, Wire, accepted, builder, builder_with, manual_clock_cluster, eventually, is_revoked, join, policy, poll_once,
+    soon, until, faulty_wire,
 };
 
 const CLIENT: &str = "web";
@@ -31,7 +31,7 @@ async fn node(name: &str, wire: &Arc<Wire>, issuer: &TestIssuer) -> AuthMesh {
 
 /// The only node of a cluster.
 async fn one_node() -> (TestIssuer, Arc<Wire>, AuthMesh) {
-    let (wire, issuer) = (wired(&Cluster::new()), TestIssuer::new());
+    let (wire, issuer) = (faulty_wire(&Cluster::new()), TestIssuer::new());
     let a = node("a", &wire, &issuer).await;
     (issuer, wire, a)
 }
@@ -67,7 +67,7 @@ fn revocations(mesh: &AuthMesh) -> Vec<Value> {
 #[tokio::test]
 async fn a_logout_revokes_one_session_on_every_node() {
     let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
-    let wire = wired(&cluster);
+    let wire = faulty_wire(&cluster);
     let (a, b) = (node("a", &wire, &issuer).await, node("b", &wire, &issuer).await);
     let own = issuer.token_with(json!({ "sid": "s1" }));
     let other = issuer.token_with(json!({ "sid": "s2" }));
@@ -89,8 +89,8 @@ async fn a_logout_revokes_one_session_on_every_node() {
 /// The times of the revocation derive from the token, and a revocation that exists is not made again.
 #[tokio::test]
 async fn a_replay_changes_nothing() {
-    let (clock, cluster, issuer) = clocked();
-    let wire = wired(&cluster);
+    let (clock, cluster, issuer) = manual_clock_cluster();
+    let wire = faulty_wire(&cluster);
     let (a, b) = (node("a", &wire, &issuer).await, node("b", &wire, &issuer).await);
     // It can be replayed hours later, when a revocation in the node's time would be another one.
     let token = logout_token(&issuer, json!({ "exp": START + 3 * 3600 }));
@@ -117,8 +117,8 @@ async fn a_replay_changes_nothing() {
 /// A node that lacks the revocation makes it again. It is the same one, so the table does not change.
 #[tokio::test]
 async fn two_nodes_derive_one_revocation_from_a_logout_token() {
-    let (clock, cluster, issuer) = clocked();
-    let (one, other) = (wired(&cluster), wired(&cluster));
+    let (clock, cluster, issuer) = manual_clock_cluster();
+    let (one, other) = (faulty_wire(&cluster), faulty_wire(&cluster));
     let (a, b) = (node("a", &one, &issuer).await, node("b", &other, &issuer).await);
     let token = logout_token(&issuer, json!({ "exp": START + 3 * 3600 }));
     other.faults().cut();
@@ -318,8 +318,8 @@ async fn logout_tokens_need_a_signature_valid_for_access() {
 
 #[tokio::test]
 async fn a_later_login_of_the_session_stays_valid() {
-    let (_, cluster, issuer) = clocked();
-    let a = node("a", &wired(&cluster), &issuer).await;
+    let (_, cluster, issuer) = manual_clock_cluster();
+    let a = node("a", &faulty_wire(&cluster), &issuer).await;
     // The issuer's clock is behind the node's, and the issuer's time counts.
     let token = logout_token(&issuer, json!({ "iat": START - 20 }));
     a.back_channel_logout(&token).await.unwrap();
@@ -333,7 +333,7 @@ async fn a_later_login_of_the_session_stays_valid() {
 async fn an_outage_of_the_issuer_is_no_verdict_on_a_logout() {
     let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
     issuer.fail();
-    let a = node("a", &wired(&cluster), &issuer).await;
+    let a = node("a", &faulty_wire(&cluster), &issuer).await;
     let logout = a.back_channel_logout(logout_token(&issuer, json!({})));
     let error = logout.await.unwrap_err();
     let could_not_ask = matches!(error, LogoutError::Token(VerifyError::CouldNotAsk { .. }));
@@ -368,8 +368,8 @@ async fn logout_rules_need_a_known_issuer() {
 /// The node's clock may jump, but the times of the revocation are the token's.
 #[tokio::test]
 async fn the_revocation_outlives_every_token_of_the_session() {
-    let (clock, cluster, issuer) = clocked();
-    let a = node("a", &wired(&cluster), &issuer).await;
+    let (clock, cluster, issuer) = manual_clock_cluster();
+    let a = node("a", &faulty_wire(&cluster), &issuer).await;
     let own = issuer.token_with(json!({ "sid": "s1", "exp": START + 86_400 }));
     let receipt = a.back_channel_logout(logout_token(&issuer, json!({}))).await.unwrap();
     assert!(receipt.expires > START + 86_400 + 30, "{receipt:?}");

@@ -14,7 +14,7 @@ use authmesh_testkit::{Action, Call, Fault, Faults};
 use tokio::sync::{Notify, oneshot};
 
 use crate::support::{
-    TestIssuer, Wire, cache, clocked, entry, eventually, node, node_through, soon, until, until_invalidated, wired,
+    TestIssuer, Wire, cache, manual_clock_cluster, entry, eventually, node, node_through, soon, until, until_invalidated, faulty_wire,
 };
 
 const KEY: &str = "user:1";
@@ -120,8 +120,8 @@ struct Scene {
 
 impl Scene {
     async fn new() -> Self {
-        let ((clock, cluster, _), issuer) = (clocked(), TestIssuer::new());
-        let wire = wired(&cluster);
+        let ((clock, cluster, _), issuer) = (manual_clock_cluster(), TestIssuer::new());
+        let wire = faulty_wire(&cluster);
         let writer = node_through("writer", &wire, &issuer).await;
         let reader = node("reader", &cluster, &issuer).await;
         let scene = Self {

@@ -8,7 +8,7 @@ use authmesh_testkit::forge::with_broken_signature;
 use serde_json::json;
 
 use crate::support::{
-    TestIssuer, accepted, accepted_token, builder_with, clocked, clocked_node, eventually, join, node, refused, until,
+    TestIssuer, accepted, accepted_token, builder_with, manual_clock_cluster, manual_clock_node, eventually, join, node, refused, until,
 };
 
 fn could_not_ask(result: Result<impl Sized, VerifyError>) -> bool {
@@ -41,7 +41,7 @@ async fn accepted_later(mesh: &AuthMesh, clock: &ManualClock, token: &str) {
 /// Without keys a node cannot tell a valid token from a forged one, so both get a 503.
 #[tokio::test]
 async fn missing_keys_at_startup_are_no_verdict() {
-    let (clock, cluster, issuer) = clocked();
+    let (clock, cluster, issuer) = manual_clock_cluster();
     issuer.fail();
     let mesh = node("a", &cluster, &issuer).await;
     let (token, forged) = (issuer.token_with(json!({})), issuer.token("bob"));
@@ -63,7 +63,7 @@ async fn missing_keys_at_startup_are_no_verdict() {
 /// While the issuer is down, a `kid` that the node cannot look up must not be remembered as absent.
 #[tokio::test]
 async fn an_unknown_kid_during_an_outage_is_no_verdict() {
-    let (clock, _, issuer, mesh) = clocked_node().await;
+    let (clock, _, issuer, mesh) = manual_clock_node().await;
     let known = accepted_token(&mesh, &issuer).await;
     issuer.fail();
     issuer.new_key();
@@ -87,7 +87,7 @@ async fn an_unknown_kid_during_an_outage_is_no_verdict() {
 /// flood.
 #[tokio::test]
 async fn an_empty_fetch_budget_is_no_verdict() {
-    let (clock, cluster, issuer) = clocked();
+    let (clock, cluster, issuer) = manual_clock_cluster();
     let policy = KeyPolicy {
         unknown_kid_burst: 3,
         reserve: 0,

@@ -8,8 +8,8 @@ use authmesh_core::{CommitState, Outcome, Subject, VerifyError, WhenBlind};
 use serde_json::json;
 
 use crate::support::{
-    TestIssuer, accepted_token, all_accepted, builder, clocked, clocked_node, eventually, manual_clock, node,
-    node_through, until, user_tokens, wired,
+    TestIssuer, accepted_token, all_accepted, builder, manual_clock_cluster, manual_clock_node, eventually, manual_clock, node,
+    node_through, until, user_tokens, faulty_wire,
 };
 
 const LEASE: Duration = Duration::from_secs(3);
@@ -18,7 +18,7 @@ const AT_MOST: Duration = Duration::from_secs(60);
 /// The rule also covers fresh signature checks, since they say nothing about revocations.
 #[tokio::test]
 async fn after_its_lease_a_cut_off_node_obeys_its_route() {
-    let (clock, cluster, issuer, mesh) = clocked_node().await;
+    let (clock, cluster, issuer, mesh) = manual_clock_node().await;
     let serve = mesh.verifier().when_blind(WhenBlind::Serve { at_most: AT_MOST });
     let fresh = serve.clone().max_age(Duration::ZERO);
     let deny = mesh.verifier().when_blind(WhenBlind::Deny);
@@ -90,7 +90,7 @@ async fn a_node_does_not_serve_before_the_revocations_are_loaded() {
 
 #[tokio::test]
 async fn a_blind_node_recovers_by_itself() {
-    let (clock, cluster, issuer, mesh) = clocked_node().await;
+    let (clock, cluster, issuer, mesh) = manual_clock_node().await;
     let token = accepted_token(&mesh, &issuer).await;
     cluster.set_up(false);
     clock.advance(Duration::from_secs(20));
@@ -108,8 +108,8 @@ async fn a_blind_node_recovers_by_itself() {
 /// account.
 #[tokio::test]
 async fn a_node_catches_up_before_it_is_coherent_again() {
-    let (clock, cluster, issuer) = clocked();
-    let wire = wired(&cluster);
+    let (clock, cluster, issuer) = manual_clock_cluster();
+    let wire = faulty_wire(&cluster);
     let a = node("a", &cluster, &issuer).await;
     let b = node_through("b", &wire, &issuer).await;
     let tokens = user_tokens(&issuer, 20);

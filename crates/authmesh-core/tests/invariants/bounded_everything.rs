@@ -10,8 +10,8 @@ use authmesh_testkit::{Op, soon};
 use serde_json::json;
 
 use crate::support::{
-    HookedClock, START, TestIssuer, accepted, builder, cache, clocked, clocked_node, eventually, join, load, node,
-    one_node, poll_once, refused, until, until_invalidated, wired_node,
+    HookedClock, START, TestIssuer, accepted, builder, cache, manual_clock_cluster, manual_clock_node, eventually, join, load, node,
+    one_node, poll_once, refused, until, until_invalidated, node_with_faulty_wire,
 };
 
 #[tokio::test]
@@ -109,7 +109,7 @@ async fn names_and_notes_above_their_limits_are_refused() {
 /// Reading the statistics takes each lock once, so it never waits for a writer that waits for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn statistics_do_not_block_revocations() {
-    let (_, _, issuer, mesh) = clocked_node().await;
+    let (_, _, issuer, mesh) = manual_clock_node().await;
     let ended = Arc::new(AtomicBool::new(false));
     let readers = [(); 2].map(|()| {
         let (mesh, ended) = (mesh.clone(), Arc::clone(&ended));
@@ -130,7 +130,7 @@ async fn statistics_do_not_block_revocations() {
 /// Without a request that needs their space, expired entries leave the memory within a minute.
 #[tokio::test]
 async fn expired_entries_leave_the_memory() {
-    let (clock, _, issuer, mesh) = clocked_node().await;
+    let (clock, _, issuer, mesh) = manual_clock_node().await;
     for user in 0..300 {
         let token = issuer.token_with(json!({"sub": format!("user-{user}"), "exp": START + 60 + user % 2 * 3600}));
         mesh.verifier().verify(&token).await.unwrap();
@@ -146,7 +146,7 @@ async fn expired_entries_leave_the_memory() {
 /// An emergency can be one of memory.
 #[tokio::test]
 async fn clearing_frees_the_memory_of_all_nodes() {
-    let (_, cluster, issuer) = clocked();
+    let (_, cluster, issuer) = manual_clock_cluster();
     let (a, b) = (node("a", &cluster, &issuer).await, node("b", &cluster, &issuer).await);
     for user in 0..300 {
         let token = issuer.token(&format!("user-{user}"));
@@ -163,7 +163,7 @@ async fn clearing_frees_the_memory_of_all_nodes() {
 /// The limit is for debugging, so it must end even if its author forgets it.
 #[tokio::test(start_paused = true)]
 async fn a_temporary_limit_for_the_age_of_verdicts_ends() {
-    let (clock, _, issuer, mesh) = clocked_node().await;
+    let (clock, _, issuer, mesh) = manual_clock_node().await;
     let token = issuer.token("alice");
     let level = async || mesh.verifier().answer(&token).await.unwrap().level;
     let wait = async |seconds| {
@@ -185,7 +185,7 @@ async fn a_temporary_limit_for_the_age_of_verdicts_ends() {
 /// single revocations.
 #[tokio::test]
 async fn a_full_outbox_refuses_new_statements() {
-    let (_, issuer, wire, mesh) = wired_node().await;
+    let (_, issuer, wire, mesh) = node_with_faulty_wire().await;
     let commits = wire.faults().on(Op::Commit).hang();
     let mut accepted = 0;
     let refused = loop {
@@ -212,7 +212,7 @@ async fn a_full_outbox_refuses_new_statements() {
 /// An invalidation is never refused for lack of room. A new epoch invalidates its whole channel on every node instead.
 #[tokio::test]
 async fn key_invalidation_with_a_full_outbox_invalidates_its_channel() {
-    let (cluster, issuer, wire, a) = wired_node().await;
+    let (cluster, issuer, wire, a) = node_with_faulty_wire().await;
     let b = node("b", &cluster, &issuer).await;
     let on_a = cache(&a);
     assert_eq!(load(&b, "key", "old").await, "old");

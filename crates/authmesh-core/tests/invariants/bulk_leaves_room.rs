@@ -7,7 +7,7 @@ use authmesh_core::{AuthMesh, RevocationOrder, RevokeError, Subject};
 use authmesh_testkit::Op;
 use tokio::time::Instant;
 
-use crate::support::{TestIssuer, Testbed, builder, is_revoked, join, one_node, poll_once, until, wired_node};
+use crate::support::{TestIssuer, Testbed, builder, is_revoked, join, one_node, poll_once, until, node_with_faulty_wire};
 
 fn users(issuer: &TestIssuer, count: usize) -> impl Iterator<Item = Subject> + Send + 'static {
     let url = issuer.url().to_owned();
@@ -18,7 +18,7 @@ fn users(issuer: &TestIssuer, count: usize) -> impl Iterator<Item = Subject> + S
 #[tokio::test(start_paused = true)]
 async fn memory_and_work_do_not_grow_with_the_number() {
     const ALL: usize = 3_000;
-    let (_, issuer, wire, mesh) = wired_node().await;
+    let (_, issuer, wire, mesh) = node_with_faulty_wire().await;
     let (before, taken) = (wire.faults().calls(Op::Commit), Cell::new(0));
     let orders = users(&issuer, ALL).inspect(|_| taken.set(taken.get() + 1));
     let mut bulk = mesh.revoke_bulk(orders).why("database leaked");
@@ -37,7 +37,7 @@ async fn memory_and_work_do_not_grow_with_the_number() {
 /// While the log takes no commits, bulk fills only its share of the room.
 #[tokio::test(start_paused = true)]
 async fn a_single_revocation_is_accepted_while_bulk_waits() {
-    let (_, issuer, wire, mesh) = wired_node().await;
+    let (_, issuer, wire, mesh) = node_with_faulty_wire().await;
     let commits = wire.faults().on(Op::Commit).hang();
     assert!(poll_once(mesh.revoke_all(users(&issuer, 950))).await.is_none());
     for waiting in [1014, 1014] {

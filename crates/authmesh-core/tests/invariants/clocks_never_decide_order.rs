@@ -10,15 +10,15 @@ use authmesh_core::{AuthMesh, Outcome, Subject, VerifyError};
 use serde_json::json;
 
 use crate::support::{
-    LaggingClock, START, TestIssuer, accepted, advance_until_coherent, builder, builder_with, cache, clocked,
-    clocked_node, eventually, is_revoked, join, load, manual_clock, node, refused, until, until_invalidated,
+    LaggingClock, START, TestIssuer, accepted, advance_until_coherent, builder, builder_with, cache, manual_clock_cluster,
+    manual_clock_node, eventually, is_revoked, join, load, manual_clock, node, refused, until, until_invalidated,
 };
 
 const HOUR: u64 = 3600;
 
 /// Two nodes of a cluster. The first has a clock of its own, which shows `wall`; the second has that of the issuer.
 async fn two_clocks(wall: Unix) -> (TestIssuer, [Arc<ManualClock>; 2], [AuthMesh; 2]) {
-    let (clock, cluster, issuer) = clocked();
+    let (clock, cluster, issuer) = manual_clock_cluster();
     let own = manual_clock();
     own.jump_to(wall);
     let a = join(builder("a", &issuer).clock(Arc::clone(&own) as _), &cluster).await;
@@ -98,7 +98,7 @@ async fn a_node_with_a_slow_clock_can_invalidate_newer_values() {
 /// A revocation is removed only when the wall clock and the monotonic clock both say that it is past.
 #[tokio::test]
 async fn a_clock_jump_removes_no_revocation() {
-    let (clock, _, issuer, mesh) = clocked_node().await;
+    let (clock, _, issuer, mesh) = manual_clock_node().await;
     let token = long_lived(&issuer);
     mesh.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
     // One round of removal at these clocks. The same tick renews the lease, which shows that the round is over.
@@ -119,7 +119,7 @@ async fn a_clock_jump_removes_no_revocation() {
 /// The log keeps a past revocation until its next change there, and a node that was cut off reads it again.
 #[tokio::test]
 async fn an_expired_revocation_is_removed_permanently() {
-    let (clock, _, issuer, mesh) = clocked_node().await;
+    let (clock, _, issuer, mesh) = manual_clock_node().await;
     mesh.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
     for _ in 0..2 {
         clock.advance(Duration::from_secs(100 * HOUR));
@@ -140,7 +140,7 @@ async fn an_expired_revocation_is_removed_permanently() {
 /// would spare it. The node learns the issuer's time from the `iat` of tokens and the `Date` of responses.
 #[tokio::test]
 async fn not_before_is_in_the_time_of_the_issuer() {
-    let (clock, cluster, issuer) = clocked();
+    let (clock, cluster, issuer) = manual_clock_cluster();
     let mut rules = issuer.rules();
     rules.leeway = Duration::from_secs(60);
     let start = async || {
@@ -209,7 +209,7 @@ async fn two_clocks_correct_a_third_for_a_revocation() {
 /// `iat` counts whole seconds, so a token of the same second may be older than the revocation.
 #[tokio::test]
 async fn a_revocation_covers_the_second_in_which_it_is_made() {
-    let (_, _, issuer, mesh) = clocked_node().await;
+    let (_, _, issuer, mesh) = manual_clock_node().await;
     let receipt = mesh.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
     assert_eq!(receipt.not_before, Some(START));
     for (iat, covered) in [
@@ -229,7 +229,7 @@ async fn a_revocation_covers_the_second_in_which_it_is_made() {
 /// Only a hit may read the coarse clock, and it leaves a token that seems too new to the exact one.
 #[tokio::test]
 async fn a_token_of_this_second_needs_no_leeway() {
-    let (clock, cluster, issuer) = clocked();
+    let (clock, cluster, issuer) = manual_clock_cluster();
     let mut rules = issuer.rules();
     rules.leeway = Duration::ZERO;
     let node = builder_with(&issuer, TestIssuer::eager_keys(), rules).clock(Arc::new(LaggingClock(clock)));

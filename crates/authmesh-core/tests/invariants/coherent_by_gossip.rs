@@ -10,7 +10,7 @@ use authmesh_core::{CommitState, Status, Subject, VerifyError, WhenBlind};
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::support::{Site, Testbed, accepted_token, builder, eventually, is_revoked, pass, until, wired};
+use crate::support::{Site, Testbed, accepted_token, builder, eventually, is_revoked, pass, until, faulty_wire};
 
 const LEASE: Duration = Duration::from_secs(3);
 /// The lease and some rounds of gossip.
@@ -207,7 +207,7 @@ async fn a_run_at_another_address_replaces_the_former_one() {
                 let address = SocketAddr::from(([10, 0, 0, 4], 7946));
                 testbed.hub.cut(address, former.gossip.address().unwrap(), true);
             }
-            let wire = wired(&testbed.cluster);
+            let wire = faulty_wire(&testbed.cluster);
             let mut builder = builder(name, &testbed.issuer)
                 .unique_names(true)
                 .gossip(Arc::clone(&gossip) as _);

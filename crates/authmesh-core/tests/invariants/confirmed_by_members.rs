@@ -6,7 +6,7 @@ use std::time::Duration;
 use authmesh_core::{Builder, CommitState, Confirm, Confirmer, Receipt, RevokeError, Subject};
 use tokio::time::Instant;
 
-use crate::support::{Site, Testbed, Wire, builder, eventually, pass, until, wired};
+use crate::support::{Site, Testbed, Wire, builder, eventually, pass, until, faulty_wire};
 
 fn names(confirmers: &[Confirmer]) -> Vec<&str> {
     confirmers.iter().map(|confirmer| confirmer.node.as_str()).collect()
@@ -128,7 +128,7 @@ async fn no_statement_is_made_that_a_member_does_not_know() {
 async fn receipts_soon_stop_waiting_for_a_former_run() {
     let testbed = Testbed::new();
     let start = async |name: &str| {
-        let wire = wired(&testbed.cluster);
+        let wire = faulty_wire(&testbed.cluster);
         let builder = builder(name, &testbed.issuer)
             .unique_names(true)
             .join(Arc::clone(&wire));

@@ -9,7 +9,7 @@ use authmesh_core::{AuthMesh, KeyPolicy, Outcome, Rules, VerifyError};
 use serde_json::{Value, json};
 
 use crate::support::{
-    TestIssuer, accepted, accepted_token, builder, builder_with, clocked, clocked_node, eventually, join, node,
+    TestIssuer, accepted, accepted_token, builder, builder_with, manual_clock_cluster, manual_clock_node, eventually, join, node,
     one_node, policy, refused, until,
 };
 
@@ -87,7 +87,7 @@ async fn a_verdict_is_cached_under_the_whole_token() {
 /// The end of a hit must not depend on `iat`, which some tokens lack.
 #[tokio::test]
 async fn a_hit_expires_with_its_token_even_without_iat() {
-    let (clock, cluster, issuer) = clocked();
+    let (clock, cluster, issuer) = manual_clock_cluster();
     let mut rules = issuer.rules().danger_without_issued_at();
     rules.leeway = Duration::ZERO;
     let mesh = join(builder_with(&issuer, KeyPolicy::default(), rules), &cluster).await;
@@ -170,7 +170,7 @@ async fn the_policy_and_not_the_token_chooses_the_algorithm() {
 /// Keys outlast an outage of their issuer, but not for ever.
 #[tokio::test]
 async fn in_an_outage_keys_are_trusted_up_to_their_trust_age() {
-    let (clock, _, issuer, mesh) = clocked_node().await;
+    let (clock, _, issuer, mesh) = manual_clock_node().await;
     mesh.verifier().verify(issuer.token_with(json!({}))).await.unwrap();
     issuer.fail();
 

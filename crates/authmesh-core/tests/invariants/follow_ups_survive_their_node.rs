@@ -6,7 +6,7 @@ use authmesh_core::clock::ManualClock;
 use authmesh_core::{MarkQuery, RevocationOrder, Subject};
 use serde_json::json;
 
-use crate::support::{TestIssuer, accepted, clocked, clocked_node, node, until_revoked};
+use crate::support::{TestIssuer, accepted, manual_clock_cluster, manual_clock_node, node, until_revoked};
 
 const DELAY: Duration = Duration::from_secs(60);
 
@@ -23,7 +23,7 @@ fn token_after(seconds: u64, session: &str, clock: &ManualClock, issuer: &TestIs
 
 #[tokio::test(start_paused = true)]
 async fn another_node_repeats_the_revocation_with_its_exception() {
-    let (clock, cluster, issuer) = clocked();
+    let (clock, cluster, issuer) = manual_clock_cluster();
     let (a, b) = (node("a", &cluster, &issuer).await, node("b", &cluster, &issuer).await);
     a.revoke_all([order(&issuer).except_session("kept")]).await.unwrap();
     a.shutdown().await;
@@ -44,7 +44,7 @@ async fn another_node_repeats_the_revocation_with_its_exception() {
 
 #[tokio::test(start_paused = true)]
 async fn a_late_follow_up_spares_newer_tokens_and_is_made_once() {
-    let (clock, cluster, issuer, a) = clocked_node().await;
+    let (clock, cluster, issuer, a) = manual_clock_node().await;
     a.revoke_all([order(&issuer)]).await.unwrap();
     a.shutdown().await;
 
@@ -62,7 +62,7 @@ async fn a_late_follow_up_spares_newer_tokens_and_is_made_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_second_sign_out_does_not_postpone_the_first_follow_up() {
-    let (clock, _, issuer, a) = clocked_node().await;
+    let (clock, _, issuer, a) = manual_clock_node().await;
     a.revoke_all([order(&issuer)]).await.unwrap();
     clock.advance(Duration::from_secs(50));
     a.revoke_all([order(&issuer)]).await.unwrap();

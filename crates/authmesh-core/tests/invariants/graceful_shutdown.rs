@@ -6,12 +6,12 @@ use authmesh_core::{CacheError, RevokeError, Subject, VerifyError};
 use authmesh_testkit::Op;
 
 use crate::support::{
-    accepted_token, cache, clocked_node, held_load, is_revoked, node, one_node, poll_once, soon, until, wired_node,
+    accepted_token, cache, manual_clock_node, held_load, is_revoked, node, one_node, poll_once, soon, until, node_with_faulty_wire,
 };
 
 #[tokio::test]
 async fn shutdown_commits_pending_statements_and_takes_no_more() {
-    let (cluster, issuer, wire, a) = wired_node().await;
+    let (cluster, issuer, wire, a) = node_with_faulty_wire().await;
     let tasks = tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let token = accepted_token(&a, &issuer).await;
     // A revocation that its caller does not wait for.
@@ -51,7 +51,7 @@ async fn shutdown_commits_pending_statements_and_takes_no_more() {
 
 #[tokio::test]
 async fn after_shutdown_l1_serves_until_the_lease_expires() {
-    let (clock, _, issuer, a) = clocked_node().await;
+    let (clock, _, issuer, a) = manual_clock_node().await;
     let token = accepted_token(&a, &issuer).await;
     soon("the shutdown", a.shutdown()).await;
     clock.advance(Duration::from_millis(2999));
@@ -64,7 +64,7 @@ async fn after_shutdown_l1_serves_until_the_lease_expires() {
 /// Neither an unreachable Redis nor a loader that never ends can hold it up.
 #[tokio::test]
 async fn shutdown_does_not_wait_for_ever() {
-    let (_, issuer, wire, a) = wired_node().await;
+    let (_, issuer, wire, a) = node_with_faulty_wire().await;
     let cache = cache(&a);
     let (load, mut held) = held_load("value".to_owned().into());
     let hanging = tokio::spawn(async move { cache.get_or_load("key", load).await });

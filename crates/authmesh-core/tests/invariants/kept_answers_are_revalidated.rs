@@ -7,7 +7,7 @@ use authmesh_core::{Ended, Kept, Outcome, Rules, Subject, Verifier, VerifyError,
 use serde_json::json;
 
 use crate::support::{
-    TestIssuer, advance_until_coherent, builder, clocked_node, manual_clock, one_node, policy, two_nodes, until,
+    TestIssuer, advance_until_coherent, builder, manual_clock_node, manual_clock, one_node, policy, two_nodes, until,
 };
 
 async fn kept(verifier: &Verifier, token: &str) -> Kept {
@@ -72,7 +72,7 @@ async fn a_removed_key_invalidates_a_kept_answer() {
 
 #[tokio::test]
 async fn a_blind_node_applies_the_rule_of_the_current_caller() {
-    let (clock, cluster, issuer, mesh) = clocked_node().await;
+    let (clock, cluster, issuer, mesh) = manual_clock_node().await;
     let at_most = Duration::from_secs(60);
     let serve = mesh.verifier().when_blind(WhenBlind::Serve { at_most });
     let token = issuer.token_with(json!({}));

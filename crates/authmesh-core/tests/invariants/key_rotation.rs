@@ -12,19 +12,19 @@ use authmesh_testkit::Op;
 use serde_json::json;
 
 use crate::support::{
-    TestIssuer, assert_all_revoked, builder, clocked_node, eventually, join, load, node_through, one_node, ring,
-    two_nodes, until, until_cached, until_revoked, wired,
+    TestIssuer, assert_all_revoked, builder, manual_clock_node, eventually, join, load, node_through, one_node, ring,
+    two_nodes, until, until_cached, until_revoked, faulty_wire,
 };
 
 /// The key of [`ring`].
 const OLD: [u8; 32] = [2; 32];
 const NEW: [u8; 32] = [3; 32];
 
-fn of(keys: &[[u8; 32]]) -> KeyRing {
+fn ring_of(keys: &[[u8; 32]]) -> KeyRing {
     KeyRing::new([1; 32], keys.iter().copied()).unwrap()
 }
 
-async fn coherent(mesh: &AuthMesh, token: &str) {
+async fn until_coherent(mesh: &AuthMesh, token: &str) {
     eventually("the node is coherent", || async {
         mesh.verifier().sensitive().verify(token).await.is_ok()
     })
@@ -35,7 +35,7 @@ async fn coherent(mesh: &AuthMesh, token: &str) {
 async fn a_rotation_in_steps_blinds_no_node() {
     let (_, issuer, a, b) = two_nodes().await;
     let bystander = issuer.token("bystander");
-    for (step, ring) in [of(&[OLD, NEW]), of(&[NEW, OLD]), of(&[NEW])].iter().enumerate() {
+    for (step, ring) in [ring_of(&[OLD, NEW]), ring_of(&[NEW, OLD]), ring_of(&[NEW])].iter().enumerate() {
         for mesh in [&a, &b] {
             mesh.set_key_ring(ring).unwrap();
             // Revoked while one of the two nodes is a step ahead.
@@ -46,7 +46,7 @@ async fn a_rotation_in_steps_blinds_no_node() {
         }
     }
     for mesh in [&a, &b] {
-        coherent(mesh, &bystander).await;
+        until_coherent(mesh, &bystander).await;
         // Every statement could be opened when it came.
         assert_eq!(mesh.stats().counts.unopened, 0, "{}", mesh.stats().node);
     }
@@ -56,16 +56,16 @@ async fn a_rotation_in_steps_blinds_no_node() {
 async fn a_node_is_blind_until_it_has_the_new_key() {
     let (_, issuer, a, b) = two_nodes().await;
     let [alice, bystander] = ["alice", "bystander"].map(|user| issuer.token(user));
-    coherent(&b, &bystander).await;
+    until_coherent(&b, &bystander).await;
 
-    a.set_key_ring(&of(&[NEW, OLD])).unwrap();
+    a.set_key_ring(&ring_of(&[NEW, OLD])).unwrap();
     a.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
     until("b knows that it has missed something", || !b.health().coherent).await;
     assert!(b.stats().counts.unopened > 0);
 
-    b.set_key_ring(&of(&[OLD, NEW])).unwrap();
+    b.set_key_ring(&ring_of(&[OLD, NEW])).unwrap();
     until_revoked(&b, &alice).await;
-    coherent(&b, &bystander).await;
+    until_coherent(&b, &bystander).await;
 }
 
 #[tokio::test]
@@ -81,14 +81,13 @@ async fn a_ring_with_another_naming_key_is_refused() {
     until_revoked(&b, &alice).await;
 }
 
-/// A node that starts with this ring.
-async fn starts(name: &str, keys: &[[u8; 32]], cluster: &Cluster, issuer: &TestIssuer) -> AuthMesh {
-    join(builder(name, issuer).key_ring(of(keys)), cluster).await
+async fn start_with_keys(name: &str, keys: &[[u8; 32]], cluster: &Cluster, issuer: &TestIssuer) -> AuthMesh {
+    join(builder(name, issuer).key_ring(ring_of(keys)), cluster).await
 }
 
 /// Whether any revocation in the cluster is encrypted with `key`.
 async fn is_needed(cluster: &Cluster, key: [u8; 32]) -> bool {
-    let id = of(&[key]).key_ids().next();
+    let id = ring_of(&[key]).key_ids().next();
     for channel in ChannelId::all() {
         let revocations = cluster.load(channel, None).await.unwrap().marks;
         if revocations
@@ -111,8 +110,8 @@ async fn revoke_users(mesh: &AuthMesh, issuer: &TestIssuer) -> Vec<String> {
     tokens
 }
 
-async fn knows_all(mesh: &AuthMesh, revoked: &[String], bystander: &str) {
-    coherent(mesh, bystander).await;
+async fn assert_knows_all(mesh: &AuthMesh, revoked: &[String], bystander: &str) {
+    until_coherent(mesh, bystander).await;
     assert_all_revoked(mesh, revoked).await;
 }
 
@@ -120,7 +119,7 @@ async fn knows_all(mesh: &AuthMesh, revoked: &[String], bystander: &str) {
 async fn after_a_rotation_nothing_needs_the_old_key() {
     let (cluster, issuer, a, b) = two_nodes().await;
     let revoked = revoke_users(&a, &issuer).await;
-    for ring in [of(&[OLD, NEW]), of(&[NEW, OLD])] {
+    for ring in [ring_of(&[OLD, NEW]), ring_of(&[NEW, OLD])] {
         a.set_key_ring(&ring).unwrap();
         b.set_key_ring(&ring).unwrap();
     }
@@ -130,14 +129,14 @@ async fn after_a_rotation_nothing_needs_the_old_key() {
     .await;
     a.shutdown().await;
     b.shutdown().await;
-    let c = starts("c", &[NEW], &cluster, &issuer).await;
-    knows_all(&c, &revoked, &issuer.token("bystander")).await;
+    let c = start_with_keys("c", &[NEW], &cluster, &issuer).await;
+    assert_knows_all(&c, &revoked, &issuer.token("bystander")).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn latency_does_not_drag_out_a_rotation() {
     let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
-    let wire = wired(&cluster);
+    let wire = faulty_wire(&cluster);
     let with_real_periods = builder("a", &issuer).follower(FollowerConfig::default());
     let a = with_real_periods
         .join(std::sync::Arc::clone(&wire))
@@ -146,8 +145,8 @@ async fn latency_does_not_drag_out_a_rotation() {
         .unwrap();
     revoke_users(&a, &issuer).await;
     let _latency = wire.faults().on(Op::Load).delay(Duration::from_millis(50));
-    a.set_key_ring(&of(&[NEW, OLD])).unwrap();
-    // One audit period for the other nodes, then 64 reads and their pauses.
+    a.set_key_ring(&ring_of(&[NEW, OLD])).unwrap();
+    // The node first gives the others time to get the key. It then reads 64 tables, with a pause after each.
     tokio::time::sleep(Duration::from_secs(15)).await;
     assert!(!is_needed(&cluster, OLD).await);
 }
@@ -157,11 +156,11 @@ async fn latency_does_not_drag_out_a_rotation() {
 async fn a_key_that_is_removed_at_once_blinds_no_new_node() {
     let (cluster, issuer, a, b) = two_nodes().await;
     let revoked = revoke_users(&a, &issuer).await;
-    a.set_key_ring(&of(&[NEW])).unwrap();
-    b.set_key_ring(&of(&[NEW])).unwrap();
-    let c = starts("c", &[NEW], &cluster, &issuer).await;
-    knows_all(&c, &revoked, &issuer.token("bystander")).await;
-    // A node is coherent without the entry that says how long revocations live, so that one may be re-encrypted later.
+    a.set_key_ring(&ring_of(&[NEW])).unwrap();
+    b.set_key_ring(&ring_of(&[NEW])).unwrap();
+    let c = start_with_keys("c", &[NEW], &cluster, &issuer).await;
+    assert_knows_all(&c, &revoked, &issuer.token("bystander")).await;
+    // A node is coherent without the entry that says how long revocations live, so it may be re-encrypted later.
     eventually("nothing needs the old key", || async {
         !is_needed(&cluster, OLD).await
     })
@@ -176,22 +175,22 @@ async fn values_of_a_removed_key_are_replaced() {
     a.shutdown().await;
     b.shutdown().await;
 
-    let c = starts("c", &[OLD], &cluster, &issuer).await;
-    c.set_key_ring(&of(&[NEW])).unwrap();
+    let c = start_with_keys("c", &[OLD], &cluster, &issuer).await;
+    c.set_key_ring(&ring_of(&[NEW])).unwrap();
     assert_eq!(load(&c, "key", "new").await, "new");
-    let d = starts("d", &[NEW], &cluster, &issuer).await;
+    let d = start_with_keys("d", &[NEW], &cluster, &issuer).await;
     until_cached(&d, "key").await;
 }
 
-/// They stay in the table until another revocation meets them, for weeks where few are made.
+/// Redis removes expired revocations only during later commits, so they can stay for weeks in a quiet cluster.
 #[tokio::test]
 async fn expired_revocations_need_no_key() {
-    let (clock, cluster, issuer, a) = clocked_node().await;
+    let (clock, cluster, issuer, a) = manual_clock_node().await;
     revoke_users(&a, &issuer).await;
     a.shutdown().await;
     clock.advance(Duration::from_secs(27 * 3600));
-    let b = starts("b", &[NEW], &cluster, &issuer).await;
-    coherent(&b, &issuer.token("bystander")).await;
+    let b = start_with_keys("b", &[NEW], &cluster, &issuer).await;
+    until_coherent(&b, &issuer.token("bystander")).await;
     assert!(is_needed(&cluster, OLD).await, "they are still there");
     assert_eq!(b.health().trouble, None);
 }
@@ -202,16 +201,16 @@ async fn a_node_that_lacks_a_key_says_so_until_it_is_back() {
     let (cluster, issuer, a) = one_node().await;
     let revoked = revoke_users(&a, &issuer).await;
     a.shutdown().await;
-    let b = starts("b", &[NEW], &cluster, &issuer).await;
-    let missing = of(&[OLD]).key_ids().next().unwrap().to_string();
+    let b = start_with_keys("b", &[NEW], &cluster, &issuer).await;
+    let missing = ring_of(&[OLD]).key_ids().next().unwrap().to_string();
     until("b says which key is missing", || {
         b.health().trouble.is_some_and(|trouble| trouble.contains(&missing))
     })
     .await;
     assert!(!b.health().coherent && !b.is_ready());
 
-    b.set_key_ring(&of(&[NEW, OLD])).unwrap();
-    knows_all(&b, &revoked, &issuer.token("bystander")).await;
+    b.set_key_ring(&ring_of(&[NEW, OLD])).unwrap();
+    assert_knows_all(&b, &revoked, &issuer.token("bystander")).await;
     assert_eq!(b.health().trouble, None);
     eventually("the key can leave", || async { !is_needed(&cluster, OLD).await }).await;
 }
@@ -220,11 +219,11 @@ async fn a_node_that_lacks_a_key_says_so_until_it_is_back() {
 #[tokio::test]
 async fn nodes_with_different_rings_do_not_undo_each_others_work() {
     let (cluster, issuer, a) = one_node().await;
-    let wire = wired(&cluster);
+    let wire = faulty_wire(&cluster);
     let b = node_through("b", &wire, &issuer).await;
     revoke_users(&a, &issuer).await;
-    b.set_key_ring(&of(&[OLD, NEW])).unwrap();
-    a.set_key_ring(&of(&[NEW, OLD])).unwrap();
+    b.set_key_ring(&ring_of(&[OLD, NEW])).unwrap();
+    a.set_key_ring(&ring_of(&[NEW, OLD])).unwrap();
     eventually("a has encrypted all revocations again", || async {
         !is_needed(&cluster, OLD).await
     })

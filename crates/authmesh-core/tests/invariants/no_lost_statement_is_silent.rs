@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::support::{
     SPACE, TestIssuer, accepted, accepted_token, cache, entry, eventually, is_revoked, load, node, node_through,
-    one_node, soon, subject, two_nodes, until, until_cached, until_invalidated, wired,
+    one_node, soon, subject, two_nodes, until, until_cached, until_invalidated, faulty_wire,
 };
 
 fn user(n: usize) -> String {
@@ -50,7 +50,7 @@ impl Notifications {
 async fn repaired(notifications: Notifications) {
     const COUNT: usize = 30;
     let (cluster, issuer, a) = one_node().await;
-    let wire = wired(&cluster);
+    let wire = faulty_wire(&cluster);
     notifications.inject(wire.faults());
     let b = node_through("b", &wire, &issuer).await;
     let tokens: Vec<String> = (0..COUNT).map(|n| issuer.token_with(json!({"sub": user(n)}))).collect();
@@ -192,7 +192,7 @@ async fn trim(cluster: &Cluster, a: &AuthMesh, channel: ChannelId) {
 async fn a_node_recovers_from_a_trimmed_or_emptied_log() {
     for emptied in [false, true] {
         let (cluster, issuer, a) = one_node().await;
-        let wire = wired(&cluster);
+        let wire = faulty_wire(&cluster);
         let b = node_through("b", &wire, &issuer).await;
         let token = issuer.token("alice");
         accepted(&b, &token).await;
@@ -231,7 +231,7 @@ async fn a_node_recovers_from_a_trimmed_or_emptied_log() {
 #[tokio::test]
 async fn a_statement_skipped_by_a_reload_is_still_confirmed() {
     let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
-    let wire = wired(&cluster);
+    let wire = faulty_wire(&cluster);
     let a = Arc::new(node_through("a", &wire, &issuer).await);
     load(&a, "key", "old").await;
     let commits = wire.faults().on(Op::Commit).hang();

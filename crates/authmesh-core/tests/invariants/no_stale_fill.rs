@@ -9,7 +9,7 @@ use authmesh_core::{AuthMesh, Cache, Load, Namespace};
 use authmesh_testkit::Op;
 
 use crate::support::{
-    HeldLoad, cache, eventually, held_load, node, one_node, poll_once, soon, two_nodes, until_applied_more, wired_node,
+    HeldLoad, cache, eventually, held_load, node, one_node, poll_once, soon, two_nodes, until_applied_more, node_with_faulty_wire,
 };
 
 const KEY: &str = "user:1";
@@ -133,7 +133,7 @@ async fn a_caller_after_an_invalidation_does_not_join_an_earlier_load() {
 /// An invalidation applies here before the log has it. Until then L2 may still hold the old value, so it is not asked.
 #[tokio::test]
 async fn l2_is_a_miss_while_an_invalidation_is_not_committed() {
-    let (cluster, issuer, wire, a) = wired_node().await;
+    let (cluster, issuer, wire, a) = node_with_faulty_wire().await;
     let b = node("b", &cluster, &issuer).await;
     for statement in Statement::ALL {
         fill_l2(&b).await;
@@ -201,7 +201,7 @@ async fn an_invalidation_deletes_the_lock_of_a_fill() {
 /// head from before the invalidation.
 #[tokio::test]
 async fn l2_read_is_a_miss_if_invalidated_during_the_read() {
-    let (cluster, issuer, wire, a) = wired_node().await;
+    let (cluster, issuer, wire, a) = node_with_faulty_wire().await;
     let b = node("b", &cluster, &issuer).await;
     fill_l2(&b).await;
     let commits = wire.faults().on(Op::Commit).hang();

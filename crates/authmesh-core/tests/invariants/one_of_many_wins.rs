@@ -2,13 +2,13 @@
 
 use authmesh_testkit::Op;
 
-use crate::support::{cache, node, node_through, soon, wired_node};
+use crate::support::{cache, node, node_through, soon, node_with_faulty_wire};
 
 /// Each of them has seen that the key is absent before the first one writes.
 #[tokio::test]
 async fn one_of_many_concurrent_inserts_wins() {
     const TRIES: usize = 6;
-    let (cluster, issuer, wire, a) = wired_node().await;
+    let (cluster, issuer, wire, a) = node_with_faulty_wire().await;
     let b = node_through("b", &wire, &issuer).await;
     let inserts = wire.faults().on(Op::InsertIfAbsent).hang();
     let mut tries = Vec::new();

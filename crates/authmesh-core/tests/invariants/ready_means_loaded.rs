@@ -13,8 +13,8 @@ use authmesh_testkit::{Call, Op, TestClock};
 use tempfile::TempDir;
 
 use crate::support::{
-    START, Site, Testbed, advance_until_coherent, assert_all_revoked, builder, clocked, is_revoked, join, pass,
-    subject, until, user_tokens, wired,
+    START, Site, Testbed, advance_until_coherent, assert_all_revoked, builder, manual_clock_cluster, is_revoked, join, pass,
+    subject, until, user_tokens, faulty_wire,
 };
 
 /// Longer than the silence after which a node assumes an outage.
@@ -155,7 +155,7 @@ async fn a_node_of_an_existing_cluster_waits_out_an_outage() {
     old.shutdown().await;
     // A snapshot lacks whatever was revoked after it was written.
     for name in ["new", "old"] {
-        let wire = wired(&world.testbed.cluster);
+        let wire = faulty_wire(&world.testbed.cluster);
         wire.faults().cut();
         let node = world.builder(name).existing_cluster(true).join(Arc::clone(&wire));
         let mesh = node.start().await.unwrap();
@@ -188,7 +188,7 @@ async fn an_existing_cluster_without_redis_is_not_bootstrapped_again() {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_redis_rejected_does_not_serve_in_a_later_outage() {
     let world = World::new();
-    let wire = wired(&world.testbed.cluster);
+    let wire = faulty_wire(&world.testbed.cluster);
     wire.faults().all().fail_with(PortError::Refused("WRONGPASS".into()));
     let mesh = world.builder("a").join(Arc::clone(&wire)).start().await.unwrap();
     world.assert_stays_unready(&mesh, "WRONGPASS").await;
@@ -231,7 +231,7 @@ async fn only_a_redis_with_the_cluster_replaces_an_unreadable_snapshot() {
     world.stopped_node("b").await;
     truncate(&world.snapshot("a"));
     let cluster = &world.testbed.cluster;
-    let wire = wired(cluster);
+    let wire = faulty_wire(cluster);
     wire.faults().cut();
     let mesh = world.builder("a").join(Arc::clone(&wire)).start().await.unwrap();
     world.assert_stays_unready(&mesh, "snapshot").await;
@@ -320,7 +320,7 @@ async fn a_member_without_the_revocations_does_not_let_a_waiting_node_fill_an_em
     let summary = world.summary_of_stopped_node("old").await;
     let newcomer = world.testbed.site("newcomer").await;
     world.testbed.hub.name_seeds([&*newcomer.gossip]);
-    let empty = wired(&Cluster::new());
+    let empty = faulty_wire(&Cluster::new());
     let waiter = world
         .testbed
         .site_with("waiter", |_, _| world.waiter(&summary).join(empty));
@@ -351,7 +351,7 @@ async fn the_wait_ends_when_the_revocations_have_expired() {
     summary.until = world.testbed.issuer.clock().now().wall + 2 * OUTAGE_SECONDS;
     summary.samples[0].expires = summary.until;
     let waiter = |name| world.builder(name).await_revocations(summary.clone(), STATE_FILE);
-    let unreachable = wired(&Cluster::new());
+    let unreachable = faulty_wire(&Cluster::new());
     unreachable.faults().cut();
     let alone = waiter("alone").start().await.unwrap();
     let at_empty_redis = join(waiter("empty"), &world.testbed.cluster).await;
@@ -384,7 +384,7 @@ async fn a_clock_that_is_ahead_of_redis_does_not_end_the_wait() {
 /// No token that was revoked before the node's start is still valid by then.
 #[tokio::test(start_paused = true)]
 async fn a_node_without_samples_accepts_a_younger_cluster_after_the_token_lifetime() {
-    let (clock, cluster, issuer) = clocked();
+    let (clock, cluster, issuer) = manual_clock_cluster();
     let waiter = join(builder("waiter", &issuer).existing_cluster(true), &cluster).await;
     clock.advance(Duration::from_secs(5));
     let _newcomer = join(builder("newcomer", &issuer), &cluster).await;
@@ -403,7 +403,7 @@ async fn a_node_without_samples_accepts_a_younger_cluster_after_the_token_lifeti
 #[tokio::test(start_paused = true)]
 async fn a_revocation_becomes_a_sample_only_after_its_commit() {
     let world = World::new();
-    let wire = wired(&world.testbed.cluster);
+    let wire = faulty_wire(&world.testbed.cluster);
     let mesh = world.builder("a").join(Arc::clone(&wire)).start().await.unwrap();
     let failing = wire.faults().on(Op::Commit).fail();
     world.sign_out(&mesh).await;
@@ -430,7 +430,7 @@ async fn a_joiner_waits_for_as_long_as_a_write_back_lasts() {
     let cluster = &world.testbed.cluster;
     join(world.builder("newcomer"), cluster).await.shutdown().await;
 
-    let wire = wired(cluster);
+    let wire = faulty_wire(cluster);
     let failing = wire.faults().on(Op::Commit).fail();
     let _writer = world.builder("old").join(wire).start().await.unwrap();
     let joiner = join(world.builder("joiner"), cluster).await;
@@ -454,7 +454,7 @@ async fn a_joiner_waits_for_as_long_as_a_write_back_lasts() {
 async fn a_joiner_does_not_wait_for_a_node_that_has_stopped_writing() {
     let world = World::new();
     world.stopped_node("old").await;
-    let wire = wired(&world.testbed.cluster);
+    let wire = faulty_wire(&world.testbed.cluster);
     let unused = subject(&world.testbed.issuer, "bob").slot().channel;
     let loads_unused = move |call: &Call| matches!(call, Call::Load { channel, .. } if *channel == unused);
     wire.faults().when(loads_unused).fail();

@@ -11,8 +11,8 @@ use authmesh_testkit::{Call, Op};
 use serde_json::json;
 
 use crate::support::{
-    SPACE, TestIssuer, builder, cache, clocked, entry, eventually, join, load, node, node_through, one_node, refused,
-    subject, until, wired,
+    SPACE, TestIssuer, builder, cache, manual_clock_cluster, entry, eventually, join, load, node, node_through, one_node, refused,
+    subject, until, faulty_wire,
 };
 
 async fn raw(cluster: &Cluster, name: EntryName) -> Vec<u8> {
@@ -144,7 +144,7 @@ async fn a_node_with_another_key_ring_reads_nothing() {
 #[tokio::test]
 async fn a_forged_statement_costs_only_its_channel() {
     let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
-    let wire = wired(&cluster);
+    let wire = faulty_wire(&cluster);
     wire.faults().record();
     let a = node_through("a", &wire, &issuer).await;
     let b = node("b", &cluster, &issuer).await;
@@ -202,8 +202,8 @@ async fn a_forged_statement_costs_only_its_channel() {
 /// blind. After an invalidation under such a key a new epoch is enough.
 #[tokio::test]
 async fn a_revocation_under_an_unknown_key_ends_the_lease() {
-    let (clock, cluster, issuer) = clocked();
-    let wire = wired(&cluster);
+    let (clock, cluster, issuer) = manual_clock_cluster();
+    let wire = faulty_wire(&cluster);
     let a = node_through("a", &wire, &issuer).await;
     // The same names under another seal: `b` can open what `a` writes, but not the other way round.
     let newer = KeyRing::new([1; 32], [[9; 32], [2; 32]]).unwrap();
@@ -307,7 +307,7 @@ async fn no_secret_leaves_the_process_in_the_clear() {
         "node-of-secrets",
     ];
     let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
-    let wire = wired(&cluster);
+    let wire = faulty_wire(&cluster);
     wire.faults().record();
     let a = node_through("node-of-secrets", &wire, &issuer).await;
     let claims = json!({"sub": SECRETS[0], "sid": SECRETS[1], "jti": SECRETS[2], "client_id": SECRETS[3]});

@@ -9,7 +9,7 @@ use authmesh_core::proto::log_reader::FollowerConfig;
 use authmesh_core::{AuthMesh, CommitState, Outcome, Policy, Subject, VerifyError, WhenBlind};
 use serde_json::json;
 
-use crate::support::{Testbed, Wire, builder, eventually, is_revoked, pass, refused, until, wired};
+use crate::support::{Testbed, Wire, builder, eventually, is_revoked, pass, refused, until, faulty_wire};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -44,7 +44,7 @@ async fn ready_after(mesh: &AuthMesh, most: u64) -> Option<u64> {
 #[tokio::test(start_paused = true)]
 async fn hours_without_redis_stop_no_ordinary_request() {
     let testbed = Testbed::new();
-    let wire = wired(&testbed.cluster);
+    let wire = faulty_wire(&testbed.cluster);
     let a = start(&testbed, "a", &wire, WhenBlind::default()).await;
     let exp = testbed.issuer.now() + 12 * 3600;
     let tokens = ["alice", "bob", "carol"].map(|sub| testbed.issuer.token_with(json!({"sub": sub, "exp": exp})));
@@ -91,7 +91,7 @@ async fn hours_without_redis_stop_no_ordinary_request() {
 #[tokio::test(start_paused = true)]
 async fn a_redis_that_refuses_is_no_outage() {
     let testbed = Testbed::new();
-    let wire = wired(&testbed.cluster);
+    let wire = faulty_wire(&testbed.cluster);
     let refuses = || PortError::Refused("WRONGPASS".into());
     wire.faults().all().fail_with(refuses());
     let mesh = start(&testbed, "a", &wire, WhenBlind::default()).await;
@@ -118,7 +118,7 @@ async fn a_redis_that_refuses_is_no_outage() {
 #[tokio::test(start_paused = true)]
 async fn a_route_can_override_the_rule_for_blindness() {
     let testbed = Testbed::new();
-    let wire = wired(&testbed.cluster);
+    let wire = faulty_wire(&testbed.cluster);
     let token = testbed.issuer.token_with(json!({}));
     let at_most = Duration::from_secs(300);
     let known = start(&testbed, "a", &wire, WhenBlind::Deny).await;

@@ -14,7 +14,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::json;
 
-use crate::support::{TestIssuer, accepted, builder, es256, eventually, is_revoked, join, one_node, twin, two_nodes};
+use crate::support::{TestIssuer, accepted, builder, es256, eventually, is_revoked, join, one_node, with_malleated_signature, two_nodes};
 
 fn list(mesh: &AuthMesh, query: MarkQuery) -> Vec<MarkInfo> {
     let (mut query, mut all) = (query, Vec::new());
@@ -231,7 +231,7 @@ async fn an_exception_spares_one_token_in_both_signature_forms() {
     alice().except_token(&*kept).await.unwrap();
     assert!(is_revoked(&mesh, &lost).await);
     mesh.verifier().verify(&kept).await.unwrap();
-    mesh.verifier().verify(twin(&kept)).await.unwrap();
+    mesh.verifier().verify(with_malleated_signature(&kept)).await.unwrap();
     let fresh = mesh.verifier().max_age(Duration::ZERO);
     fresh.verify(&kept).await.unwrap();
 

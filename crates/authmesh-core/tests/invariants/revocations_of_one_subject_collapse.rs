@@ -8,7 +8,7 @@ use authmesh_core::proto::time::Unix;
 use authmesh_core::{AuthMesh, CommitState, KeyPolicy, Receipt, RevocationOrder, Subject, Token, VerifyError};
 use serde_json::json;
 
-use crate::support::{START, TestIssuer, assert_all_revoked, builder_with, clocked, eventually, join, node, one_node};
+use crate::support::{START, TestIssuer, assert_all_revoked, builder_with, manual_clock_cluster, eventually, join, node, one_node};
 
 fn token(issuer: &TestIssuer, user: &str, n: usize, issued_at: Unix) -> String {
     issuer.token_with(json!({"sub": user, "jti": format!("{user}-{n}"), "iat": issued_at, "exp": issued_at + 7200}))
@@ -29,7 +29,7 @@ async fn is_revoked(mesh: &AuthMesh, token: &str) -> bool {
 /// The revocation of the subject reaches no further than the newest revoked token.
 #[tokio::test]
 async fn beyond_64_revoked_tokens_their_subject_is_revoked() {
-    let (clock, _, issuer) = clocked();
+    let (clock, _, issuer) = manual_clock_cluster();
     let cluster = Cluster::new();
     let (a, b) = (node("a", &cluster, &issuer).await, node("b", &cluster, &issuer).await);
     // One token older than the revoked ones, two newer ones, and one of another user.

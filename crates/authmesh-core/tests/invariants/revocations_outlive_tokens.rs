@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::support::{START, TestIssuer, accepted, builder_with, clocked, eventually, join, quick, refused};
+use crate::support::{START, TestIssuer, accepted, builder_with, manual_clock_cluster, eventually, join, quick, refused};
 use authmesh_core::memory::Cluster;
 use authmesh_core::proto::crypto::ScopeKind;
 use authmesh_core::{AuthMesh, MarkQuery, Subject, VerifyError};
@@ -32,7 +32,7 @@ async fn expires(mesh: &AuthMesh, issuer: &TestIssuer) -> u64 {
 
 #[tokio::test]
 async fn the_longest_limit_of_any_node_decides() {
-    let (_, cluster, issuer) = clocked();
+    let (_, cluster, issuer) = manual_clock_cluster();
     let short = node("short", 1, &cluster, &issuer).await;
     assert_eq!(expires(&short, &issuer).await, START + 2 * HOUR);
     let long = node("long", 168, &cluster, &issuer).await;
@@ -45,7 +45,7 @@ async fn the_longest_limit_of_any_node_decides() {
 
 #[tokio::test]
 async fn tokens_from_before_a_raised_limit_keep_the_former_one() {
-    let (clock, cluster, issuer) = clocked();
+    let (clock, cluster, issuer) = manual_clock_cluster();
     let before = node("a", 24, &cluster, &issuer).await;
     let (old, short) = (token(&issuer, "alice", 100), token(&issuer, "bob", 20));
     let too_long = VerifyError::LifetimeTooLong { limit: hours(24) };
@@ -78,7 +78,7 @@ async fn tokens_from_before_a_raised_limit_keep_the_former_one() {
 
 #[tokio::test]
 async fn the_first_nodes_of_a_cluster_accept_tokens_from_before() {
-    let (_, cluster, issuer) = clocked();
+    let (_, cluster, issuer) = manual_clock_cluster();
     let old = issuer.mint().issued_at(START - 90 * HOUR).lifetime(hours(100)).sign();
     accepted(&node("a", 168, &cluster, &issuer).await, &old).await;
 }

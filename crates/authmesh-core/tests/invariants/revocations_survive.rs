@@ -13,7 +13,7 @@ use authmesh_testkit::Op;
 use serde_json::json;
 
 use crate::support::{
-    TestIssuer, accepted, eventually, is_revoked, node, one_node, poll_once, ring, two_nodes, until, wired_node,
+    TestIssuer, accepted, eventually, is_revoked, node, one_node, poll_once, ring, two_nodes, until, node_with_faulty_wire,
 };
 
 const COUNT: usize = 40;
@@ -100,7 +100,7 @@ async fn revocations_among_lost_writes_are_restored() {
 /// The other node was faster. Its log counts now, and the survivor commits its revocations to that one.
 #[tokio::test]
 async fn revocations_are_restored_into_a_log_of_another_node() {
-    let (cluster, issuer, wire, a) = wired_node().await;
+    let (cluster, issuer, wire, a) = node_with_faulty_wire().await;
     let tokens = revoke_some(&a, &issuer).await;
     let cut = wire.faults().cut();
     cluster.wipe();
@@ -122,7 +122,7 @@ async fn revocations_are_restored_into_a_log_of_another_node() {
 /// A gap in an origin's counters means a missed statement and nothing else, so restored statements are not counted.
 #[tokio::test]
 async fn restored_revocations_take_no_counter() {
-    let (cluster, issuer, wire, a) = wired_node().await;
+    let (cluster, issuer, wire, a) = node_with_faulty_wire().await;
     revoke_some(&a, &issuer).await;
     let before = counters(&cluster).await;
     let cut = wire.faults().cut();
@@ -177,7 +177,7 @@ async fn counters(cluster: &Cluster) -> BTreeMap<ChannelId, Vec<u64>> {
 /// A revocation that could not be committed before Redis was emptied.
 #[tokio::test]
 async fn a_pending_revocation_survives_an_emptied_redis() {
-    let (cluster, issuer, wire, a) = wired_node().await;
+    let (cluster, issuer, wire, a) = node_with_faulty_wire().await;
     let token = issuer.token_with(json!({}));
     let cut = wire.faults().cut();
     let revoking = a.revoke(Subject::new(issuer.url(), "alice"));

@@ -13,7 +13,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::support::{
-    TestIssuer, assert_all_revoked, builder, eventually, is_revoked, join, manual_clock, node, until, wired,
+    TestIssuer, assert_all_revoked, builder, eventually, is_revoked, join, manual_clock, node, until, faulty_wire,
 };
 
 /// A temporary folder, removed at the end.
@@ -146,7 +146,7 @@ async fn a_joiner_commits_what_the_table_lacks() {
 async fn a_file_does_not_make_a_node_coherent() {
     let (_folder, path, issuer) = folder_and_issuer();
     let tokens = kept(&path, &issuer, 1).await;
-    let wire = wired(&Cluster::new());
+    let wire = faulty_wire(&Cluster::new());
     wire.faults().cut();
     let a = builder("a", &issuer).join(Arc::clone(&wire)).snapshot(&path);
     let a = a.start().await.unwrap();
@@ -169,7 +169,7 @@ async fn a_file_does_not_make_a_node_coherent() {
 async fn a_node_serves_while_it_writes_its_file_into_an_empty_redis() {
     let (_folder, path, issuer) = folder_and_issuer();
     let tokens = kept(&path, &issuer, 3).await;
-    let wire = wired(&Cluster::new());
+    let wire = faulty_wire(&Cluster::new());
     wire.faults().on(Op::Commit).hang();
     let a = builder("a", &issuer).join(Arc::clone(&wire)).snapshot(&path);
     let a = a.start().await.unwrap();
@@ -186,7 +186,7 @@ async fn a_joiner_waits_for_what_another_node_still_writes() {
     let (folder, issuer, cluster) = (Folder::new(), TestIssuer::new(), Cluster::new());
     let path = folder.file("marks");
     let tokens = kept(&path, &issuer, 3).await;
-    let wire = wired(&cluster);
+    let wire = faulty_wire(&cluster);
     wire.faults().on(Op::Commit).hang();
     let log_reader = FollowerConfig {
         mint_period: Duration::from_secs(1),

@@ -11,9 +11,9 @@ use authmesh_core::{AuthMesh, Client, JwtId, KeyPolicy, Outcome, RevokeError, Se
 use serde_json::json;
 
 use crate::support::{
-    TARGETS, TestIssuer, ToTarget, assert_all_revoked, builder, builder_with, clocked_node, es256, eventually,
-    is_revoked, join, node, node_through, one_node, poll_once, refused, soon, twin, two_nodes, until, user_tokens,
-    wired, wired_node,
+    TARGETS, TestIssuer, ToTarget, assert_all_revoked, builder, builder_with, manual_clock_node, es256, eventually,
+    is_revoked, join, node, node_through, one_node, poll_once, refused, soon, with_malleated_signature, two_nodes, until, user_tokens,
+    faulty_wire, node_with_faulty_wire,
 };
 
 /// From memory, with a fresh signature check, and for a sensitive route.
@@ -125,7 +125,7 @@ async fn a_key_rotation_restores_no_revoked_token() {
 /// This includes a revocation that the node makes while Redis is down: it applies here before it is committed.
 #[tokio::test]
 async fn a_blind_node_refuses_what_it_knows_is_revoked() {
-    let (clock, cluster, issuer, mesh) = clocked_node().await;
+    let (clock, cluster, issuer, mesh) = manual_clock_node().await;
     let before = issuer.token_with(json!({}));
     let during = issuer.token("bob");
     let kept = issuer.token("carol");
@@ -157,7 +157,7 @@ async fn both_forms_of_an_es256_signature_are_revoked() {
     let (cluster, issuer) = (Cluster::new(), es256());
     let mesh = node("a", &cluster, &issuer).await;
     let token = issuer.token_with(json!({}));
-    let twin = twin(&token);
+    let twin = with_malleated_signature(&token);
     assert_ne!(token, twin);
     assert_hit(&mesh, &token).await;
     assert_hit(&mesh, &twin).await;
@@ -238,13 +238,13 @@ async fn tokens_of_a_removed_key_are_refused() {
 /// A token can be revoked though it is revoked already, or though the node is blind and cannot judge it.
 #[tokio::test]
 async fn revoking_a_token_needs_only_a_valid_signature() {
-    let (cluster, issuer, _, mesh) = wired_node().await;
+    let (cluster, issuer, _, mesh) = node_with_faulty_wire().await;
     let token = issuer.token_with(json!({"jti": "j1"}));
     mesh.revoke(JwtId::new(issuer.url(), "j1")).await.unwrap();
     let receipt = mesh.revoke(Token::new(&*token)).await.unwrap();
     assert_eq!(receipt.scope, "token");
 
-    let never = wired(&cluster);
+    let never = faulty_wire(&cluster);
     never.faults().cut();
     let blind = node_through("b", &never, &issuer).await;
     let other = issuer.token("bob");

@@ -5,7 +5,7 @@ use authmesh_core::{KeyPolicy, RevokeError, Token, VerifyError};
 use authmesh_testkit::forge::with_broken_signature;
 use serde_json::json;
 
-use crate::support::{all_accepted, assert_all_hit, builder, clocked, join, user_tokens};
+use crate::support::{all_accepted, assert_all_hit, builder, manual_clock_cluster, join, user_tokens};
 
 const GOOD: usize = 100;
 const BAD: usize = 20_000;
@@ -33,7 +33,7 @@ impl Random {
 /// checks the token first.
 #[tokio::test]
 async fn a_flood_of_bad_tokens_changes_nothing() {
-    let (_, cluster, issuer) = clocked();
+    let (_, cluster, issuer) = manual_clock_cluster();
     // Room for the good ones and a few more.
     let mesh = join(builder("a", &issuer).verdict_bytes(256 << 10), &cluster).await;
     let good = user_tokens(&issuer, GOOD);

@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::support::{
-    HookedClock, TARGETS, TestIssuer, ToTarget, advance_until_coherent, answer, builder_with, clocked_node,
+    HookedClock, TARGETS, TestIssuer, ToTarget, advance_until_coherent, answer, builder_with, manual_clock_node,
     manual_clock, node, one_node, poll_once, soon, two_nodes, until,
 };
 
@@ -166,7 +166,7 @@ async fn no_wake_is_lost_between_check_and_sleep() {
 
 #[tokio::test(start_paused = true)]
 async fn expiry_wakes_waiters_also_after_a_clock_jump() {
-    let (clock, _, issuer, mesh) = clocked_node().await;
+    let (clock, _, issuer, mesh) = manual_clock_node().await;
     let mut ending = waiting(answer(&mesh, &issuer.token_with(json!({"exp": issuer.now() + 60}))).await).await;
     let mut longer = waiting(answer(&mesh, &issuer.token_with(json!({"exp": issuer.now() + 7200}))).await).await;
     clock.jump_to(issuer.now() + 89);
@@ -209,7 +209,7 @@ async fn keys_past_their_trust_age_wake_waiters() {
 
 #[tokio::test(start_paused = true)]
 async fn blindness_beyond_the_rule_wakes_waiters() {
-    let (clock, cluster, issuer, mesh) = clocked_node().await;
+    let (clock, cluster, issuer, mesh) = manual_clock_node().await;
     let token = issuer.token_with(json!({}));
     let by_rule = |rule| {
         let verifier = mesh.verifier().when_blind(rule);

@@ -44,7 +44,7 @@ async fn many(
 }
 
 /// The issuers that behave like this.
-fn with(issuers: &[(TestIssuer, Behaviour)], wanted: Behaviour) -> impl Iterator<Item = &TestIssuer> {
+fn issuers_with(issuers: &[(TestIssuer, Behaviour)], wanted: Behaviour) -> impl Iterator<Item = &TestIssuer> {
     let matching = issuers.iter().filter(move |(_, behaviour)| *behaviour == wanted);
     matching.map(|(issuer, _)| issuer)
 }
@@ -72,7 +72,7 @@ async fn broken_issuers_delay_no_first_token_of_another() {
         }
     }
     tokio::task::yield_now().await;
-    for issuer in with(&issuers, Behaviour::Works) {
+    for issuer in issuers_with(&issuers, Behaviour::Works) {
         let before = Instant::now();
         accepted(&mesh, issuer.token("alice")).await;
         let waited = before.elapsed();
@@ -83,7 +83,7 @@ async fn broken_issuers_delay_no_first_token_of_another() {
         verified += usize::from(caller.await.unwrap());
     }
     // Of the broken issuers only the slow ones delivered their keys.
-    assert_eq!(verified, 10 * with(&issuers, Behaviour::Slow).count());
+    assert_eq!(verified, 10 * issuers_with(&issuers, Behaviour::Slow).count());
 }
 
 #[tokio::test(start_paused = true)]
@@ -92,23 +92,23 @@ async fn broken_issuers_delay_no_refresh_of_another() {
     let testbed = Testbed::new();
     let (mesh, issuers) = many(&testbed, 90, behaviours).await;
     assert!(!mesh.wait_for_keys(Duration::from_secs(60)).await, "some never come");
-    let before: Vec<u64> = with(&issuers, Behaviour::Works).map(TestIssuer::requests).collect();
+    let before: Vec<u64> = issuers_with(&issuers, Behaviour::Works).map(TestIssuer::requests).collect();
     for round in 0..12 {
         pass(Duration::from_secs(300)).await;
-        for issuer in with(&issuers, Behaviour::Works) {
+        for issuer in issuers_with(&issuers, Behaviour::Works) {
             let before = Instant::now();
             accepted(&mesh, issuer.token(&format!("u{round}"))).await;
             assert_eq!(before.elapsed(), Duration::ZERO);
         }
     }
-    for (issuer, before) in with(&issuers, Behaviour::Works).zip(before) {
+    for (issuer, before) in issuers_with(&issuers, Behaviour::Works).zip(before) {
         let fetched = issuer.requests() - before;
         assert!((5..=8).contains(&fetched), "{fetched} in an hour of {}", issuer.url());
     }
-    for issuer in with(&issuers, Behaviour::Fails) {
+    for issuer in issuers_with(&issuers, Behaviour::Fails) {
         assert!(issuer.requests() <= 3 * 3600 / 3, "it is left alone between attempts");
     }
-    let hung = with(&issuers, Behaviour::Hangs).next().unwrap();
+    let hung = issuers_with(&issuers, Behaviour::Hangs).next().unwrap();
     let error = mesh.verifier().verify(hung.token("alice")).await.unwrap_err();
     assert!(matches!(error, VerifyError::CouldNotAsk { .. }));
 }

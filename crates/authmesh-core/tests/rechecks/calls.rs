@@ -6,7 +6,7 @@ use std::time::Duration;
 use authmesh_core::{AuthMesh, ExplainedRecheck, Subject, UpstreamRules};
 use serde_json::json;
 
-use super::world::{Condition, LIFETIME, S, World, timed};
+use super::world::{Condition, LIFETIME, SECOND, World, timed};
 use crate::support::{Holder, accepted, builder, es256, outcome, pass};
 
 #[tokio::test(start_paused = true)]
@@ -46,14 +46,14 @@ async fn forged_expired_and_revoked_tokens_cause_no_call() {
     assert_eq!(outcome(&mesh, &cached).await, "verified");
     mesh.revoke(Subject::new(world.issuer.url(), "bob")).await.unwrap();
     // The cached token is now due for a recheck in the background.
-    pass(LIFETIME - S).await;
+    pass(LIFETIME - SECOND).await;
     let forged = es256().sign(json!({}), world.issuer.claims(json!({"iat": now - 100})));
     let expired = world.issuer.token_with(json!({"iat": now - 200, "exp": now - 100}));
     assert!(mesh.verifier().verify(&forged).await.is_err());
     assert_eq!(outcome(&mesh, &expired).await, "expired");
     assert_eq!(outcome(&mesh, &cached).await, "revoked");
     assert_eq!(outcome(&mesh, &world.old_token("bob")).await, "revoked");
-    pass(S).await;
+    pass(SECOND).await;
     assert_eq!(world.provider.calls(), 0);
 }
 
@@ -61,9 +61,9 @@ async fn forged_expired_and_revoked_tokens_cause_no_call() {
 async fn a_revocation_during_the_wait_takes_effect() {
     let world = World::new();
     let (mesh, token) = (world.node("a").await, world.old_token("alice"));
-    world.provider.set(Condition::Responds(S / 5));
+    world.provider.set(Condition::Responds(SECOND / 5));
     let revoke = async {
-        pass(S / 10).await;
+        pass(SECOND / 10).await;
         mesh.revoke(Subject::new(world.issuer.url(), "alice")).await.unwrap();
     };
     assert_eq!(tokio::join!(outcome(&mesh, &token), revoke).0, "revoked");
@@ -72,14 +72,14 @@ async fn a_revocation_during_the_wait_takes_effect() {
 #[tokio::test(start_paused = true)]
 async fn a_young_token_needs_no_call_and_an_old_one_waits_for_it() {
     let world = World::new();
-    let (mesh, token) = (world.node("a").await, world.token("alice", 10 * S));
+    let (mesh, token) = (world.node("a").await, world.token("alice", 10 * SECOND));
     assert_eq!(outcome(&mesh, &token).await, "verified");
-    pass(16 * S).await;
+    pass(16 * SECOND).await;
     assert_eq!(outcome(&mesh, &token).await, "hit");
     assert_eq!(explained(&mesh, &token).await, ExplainedRecheck::NotDue);
-    pass(4 * S).await;
+    pass(4 * SECOND).await;
     assert_eq!(world.provider.calls(), 0);
-    assert_eq!(timed(&mesh.verifier(), &token).await, ("verified", S / 50));
+    assert_eq!(timed(&mesh.verifier(), &token).await, ("verified", SECOND / 50));
     assert_eq!(explained(&mesh, &token).await, ExplainedRecheck::Active);
     assert_eq!(world.provider.calls(), 1);
 }
@@ -90,12 +90,12 @@ async fn a_busy_token_costs_the_cluster_one_call_per_lifetime_and_never_waits() 
     let nodes = [world.node("a").await, world.node("b").await, world.node("c").await];
     let token = world.token("alice", Duration::ZERO);
     // Slower than the soft timeout.
-    world.provider.set(Condition::Responds(S));
+    world.provider.set(Condition::Responds(SECOND));
     for mesh in &nodes {
         outcome(mesh, &token).await;
     }
     for _ in 0..2 * 8 * LIFETIME.as_secs() {
-        pass(S / 2).await;
+        pass(SECOND / 2).await;
         for mesh in &nodes {
             assert_eq!(timed(&mesh.verifier(), &token).await, ("hit", Duration::ZERO));
         }
@@ -106,11 +106,11 @@ async fn a_busy_token_costs_the_cluster_one_call_per_lifetime_and_never_waits() 
 #[tokio::test(start_paused = true)]
 async fn a_route_with_an_age_limit_needs_a_more_recent_response() {
     let world = World::new();
-    let (mesh, token) = (world.node("a").await, world.token("alice", 8 * S));
-    let (recent, always) = (mesh.verifier().max_age(10 * S), mesh.verifier().max_age(Duration::ZERO));
+    let (mesh, token) = (world.node("a").await, world.token("alice", 8 * SECOND));
+    let (recent, always) = (mesh.verifier().max_age(10 * SECOND), mesh.verifier().max_age(Duration::ZERO));
     timed(&recent, &token).await;
     assert_eq!(world.provider.calls(), 0);
-    pass(3 * S).await;
+    pass(3 * SECOND).await;
     timed(&recent, &token).await;
     timed(&recent, &token).await;
     assert_eq!(world.provider.calls(), 1);
@@ -122,8 +122,8 @@ async fn a_route_with_an_age_limit_needs_a_more_recent_response() {
 #[tokio::test(start_paused = true)]
 async fn a_kept_answer_does_not_satisfy_a_stricter_age_limit() {
     let world = World::new();
-    let (mesh, token) = (world.node("a").await, world.token("alice", 20 * S));
-    let (ordinary, strict) = (mesh.verifier(), mesh.verifier().max_age(5 * S));
+    let (mesh, token) = (world.node("a").await, world.token("alice", 20 * SECOND));
+    let (ordinary, strict) = (mesh.verifier(), mesh.verifier().max_age(5 * SECOND));
     let kept = ordinary.keep(&token, ordinary.answer(&token).await.unwrap());
     assert!(ordinary.recall(&token, &kept).is_some() && strict.recall(&token, &kept).is_none());
     let kept = strict.keep(&token, strict.answer(&token).await.unwrap());
@@ -149,7 +149,7 @@ async fn an_invalidation_makes_the_next_request_call_the_provider() {
     assert_eq!(outcome(&a, &token).await, "verified");
     world.provider.disable(&token);
     assert!(b.verifier().invalidate(&token).await.unwrap());
-    pass(S).await;
+    pass(SECOND).await;
     assert_eq!(outcome(&a, &token).await, "inactive");
 }
 

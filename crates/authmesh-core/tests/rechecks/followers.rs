@@ -5,7 +5,7 @@ use std::time::Duration;
 use authmesh_core::Verifier;
 use serde_json::{Value, json};
 
-use super::world::{Condition, LIFETIME, S, World};
+use super::world::{Condition, LIFETIME, SECOND, World};
 use crate::support::{builder, pass};
 
 async fn terms(verifier: &Verifier, token: &str) -> Value {
@@ -22,17 +22,17 @@ async fn a_signed_token_is_cached_for_a_minute_and_never_past_its_expiry() {
     let world = World::new();
     let mesh = builder("a", &world.issuer).start().await.unwrap();
     let (verifier, token) = (mesh.verifier(), world.token("alice", Duration::ZERO));
-    assert_eq!(ttl(&verifier, &token).await, 60 * S);
+    assert_eq!(ttl(&verifier, &token).await, 60 * SECOND);
     let brief = world.issuer.token_with(json!({ "exp": world.issuer.now() + 10 }));
-    assert_eq!(ttl(&verifier, &brief).await, 9 * S);
+    assert_eq!(ttl(&verifier, &brief).await, 9 * SECOND);
     assert_eq!(terms(&verifier, &brief).await["expires_in_ms"], 9000);
-    pass(2 * S).await;
-    assert_eq!(ttl(&verifier.clone().max_age(5 * S), &token).await, 3 * S);
+    pass(2 * SECOND).await;
+    assert_eq!(ttl(&verifier.clone().max_age(5 * SECOND), &token).await, 3 * SECOND);
 
-    mesh.limit_verdict_age(Duration::ZERO, 10 * S);
+    mesh.limit_verdict_age(Duration::ZERO, 10 * SECOND);
     assert_eq!(ttl(&verifier, &token).await, Duration::ZERO, "the cache is off");
-    pass(11 * S).await;
-    assert_eq!(ttl(&verifier, &token).await, 60 * S);
+    pass(11 * SECOND).await;
+    assert_eq!(ttl(&verifier, &token).await, 60 * SECOND);
 }
 
 #[tokio::test(start_paused = true)]
@@ -46,10 +46,10 @@ async fn a_follower_returns_in_time_for_a_recheck_in_the_background() {
         let began = tokio::time::Instant::now();
         assert!(ttl(&verifier, &token).await <= LIFETIME / 10);
         assert_eq!(began.elapsed(), Duration::ZERO, "the request does not wait");
-        pass(S).await;
+        pass(SECOND).await;
     }
-    let strict = ttl(&verifier.clone().max_age(2 * S), &token).await;
-    assert!(!strict.is_zero() && strict <= 2 * S, "{strict:?}");
+    let strict = ttl(&verifier.clone().max_age(2 * SECOND), &token).await;
+    assert!(!strict.is_zero() && strict <= 2 * SECOND, "{strict:?}");
 }
 
 #[tokio::test(start_paused = true)]

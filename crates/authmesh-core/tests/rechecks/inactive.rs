@@ -8,7 +8,7 @@ use authmesh_core::{AuthMesh, ExplainedRecheck, Token};
 use sha2::{Digest as _, Sha256};
 
 use super::calls::explained;
-use super::world::{Condition, LIFETIME, S, World, timed};
+use super::world::{Condition, LIFETIME, SECOND, World, timed};
 use crate::support::{join, namer, outcome, pass, rare_polling};
 
 /// The namespaces of a token's counters in Redis.
@@ -36,9 +36,9 @@ async fn a_busy_token_is_rejected_on_all_nodes_within_the_lifetime() {
         assert_eq!(outcome(mesh, &token).await, "verified");
     }
     world.provider.disable(&token);
-    pass(LIFETIME - 2 * S).await;
+    pass(LIFETIME - 2 * SECOND).await;
     assert_eq!(outcome(&a, &token).await, "hit");
-    pass(S / 2).await;
+    pass(SECOND / 2).await;
     for mesh in [&a, &b] {
         assert_eq!(outcome(mesh, &token).await, "inactive");
     }
@@ -67,14 +67,14 @@ async fn an_outage_revives_an_inactive_token_on_no_node() {
 async fn a_call_that_hangs_does_not_revive_a_young_token() {
     let world = World::new();
     let (a, b) = (world.node("a").await, world.node("b").await);
-    let token = world.token("alice", LIFETIME - 2 * S);
+    let token = world.token("alice", LIFETIME - 2 * SECOND);
     world.provider.disable(&token);
     assert_eq!(timed(&a.verifier().max_age(Duration::ZERO), &token).await.0, "inactive");
     world.provider.set(Condition::Hangs);
-    pass(S).await;
+    pass(SECOND).await;
     // Starts the recheck in the background.
     outcome(&b, &token).await;
-    pass(2 * S).await;
+    pass(2 * SECOND).await;
     assert_eq!(outcome(&b, &token).await, "inactive");
 }
 
@@ -90,8 +90,8 @@ async fn a_second_valid_signature_does_not_revive_an_inactive_token() {
 #[tokio::test(start_paused = true)]
 async fn a_node_keeps_an_inactive_record_without_redis_and_shares_it_later() {
     let world = World::new();
-    let ((a, wire), b) = (world.wired_node("a").await, world.node("b").await);
-    assert_eq!(outcome(&a, &world.token("bob", S)).await, "verified");
+    let ((a, wire), b) = (world.node_with_faulty_wire("a").await, world.node("b").await);
+    assert_eq!(outcome(&a, &world.token("bob", SECOND)).await, "verified");
     let cut = wire.faults().cut();
     let token = disabled_token(&world, &a, "alice").await;
     world.provider.set(Condition::Down);
@@ -99,7 +99,7 @@ async fn a_node_keeps_an_inactive_record_without_redis_and_shares_it_later() {
     assert_eq!(outcome(&a, &token).await, "inactive");
     assert_eq!(outcome(&b, &token).await, "stale");
     cut.lift();
-    pass(10 * S).await;
+    pass(10 * SECOND).await;
     assert_eq!(outcome(&b, &token).await, "inactive");
 }
 
@@ -130,17 +130,17 @@ async fn a_token_that_is_active_again_passes_also_in_a_later_outage() {
 #[tokio::test(start_paused = true)]
 async fn an_active_response_counts_even_if_no_request_waits_for_it() {
     let world = World::new();
-    let (mesh, wire) = world.wired_node("a").await;
+    let (mesh, wire) = world.node_with_faulty_wire("a").await;
     let token = disabled_token(&world, &mesh, "alice").await;
     world.provider.enable(&token);
-    world.provider.set(Condition::Responds(S));
+    world.provider.set(Condition::Responds(SECOND));
     pass(LIFETIME).await;
     assert_eq!(
         outcome(&mesh, &token).await,
         "inactive",
         "the response is not there yet"
     );
-    pass(S).await;
+    pass(SECOND).await;
     world.provider.set(Condition::Down);
     wire.faults().cut();
     pass(2 * LIFETIME).await;
@@ -151,7 +151,7 @@ async fn an_active_response_counts_even_if_no_request_waits_for_it() {
 async fn a_node_without_redis_removes_the_inactive_record_later_unless_it_was_set_again() {
     for (is_set_again, expected) in [(false, "stale"), (true, "inactive")] {
         let world = World::new();
-        let ((a, wire), b) = (world.wired_node("a").await, world.node("b").await);
+        let ((a, wire), b) = (world.node_with_faulty_wire("a").await, world.node("b").await);
         let token = disabled_token(&world, &a, "alice").await;
         let cut = wire.faults().cut();
         world.provider.enable(&token);
@@ -197,7 +197,7 @@ async fn the_inactive_record_is_shared_with_the_previous_version() {
     let name = counter_name(NAMESPACES[0], &token);
     let always = mesh.verifier().max_age(Duration::ZERO);
     for _ in 0..2 {
-        world.cluster.increment(name, 7, 3600 * S).await.unwrap();
+        world.cluster.increment(name, 7, 3600 * SECOND).await.unwrap();
         world.provider.set(Condition::Down);
         assert_eq!(timed(&always, &token).await.0, "inactive");
         world.provider.set(Condition::UP);
@@ -213,9 +213,9 @@ async fn a_slow_active_response_does_not_undo_a_later_inactive_one() {
     let token = disabled_token(&world, &a, "alice").await;
     let [a_always, b_always] = [&a, &b].map(|mesh| mesh.verifier().max_age(Duration::ZERO).sensitive());
     world.provider.enable(&token);
-    world.provider.set(Condition::Responds(2 * S));
+    world.provider.set(Condition::Responds(2 * SECOND));
     let overtake = async {
-        pass(S).await;
+        pass(SECOND).await;
         world.provider.disable(&token);
         world.provider.set(Condition::UP);
         timed(&b_always, &token).await.0
@@ -238,7 +238,7 @@ async fn requests_with_an_inactive_token_do_not_flood_the_provider_or_the_log() 
     };
     let before = statements();
     for _ in 0..60 {
-        pass(S).await;
+        pass(SECOND).await;
         for mesh in &nodes {
             assert_eq!(outcome(mesh, &token).await, "inactive");
         }
@@ -274,7 +274,7 @@ async fn the_counters_in_redis_expire_after_the_token() {
         counter_name(NAMESPACES[0], &disabled),
         counter_name(NAMESPACES[1], &enabled),
     ];
-    for (time, exists) in [(3600 * S + world.issuer.rules().leeway, true), (60 * S, false)] {
+    for (time, exists) in [(3600 * SECOND + world.issuer.rules().leeway, true), (60 * SECOND, false)] {
         pass(time).await;
         for name in names {
             assert_eq!(world.cluster.counter(name, false).await.unwrap().is_some(), exists);
@@ -286,11 +286,11 @@ async fn the_counters_in_redis_expire_after_the_token() {
 async fn a_full_node_evicts_the_inactive_record_that_expires_first() {
     let mut world = World::new();
     world.rules.inactive_cap = 2;
-    let (mesh, wire) = world.wired_node("a").await;
+    let (mesh, wire) = world.node_with_faulty_wire("a").await;
     let mut tokens = Vec::new();
     for subject in ["alice", "bob", "carol"] {
         tokens.push(disabled_token(&world, &mesh, subject).await);
-        pass(S).await;
+        pass(SECOND).await;
     }
     world.provider.set(Condition::Down);
     let cut = wire.faults().cut();

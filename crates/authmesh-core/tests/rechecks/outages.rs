@@ -5,7 +5,7 @@ use std::time::Duration;
 use authmesh_core::{ExplainedRecheck, Status};
 
 use super::calls::explained;
-use super::world::{Condition, LIFETIME, S, SOFT_TIMEOUT, World, timed};
+use super::world::{Condition, LIFETIME, SECOND, SOFT_TIMEOUT, World, timed};
 use crate::support::{all_accepted, outcome, pass};
 
 #[tokio::test(start_paused = true)]
@@ -20,12 +20,12 @@ async fn the_signature_decides_except_on_sensitive_routes() {
             "{condition:?}: {first} after {wait:?}"
         );
         for _ in 0..100 {
-            pass(S / 2).await;
+            pass(SECOND / 2).await;
             assert_eq!(timed(&mesh.verifier(), &token).await, ("stale", Duration::ZERO));
         }
         assert_eq!(explained(&mesh, &token).await, ExplainedRecheck::Overdue);
         assert_eq!(timed(&mesh.verifier().sensitive(), &token).await.0, "could_not_ask");
-        let young = world.token("bob", S);
+        let young = world.token("bob", SECOND);
         assert_eq!(timed(&mesh.verifier().sensitive(), &young).await.0, "verified");
     }
 }
@@ -34,22 +34,22 @@ async fn the_signature_decides_except_on_sensitive_routes() {
 async fn a_sensitive_route_waits_for_a_slow_provider() {
     let world = World::new();
     let mesh = world.node("a").await;
-    world.provider.set(Condition::Responds(2 * S));
+    world.provider.set(Condition::Responds(2 * SECOND));
     let answer = timed(&mesh.verifier().sensitive(), &world.old_token("alice")).await;
-    assert_eq!(answer, ("verified", 2 * S));
+    assert_eq!(answer, ("verified", 2 * SECOND));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_route_with_an_age_limit_waits_for_a_slow_provider() {
-    for max_age in [Duration::ZERO, LIFETIME / 2, LIFETIME + S] {
+    for max_age in [Duration::ZERO, LIFETIME / 2, LIFETIME + SECOND] {
         let world = World::new();
         let mesh = world.node("a").await;
         let verifier = mesh.verifier().max_age(max_age);
         let (active, disabled) = (world.old_token("alice"), world.old_token("bob"));
         world.provider.disable(&disabled);
-        world.provider.set(Condition::Responds(2 * S));
-        assert_eq!(timed(&verifier, &active).await, ("verified", 2 * S));
-        assert_eq!(timed(&verifier, &disabled).await, ("inactive", 2 * S));
+        world.provider.set(Condition::Responds(2 * SECOND));
+        assert_eq!(timed(&verifier, &active).await, ("verified", 2 * SECOND));
+        assert_eq!(timed(&verifier, &disabled).await, ("inactive", 2 * SECOND));
     }
 }
 
@@ -94,7 +94,7 @@ async fn a_recheck_counts_by_the_result_of_its_call() {
     for (token, later) in [(&active, "hit"), (&disabled, "inactive")] {
         assert_eq!(timed(&mesh.verifier(), token).await, ("stale", SOFT_TIMEOUT));
         assert_eq!(timed(&mesh.verifier(), token).await, ("stale", Duration::ZERO));
-        pass(SOFT_TIMEOUT + S / 100).await;
+        pass(SOFT_TIMEOUT + SECOND / 100).await;
         let [active_count, inactive_count, failed_count] = counts();
         assert_eq!((active_count, failed_count), (1, 0));
         assert_eq!(inactive_count, u64::from(token == &disabled));
@@ -117,18 +117,18 @@ async fn a_late_response_invalidates_a_token_that_was_served_stale() {
     world.provider.set(Condition::Responds(2 * SOFT_TIMEOUT));
     world.provider.disable(&token);
     assert_eq!(outcome(&mesh, &token).await, "stale");
-    pass(SOFT_TIMEOUT + S / 100).await;
+    pass(SOFT_TIMEOUT + SECOND / 100).await;
     assert_eq!(outcome(&mesh, &token).await, "inactive");
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_lag_shows_an_outage_and_ends_with_it() {
     let world = World::new();
-    let (mesh, token) = (world.node("a").await, world.token("alice", 3000 * S));
+    let (mesh, token) = (world.node("a").await, world.token("alice", 3000 * SECOND));
     let use_for = async |seconds: u64| {
         for _ in 0..seconds {
             outcome(&mesh, &token).await;
-            pass(S).await;
+            pass(SECOND).await;
         }
     };
     world.provider.set(Condition::Down);
@@ -149,11 +149,11 @@ async fn rechecks_beyond_the_queue_are_postponed_and_no_request_fails() {
     let mut world = World::new();
     (world.rules.calls, world.rules.queue) = (1, 2);
     let mesh = world.node("a").await;
-    world.provider.set(Condition::Responds(S / 2));
-    let tokens: Vec<_> = (0..100).map(|n| world.token(&format!("user-{n}"), S)).collect();
+    world.provider.set(Condition::Responds(SECOND / 2));
+    let tokens: Vec<_> = (0..100).map(|n| world.token(&format!("user-{n}"), SECOND)).collect();
     for _ in 0..90 {
         all_accepted(&mesh, &tokens).await;
-        pass(S).await;
+        pass(SECOND).await;
     }
     assert!(
         (30..=2 * 90).contains(&world.provider.calls()),

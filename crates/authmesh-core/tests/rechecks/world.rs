@@ -10,9 +10,9 @@ use authmesh_core::{AuthMesh, Builder, UpstreamRules, Verifier};
 use authmesh_testkit::{TestClock, TestIssuer};
 use tokio::time::Instant;
 
-use crate::support::{START, Wire, builder_with, outcome_of, pass, wired};
+use crate::support::{START, Wire, builder_with, outcome_of, pass, faulty_wire};
 
-pub(super) const S: Duration = Duration::from_secs(1);
+pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) const LIFETIME: Duration = Duration::from_secs(30);
 pub(super) const SOFT_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -89,7 +89,7 @@ impl TokenSource for Provider {
                 Condition::Down => return Err(UpstreamError::new(UpstreamFault::Unreachable, "it is down")),
                 Condition::Limits => {
                     let mut error = UpstreamError::new(UpstreamFault::Answer, "429");
-                    error.retry_after = Some(S);
+                    error.retry_after = Some(SECOND);
                     return Err(error);
                 }
             }
@@ -164,12 +164,12 @@ impl World {
     }
 
     pub(super) async fn node(&self, name: &str) -> AuthMesh {
-        self.wired_node(name).await.0
+        self.node_with_faulty_wire(name).await.0
     }
 
     /// A node, and its connection to the cluster.
-    pub(super) async fn wired_node(&self, name: &str) -> (AuthMesh, Arc<Wire>) {
-        let wire = wired(&self.cluster);
+    pub(super) async fn node_with_faulty_wire(&self, name: &str) -> (AuthMesh, Arc<Wire>) {
+        let wire = faulty_wire(&self.cluster);
         (self.builder(name).join(Arc::clone(&wire)).start().await.unwrap(), wire)
     }
 

@@ -25,7 +25,7 @@ use authmesh_core::{
 use authmesh_testkit::Faulty;
 use tokio::sync::oneshot;
 
-pub(crate) use authmesh_testkit::forge::es256_twin as twin;
+pub(crate) use authmesh_testkit::forge::es256_twin as with_malleated_signature;
 pub(crate) use authmesh_testkit::{TestIssuer, eventually, key_ring as ring, quick, soon};
 pub(crate) use holder::{Holder, Request};
 pub(crate) use hooked::HookedClock;
@@ -39,7 +39,7 @@ pub(crate) const START: Unix = 1_800_000_000;
 pub(crate) type Wire = Faulty<Cluster>;
 
 /// A connection to the cluster, without faults yet.
-pub(crate) fn wired(cluster: &Cluster) -> Arc<Wire> {
+pub(crate) fn faulty_wire(cluster: &Cluster) -> Arc<Wire> {
     Faulty::new(Arc::new(cluster.clone()))
 }
 
@@ -57,7 +57,7 @@ pub(crate) fn manual_clock() -> Arc<ManualClock> {
 }
 
 /// A cluster and an issuer with one manual clock.
-pub(crate) fn clocked() -> (Arc<ManualClock>, Cluster, TestIssuer) {
+pub(crate) fn manual_clock_cluster() -> (Arc<ManualClock>, Cluster, TestIssuer) {
     let clock = manual_clock();
     let cluster = Cluster::with(Limits::default(), Arc::clone(&clock) as _);
     (Arc::clone(&clock), cluster, TestIssuer::at(clock))
@@ -263,9 +263,9 @@ pub(crate) async fn one_node() -> (Cluster, TestIssuer, AuthMesh) {
     (cluster, issuer, mesh)
 }
 
-/// The only node of a [`clocked`] cluster.
-pub(crate) async fn clocked_node() -> (Arc<ManualClock>, Cluster, TestIssuer, AuthMesh) {
-    let (clock, cluster, issuer) = clocked();
+/// The only node of a [`manual_clock_cluster`] cluster.
+pub(crate) async fn manual_clock_node() -> (Arc<ManualClock>, Cluster, TestIssuer, AuthMesh) {
+    let (clock, cluster, issuer) = manual_clock_cluster();
     let mesh = node("a", &cluster, &issuer).await;
     (clock, cluster, issuer, mesh)
 }
@@ -283,9 +283,9 @@ pub(crate) async fn node_through(name: &str, wire: &Arc<Wire>, issuer: &TestIssu
 }
 
 /// The only node of a cluster, which it reaches through ports with faults.
-pub(crate) async fn wired_node() -> (Cluster, TestIssuer, Arc<Wire>, AuthMesh) {
+pub(crate) async fn node_with_faulty_wire() -> (Cluster, TestIssuer, Arc<Wire>, AuthMesh) {
     let (cluster, issuer) = (Cluster::new(), TestIssuer::new());
-    let wire = wired(&cluster);
+    let wire = faulty_wire(&cluster);
     let mesh = node_through("a", &wire, &issuer).await;
     (cluster, issuer, wire, mesh)
 }

@@ -16,7 +16,7 @@ use authmesh_core::proto::wire;
 use authmesh_core::{AuthMesh, Builder, Member};
 use authmesh_testkit::TestClock;
 
-use super::{START, TestIssuer, Wire, builder, eventually, moderate_polling, ring, wired};
+use super::{START, TestIssuer, Wire, builder, eventually, moderate_polling, ring, faulty_wire};
 
 /// A clock whose wall clock is so many seconds ahead.
 #[derive(Debug)]
@@ -73,7 +73,7 @@ impl Testbed {
 
     /// The same with other settings.
     pub(crate) async fn site_with(&self, name: &str, change: impl FnOnce(Builder, &Arc<Wire>) -> Builder) -> Site {
-        let (wire, gossip) = (wired(&self.cluster), Arc::new(self.hub.node()));
+        let (wire, gossip) = (faulty_wire(&self.cluster), Arc::new(self.hub.node()));
         let builder = self.builder(name).join(Arc::clone(&wire));
         let builder = change(builder, &wire).gossip(Arc::clone(&gossip) as _);
         let mesh = builder.start().await.unwrap();
@@ -120,7 +120,7 @@ impl Testbed {
         };
         let builder = change(self.builder(name)).gossip_config(config);
         let mesh = builder.gossip(Arc::clone(&gossip) as _).start().await.unwrap();
-        let wire = wired(&self.cluster);
+        let wire = faulty_wire(&self.cluster);
         Site { mesh, wire, gossip }
     }
 

@@ -5,7 +5,7 @@ use authmesh_core::possession::{Presentation, RequestUri, Scheme};
 use authmesh_core::{AuthMesh, Level, VerifyError};
 use serde_json::json;
 
-use super::provider::{Response, S, World, active_with};
+use super::provider::{Response, SECOND, World, active_with};
 use crate::support::{Holder, Request, START, pass};
 
 const URI: &str = "https://api.example.com/";
@@ -51,7 +51,7 @@ async fn an_opaque_token_is_bound_on_every_node() {
     );
     // The same holds while the provider is down.
     world.provider.go_down();
-    pass(301 * S).await;
+    pass(301 * SECOND).await;
     assert_eq!(a.verifier().verify("bound").await.unwrap_err(), VerifyError::Bound);
 }
 

@@ -6,7 +6,7 @@ use authmesh_core::ports::UpstreamFault;
 use tokio::time::Instant;
 
 use crate::support::{outcome, outcome_of, pass};
-use crate::upstreams::provider::{LIFETIME, Response, S, World, spawn_outcome, with};
+use crate::upstreams::provider::{LIFETIME, Response, SECOND, World, spawn_outcome, rules_with};
 
 #[tokio::test(start_paused = true)]
 async fn a_flood_is_bounded_in_calls_and_waiting_callers() {
@@ -22,7 +22,7 @@ async fn a_flood_is_bounded_in_calls_and_waiting_callers() {
         })
         .collect();
     world.provider.until_called(64).await;
-    pass(S).await;
+    pass(SECOND).await;
     assert_eq!(world.provider.calls(), 64, "at once");
     world.provider.unblock();
     let (mut refused, mut asked) = (0, 0);
@@ -42,19 +42,19 @@ async fn a_flood_is_bounded_in_calls_and_waiting_callers() {
 async fn a_flood_does_not_delay_calls_for_known_tokens() {
     let world = World::new();
     let mesh = world
-        .node_with("a", with(|rules| rules.stale_for = Duration::ZERO))
+        .node_with("a", rules_with(|rules| rules.stale_for = Duration::ZERO))
         .await;
     outcome(&mesh, "good").await;
-    pass(LIFETIME - S).await;
-    world.provider.set_delay(5 * S);
+    pass(LIFETIME - SECOND).await;
+    world.provider.set_delay(5 * SECOND);
     for n in 0..2000 {
         spawn_outcome(&mesh, format!("garbage-{n}"));
     }
-    pass(2 * S).await;
+    pass(2 * SECOND).await;
     let began = Instant::now();
     let fresh = mesh.verifier().max_age(Duration::ZERO);
     assert_eq!(outcome_of(&fresh, "good").await, "verified");
-    assert_eq!(began.elapsed(), 5 * S);
+    assert_eq!(began.elapsed(), 5 * SECOND);
 }
 
 /// A stranger can provoke errors, so they open the circuit breaker for unknown tokens only.
@@ -80,34 +80,34 @@ async fn failures_of_unknown_tokens_do_not_block_known_ones() {
 #[tokio::test(start_paused = true)]
 async fn a_caller_that_waits_for_its_turn_blocks_no_other_node() {
     let world = World::new();
-    let crowded = world.node_with("a", with(|rules| rules.calls = 1)).await;
+    let crowded = world.node_with("a", rules_with(|rules| rules.calls = 1)).await;
     let free = world.node("b").await;
-    world.provider.set_delay(4 * S);
+    world.provider.set_delay(4 * SECOND);
     for n in 0..20 {
         spawn_outcome(&crowded, format!("garbage-{n}"));
     }
-    pass(S).await;
+    pass(SECOND).await;
     let waiting = spawn_outcome(&crowded, "good");
     // Within the lifetime of a lock that is not renewed.
-    pass(S / 10).await;
+    pass(SECOND / 10).await;
     world.provider.set_delay(Duration::ZERO);
     let began = Instant::now();
     assert_eq!(outcome(&free, "good").await, "verified");
-    assert!(began.elapsed() < S / 10, "{:?}", began.elapsed());
+    assert!(began.elapsed() < SECOND / 10, "{:?}", began.elapsed());
     waiting.abort();
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_wait_for_a_turn_counts_toward_the_ten_seconds() {
     let world = World::new();
-    let mesh = world.node_with("a", with(|rules| rules.calls = 1)).await;
-    world.provider.set_delay(9 * S);
+    let mesh = world.node_with("a", rules_with(|rules| rules.calls = 1)).await;
+    world.provider.set_delay(9 * SECOND);
     spawn_outcome(&mesh, "garbage");
     world.provider.until_called(1).await;
     let began = Instant::now();
     assert_eq!(outcome(&mesh, "good").await, "could_not_ask");
-    assert_eq!(began.elapsed(), 10 * S);
+    assert_eq!(began.elapsed(), 10 * SECOND);
     // The call still goes on.
-    pass(9 * S).await;
+    pass(9 * SECOND).await;
     assert_eq!(outcome(&mesh, "good").await, "hit");
 }

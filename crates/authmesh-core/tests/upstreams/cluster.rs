@@ -8,18 +8,18 @@ use authmesh_core::{Decision, Ended, Level, Outcome, Session, Subject, Token, Ve
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::support::{START, answer, eventually, is_revoked, outcome, pass, refused, soon, wired};
-use crate::upstreams::provider::{ISSUER, LIFETIME, Response, S, World, rules, spawn_outcome, with};
+use crate::support::{START, answer, eventually, is_revoked, outcome, pass, refused, soon, faulty_wire};
+use crate::upstreams::provider::{ISSUER, LIFETIME, Response, SECOND, World, rules, spawn_outcome, rules_with};
 
 #[tokio::test(start_paused = true)]
 async fn one_call_serves_all_nodes_and_later_ones() {
     let (world, a, b) = World::with_two_nodes().await;
     assert_eq!(outcome(&a, "good").await, "verified");
-    pass(5 * S).await;
+    pass(5 * SECOND).await;
     for mesh in [b, world.node("restarted").await] {
         let shared = answer(&mesh, "good").await;
         assert_eq!((shared.outcome, shared.level), (Outcome::L2, Level::L2));
-        assert_eq!(shared.age, 5 * S);
+        assert_eq!(shared.age, 5 * SECOND);
         assert_eq!(shared.verdict.subject(), Some("alice"));
         assert_eq!(outcome(&mesh, "good").await, "hit");
         assert_eq!((mesh.stats().counts.l2, mesh.stats().counts.hits), (1, 1));
@@ -30,8 +30,8 @@ async fn one_call_serves_all_nodes_and_later_ones() {
 /// Waiting is right even if the call is slow: a call of each node's own would be just as slow.
 #[tokio::test(start_paused = true)]
 async fn callers_of_all_nodes_wait_for_one_call() {
-    wait_for_one_call_that_takes(S / 2).await;
-    wait_for_one_call_that_takes(7 * S).await;
+    wait_for_one_call_that_takes(SECOND / 2).await;
+    wait_for_one_call_that_takes(7 * SECOND).await;
 }
 
 async fn wait_for_one_call_that_takes(long: Duration) {
@@ -52,11 +52,11 @@ async fn wait_for_one_call_that_takes(long: Duration) {
 async fn a_response_from_l2_ages_from_the_original_call() {
     let (world, a, b) = World::with_two_nodes().await;
     outcome(&a, "good").await;
-    pass(200 * S).await;
+    pass(200 * SECOND).await;
     assert_eq!(outcome(&b, "good").await, "l2");
-    pass(60 * S).await;
+    pass(60 * SECOND).await;
     world.provider.block();
-    pass(40 * S).await;
+    pass(40 * SECOND).await;
     assert!(b.verifier().try_hit("good").is_none(), "five minutes after the call");
 }
 
@@ -64,7 +64,7 @@ async fn a_response_from_l2_ages_from_the_original_call() {
 async fn without_l2_each_node_calls_the_provider() {
     let world = World::new();
     for name in ["a", "b"] {
-        let mesh = world.node_with(name, with(|rules| rules.l2 = false)).await;
+        let mesh = world.node_with(name, rules_with(|rules| rules.l2 = false)).await;
         assert_eq!(outcome(&mesh, "good").await, "verified");
     }
     assert_eq!(world.provider.calls(), 2);
@@ -77,7 +77,7 @@ async fn new_tokens_do_not_wait_for_a_redis_that_hangs() {
     for token in ["first", "second", "third"] {
         world.provider.set_active(token, json!({}));
     }
-    let wire = wired(&world.cluster);
+    let wire = faulty_wire(&world.cluster);
     let builder = world.builder("a").join(Arc::clone(&wire));
     let mesh = world.start(builder, rules()).await;
     wire.faults().all().hang();
@@ -89,9 +89,9 @@ async fn new_tokens_do_not_wait_for_a_redis_that_hangs() {
     wire.faults().clear();
     let is_coherent = || async { mesh.health().coherent };
     eventually("Redis answers again", is_coherent).await;
-    pass(5 * S).await;
+    pass(5 * SECOND).await;
     assert_eq!(outcome(&mesh, "third").await, "verified");
-    pass(S).await;
+    pass(SECOND).await;
     assert_eq!(outcome(&world.node("b").await, "third").await, "l2");
 }
 
@@ -108,7 +108,7 @@ async fn a_token_that_the_provider_has_revoked_is_rejected_everywhere() {
     // A node that never saw the token finds out, since it asks past every cache.
     let always = c.verifier().max_age(Duration::ZERO);
     assert_eq!(always.verify("good").await.unwrap_err(), VerifyError::Inactive);
-    pass(S).await;
+    pass(SECOND).await;
     for mesh in [&a, &b, &c, &world.node("d").await] {
         assert_eq!(refused(mesh, "good").await, VerifyError::Inactive);
     }
@@ -118,9 +118,9 @@ async fn a_token_that_the_provider_has_revoked_is_rejected_everywhere() {
         outcome(mesh, "other").await;
     }
     world.provider.set_response("other", Response::Inactive);
-    pass(30 * S).await;
-    assert!(c.verifier().max_age(20 * S).verify("other").await.is_err());
-    pass(S).await;
+    pass(30 * SECOND).await;
+    assert!(c.verifier().max_age(20 * SECOND).verify("other").await.is_err());
+    pass(SECOND).await;
     assert_eq!(refused(&a, "other").await, VerifyError::Inactive);
 }
 
@@ -190,15 +190,15 @@ async fn a_failed_call_for_a_younger_response_leaves_l2_as_it_was() {
     let world = World::new();
     let (a, b, c) = (world.node("a").await, world.node("b").await, world.node("c").await);
     outcome(&a, "good").await;
-    pass(60 * S).await;
+    pass(60 * SECOND).await;
     world.provider.go_down();
-    let error = b.verifier().max_age(30 * S).verify("good").await.unwrap_err();
+    let error = b.verifier().max_age(30 * SECOND).verify("good").await.unwrap_err();
     assert_eq!(error.code(), "could_not_ask");
-    pass(S).await;
+    pass(SECOND).await;
     let shared = answer(&c, "good").await;
-    assert_eq!((shared.outcome, shared.age), (Outcome::L2, 61 * S));
+    assert_eq!((shared.outcome, shared.age), (Outcome::L2, 61 * SECOND));
     // It does not last longer than before.
-    pass(LIFETIME - 61 * S).await;
+    pass(LIFETIME - 61 * SECOND).await;
     assert_eq!(outcome(&world.node("d").await, "good").await, "could_not_ask");
 }
 

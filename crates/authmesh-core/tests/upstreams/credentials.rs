@@ -6,7 +6,7 @@ use authmesh_core::ports::{BoxFuture, TokenSource, TokenState, UpstreamError, Up
 use authmesh_core::{AuthMesh, Rules, Status, UpstreamRules};
 use authmesh_testkit::TestClock;
 
-use super::provider::{ISSUER, Provider, Response, S, active};
+use super::provider::{ISSUER, Provider, Response, SECOND, active};
 use crate::support::{outcome, pass};
 
 #[derive(Debug)]
@@ -33,7 +33,7 @@ async fn start(response: Response) -> (Arc<Provider>, AuthMesh) {
     let rules = UpstreamRules::new(Rules::for_audiences(["orders-api"]).opaque(true));
     let builder = AuthMesh::builder().upstream(ISSUER, Arc::new(WithCredentials(Arc::clone(&provider))), rules);
     let mesh = builder.clock(Arc::new(TestClock::new())).start().await.unwrap();
-    pass(S / 10).await;
+    pass(SECOND / 10).await;
     (provider, mesh)
 }
 
@@ -47,7 +47,7 @@ async fn flood(provider: &Provider, mesh: &AuthMesh, fault: UpstreamFault) {
         let token = format!("garbage-{number}");
         provider.set_response(&token, Response::fails(fault));
         outcome(mesh, &token).await;
-        pass(S / 2).await;
+        pass(SECOND / 2).await;
         assert_eq!(mesh.health().status, Status::Ok, "{:?}", mesh.health().problems);
     }
 }
@@ -56,18 +56,18 @@ async fn flood(provider: &Provider, mesh: &AuthMesh, fault: UpstreamFault) {
 async fn rejected_credentials_are_a_problem_until_a_later_test_passes() {
     let (provider, mesh) = start(Response::fails(UpstreamFault::Configuration)).await;
     assert_eq!((kinds(&mesh), mesh.is_ready()), (vec!["credentials_rejected"], true));
-    pass(120 * S).await;
+    pass(120 * SECOND).await;
     assert!(provider.calls() <= 9, "{} calls", provider.calls());
     provider.set_all_responses(Response::Inactive);
-    pass(31 * S).await;
+    pass(31 * SECOND).await;
     assert!(kinds(&mesh).is_empty());
     let calls = provider.calls();
-    pass(120 * S).await;
+    pass(120 * SECOND).await;
     assert_eq!(provider.calls(), calls, "a healthy provider gets no test calls");
 
     provider.set_all_responses(Response::fails(UpstreamFault::Configuration));
     outcome(&mesh, "any").await;
-    pass(S).await;
+    pass(SECOND).await;
     assert_eq!(kinds(&mesh), ["credentials_rejected"], "one failed call starts a test");
 }
 

@@ -8,9 +8,9 @@ use authmesh_core::{AuthMesh, Fault, RevokeError, Subject, Token, VerifyError, W
 use serde_json::json;
 
 use crate::support::{
-    TARGETS, accepted, eventually, is_revoked, namer, outcome, outcome_of, pass, refused, soon, until, wired,
+    TARGETS, accepted, eventually, is_revoked, namer, outcome, outcome_of, pass, refused, soon, until, faulty_wire,
 };
-use crate::upstreams::provider::{ISSUER, LIFETIME, Response, S, World, active, rules, spawn_outcome};
+use crate::upstreams::provider::{ISSUER, LIFETIME, Response, SECOND, World, active, rules, spawn_outcome};
 
 /// Invariant 1 for each scope: from memory, in a new call, from L2, and as a stale answer.
 #[tokio::test(start_paused = true)]
@@ -36,7 +36,7 @@ async fn a_revoked_token_is_refused_from_every_level() {
         // L2 gives `c` the provider's answer and not a verdict, so `c` checks revocations itself.
         until("c has the revocation", || c.stats().marks == 1).await;
         revoked(&c).await;
-        pass(LIFETIME + S).await;
+        pass(LIFETIME + SECOND).await;
         world.provider.go_down();
         for mesh in [&a, &b, &c] {
             let code = outcome(mesh, "good").await;
@@ -65,17 +65,17 @@ async fn a_call_from_before_a_revocation_restores_no_token() {
 #[tokio::test(start_paused = true)]
 async fn the_rule_for_blindness_covers_responses_of_a_provider() {
     let world = World::new();
-    let wire = wired(&world.cluster);
+    let wire = faulty_wire(&world.cluster);
     let builder = world.builder("a").join(Arc::clone(&wire));
     let mesh = world.start(builder, rules()).await;
     outcome(&mesh, "good").await;
     wire.faults().cut();
-    pass(10 * S).await;
+    pass(10 * SECOND).await;
     assert_eq!(outcome(&mesh, "good").await, "blind");
     assert_eq!(outcome_of(&mesh.verifier().sensitive(), "good").await, "blind");
     world.provider.go_down();
     pass(LIFETIME).await;
-    let bounded = mesh.verifier().when_blind(WhenBlind::Serve { at_most: 10 * S });
+    let bounded = mesh.verifier().when_blind(WhenBlind::Serve { at_most: 10 * SECOND });
     // The stale answer is not given either.
     assert_eq!(outcome_of(&bounded, "good").await, "blind");
 }
@@ -106,7 +106,7 @@ async fn response_is_not_cached_if_invalidated_during_the_call() {
         assert_eq!(subject.as_deref(), Some("alice"));
         // The provider has changed its answer, which everyone who asks from now on gets.
         world.provider.set_active("good", json!({"sub": "bob"}));
-        pass(S).await;
+        pass(SECOND).await;
         for mesh in [&a, &b, &world.node("c").await] {
             let verdict = mesh.verifier().verify("good").await.unwrap();
             assert_eq!(verdict.subject(), Some("bob"), "clears_all: {clears_all}");
@@ -120,7 +120,7 @@ async fn response_is_not_cached_if_invalidated_during_the_call() {
 #[tokio::test(start_paused = true)]
 async fn a_caller_after_an_invalidation_does_not_join_an_earlier_call() {
     let (world, mesh) = World::with_node().await;
-    world.provider.set_delay(5 * S);
+    world.provider.set_delay(5 * SECOND);
     let early = spawn_outcome(&mesh, "good");
     world.provider.until_called(1).await;
     mesh.verifier().invalidate("good").await.unwrap();
@@ -128,7 +128,7 @@ async fn a_caller_after_an_invalidation_does_not_join_an_earlier_call() {
     world.provider.set_active("good", json!({"sub": "bob"}));
     let began = tokio::time::Instant::now();
     assert_eq!(mesh.verifier().verify("good").await.unwrap().subject(), Some("bob"));
-    assert!(began.elapsed() < S, "{:?}", began.elapsed());
+    assert!(began.elapsed() < SECOND, "{:?}", began.elapsed());
     assert_eq!(soon("the early caller", early).await.unwrap(), "verified");
     assert_eq!(world.provider.calls(), 2);
 }
@@ -173,7 +173,7 @@ async fn the_store_reveals_no_token_and_no_claim() {
     let token = "a-token-that-stays-secret";
     world.provider.set_active(token, json!({"sub": "secret-subject-alice"}));
     outcome(&mesh, token).await;
-    pass(S).await;
+    pass(SECOND).await;
     let identity = "introspection of idp.test as orders-api";
     let mut key = (identity.len() as u64).to_be_bytes().to_vec();
     key.extend_from_slice(identity.as_bytes());
@@ -201,7 +201,7 @@ async fn an_outage_of_the_provider_is_never_a_verdict() {
         for _ in 0..3 {
             let error = refused(&a, "good").await;
             assert_eq!((error.fault(), error.code()), (Fault::Service, "could_not_ask"));
-            assert!(error.retry_after() >= Some(S));
+            assert!(error.retry_after() >= Some(SECOND));
         }
         let counts = a.stats().counts;
         assert_eq!((counts.could_not_ask, counts.refused, a.stats().verdicts), (3, 0, 0));
@@ -214,7 +214,7 @@ async fn an_outage_of_the_provider_is_never_a_verdict() {
         world.provider.set_all_responses(Response::Inactive);
         assert_eq!(outcome(&a, "ended").await, "inactive");
         world.provider.set_all_responses(Response::fails(fault));
-        pass(11 * S).await;
+        pass(11 * SECOND).await;
         assert_eq!(outcome_of(&a.verifier(), "ended").await, "could_not_ask");
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::support::{START, TestIssuer, answer, outcome, outcome_of, pass, refused};
 use crate::upstreams::provider::{
-    ISSUER, LIFETIME, Provider, Response, S, World, active, jws_only_rules, rules, spawn_outcome, with,
+    ISSUER, LIFETIME, Provider, Response, SECOND, World, active, jws_only_rules, rules, spawn_outcome, rules_with,
 };
 
 const SOFT: Duration = Duration::from_millis(250);
@@ -18,38 +18,38 @@ const SOFT: Duration = Duration::from_millis(250);
 #[tokio::test(start_paused = true)]
 async fn with_a_stale_response_a_slow_provider_costs_250_ms() {
     let (world, mesh) = World::with_warm_node().await;
-    pass(LIFETIME + 10 * S).await;
-    world.provider.set_delay(3 * S);
+    pass(LIFETIME + 10 * SECOND).await;
+    world.provider.set_delay(3 * SECOND);
     let asked = Instant::now();
     let stale = answer(&mesh, "good").await;
-    assert_eq!((stale.outcome, stale.age), (Outcome::Stale, LIFETIME + 10 * S + SOFT));
+    assert_eq!((stale.outcome, stale.age), (Outcome::Stale, LIFETIME + 10 * SECOND + SOFT));
     assert_eq!(asked.elapsed(), SOFT);
     assert_eq!(mesh.stats().counts.stale, 1);
     // Another caller waits for the same call.
     assert_eq!(outcome(&mesh, "good").await, "stale");
     assert_eq!(world.provider.calls(), 2);
     // The call went on, and its answer counts.
-    pass(3 * S).await;
+    pass(3 * SECOND).await;
     let fresh = answer(&mesh, "good").await;
     assert_eq!(fresh.outcome, Outcome::Hit);
-    assert!(fresh.age < 4 * S);
+    assert!(fresh.age < 4 * SECOND);
     assert_eq!(world.provider.calls(), 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn without_a_stale_response_a_caller_waits_at_most_10_s() {
     let (world, mesh) = World::with_node().await;
-    world.provider.set_delay(3 * S);
+    world.provider.set_delay(3 * SECOND);
     let asked = Instant::now();
     assert_eq!(outcome(&mesh, "good").await, "verified");
-    assert_eq!(asked.elapsed(), 3 * S);
-    world.provider.set_delay(3600 * S);
+    assert_eq!(asked.elapsed(), 3 * SECOND);
+    world.provider.set_delay(3600 * SECOND);
     let asked = Instant::now();
     let error = refused(&mesh, "new").await;
     assert_eq!((error.code(), error.fault()), ("could_not_ask", Fault::Service));
-    assert!(error.retry_after() >= Some(S));
-    assert_eq!(asked.elapsed(), 10 * S);
-    pass(S).await;
+    assert!(error.retry_after() >= Some(SECOND));
+    assert_eq!(asked.elapsed(), 10 * SECOND);
+    pass(SECOND).await;
     assert_eq!(mesh.stats().counts.upstream_failed, 1, "the call itself was given up");
 }
 
@@ -58,7 +58,7 @@ async fn served_for(world: &World, token: &str, rules: authmesh_core::UpstreamRu
     let mesh = world.node_with("a", rules).await;
     let began = Instant::now();
     assert_eq!(outcome(&mesh, token).await, "verified");
-    pass(20 * S).await;
+    pass(20 * SECOND).await;
     world.provider.go_down();
     let mut last = 0;
     loop {
@@ -69,14 +69,14 @@ async fn served_for(world: &World, token: &str, rules: authmesh_core::UpstreamRu
                 return last;
             }
         }
-        pass(S).await;
+        pass(SECOND).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_stale_response_is_served_up_to_its_limit() {
     for (stale_for, end) in [(0, 300), (60, 360), (300, 600)] {
-        let rules = with(|rules| rules.stale_for = stale_for * S);
+        let rules = rules_with(|rules| rules.stale_for = stale_for * SECOND);
         let last = served_for(&World::with_rare_polling(), "good", rules).await;
         assert!((end - 2..end).contains(&last), "{last} of {end}");
     }
@@ -93,11 +93,11 @@ async fn a_stale_response_is_never_served_after_exp() {
 #[tokio::test(start_paused = true)]
 async fn a_stale_response_is_marked_counted_and_explained() {
     let (world, mesh) = World::with_warm_node().await;
-    pass(LIFETIME + S).await;
+    pass(LIFETIME + SECOND).await;
     world.provider.go_down();
     let stale = answer(&mesh, "good").await;
     assert_eq!((stale.outcome, stale.level), (Outcome::Stale, Level::L1));
-    assert_eq!(stale.age, LIFETIME + S);
+    assert_eq!(stale.age, LIFETIME + SECOND);
     let explained = mesh.verifier().explain("good").await;
     assert_eq!(explained.decision, Decision::Accepted);
     assert_eq!(explained.outcome, Some("stale"));
@@ -111,33 +111,33 @@ async fn a_stale_response_is_marked_counted_and_explained() {
 #[tokio::test(start_paused = true)]
 async fn strict_routes_get_no_stale_response() {
     let world = World::new();
-    let mesh = world.node_with("a", with(|rules| rules.lifetime = 30 * S)).await;
+    let mesh = world.node_with("a", rules_with(|rules| rules.lifetime = 30 * SECOND)).await;
     let verifier = mesh.verifier();
     outcome(&mesh, "good").await;
-    pass(40 * S).await;
+    pass(40 * SECOND).await;
     world.provider.go_down();
     for strict in [
         verifier.clone().sensitive(),
         verifier.clone().sensitive().when_blind(WhenBlind::default()),
         verifier.clone().when_blind(WhenBlind::Deny),
-        verifier.clone().max_age(35 * S),
+        verifier.clone().max_age(35 * SECOND),
         verifier.clone().max_age(Duration::ZERO),
     ] {
         assert_eq!(outcome_of(&strict, "good").await, "could_not_ask");
     }
     // An answer that is young enough for the route may be served.
-    assert_eq!(outcome_of(&verifier.clone().max_age(60 * S), "good").await, "stale");
+    assert_eq!(outcome_of(&verifier.clone().max_age(60 * SECOND), "good").await, "stale");
     assert_eq!(outcome_of(&verifier, "good").await, "stale");
 }
 
 #[tokio::test(start_paused = true)]
 async fn no_stale_response_after_the_provider_has_revoked_the_token() {
     let (world, mesh) = World::with_warm_node().await;
-    pass(LIFETIME + S).await;
+    pass(LIFETIME + SECOND).await;
     world.provider.set_response("good", Response::Inactive);
     assert_eq!(refused(&mesh, "good").await, VerifyError::Inactive);
     world.provider.go_down();
-    pass(11 * S).await;
+    pass(11 * SECOND).await;
     assert_eq!(outcome(&mesh, "good").await, "could_not_ask");
 }
 
@@ -154,12 +154,12 @@ async fn after_five_failures_there_is_one_probe_at_a_time() {
     let asked = Instant::now();
     for n in 0..100 {
         let error = refused(&mesh, &format!("more-{n}")).await;
-        assert!(error.retry_after() >= Some(S) && error.code() == "could_not_ask");
+        assert!(error.retry_after() >= Some(SECOND) && error.code() == "could_not_ask");
     }
     assert_eq!((world.provider.calls(), asked.elapsed()), (5, Duration::ZERO));
 
-    world.provider.set_delay(S);
-    pass(S).await;
+    world.provider.set_delay(SECOND);
+    pass(SECOND).await;
     let many: Vec<_> = (0..50).map(|n| spawn_outcome(&mesh, format!("probe-{n}"))).collect();
     for one in many {
         assert_eq!(one.await.unwrap(), "could_not_ask");
@@ -169,14 +169,14 @@ async fn after_five_failures_there_is_one_probe_at_a_time() {
     world.provider.set_delay(Duration::ZERO);
     for _ in 0..3600 {
         outcome(&mesh, "good").await;
-        pass(S / 2).await;
+        pass(SECOND / 2).await;
     }
     let probes = world.provider.calls() - 6;
     assert!((1800 / 31..400).contains(&probes), "{probes}");
     world.provider.set_all_responses(Response::Active(active()));
     let mut waited = 0;
     while outcome(&mesh, "good").await != "verified" {
-        pass(S).await;
+        pass(SECOND).await;
         waited += 1;
     }
     assert!(waited <= 31, "{waited}");
@@ -187,14 +187,14 @@ async fn after_five_failures_there_is_one_probe_at_a_time() {
 async fn retry_after_of_the_provider_is_respected() {
     let (world, mesh) = World::with_node().await;
     let mut busy = UpstreamError::new(UpstreamFault::Answer, "429");
-    busy.retry_after = Some(20 * S);
+    busy.retry_after = Some(20 * SECOND);
     world.provider.set_all_responses(Response::Fails(busy));
-    assert_eq!(refused(&mesh, "good").await.retry_after(), Some(20 * S));
+    assert_eq!(refused(&mesh, "good").await.retry_after(), Some(20 * SECOND));
     world.provider.set_all_responses(Response::Active(active()));
-    pass(10 * S).await;
-    assert_eq!(refused(&mesh, "good").await.retry_after(), Some(10 * S));
+    pass(10 * SECOND).await;
+    assert_eq!(refused(&mesh, "good").await.retry_after(), Some(10 * SECOND));
     assert_eq!(world.provider.calls(), 1);
-    pass(10 * S).await;
+    pass(10 * SECOND).await;
     assert_eq!(outcome(&mesh, "good").await, "verified");
 }
 
@@ -232,12 +232,12 @@ async fn a_stale_response_for_a_revoked_token_is_not_served() {
     for mesh in [&a, &b] {
         outcome(mesh, "good").await;
     }
-    pass(LIFETIME + S).await;
+    pass(LIFETIME + SECOND).await;
     world.provider.go_down();
     assert_eq!(outcome(&b, "good").await, "stale");
     a.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
     assert_eq!(outcome(&a, "good").await, "revoked");
-    pass(S).await;
+    pass(SECOND).await;
     assert_eq!(outcome(&b, "good").await, "revoked");
 }
 
@@ -246,7 +246,7 @@ async fn no_stale_response_for_an_invalidated_token() {
     for clears_all in [false, true] {
         let (world, a, b) = World::with_two_nodes().await;
         outcome(&a, "good").await;
-        pass(LIFETIME + S).await;
+        pass(LIFETIME + SECOND).await;
         world.provider.go_down();
         assert_eq!(outcome(&a, "good").await, "stale");
         if clears_all {
@@ -254,7 +254,7 @@ async fn no_stale_response_for_an_invalidated_token() {
         } else {
             b.verifier().invalidate("good").await.unwrap();
         }
-        pass(S).await;
+        pass(SECOND).await;
         assert_eq!(outcome(&a, "good").await, "could_not_ask", "clears_all: {clears_all}");
     }
 }

@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use crate::support::{START, outcome, rare_polling, ring};
 
 pub(crate) const ISSUER: &str = "https://idp.test";
-pub(crate) const S: Duration = Duration::from_secs(1);
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
 pub(crate) const LIFETIME: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Debug)]
@@ -244,7 +244,7 @@ pub(crate) fn jws_only_rules() -> UpstreamRules {
     UpstreamRules::new(Rules::for_audiences(["api"]))
 }
 
-pub(crate) fn with(change: impl FnOnce(&mut UpstreamRules)) -> UpstreamRules {
+pub(crate) fn rules_with(change: impl FnOnce(&mut UpstreamRules)) -> UpstreamRules {
     let mut rules = rules();
     change(&mut rules);
     rules

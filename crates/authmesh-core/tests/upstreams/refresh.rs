@@ -3,26 +3,26 @@
 use authmesh_core::ports::UpstreamFault;
 
 use crate::support::{answer, outcome, pass};
-use crate::upstreams::provider::{LIFETIME, Response, S, World};
+use crate::upstreams::provider::{LIFETIME, Response, SECOND, World};
 
 /// One caller starts the refresh, and no caller waits for it.
 #[tokio::test(start_paused = true)]
 async fn a_response_is_refreshed_in_its_last_tenth() {
     let (world, mesh) = World::with_warm_node().await;
-    pass(LIFETIME * 9 / 10 - S).await;
+    pass(LIFETIME * 9 / 10 - SECOND).await;
     assert_eq!(outcome(&mesh, "good").await, "hit");
-    pass(S / 2).await;
+    pass(SECOND / 2).await;
     assert_eq!(world.provider.calls(), 1, "not before");
-    pass(S).await;
-    world.provider.set_delay(2 * S);
+    pass(SECOND).await;
+    world.provider.set_delay(2 * SECOND);
     for _ in 0..100 {
         assert_eq!(outcome(&mesh, "good").await, "hit");
         assert!(mesh.verifier().try_hit("good").is_some());
     }
-    pass(3 * S).await;
+    pass(3 * SECOND).await;
     assert_eq!(world.provider.calls(), 2);
     assert_eq!(mesh.stats().counts.upstream_refreshes, 1);
-    assert!(answer(&mesh, "good").await.age < 4 * S);
+    assert!(answer(&mesh, "good").await.age < 4 * SECOND);
     pass(LIFETIME / 2).await;
     assert_eq!(outcome(&mesh, "good").await, "hit");
     assert_eq!(world.provider.calls(), 2);
@@ -53,7 +53,7 @@ async fn the_next_caller_repeats_a_failed_refresh() {
         .set_response("good", Response::fails(UpstreamFault::Timeout));
     for calls in 2..=4 {
         assert_eq!(outcome(&mesh, "good").await, "hit");
-        pass(S).await;
+        pass(SECOND).await;
         assert_eq!(world.provider.calls(), calls);
     }
 }
@@ -67,7 +67,7 @@ async fn a_refresh_that_finds_the_token_inactive_invalidates_it() {
     pass(LIFETIME * 9 / 10).await;
     world.provider.set_response("good", Response::Inactive);
     assert_eq!(outcome(&a, "good").await, "hit");
-    pass(2 * S).await;
+    pass(2 * SECOND).await;
     for mesh in [&a, &b] {
         assert_eq!(outcome(mesh, "good").await, "inactive");
     }

@@ -8,7 +8,7 @@ use authmesh_core::{Answer, Client, Level, Outcome, Rules, VerifyError, VouchedB
 use serde_json::json;
 
 use crate::support::{LaggingClock, START, accepted, answer, outcome, pass, policy, refused};
-use crate::upstreams::provider::{ISSUER, LIFETIME, Response, S, World, active, with};
+use crate::upstreams::provider::{ISSUER, LIFETIME, Response, SECOND, World, active, rules_with};
 
 #[tokio::test(start_paused = true)]
 async fn after_one_call_an_opaque_token_is_served_from_memory() {
@@ -16,9 +16,9 @@ async fn after_one_call_an_opaque_token_is_served_from_memory() {
     let how = |answer: &Answer| (answer.outcome, answer.level, answer.age);
     let first = answer(&mesh, "good").await;
     assert_eq!(how(&first), (Outcome::Verified, Level::Source, Duration::ZERO));
-    pass(2 * S).await;
+    pass(2 * SECOND).await;
     let second = answer(&mesh, "good").await;
-    assert_eq!(how(&second), (Outcome::Hit, Level::L1, 2 * S));
+    assert_eq!(how(&second), (Outcome::Hit, Level::L1, 2 * SECOND));
     assert!(mesh.verifier().try_hit("good").unwrap().is_ok());
     assert_eq!(world.provider.calls(), 1);
 
@@ -39,7 +39,7 @@ async fn after_one_call_an_opaque_token_is_served_from_memory() {
 #[tokio::test(start_paused = true)]
 async fn a_response_about_a_token_of_this_second_needs_no_leeway() {
     let world = World::new();
-    let rules = with(|rules| rules.tokens.leeway = Duration::ZERO);
+    let rules = rules_with(|rules| rules.tokens.leeway = Duration::ZERO);
     let clock = Arc::new(LaggingClock(Arc::clone(&world.clock) as _));
     let mesh = world.start(world.builder("a").clock(clock), rules).await;
     world.provider.set_active("new", json!({"iat": START, "nbf": START}));
@@ -52,7 +52,7 @@ async fn a_response_about_a_token_of_this_second_needs_no_leeway() {
 async fn the_response_of_a_provider_has_named_claims() {
     let world = World::new();
     world.provider.set_active("good", json!({"org": "acme"}));
-    let rules = with(|rules| rules.tokens = rules.tokens.clone().named_claim("tenant", "/org"));
+    let rules = rules_with(|rules| rules.tokens = rules.tokens.clone().named_claim("tenant", "/org"));
     let mesh = world.node_with("a", rules).await;
     let read = accepted(&mesh, "good").await.named_claims();
     assert_eq!(read.get("tenant"), Some(&json!("acme")));
@@ -65,7 +65,7 @@ async fn a_response_may_name_the_client_in_its_own_way() {
     world
         .provider
         .set_active("good", json!({"client_id": null, "cid": "shop"}));
-    let rules = with(|rules| rules.tokens = rules.tokens.clone().named_claim("client", "/cid"));
+    let rules = rules_with(|rules| rules.tokens = rules.tokens.clone().named_claim("client", "/cid"));
     let mesh = world.node_with("a", rules).await;
     assert_eq!(accepted(&mesh, "good").await.client(), Some("shop"));
     mesh.revoke(Client::new(ISSUER, "shop")).await.unwrap();
@@ -73,29 +73,29 @@ async fn a_response_may_name_the_client_in_its_own_way() {
 }
 
 /// For how many seconds from now on the token is a hit.
-async fn hits_for(world: &World, token: &str, most: u64) -> u64 {
+async fn seconds_cached(world: &World, token: &str, max_seconds: u64) -> u64 {
     let mesh = world.node("a").await;
     mesh.verifier().verify(token).await.unwrap();
-    for second in 0..most {
+    for second in 0..max_seconds {
         match mesh.verifier().try_hit(token) {
             Some(Ok(answer)) if answer.outcome.as_str() == "hit" => {}
             _ => return second,
         }
-        pass(S).await;
+        pass(SECOND).await;
     }
-    most
+    max_seconds
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_response_is_cached_for_five_minutes() {
     let world = World::new();
-    // The provider is blocked in time, since a refresh would extend the answer.
     let mesh = world.node("a").await;
     mesh.verifier().verify("good").await.unwrap();
-    pass(LIFETIME - S).await;
+    pass(LIFETIME - SECOND).await;
+    // The next hit starts a refresh, which would extend the cached response.
     world.provider.block();
     assert!(mesh.verifier().try_hit("good").is_some());
-    pass(S).await;
+    pass(SECOND).await;
     assert!(mesh.verifier().try_hit("good").is_none());
 }
 
@@ -103,9 +103,9 @@ async fn a_response_is_cached_for_five_minutes() {
 async fn a_response_is_never_cached_beyond_exp() {
     let world = World::new();
     world.provider.set_active("short", json!({"exp": START + 60}));
-    let passed = hits_for(&world, "short", 100).await;
+    let passed = seconds_cached(&world, "short", 100).await;
     assert!((58..=60).contains(&passed), "{passed}");
-    // There is no leeway, even for an answer that has just come from the provider.
+    // There is no leeway, even for a response that has just come from the provider.
     let mesh = world.node("b").await;
     assert!(matches!(refused(&mesh, "short").await, VerifyError::Expired { .. }));
 }
@@ -114,20 +114,20 @@ async fn a_response_is_never_cached_beyond_exp() {
 async fn a_response_is_never_cached_longer_than_the_provider_allows() {
     let world = World::new();
     let mut brief = active();
-    brief.max_age = Some(40 * S);
+    brief.max_age = Some(40 * SECOND);
     world.provider.set_response("brief", Response::Active(brief.clone()));
     brief.max_age = Some(Duration::ZERO);
     world.provider.set_response("never", Response::Active(brief));
     let mesh = world.node("a").await;
     answer(&mesh, "brief").await;
     world.provider.block();
-    pass(39 * S).await;
+    pass(39 * SECOND).await;
     assert!(mesh.verifier().try_hit("brief").is_some());
-    pass(S).await;
+    pass(SECOND).await;
     assert!(mesh.verifier().try_hit("brief").is_none());
     world.provider.unblock();
 
-    // It is kept nowhere: neither in memory, nor in L2, nor as a stale answer.
+    // It is kept nowhere: neither in memory, nor in L2, nor as a stale response.
     let other = world.node("b").await;
     for _ in 0..2 {
         for mesh in [&mesh, &other] {
@@ -143,18 +143,18 @@ async fn a_response_is_never_cached_longer_than_the_provider_allows() {
 #[tokio::test(start_paused = true)]
 async fn max_age_limits_the_age_of_a_response() {
     let (world, mesh) = World::with_node().await;
-    let (always, minute) = (mesh.verifier().max_age(Duration::ZERO), mesh.verifier().max_age(60 * S));
+    let (always, minute) = (mesh.verifier().max_age(Duration::ZERO), mesh.verifier().max_age(60 * SECOND));
     for calls in 1..=5 {
         assert_eq!(always.answer("good").await.unwrap().outcome.as_str(), "verified");
         assert_eq!(world.provider.calls(), calls);
     }
     assert_eq!(minute.answer("good").await.unwrap().outcome.as_str(), "hit");
-    pass(60 * S).await;
+    pass(60 * SECOND).await;
     assert_eq!(outcome(&mesh, "good").await, "hit");
     assert_eq!(minute.answer("good").await.unwrap().outcome.as_str(), "verified");
     assert_eq!(world.provider.calls(), 6);
-    // With zero, an answer must not be older than its caller's request, so concurrent callers all ask.
-    world.provider.set_delay(S);
+    // With zero, a response must not be older than its caller's request, so concurrent callers share no call.
+    world.provider.set_delay(SECOND);
     let together = (0..5).map(|_| {
         let always = always.clone();
         tokio::spawn(async move { always.verify("good").await })
@@ -176,11 +176,11 @@ async fn inactive_is_remembered_briefly_and_never_as_success() {
     let always = mesh.verifier().max_age(Duration::ZERO);
     assert_eq!(always.verify("ended").await.unwrap_err(), VerifyError::Inactive);
     assert_eq!(world.provider.calls(), 2, "`max_age` zero always asks");
-    pass(9 * S).await;
+    pass(9 * SECOND).await;
     assert_eq!(refused(&mesh, "ended").await, VerifyError::Inactive);
     assert_eq!(world.provider.calls(), 2);
     world.provider.set_active("ended", json!({}));
-    pass(S).await;
+    pass(SECOND).await;
     assert_eq!(outcome(&mesh, "ended").await, "verified");
 }
 
@@ -213,7 +213,7 @@ async fn bad_responses_are_refused() {
         (json!({"aud": []}), missing("aud")),
         (json!({"aud": ""}), missing("aud")),
         (json!({"iat": null}), missing("iat")),
-        (json!({"exp": START - 1}), VerifyError::Expired { ago: S }),
+        (json!({"exp": START - 1}), VerifyError::Expired { ago: SECOND }),
         (json!({"token_use": "refresh_token"}), VerifyError::WrongType),
         (json!({"typ": "Refresh"}), VerifyError::WrongType),
         (json!({"token_type": "id_token"}), VerifyError::WrongType),
@@ -228,7 +228,7 @@ async fn bad_responses_are_refused() {
             json!({"nbf": START + 31}),
             VerifyError::NotYetValid {
                 claim: "nbf",
-                ahead: 31 * S,
+                ahead: 31 * SECOND,
             },
         ),
     ]
@@ -250,7 +250,7 @@ async fn bad_responses_are_refused() {
     assert_eq!(mesh.stats().verdicts, 1);
 }
 
-/// It gets the longest lifetime that is allowed, since revocations are not kept for longer.
+/// Revocations are kept only for the longest lifetime, so no token may outlive it.
 #[tokio::test(start_paused = true)]
 async fn a_token_without_exp_gets_the_longest_lifetime() {
     let world = World::new();
@@ -264,11 +264,11 @@ async fn a_token_without_exp_gets_the_longest_lifetime() {
     assert!(matches!(refused(&mesh, "old").await, VerifyError::Expired { .. }));
     assert_eq!(refused(&mesh, "ageless").await, VerifyError::MissingClaim("iat".into()));
     let danger = Rules::for_audiences(["api"]).danger_without_issued_at().opaque(true);
-    let lax = world.node_with("b", with(|rules| rules.tokens = danger)).await;
+    let lax = world.node_with("b", rules_with(|rules| rules.tokens = danger)).await;
     assert_eq!(answer(&lax, "ageless").await.verdict.issued_at(), None);
 }
 
-/// An answer is stored under another name than the verdict of a signed token, and has to be dropped by that name.
+/// A provider's response has a different cache key than the verdict of a signed token, and both must be invalidated.
 #[tokio::test(start_paused = true)]
 async fn invalidate_and_clear_cause_a_new_call() {
     let (world, a, b) = World::with_two_nodes().await;
@@ -281,12 +281,12 @@ async fn invalidate_and_clear_cause_a_new_call() {
     warm().await;
     let calls = world.provider.calls();
     assert!(b.verifier().invalidate("good").await.unwrap());
-    pass(S).await;
+    pass(SECOND).await;
     assert_eq!(outcome(&a, "good").await, "verified");
     assert_eq!(world.provider.calls(), calls + 1);
     warm().await;
     assert!(b.clear().await.unwrap());
-    pass(S).await;
+    pass(SECOND).await;
     assert_eq!(outcome(&a, "good").await, "verified");
     assert_eq!(world.provider.calls(), calls + 2);
 }
@@ -294,11 +294,11 @@ async fn invalidate_and_clear_cause_a_new_call() {
 #[tokio::test(start_paused = true)]
 async fn a_call_goes_on_after_its_caller_has_left() {
     let world = World::new();
-    world.provider.set_delay(2 * S);
+    world.provider.set_delay(2 * SECOND);
     let mesh = world.node("a").await;
     let verifier = mesh.verifier();
-    assert!(tokio::time::timeout(S, verifier.verify("good")).await.is_err());
-    pass(2 * S).await;
+    assert!(tokio::time::timeout(SECOND, verifier.verify("good")).await.is_err());
+    pass(2 * SECOND).await;
     assert_eq!(outcome(&mesh, "good").await, "hit");
     assert_eq!(world.provider.calls(), 1);
 }

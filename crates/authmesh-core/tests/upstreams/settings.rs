@@ -7,7 +7,7 @@ use authmesh_core::memory::FixedKeys;
 use authmesh_core::{BuildError, Namespace, Rules, UpstreamRules};
 
 use crate::support::policy;
-use crate::upstreams::provider::{ISSUER, Provider, S, World, jws_only_rules, rules, with};
+use crate::upstreams::provider::{ISSUER, Provider, SECOND, World, jws_only_rules, rules, rules_with};
 
 async fn refusal(rules: UpstreamRules) -> Option<BuildError> {
     let world = World::new();
@@ -18,30 +18,30 @@ async fn refusal(rules: UpstreamRules) -> Option<BuildError> {
 #[tokio::test(start_paused = true)]
 async fn contradictory_settings_are_refused_with_the_reason() {
     type Change = fn(&mut UpstreamRules);
-    let hour = 3600 * S;
+    let hour = 3600 * SECOND;
     assert_eq!(refusal(rules()).await, None);
-    assert_eq!(refusal(with(|rules| rules.stale_for = 3600 * S)).await, None);
+    assert_eq!(refusal(rules_with(|rules| rules.stale_for = 3600 * SECOND)).await, None);
     assert_eq!(refusal(rules().danger_stale_for(24 * hour)).await, None);
     let bad: [(&str, Change); 16] = [
         ("lifetime", |rules| rules.lifetime = Duration::ZERO),
-        ("lifetime", |rules| rules.lifetime = 86_401 * S),
-        ("inactive_lifetime", |rules| rules.inactive_lifetime = 61 * S),
+        ("lifetime", |rules| rules.lifetime = 86_401 * SECOND),
+        ("inactive_lifetime", |rules| rules.inactive_lifetime = 61 * SECOND),
         ("inactive_cap", |rules| rules.inactive_cap = 0),
-        ("stale_for", |rules| rules.stale_for = 3601 * S),
-        ("stale_for", |rules| *rules = rules.clone().danger_stale_for(86_401 * S)),
+        ("stale_for", |rules| rules.stale_for = 3601 * SECOND),
+        ("stale_for", |rules| *rules = rules.clone().danger_stale_for(86_401 * SECOND)),
         ("soft_timeout", |rules| rules.soft_timeout = rules.hard_timeout),
-        ("soft_timeout", |rules| rules.hard_timeout = S / 10),
+        ("soft_timeout", |rules| rules.hard_timeout = SECOND / 10),
         ("hard_timeout", |rules| rules.hard_timeout = Duration::ZERO),
-        ("hard_timeout", |rules| rules.hard_timeout = 61 * S),
+        ("hard_timeout", |rules| rules.hard_timeout = 61 * SECOND),
         ("calls", |rules| rules.calls = 0),
         ("calls", |rules| rules.reserved_calls = 0),
         ("queue", |rules| rules.queue = 65_537),
         ("failures", |rules| rules.failures = 0),
-        ("backoff_floor", |rules| rules.backoff_floor = 31 * S),
-        ("backoff_ceiling", |rules| rules.backoff_ceiling = 601 * S),
+        ("backoff_floor", |rules| rules.backoff_floor = 31 * SECOND),
+        ("backoff_ceiling", |rules| rules.backoff_ceiling = 601 * SECOND),
     ];
     for (n, (setting, change)) in bad.into_iter().enumerate() {
-        let error = refusal(with(change)).await.unwrap();
+        let error = refusal(rules_with(change)).await.unwrap();
         assert_eq!(error.setting, setting, "{n}: {error}");
         assert!(
             error.problem.contains(ISSUER) && error.problem.len() > ISSUER.len() + 10,
@@ -60,7 +60,7 @@ async fn a_policy_sends_opaque_tokens_to_one_issuer() {
             .upstream(second, Provider::named("second") as _, of_second)
             .start()
     };
-    let error = both(with(|rules| rules.stale_for = S)).await.unwrap_err();
+    let error = both(rules_with(|rules| rules.stale_for = SECOND)).await.unwrap_err();
     let names_both = error.problem.contains(ISSUER) && error.problem.contains(second);
     assert!(error.setting == "opaque" && names_both, "{error}");
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{BUSY_TOKENS, LIFETIME, MAX_BACKOFF, ROUTE_MAX_AGE, STEP};
-use crate::rechecks::world::{Condition, Response, S, SOFT_TIMEOUT};
+use crate::rechecks::world::{Condition, Response, SECOND, SOFT_TIMEOUT};
 
 /// Times in tokens and in L2 are whole seconds.
-const ROUNDING: Duration = S;
+const ROUNDING: Duration = SECOND;
 /// How long an invalidation takes to reach all nodes.
 const PROPAGATION: Duration = Duration::from_millis(100);
 /// How long a node needs to catch up after it has reconnected to Redis.
@@ -277,7 +277,7 @@ impl History {
 
     /// Whether the provider failed so recently that a call may still hang, or the breaker or a token still backs off.
     fn had_outage(&self, request: &Request) -> bool {
-        let since = request.began - (3 * S + MAX_BACKOFF + 2 * LIFETIME);
+        let since = request.began - (3 * SECOND + MAX_BACKOFF + 2 * LIFETIME);
         let is_fault = |event| matches!(event, Event::Provider(condition) if condition != Condition::UP);
         self.condition_at(since) != Condition::UP || self.any_event(since, request.ended, is_fault)
     }

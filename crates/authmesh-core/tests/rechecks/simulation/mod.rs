@@ -12,7 +12,7 @@ use authmesh_core::{AuthMesh, UpstreamRules};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::world::{Condition, S, World, timed};
+use super::world::{Condition, SECOND, World, timed};
 use crate::support::{Wire, pass};
 use checks::{Event, History, Request, Route, Tally};
 
@@ -75,7 +75,7 @@ struct Simulation {
 async fn play(seed: u64) -> History {
     let mut world = World::new();
     world.rules = UpstreamRules::recheck_every(LIFETIME);
-    (world.rules.backoff_ceiling, world.rules.hard_timeout) = (MAX_BACKOFF, 3 * S);
+    (world.rules.backoff_ceiling, world.rules.hard_timeout) = (MAX_BACKOFF, 3 * SECOND);
     let tokens = (0..TOKENS).map(|n| world.token(&format!("user-{n}"), Duration::ZERO));
     let history = History::new(tokens.collect());
     let mut simulation = Simulation {
@@ -105,8 +105,8 @@ async fn play(seed: u64) -> History {
 
 impl Simulation {
     async fn start_node(&self, node: usize) -> (AuthMesh, Arc<Wire>) {
-        let (mesh, wire) = self.world.wired_node(&format!("node-{node}")).await;
-        assert!(mesh.wait_for_keys(S).await);
+        let (mesh, wire) = self.world.node_with_faulty_wire(&format!("node-{node}")).await;
+        assert!(mesh.wait_for_keys(SECOND).await);
         (mesh, wire)
     }
 
@@ -120,7 +120,7 @@ impl Simulation {
                     Condition::Down,
                     Condition::Hangs,
                     Condition::Limits,
-                    Condition::Responds(2 * S),
+                    Condition::Responds(2 * SECOND),
                 ];
                 Event::Provider(faults[self.rng.below(faults.len())])
             }
@@ -141,7 +141,7 @@ impl Simulation {
                 let (old, _) = std::mem::replace(&mut self.nodes[node], started);
                 // Like a server, the old node first completes its requests.
                 tokio::spawn(async move {
-                    pass(4 * S).await;
+                    pass(4 * SECOND).await;
                     old.shutdown().await;
                 });
             }
