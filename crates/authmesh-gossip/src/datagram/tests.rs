@@ -12,7 +12,7 @@ use super::*;
 const A: Origin = Origin([1; 16]);
 const B: Origin = Origin([2; 16]);
 
-fn at(n: u8) -> SocketAddr {
+fn address_of(n: u8) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, n], 7946))
 }
 
@@ -44,15 +44,15 @@ fn hello(sequence: u64) -> Datagram {
 
 /// Lets `a` prove itself to `b`. Returns its first datagram, and those that it sent again.
 fn proven(a: &mut Links, b: &mut Links, random: &mut dyn FnMut(&mut [u8]), now: Moment) -> (Vec<u8>, Vec<Vec<u8>>) {
-    let first = a.outgoing(at(2), Kind::Swim, b"first", now, random).unwrap();
-    let Action::Challenge(challenge) = b.incoming(at(1), &first, now, random) else {
+    let first = a.outgoing(address_of(2), Kind::Swim, b"first", now, random).unwrap();
+    let Action::Challenge(challenge) = b.incoming(address_of(1), &first, now, random) else {
         panic!("an unproven sender must get a challenge")
     };
-    let Action::Resend(again) = a.incoming(at(2), &challenge, now, random) else {
+    let Action::Resend(again) = a.incoming(address_of(2), &challenge, now, random) else {
         panic!("a challenge must be answered")
     };
     for plain in &again {
-        let action = b.incoming(at(1), plain, now, random);
+        let action = b.incoming(address_of(1), plain, now, random);
         assert!(matches!(action, Action::Accept { origin: A, .. }), "{action:?}");
     }
     (first, again)
@@ -75,20 +75,20 @@ fn the_first_contact_takes_one_round_trip_and_loses_nothing() {
     let (mut a, mut b, mut random) = (Links::new(A), Links::new(B), numbers());
     let now = second(0);
     let sent: Vec<_> = (0..3_u8)
-        .map(|n| a.outgoing(at(2), Kind::Items, &[n], now, &mut random).unwrap())
+        .map(|n| a.outgoing(address_of(2), Kind::Items, &[n], now, &mut random).unwrap())
         .collect();
     let answers: Vec<_> = sent
         .iter()
-        .map(|plain| b.incoming(at(1), plain, now, &mut random))
+        .map(|plain| b.incoming(address_of(1), plain, now, &mut random))
         .collect();
     let mut taken = Vec::new();
     for answer in answers {
         let Action::Challenge(challenge) = answer else {
             panic!("{answer:?}")
         };
-        if let Action::Resend(again) = a.incoming(at(2), &challenge, now, &mut random) {
+        if let Action::Resend(again) = a.incoming(address_of(2), &challenge, now, &mut random) {
             for plain in again {
-                let Action::Accept { body, .. } = b.incoming(at(1), &plain, now, &mut random) else {
+                let Action::Accept { body, .. } = b.incoming(address_of(1), &plain, now, &mut random) else {
                     panic!()
                 };
                 taken.extend(body);
@@ -103,36 +103,36 @@ fn a_session_is_valid_only_for_its_address_and_origin() {
     let (mut a, mut b, mut random) = (Links::new(A), Links::new(B), numbers());
     let now = second(0);
     proven(&mut a, &mut b, &mut random, now);
-    let next = a.outgoing(at(2), Kind::Hello, b"", now, &mut random).unwrap();
-    let from_elsewhere = b.incoming(at(9), &next, now, &mut random);
+    let next = a.outgoing(address_of(2), Kind::Hello, b"", now, &mut random).unwrap();
+    let from_elsewhere = b.incoming(address_of(9), &next, now, &mut random);
     assert!(matches!(from_elsewhere, Action::Challenge(_)), "{from_elsewhere:?}");
     let mut of_another = Datagram::decode(&next).unwrap();
     of_another.origin = Origin([3; 16]);
-    let of_another = b.incoming(at(1), &of_another.encode(), now, &mut random);
+    let of_another = b.incoming(address_of(1), &of_another.encode(), now, &mut random);
     assert!(matches!(of_another, Action::Challenge(_)), "{of_another:?}");
-    let action = b.incoming(at(1), &next, now, &mut random);
+    let action = b.incoming(address_of(1), &next, now, &mut random);
     assert!(matches!(action, Action::Accept { .. }), "{action:?}");
-    assert_eq!(b.incoming(at(1), &next, now, &mut random), Action::Replayed);
+    assert_eq!(b.incoming(address_of(1), &next, now, &mut random), Action::Replayed);
 }
 
 #[test]
 fn a_challenge_that_matches_nothing_is_ignored() {
     let (mut a, mut b, mut random) = (Links::new(A), Links::new(B), numbers());
     let now = second(0);
-    let first = a.outgoing(at(2), Kind::Swim, b"x", now, &mut random).unwrap();
-    let Action::Challenge(challenge) = b.incoming(at(1), &first, now, &mut random) else {
+    let first = a.outgoing(address_of(2), Kind::Swim, b"x", now, &mut random).unwrap();
+    let Action::Challenge(challenge) = b.incoming(address_of(1), &first, now, &mut random) else {
         panic!()
     };
-    let action = a.incoming(at(3), &challenge, now, &mut random);
+    let action = a.incoming(address_of(3), &challenge, now, &mut random);
     assert_eq!(action, Action::Stale, "from another address");
-    let action = a.incoming(at(2), &challenge, now, &mut random);
+    let action = a.incoming(address_of(2), &challenge, now, &mut random);
     assert!(matches!(action, Action::Resend(_)), "{action:?}");
-    let action = a.incoming(at(2), &challenge, now, &mut random);
+    let action = a.incoming(address_of(2), &challenge, now, &mut random);
     assert_eq!(action, Action::Stale, "a second time");
     // A recorded challenge, replayed during another session.
     let (mut b, later) = (Links::new(B), second(2));
     proven(&mut a, &mut b, &mut random, later);
-    assert_eq!(a.incoming(at(2), &challenge, later, &mut random), Action::Stale);
+    assert_eq!(a.incoming(address_of(2), &challenge, later, &mut random), Action::Stale);
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn a_restarted_receiver_accepts_no_earlier_datagram() {
     let (first, again) = proven(&mut a, &mut b, &mut random, second(0));
     let mut b = Links::new(B);
     for plain in again.iter().chain([&first]) {
-        let action = b.incoming(at(1), plain, second(1), &mut random);
+        let action = b.incoming(address_of(1), plain, second(1), &mut random);
         assert!(matches!(action, Action::Challenge(_)), "{action:?}");
     }
 }
@@ -151,9 +151,9 @@ fn after_an_hour_of_silence_a_source_must_prove_itself_again() {
     let (mut a, mut b, mut random) = (Links::new(A), Links::new(B), numbers());
     proven(&mut a, &mut b, &mut random, second(0));
     b.sweep(second(3599));
-    assert!(b.is_proven(&at(1)));
+    assert!(b.is_proven(&address_of(1)));
     b.sweep(second(3601));
-    assert!(!b.is_proven(&at(1)));
+    assert!(!b.is_proven(&address_of(1)));
     proven(&mut a, &mut b, &mut random, second(3601));
 }
 
@@ -171,14 +171,14 @@ fn silent_addresses_make_room_in_a_full_table_after_a_minute() {
 #[test]
 fn a_challenge_expires_after_five_seconds() {
     let (mut a, mut b, mut random) = (Links::new(A), Links::new(B), numbers());
-    let first = a.outgoing(at(2), Kind::Swim, b"x", second(0), &mut random).unwrap();
-    let Action::Challenge(challenge) = b.incoming(at(1), &first, second(0), &mut random) else {
+    let first = a.outgoing(address_of(2), Kind::Swim, b"x", second(0), &mut random).unwrap();
+    let Action::Challenge(challenge) = b.incoming(address_of(1), &first, second(0), &mut random) else {
         panic!()
     };
-    let Action::Resend(again) = a.incoming(at(2), &challenge, second(0), &mut random) else {
+    let Action::Resend(again) = a.incoming(address_of(2), &challenge, second(0), &mut random) else {
         panic!()
     };
-    let action = b.incoming(at(1), &again[0], second(5), &mut random);
+    let action = b.incoming(address_of(1), &again[0], second(5), &mut random);
     assert!(matches!(action, Action::Challenge(_)), "{action:?}");
 }
 
@@ -203,7 +203,7 @@ fn unproven_sources_use_bounded_memory() {
 fn each_source_is_limited_to_its_rate() {
     let mut limits = RateLimiter::default();
     let admitted =
-        |limits: &mut RateLimiter, proven, now| (0..10_000).filter(|_| limits.admit(at(1), proven, now)).count();
+        |limits: &mut RateLimiter, proven, now| (0..10_000).filter(|_| limits.admit(address_of(1), proven, now)).count();
     assert_eq!(admitted(&mut limits, false, second(0)), 32);
     assert_eq!(admitted(&mut limits, false, second(1)), 16);
     assert_eq!(admitted(&mut limits, false, second(100)), 32);
@@ -229,11 +229,11 @@ proptest! {
     #[test]
     fn any_decrypted_bytes_are_handled_without_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..400)) {
         let (mut a, mut random) = (Links::new(A), numbers());
-        a.outgoing(at(2), Kind::Hello, b"", second(0), &mut random).unwrap();
+        a.outgoing(address_of(2), Kind::Hello, b"", second(0), &mut random).unwrap();
         let mut tagged = bytes.clone();
         if let Some(first) = tagged.first_mut() { *first = TAG; }
         for bytes in [bytes, tagged] {
-            let incoming = a.incoming(at(2), &bytes, second(0), &mut random);
+            let incoming = a.incoming(address_of(2), &bytes, second(0), &mut random);
             let is_taken = matches!(incoming, Action::Accept { .. } | Action::Resend(_));
             prop_assert!(!is_taken);
         }
