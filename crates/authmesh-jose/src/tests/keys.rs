@@ -108,7 +108,7 @@ pub(super) const P256_ORDER: [u8; 32] = [
     0x17, 0x9e, 0x84, 0xf3, 0xb9, 0xca, 0xc2, 0xfc, 0x63, 0x25, 0x51,
 ];
 
-pub(super) fn resigned(token: &str, signature: &[u8]) -> String {
+pub(super) fn with_signature(token: &str, signature: &[u8]) -> String {
     let (signing_input, _) = token.rsplit_once('.').unwrap();
     format!("{signing_input}.{}", base64url::encode(signature))
 }

@@ -4,12 +4,12 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::jwk::assert_skipped;
-use super::keys::{ED, P256, P256_ORDER, P384, Pair, RSA, refusal, resigned, set};
+use super::keys::{ED, P256, P256_ORDER, P384, Pair, RSA, refusal, with_signature, set};
 use crate::{Algorithm, AlgorithmSet, CompactJws, JwsError, SkipReason, base64url, verify_jws};
 
 const CLAIMS: &[u8] = br#"{"sub":"alice"}"#;
 
-/// A token with this header, word for word, and a good signature.
+/// A token with exactly this header text, and a good signature.
 fn signed(pair: &Pair, algorithm: Algorithm, header: &str, payload: &str) -> String {
     let input = format!("{}.{payload}", base64url::encode(header.as_bytes()));
     format!("{input}.{}", base64url::encode(&pair.sign(algorithm, input.as_bytes())))
@@ -21,25 +21,25 @@ fn signed(pair: &Pair, algorithm: Algorithm, header: &str, payload: &str) -> Str
 fn key_with_alg_rejects_other_algorithms() {
     let rsa = Algorithm::ALL.into_iter().filter(|alg| alg.signature_bytes().is_none());
     for algorithm in rsa.clone() {
-        let named = RSA.token(algorithm, json!({"kid": "a"}), CLAIMS);
-        let unnamed = RSA.token(algorithm, json!({}), CLAIMS);
-        for of_key in rsa.clone() {
-            let keys = set(&[RSA.jwk(json!({"kid": "a", "alg": of_key}))]);
-            let expected = |refusal| (of_key == algorithm).then_some(algorithm).ok_or(refusal);
+        let with_kid = RSA.token(algorithm, json!({"kid": "a"}), CLAIMS);
+        let without_kid = RSA.token(algorithm, json!({}), CLAIMS);
+        for key_alg in rsa.clone() {
+            let keys = set(&[RSA.jwk(json!({"kid": "a", "alg": key_alg}))]);
+            let expected = |refusal| (key_alg == algorithm).then_some(algorithm).ok_or(refusal);
             let verified =
                 |token: &str| verify_jws(token, &keys, AlgorithmSet::ALL).map(|jws| jws.header().algorithm());
-            assert_eq!(verified(&named), expected(JwsError::KeyMismatch));
-            assert_eq!(verified(&unnamed), expected(JwsError::UnknownKey));
+            assert_eq!(verified(&with_kid), expected(JwsError::KeyMismatch));
+            assert_eq!(verified(&without_kid), expected(JwsError::UnknownKey));
             // The key itself rejects too, however it was picked.
-            let jws = CompactJws::parse(&unnamed).unwrap();
+            let jws = CompactJws::parse(&without_kid).unwrap();
             let key = keys.iter().next().unwrap();
             assert_eq!(key.verify(&jws, AlgorithmSet::ALL), expected(JwsError::KeyMismatch));
         }
-        assert!(verify_jws(&named, &set(&[RSA.jwk(json!({"kid": "a"}))]), AlgorithmSet::ALL).is_ok());
+        assert!(verify_jws(&with_kid, &set(&[RSA.jwk(json!({"kid": "a"}))]), AlgorithmSet::ALL).is_ok());
     }
 }
 
-/// RFC 7517 sections 4.2 and 4.3: a key for encryption signs nothing, though it could.
+/// RFC 7517 sections 4.2 and 4.3: a key for encryption must not verify a signature, even a correct one.
 #[test]
 fn key_for_another_use_verifies_nothing() {
     for (pair, algorithm) in [(&RSA, Algorithm::PS256), (&P256, Algorithm::ES256)] {
@@ -54,7 +54,7 @@ fn key_for_another_use_verifies_nothing() {
 /// HMAC is rejected by the header alone: anyone who can check such a token can make one, and an attacker could use a
 /// public key as the secret. The backend has no P-521 (ES512); ES521 does not exist.
 #[test]
-fn algorithms_and_curves_that_are_not_supported_are_refused_on_both_sides() {
+fn unsupported_algorithms_and_curves_are_rejected_in_tokens_and_keys() {
     let keys = set(&[RSA.jwk(json!({})), P256.jwk(json!({}))]);
     for alg in ["none", "HS256", "HS384", "HS512", "ES512", "ES521", "ES256K"] {
         let token = signed(&P256, Algorithm::ES256, &json!({"alg": alg}).to_string(), "e30");
@@ -64,7 +64,7 @@ fn algorithms_and_curves_that_are_not_supported_are_refused_on_both_sides() {
     for crv in ["P-521", "secp256k1"] {
         assert_skipped(&P256, json!({"crv": crv}), SkipReason::UnsupportedCurve);
     }
-    // A curve that is supported, and not the header's.
+    // The key's curve is supported, but does not match the header's `alg`.
     let crossed = signed(&P384, Algorithm::ES384, r#"{"alg":"ES256","kid":"a"}"#, "e30");
     let keys = set(&[P384.jwk(json!({"kid": "a"}))]);
     assert_eq!(refusal(&crossed, &keys), JwsError::KeyMismatch);
@@ -104,18 +104,18 @@ fn only_the_compact_form_with_its_payload_is_a_token() {
 /// verifier omits the range check.
 #[test]
 fn out_of_range_signature_values_are_rejected() {
-    let number = |last: u8, of: &[u8]| [&of[..of.len() - 1], &[last]].concat();
+    let with_last_byte = |last: u8, bytes: &[u8]| [&bytes[..bytes.len() - 1], &[last]].concat();
     let keys = set(&[P256.jwk(json!({}))]);
     let token = P256.token(Algorithm::ES256, json!({}), CLAIMS);
     let edges = [
         vec![0; 32],
-        number(1, &[0; 32]),
-        number(0x50, &P256_ORDER),
+        with_last_byte(1, &[0; 32]),
+        with_last_byte(0x50, &P256_ORDER),
         P256_ORDER.to_vec(),
         vec![0xff; 32],
     ];
     for (r, s) in edges.iter().flat_map(|r| edges.iter().map(move |s| (r, s))) {
-        let forged = resigned(&token, &[r.as_slice(), s].concat());
+        let forged = with_signature(&token, &[r.as_slice(), s].concat());
         assert_eq!(refusal(&forged, &keys), JwsError::BadSignature, "{r:x?} {s:x?}");
     }
 
@@ -127,12 +127,12 @@ fn out_of_range_signature_values_are_rejected() {
         let token = RSA.token(algorithm, json!({}), CLAIMS);
         for forged in [
             vec![0; 256],
-            number(1, &[0; 256]),
-            number(below, &n),
+            with_last_byte(1, &[0; 256]),
+            with_last_byte(below, &n),
             n.clone(),
             vec![0xff; 256],
         ] {
-            assert_eq!(refusal(&resigned(&token, &forged), &keys), JwsError::BadSignature);
+            assert_eq!(refusal(&with_signature(&token, &forged), &keys), JwsError::BadSignature);
         }
     }
 }

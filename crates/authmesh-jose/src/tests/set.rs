@@ -1,4 +1,4 @@
-//! Key sets: limits, clashes, selection, identity.
+//! JWKS parsing: limits, duplicate keys and `kid`s, key selection, and key identity.
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -66,7 +66,7 @@ fn only_the_key_with_a_duplicate_member_is_skipped() {
         let skipped = [(0, SkipReason::RepeatedMember), (2, SkipReason::RepeatedMember)];
         assert_eq!((set.len(), reasons(&set)), (1, skipped.to_vec()), "{document}");
     }
-    // It is unclear which of two lists counts.
+    // A duplicate member outside the entries of the `keys` array rejects the whole document.
     for document in [
         format!(r#"{{"keys":[{good}],"keys":[{twice}]}}"#),
         format!(r#"{{"keys":{twice}}}"#),
@@ -87,8 +87,8 @@ fn jwks_may_be_a_single_key_or_a_plain_array() {
         json!({"keys": [key, null]}),
     ] {
         assert_eq!(parse(document.to_string().as_bytes()).unwrap(), expected, "{document}");
-        let marked = format!("\u{feff}{document}\r\n");
-        assert_eq!(parse(marked.as_bytes()).unwrap(), expected, "{document}");
+        let with_bom = format!("\u{feff}{document}\r\n");
+        assert_eq!(parse(with_bom.as_bytes()).unwrap(), expected, "{document}");
     }
 }
 
@@ -169,7 +169,7 @@ fn identical_keys_are_merged() {
     let key = ED.jwk(json!({"kid": "a"}));
     let merged = set(&[key.clone(), key.clone(), key]);
     assert_eq!((merged.len(), merged.skipped().len()), (1, 0));
-    // Of one key, the entry that allows more counts.
+    // If a key is listed twice, the less restricted entry wins.
     let plain = RSA.jwk(json!({"kid": "a"}));
     let described = RSA.jwk(json!({"kid": "a", "alg": "RS256", "use": "sig", "key_ops": ["verify"]}));
     for both in [[plain.clone(), described.clone()], [described.clone(), plain.clone()]] {
@@ -177,9 +177,9 @@ fn identical_keys_are_merged() {
         assert_eq!(merged, set(std::slice::from_ref(&plain)));
         assert!(merged.skipped().is_empty());
     }
-    let unnamed = set(&[ED.jwk(json!({})), ED.jwk(json!({"x5t": "other members do not matter"}))]);
-    assert_eq!(unnamed.len(), 1);
-    // Without a kid there is no name to clash over.
+    let without_kid = set(&[ED.jwk(json!({})), ED.jwk(json!({"x5t": "other members do not matter"}))]);
+    assert_eq!(without_kid.len(), 1);
+    // Different keys without a kid do not conflict.
     let two = set(&[ED.jwk(json!({})), Pair::fresh().jwk(json!({}))]);
     assert_eq!((two.len(), two.skipped().len()), (2, 0));
 }
@@ -187,9 +187,9 @@ fn identical_keys_are_merged() {
 #[test]
 fn keys_of_one_kid_are_all_tried() {
     let others: Vec<Pair> = (0..MAX_UNNAMED_CANDIDATES).map(|_| Pair::fresh()).collect();
-    let named = |pair: &Pair| pair.jwk(json!({"kid": "a"}));
-    let mut keys: Vec<Value> = others.iter().skip(1).map(named).collect();
-    keys.extend([named(&ED), P256.jwk(json!({"kid": "b"}))]);
+    let with_kid = |pair: &Pair| pair.jwk(json!({"kid": "a"}));
+    let mut keys: Vec<Value> = others.iter().skip(1).map(with_kid).collect();
+    keys.extend([with_kid(&ED), P256.jwk(json!({"kid": "b"}))]);
     let four = set(&keys);
     assert_eq!((four.len(), four.skipped().len()), (5, 0));
     for pair in others.iter().skip(1).chain([&*ED]) {
@@ -199,7 +199,7 @@ fn keys_of_one_kid_are_all_tried() {
     let stranger = others[0].token(Algorithm::EdDSA, json!({"kid": "a"}), b"{}");
     assert_eq!(refusal(&stranger, &four), JwsError::BadSignature);
 
-    keys.push(named(&others[0]));
+    keys.push(with_kid(&others[0]));
     let five = set(&keys);
     let ambiguous = candidates(&five, Algorithm::EdDSA, Some("a"));
     assert_eq!(ambiguous, Err(JwsError::AmbiguousKey));
@@ -242,7 +242,7 @@ fn one_kid_for_two_algorithms_is_unambiguous() {
 }
 
 #[test]
-fn a_skipped_key_does_not_clash() {
+fn a_skipped_key_does_not_make_its_kid_ambiguous() {
     let set = set(&[
         ED.jwk(json!({"kid": "a"})),
         Pair::fresh().jwk(json!({"kid": "a", "use": "enc"})),
@@ -317,9 +317,9 @@ fn a_key_that_changed_is_no_longer_contained() {
     for jwk in changed {
         assert!(!set(std::slice::from_ref(&jwk)).contains(&signed_by), "{jwk}");
     }
-    let unnamed = identity(&RSA.jwk(json!({})));
-    assert!(set(&[ED.jwk(json!({"kid": "x"})), RSA.jwk(json!({}))]).contains(&unnamed));
-    assert!(!set(&[plain]).contains(&unnamed));
+    let without_kid = identity(&RSA.jwk(json!({})));
+    assert!(set(&[ED.jwk(json!({"kid": "x"})), RSA.jwk(json!({}))]).contains(&without_kid));
+    assert!(!set(&[plain]).contains(&without_kid));
 }
 
 proptest! {

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use super::keys::{ED, P256, P256_ORDER, P384, Pair, RSA, refusal, resigned, set};
+use super::keys::{ED, P256, P256_ORDER, P384, Pair, RSA, refusal, with_signature, set};
 use crate::{Algorithm, AlgorithmSet, CompactJws, JwsError, KeySet, base64url, json as strict, verify_jws};
 
 const CLAIMS: &[u8] = br#"{"iss":"https://issuer.example","sub":"alice"}"#;
@@ -105,7 +105,7 @@ fn signature_of_another_key_or_token_is_rejected() {
         let pair = Pair::for_algorithm(algorithm);
         let one = token(algorithm);
         let other = pair.token(algorithm, json!({"kid": kid_of(algorithm)}), b"{}");
-        let crossed = resigned(&one, &signature(&other));
+        let crossed = with_signature(&one, &signature(&other));
         assert_eq!(refusal(&crossed, &keys), JwsError::BadSignature);
     }
     let stranger = Pair::fresh().token(Algorithm::EdDSA, json!({"kid": "ed"}), CLAIMS);
@@ -113,7 +113,7 @@ fn signature_of_another_key_or_token_is_rejected() {
     // RS256 made, PS256 claimed: the same key could check both.
     let header = base64url::encode(br#"{"alg":"PS256","kid":"rsa"}"#);
     let input = format!("{header}.{}", base64url::encode(CLAIMS));
-    let crossed = resigned(&format!("{input}."), &RSA.sign(Algorithm::RS256, input.as_bytes()));
+    let crossed = with_signature(&format!("{input}."), &RSA.sign(Algorithm::RS256, input.as_bytes()));
     assert_eq!(refusal(&crossed, &keys), JwsError::BadSignature);
 }
 
@@ -123,7 +123,7 @@ fn signatures_have_exactly_their_length() {
     for algorithm in Algorithm::ALL {
         let token = token(algorithm);
         let good = signature(&token);
-        assert!(verify_jws(&resigned(&token, &good), &keys, AlgorithmSet::ALL).is_ok());
+        assert!(verify_jws(&with_signature(&token, &good), &keys, AlgorithmSet::ALL).is_ok());
         let half = good.len() / 2;
         for wrong in [
             Vec::new(),
@@ -138,7 +138,7 @@ fn signatures_have_exactly_their_length() {
             vec![0; good.len()],
             vec![0xff; good.len()],
         ] {
-            let wrong = refusal(&resigned(&token, &wrong), &keys);
+            let wrong = refusal(&with_signature(&token, &wrong), &keys);
             assert_eq!(wrong, JwsError::BadSignature, "{algorithm}");
         }
     }
@@ -148,7 +148,7 @@ fn signatures_have_exactly_their_length() {
     let integer = |half: &[u8]| [&[2, 33, 0], half].concat();
     let content = [integer(&good[..32]), integer(&good[32..])].concat();
     let der = [&[0x30, content.len() as u8], content.as_slice()].concat();
-    assert_eq!(refusal(&resigned(&token, &der), &keys), JwsError::BadSignature);
+    assert_eq!(refusal(&with_signature(&token, &der), &keys), JwsError::BadSignature);
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn malleated_ecdsa_signature_is_the_same_token() {
         borrow = i16::from(difference < 0);
         twin[32 + at] = difference.rem_euclid(256) as u8;
     }
-    let twin = resigned(&token, &twin);
+    let twin = with_signature(&token, &twin);
     assert_ne!(token, twin);
     let [one, two] = [token, twin].map(|token| verify_jws(&token, &keys, AlgorithmSet::ALL).unwrap());
     assert_eq!(one.signing_input_sha256(), two.signing_input_sha256());
