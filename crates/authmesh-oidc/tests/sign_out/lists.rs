@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use authmesh_oidc::{SignOut, SignedOut, presets};
 use serde_json::{Value, json};
 
-use super::{code, for_preset, json_error};
+use super::{empty_reply, for_preset, json_error};
 use crate::provider::recording::{KEYCLOAKS, Recording};
 use crate::provider::{Provider, Reply, Request, answer, json};
 
@@ -38,7 +38,7 @@ fn query<'a>(request: &'a Request, name: &str) -> Option<&'a str> {
     pairs.find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
 }
 
-/// Responds as Keycloak did. The logout of a user leaves offline sessions in place.
+/// Replays responses recorded from Keycloak. The logout of a user leaves offline sessions in place.
 async fn keycloak(recording: Recording, online: &Sessions, offline: &Sessions) -> Provider {
     let (online, offline) = (online.clone(), offline.clone());
     let list = move |name: &str, sessions: &Sessions| {
@@ -69,7 +69,7 @@ async fn keycloak(recording: Recording, online: &Sessions, offline: &Sessions) -
                 recording.reply("end_offline_session")
             }
             ("DELETE", ["sessions", ..]) => recording.reply("end_session_unknown"),
-            _ => code(400),
+            _ => empty_reply(400),
         }
     })
     .await
@@ -122,13 +122,13 @@ fn clerk_revocation(request: &Request) -> Option<&str> {
 
 #[tokio::test]
 async fn clerk_terminates_the_sessions_of_all_pages() {
-    // More pages than there are listings, so listing again cannot make up for missing pages.
+    // More pages than the sign-out makes attempts, so its retries cannot hide that it reads only the first page.
     let sessions = Sessions::numbered(520);
     let state = sessions.clone();
     let provider = Provider::start(move |request| match clerk_revocation(request) {
-        Some(id) => code(if state.remove(id) { 200 } else { 400 }),
+        Some(id) => empty_reply(if state.remove(id) { 200 } else { 400 }),
         None if query(request, "user_id") == Some("ann") => clerk_page(request, &state.ids()),
-        None => code(422),
+        None => empty_reply(422),
     })
     .await;
     let sign_out = at_clerk(&provider);
@@ -144,7 +144,7 @@ async fn clerk_terminates_the_sessions_of_all_pages() {
 async fn clerk_distinguishes_an_unknown_user_from_one_without_sessions() {
     let provider = Provider::start(|request| match request.path.strip_prefix("/v1/users/") {
         Some("ann") => json(r#"{"object":"user","id":"ann"}"#),
-        Some("unlucky") => code(500),
+        Some("unlucky") => empty_reply(500),
         Some(_) => json_error(404, r#"{"errors":[{"code":"resource_not_found"}]}"#),
         None => clerk_page(request, &[]),
     })
@@ -164,7 +164,7 @@ async fn workos_terminates_the_active_sessions_of_all_pages() {
         if request.path == "/user_management/sessions/revoke" {
             let body: Value = serde_json::from_str(&request.body).unwrap();
             let was_live = state.remove(body["session_id"].as_str().unwrap());
-            return code(if was_live { 200 } else { 400 });
+            return empty_reply(if was_live { 200 } else { 400 });
         }
         assert!(request.path.starts_with("/user_management/users/ann/sessions?"));
         let (mut rest, live) = (all.ids(), state.ids());
@@ -190,14 +190,14 @@ async fn a_session_that_is_not_confirmed_must_leave_the_list() {
     for (refusal, stays_listed) in [
         (unknown, true),
         (unknown, false),
-        (|| code(400), true),
-        (|| code(400), false),
+        (|| empty_reply(400), true),
+        (|| empty_reply(400), false),
     ] {
         let sessions = Sessions::new(["a", "b", "c"]);
         let state = sessions.clone();
         let provider = Provider::start(move |request| match clerk_revocation(request) {
             Some("b") if stays_listed || state.remove("b") => refusal(),
-            Some(id) => code(if state.remove(id) { 200 } else { 400 }),
+            Some(id) => empty_reply(if state.remove(id) { 200 } else { 400 }),
             None => clerk_page(request, &state.ids()),
         })
         .await;
@@ -211,7 +211,7 @@ async fn a_session_that_is_not_confirmed_must_leave_the_list() {
 async fn endless_pages_and_endless_new_sessions_are_failures() {
     let provider = Provider::start(|request| match request.method.as_str() {
         "GET" => json(r#"{"data":[{"id":"s1"}],"list_metadata":{"after":"s1"}}"#),
-        _ => code(200),
+        _ => empty_reply(200),
     })
     .await;
     let sign_out = for_preset(presets::workos("client_1").unwrap(), &provider);
@@ -225,7 +225,7 @@ async fn endless_pages_and_endless_new_sessions_are_failures() {
 
     let listings = AtomicUsize::new(0);
     let provider = Provider::start(move |request| match clerk_revocation(request) {
-        Some(_) => code(200),
+        Some(_) => empty_reply(200),
         None => clerk_page(request, &[listings.fetch_add(1, Ordering::Relaxed).to_string()]),
     })
     .await;

@@ -28,7 +28,7 @@ async fn provider(respond: impl Fn(&Request) -> Reply + Send + Sync + 'static) -
     .await
 }
 
-fn code(status_code: u16) -> Reply {
+fn empty_reply(status_code: u16) -> Reply {
     status(&format!("{status_code} Answer"), "Retry-After: 0\r\n")
 }
 
@@ -61,7 +61,7 @@ fn client(provider: &Provider) -> SignOut {
 async fn sign_out_reuses_its_access_token() {
     let provider = provider(|request| match request.path.contains("nobody") {
         true => KEYCLOAKS[0].reply("end_user_unknown"),
-        false => code(204),
+        false => empty_reply(204),
     })
     .await;
     let sign_out = client(&provider).access(Some("manage".into()), Some("https://api.example".into()));
@@ -91,7 +91,7 @@ async fn a_request_is_repeated_once_and_after_401_with_a_new_access_token() {
         (403, 204, false),
     ] {
         let calls = AtomicUsize::new(0);
-        let provider = provider(move |_| code([first, second][calls.fetch_add(1, Ordering::Relaxed).min(1)])).await;
+        let provider = provider(move |_| empty_reply([first, second][calls.fetch_add(1, Ordering::Relaxed).min(1)])).await;
         let result = client(&provider).end_subject("secret-name").await;
         assert_eq!(result.is_ok(), expected, "{first}: {result:?}");
         if let Err(error) = result {
@@ -106,7 +106,7 @@ async fn a_request_is_repeated_once_and_after_401_with_a_new_access_token() {
 
 #[tokio::test]
 async fn a_provider_without_credentials_gets_none_and_a_body_is_filled() {
-    let provider = provider(|_| code(200)).await;
+    let provider = provider(|_| empty_reply(200)).await;
     let request = format!("POST {}/global-token-revocation", provider.url);
     let sign_out = SignOut::new(&local().build().unwrap()).subject([request]).unwrap();
     let sign_out = sign_out
@@ -172,8 +172,8 @@ async fn hydra_revokes_logins_and_consents_at_its_admin_port() {
 #[tokio::test]
 async fn a_post_without_a_body_states_its_length() {
     let provider = provider(|request| match request.header("content-length") {
-        Some("0") => code(200),
-        _ => code(411),
+        Some("0") => empty_reply(200),
+        _ => empty_reply(411),
     })
     .await;
     assert_eq!(client(&provider).end_subject("ann").await.unwrap(), SignedOut::Ended);
@@ -196,7 +196,7 @@ async fn a_retry_waits_for_the_reset_of_the_rate_limit_if_that_is_near() {
             if seen.len() == 1 {
                 status("429 Too Many Requests", &limit)
             } else {
-                code(202)
+                empty_reply(202)
             }
         })
         .await;
