@@ -93,7 +93,7 @@ impl Error {
     }
 
     /// Adds to the error that the cluster already rejects the tokens.
-    pub(crate) fn after_revocation(mut self) -> Self {
+    pub(crate) fn with_revocation_in_effect(mut self) -> Self {
         if let Self::Unavailable { done, .. } = &mut self {
             *done = Done::Marked;
         }

@@ -138,7 +138,7 @@ impl Tokens {
         let key = SigningKey::thumbprint(self.0.signing.issuer(), kid);
         let revocation = self.0.mesh.revoke(key).not_before(self.revocation_cutoff());
         let receipt = revocation.why("the signing key was compromised").await;
-        let receipt = receipt.map_err(|error| Error::from(error).after_revocation())?;
+        let receipt = receipt.map_err(|error| Error::from(error).with_revocation_in_effect())?;
         Ok(receipt.missing.into_iter().map(|member| member.node).collect())
     }
 }

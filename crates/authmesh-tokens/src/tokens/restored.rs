@@ -73,7 +73,7 @@ impl Tokens {
         let whole_issuer = RevocationOrder::new(WholeIssuer::new(issuer)).not_before(self.now() + 1);
         let revocation = self.0.mesh.revoke_all(keys.chain([whole_issuer]));
         let revocation = revocation.why("the table was restored from a backup").await;
-        revocation.map_err(|error| Error::unavailable(error.to_string()).after_revocation())?;
+        revocation.map_err(|error| Error::unavailable(error.to_string()).with_revocation_in_effect())?;
         self.announce_key_change().await;
         Ok(())
     }

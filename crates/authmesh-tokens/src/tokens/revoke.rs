@@ -57,7 +57,7 @@ impl Tokens {
         // Revoke in the mesh first, so that a stolen token is rejected even while the database is down.
         let confirmed = self.revoke_in_mesh([(id, kind.as_deref())]).await?;
         let row = self.store().get(id).await;
-        let row = row.map_err(|error| Error::from(error).after_revocation())?;
+        let row = row.map_err(|error| Error::from(error).with_revocation_in_effect())?;
         // The table also stores the keys that sign access tokens. Only `rotate` may revoke those.
         let row = row.filter(|row| row.kind != SIGNING_KEY);
         let row = row.ok_or(Error::Refused(Refusal::Unknown))?;
@@ -67,7 +67,7 @@ impl Tokens {
         if row.kind == API_KEY && (row.ended_at.is_none() || is_ended_by_this_call) {
             audit_key_revocation(id, "its ID was revoked");
         }
-        let has_changed = self.set_ended_at(row).await.map_err(Error::after_revocation)?;
+        let has_changed = self.set_ended_at(row).await.map_err(Error::with_revocation_in_effect)?;
         Ok(Ended {
             rows: (has_changed || is_ended_by_this_call).into(),
             confirmed,
@@ -136,7 +136,7 @@ impl Tokens {
                 let subject = Subject::exact(self.0.signing.issuer(), owner);
                 let revocation = self.0.mesh.revoke(subject).why("the sessions were ended");
                 revocation.deadline(CONFIRM_TIMEOUT).await?;
-                return Err(error.after_revocation());
+                return Err(error.with_revocation_in_effect());
             }
             Err(error) => return Err(error),
         };
@@ -154,7 +154,7 @@ impl Tokens {
         // `end` takes two kinds. Only one is needed here, so it is passed twice.
         let end = async move { store.end(&owner_id, [&kind_name, &kind_name], now).await };
         let ended_ids = self.0.cache.write_and_invalidate(owner, end).await;
-        let ended_ids = ended_ids.map_err(Error::after_revocation)?;
+        let ended_ids = ended_ids.map_err(Error::with_revocation_in_effect)?;
         // Tokens that were created meanwhile, or that were beyond the `MAX_ROWS` limit of the cached list.
         let missed_ids = ended_ids.iter().filter(|id| !revoked_ids.contains(id));
         if kind == API_KEY {
@@ -186,7 +186,7 @@ impl Tokens {
             confirmed &= self.revoke_kind(owner, kind).await?.confirmed;
         }
         // Imported keys leave anonymous rows (tombstones) behind, so that a repeated import does not revive them.
-        let tombstones = self.import_tombstones(owner).await.map_err(Error::after_revocation)?;
+        let tombstones = self.import_tombstones(owner).await.map_err(Error::with_revocation_in_effect)?;
         let (store, owner_id) = (Arc::clone(self.store()), owner.to_owned());
         let delete = async move {
             let mut rows = 0;
@@ -203,7 +203,7 @@ impl Tokens {
             Ok(rows)
         };
         let rows = self.0.cache.write_and_invalidate(owner, delete).await;
-        let rows = rows.map_err(Error::after_revocation)?;
+        let rows = rows.map_err(Error::with_revocation_in_effect)?;
         Ok(Ended { rows, confirmed })
     }
 
