@@ -130,11 +130,11 @@ impl Cluster {
             .collect()
     }
 
-    pub(crate) async fn stop(&mut self, node: usize, has_notice: bool) {
+    pub(crate) async fn stop(&mut self, node: usize, is_graceful: bool) {
         if self.tokens[node].take().is_none() {
             return;
         }
-        match has_notice {
+        match is_graceful {
             true => self.mesh.stop(node).await,
             false => self.mesh.crash(node).await,
         }

@@ -1,39 +1,39 @@
-//! What happens in a month.
+//! Generates the events of a simulated month. All times are in seconds.
 
 use authmesh_sim::rng::Rng;
 
 const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
 pub(super) const DAY: u64 = 24 * HOUR;
-/// How many days something happens. Afterwards there is no news.
+/// The number of days with events.
 pub(super) const DAYS: u64 = 30;
 
-/// Something that happens. Nodes are numbers, times are seconds.
+/// User traffic, a fault or an operator's action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Event {
-    /// Users and services come.
-    Visit,
-    /// A node stops, with or without notice to the others.
-    Stop(usize, bool),
-    /// It starts again, without what it had in its memory.
+    /// Users and services create, use and revoke tokens.
+    Traffic,
+    /// A node shuts down, or crashes.
+    Stop { node: usize, is_graceful: bool },
+    /// The node with this index starts with empty memory.
     Start(usize),
-    /// All nodes start again, one after the other, perhaps with another prefix of tokens and another longest lifetime.
-    Deployment(bool),
+    /// A rolling restart, which may change the token prefix and the maximum lifetime.
+    Deployment { changes_settings: bool },
     /// The shared cache loses everything.
     CacheLost,
-    /// The clock of a node is wrong by so much.
-    Clock(usize, i64),
-    /// So is that of the database.
-    DatabaseClock(i64),
-    /// The database is down, or up again.
-    Database(bool),
-    /// A node reaches the database no more, or again.
-    Reachable(usize, bool),
+    /// The clock of the node with this index is off by this many seconds.
+    ClockSkew(usize, i64),
+    /// The database's clock is off by this many seconds.
+    DatabaseClockSkew(i64),
+    /// The database goes down, or comes back.
+    Database { is_up: bool },
+    /// A node loses or regains its connection to the database.
+    DatabaseLink { node: usize, is_up: bool },
     /// The database is backed up.
     Backup,
-    /// It returns with the last backup, and an operator does what docs/token-records.md says.
+    /// The database is restored from the last backup, and an operator follows docs/token-records.md.
     Restored,
-    /// An operator has another key sign.
+    /// An operator rotates the signing key.
     Rotation,
     /// The signing key was stolen.
     StolenKey,
@@ -47,36 +47,36 @@ pub(super) struct Month {
 }
 
 impl Month {
-    /// The month of a seed.
     pub(super) fn generate(seed: u64) -> Self {
         let mut rng = Rng::new(seed ^ 0x70c3_9500);
         let mut month = Self {
             nodes: rng.between(2, 4) as usize,
             events: Vec::new(),
         };
-        // Of the clocks of a node, the database and Redis, one at a time is wrong: with two, no one can tell which.
-        let has_wrong_database = rng.per_mille(200);
+        // Skews either node clocks or the database's: if two of the three clocks are wrong, the median is wrong too.
+        let skews_database_clock = rng.per_mille(200);
         for day in 0..DAYS {
-            month.day(day * DAY, has_wrong_database, &mut rng);
+            month.add_day(day * DAY, skews_database_clock, &mut rng);
         }
         month.events.sort_by_key(|(at, _)| *at);
         month
     }
 
-    fn day(&mut self, day: u64, has_wrong_database: bool, rng: &mut Rng) {
+    fn add_day(&mut self, day: u64, skews_database_clock: bool, rng: &mut Rng) {
         self.add(day + 3 * HOUR, Event::Backup);
         for _ in 0..4 {
-            self.add(day + rng.below(DAY), Event::Visit);
+            self.add(day + rng.below(DAY), Event::Traffic);
         }
         if rng.per_mille(200) {
-            self.add(day + 11 * HOUR, Event::Deployment(rng.per_mille(300)));
+            let changes_settings = rng.per_mille(300);
+            self.add(day + 11 * HOUR, Event::Deployment { changes_settings });
         }
         let at = day + rng.between(4 * HOUR, 20 * HOUR);
         let (node, brief) = (rng.index(self.nodes), rng.between(1, 20 * MINUTE));
         let long = rng.between(HOUR, 3 * DAY);
         match rng.below(16) {
-            0 | 1 => self.add_fault(at, brief, Event::Stop(node, rng.per_mille(500)), Event::Start(node)),
-            2..=5 if !has_wrong_database => {
+            0 | 1 => self.add_fault(at, brief, Event::Stop { node, is_graceful: rng.per_mille(500) }, Event::Start(node)),
+            2..=5 if !skews_database_clock => {
                 let skew = [
                     -3 * DAY as i64,
                     -7200,
@@ -88,19 +88,19 @@ impl Month {
                     3 * DAY as i64,
                     100 * DAY as i64,
                 ];
-                let skew = Event::Clock(node, skew[rng.index(skew.len())]);
-                self.add_fault(at, [brief, long][rng.index(2)], skew, Event::Clock(node, 0));
+                let skew = Event::ClockSkew(node, skew[rng.index(skew.len())]);
+                self.add_fault(at, [brief, long][rng.index(2)], skew, Event::ClockSkew(node, 0));
             }
             2..=5 => {
                 let skew = [-3 * DAY as i64, -7200, -40, 40, 7200, 3 * DAY as i64];
-                let skew = Event::DatabaseClock(skew[rng.index(skew.len())]);
-                self.add_fault(at, [brief, long][rng.index(2)], skew, Event::DatabaseClock(0));
+                let skew = Event::DatabaseClockSkew(skew[rng.index(skew.len())]);
+                self.add_fault(at, [brief, long][rng.index(2)], skew, Event::DatabaseClockSkew(0));
             }
             7 | 8 => {
-                let lasts = [brief, 5 * HOUR][rng.index(2)];
-                self.add_fault(at, lasts, Event::Database(false), Event::Database(true));
+                let duration = [brief, 5 * HOUR][rng.index(2)];
+                self.add_fault(at, duration, Event::Database { is_up: false }, Event::Database { is_up: true });
             }
-            9 => self.add_fault(at, brief, Event::Reachable(node, false), Event::Reachable(node, true)),
+            9 => self.add_fault(at, brief, Event::DatabaseLink { node, is_up: false }, Event::DatabaseLink { node, is_up: true }),
             10 => self.add(at, Event::CacheLost),
             11 => self.add(at, Event::Rotation),
             12 => self.add(at, Event::StolenKey),
@@ -109,13 +109,13 @@ impl Month {
         }
     }
 
-    /// Something that ends. Users come shortly after both.
-    fn add_fault(&mut self, at: u64, lasts: u64, begins: Event, ends: Event) {
+    /// Adds a temporary fault, with traffic during it and shortly after it.
+    fn add_fault(&mut self, at: u64, duration: u64, begins: Event, ends: Event) {
         self.add(at, begins);
-        self.add(at + 5, Event::Visit);
-        self.add(at + lasts / 2, Event::Visit);
-        self.add(at + lasts, ends);
-        self.add(at + lasts + 5, Event::Visit);
+        self.add(at + 5, Event::Traffic);
+        self.add(at + duration / 2, Event::Traffic);
+        self.add(at + duration, ends);
+        self.add(at + duration + 5, Event::Traffic);
     }
 
     fn add(&mut self, at: u64, event: Event) {

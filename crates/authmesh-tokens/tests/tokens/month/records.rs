@@ -44,7 +44,7 @@ impl Users {
         }
     }
 
-    pub(super) async fn visit_keys(&mut self) -> Result<(), Violation> {
+    pub(super) async fn exercise_keys(&mut self) -> Result<(), Violation> {
         if self.rng.per_mille(300) {
             let lifetime = [u64::MAX, 2 * HOUR, 3 * DAY][self.rng.index(3)];
             let mut new = New::api_key(self.owner());
@@ -146,7 +146,7 @@ impl Users {
         Ok(())
     }
 
-    pub(super) async fn visit_links(&mut self) -> Result<(), Violation> {
+    pub(super) async fn exercise_links(&mut self) -> Result<(), Violation> {
         if self.rng.per_mille(400) {
             let lifetime = [HOUR, 2 * DAY][self.rng.index(2)];
             let new = New::link("reset", self.owner()).lifetime(Duration::from_secs(lifetime));
@@ -231,7 +231,7 @@ impl Users {
         Ok(())
     }
 
-    pub(super) async fn visit_limit(&mut self) -> Result<(), Violation> {
+    pub(super) async fn exercise_limit(&mut self) -> Result<(), Violation> {
         for _ in 0..self.rng.below(3) {
             self.check_link_rate_limit().await?;
         }
@@ -239,7 +239,7 @@ impl Users {
     }
 
     /// Of two codes the newest counts.
-    pub(super) async fn visit_codes(&mut self) -> Result<(), Violation> {
+    pub(super) async fn exercise_codes(&mut self) -> Result<(), Violation> {
         if self.rng.per_mille(600) {
             return Ok(());
         }
@@ -261,7 +261,7 @@ impl Users {
         )
     }
 
-    pub(super) async fn visit_sessions(&mut self) -> Result<(), Violation> {
+    pub(super) async fn exercise_sessions(&mut self) -> Result<(), Violation> {
         if self.rng.per_mille(300) {
             let new = New::session(self.owner());
             if let Some(issued) = self.create(new).await? {

@@ -21,7 +21,7 @@ const LIFETIME: u64 = DAY;
 const JWKS_MAX_AGE: u64 = 300;
 
 impl Users {
-    pub(super) async fn visit_signatures(&mut self) -> Result<(), Violation> {
+    pub(super) async fn exercise_signatures(&mut self) -> Result<(), Violation> {
         let (Some(node), Some(other)) = (self.some_node(), self.some_node()) else {
             return Ok(());
         };

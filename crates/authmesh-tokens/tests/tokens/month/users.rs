@@ -211,16 +211,16 @@ impl Users {
     }
 
     async fn apply(&mut self, event: Event) -> Result<(), Violation> {
-        if event != Event::Visit {
+        if event != Event::Traffic {
             self.note(|| format!("== {event:?}"));
         }
         let soon = self.cluster.now() + RECOVERED_WITHIN;
         match event {
-            Event::Visit => return self.visit().await,
-            Event::Stop(node, has_notice) => self.cluster.stop(node, has_notice).await,
+            Event::Traffic => return self.run_traffic().await,
+            Event::Stop { node, is_graceful } => self.cluster.stop(node, is_graceful).await,
             Event::Start(node) => self.start(node).await,
-            Event::Deployment(changes) => {
-                if changes {
+            Event::Deployment { changes_settings } => {
+                if changes_settings {
                     self.cluster.change_settings();
                 }
                 for node in self.cluster.up() {
@@ -234,20 +234,20 @@ impl Users {
                 self.keys.iter_mut().for_each(|key| key.accepted_at.fill(0));
                 self.unavailable_until.fill(soon);
             }
-            Event::Clock(node, skew) => {
+            Event::ClockSkew(node, skew) => {
                 self.cluster.set_clock(node, skew);
                 self.clock_changed[node] = self.cluster.now();
             }
-            Event::DatabaseClock(skew) => {
+            Event::DatabaseClockSkew(skew) => {
                 let now = self.cluster.now().saturating_add_signed(skew);
                 self.cluster.database.clock.jump_to(now);
             }
-            Event::Database(is_up) => {
+            Event::Database { is_up } => {
                 self.cluster.database.is_down.store(!is_up, Ordering::SeqCst);
                 self.unavailable_until.fill(soon);
             }
-            Event::Reachable(node, reaches) => {
-                self.cluster.cut(node, !reaches);
+            Event::DatabaseLink { node, is_up } => {
+                self.cluster.cut(node, !is_up);
                 self.unavailable_until[node] = soon;
             }
             Event::Backup => {
@@ -380,19 +380,19 @@ impl Users {
         )))
     }
 
-    async fn visit(&mut self) -> Result<(), Violation> {
+    async fn run_traffic(&mut self) -> Result<(), Violation> {
         if self.cluster.up().is_empty() {
             return Ok(());
         }
         for node in self.cluster.up() {
             self.is_new[node] &= self.may_be_unavailable(node);
         }
-        self.visit_keys().await?;
-        self.visit_links().await?;
-        self.visit_limit().await?;
-        self.visit_codes().await?;
-        self.visit_sessions().await?;
-        self.visit_signatures().await
+        self.exercise_keys().await?;
+        self.exercise_links().await?;
+        self.exercise_limit().await?;
+        self.exercise_codes().await?;
+        self.exercise_sessions().await?;
+        self.exercise_signatures().await
     }
 }
 
