@@ -97,10 +97,10 @@ pub fn read_header(bytes: &[u8; HEADER]) -> Result<SnapshotId, SnapshotError> {
 }
 
 impl Part {
-    /// Returns the part as the file stores it: its length, then its envelope. `number` is the part's index in the
-    /// snapshot. The part is encoded in wire version 1, unless one of its revocations needs version 2.
+    /// Returns the part as the file stores it: its length, then its envelope. The part is encoded in wire version 1,
+    /// unless one of its revocations needs version 2.
     #[must_use]
-    pub fn seal(&self, sealer: &Sealer, id: &SnapshotId, number: u64, nonce: [u8; NONCE_BYTES]) -> Vec<u8> {
+    pub fn seal(&self, sealer: &Sealer, id: &SnapshotId, part_index: u64, nonce: [u8; NONCE_BYTES]) -> Vec<u8> {
         let version = self
             .revocations
             .iter()
@@ -111,7 +111,7 @@ impl Part {
             VERSION => wire::encode(self),
             _ => wire::encode(&(self.last, self.revocations.iter().map(Version2).collect::<Vec<_>>())),
         };
-        let sealed = sealer.seal_in(version, Kind::Snapshot, &context(id, number), nonce, &plaintext);
+        let sealed = sealer.seal_in(version, Kind::Snapshot, &context(id, part_index), nonce, &plaintext);
         // The length is at most `MAX_PART`, so it fits.
         let length = u32::try_from(sealed.len()).unwrap_or(u32::MAX);
         let mut out = Vec::with_capacity(4 + sealed.len());

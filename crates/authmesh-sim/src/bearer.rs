@@ -122,12 +122,12 @@ pub(crate) fn revocation(
     }
 }
 
-/// Builds a revocation of the scope's tokens that were issued up to `not_before`. `wall` is the time of its creation.
+/// Builds a revocation of the scope's tokens that were issued up to `not_before`.
 pub(crate) fn scope_revocation(
     scope: ScopeId,
     kind: ScopeKind,
     not_before: Unix,
-    wall: Unix,
+    created_at: Unix,
     expires: Unix,
 ) -> Revocation {
     Revocation {
@@ -136,7 +136,7 @@ pub(crate) fn scope_revocation(
         not_before,
         expires,
         note: Note {
-            at: wall,
+            at: created_at,
             ..Note::default()
         },
         extension: None,

@@ -49,11 +49,10 @@ impl TableClock {
         Now { wall, ..now }
     }
 
-    /// Stores the median of the three clocks. `database` is the database's time, and `ahead_secs` says how far this
-    /// node's clock is ahead of Redis.
-    pub(crate) fn compare(&self, database: Unix, ahead_secs: i64) {
+    /// Stores the median of the three clocks.
+    pub(crate) fn compare(&self, database_time: Unix, secs_ahead_of_redis: i64) {
         let now = self.local.exactly();
-        let mut clocks = [now.wall, database, now.wall.saturating_add_signed(-ahead_secs)];
+        let mut clocks = [now.wall, database_time, now.wall.saturating_add_signed(-secs_ahead_of_redis)];
         clocks.sort_unstable();
         *self.last_comparison.write() = Some((now.boot, clocks[1]));
     }

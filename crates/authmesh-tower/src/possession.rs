@@ -95,15 +95,14 @@ impl PossessionSettings {
         Ok(())
     }
 
-    /// Collects the token, DPoP proof, method, URI and client certificate. `client` is the original request, if `head`
-    /// comes from a proxy. `used_proof` remembers the request's DPoP proof, so that a second check is not a replay.
-    /// `place` says where in the request the token was found.
+    /// Collects the token, DPoP proof, method, URI and client certificate. Pass `original_request` if `head` comes from
+    /// a proxy. `used_proof` remembers the request's DPoP proof, so that a second check is not a replay.
     pub(crate) fn presentation<'a>(
         &'a self,
         head: &RequestHead<'a>,
         token: &'a [u8],
         place: Place,
-        client: Option<&'a dyn ClientRequest>,
+        original_request: Option<&'a dyn ClientRequest>,
         used_proof: &'a RequestProof,
     ) -> Presentation<'a> {
         let scheme = match place {
@@ -116,8 +115,8 @@ impl PossessionSettings {
         // With the scheme Bearer, a DPoP-bound token is rejected whatever the proof.
         if scheme != Scheme::Bearer {
             presentation = presentation.proofs(head.headers.get_all(DPOP));
-            let target = match client {
-                Some(client) => client.target(),
+            let target = match original_request {
+                Some(request) => request.target(),
                 None => self.origin(head).map(|origin| {
                     let uri = RequestUri::from_parts(origin.scheme, &origin.authority, head.uri.path());
                     // `below` puts the removed prefix back in front of the path.
@@ -128,7 +127,7 @@ impl PossessionSettings {
                 presentation = presentation.request(method, uri);
             }
         }
-        if let Some(certificate) = client.and_then(ClientRequest::certificate) {
+        if let Some(certificate) = original_request.and_then(ClientRequest::certificate) {
             presentation = presentation.certificate_header([certificate]);
         } else if let Some(CertificateThumbprint(sha256)) = head.extensions.get() {
             presentation = presentation.certificate(*sha256);

@@ -13,8 +13,8 @@ use tracing::Span;
 pub(crate) use propagation::inject;
 
 /// The span of a request, by OpenTelemetry's conventions for HTTP clients. Omits the path and the query, which may come
-/// from an untrusted source. `document` is the kind of response that the request expects.
-pub(crate) fn span(method: &Method, url: &Url, document: &'static str) -> Span {
+/// from an untrusted source.
+pub(crate) fn span(method: &Method, url: &Url, document_kind: &'static str) -> Span {
     tracing::debug_span!(
         target: "authmesh::trace",
         "authmesh.http",
@@ -23,7 +23,7 @@ pub(crate) fn span(method: &Method, url: &Url, document: &'static str) -> Span {
         http.request.method = method.as_str(),
         server.address = url.host_str(),
         server.port = url.port_or_known_default(),
-        authmesh.document = document,
+        authmesh.document = document_kind,
         http.response.status_code = tracing::field::Empty,
         error.type = tracing::field::Empty,
     )

@@ -29,16 +29,16 @@ pub struct ServerNonces {
 }
 
 impl ServerNonces {
-    /// Derives the MAC keys from `ring`. `cluster` is the name of the cluster.
+    /// Derives the MAC keys from `ring`.
     #[must_use]
-    pub fn new(ring: &KeyRing, cluster: &str) -> Self {
+    pub fn new(ring: &KeyRing, cluster_name: &str) -> Self {
         let keys = ring.sealing().iter().map(|(id, secret)| {
             let mut subkey = Zeroizing::new([0u8; 32]);
             // 32 bytes are far below HKDF's limit of 8,160; the call cannot fail.
             let _ = Hkdf::<Sha256>::new(Some(b"authmesh/v1 server nonce"), &**secret).expand(&[], &mut *subkey);
             let mut mac = new_mac(&subkey);
-            mac.update(&(cluster.len() as u64).to_be_bytes());
-            mac.update(cluster.as_bytes());
+            mac.update(&(cluster_name.len() as u64).to_be_bytes());
+            mac.update(cluster_name.as_bytes());
             (*id, mac)
         });
         Self { keys: keys.collect() }

@@ -99,11 +99,11 @@ pub(super) struct SubscribeOutcome {
 }
 
 impl SubscriberConnection {
-    /// `log` is the log key of one of the channels. Heartbeats use it.
+    /// Heartbeats use `log_key`, which may belong to any of the channels.
     pub(super) async fn connect(
         server: &RedisServer,
         state: &Arc<SubscriptionState>,
-        log: &str,
+        log_key: &str,
     ) -> Result<Self, PortError> {
         let has_ended = Arc::new(AtomicBool::new(false));
         let on_push = {
@@ -118,7 +118,7 @@ impl SubscriberConnection {
             state: Arc::clone(state),
             has_ended: Arc::clone(&has_ended),
         };
-        let heartbeat = tokio::spawn(heartbeat.run(primary_check(log)));
+        let heartbeat = tokio::spawn(heartbeat.run(primary_check(log_key)));
         Ok(Self {
             shared_connection_number,
             connection,

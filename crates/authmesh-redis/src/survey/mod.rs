@@ -268,14 +268,13 @@ struct Slots {
 }
 
 impl SurveyClient {
-    /// `name` is the host name that the cluster announces for `address`.
-    async fn connect(config: &RedisConfig, address: &Address, name: Option<&str>) -> Result<Self, Silent> {
+    async fn connect(config: &RedisConfig, address: &Address, announced_host: Option<&str>) -> Result<Self, Silent> {
         let settings = AsyncConnectionConfig::new()
             .set_connection_timeout(Some(config.connect_timeout))
             .set_response_timeout(Some(config.response_timeout));
         let certificate_name = CertificateName::default();
-        if let Some(name) = name {
-            certificate_name.set_announced(name);
+        if let Some(announced_host) = announced_host {
+            certificate_name.set_announced(announced_host);
         }
         let connection = connect::open(config, address, &certificate_name, &settings).await;
         let connection = connection.map_err(|error| Silent::new(address, error))?;

@@ -76,9 +76,9 @@ impl Proxy {
         self.state.lock().unwrap().targets = servers.iter().map(|server| server.address()).collect();
     }
 
-    /// Replaces an idle upstream connection, and keeps its client connected. `client` is the connection's line in
-    /// `CLIENT LIST`. The new connection leads to `server`, and begins with `HELLO` and the `setup` commands.
-    pub(crate) async fn replace_upstream(&self, client: &str, server: &Server, setup: &[&str]) {
+    /// Replaces an idle upstream connection, and keeps its client connected. The new connection leads to `server`, and
+    /// begins with `HELLO` and the `setup` commands.
+    pub(crate) async fn replace_upstream(&self, client_list_line: &str, server: &Server, setup: &[&str]) {
         let mut upstream = TcpStream::connect(server.address()).await.unwrap();
         let commands = [&["HELLO 3"], setup, &["PING\r\n"]].concat().join("\r\n");
         upstream.write_all(commands.as_bytes()).await.unwrap();
@@ -86,7 +86,7 @@ impl Proxy {
         while !replies.ends_with(b"+PONG\r\n") {
             assert_ne!(upstream.read_buf(&mut replies).await.unwrap(), 0);
         }
-        let address = client.split(' ').find_map(|field| field.strip_prefix("addr="));
+        let address = client_list_line.split(' ').find_map(|field| field.strip_prefix("addr="));
         let address: SocketAddr = address.unwrap().parse().unwrap();
         self.state.lock().unwrap().upstreams[&address]
             .try_send(upstream)

@@ -150,10 +150,9 @@ impl Node {
                         flight.fill.handle(now.boot, input);
                     }
                 }
-                // Takes the fill lock. `over` is the outdated record that the lock may overwrite.
-                Action::AcquireLock(over) => {
+                    Action::AcquireLock(outdated) => {
                     let ttl = nanos(FillConfig::default().lock_ttl);
-                    let op = Op::Lock { name, nonce, over, ttl };
+                    let op = Op::Lock { name, nonce, outdated, ttl };
                     self.start_call(Job::Lock { flight: flight.id }, op, L2_TIMEOUT);
                 }
                 Action::WaitForLock(holder) => self.outputs.push(Output::AwaitLockEnd {

@@ -69,7 +69,7 @@ pub enum Op {
         name: EntryName,
         nonce: Nonce,
         /// An invalid L2 value that the lock may overwrite.
-        over: Option<Vec<u8>>,
+        outdated: Option<Vec<u8>>,
         ttl: Nanos,
     },
     /// Renew a fill lock.
@@ -229,10 +229,10 @@ impl Shard {
         &self.states[channel.index()]
     }
 
-    /// The primary's wall clock, in milliseconds. `skipped` is the number of seconds that the simulation has skipped.
+    /// The primary's wall clock, in milliseconds.
     #[must_use]
-    pub const fn millis(&self, now: Nanos, skipped: u64) -> u64 {
-        ((START_TIME + skipped) as i64 * 1000 + (now / MS) as i64 + self.ahead) as u64
+    pub const fn millis(&self, now: Nanos, skipped_secs: u64) -> u64 {
+        ((START_TIME + skipped_secs) as i64 * 1000 + (now / MS) as i64 + self.ahead) as u64
     }
 
     /// Runs `op` at the primary, or with `at_deposed` at the deposed one. Also returns the appended log entries.

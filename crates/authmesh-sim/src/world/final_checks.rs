@@ -65,13 +65,12 @@ impl World {
         }
     }
 
-    /// Checks that neither L1 nor L2 would serve an invalidated value. A cached value is just a version number, and
-    /// `required` is the oldest version of each key that is still valid.
+    /// Checks that neither L1 nor L2 would serve an invalidated value. A cached value is just a version number.
     pub(super) fn check_values(&mut self) {
-        let required = self.checker.required_versions(|run| self.is_alive(run));
+        let oldest_valid = self.checker.required_versions(|run| self.is_alive(run));
         for n in 0..self.hosts.len() {
             let now = self.local_time(n);
-            for (key, required) in required.iter().copied().enumerate() {
+            for (key, oldest_valid) in oldest_valid.iter().copied().enumerate() {
                 let name = self.keys[key].name;
                 let Some(node) = &self.hosts[n].node else { continue };
                 let channel = name.slot().channel;
@@ -86,11 +85,11 @@ impl World {
                 let stale = l1_hit
                     .into_iter()
                     .chain(l2_hit)
-                    .find(|(version, _)| *version < required);
+                    .find(|(version, _)| *version < oldest_valid);
                 if let Some((version, location)) = stale {
                     let message = format!(
                         "after all repairs node {n} still answers key {key} from {location} with version {version}, but all versions \
-                         before {required} were dropped"
+                         before {oldest_valid} were dropped"
                     );
                     let topics = vec![Topic::Node(n), Topic::Key(key), Topic::Channel(channel)];
                     self.fail("4: no lost statement is silent", topics, message);

@@ -149,11 +149,11 @@ impl Upstream {
         true
     }
 
-    /// `count` is the number of tokens that have passed without a recheck since the node started.
-    pub(crate) fn find_unsupported_tokens(&self, review: &mut Review<'_>, count: u64) {
+    /// Raises a problem if the total of tokens that passed without a recheck has grown recently.
+    pub(crate) fn find_unsupported_tokens(&self, review: &mut Review<'_>, unchecked_tokens: u64) {
         let (now, mut state) = (review.now.boot, self.monitor.state.lock());
-        if count > state.unsupported.map_or(0, |(known_count, _)| known_count) {
-            state.unsupported = Some((count, now));
+        if unchecked_tokens > state.unsupported.map_or(0, |(known_count, _)| known_count) {
+            state.unsupported = Some((unchecked_tokens, now));
         }
         // A token that stays in use is counted once per lifetime.
         let memory = UNSUPPORTED_MEMORY.max(self.rules.lifetime.saturating_mul(2));

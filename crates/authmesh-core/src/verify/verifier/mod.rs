@@ -779,18 +779,18 @@ pub(crate) fn check_signature(
     Err(last_error.into())
 }
 
-/// The scopes by which a revocation can match a verified token. `token` is the SHA-256 of its signing input, or of the
-/// whole opaque token.
+/// The scopes by which a revocation can match a verified token. The hash is the SHA-256 of a JWT's signing input, or of
+/// a whole opaque token.
 fn token_scopes(
     node: &Node,
     issuer: &str,
-    token: &[u8],
+    token_hash: &[u8],
     key: Option<&VerificationKey>,
     claims: &Claims,
 ) -> TokenScopes {
     let thumbprint = key.map(VerificationKey::thumbprint);
     let standard_values = [
-        (ScopeKind::Token, Some(token)),
+        (ScopeKind::Token, Some(token_hash)),
         (ScopeKind::SigningKey, thumbprint.as_ref().map(|print| print.as_slice())),
         (ScopeKind::Subject, claims.subject.as_deref().map(str::as_bytes)),
         (ScopeKind::Client, claims.client.as_deref().map(str::as_bytes)),

@@ -74,8 +74,8 @@ impl Commands {
             },
             51..57 => Op::Look(name),
             57..74 => {
-                let over = self.choose(&[None, None, model.value(&name, now).cloned(), Some(vec![1])]);
-                Op::Lock { name, nonce, over, ttl }
+                let outdated = self.choose(&[None, None, model.value(&name, now).cloned(), Some(vec![1])]);
+                Op::Lock { name, nonce, outdated, ttl }
             }
             74..79 => Op::Renew { name, nonce, ttl },
             79..89 => self.store(model, name, nonce, ttl),
@@ -98,7 +98,7 @@ impl Commands {
         let lock = Op::Lock {
             name: entry(0),
             nonce: Nonce([0; 16]),
-            over: None,
+            outdated: None,
             ttl: self.ttl(),
         };
         let expected = self.choose(&[None, Some(Epoch([9; 16]))]);

@@ -85,12 +85,11 @@ impl Comparison {
         }
     }
 
-    /// `head` is the head of the real log after the same command.
-    fn run_in_model(&mut self, op: &Op, head: Option<Head>) -> Reply {
+    fn run_in_model(&mut self, op: &Op, real_head_after_op: Option<Head>) -> Reply {
         let script = ScriptContext {
             now: self.elapsed,
             elapsed: self.elapsed,
-            millis: head.map_or(0, |head| head.position.id.millis),
+            millis: real_head_after_op.map_or(0, |head| head.position.id.millis),
             wall: UNIX_EPOCH.elapsed().unwrap().as_secs(),
             is_migrating: self.is_moving,
             appends_log_only: true,

@@ -30,14 +30,14 @@ fn is_same_port(one: SocketAddr, other: SocketAddr) -> bool {
     one.port() != 0 && one.port() == other.port() && same_ip
 }
 
-/// Reports each setting that has no effect because its section is disabled. `switch` is the setting that enables it.
-pub(crate) fn reject_if_set(settings: &ValueMap, switch: &str, message: &str, problems: &mut Diagnostics) {
-    let section = switch.split('.').next().unwrap_or_default();
+/// Reports each setting that has no effect because its section is disabled.
+pub(crate) fn reject_if_set(settings: &ValueMap, enabling_setting: &str, message: &str, problems: &mut Diagnostics) {
+    let section = enabling_setting.split('.').next().unwrap_or_default();
     for setting in catalog::settings_in(None).filter(|setting| setting.section() == section) {
         // The output of `config print` sets every default and must pass this check. So only a setting without a
         // default (`Fallback::Unset`), or a non-empty list, counts as the user's choice.
         let is_custom = matches!(setting.fallback, Fallback::Unset { .. }) || !settings.list(setting.path).is_empty();
-        if is_custom && setting.path != switch && settings.is_set(setting.path) {
+        if is_custom && setting.path != enabling_setting && settings.is_set(setting.path) {
             problems.report(settings, setting.path, message);
         }
     }

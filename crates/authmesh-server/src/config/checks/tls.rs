@@ -26,9 +26,9 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics) {
     }
 }
 
-/// Whether other machines can reach a listener over plain HTTP. `listener` is the name of its section.
-pub(super) fn is_exposed_without_tls(settings: &ValueMap, listener: &str) -> bool {
-    let uses_tls = settings.is_set(CERT_FILE) && settings.list(LISTENERS).iter().any(|name| name == listener);
-    let address = settings.address(&format!("{listener}.listen"));
+/// Whether other machines can reach a listener over plain HTTP.
+pub(super) fn is_exposed_without_tls(settings: &ValueMap, section: &str) -> bool {
+    let uses_tls = settings.is_set(CERT_FILE) && settings.list(LISTENERS).iter().any(|name| name == section);
+    let address = settings.address(&format!("{section}.listen"));
     address.is_some_and(|address| !address.ip().is_loopback()) && !uses_tls
 }

@@ -52,10 +52,10 @@ pub struct Config {
 }
 
 impl Config {
-    /// Whether a listener uses TLS. `listener` is the name of its section, such as `admin`.
-    pub(crate) fn uses_tls(&self, listener: &str) -> bool {
+    /// Whether the listener of a section, such as `admin`, uses TLS.
+    pub(crate) fn uses_tls(&self, section: &str) -> bool {
         let mut listeners = self.tls.iter().flat_map(|tls| &tls.listeners);
-        listeners.any(|name| name == listener)
+        listeners.any(|name| name == section)
     }
 }
 

@@ -39,10 +39,9 @@ pub(crate) struct StateDirStatus {
 /// Fills in unset settings from the state directory. A single node without that directory still serves requests, but
 /// warns that it will lose its revocations.
 ///
-/// `chosen` is the value of `--state-dir`. That directory is created if necessary, and must be usable and
-/// not in use by another node.
-pub(crate) fn apply_defaults(config: &mut Config, chosen: Option<&Path>) -> Result<StateDirStatus, ServeError> {
-    let folder = match chosen {
+/// The directory of `--state-dir` is created if necessary, and must be usable and not in use by another node.
+pub(crate) fn apply_defaults(config: &mut Config, state_dir_flag: Option<&Path>) -> Result<StateDirStatus, ServeError> {
+    let folder = match state_dir_flag {
         Some(folder) => Some(create(folder, config).map_err(|error| {
             ServeError::new(format!(
                 "--state-dir cannot be used: {error}. Choose a directory that is writable for the user that runs the \
@@ -58,10 +57,10 @@ pub(crate) fn apply_defaults(config: &mut Config, chosen: Option<&Path>) -> Resu
     // Other errors are ignored, because some network file systems cannot lock a directory.
     let is_in_use = matches!(lock.as_ref().map(File::try_lock), Some(Err(TryLockError::WouldBlock)));
     // Commands would revoke at only one of the two nodes. A volume may be shared while a container is replaced.
-    if let Some(chosen) = chosen.filter(|_| is_in_use) {
+    if let Some(folder) = state_dir_flag.filter(|_| is_in_use) {
         return Err(ServeError::new(format!(
             "another node is running with --state-dir {}. Stop it, or give this node its own directory",
-            chosen.display()
+            folder.display()
         )));
     }
     Ok(StateDirStatus {
@@ -204,11 +203,11 @@ fn find_state_dir(state_directory: Option<&OsStr>, mounts: &str) -> Option<PathB
     systemd_dir.or_else(|| is_volume(mounts).then(|| PathBuf::from(VOLUME)))
 }
 
-/// Whether persistent storage is mounted at [`VOLUME`]. `mounts` is the content of `/proc/self/mountinfo` (proc(5)).
-fn is_volume(mounts: &str) -> bool {
+/// Whether persistent storage is mounted at [`VOLUME`]. proc(5) describes the format of `mountinfo`.
+fn is_volume(mountinfo: &str) -> bool {
     let is_match = |line: &&str| line.split(' ').nth(4) == Some(VOLUME);
     // The last mount hides earlier ones.
-    let fs_type = mounts.lines().rfind(is_match).and_then(|line| line.split_once(" - "));
+    let fs_type = mountinfo.lines().rfind(is_match).and_then(|line| line.split_once(" - "));
     fs_type.is_some_and(|(_, fs_type)| !fs_type.starts_with("tmpfs ") && !fs_type.starts_with("ramfs "))
 }
 

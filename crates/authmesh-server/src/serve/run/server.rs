@@ -36,8 +36,7 @@ pub(crate) struct ConfigSource {
     pub(crate) state_dir: Option<PathBuf>,
 }
 
-/// `max_files` is the process's limit on open file descriptors.
-pub(crate) async fn run(source: ConfigSource, max_files: usize, signals: &Signals) -> Result<StopReason, ServeError> {
+pub(crate) async fn run(source: ConfigSource, open_file_limit: usize, signals: &Signals) -> Result<StopReason, ServeError> {
     let mut loaded = Config::load(source.file.as_deref(), source.env.iter().cloned()).map_err(ServeError::new)?;
     let exporters = Exporters::new(&loaded.config, |name| std::env::var(name).ok())?;
     let sinks = Sinks::new(&loaded.config, &exporters)?;
@@ -83,7 +82,7 @@ pub(crate) async fn run(source: ConfigSource, max_files: usize, signals: &Signal
             );
         }
     }
-    let limits = Limits::new(config, max_files, sockets.optional_listener_count());
+    let limits = Limits::new(config, open_file_limit, sockets.optional_listener_count());
 
     let builder = NodeBuilder::new(config, address, state.snapshot_error, &metrics, &watched).await?;
     // From here on, other nodes may know this node, so it has to leave the cluster before it exits.
