@@ -36,7 +36,7 @@ pub(crate) async fn clean(shared: &Arc<VerifierState>, is_cleared: bool) -> Clea
             verdicts: shared.verdicts.remove_if(|entry| match &entry.source {
                 _ if is_cleared && !versions.all_current(&entry.stamps) => true,
                 VerdictSource::Provider(state) if !state.may_serve_stale(now.boot) => true,
-                _ => entry.until <= now.wall,
+                _ => entry.valid_until <= now.wall,
             }),
             // Verdicts expire by the wall clock, but these entries by the monotonic clock.
             entries: shared.caches.entries.remove_if(|entry| entry.until <= now.boot),

@@ -42,7 +42,7 @@ pub(super) fn compare(node: &Node, sample: &[Arc<VerdictEntry>], checked: &mut C
 fn is_served_unchecked(node: &Node, entry: &VerdictEntry) -> bool {
     let now = node.now();
     let jwks_change_count = entry.jwks_version.load(Ordering::Acquire);
-    (entry.from..entry.verdict.until).contains(&now.wall)
+    (entry.valid_from..entry.verdict.valid_until).contains(&now.wall)
         && node.validity.versions.all_current(&entry.stamps)
         && entry.source.is_valid(jwks_change_count, now.boot)
         && entry.revocation_counter.load(Ordering::Acquire) == node.validity.revocation_counter.load()

@@ -314,7 +314,7 @@ impl Revoker {
             let covered = shared.verdicts.rows().filter(|entry| {
                 let verdict = &entry.verdict;
                 let (namer, token) = (&shared.node.codec.namer, verdict.revocable());
-                verdict.until > now && targets.iter().any(|scope| scope.covers(namer, &token))
+                verdict.valid_until > now && targets.iter().any(|scope| scope.covers(namer, &token))
             });
             covered.count() as u64
         });

@@ -45,9 +45,9 @@ pub(crate) struct Claims {
     pub(crate) other_ids: Vec<(ScopeKind, Box<str>)>,
     pub(crate) issued_at: Option<Unix>,
     pub(crate) expires_at: Unix,
-    /// The validity period `from..until`, including leeway.
-    pub(crate) from: Unix,
-    pub(crate) until: Unix,
+    /// Both bounds include the leeway.
+    pub(crate) valid_from: Unix,
+    pub(crate) valid_until: Unix,
     /// The key or certificate in `cnf`. Its proof of possession is not checked here, but on every request.
     pub(crate) binding: Option<Binding>,
 }
@@ -174,8 +174,8 @@ pub(crate) fn check(
         other_ids,
         issued_at,
         expires_at,
-        from: not_before.unwrap_or(0).saturating_sub(leeway),
-        until,
+        valid_from: not_before.unwrap_or(0).saturating_sub(leeway),
+        valid_until: until,
         binding,
     })
 }

@@ -172,10 +172,10 @@ impl Verdict {
         }
         let now = node.now();
         // The limit includes the leeway.
-        if now.wall >= self.until {
+        if now.wall >= self.valid_until {
             return Err(Ended::Expired);
         }
-        let mut sleep = Duration::from_secs(self.until - now.wall);
+        let mut sleep = Duration::from_secs(self.valid_until - now.wall);
         if let Basis::Key { issuer, signer } = &self.basis {
             let keys = issuer.trusted_keys(now.boot).ok_or(Ended::KeysUntrusted)?;
             if !keys.jwks.contains(&signer.key) {

@@ -33,7 +33,7 @@ pub struct Verdict {
     packed: PackedClaims,
     pub(crate) expires_at: Unix,
     /// When the verdict expires: `exp` plus the policy's leeway, or just `exp` if a provider has validated the token.
-    pub(crate) until: Unix,
+    pub(crate) valid_until: Unix,
     /// What revocations match: the token's `iat`, and the scopes of its subject, session, client and so on.
     pub(crate) revocable_by: TokenScopes,
     /// Boxed, because few tokens are bound to a DPoP key or a certificate.
@@ -80,7 +80,7 @@ impl Verdict {
             basis,
             packed,
             expires_at: claims.expires_at,
-            until: claims.until,
+            valid_until: claims.valid_until,
             revocable_by,
             binding: claims.binding.map(Box::new),
         })

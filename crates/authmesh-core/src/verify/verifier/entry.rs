@@ -28,9 +28,9 @@ pub(crate) struct VerdictEntry {
     pub(crate) jwks_version: AtomicU64,
     /// When the signature was verified, or the provider was asked.
     pub(crate) verified_at: Moment,
-    /// The validity period `from..until`, leeway included. Copied here, so that a hit reads less memory.
-    pub(crate) from: Unix,
-    pub(crate) until: Unix,
+    /// Both bounds include the leeway. They are copied here, so that a hit reads less memory.
+    pub(crate) valid_from: Unix,
+    pub(crate) valid_until: Unix,
 }
 
 /// What a verdict depends on.

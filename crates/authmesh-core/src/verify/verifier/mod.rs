@@ -376,11 +376,10 @@ impl Verifier {
             }
             return Ok(None);
         }
-        // `from..until` is the token's validity period, with leeway.
-        if now.wall < entry.from {
+        if now.wall < entry.valid_from {
             return Ok(None);
         }
-        if now.wall >= entry.until {
+        if now.wall >= entry.valid_until {
             return match &entry.source {
                 // A response is never fresh beyond the token's expiry, so the wall clock has jumped. Verify again.
                 VerdictSource::Provider(state) if state.is_fresh(now.boot) => Ok(None),
@@ -653,8 +652,8 @@ impl Verifier {
             revocation_counter: AtomicU64::new(revocation_counter),
             jwks_version: AtomicU64::new(keys.jwks_version),
             verified_at: started_at.boot,
-            from: claims.from,
-            until: claims.until,
+            valid_from: claims.valid_from,
+            valid_until: claims.valid_until,
         };
         if self.shared.keeps_verdicts() {
             // If the verdict was invalidated meanwhile, its stamps are outdated, and no hit will use it.
@@ -754,7 +753,7 @@ impl Verifier {
     fn miss_reason(&self, token: &[u8]) -> &'static str {
         match self.shared.verdicts.get(&self.digest(token)) {
             None => "no cached verdict",
-            Some(entry) if self.shared.node.now().wall < entry.from => "the token is not valid yet",
+            Some(entry) if self.shared.node.now().wall < entry.valid_from => "the token is not valid yet",
             Some(entry) if matches!(entry.source, VerdictSource::Provider(_)) => {
                 "the cached provider response has expired"
             }

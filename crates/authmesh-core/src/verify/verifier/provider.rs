@@ -293,8 +293,8 @@ impl Verifier {
                 // The JWKS version is unused, because no signature was verified.
                 jwks_version: AtomicU64::new(0),
                 verified_at: times.called_at,
-                from: claims.from,
-                until: claims.until,
+                valid_from: claims.valid_from,
+                valid_until: claims.valid_until,
             };
             // If the verdict was invalidated meanwhile, the versions in `stamps` are outdated, so no hit will use it.
             self.shared.verdicts.insert(Arc::new(entry));
@@ -322,7 +322,7 @@ impl Verifier {
         let node = &self.shared.node;
         let now = node.now();
         if !self.may_serve_stale(entry)
-            || !(entry.from..entry.verdict.until).contains(&now.wall)
+            || !(entry.valid_from..entry.verdict.valid_until).contains(&now.wall)
             || !node.validity.versions.all_current(&entry.stamps)
         {
             return Err(error.into());
@@ -469,7 +469,7 @@ fn check_response(
     };
     Ok(AcceptedClaims {
         claims: Claims {
-            until: expires_at,
+            valid_until: expires_at,
             binding,
             ..checked
         },

@@ -114,7 +114,7 @@ impl Verifier {
         let outcome = self.wait_for_provider(token, rechecker, &state).await?;
         // The token may have expired or been revoked during the wait.
         let wall = node.now().wall;
-        if wall >= verdict.until {
+        if wall >= verdict.valid_until {
             return Err(VerifyError::expired(wall, verdict.expires_at));
         }
         self.check_revocations(&verdict.revocable())?;
