@@ -180,7 +180,6 @@ impl Table {
     /// # Errors
     /// When the database is unavailable.
     pub async fn key_uses(&self) -> Result<KeyUses, Error> {
-        // `corrected` is the median of three clocks: this node's, the database's and that of Redis.
         let now = self.clock.earlier_of_corrected_and_database(&*self.store).await?;
         KeyUses::read(&*self.store, now).await
     }

@@ -16,7 +16,7 @@ use crate::revocations::Full;
 use crate::statement::{FIRST_KINDS, Statement, StatementBody};
 use crate::time::{Moment, Now};
 
-/// The mean time between two notices in the whole cluster. Redis needs about 25 µs for each, a tenth of this time.
+/// The mean time between two [`Notice`]s in the whole cluster. Redis needs about 25 µs for each, a tenth of this time.
 const INTERVAL_PER_NOTICE: Duration = Duration::from_micros(250);
 
 /// Why statements were rejected. None of them was applied.
@@ -136,7 +136,7 @@ impl<S: Rules> NodeMachine<S> {
         let id = self.statements.allocate_id(self.origin, body.slot().channel);
         let statement = Statement { id, body };
         if let Some(target) = InvalidationTarget::of(&statement.body) {
-            // L2 reads of the target miss until the statement has a position.
+            // L2 reads of the target miss until the statement has a position in the log.
             self.unpositioned.add(target);
         }
         shared.applies(&statement, StatementSource::Here);
@@ -238,9 +238,9 @@ impl<S: Rules> NodeMachine<S> {
 
     /// Decides whether a statement is committed, and reports its progress.
     ///
-    /// A log entry is enough only while this node is vouched. If not, the members may have removed this node, and it
-    /// may have written to a log that no other node follows. Without a log entry, every known member must confirm the
-    /// statement, because a member that lacks it could stay coherent by reading Redis.
+    /// A log entry is enough only while this node is registered in Redis and known to every member. If not, the members
+    /// may have removed this node, and it may have written to a log that no other node follows. Without a log entry,
+    /// every known member must confirm the statement, because one that lacks it could stay coherent by reading Redis.
     fn update_progress(&mut self, now: Now, id: StatementId) {
         let is_vouched = self.is_vouched(now);
         let Some(tracked) = self.statements.tracked_statements.get_mut(&id) else {
@@ -341,7 +341,7 @@ impl<S: Rules> NodeMachine<S> {
     /// This node has applied a revocation from the log. Its origin may wait for the confirmation.
     pub(super) fn queue_confirmation(&mut self, id: &StatementId) {
         let by_gossip = self.gossip.as_ref().is_some_and(|gossip| gossip.reaches(&id.origin));
-        // No caller waits for a restatement.
+        // A revocation that is only written again has the counter `RESTATED` (0). No caller waits for it.
         if self.config.shares_log && id.origin != self.origin && id.counter > 0 && !by_gossip {
             let applied = self.notices.queued.entry(id.origin).or_default();
             applied.push((id.channel.number(), id.counter));

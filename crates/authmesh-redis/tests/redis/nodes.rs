@@ -12,7 +12,7 @@ use crate::fixture::eventually;
 use crate::server::Server;
 
 pub(crate) async fn node(name: &str, adapter: RedisAdapter, issuer: &TestIssuer) -> AuthMesh {
-    // Faster repair than by default, with the real lease.
+    // Polls Redis and recreates a lost log sooner than by default, but keeps the default lease.
     let log_reader = FollowerConfig {
         watermark_period: Duration::from_millis(100),
         mint_period: Duration::from_millis(500),

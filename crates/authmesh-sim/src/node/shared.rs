@@ -63,7 +63,7 @@ impl SharedState for NodeState {
     fn invalidate(&self, invalidation: Invalidation) {
         match invalidation {
             Invalidation::Entry(name) => self.versions.bump(name.slot()),
-            // `Lost*` means that an invalidation may have been missed. The simulation treats that like a real one.
+            // The simulation treats an invalidation that may have been missed like a real one.
             Invalidation::Tag(tag) | Invalidation::LostTag(tag) => self.versions.bump(tag.slot()),
             Invalidation::Channel(_) | Invalidation::LostChannel(_) if self.ignores_channel_invalidations => {}
             Invalidation::Channel(channel) | Invalidation::LostChannel(channel) => self.versions.bump_channel(channel),

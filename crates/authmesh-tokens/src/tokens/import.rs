@@ -108,7 +108,7 @@ impl Tokens {
         let old_row = self.store().get(row.id).await?;
         let old_row = old_row.ok_or_else(|| Error::unavailable("the key's record was just deleted; try again"))?;
         let (new, old) = (Record::from(row), Record::from(old_row));
-        // `ended_at` is the time of revocation. The tombstone of a deleted user's key has no owner.
+        // The tombstone of a deleted user's key has no owner.
         let is_revoked = old.ended_at.is_some() || old.owner.is_empty();
         let fields = differing_fields(&new, &old);
         Ok(match is_revoked || fields.is_empty() {

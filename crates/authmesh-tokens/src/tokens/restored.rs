@@ -64,7 +64,7 @@ impl Tokens {
         self.check_clock()?;
         let issuer = self.0.signing.issuer();
         let old_kids = self.0.signing.replace_all().await?;
-        // The `kid` of each signing key is its thumbprint. `not_before` is the latest `iat` that is revoked.
+        // The `kid` of each signing key is its thumbprint.
         let keys = old_kids.iter().map(|kid| {
             let key = RevocationOrder::new(SigningKey::thumbprint(issuer, kid));
             key.not_before(self.revocation_cutoff())
@@ -112,7 +112,7 @@ impl Tokens {
             EndedEarlier::Key(id) => store.get(*id).await?.into_iter().collect(),
             EndedEarlier::Owner { owner, at } => {
                 let rows = self.list_all_api_keys(owner).await?;
-                // If the owner has no newer key, one revocation covers all keys. `.rows` counts the revoked ones.
+                // If the owner has no newer key, one revocation covers all keys.
                 if rows.iter().all(|row| row.created_at <= *at) {
                     return Ok(self.revoke_kind(owner, API_KEY).await?.rows);
                 }

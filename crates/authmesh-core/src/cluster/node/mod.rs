@@ -240,7 +240,7 @@ impl Node {
         self.machine.lock()
     }
 
-    /// The last position that this node has applied in each channel's log, in order.
+    /// The last position that this node has applied in the log of each [`ChannelId`], in order.
     pub(crate) fn applied_positions(&self) -> Vec<Option<(Epoch, Position)>> {
         let machine = self.machine();
         ChannelId::all().map(|channel| machine.applied(channel)).collect()
@@ -275,8 +275,8 @@ impl Node {
         self.machine().revocation_expires(self.now(), issued_at, self)
     }
 
-    /// The maximum token lifetime that revocations cover, according to the members' lifetime guarantees. It is lower
-    /// for tokens issued before the limit was raised.
+    /// The maximum token lifetime for which the members keep revocations: see [`lifetimes`]. It is lower for tokens
+    /// issued before the limit was raised.
     pub(crate) fn lifetime_limit(&self, issued_at: Option<Unix>, now: Unix) -> Duration {
         let scope = lifetimes::scope(&self.codec.namer);
         let guarantees = lifetimes::known(&self.revocations(), scope);
@@ -640,7 +640,6 @@ impl SharedState for Node {
 
     fn invalidate(&self, invalidation: Invalidation) {
         let validity = &self.validity;
-        // A `slot` selects one of the version counters. `Lost` variants mean that Redis may have lost an invalidation.
         match invalidation {
             Invalidation::Entry(name) => {
                 validity.versions.bump(name.slot());

@@ -179,7 +179,7 @@ fn register_problems(meter: &Meter, shared: &Arc<VerifierState>) {
         .build();
 }
 
-/// JWKS metrics. Skips issuers that are `on_trial` (known only from unverified tokens), so forgeries create no labels.
+/// JWKS metrics. Skips issuers that only unverified tokens name, so forgeries create no labels.
 fn register_issuers(meter: &Meter, shared: &Arc<VerifierState>) {
     type Gauge = (&'static str, fn(&IssuerStatus) -> Option<u64>);
     let gauges: [Gauge; 4] = [

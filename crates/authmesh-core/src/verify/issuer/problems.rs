@@ -9,10 +9,11 @@ use crate::ports::UpstreamError;
 
 impl Issuer {
     pub(crate) fn find_problems(&self, review: &mut Review<'_>) {
-        // An issuer on trial is known only from unverified tokens, so anyone may have made it up.
+        // Anyone may have made up an issuer that only unverified tokens name.
         if self.on_trial() {
             return;
         }
+        // Only a configured URL can be misspelled, not one that was learned from a token's `iss`.
         if self.learned.is_none() && !self.is_for_logout_only {
             let discovered = || self.source.other_issuer_name();
             self.spelling.find_problem(review, &self.url, discovered);
@@ -42,7 +43,7 @@ impl Issuer {
         }
     }
 
-    /// Logs the first failed fetch for an issuer on trial. The failures of other issuers are problems.
+    /// Logs the first failed fetch for an issuer that has had no valid token yet, which `find_problems` skips.
     pub(super) fn log_trial_failure(&self, error: &UpstreamError) {
         if self.on_trial() && self.last_error.lock().is_none() {
             let error = upstream::full_message(&error.what);

@@ -46,7 +46,6 @@ pub(crate) fn check(settings: &ValueMap, problems: &mut Diagnostics, warnings: &
         ),
         _ => {}
     }
-    // `gossip.expect` is the initial number of nodes.
     let is_alone = matches!(settings.value("gossip.expect"), Some(Value::Count(1)));
     if !has_redis && !is_alone && settings.list("gossip.seeds").is_empty() && !settings.is_invalid("gossip.seeds") {
         let message = "is empty, and there is no Redis: this node cannot find others, and waits until a node that has \

@@ -54,7 +54,7 @@ impl World {
             }
             ClusterEvent::Failover(lost_writes) => self.fail_over(lost_writes),
             ClusterEvent::Partition(seconds) => {
-                // Bit `n` is the side of node `n`. No node (`bridge`) reaches both sides.
+                // Bit `n` is the side of node `n`. No node reaches both sides.
                 let sides = self.rng.next();
                 let duration = seconds * SECOND;
                 self.inject(Fault::Split {

@@ -104,7 +104,7 @@ pub(crate) async fn count_by_key(redis: &(impl Log + Members), now: Unix) -> Res
     for channel in ChannelId::all() {
         let table = redis.load(channel, None).await?;
         for revocation in &table.marks {
-            let expires_at = revocation.hour.saturating_mul(3600); // `hour` is the expiry, in hours since 1970.
+            let expires_at = revocation.hour.saturating_mul(3600);
             count.add(Kind::Revocation, &revocation.sealed, |usage| {
                 match expires_at.saturating_add(EXPIRY_GRACE_SECONDS) < now {
                     true => usage.expired += 1,

@@ -90,7 +90,7 @@ settings! {
     }
 }
 
-/// Declared without `settings!`, because [`IssuerPreset`] has no field per parameter. `fallback` is the default.
+/// Declared without `settings!`, because [`IssuerPreset`] has no field per parameter.
 pub(crate) const PRESET: Section = Section {
     path: "issuers[].preset",
     doc: "A preset configures the issuer for a known identity provider. `authmesh presets` lists the presets and \

@@ -46,7 +46,6 @@ pub(super) struct ExplainRequest {
     host: Option<String>,
 }
 
-/// Strips the text that is often copied together with a token.
 pub(super) async fn invalidate(
     State(app): State<AdminState>,
     JsonBody(body): JsonBody<TokenRequest>,
