@@ -52,7 +52,11 @@ impl TableClock {
     /// Stores the median of the three clocks.
     pub(crate) fn compare(&self, database_time: Unix, secs_ahead_of_redis: i64) {
         let now = self.local.exactly();
-        let mut clocks = [now.wall, database_time, now.wall.saturating_add_signed(-secs_ahead_of_redis)];
+        let mut clocks = [
+            now.wall,
+            database_time,
+            now.wall.saturating_add_signed(-secs_ahead_of_redis),
+        ];
         clocks.sort_unstable();
         *self.last_comparison.write() = Some((now.boot, clocks[1]));
     }

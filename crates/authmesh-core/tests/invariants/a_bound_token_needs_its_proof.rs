@@ -10,7 +10,8 @@ use authmesh_core::{AuthMesh, Builder, CommitState, Fault, Outcome, Policy, Rule
 use serde_json::{Value, json};
 
 use crate::support::{
-    Holder, Request, START, TestIssuer, builder, manual_clock_cluster, eventually, manual_clock, node, policy, refused, with_malleated_signature,
+    Holder, Request, START, TestIssuer, builder, eventually, manual_clock, manual_clock_cluster, node, policy, refused,
+    with_malleated_signature,
 };
 
 const URI: &str = "https://api.example.com/orders";
@@ -311,7 +312,10 @@ async fn a_proof_is_accepted_once() {
     // The same proof with another signature is still the same proof.
     let again = world.proof("2");
     world.present(&again).await.unwrap();
-    assert_eq!(world.present(&with_malleated_signature(&again)).await.unwrap_err(), replayed);
+    assert_eq!(
+        world.present(&with_malleated_signature(&again)).await.unwrap_err(),
+        replayed
+    );
     let resigned = world.proof("2");
     assert_ne!(resigned, again);
     assert_eq!(world.present(&resigned).await.unwrap_err(), replayed);

@@ -9,7 +9,7 @@ use authmesh_core::memory::{Cluster, HubGossip};
 use authmesh_core::proto::log_reader::FollowerConfig;
 use authmesh_core::{Outcome, Subject, VerifyError};
 
-use crate::support::{Site, Testbed, builder, eventually, is_revoked, pass, until, faulty_wire};
+use crate::support::{Site, Testbed, builder, eventually, faulty_wire, is_revoked, pass, until};
 
 /// A node with the default periods, since time passes in seconds here.
 async fn start(testbed: &Testbed, name: &str, expect: usize, gossip: &Arc<HubGossip>) -> Site {

@@ -17,8 +17,8 @@ use authmesh_testkit::Op;
 use serde_json::{Value, json};
 
 use crate::support::{
-    START, TestIssuer, Wire, accepted, builder, builder_with, manual_clock_cluster, eventually, is_revoked, join, policy, poll_once,
-    soon, until, faulty_wire,
+    START, TestIssuer, Wire, accepted, builder, builder_with, eventually, faulty_wire, is_revoked, join,
+    manual_clock_cluster, policy, poll_once, soon, until,
 };
 
 const CLIENT: &str = "web";

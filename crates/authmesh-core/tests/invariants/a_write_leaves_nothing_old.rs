@@ -14,7 +14,8 @@ use authmesh_testkit::{Action, Call, Fault, Faults};
 use tokio::sync::{Notify, oneshot};
 
 use crate::support::{
-    TestIssuer, Wire, cache, manual_clock_cluster, entry, eventually, node, node_through, soon, until, until_invalidated, faulty_wire,
+    TestIssuer, Wire, cache, entry, eventually, faulty_wire, manual_clock_cluster, node, node_through, soon, until,
+    until_invalidated,
 };
 
 const KEY: &str = "user:1";

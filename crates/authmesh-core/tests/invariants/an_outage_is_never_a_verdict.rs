@@ -8,7 +8,8 @@ use authmesh_testkit::forge::with_broken_signature;
 use serde_json::json;
 
 use crate::support::{
-    TestIssuer, accepted, accepted_token, builder_with, manual_clock_cluster, manual_clock_node, eventually, join, node, refused, until,
+    TestIssuer, accepted, accepted_token, builder_with, eventually, join, manual_clock_cluster, manual_clock_node,
+    node, refused, until,
 };
 
 fn could_not_ask(result: Result<impl Sized, VerifyError>) -> bool {

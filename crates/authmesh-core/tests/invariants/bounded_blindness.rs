@@ -8,8 +8,8 @@ use authmesh_core::{CommitState, Outcome, Subject, VerifyError, WhenBlind};
 use serde_json::json;
 
 use crate::support::{
-    TestIssuer, accepted_token, all_accepted, builder, manual_clock_cluster, manual_clock_node, eventually, manual_clock, node,
-    node_through, until, user_tokens, faulty_wire,
+    TestIssuer, accepted_token, all_accepted, builder, eventually, faulty_wire, manual_clock, manual_clock_cluster,
+    manual_clock_node, node, node_through, until, user_tokens,
 };
 
 const LEASE: Duration = Duration::from_secs(3);

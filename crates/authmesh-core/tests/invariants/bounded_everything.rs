@@ -10,8 +10,8 @@ use authmesh_testkit::{Op, soon};
 use serde_json::json;
 
 use crate::support::{
-    HookedClock, START, TestIssuer, accepted, builder, cache, manual_clock_cluster, manual_clock_node, eventually, join, load, node,
-    one_node, poll_once, refused, until, until_invalidated, node_with_faulty_wire,
+    HookedClock, START, TestIssuer, accepted, builder, cache, eventually, join, load, manual_clock_cluster,
+    manual_clock_node, node, node_with_faulty_wire, one_node, poll_once, refused, until, until_invalidated,
 };
 
 #[tokio::test]

@@ -7,7 +7,9 @@ use authmesh_core::{AuthMesh, RevocationOrder, RevokeError, Subject};
 use authmesh_testkit::Op;
 use tokio::time::Instant;
 
-use crate::support::{TestIssuer, Testbed, builder, is_revoked, join, one_node, poll_once, until, node_with_faulty_wire};
+use crate::support::{
+    TestIssuer, Testbed, builder, is_revoked, join, node_with_faulty_wire, one_node, poll_once, until,
+};
 
 fn users(issuer: &TestIssuer, count: usize) -> impl Iterator<Item = Subject> + Send + 'static {
     let url = issuer.url().to_owned();

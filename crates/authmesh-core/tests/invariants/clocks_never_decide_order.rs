@@ -10,8 +10,9 @@ use authmesh_core::{AuthMesh, Outcome, Subject, VerifyError};
 use serde_json::json;
 
 use crate::support::{
-    LaggingClock, START, TestIssuer, accepted, advance_until_coherent, builder, builder_with, cache, manual_clock_cluster,
-    manual_clock_node, eventually, is_revoked, join, load, manual_clock, node, refused, until, until_invalidated,
+    LaggingClock, START, TestIssuer, accepted, advance_until_coherent, builder, builder_with, cache, eventually,
+    is_revoked, join, load, manual_clock, manual_clock_cluster, manual_clock_node, node, refused, until,
+    until_invalidated,
 };
 
 const HOUR: u64 = 3600;

@@ -10,7 +10,7 @@ use authmesh_core::{CommitState, Status, Subject, VerifyError, WhenBlind};
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::support::{Site, Testbed, accepted_token, builder, eventually, is_revoked, pass, until, faulty_wire};
+use crate::support::{Site, Testbed, accepted_token, builder, eventually, faulty_wire, is_revoked, pass, until};
 
 const LEASE: Duration = Duration::from_secs(3);
 /// The lease and some rounds of gossip.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use authmesh_core::{Builder, CommitState, Confirm, Confirmer, Receipt, RevokeError, Subject};
 use tokio::time::Instant;
 
-use crate::support::{Site, Testbed, Wire, builder, eventually, pass, until, faulty_wire};
+use crate::support::{Site, Testbed, Wire, builder, eventually, faulty_wire, pass, until};
 
 fn names(confirmers: &[Confirmer]) -> Vec<&str> {
     confirmers.iter().map(|confirmer| confirmer.node.as_str()).collect()

@@ -9,8 +9,8 @@ use authmesh_core::{AuthMesh, KeyPolicy, Outcome, Rules, VerifyError};
 use serde_json::{Value, json};
 
 use crate::support::{
-    TestIssuer, accepted, accepted_token, builder, builder_with, manual_clock_cluster, manual_clock_node, eventually, join, node,
-    one_node, policy, refused, until,
+    TestIssuer, accepted, accepted_token, builder, builder_with, eventually, join, manual_clock_cluster,
+    manual_clock_node, node, one_node, policy, refused, until,
 };
 
 /// Room for a few hundred verdicts.

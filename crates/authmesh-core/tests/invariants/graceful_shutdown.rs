@@ -6,7 +6,8 @@ use authmesh_core::{CacheError, RevokeError, Subject, VerifyError};
 use authmesh_testkit::Op;
 
 use crate::support::{
-    accepted_token, cache, manual_clock_node, held_load, is_revoked, node, one_node, poll_once, soon, until, node_with_faulty_wire,
+    accepted_token, cache, held_load, is_revoked, manual_clock_node, node, node_with_faulty_wire, one_node, poll_once,
+    soon, until,
 };
 
 #[tokio::test]

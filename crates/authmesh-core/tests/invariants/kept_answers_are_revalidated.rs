@@ -7,7 +7,7 @@ use authmesh_core::{Ended, Kept, Outcome, Rules, Subject, Verifier, VerifyError,
 use serde_json::json;
 
 use crate::support::{
-    TestIssuer, advance_until_coherent, builder, manual_clock_node, manual_clock, one_node, policy, two_nodes, until,
+    TestIssuer, advance_until_coherent, builder, manual_clock, manual_clock_node, one_node, policy, two_nodes, until,
 };
 
 async fn kept(verifier: &Verifier, token: &str) -> Kept {

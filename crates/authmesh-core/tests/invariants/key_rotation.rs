@@ -12,8 +12,8 @@ use authmesh_testkit::Op;
 use serde_json::json;
 
 use crate::support::{
-    TestIssuer, assert_all_revoked, builder, manual_clock_node, eventually, join, load, node_through, one_node, ring,
-    two_nodes, until, until_cached, until_revoked, faulty_wire,
+    TestIssuer, assert_all_revoked, builder, eventually, faulty_wire, join, load, manual_clock_node, node_through,
+    one_node, ring, two_nodes, until, until_cached, until_revoked,
 };
 
 /// The key of [`ring`].
@@ -35,7 +35,10 @@ async fn until_coherent(mesh: &AuthMesh, token: &str) {
 async fn a_rotation_in_steps_blinds_no_node() {
     let (_, issuer, a, b) = two_nodes().await;
     let bystander = issuer.token("bystander");
-    for (step, ring) in [ring_of(&[OLD, NEW]), ring_of(&[NEW, OLD]), ring_of(&[NEW])].iter().enumerate() {
+    for (step, ring) in [ring_of(&[OLD, NEW]), ring_of(&[NEW, OLD]), ring_of(&[NEW])]
+        .iter()
+        .enumerate()
+    {
         for mesh in [&a, &b] {
             mesh.set_key_ring(ring).unwrap();
             // Revoked while one of the two nodes is a step ahead.

@@ -10,8 +10,8 @@ use authmesh_testkit::{Faults, Op};
 use serde_json::json;
 
 use crate::support::{
-    SPACE, TestIssuer, accepted, accepted_token, cache, entry, eventually, is_revoked, load, node, node_through,
-    one_node, soon, subject, two_nodes, until, until_cached, until_invalidated, faulty_wire,
+    SPACE, TestIssuer, accepted, accepted_token, cache, entry, eventually, faulty_wire, is_revoked, load, node,
+    node_through, one_node, soon, subject, two_nodes, until, until_cached, until_invalidated,
 };
 
 fn user(n: usize) -> String {

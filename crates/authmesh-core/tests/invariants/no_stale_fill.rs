@@ -9,7 +9,8 @@ use authmesh_core::{AuthMesh, Cache, Load, Namespace};
 use authmesh_testkit::Op;
 
 use crate::support::{
-    HeldLoad, cache, eventually, held_load, node, one_node, poll_once, soon, two_nodes, until_applied_more, node_with_faulty_wire,
+    HeldLoad, cache, eventually, held_load, node, node_with_faulty_wire, one_node, poll_once, soon, two_nodes,
+    until_applied_more,
 };
 
 const KEY: &str = "user:1";

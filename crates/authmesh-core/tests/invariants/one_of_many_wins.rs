@@ -2,7 +2,7 @@
 
 use authmesh_testkit::Op;
 
-use crate::support::{cache, node, node_through, soon, node_with_faulty_wire};
+use crate::support::{cache, node, node_through, node_with_faulty_wire, soon};
 
 /// Each of them has seen that the key is absent before the first one writes.
 #[tokio::test]

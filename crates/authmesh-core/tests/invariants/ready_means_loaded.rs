@@ -13,8 +13,8 @@ use authmesh_testkit::{Call, Op, TestClock};
 use tempfile::TempDir;
 
 use crate::support::{
-    START, Site, Testbed, advance_until_coherent, assert_all_revoked, builder, manual_clock_cluster, is_revoked, join, pass,
-    subject, until, user_tokens, faulty_wire,
+    START, Site, Testbed, advance_until_coherent, assert_all_revoked, builder, faulty_wire, is_revoked, join,
+    manual_clock_cluster, pass, subject, until, user_tokens,
 };
 
 /// Longer than the silence after which a node assumes an outage.

@@ -11,8 +11,8 @@ use authmesh_testkit::{Call, Op};
 use serde_json::json;
 
 use crate::support::{
-    SPACE, TestIssuer, builder, cache, manual_clock_cluster, entry, eventually, join, load, node, node_through, one_node, refused,
-    subject, until, faulty_wire,
+    SPACE, TestIssuer, builder, cache, entry, eventually, faulty_wire, join, load, manual_clock_cluster, node,
+    node_through, one_node, refused, subject, until,
 };
 
 async fn raw(cluster: &Cluster, name: EntryName) -> Vec<u8> {

@@ -9,7 +9,7 @@ use authmesh_core::proto::log_reader::FollowerConfig;
 use authmesh_core::{AuthMesh, CommitState, Outcome, Policy, Subject, VerifyError, WhenBlind};
 use serde_json::json;
 
-use crate::support::{Testbed, Wire, builder, eventually, is_revoked, pass, refused, until, faulty_wire};
+use crate::support::{Testbed, Wire, builder, eventually, faulty_wire, is_revoked, pass, refused, until};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

@@ -14,7 +14,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::json;
 
-use crate::support::{TestIssuer, accepted, builder, es256, eventually, is_revoked, join, one_node, with_malleated_signature, two_nodes};
+use crate::support::{
+    TestIssuer, accepted, builder, es256, eventually, is_revoked, join, one_node, two_nodes, with_malleated_signature,
+};
 
 fn list(mesh: &AuthMesh, query: MarkQuery) -> Vec<MarkInfo> {
     let (mut query, mut all) = (query, Vec::new());

@@ -8,7 +8,9 @@ use authmesh_core::proto::time::Unix;
 use authmesh_core::{AuthMesh, CommitState, KeyPolicy, Receipt, RevocationOrder, Subject, Token, VerifyError};
 use serde_json::json;
 
-use crate::support::{START, TestIssuer, assert_all_revoked, builder_with, manual_clock_cluster, eventually, join, node, one_node};
+use crate::support::{
+    START, TestIssuer, assert_all_revoked, builder_with, eventually, join, manual_clock_cluster, node, one_node,
+};
 
 fn token(issuer: &TestIssuer, user: &str, n: usize, issued_at: Unix) -> String {
     issuer.token_with(json!({"sub": user, "jti": format!("{user}-{n}"), "iat": issued_at, "exp": issued_at + 7200}))

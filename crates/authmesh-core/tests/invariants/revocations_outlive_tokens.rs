@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use crate::support::{START, TestIssuer, accepted, builder_with, manual_clock_cluster, eventually, join, quick, refused};
+use crate::support::{
+    START, TestIssuer, accepted, builder_with, eventually, join, manual_clock_cluster, quick, refused,
+};
 use authmesh_core::memory::Cluster;
 use authmesh_core::proto::crypto::ScopeKind;
 use authmesh_core::{AuthMesh, MarkQuery, Subject, VerifyError};

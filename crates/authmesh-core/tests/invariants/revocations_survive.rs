@@ -13,7 +13,8 @@ use authmesh_testkit::Op;
 use serde_json::json;
 
 use crate::support::{
-    TestIssuer, accepted, eventually, is_revoked, node, one_node, poll_once, ring, two_nodes, until, node_with_faulty_wire,
+    TestIssuer, accepted, eventually, is_revoked, node, node_with_faulty_wire, one_node, poll_once, ring, two_nodes,
+    until,
 };
 
 const COUNT: usize = 40;

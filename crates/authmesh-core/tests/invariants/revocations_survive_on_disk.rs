@@ -13,7 +13,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::support::{
-    TestIssuer, assert_all_revoked, builder, eventually, is_revoked, join, manual_clock, node, until, faulty_wire,
+    TestIssuer, assert_all_revoked, builder, eventually, faulty_wire, is_revoked, join, manual_clock, node, until,
 };
 
 /// A temporary folder, removed at the end.

@@ -11,9 +11,9 @@ use authmesh_core::{AuthMesh, Client, JwtId, KeyPolicy, Outcome, RevokeError, Se
 use serde_json::json;
 
 use crate::support::{
-    TARGETS, TestIssuer, ToTarget, assert_all_revoked, builder, builder_with, manual_clock_node, es256, eventually,
-    is_revoked, join, node, node_through, one_node, poll_once, refused, soon, with_malleated_signature, two_nodes, until, user_tokens,
-    faulty_wire, node_with_faulty_wire,
+    TARGETS, TestIssuer, ToTarget, assert_all_revoked, builder, builder_with, es256, eventually, faulty_wire,
+    is_revoked, join, manual_clock_node, node, node_through, node_with_faulty_wire, one_node, poll_once, refused, soon,
+    two_nodes, until, user_tokens, with_malleated_signature,
 };
 
 /// From memory, with a fresh signature check, and for a sensitive route.

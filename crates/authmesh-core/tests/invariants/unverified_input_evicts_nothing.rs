@@ -5,7 +5,7 @@ use authmesh_core::{KeyPolicy, RevokeError, Token, VerifyError};
 use authmesh_testkit::forge::with_broken_signature;
 use serde_json::json;
 
-use crate::support::{all_accepted, assert_all_hit, builder, manual_clock_cluster, join, user_tokens};
+use crate::support::{all_accepted, assert_all_hit, builder, join, manual_clock_cluster, user_tokens};
 
 const GOOD: usize = 100;
 const BAD: usize = 20_000;

@@ -19,8 +19,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::support::{
-    HookedClock, TARGETS, TestIssuer, ToTarget, advance_until_coherent, answer, builder_with, manual_clock_node,
-    manual_clock, node, one_node, poll_once, soon, two_nodes, until,
+    HookedClock, TARGETS, TestIssuer, ToTarget, advance_until_coherent, answer, builder_with, manual_clock,
+    manual_clock_node, node, one_node, poll_once, soon, two_nodes, until,
 };
 
 /// Well below the 30 s after which a waiter checks by itself, and far above what a wake takes.

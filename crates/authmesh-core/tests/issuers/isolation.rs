@@ -92,7 +92,9 @@ async fn broken_issuers_delay_no_refresh_of_another() {
     let testbed = Testbed::new();
     let (mesh, issuers) = many(&testbed, 90, behaviours).await;
     assert!(!mesh.wait_for_keys(Duration::from_secs(60)).await, "some never come");
-    let before: Vec<u64> = issuers_with(&issuers, Behaviour::Works).map(TestIssuer::requests).collect();
+    let before: Vec<u64> = issuers_with(&issuers, Behaviour::Works)
+        .map(TestIssuer::requests)
+        .collect();
     for round in 0..12 {
         pass(Duration::from_secs(300)).await;
         for issuer in issuers_with(&issuers, Behaviour::Works) {

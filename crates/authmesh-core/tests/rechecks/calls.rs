@@ -107,7 +107,10 @@ async fn a_busy_token_costs_the_cluster_one_call_per_lifetime_and_never_waits() 
 async fn a_route_with_an_age_limit_needs_a_more_recent_response() {
     let world = World::new();
     let (mesh, token) = (world.node("a").await, world.token("alice", 8 * SECOND));
-    let (recent, always) = (mesh.verifier().max_age(10 * SECOND), mesh.verifier().max_age(Duration::ZERO));
+    let (recent, always) = (
+        mesh.verifier().max_age(10 * SECOND),
+        mesh.verifier().max_age(Duration::ZERO),
+    );
     timed(&recent, &token).await;
     assert_eq!(world.provider.calls(), 0);
     pass(3 * SECOND).await;

@@ -274,7 +274,10 @@ async fn the_counters_in_redis_expire_after_the_token() {
         counter_name(NAMESPACES[0], &disabled),
         counter_name(NAMESPACES[1], &enabled),
     ];
-    for (time, exists) in [(3600 * SECOND + world.issuer.rules().leeway, true), (60 * SECOND, false)] {
+    for (time, exists) in [
+        (3600 * SECOND + world.issuer.rules().leeway, true),
+        (60 * SECOND, false),
+    ] {
         pass(time).await;
         for name in names {
             assert_eq!(world.cluster.counter(name, false).await.unwrap().is_some(), exists);

@@ -10,7 +10,7 @@ use authmesh_core::{AuthMesh, Builder, UpstreamRules, Verifier};
 use authmesh_testkit::{TestClock, TestIssuer};
 use tokio::time::Instant;
 
-use crate::support::{START, Wire, builder_with, outcome_of, pass, faulty_wire};
+use crate::support::{START, Wire, builder_with, faulty_wire, outcome_of, pass};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) const LIFETIME: Duration = Duration::from_secs(30);

@@ -16,7 +16,7 @@ use authmesh_core::proto::wire;
 use authmesh_core::{AuthMesh, Builder, Member};
 use authmesh_testkit::TestClock;
 
-use super::{START, TestIssuer, Wire, builder, eventually, moderate_polling, ring, faulty_wire};
+use super::{START, TestIssuer, Wire, builder, eventually, faulty_wire, moderate_polling, ring};
 
 /// A clock whose wall clock is so many seconds ahead.
 #[derive(Debug)]

@@ -6,7 +6,7 @@ use authmesh_core::ports::UpstreamFault;
 use tokio::time::Instant;
 
 use crate::support::{outcome, outcome_of, pass};
-use crate::upstreams::provider::{LIFETIME, Response, SECOND, World, spawn_outcome, rules_with};
+use crate::upstreams::provider::{LIFETIME, Response, SECOND, World, rules_with, spawn_outcome};
 
 #[tokio::test(start_paused = true)]
 async fn a_flood_is_bounded_in_calls_and_waiting_callers() {

@@ -8,8 +8,8 @@ use authmesh_core::{Decision, Ended, Level, Outcome, Session, Subject, Token, Ve
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::support::{START, answer, eventually, is_revoked, outcome, pass, refused, soon, faulty_wire};
-use crate::upstreams::provider::{ISSUER, LIFETIME, Response, SECOND, World, rules, spawn_outcome, rules_with};
+use crate::support::{START, answer, eventually, faulty_wire, is_revoked, outcome, pass, refused, soon};
+use crate::upstreams::provider::{ISSUER, LIFETIME, Response, SECOND, World, rules, rules_with, spawn_outcome};
 
 #[tokio::test(start_paused = true)]
 async fn one_call_serves_all_nodes_and_later_ones() {

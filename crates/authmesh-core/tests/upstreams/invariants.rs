@@ -8,7 +8,7 @@ use authmesh_core::{AuthMesh, Fault, RevokeError, Subject, Token, VerifyError, W
 use serde_json::json;
 
 use crate::support::{
-    TARGETS, accepted, eventually, is_revoked, namer, outcome, outcome_of, pass, refused, soon, until, faulty_wire,
+    TARGETS, accepted, eventually, faulty_wire, is_revoked, namer, outcome, outcome_of, pass, refused, soon, until,
 };
 use crate::upstreams::provider::{ISSUER, LIFETIME, Response, SECOND, World, active, rules, spawn_outcome};
 

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::support::{START, TestIssuer, answer, outcome, outcome_of, pass, refused};
 use crate::upstreams::provider::{
-    ISSUER, LIFETIME, Provider, Response, SECOND, World, active, jws_only_rules, rules, spawn_outcome, rules_with,
+    ISSUER, LIFETIME, Provider, Response, SECOND, World, active, jws_only_rules, rules, rules_with, spawn_outcome,
 };
 
 const SOFT: Duration = Duration::from_millis(250);
@@ -22,7 +22,10 @@ async fn with_a_stale_response_a_slow_provider_costs_250_ms() {
     world.provider.set_delay(3 * SECOND);
     let asked = Instant::now();
     let stale = answer(&mesh, "good").await;
-    assert_eq!((stale.outcome, stale.age), (Outcome::Stale, LIFETIME + 10 * SECOND + SOFT));
+    assert_eq!(
+        (stale.outcome, stale.age),
+        (Outcome::Stale, LIFETIME + 10 * SECOND + SOFT)
+    );
     assert_eq!(asked.elapsed(), SOFT);
     assert_eq!(mesh.stats().counts.stale, 1);
     // Another caller waits for the same call.
@@ -111,7 +114,9 @@ async fn a_stale_response_is_marked_counted_and_explained() {
 #[tokio::test(start_paused = true)]
 async fn strict_routes_get_no_stale_response() {
     let world = World::new();
-    let mesh = world.node_with("a", rules_with(|rules| rules.lifetime = 30 * SECOND)).await;
+    let mesh = world
+        .node_with("a", rules_with(|rules| rules.lifetime = 30 * SECOND))
+        .await;
     let verifier = mesh.verifier();
     outcome(&mesh, "good").await;
     pass(40 * SECOND).await;
@@ -126,7 +131,10 @@ async fn strict_routes_get_no_stale_response() {
         assert_eq!(outcome_of(&strict, "good").await, "could_not_ask");
     }
     // An answer that is young enough for the route may be served.
-    assert_eq!(outcome_of(&verifier.clone().max_age(60 * SECOND), "good").await, "stale");
+    assert_eq!(
+        outcome_of(&verifier.clone().max_age(60 * SECOND), "good").await,
+        "stale"
+    );
     assert_eq!(outcome_of(&verifier, "good").await, "stale");
 }
 

@@ -28,7 +28,9 @@ async fn contradictory_settings_are_refused_with_the_reason() {
         ("inactive_lifetime", |rules| rules.inactive_lifetime = 61 * SECOND),
         ("inactive_cap", |rules| rules.inactive_cap = 0),
         ("stale_for", |rules| rules.stale_for = 3601 * SECOND),
-        ("stale_for", |rules| *rules = rules.clone().danger_stale_for(86_401 * SECOND)),
+        ("stale_for", |rules| {
+            *rules = rules.clone().danger_stale_for(86_401 * SECOND)
+        }),
         ("soft_timeout", |rules| rules.soft_timeout = rules.hard_timeout),
         ("soft_timeout", |rules| rules.hard_timeout = SECOND / 10),
         ("hard_timeout", |rules| rules.hard_timeout = Duration::ZERO),

@@ -171,7 +171,9 @@ fn silent_addresses_make_room_in_a_full_table_after_a_minute() {
 #[test]
 fn a_challenge_expires_after_five_seconds() {
     let (mut a, mut b, mut random) = (Links::new(A), Links::new(B), numbers());
-    let first = a.outgoing(address_of(2), Kind::Swim, b"x", second(0), &mut random).unwrap();
+    let first = a
+        .outgoing(address_of(2), Kind::Swim, b"x", second(0), &mut random)
+        .unwrap();
     let Action::Challenge(challenge) = b.incoming(address_of(1), &first, second(0), &mut random) else {
         panic!()
     };
@@ -202,8 +204,9 @@ fn unproven_sources_use_bounded_memory() {
 #[test]
 fn each_source_is_limited_to_its_rate() {
     let mut limits = RateLimiter::default();
-    let admitted =
-        |limits: &mut RateLimiter, proven, now| (0..10_000).filter(|_| limits.admit(address_of(1), proven, now)).count();
+    let admitted = |limits: &mut RateLimiter, proven, now| {
+        (0..10_000).filter(|_| limits.admit(address_of(1), proven, now)).count()
+    };
     assert_eq!(admitted(&mut limits, false, second(0)), 32);
     assert_eq!(admitted(&mut limits, false, second(1)), 16);
     assert_eq!(admitted(&mut limits, false, second(100)), 32);

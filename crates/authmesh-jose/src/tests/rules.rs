@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::jwk::assert_skipped;
-use super::keys::{ED, P256, P256_ORDER, P384, Pair, RSA, refusal, with_signature, set};
+use super::keys::{ED, P256, P256_ORDER, P384, Pair, RSA, refusal, set, with_signature};
 use crate::{Algorithm, AlgorithmSet, CompactJws, JwsError, SkipReason, base64url, verify_jws};
 
 const CLAIMS: &[u8] = br#"{"sub":"alice"}"#;

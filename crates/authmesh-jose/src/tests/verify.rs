@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use super::keys::{ED, P256, P256_ORDER, P384, Pair, RSA, refusal, with_signature, set};
+use super::keys::{ED, P256, P256_ORDER, P384, Pair, RSA, refusal, set, with_signature};
 use crate::{Algorithm, AlgorithmSet, CompactJws, JwsError, KeySet, base64url, json as strict, verify_jws};
 
 const CLAIMS: &[u8] = br#"{"iss":"https://issuer.example","sub":"alice"}"#;

@@ -91,7 +91,8 @@ async fn a_request_is_repeated_once_and_after_401_with_a_new_access_token() {
         (403, 204, false),
     ] {
         let calls = AtomicUsize::new(0);
-        let provider = provider(move |_| empty_reply([first, second][calls.fetch_add(1, Ordering::Relaxed).min(1)])).await;
+        let provider =
+            provider(move |_| empty_reply([first, second][calls.fetch_add(1, Ordering::Relaxed).min(1)])).await;
         let result = client(&provider).end_subject("secret-name").await;
         assert_eq!(result.is_ok(), expected, "{first}: {result:?}");
         if let Err(error) = result {

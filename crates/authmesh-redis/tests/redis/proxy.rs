@@ -86,7 +86,9 @@ impl Proxy {
         while !replies.ends_with(b"+PONG\r\n") {
             assert_ne!(upstream.read_buf(&mut replies).await.unwrap(), 0);
         }
-        let address = client_list_line.split(' ').find_map(|field| field.strip_prefix("addr="));
+        let address = client_list_line
+            .split(' ')
+            .find_map(|field| field.strip_prefix("addr="));
         let address: SocketAddr = address.unwrap().parse().unwrap();
         self.state.lock().unwrap().upstreams[&address]
             .try_send(upstream)

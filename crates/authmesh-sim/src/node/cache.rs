@@ -150,9 +150,14 @@ impl Node {
                         flight.fill.handle(now.boot, input);
                     }
                 }
-                    Action::AcquireLock(outdated) => {
+                Action::AcquireLock(outdated) => {
                     let ttl = nanos(FillConfig::default().lock_ttl);
-                    let op = Op::Lock { name, nonce, outdated, ttl };
+                    let op = Op::Lock {
+                        name,
+                        nonce,
+                        outdated,
+                        ttl,
+                    };
                     self.start_call(Job::Lock { flight: flight.id }, op, L2_TIMEOUT);
                 }
                 Action::WaitForLock(holder) => self.outputs.push(Output::AwaitLockEnd {

@@ -267,7 +267,12 @@ impl State {
             } => Ok(self.start_epoch(*channel, *expected, *epoch, *nonce, script)),
             // The other scripts need the log and an L2 entry, and Redis rejects them while the slot is migrating.
             _ if script.is_migrating => Err(CallError),
-            Op::Lock { name, nonce, outdated, ttl } => {
+            Op::Lock {
+                name,
+                nonce,
+                outdated,
+                ttl,
+            } => {
                 let (outcome, effects) = self.acquire_lock(*name, *nonce, outdated.as_ref(), *ttl, script.elapsed);
                 Ok((Answer::Locked(outcome), effects))
             }

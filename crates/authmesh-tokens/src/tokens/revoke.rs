@@ -186,7 +186,10 @@ impl Tokens {
             confirmed &= self.revoke_kind(owner, kind).await?.confirmed;
         }
         // Imported keys leave anonymous rows (tombstones) behind, so that a repeated import does not revive them.
-        let tombstones = self.import_tombstones(owner).await.map_err(Error::with_revocation_in_effect)?;
+        let tombstones = self
+            .import_tombstones(owner)
+            .await
+            .map_err(Error::with_revocation_in_effect)?;
         let (store, owner_id) = (Arc::clone(self.store()), owner.to_owned());
         let delete = async move {
             let mut rows = 0;

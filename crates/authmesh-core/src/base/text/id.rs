@@ -4,7 +4,7 @@
 
 use percent_encoding::percent_decode_str;
 
-use super::{unquote, is_invisible};
+use super::{is_invisible, unquote};
 use crate::base::limits;
 use crate::jose::base64url;
 

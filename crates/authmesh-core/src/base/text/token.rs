@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::Value;
 
-use super::{unquote, is_invisible, is_placeholder};
+use super::{is_invisible, is_placeholder, unquote};
 
 /// What programs print in place of a missing token.
 const NULL_WORDS: [&str; 4] = ["null", "undefined", "None", "nil"];

@@ -34,7 +34,9 @@ use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce, Origin, Position
 use authmesh_proto::lifetimes;
 use authmesh_proto::log_reader::FollowerConfig;
 use authmesh_proto::member::MemberStatistics;
-use authmesh_proto::node::{AllRules, Invalidation, NodeConfig, NodeMachine, ServingState, SharedState, StatementSource};
+use authmesh_proto::node::{
+    AllRules, Invalidation, NodeConfig, NodeMachine, ServingState, SharedState, StatementSource,
+};
 use authmesh_proto::revocations::{GRACE, RevocationMatch, RevocationTable};
 use authmesh_proto::statement::{Revocation, RevocationKey, Statement};
 use authmesh_proto::time::{Moment, Now, Unix};

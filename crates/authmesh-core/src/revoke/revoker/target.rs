@@ -12,7 +12,7 @@ use super::collapse::{API_KEYS_SUFFIX, TokenSubject};
 use super::combined::{Claim, NOT_COMBINED};
 use crate::base::error::{RevokeError, VerifyError};
 use crate::base::limits;
-use crate::base::text::{unquote, id};
+use crate::base::text::{id, unquote};
 use crate::jose::{self, CompactJws, base64url};
 use crate::verify::claims::{self, Doubt};
 use crate::verify::issuer::Issuer;

@@ -67,7 +67,10 @@ fn valid_claims_are_accepted_and_read() {
     assert_eq!(claims.client.as_deref(), Some("app"));
     assert_eq!(texts(&claims.scopes), ["read", "write"]);
     assert_eq!((claims.issued_at, claims.expires_at), (Some(NOW), NOW + 600));
-    assert_eq!((claims.valid_from, claims.valid_until), (NOW - 5 - LEEWAY, NOW + 600 + LEEWAY));
+    assert_eq!(
+        (claims.valid_from, claims.valid_until),
+        (NOW - 5 - LEEWAY, NOW + 600 + LEEWAY)
+    );
     let both = check(json!({"azp": "app", "client_id": "first"})).unwrap();
     assert_eq!(both.client.as_deref(), Some("first"));
     let listed = check(json!({"scp": ["read it", "write"]})).unwrap();

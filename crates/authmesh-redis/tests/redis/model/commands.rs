@@ -75,7 +75,12 @@ impl Commands {
             51..57 => Op::Look(name),
             57..74 => {
                 let outdated = self.choose(&[None, None, model.value(&name, now).cloned(), Some(vec![1])]);
-                Op::Lock { name, nonce, outdated, ttl }
+                Op::Lock {
+                    name,
+                    nonce,
+                    outdated,
+                    ttl,
+                }
             }
             74..79 => Op::Renew { name, nonce, ttl },
             79..89 => self.store(model, name, nonce, ttl),

@@ -138,7 +138,12 @@ async fn send(adapter: &RedisAdapter, op: Op) -> Result<Reply, PortError> {
             Reply::Done
         }
         Op::Look(name) => Reply::Value(Store::read(adapter, name).await?),
-        Op::Lock { name, nonce, outdated, ttl } => Reply::Lock(adapter.lease(name, nonce, outdated, nanos(ttl)).await?),
+        Op::Lock {
+            name,
+            nonce,
+            outdated,
+            ttl,
+        } => Reply::Lock(adapter.lease(name, nonce, outdated, nanos(ttl)).await?),
         Op::Renew { name, nonce, ttl } => Reply::Written(adapter.renew(name, nonce, nanos(ttl)).await?),
         Op::Store {
             name,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh_core::text::{self, unquote, id};
+use authmesh_core::text::{self, id, unquote};
 use authmesh_core::{
     API_KEYS_SUFFIX, AuthMesh, Claim, Client, Confirm, JwtId, RevocationOrder, Session, SigningKey, Subject, Target,
     WholeIssuer,

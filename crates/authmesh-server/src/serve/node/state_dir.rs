@@ -207,7 +207,10 @@ fn find_state_dir(state_directory: Option<&OsStr>, mounts: &str) -> Option<PathB
 fn is_volume(mountinfo: &str) -> bool {
     let is_match = |line: &&str| line.split(' ').nth(4) == Some(VOLUME);
     // The last mount hides earlier ones.
-    let fs_type = mountinfo.lines().rfind(is_match).and_then(|line| line.split_once(" - "));
+    let fs_type = mountinfo
+        .lines()
+        .rfind(is_match)
+        .and_then(|line| line.split_once(" - "));
     fs_type.is_some_and(|(_, fs_type)| !fs_type.starts_with("tmpfs ") && !fs_type.starts_with("ramfs "))
 }
 

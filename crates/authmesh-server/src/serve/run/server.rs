@@ -36,7 +36,11 @@ pub(crate) struct ConfigSource {
     pub(crate) state_dir: Option<PathBuf>,
 }
 
-pub(crate) async fn run(source: ConfigSource, open_file_limit: usize, signals: &Signals) -> Result<StopReason, ServeError> {
+pub(crate) async fn run(
+    source: ConfigSource,
+    open_file_limit: usize,
+    signals: &Signals,
+) -> Result<StopReason, ServeError> {
     let mut loaded = Config::load(source.file.as_deref(), source.env.iter().cloned()).map_err(ServeError::new)?;
     let exporters = Exporters::new(&loaded.config, |name| std::env::var(name).ok())?;
     let sinks = Sinks::new(&loaded.config, &exporters)?;

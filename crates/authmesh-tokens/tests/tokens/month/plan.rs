@@ -75,7 +75,15 @@ impl Month {
         let (node, brief) = (rng.index(self.nodes), rng.between(1, 20 * MINUTE));
         let long = rng.between(HOUR, 3 * DAY);
         match rng.below(16) {
-            0 | 1 => self.add_fault(at, brief, Event::Stop { node, is_graceful: rng.per_mille(500) }, Event::Start(node)),
+            0 | 1 => self.add_fault(
+                at,
+                brief,
+                Event::Stop {
+                    node,
+                    is_graceful: rng.per_mille(500),
+                },
+                Event::Start(node),
+            ),
             2..=5 if !skews_database_clock => {
                 let skew = [
                     -3 * DAY as i64,
@@ -98,9 +106,19 @@ impl Month {
             }
             7 | 8 => {
                 let duration = [brief, 5 * HOUR][rng.index(2)];
-                self.add_fault(at, duration, Event::Database { is_up: false }, Event::Database { is_up: true });
+                self.add_fault(
+                    at,
+                    duration,
+                    Event::Database { is_up: false },
+                    Event::Database { is_up: true },
+                );
             }
-            9 => self.add_fault(at, brief, Event::DatabaseLink { node, is_up: false }, Event::DatabaseLink { node, is_up: true }),
+            9 => self.add_fault(
+                at,
+                brief,
+                Event::DatabaseLink { node, is_up: false },
+                Event::DatabaseLink { node, is_up: true },
+            ),
             10 => self.add(at, Event::CacheLost),
             11 => self.add(at, Event::Rotation),
             12 => self.add(at, Event::StolenKey),
