@@ -108,7 +108,7 @@ impl Tokens {
         let old_row = self.store().get(row.id).await?;
         let old_row = old_row.ok_or_else(|| Error::unavailable("the key's record was just deleted; try again"))?;
         let (new, old) = (Record::from(row), Record::from(old_row));
-        // `ended_at` is the time of revocation. The tombstone of a deleted user's key has no owner.
+        // The tombstone of a deleted user's key has no owner.
         let is_revoked = old.ended_at.is_some() || old.owner.is_empty();
         let fields = differing_fields(&new, &old);
         Ok(match is_revoked || fields.is_empty() {
@@ -243,7 +243,7 @@ impl Imported {
                 return Err(Error::Invalid(problem));
             }
         }
-        if text::bare(&self.owner) != self.owner || self.owner.contains(text::is_invisible) {
+        if text::unquote(&self.owner) != self.owner || self.owner.contains(text::is_invisible) {
             let problem = "`owner` has surrounding white space, quotation marks or an invisible character, so revoking \
                            the user would miss this key: trim the ID in the export";
             return Err(Error::Invalid(problem.into()));

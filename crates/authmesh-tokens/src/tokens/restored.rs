@@ -64,7 +64,7 @@ impl Tokens {
         self.check_clock()?;
         let issuer = self.0.signing.issuer();
         let old_kids = self.0.signing.replace_all().await?;
-        // The `kid` of each signing key is its thumbprint. `not_before` is the latest `iat` that is revoked.
+        // The `kid` of each signing key is its thumbprint.
         let keys = old_kids.iter().map(|kid| {
             let key = RevocationOrder::new(SigningKey::thumbprint(issuer, kid));
             key.not_before(self.revocation_cutoff())
@@ -73,7 +73,7 @@ impl Tokens {
         let whole_issuer = RevocationOrder::new(WholeIssuer::new(issuer)).not_before(self.now() + 1);
         let revocation = self.0.mesh.revoke_all(keys.chain([whole_issuer]));
         let revocation = revocation.why("the table was restored from a backup").await;
-        revocation.map_err(|error| Error::unavailable(error.to_string()).after_revocation())?;
+        revocation.map_err(|error| Error::unavailable(error.to_string()).with_revocation_in_effect())?;
         self.announce_key_change().await;
         Ok(())
     }
@@ -112,7 +112,7 @@ impl Tokens {
             EndedEarlier::Key(id) => store.get(*id).await?.into_iter().collect(),
             EndedEarlier::Owner { owner, at } => {
                 let rows = self.list_all_api_keys(owner).await?;
-                // If the owner has no newer key, one revocation covers all keys. `.rows` counts the revoked ones.
+                // If the owner has no newer key, one revocation covers all keys.
                 if rows.iter().all(|row| row.created_at <= *at) {
                     return Ok(self.revoke_kind(owner, API_KEY).await?.rows);
                 }

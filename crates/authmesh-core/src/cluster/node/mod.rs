@@ -34,7 +34,9 @@ use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce, Origin, Position
 use authmesh_proto::lifetimes;
 use authmesh_proto::log_reader::FollowerConfig;
 use authmesh_proto::member::MemberStatistics;
-use authmesh_proto::node::{AllOn, Invalidation, NodeConfig, NodeMachine, ServingState, SharedState, StatementSource};
+use authmesh_proto::node::{
+    AllRules, Invalidation, NodeConfig, NodeMachine, ServingState, SharedState, StatementSource,
+};
 use authmesh_proto::revocations::{GRACE, RevocationMatch, RevocationTable};
 use authmesh_proto::statement::{Revocation, RevocationKey, Statement};
 use authmesh_proto::time::{Moment, Now, Unix};
@@ -191,8 +193,7 @@ impl Node {
             codec: Arc::new(parts.codec),
             validity: Validity::new(parts.is_alone, parts.revocation_cap, now.boot),
             feed: feed::RevocationFeed::new(now),
-            // `AllOn` enables every rule of the protocol. Only tests turn rules off.
-            machine: Mutex::new(NodeMachine::new(config, origin, AllOn, now.boot)),
+            machine: Mutex::new(NodeMachine::new(config, origin, AllRules, now.boot)),
             statements: statements::Statements::default(),
             extensions: parts.extensions,
             counters: Counters::default(),
@@ -241,7 +242,7 @@ impl Node {
         self.machine.lock()
     }
 
-    /// The last position that this node has applied in each channel's log, in order.
+    /// The last position that this node has applied in the log of each [`ChannelId`], in order.
     pub(crate) fn applied_positions(&self) -> Vec<Option<(Epoch, Position)>> {
         let machine = self.machine();
         ChannelId::all().map(|channel| machine.applied(channel)).collect()
@@ -276,8 +277,8 @@ impl Node {
         self.machine().revocation_expires(self.now(), issued_at, self)
     }
 
-    /// The maximum token lifetime that revocations cover, according to the members' lifetime guarantees. It is lower
-    /// for tokens issued before the limit was raised.
+    /// The maximum token lifetime for which the members keep revocations: see [`lifetimes`]. It is lower for tokens
+    /// issued before the limit was raised.
     pub(crate) fn lifetime_limit(&self, issued_at: Option<Unix>, now: Unix) -> Duration {
         let scope = lifetimes::scope(&self.codec.namer);
         let guarantees = lifetimes::known(&self.revocations(), scope);
@@ -296,12 +297,12 @@ impl Node {
         limits
     }
 
-    /// The expiry cutoff for services that stream revocations from this node: they can drop those that expired before
-    /// it. It is rounded down to the hour, and is at least an hour ago by all known clocks.
-    pub(crate) fn expiry_cutoff(&self) -> Unix {
+    /// Followers can drop the revocations that expired before this time. It is rounded down to the hour, and is at
+    /// least an hour ago by all known clocks.
+    pub(crate) fn follower_expiry_cutoff(&self) -> Unix {
         let now = self.now();
         // Expired revocations are kept for a grace period of one hour.
-        let cutoff = match self.machine().past_before(now) {
+        let cutoff = match self.machine().expiry_cutoff(now) {
             // No second clock has confirmed the time. Ours may have jumped ahead, so cap it at start time plus uptime.
             0 => {
                 let started = self.feed.started_at;
@@ -622,7 +623,7 @@ impl Node {
         let mut table = self.revocations_mut();
         for revocation in revocations {
             // Also applies a revocation that has recently expired, in case the clock is wrong.
-            table.apply_kept(now, revocation, &self.codec.namer);
+            table.apply_from_snapshot(now, revocation, &self.codec.namer);
         }
         drop(table);
         self.validity.revocation_counter.bump();
@@ -641,7 +642,6 @@ impl SharedState for Node {
 
     fn invalidate(&self, invalidation: Invalidation) {
         let validity = &self.validity;
-        // A `slot` selects one of the version counters. `Lost` variants mean that Redis may have lost an invalidation.
         match invalidation {
             Invalidation::Entry(name) => {
                 validity.versions.bump(name.slot());

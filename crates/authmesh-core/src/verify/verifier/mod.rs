@@ -376,11 +376,10 @@ impl Verifier {
             }
             return Ok(None);
         }
-        // `from..until` is the token's validity period, with leeway.
-        if now.wall < entry.from {
+        if now.wall < entry.valid_from {
             return Ok(None);
         }
-        if now.wall >= entry.until {
+        if now.wall >= entry.valid_until {
             return match &entry.source {
                 // A response is never fresh beyond the token's expiry, so the wall clock has jumped. Verify again.
                 VerdictSource::Provider(state) if state.is_fresh(now.boot) => Ok(None),
@@ -653,8 +652,8 @@ impl Verifier {
             revocation_counter: AtomicU64::new(revocation_counter),
             jwks_version: AtomicU64::new(keys.jwks_version),
             verified_at: started_at.boot,
-            from: claims.from,
-            until: claims.until,
+            valid_from: claims.valid_from,
+            valid_until: claims.valid_until,
         };
         if self.shared.keeps_verdicts() {
             // If the verdict was invalidated meanwhile, its stamps are outdated, and no hit will use it.
@@ -754,7 +753,7 @@ impl Verifier {
     fn miss_reason(&self, token: &[u8]) -> &'static str {
         match self.shared.verdicts.get(&self.digest(token)) {
             None => "no cached verdict",
-            Some(entry) if self.shared.node.now().wall < entry.from => "the token is not valid yet",
+            Some(entry) if self.shared.node.now().wall < entry.valid_from => "the token is not valid yet",
             Some(entry) if matches!(entry.source, VerdictSource::Provider(_)) => {
                 "the cached provider response has expired"
             }
@@ -779,18 +778,18 @@ pub(crate) fn check_signature(
     Err(last_error.into())
 }
 
-/// The scopes by which a revocation can match a verified token. `token` is the SHA-256 of its signing input, or of the
-/// whole opaque token.
+/// The scopes by which a revocation can match a verified token. The hash is the SHA-256 of a JWT's signing input, or of
+/// a whole opaque token.
 fn token_scopes(
     node: &Node,
     issuer: &str,
-    token: &[u8],
+    token_hash: &[u8],
     key: Option<&VerificationKey>,
     claims: &Claims,
 ) -> TokenScopes {
     let thumbprint = key.map(VerificationKey::thumbprint);
     let standard_values = [
-        (ScopeKind::Token, Some(token)),
+        (ScopeKind::Token, Some(token_hash)),
         (ScopeKind::SigningKey, thumbprint.as_ref().map(|print| print.as_slice())),
         (ScopeKind::Subject, claims.subject.as_deref().map(str::as_bytes)),
         (ScopeKind::Client, claims.client.as_deref().map(str::as_bytes)),
