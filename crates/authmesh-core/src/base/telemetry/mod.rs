@@ -239,15 +239,15 @@ counters! {
     /// Differences that the observer found and that disappeared within the time limit.
     observed_in_flight: "authmesh.observer.in_flight";
     /// Verdicts in L1 that would have been served although their token was revoked.
-    inconsistent_revocations: "authmesh.inconsistencies", "kind" = "marks";
+    inconsistent_marks: "authmesh.inconsistencies", "kind" = "marks";
     /// Entries with different values in L1 and L2.
     inconsistent_level2: "authmesh.inconsistencies", "kind" = "level2";
     /// Revocations that this node or the table in Redis lacked.
     inconsistent_table: "authmesh.inconsistencies", "kind" = "table";
     /// Revocations that this node or a coherent member lacked.
-    inconsistent_member_revocations: "authmesh.inconsistencies", "kind" = "peer_marks";
+    inconsistent_peer_marks: "authmesh.inconsistencies", "kind" = "peer_marks";
     /// Entries with a different value on a coherent member.
-    inconsistent_member_values: "authmesh.inconsistencies", "kind" = "peer_value";
+    inconsistent_peer_values: "authmesh.inconsistencies", "kind" = "peer_value";
 }
 
 #[cfg(test)]

@@ -133,11 +133,11 @@ impl Observer {
         let counters = &self.shared.node.counters;
         for LastingDifference { kind, explained } in findings {
             let counter = match kind {
-                Inconsistency::Marks => &counters.inconsistent_revocations,
+                Inconsistency::Marks => &counters.inconsistent_marks,
                 Inconsistency::Level2 => &counters.inconsistent_level2,
                 Inconsistency::Table => &counters.inconsistent_table,
-                Inconsistency::PeerMarks => &counters.inconsistent_member_revocations,
-                Inconsistency::PeerValue => &counters.inconsistent_member_values,
+                Inconsistency::PeerMarks => &counters.inconsistent_peer_marks,
+                Inconsistency::PeerValue => &counters.inconsistent_peer_values,
             };
             counter.add();
             if self.logged.is_first(*kind) {

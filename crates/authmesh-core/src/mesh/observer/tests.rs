@@ -152,7 +152,7 @@ async fn a_served_verdict_that_is_revoked_is_found() {
     for secret in ["alice", "somebody", "something", token.as_str()] {
         assert!(!json.contains(secret), "{json}");
     }
-    assert_eq!(site.stats().counts.inconsistent_revocations, 1);
+    assert_eq!(site.stats().counts.inconsistent_marks, 1);
     assert_eq!(site.0.observer.oldest_seconds(), report.oldest_seconds.unwrap());
 
     // The next revocation makes hits check them again.
