@@ -103,7 +103,7 @@ impl Node {
     }
 }
 
-/// [`MemberStatistics`] as JSON.
+/// The statistics of a member.
 #[derive(Serialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(rename = "Figures"))]
 pub(super) struct FiguresJson {
