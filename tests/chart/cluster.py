@@ -1,6 +1,7 @@
 """Mocks the part of the Kubernetes API that Helm and kubectl need: it keeps objects in memory, without validation.
 
-A StatefulSet gets its pods at once, and they are ready. No program runs in them; `kubectl exec` runs its command here.
+A StatefulSet gets its pods at once, and they are ready. No program runs in them; `kubectl exec` runs its command here,
+until the command ends or the pod is deleted.
 
     python cluster.py PORT KUBECONFIG
 
@@ -108,6 +109,7 @@ class Objects:
 
     def __init__(self):
         self.lock, self.all, self.version = threading.RLock(), {}, 0
+        self.processes = {}
 
     def put(self, key, value):
         version, plural, namespace, name = key
@@ -151,6 +153,9 @@ class Objects:
     def delete(self, key, orphan):
         gone = self.all.pop(key, None)
         if gone and key[1] == "pods":
+            for process in self.processes.pop(key, []):
+                process.terminate()
+                process.wait()
             for reference in gone["metadata"].get("ownerReferences", []):
                 owner = (reference["apiVersion"], "statefulsets", key[2], reference["name"])
                 if owner in self.all:
@@ -223,7 +228,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
             if self.command in ("PUT", "PATCH"):
                 return self.answer(200, objects.put(key, merged(old, body) if self.command == "PATCH" else body))
         if at["more"] == "exec":
-            return remote.execute(self, query["command"], remote.variables(old))
+            return remote.execute(self, query["command"], remote.variables(old), objects.processes.setdefault(key, []))
         if at["more"]:
             return self.fail(400, "BadRequest", f"the mock has no {at['more']}")
         self.answer(200, old)

@@ -41,7 +41,8 @@ def variables(pod):
     return known
 
 
-def execute(handler, command, environment):
+def execute(handler, command, environment, processes):
+    """Adds the command's process to `processes`, so that it can be ended with its pod."""
     accepted = hashlib.sha1(f"{handler.headers['Sec-WebSocket-Key']}258EAFA5-E914-47DA-95CA-C5AB0DC85B11".encode()).digest()
     handler.send_response(101)
     for name, value in [("Upgrade", "websocket"), ("Connection", "Upgrade"), ("Sec-WebSocket-Protocol", PROTOCOL)]:
@@ -60,13 +61,14 @@ def execute(handler, command, environment):
 
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     process = subprocess.Popen(command, env=os.environ | environment, **pipes)
+    processes.append(process)
 
     def forward(channel, pipe):
         while data := pipe.read1(16_384):
             send(bytes([channel]) + data)
 
     def listen():
-        while True:
+        while handler.rfile.peek(1):
             kind, data = read(handler.rfile)
             if kind == 8:
                 return

@@ -10,6 +10,10 @@ const NOTES: &str = r#"
 helm -n auth get notes authmesh | grep -oE '^  (kubectl|helm) .*' > notes
 while read -r command; do eval "$command" > note 2>&1 < /dev/null || { cat note; exit 1; }; done < notes"#;
 
+/// On a busy machine, a node takes a while to prove that it has every revocation.
+const WAIT_UNTIL_OK: &str =
+    "until kubectl -n auth exec authmesh-0 -- authmesh status > /dev/null 2>&1; do sleep 0.1; done";
+
 #[tokio::test]
 async fn operators_follow_the_pages_about_kubernetes() {
     let rotate = "command authmesh keyring generate --add --standby ring";
@@ -27,12 +31,13 @@ async fn operators_follow_the_pages_about_kubernetes() {
         .run("unset -f kubectl")
         .follow("helm/authmesh/README.md")
         .run("pod\ntoken > token.txt")
-        // On a busy machine, it takes a while to prove that it knows every revocation.
-        .run("until kubectl -n auth exec authmesh-0 -- authmesh status --config /etc/authmesh/authmesh.toml > /dev/null; do sleep 0.1; done")
+        .run(WAIT_UNTIL_OK)
         .follow("docs/run/troubleshooting.md")
         .follow_with("docs/run/procedures.md", &[("create secret", rotate)])
         .run("kubectl -n auth get secret authmesh-key-ring -o 'jsonpath={.data.key-ring}' | base64 -d | diff - ring && echo applied")
-        .run("echo one node on its own; kubectl -n auth delete pod authmesh-0; pod; status -H \"Authorization: Bearer $(token)\" http://127.0.0.1:8400/verify")
+        .run("echo one node on its own; kubectl -n auth delete pod authmesh-0; pod")
+        .run(WAIT_UNTIL_OK)
+        .run("status -H \"Authorization: Bearer $(token)\" http://127.0.0.1:8400/verify")
         .run(NOTES)
         .printed()
         .await;
