@@ -244,7 +244,8 @@ fn allow(app: &ForwardState, client: &ClientHeaders<'_>, output: &AllowHeaders) 
 /// Returns resource metadata if the client requests it. Envoy then serves it without needing a route for the path.
 fn resource_metadata(app: &ForwardState, headers: &HeaderMap) -> Option<http::Response<String>> {
     let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
-    let path = header("x-forwarded-uri")?.split('?').next()?;
+    let uri = header("x-forwarded-uri").filter(|uri| uri.starts_with(resources::PATH))?;
+    let path = uri.split('?').next()?;
     let response = app
         .settings
         .routes
