@@ -5,6 +5,7 @@
 //! | [`KeyPolicy`] | the settings, their defaults, and which of them contradict each other |
 //! | [`KeyMachine`] | one per issuer and node: **when** a newer JWKS is needed ([`RefreshRequest`]), what token verifications do until then ([`CallerAction`]), and how long the current JWKS is trusted |
 //! | [`KeyRefresh`] | one per refresh: **how** the node gets the newer JWKS, so that only one node of the cluster calls the issuer |
+//! | [`KnownGenerations`] | which version a fetched JWKS gets |
 //! | [`JwksRecord`], [`FetchRecord`] | the JWKS and the outcome of its last fetch, as nodes share them in encrypted form |
 //!
 //! None of them does I/O: time and random numbers are arguments, and `authmesh-core` executes the actions they return.
@@ -22,6 +23,7 @@
 //! - Without L2, an issuer's *owners* fetch for the cluster. They are chosen by hashing.
 
 mod budget;
+mod generation;
 mod machine;
 mod messages;
 mod policy;
@@ -29,6 +31,7 @@ mod refresh;
 #[cfg(test)]
 mod tests;
 
+pub use generation::{AssignedGeneration, KnownGenerations};
 pub use machine::{CallerAction, KeyMachine, RefreshOutcome, RefreshReason, RefreshRequest};
 pub use messages::{FetchRecord, JwksRecord, JwksRequest, JwksResponse, MAX_DOCUMENT_BYTES, MAX_ETAG_BYTES};
 pub use policy::{KeyPolicy, PolicyConflict};

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use authmesh_proto::ident::{Nonce, Origin};
 use authmesh_proto::keys::{
-    Action, FetchOutcome, FetchRecord, FetchState, Input, JwksRecord, KeyMachine, KeyPolicy, KeyRefresh, REPLACED_KID,
-    RefreshConfig, RefreshReason, RefreshRequest, SharedJwks, Source,
+    Action, AssignedGeneration, FetchOutcome, FetchRecord, FetchState, Input, JwksRecord, KeyMachine, KeyPolicy,
+    KeyRefresh, KnownGenerations, REPLACED_KID, RefreshConfig, RefreshReason, RefreshRequest, SharedJwks, Source,
 };
 use authmesh_proto::time::{Moment, Now, Unix};
 
@@ -40,7 +40,7 @@ pub(super) struct ActionId {
 
 #[derive(Debug, Clone)]
 pub(super) struct CachedJwks {
-    /// The JWKS. Its `document` is just a list of keys: two bytes of key ID, and two of index.
+    /// The JWKS. Its `document` is just a sorted list of keys: two bytes of key ID, and two of index.
     pub(super) record: JwksRecord,
     /// When the request to the issuer was sent, by the simulation's exact clock. Only the checker reads it.
     pub(super) sent: Nanos,
@@ -52,6 +52,10 @@ impl CachedJwks {
             kid: Kid::from_be_bytes([bytes[0], bytes[1]]),
             index: u16::from_be_bytes([bytes[2], bytes[3]]),
         })
+    }
+
+    fn generation_and_document(&self) -> (u64, &[u8]) {
+        (self.record.generation, &self.record.document)
     }
 
     pub(super) fn keys(&self) -> BTreeSet<Key> {
@@ -90,20 +94,9 @@ struct ActiveRefresh {
     from_redis: Option<CachedJwks>,
     from_member: Option<CachedJwks>,
     from_issuer: Option<CachedJwks>,
-    /// The newest JWKS seen from another node, trusted or not. A fetch with the same keys reuses its generation.
-    member_jwks: Option<CachedJwks>,
     /// When the fetch started, by the exact and by the node's clock, and the newest announced generation at that time.
     fetch_start: (Nanos, Now, u64),
     retry_at: Moment,
-}
-
-impl ActiveRefresh {
-    fn record_member_jwks(&mut self, jwks: &CachedJwks) {
-        let generation = self.member_jwks.as_ref().map_or(0, |member| member.record.generation);
-        if jwks.record.generation > generation {
-            self.member_jwks = Some(jwks.clone());
-        }
-    }
 }
 
 #[derive(Debug)]
@@ -111,6 +104,8 @@ pub(super) struct JwksCache {
     pub(super) machine: KeyMachine,
     /// The current JWKS, trusted or not.
     pub(super) jwks: Option<CachedJwks>,
+    /// The last JWKS of another node that was rejected for its fetch time. The next successful fetch takes it.
+    skewed_jwks: Option<CachedJwks>,
     /// The newest announced generation, and when the announcement expires.
     pub(super) announced: (u64, Unix),
     /// The published key whose signatures this node last rejected, and since when. Only the checker reads it.
@@ -127,6 +122,7 @@ impl JwksCache {
         Self {
             machine: KeyMachine::new(policy, now),
             jwks: None,
+            skewed_jwks: None,
             announced: (0, 0),
             rejected_key: None,
             callers: Vec::new(),
@@ -160,17 +156,19 @@ impl KeyWorld {
 
     /// Describes another node's JWKS to the state machine, unless it is too old to use. `is_proof`: the JWKS was
     /// fetched after this node's request, so a key that it lacks does not exist.
-    fn summarize(&self, id: CacheId, jwks: &CachedJwks, is_proof: bool) -> Option<SharedJwks> {
-        let cache = self.cache(id);
-        let policy = cache.machine.policy();
-        let age = match self.rules.has_defect(KeyControl::AgesForgotten) {
-            true => Duration::ZERO,
-            false => jwks.record.age(self.local_time(id.node).wall, MAX_SKEW)?,
-        };
-        let min_generation = self.announced_generation(id).max(cache.generation());
-        if age >= policy.max_trust_age || jwks.record.generation < min_generation {
+    fn summarize(&mut self, id: CacheId, jwks: &CachedJwks, is_proof: bool) -> Option<SharedJwks> {
+        if jwks.record.generation < self.announced_generation(id).max(self.cache(id).generation()) {
             return None;
         }
+        let age = match self.rules.has_defect(KeyControl::AgesForgotten) {
+            true => Some(Duration::ZERO),
+            false => jwks.record.age(self.local_time(id.node).wall, MAX_SKEW),
+        };
+        let cache = self.cache_mut(id);
+        let Some(age) = age.filter(|age| *age < cache.machine.policy().max_trust_age) else {
+            cache.skewed_jwks = Some(jwks.clone());
+            return None;
+        };
         let is_newer = |own: &CachedJwks| {
             jwks.record.requested_at > own.record.requested_at || jwks.record.generation > own.record.generation
         };
@@ -208,7 +206,6 @@ impl KeyWorld {
             from_redis: None,
             from_member: None,
             from_issuer: None,
-            member_jwks: None,
             fetch_start: (self.now, now, 0),
             retry_at: now.boot,
         };
@@ -369,7 +366,6 @@ impl KeyWorld {
                 ActionResult::Redis(Reply::Stored(stored)) => Input::Published(stored),
                 ActionResult::Members(MemberResponse::Jwks(jwks, proof)) => {
                     let summary = self.summarize(id, &jwks, proof);
-                    active.record_member_jwks(&jwks);
                     active.from_member = Some(jwks);
                     Input::MemberResponded(summary.ok_or(None))
                 }
@@ -384,7 +380,7 @@ impl KeyWorld {
     }
 
     fn on_l2_read(
-        &self,
+        &mut self,
         id: CacheId,
         active: &mut ActiveRefresh,
         l2_value: Option<(CachedJwks, u64)>,
@@ -395,7 +391,6 @@ impl KeyWorld {
             None => (None, 0),
         };
         let summary = l2_value.as_ref().and_then(|(jwks, _)| self.summarize(id, jwks, false));
-        l2_value.iter().for_each(|(jwks, _)| active.record_member_jwks(jwks));
         active.from_redis = l2_value.map(|(jwks, _)| jwks).filter(|_| summary.is_some());
         Input::L2Read {
             jwks: summary,
@@ -418,20 +413,14 @@ impl KeyWorld {
                 };
             }
         };
-        let (own_generation, announced) = (cache.generation(), self.announced_generation(id));
-        let old_keys = cache.jwks.as_ref().map(CachedJwks::keys);
-        let has_removed_keys = old_keys.as_ref().is_some_and(|old_keys| !old_keys.is_subset(&keys));
-        let newest = own_generation.max(announced);
-        let member_with_same_keys = active.member_jwks.as_ref().filter(|member| member.keys() == keys);
-        // Reuse the generation that another node has given these keys, if it is the newest. Otherwise assign a new one,
-        // unless the keys are unchanged and their generation is current.
-        let (generation, changed) = match member_with_same_keys {
-            Some(member) if member.record.generation >= newest => (member.record.generation, false),
-            _ if old_keys.as_ref() != Some(&keys) || own_generation < announced || own_generation == 0 => {
-                (newest.max(active.l2_generation) + 1, true)
-            }
-            _ => (own_generation, false),
-        };
+        let announced = self.announced_generation(id);
+        let has_removed_keys = cache.jwks.as_ref().is_some_and(|own| !own.keys().is_subset(&keys));
+        let document: Vec<u8> = keys
+            .iter()
+            .flat_map(|key| [key.kid, key.index])
+            .flat_map(u16::to_be_bytes)
+            .collect();
+        let AssignedGeneration { generation, is_new } = self.assign_generation(id, active, &document);
         let (sent_at, local_start, start_generation) = active.fetch_start;
         let max_age = self.issuers[id.issuer].max_age;
         let record = JwksRecord {
@@ -440,21 +429,34 @@ impl KeyWorld {
             max_age: max_age.map(|age| age.as_secs() as u32),
             etag: None,
             by: Origin([id.node as u8; 16]),
-            document: keys
-                .iter()
-                .flat_map(|key| [key.kid, key.index])
-                .flat_map(u16::to_be_bytes)
-                .collect(),
+            document,
         };
         active.from_issuer = Some(CachedJwks { record, sent: sent_at });
         FetchOutcome::Succeeded {
             requested_at: local_start.boot,
             max_age,
-            changed,
+            changed: is_new,
             // A second fetch is needed if keys were removed, or if a newer JWKS was announced during this fetch.
             needs_confirmation: (has_removed_keys && !self.rules.has_defect(KeyControl::OneAnswerRemoves))
                 || announced > start_generation,
         }
+    }
+
+    fn assign_generation(&mut self, id: CacheId, active: &ActiveRefresh, fetched: &[u8]) -> AssignedGeneration {
+        let skewed = self.cache_mut(id).skewed_jwks.take();
+        let mut known = KnownGenerations {
+            own: self.cache(id).jwks.as_ref().map(CachedJwks::generation_and_document),
+            announced: self.announced_generation(id),
+            stored: active.l2_generation,
+            from_l2: active.from_redis.as_ref().map(CachedJwks::generation_and_document),
+            skewed: skewed.as_ref().map(CachedJwks::generation_and_document),
+        };
+        match self.rules.defect {
+            Some(KeyControl::NewKeysKeepGeneration) => known.own = known.own.map(|(own, _)| (own, fetched)),
+            Some(KeyControl::SkewedGenerationsIgnored) => known.skewed = None,
+            _ => {}
+        }
+        known.assign(fetched)
     }
 
     fn member_request(&self, id: CacheId, reason: RefreshReason) -> MemberRequest {

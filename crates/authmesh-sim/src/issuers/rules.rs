@@ -17,10 +17,14 @@ pub enum KeyControl {
     BadSignaturesIgnored,
     /// A bad signature causes a refresh that is exempt from the rate limit for unknown key IDs.
     BadSignaturesUnlimited,
+    /// A node gives changed keys the JWKS generation of its old keys, so it announces nothing.
+    NewKeysKeepGeneration,
+    /// A node does not reuse the JWKS generation of a node whose clock differs, so the two keep announcing new ones.
+    SkewedGenerationsIgnored,
 }
 
 impl KeyControl {
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 9] = [
         Self::EveryNodeFetches,
         Self::FailuresUnshared,
         Self::AgesForgotten,
@@ -28,6 +32,8 @@ impl KeyControl {
         Self::EmptySetsCount,
         Self::BadSignaturesIgnored,
         Self::BadSignaturesUnlimited,
+        Self::NewKeysKeepGeneration,
+        Self::SkewedGenerationsIgnored,
     ];
 
     #[must_use]

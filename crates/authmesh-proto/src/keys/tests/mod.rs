@@ -5,6 +5,7 @@
 mod budget;
 mod cluster;
 mod controls;
+mod generation;
 mod idp;
 mod machine;
 mod outage;

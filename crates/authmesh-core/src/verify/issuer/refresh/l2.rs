@@ -120,7 +120,7 @@ impl Issuer {
         let age = jwks.age(node.now().wall, node.max_skew);
         let max_trust_age = self.machine.lock().policy().max_trust_age;
         let Some(age) = age.filter(|age| *age < max_trust_age) else {
-            // The JWKS seems too old, or fetched in the future. Remember it for `skewed_generation`.
+            // The JWKS seems too old, or fetched in the future. A fetch of the same keys reuses its generation.
             let parsed = self.parse(jwks).ok();
             *self.skewed_jwks.lock() = parsed.map(|parsed| (parsed.shared.generation, parsed.jwks));
             return None;
@@ -144,15 +144,6 @@ impl Issuer {
             proof: is_new_fetch,
         };
         Some((jwks, parsed))
-    }
-
-    /// The generation that another node gave to the same keys, if that node's JWKS was rejected because the clocks
-    /// differ. If each node assigned a new generation instead, they would keep making each other call the issuer.
-    pub(super) fn skewed_generation(&self, fetched: &KeySet) -> Option<u64> {
-        let rejected = self.skewed_jwks.lock().take();
-        rejected
-            .filter(|(_, jwks)| **jwks == *fetched)
-            .map(|(generation, _)| generation)
     }
 
     fn decrypt_jwks(&self, node: &Node, bytes: &[u8]) -> Option<keys::JwksRecord> {

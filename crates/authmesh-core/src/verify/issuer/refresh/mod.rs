@@ -20,8 +20,8 @@ use std::time::Duration;
 use authmesh_proto::fill::Place;
 use authmesh_proto::ident::Nonce;
 use authmesh_proto::keys::{
-    self, Action, FetchOutcome, Input, KeyRefresh, LockOutcome, RefreshConfig, RefreshOutcome, RefreshRequest,
-    SharedJwks, Source,
+    self, Action, FetchOutcome, Input, KeyRefresh, KnownGenerations, LockOutcome, RefreshConfig, RefreshOutcome,
+    RefreshRequest, SharedJwks, Source,
 };
 use authmesh_proto::time::Moment;
 use tokio::time::Instant;
@@ -345,33 +345,25 @@ impl Refresh {
         FetchOutcome::Succeeded {
             requested_at: response.sent_at,
             max_age: response.max_age,
-            changed: self.assign_generation(&response, changed),
+            changed: self.assign_generation(&response),
             // Makes a second fetch confirm the JWKS, because an HTTP cache may have served an old one.
             needs_confirmation: keys_removed || is_outdated,
         }
     }
 
     /// Assigns a generation to a fetched JWKS. Returns whether it is new to the cluster.
-    fn assign_generation(&mut self, response: &JwksResponse, changed: bool) -> bool {
+    fn assign_generation(&mut self, response: &JwksResponse) -> bool {
         let current = self.issuer.current_keys();
-        let local = current.map_or(0, |keys| keys.generation());
-        let announced = self.issuer.announced_generation(&self.node);
-        // Reuse the generation that another node gave to the same keys. That node's JWKS is either in L2, or this node
-        // has rejected it because their clocks differ.
-        let from_l2 = self
-            .from_l2
-            .as_ref()
-            .filter(|parsed| *parsed.jwks == *response.parsed.jwks)
-            .map(|jwks| jwks.shared.generation);
-        let skewed = self.issuer.skewed_generation(&response.parsed.jwks);
-        let reusable = from_l2.max(skewed).filter(|number| *number >= announced.max(local));
-        let (generation, is_new) = match reusable {
-            Some(reusable) => (reusable, false),
-            None if changed || local < announced || local == 0 => {
-                (local.max(announced).max(self.stored_jwks.generation) + 1, true)
-            }
-            None => (local, false),
+        let skewed = self.issuer.skewed_jwks.lock().take();
+        let from_l2 = self.from_l2.as_ref();
+        let known = KnownGenerations {
+            own: current.as_ref().map(|keys| (keys.generation(), &*keys.jwks)),
+            announced: self.issuer.announced_generation(&self.node),
+            stored: self.stored_jwks.generation,
+            from_l2: from_l2.map(|parsed| (parsed.shared.generation, &*parsed.jwks)),
+            skewed: skewed.as_ref().map(|(generation, jwks)| (*generation, &**jwks)),
         };
+        let keys::AssignedGeneration { generation, is_new } = known.assign(&response.parsed.jwks);
         let shared = keys::JwksRecord {
             generation,
             ..(*response.parsed.shared).clone()
