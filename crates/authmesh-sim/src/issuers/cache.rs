@@ -11,7 +11,7 @@ use authmesh_proto::keys::{
 use authmesh_proto::time::{Moment, Now, Unix};
 
 use super::callers::{Caller, MemberRequest, MemberResponse};
-use super::issuer::{FetchResult, Key, Kid};
+use super::issuer::{FetchRequest, FetchResult, Key, Kid, etag};
 use super::limits::MAX_SKEW;
 use super::rules::KeyControl;
 use super::store::{KeyOp, Reply};
@@ -19,6 +19,7 @@ use super::{KeyEvent, KeyWorld};
 use crate::clock::{MS, Nanos, SECOND};
 
 const MEMBER_TIMEOUT: Nanos = 6 * SECOND;
+const MAX_SEARCHED_MEMBERS: usize = 32;
 
 /// Identifies the JWKS cache of one issuer at one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -157,7 +158,8 @@ impl KeyWorld {
     /// Describes another node's JWKS to the state machine, unless it is too old to use. `is_proof`: the JWKS was
     /// fetched after this node's request, so a key that it lacks does not exist.
     fn summarize(&mut self, id: CacheId, jwks: &CachedJwks, is_proof: bool) -> Option<SharedJwks> {
-        if jwks.record.generation < self.announced_generation(id).max(self.cache(id).generation()) {
+        let is_outdated = jwks.record.generation < self.announced_generation(id).max(self.cache(id).generation());
+        if is_outdated && !self.rules.has_defect(KeyControl::OldGenerationsAccepted) {
             return None;
         }
         let age = match self.rules.has_defect(KeyControl::AgesForgotten) {
@@ -256,15 +258,29 @@ impl KeyWorld {
             }
             // Asks the members for their cached JWKS. `false`: it is not a new fetch, so it may lack new keys.
             Action::SearchMembers => {
+                let nodes = self.nodes.len();
+                let first = if nodes > MAX_SEARCHED_MEMBERS {
+                    self.rng.index(nodes)
+                } else {
+                    0
+                };
+                let members = (first..nodes).chain(0..first).take(MAX_SEARCHED_MEMBERS);
                 let response = self
-                    .newest_member_jwks(id)
+                    .newest_member_jwks(id, members)
                     .map_or(MemberResponse::Nothing, |jwks| MemberResponse::Jwks(jwks, false));
                 let wait = self.draw_latency() + self.draw_latency();
                 self.after(wait, KeyEvent::Finished(action_id, ActionResult::Members(response)));
             }
-            Action::FetchJwks { .. } => {
+            Action::FetchJwks { no_cache } => {
                 active.fetch_start = (self.now, now, self.announced_generation(id));
-                self.after(MS, KeyEvent::Request(action_id));
+                // A refresh that expects other keys has no use for a 304.
+                let own = self
+                    .cache(id)
+                    .jwks
+                    .as_ref()
+                    .filter(|_| !active.request.reason.no_cache());
+                let etag = own.and_then(|own| own.record.etag.clone());
+                self.after(MS, KeyEvent::Request(action_id, FetchRequest { no_cache, etag }));
             }
             // Makes the JWKS from this source the current one.
             Action::UseJwks(source) => {
@@ -404,6 +420,7 @@ impl KeyWorld {
         let cache = self.cache(id);
         let keys = match result {
             FetchResult::Keys(keys) => keys,
+            FetchResult::NotModified => cache.jwks.as_ref().map(CachedJwks::keys).unwrap_or_default(),
             FetchResult::Failed { transient, retry_after } => {
                 let pause = cache.machine.policy().backoff(0, jitter);
                 return FetchOutcome::Failed {
@@ -427,7 +444,7 @@ impl KeyWorld {
             generation,
             requested_at: local_start.wall,
             max_age: max_age.map(|age| age.as_secs() as u32),
-            etag: None,
+            etag: Some(etag(&keys)),
             by: Origin([id.node as u8; 16]),
             document,
         };

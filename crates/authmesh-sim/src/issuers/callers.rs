@@ -63,7 +63,10 @@ pub(super) enum KeyOutcome {
     /// The token is valid. For the other goals: the caller gets the JWKS.
     Accepted,
     /// There is no such key: 401.
-    UnknownKey,
+    UnknownKey {
+        /// Whether the negative cache says so, and no fetch was awaited.
+        is_remembered: bool,
+    },
     /// The JWKS has another key with the token's key ID: 401.
     BadSignature,
     /// The issuer is unavailable: 503.
@@ -143,7 +146,7 @@ impl KeyWorld {
         // A node that is serving a member's request is the owner, so it does not pass the request on.
         let asks_owners = !matches!(caller.goal, Goal::Member(..));
         match need {
-            CallerAction::Absent => self.respond(id, &caller, KeyOutcome::UnknownKey, true),
+            CallerAction::Absent => self.respond(id, &caller, KeyOutcome::UnknownKey { is_remembered: true }, true),
             CallerAction::RetryLater { .. } => self.respond(id, &caller, KeyOutcome::Unavailable, false),
             CallerAction::Fetch(refresh) => {
                 (caller.waits_for, caller.can_prove) = (refresh.number, true);
@@ -195,7 +198,8 @@ impl KeyWorld {
             format!("node {}: {:?} ends with {end:?}", id.node, refresh.reason)
         });
         for caller in finished_callers {
-            let proof = proof && (caller.can_prove || refresh.number > caller.waits_for);
+            let began_later = caller.can_prove || refresh.number > caller.waits_for;
+            let proof = proof && (began_later || self.rules.has_defect(KeyControl::EarlierFetchesProve));
             self.resume_caller(id, caller, refresh.number, has_succeeded, proof);
         }
         retry_at
@@ -220,7 +224,7 @@ impl KeyWorld {
             if let Goal::Verify(key) = caller.goal {
                 self.cache_mut(id).machine.record_absent(now, &key.kid.to_string());
             }
-            return self.respond(id, &caller, KeyOutcome::UnknownKey, true);
+            return self.respond(id, &caller, KeyOutcome::UnknownKey { is_remembered: false }, true);
         }
         caller.last_refresh = refresh;
         self.serve(id, caller);
@@ -254,10 +258,15 @@ impl KeyWorld {
                     KeyOutcome::Accepted => self.verify_signature(id, *key),
                     _ => outcome,
                 };
+                #[cfg(test)]
+                self.log.record_response(id.node, *key, outcome, caller.since..self.now);
                 self.check_outcome(id, caller, *key, outcome);
             }
             Goal::Warm => self.on_warm(id, outcome == KeyOutcome::Accepted),
             Goal::Member(action_id, request) => {
+                if matches!(outcome, KeyOutcome::UnknownKey { is_remembered: true }) {
+                    self.checker.on_remembered_by_owner(id.issuer, self.now);
+                }
                 let now = self.local_time(id.node).boot;
                 let cache = self.cache(id);
                 let jwks = cache.trusted(now).cloned();

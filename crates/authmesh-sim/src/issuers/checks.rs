@@ -63,6 +63,10 @@ struct IssuerHistory {
     fault: (Nanos, Nanos),
     /// When the issuer last served an outdated JWKS, as a lagging replica or HTTP cache does.
     stale_at: Nanos,
+    /// When a request that bypassed HTTP caches last reached the issuer.
+    no_cache_request_at: Option<Nanos>,
+    /// When an owner last responded to a member from its negative cache.
+    remembered_by_owner_at: Option<Nanos>,
     /// When the issuer last published or withdrew a key.
     changed_at: Nanos,
     /// When an operator last ran `authmesh warm`.
@@ -121,6 +125,14 @@ impl KeyChecker {
     pub(super) fn on_stale_response(&mut self, issuer: usize, now: Nanos) {
         self.history[issuer].stale_at = now;
         self.history[issuer].causes.push_back(now);
+    }
+
+    pub(super) fn on_no_cache_request(&mut self, issuer: usize, now: Nanos) {
+        self.history[issuer].no_cache_request_at = Some(now);
+    }
+
+    pub(super) fn on_remembered_by_owner(&mut self, issuer: usize, now: Nanos) {
+        self.history[issuer].remembered_by_owner_at = Some(now);
     }
 
     pub(super) fn on_flood(&mut self, issuer: usize, until: Nanos) {
@@ -208,11 +220,22 @@ impl KeyWorld {
         let tally = &mut self.checker.tally;
         *match outcome {
             KeyOutcome::Accepted => &mut tally.accepted,
-            KeyOutcome::UnknownKey => &mut tally.rejected,
+            KeyOutcome::UnknownKey { .. } => &mut tally.rejected,
             KeyOutcome::BadSignature => &mut tally.bad_signatures,
             KeyOutcome::Unavailable => &mut tally.unavailable,
         } += 1;
         let Key { kid, index } = token_key;
+        let history = &self.checker.history[id.issuer];
+        let claims_proof = outcome == KeyOutcome::UnknownKey { is_remembered: false }
+            && history.remembered_by_owner_at < Some(caller.since);
+        if claims_proof && history.no_cache_request_at < Some(caller.since) {
+            let message = format!("refused key {kid} for a token of {}", Seconds(caller.since));
+            self.fail(
+                "a key is unknown only after a later fetch that bypassed caches",
+                id,
+                &message,
+            );
+        }
         let Some(key) = self.issuers[id.issuer].keys.get(usize::from(index)).copied() else {
             if outcome == KeyOutcome::Accepted {
                 self.fail("no invented key is accepted", id, "accepted one");
@@ -225,7 +248,9 @@ impl KeyWorld {
                 self.check_trust(id);
             }
             (KeyOutcome::Accepted, _) => self.check_trust(id),
-            (KeyOutcome::UnknownKey, None) => self.check_unknown(id, caller.since, kid, key.published),
+            (KeyOutcome::UnknownKey { .. }, None) => {
+                self.check_unknown(id, caller.since, kid, key.published, claims_proof)
+            }
             (KeyOutcome::BadSignature, None) => self.check_replaced(id, token_key),
             (KeyOutcome::Unavailable, None) => self.check_unavailable(id, caller.since, kid, key.published),
             (_, Some(_)) => {}
@@ -279,12 +304,13 @@ impl KeyWorld {
         }
     }
 
-    /// Checks that a node was allowed to report a published key as unknown.
-    fn check_unknown(&mut self, id: CacheId, arrived_at: Nanos, kid: Kid, published: Nanos) {
+    /// Checks that a node was allowed to report a published key as unknown. `claims_proof`: the response came from no
+    /// negative cache.
+    fn check_unknown(&mut self, id: CacheId, arrived_at: Nanos, kid: Kid, published: Nanos, claims_proof: bool) {
         let history = &self.checker.history[id.issuer];
         let refresh_period = withdrawn_within(self.issuers[id.issuer].max_age);
         let is_soon_after = |at: Nanos| arrived_at < at + ABSENT_KID_TTL + MAX_CALLER_WAIT;
-        let excuse = if is_soon_after(published) {
+        let excuse = if is_soon_after(published) && !claims_proof {
             Some(Excuse::NewKey)
         } else {
             let stale_jwks_may_lack_key = history.stale_at < published + refresh_period + RECOVERED_WITHIN;

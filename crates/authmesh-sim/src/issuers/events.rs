@@ -16,7 +16,7 @@ const RESTART_INTERVAL: Nanos = 20 * SECOND;
 const RESTART_DOWNTIME_SECS: u64 = 5;
 const FLOOD_DURATION: Nanos = 30 * SECOND;
 /// Key IDs are indexes, and no issuer has this many keys.
-const FIRST_FORGED_KID: Kid = 10_000;
+pub(super) const FIRST_FORGED_KID: Kid = 10_000;
 
 impl KeyWorld {
     /// Executes a planned event, and tells the checker which faults it must allow for.
@@ -52,8 +52,8 @@ impl KeyWorld {
                 provider.set_behavior(behavior, until);
                 self.checker.on_fault(issuer, provider.max_age, now, until);
             }
-            // The issuer serves one stale JWKS, without the newest key.
-            PlanEvent::Lag(issuer) => self.issuers[issuer].lag(now),
+            PlanEvent::Lag(issuer, responses) => self.issuers[issuer].lag(now, responses),
+            PlanEvent::FreezeHttpCache(issuer) => self.issuers[issuer].freeze_http_cache(),
             PlanEvent::Flood(issuer, forgery) => {
                 // Forged signatures excuse nothing: they must leave enough of the rate limit for a real new key.
                 if forgery == Forgery::KeyId {
@@ -68,20 +68,31 @@ impl KeyWorld {
                     self.after(RESTART_INTERVAL * (node as Nanos + 1), KeyEvent::Planned(restart));
                 }
             }
-            // The node cannot reach any issuer.
             PlanEvent::CutOff(node, seconds) => {
                 let until = after_seconds(seconds);
                 self.nodes[node].cut_off_until = until;
-                self.checker.on_disruption(until);
-                for (issuer, provider) in self.issuers.iter().enumerate() {
-                    self.checker.on_fault(issuer, provider.max_age, now, until);
-                }
+                self.allow_for_unreachable_issuers(until);
+            }
+            PlanEvent::Stall(node, seconds) => {
+                let until = after_seconds(seconds);
+                self.nodes[node].stalled_until = until;
+                self.allow_for_unreachable_issuers(until);
             }
             PlanEvent::RedisDown(seconds) => {
                 let until = after_seconds(seconds);
                 self.redis_down_until = self.redis_down_until.max(until);
                 self.checker.on_disruption(until);
                 self.after(seconds * SECOND + MS, KeyEvent::Recommit);
+            }
+            PlanEvent::RepliesLost(seconds) => {
+                let until = after_seconds(seconds);
+                self.replies_lost_until = self.replies_lost_until.max(until);
+                self.checker.on_disruption(until);
+            }
+            PlanEvent::RedisFull(seconds) => {
+                let until = after_seconds(seconds);
+                self.l2.iter_mut().for_each(|state| state.full_until = until);
+                self.checker.on_disruption(until);
             }
             PlanEvent::RedisEmptied => {
                 // L2 accepts no writes until the log is recreated.
@@ -109,6 +120,14 @@ impl KeyWorld {
         }
     }
 
+    /// Tells the checker that some node completes no fetch until then.
+    fn allow_for_unreachable_issuers(&mut self, until: Nanos) {
+        self.checker.on_disruption(until);
+        for (issuer, provider) in self.issuers.iter().enumerate() {
+            self.checker.on_fault(issuer, provider.max_age, self.now, until);
+        }
+    }
+
     pub(super) fn pick_node(&mut self) -> Option<usize> {
         let live_nodes: Vec<usize> = (0..self.nodes.len()).filter(|node| self.nodes[*node].is_up).collect();
         live_nodes.get(self.rng.index(live_nodes.len())).copied()
@@ -133,25 +152,33 @@ impl KeyWorld {
         self.after(seconds * SECOND, KeyEvent::Start(node));
         for issuer in 0..self.issuers.len() {
             // No other running node has this issuer's JWKS.
-            if self.newest_member_jwks(CacheId { node, issuer }).is_none() {
+            if self
+                .newest_member_jwks(CacheId { node, issuer }, 0..self.nodes.len())
+                .is_none()
+            {
                 self.checker.on_jwks_lost(issuer, self.now);
             }
         }
     }
 
-    /// Starts a node without any JWKS. Before it serves, it learns the newest generations from Redis or by gossip.
-    pub(super) fn start(&mut self, node: usize) {
-        let now = self.local_time(node).boot;
-        let state = &mut self.nodes[node];
-        state.is_up = true;
-        state.run += 1;
-        state.started = self.now;
-        self.checker.on_node_start(self.now);
-        state.caches = self.issuers.iter().map(|_| JwksCache::new(POLICY, now)).collect();
-        for issuer in 0..self.issuers.len() {
-            let id = CacheId { node, issuer };
-            self.cache_mut(id).announced = self.newest_announced(issuer, self.has_gossip);
-            self.tick(id);
+    /// Starts these nodes at the same instant, without any JWKS. Before they serve, they learn the newest generations
+    /// from Redis or by gossip.
+    pub(super) fn start(&mut self, nodes: &[usize]) {
+        for &node in nodes {
+            let now = self.local_time(node).boot;
+            let state = &mut self.nodes[node];
+            state.is_up = true;
+            state.run += 1;
+            state.started = self.now;
+            self.checker.on_node_start(self.now);
+            state.caches = self.issuers.iter().map(|_| JwksCache::new(POLICY, now)).collect();
+        }
+        for &node in nodes {
+            for issuer in 0..self.issuers.len() {
+                let id = CacheId { node, issuer };
+                self.cache_mut(id).announced = self.newest_announced(issuer, self.has_gossip);
+                self.tick(id);
+            }
         }
     }
 
@@ -177,7 +204,7 @@ impl KeyWorld {
         let first_with_kid = usize::from(provider.signing.kid);
         let oldest = if first_with_kid < signing { first_with_kid } else { 0 };
         let key = provider.keys[index.max(oldest)].key;
-        self.call(CacheId { node, issuer }, Goal::Verify(key));
+        self.step(KeyEvent::Token(CacheId { node, issuer }, key));
     }
 
     pub(super) fn send_forged_token(&mut self, issuer: usize, forgery: Forgery, until: Nanos) {
@@ -191,7 +218,7 @@ impl KeyWorld {
             Forgery::Signature => self.issuers[issuer].signing.kid,
         };
         if let Some(node) = self.pick_node() {
-            self.call(CacheId { node, issuer }, Goal::Verify(Key::forged(kid)));
+            self.step(KeyEvent::Token(CacheId { node, issuer }, Key::forged(kid)));
         }
     }
 }

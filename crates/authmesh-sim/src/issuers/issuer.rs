@@ -45,9 +45,12 @@ pub enum Behavior {
     Slow,
     /// With a status of 429, and a `Retry-After` of a minute.
     RateLimited,
+    /// With a status of 304, even if its keys have changed or the request has no `ETag`.
+    NotModified,
 }
 
 impl Behavior {
+    /// The faults that a node can tell from a correct response.
     pub const FAULTS: [Self; 6] = [
         Self::Down,
         Self::ServerError,
@@ -58,9 +61,23 @@ impl Behavior {
     ];
 }
 
+#[derive(Debug)]
+pub(super) struct FetchRequest {
+    /// Whether the request bypasses HTTP caches.
+    pub(super) no_cache: bool,
+    pub(super) etag: Option<String>,
+}
+
+/// The `ETag` of a JWKS.
+pub(super) fn etag(keys: &BTreeSet<Key>) -> String {
+    keys.iter().map(|key| key.index.to_string() + ".").collect()
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum FetchResult {
     Keys(BTreeSet<Key>),
+    /// The keys that the request's `ETag` stands for are current.
+    NotModified,
     Failed {
         /// Whether no complete response arrived. Only then does a node retry within the same refresh.
         transient: bool,
@@ -85,8 +102,11 @@ pub(super) struct Issuer {
     pub(super) max_age: Option<Duration>,
     /// How the issuer responds, and until when.
     behavior: (Behavior, Nanos),
-    /// A stale JWKS for the next response, and until when it may be served.
+    /// A stale JWKS for the next responses, and until when it may be served.
     stale: Option<(BTreeSet<Key>, Nanos)>,
+    stale_responses_left: u32,
+    /// The JWKS that an HTTP cache serves in place of the issuer.
+    http_cache: Option<BTreeSet<Key>>,
 }
 
 impl Issuer {
@@ -102,6 +122,8 @@ impl Issuer {
             max_age,
             behavior: (Behavior::Healthy, 0),
             stale: None,
+            stale_responses_left: 0,
+            http_cache: None,
         }
     }
 
@@ -131,7 +153,7 @@ impl Issuer {
         self.withdraw_others(now);
     }
 
-    fn newest(&self) -> Key {
+    pub(super) fn newest(&self) -> Key {
         self.keys[self.keys.len() - 1].key
     }
 
@@ -150,8 +172,13 @@ impl Issuer {
         self.behavior = (behavior, until);
     }
 
-    /// Makes the next response within `MAX_LAG` come from a server that lacks the last key change.
-    pub(super) fn lag(&mut self, now: Nanos) {
+    pub(super) fn freeze_http_cache(&mut self) {
+        self.http_cache = Some(self.published());
+    }
+
+    /// Makes the next `responses` within `MAX_LAG` come from a server that lacks the last key change.
+    pub(super) fn lag(&mut self, now: Nanos, responses: u32) {
+        self.stale_responses_left = responses;
         let newest = self.newest();
         let was_published = |key: &&SigningKey| key.key != newest && key.withdrawn.is_none_or(|at| now < at + MAX_LAG);
         let stale_keys: BTreeSet<Key> = self.keys.iter().filter(was_published).map(|key| key.key).collect();
@@ -161,7 +188,7 @@ impl Issuer {
     /// The stale JWKS that the next response will have, if any.
     pub(super) fn stale_jwks(&self, now: Nanos) -> Option<&BTreeSet<Key>> {
         let stale = self.stale.as_ref().filter(|(_, until)| now < *until)?;
-        (self.behavior(now) == Behavior::Healthy).then_some(&stale.0)
+        (self.stale_responses_left > 0 && self.behavior(now) == Behavior::Healthy).then_some(&stale.0)
     }
 
     const fn behavior(&self, now: Nanos) -> Behavior {
@@ -173,22 +200,35 @@ impl Issuer {
     }
 
     /// Handles a request. Returns the latency and the result.
-    pub(super) fn respond(&mut self, now: Nanos, rng: &mut Rng, rules: KeyRules) -> (Nanos, FetchResult) {
+    pub(super) fn respond(
+        &mut self,
+        now: Nanos,
+        request: &FetchRequest,
+        rng: &mut Rng,
+        rules: KeyRules,
+    ) -> (Nanos, FetchResult) {
         let failure = |transient, retry_after| FetchResult::Failed { transient, retry_after };
         let latency = rng.between(20 * MS, 120 * MS);
         match self.behavior(now) {
             Behavior::Healthy => {
                 let stale_keys = self.stale_jwks(now).cloned();
-                self.stale = None;
-                let keys = stale_keys.unwrap_or_else(|| self.published());
-                (latency, FetchResult::Keys(keys))
+                self.stale_responses_left = self.stale_responses_left.saturating_sub(1);
+                let cached_keys = self.http_cache.clone().filter(|_| !request.no_cache);
+                let keys = stale_keys.or(cached_keys).unwrap_or_else(|| self.published());
+                match request.etag.as_ref().is_some_and(|known| *known == etag(&keys)) {
+                    true => (latency, FetchResult::NotModified),
+                    false => (latency, FetchResult::Keys(keys)),
+                }
             }
+            Behavior::NotModified if request.etag.is_some() => (latency, FetchResult::NotModified),
             // A test may inject the bug that nodes accept an empty JWKS. Correct nodes treat it as a failed fetch.
             Behavior::Empty if rules.has_defect(KeyControl::EmptySetsCount) => {
                 (latency, FetchResult::Keys(BTreeSet::new()))
             }
             Behavior::Down => (MS, failure(true, None)),
-            Behavior::ServerError | Behavior::Html | Behavior::Empty => (latency, failure(false, None)),
+            Behavior::ServerError | Behavior::Html | Behavior::Empty | Behavior::NotModified => {
+                (latency, failure(false, None))
+            }
             Behavior::Slow => (3600 * SECOND, failure(true, None)),
             Behavior::RateLimited => (latency, failure(false, Some(Duration::from_secs(60)))),
         }

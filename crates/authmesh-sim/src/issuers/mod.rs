@@ -15,6 +15,7 @@
 //! | `limits` | the documented limits, with sources |
 //! | `checks` | checks all responses and requests against the limits |
 //! | [`rules`] | the protocol rules that can be disabled |
+//! | `tests` | scripted scenarios on 1 to 64 nodes, with tighter limits |
 
 mod cache;
 mod callers;
@@ -25,6 +26,8 @@ mod limits;
 pub mod plan;
 pub mod rules;
 mod store;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 
@@ -40,13 +43,15 @@ use crate::world::Outcome;
 use cache::{ActionId, ActionResult, CacheId, CachedJwks, JwksCache};
 use callers::{Goal, MemberRequest};
 use checks::KeyChecker;
-use issuer::{FetchResult, Issuer};
+use issuer::{FetchRequest, FetchResult, Issuer, Key};
 use limits::POLICY;
 use plan::{DAYS, Forgery, KeyPlan, PlanEvent};
 use rules::KeyRules;
 use store::{KeyOp, L2State};
 
 const REDIS_TIMEOUT: Nanos = 250 * MS;
+/// How long a node may take to notice that the lock of another node has ended.
+const MAX_LOCK_POLL: Nanos = 200 * MS;
 /// How long tokens arrive at a high rate after a planned event.
 const BUSY_PERIOD: Nanos = 60 * SECOND;
 
@@ -54,10 +59,10 @@ const BUSY_PERIOD: Nanos = 60 * SECOND;
 #[must_use]
 pub fn simulate(seed: u64, rules: KeyRules) -> Outcome<IssuerTally> {
     let plan = KeyPlan::from_seed(seed);
-    let outcome = KeyWorld::new(seed, &plan, rules, false).run();
+    let outcome = KeyWorld::new(seed, &plan, rules, false).run(&plan);
     match outcome.violation {
         None => outcome,
-        Some(_) => KeyWorld::new(seed, &plan, rules, true).run(),
+        Some(_) => KeyWorld::new(seed, &plan, rules, true).run(&plan),
     }
 }
 
@@ -71,6 +76,8 @@ enum KeyEvent {
     Start(usize),
     /// The next user's token arrives at a random node.
     User,
+    /// A token that is signed with this key arrives.
+    Token(CacheId, Key),
     /// A forged token arrives for this issuer. That repeats until the given time.
     ForgedToken(usize, Forgery, Nanos),
     /// A timer fires. Holds the number of the node's run and the scheduled time.
@@ -78,7 +85,7 @@ enum KeyEvent {
     /// A request reaches Redis.
     Redis(ActionId, KeyOp),
     /// A request reaches the issuer.
-    Request(ActionId),
+    Request(ActionId, FetchRequest),
     /// The result of an action reaches its node.
     Finished(ActionId, ActionResult),
     /// A request reaches the member with this index.
@@ -91,6 +98,18 @@ enum KeyEvent {
     Audit,
 }
 
+impl KeyEvent {
+    /// The node that has to run to handle the event, if any.
+    const fn node(&self) -> Option<usize> {
+        match self {
+            Self::Token(id, _) | Self::Timer(id, ..) | Self::Announcement(id, ..) => Some(id.node),
+            Self::Finished(action_id, _) => Some(action_id.id.node),
+            Self::MemberRequest(node, ..) => Some(*node),
+            _ => None,
+        }
+    }
+}
+
 #[derive(Debug)]
 struct KeyNode {
     is_up: bool,
@@ -101,6 +120,7 @@ struct KeyNode {
     clock_error_secs: i64,
     /// Until when it cannot reach any issuer.
     cut_off_until: Nanos,
+    stalled_until: Nanos,
     caches: Vec<JwksCache>,
 }
 
@@ -119,6 +139,7 @@ struct KeyWorld {
     l2: Vec<L2State>,
     backup: Vec<L2State>,
     redis_down_until: Nanos,
+    replies_lost_until: Nanos,
     /// The newest generation of each issuer in Redis.
     announced: Vec<Announcement>,
     busy_until: Nanos,
@@ -126,6 +147,8 @@ struct KeyWorld {
     queue: BTreeMap<(Nanos, u64), KeyEvent>,
     /// Orders events that have the same time.
     sequence: u64,
+    #[cfg(test)]
+    log: tests::Log,
 }
 
 impl KeyWorld {
@@ -146,6 +169,7 @@ impl KeyWorld {
             ),
             clock_error_secs: 0,
             cut_off_until: 0,
+            stalled_until: 0,
             caches: Vec::new(),
         };
         let mut world = Self {
@@ -163,28 +187,31 @@ impl KeyWorld {
             announced: vec![(0, 0); issuers.len()],
             issuers,
             redis_down_until: 0,
+            replies_lost_until: 0,
             busy_until: BUSY_PERIOD,
             queue: BTreeMap::new(),
             sequence: 0,
+            #[cfg(test)]
+            log: tests::Log::default(),
         };
         let (nodes, issuers, has_redis, has_gossip) = (plan.nodes, &plan.issuers, plan.has_redis, plan.has_gossip);
         // The 1 only distinguishes this kind of event in the hash of the trace.
         world.trace.record(0, &[Topic::World], 1, || {
             format!("{nodes} nodes; max-age {issuers:?}; Redis: {has_redis}, gossip: {has_gossip}")
         });
-        for node in 0..plan.nodes {
-            world.after(node as Nanos * MS, KeyEvent::Start(node));
-        }
-        for (at, event) in &plan.events {
-            world.after(at * SECOND, KeyEvent::Planned(*event));
-        }
-        world.after(5 * SECOND, KeyEvent::User);
         world.after(3600 * SECOND, KeyEvent::Audit);
         world
     }
 
     /// Simulates the month, up to the first violation.
-    fn run(mut self) -> Outcome<IssuerTally> {
+    fn run(mut self, plan: &KeyPlan) -> Outcome<IssuerTally> {
+        for node in 0..plan.nodes {
+            self.after(node as Nanos * MS, KeyEvent::Start(node));
+        }
+        for (at, event) in &plan.events {
+            self.after(at * SECOND, KeyEvent::Planned(*event));
+        }
+        self.after(5 * SECOND, KeyEvent::User);
         let end = DAYS * 86_400 * SECOND;
         while let Some(((at, _), event)) = self.queue.pop_first() {
             if at > end || self.checker.violation.is_some() {
@@ -206,14 +233,21 @@ impl KeyWorld {
     }
 
     fn step(&mut self, event: KeyEvent) {
+        let stalled_until = event.node().map_or(0, |node| self.nodes[node].stalled_until);
+        if self.now < stalled_until {
+            return self.after(stalled_until - self.now, event);
+        }
         match event {
             KeyEvent::Planned(event) => self.play_event(event),
-            KeyEvent::Start(node) => self.start(node),
+            KeyEvent::Start(node) => self.start(&[node]),
             KeyEvent::User => self.send_token(),
+            KeyEvent::Token(id, key) if self.nodes[id.node].is_up => self.call(id, Goal::Verify(key)),
             KeyEvent::ForgedToken(issuer, forgery, until) => self.send_forged_token(issuer, forgery, until),
             KeyEvent::Timer(id, run, at) if self.is_running(id.node, run) => self.on_timer(id, at),
             KeyEvent::Redis(action_id, op) => self.execute_in_redis(action_id, op),
-            KeyEvent::Request(action_id) if self.is_running(action_id.id.node, action_id.run) => self.fetch(action_id),
+            KeyEvent::Request(action_id, request) if self.is_running(action_id.id.node, action_id.run) => {
+                self.fetch(action_id, &request)
+            }
             KeyEvent::Finished(action_id, result) if self.is_running(action_id.id.node, action_id.run) => {
                 self.on_action_result(action_id, result)
             }
@@ -225,8 +259,9 @@ impl KeyWorld {
             KeyEvent::Recommit => (0..self.issuers.len()).for_each(|issuer| self.announce_to_all(issuer)),
             KeyEvent::Audit => self.audit(),
             // The node has stopped meanwhile.
-            KeyEvent::Timer(..)
-            | KeyEvent::Request(_)
+            KeyEvent::Token(..)
+            | KeyEvent::Timer(..)
+            | KeyEvent::Request(..)
             | KeyEvent::Finished(..)
             | KeyEvent::MemberRequest(..)
             | KeyEvent::Announcement(..) => {}
@@ -280,13 +315,16 @@ impl KeyWorld {
 
     /// Executes a request in Redis, even if its node has stopped meanwhile.
     fn execute_in_redis(&mut self, action_id: ActionId, op: KeyOp) {
-        if self.now < self.redis_down_until {
+        let wall = self.local_time(action_id.id.node).wall;
+        if self.now < self.redis_down_until.max(self.replies_lost_until) {
             if let Some(reply) = op.timeout_reply() {
                 self.after(REDIS_TIMEOUT, KeyEvent::Finished(action_id, ActionResult::Redis(reply)));
             }
+            if self.now >= self.redis_down_until {
+                self.l2[action_id.id.issuer].run(self.now, wall, op, &POLICY, self.rules);
+            }
             return;
         }
-        let wall = self.local_time(action_id.id.node).wall;
         // A wait for another node's lock is repeated until it gets a reply.
         let awaited_lock = match &op {
             KeyOp::AwaitLockEnd(nonce) => Some(*nonce),
@@ -299,7 +337,7 @@ impl KeyWorld {
                 self.after(wait, KeyEvent::Finished(action_id, ActionResult::Redis(reply)));
             }
             (None, Some(nonce)) if self.is_running(action_id.id.node, action_id.run) => {
-                let wait = self.rng.between(20 * MS, 200 * MS);
+                let wait = self.rng.between(20 * MS, MAX_LOCK_POLL);
                 self.after(wait, KeyEvent::Redis(action_id, KeyOp::AwaitLockEnd(nonce)));
             }
             (None, _) => {}
@@ -307,7 +345,7 @@ impl KeyWorld {
     }
 
     /// Lets the issuer respond to a request that has reached it.
-    fn fetch(&mut self, action_id: ActionId) {
+    fn fetch(&mut self, action_id: ActionId, request: &FetchRequest) {
         let issuer = action_id.id.issuer;
         if self.now < self.nodes[action_id.id.node].cut_off_until {
             let failure = FetchResult::Failed {
@@ -316,13 +354,18 @@ impl KeyWorld {
             };
             return self.after(MS, KeyEvent::Finished(action_id, ActionResult::Issuer(failure)));
         }
+        #[cfg(test)]
+        self.log.record_request(action_id.id.node, self.now);
+        if request.no_cache {
+            self.checker.on_no_cache_request(issuer, self.now);
+        }
         if let Some(reason) = self.cache(action_id.id).reason(action_id) {
             self.check_request(action_id.id, reason);
         }
         if self.issuers[issuer].stale_jwks(self.now).is_some() {
             self.checker.on_stale_response(issuer, self.now);
         }
-        let (wait, result) = self.issuers[issuer].respond(self.now, &mut self.rng, self.rules);
+        let (wait, result) = self.issuers[issuer].respond(self.now, request, &mut self.rng, self.rules);
         self.after(wait, KeyEvent::Finished(action_id, ActionResult::Issuer(result)));
     }
 
@@ -340,9 +383,9 @@ impl KeyWorld {
         owners
     }
 
-    /// The newest JWKS that another node trusts, by generation and then by fetch time.
-    fn newest_member_jwks(&self, id: CacheId) -> Option<CachedJwks> {
-        let members = (0..self.nodes.len()).filter(|node| *node != id.node && self.nodes[*node].is_up);
+    /// The newest JWKS that another of these nodes trusts, by generation and then by fetch time.
+    fn newest_member_jwks(&self, id: CacheId, nodes: impl Iterator<Item = usize>) -> Option<CachedJwks> {
+        let members = nodes.filter(|node| *node != id.node && self.nodes[*node].is_up);
         let jwks = members.filter_map(|node| {
             let now = self.local_time(node).boot;
             self.cache(CacheId { node, ..id }).trusted(now)

@@ -32,8 +32,10 @@ pub enum PlanEvent {
     Warm(usize),
     /// An issuer fails in this way (`Behavior`) for this long.
     Fault(usize, Behavior, u64),
-    /// An issuer serves one stale JWKS, without the newest key.
-    Lag(usize),
+    /// An issuer serves a stale JWKS, without the newest key, this many times.
+    Lag(usize, u32),
+    /// From now on, an HTTP cache serves an issuer's current JWKS to all requests that do not bypass it.
+    FreezeHttpCache(usize),
     /// An attacker sends forged tokens for half a minute.
     Flood(usize, Forgery),
     /// A node stops, and restarts after this long.
@@ -42,8 +44,14 @@ pub enum PlanEvent {
     Deployment,
     /// A node cannot reach any issuer for this long.
     CutOff(usize, u64),
+    /// A node does nothing for this long, and then handles all that has arrived meanwhile.
+    Stall(usize, u64),
     /// Redis is unavailable for this long.
     RedisDown(u64),
+    /// Redis executes requests, but its replies are lost for this long.
+    RepliesLost(u64),
+    /// Redis has space for a lock but not for a JWKS, for this long.
+    RedisFull(u64),
     RedisEmptied,
     /// A backup of Redis is taken.
     Backup,
@@ -116,7 +124,7 @@ impl KeyPlan {
                 self.add(day_start + rng.below(DAY), PlanEvent::Fault(issuer, behavior, duration));
             }
             if rng.per_mille(200) {
-                self.add(day_start + rng.below(DAY), PlanEvent::Lag(issuer));
+                self.add(day_start + rng.below(DAY), PlanEvent::Lag(issuer, 1));
             }
             if rng.per_mille(100) {
                 self.add(day_start + rng.below(DAY), PlanEvent::Flood(issuer, Forgery::KeyId));
@@ -133,7 +141,8 @@ impl KeyPlan {
         if self.has_redis {
             self.add(day_start + 3 * HOUR, PlanEvent::Backup);
             let redis_fault = match rng.below(10) {
-                0 | 1 => PlanEvent::RedisDown(rng.between(1, 40)),
+                0 => PlanEvent::RedisDown(rng.between(1, 40)),
+                1 => PlanEvent::RepliesLost(rng.between(1, 40)),
                 2 => PlanEvent::RedisDown(rng.between(MINUTE, 3 * HOUR)),
                 3 | 4 => PlanEvent::RedisEmptied,
                 5 => PlanEvent::Restored,

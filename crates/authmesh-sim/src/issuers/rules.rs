@@ -21,10 +21,14 @@ pub enum KeyControl {
     NewKeysKeepGeneration,
     /// A node does not reuse the JWKS generation of a node whose clock differs, so the two keep announcing new ones.
     SkewedGenerationsIgnored,
+    /// A JWKS from another node is used even if a newer JWKS generation is known.
+    OldGenerationsAccepted,
+    /// A fetch that began before a token arrived counts as a proof that the token's key does not exist.
+    EarlierFetchesProve,
 }
 
 impl KeyControl {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 11] = [
         Self::EveryNodeFetches,
         Self::FailuresUnshared,
         Self::AgesForgotten,
@@ -34,6 +38,8 @@ impl KeyControl {
         Self::BadSignaturesUnlimited,
         Self::NewKeysKeepGeneration,
         Self::SkewedGenerationsIgnored,
+        Self::OldGenerationsAccepted,
+        Self::EarlierFetchesProve,
     ];
 
     #[must_use]

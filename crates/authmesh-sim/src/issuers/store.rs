@@ -94,7 +94,7 @@ impl Counter {
 #[derive(Debug, Clone, Default)]
 pub(super) struct L2State {
     /// The JWKS, its compare-and-set version, and its expiry.
-    jwks: Option<(CachedJwks, u64, Nanos)>,
+    pub(super) jwks: Option<(CachedJwks, u64, Nanos)>,
     last_version: u64,
     /// The lock or the fetch record, and when it expires.
     slot: Option<(FetchRecordSlot, Nanos)>,
@@ -103,6 +103,8 @@ pub(super) struct L2State {
     steady_rate: Counter,
     /// Writes fail until then, because Redis was emptied and no node has recreated the revocation log yet.
     unwritable_until: Nanos,
+    /// Until when there is no space for a JWKS.
+    pub(super) full_until: Nanos,
 }
 
 impl L2State {
@@ -194,7 +196,8 @@ impl L2State {
             }
             KeyOp::Put(jwks, expected, ttl) => {
                 let current = self.jwks.as_ref().filter(|(_, _, until)| now < *until);
-                let is_stored = now >= self.unwritable_until && current.map(|(_, version, _)| *version) == expected;
+                let is_writable = now >= self.unwritable_until.max(self.full_until);
+                let is_stored = is_writable && current.map(|(_, version, _)| *version) == expected;
                 if is_stored {
                     self.last_version += 1;
                     self.jwks = Some((jwks, self.last_version, expiry(ttl)));

@@ -1,18 +1,10 @@
-//! Tests of the machine and of a refresh alone, of one node with a simulated issuer, and of a simulated cluster.
-//!
-//! `AUTHMESH_KEY_SEEDS` sets how many seeds the tests of the cluster run. The default takes a few seconds.
+//! Tests of each part alone. `authmesh-sim` runs the parts together, on simulated nodes.
 
 mod budget;
-mod cluster;
-mod controls;
 mod generation;
-mod idp;
 mod machine;
-mod outage;
 mod policy;
 mod refresh;
-mod single;
-mod world;
 
 use core::time::Duration;
 
