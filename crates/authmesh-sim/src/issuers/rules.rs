@@ -17,10 +17,18 @@ pub enum KeyControl {
     BadSignaturesIgnored,
     /// A bad signature causes a refresh that is exempt from the rate limit for unknown key IDs.
     BadSignaturesUnlimited,
+    /// A node gives changed keys the JWKS generation of its old keys, so it announces nothing.
+    NewKeysKeepGeneration,
+    /// A node does not reuse the JWKS generation of a node whose clock differs, so the two keep announcing new ones.
+    SkewedGenerationsIgnored,
+    /// A JWKS from another node is used even if a newer JWKS generation is known.
+    OldGenerationsAccepted,
+    /// A fetch that began before a token arrived counts as a proof that the token's key does not exist.
+    EarlierFetchesProve,
 }
 
 impl KeyControl {
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 11] = [
         Self::EveryNodeFetches,
         Self::FailuresUnshared,
         Self::AgesForgotten,
@@ -28,6 +36,10 @@ impl KeyControl {
         Self::EmptySetsCount,
         Self::BadSignaturesIgnored,
         Self::BadSignaturesUnlimited,
+        Self::NewKeysKeepGeneration,
+        Self::SkewedGenerationsIgnored,
+        Self::OldGenerationsAccepted,
+        Self::EarlierFetchesProve,
     ];
 
     #[must_use]
