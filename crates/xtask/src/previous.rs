@@ -10,6 +10,9 @@ use crate::{Error, Result};
 /// What counts as the last release until the first tag exists.
 const FALLBACK_COMMIT: &str = "6f96507733e11e50279fb3cb8772d95fbaf98ac9";
 
+/// The oldest version whose data must still open. It has no revocations by claims, which one test depends on.
+const OLDEST_COMMIT: &str = "4b633e2751aa21d706440dd5e53321caa13112a7";
+
 /// The git revision of the last release: the newest tag `v...` that is reachable from `HEAD`.
 pub(crate) fn last_release(workspace: &Workspace, tools: &Tools) -> Result<String> {
     let mut git = tools.program(workspace, "git");
@@ -27,9 +30,9 @@ pub(crate) fn check_out(workspace: &Workspace, tools: &Tools, commit: &str) -> R
     Ok(sources)
 }
 
-/// Builds the server of the last release, and returns its path.
-pub(crate) fn program(workspace: &Workspace, tools: &Tools) -> Result<PathBuf> {
-    build_server(workspace, tools, &last_release(workspace, tools)?, Profile::Debug)
+/// Builds the server of [`OLDEST_COMMIT`], and returns its path.
+pub(crate) fn oldest_server(workspace: &Workspace, tools: &Tools) -> Result<PathBuf> {
+    build_server(workspace, tools, OLDEST_COMMIT, Profile::Debug)
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -149,13 +149,13 @@ fn to_outcome(result: Result<Exit>) -> Outcome {
 fn run_node_tests(workspace: &Workspace, tools: &Tools) -> Outcome {
     let targets = ["--workspace", "--bin=authmesh", "--test=soak", "--test=suite", "--bins"];
     let result = BuildArtifacts::build(workspace, tools, &targets, |_| {}).and_then(|artifacts| {
-        let last_release = previous::program(workspace, tools)?;
+        let oldest_server = previous::oldest_server(workspace, tools)?;
         let run_options = RunOptions {
             filter: None,
             parallel_programs: 1,
             threads: suite::cpu_count(),
             server: Some(artifacts.program("authmesh")?),
-            previous: Some(&last_release),
+            previous: Some(&oldest_server),
             hang_timeout: 12 * suite::HANG_TIMEOUT,
             seed: None,
         };
