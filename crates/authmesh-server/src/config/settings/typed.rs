@@ -52,10 +52,15 @@ pub struct Config {
 }
 
 impl Config {
-    /// Whether the listener of a section, such as `admin`, uses TLS.
-    pub(crate) fn uses_tls(&self, section: &str) -> bool {
-        let mut listeners = self.tls.iter().flat_map(|tls| &tls.listeners);
-        listeners.any(|name| name == section)
+    pub(crate) fn uses_tls(&self, listener: &str) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.applies_to(listener))
+    }
+}
+
+impl Tls {
+    /// `listener` is the name of a listener's section, such as `admin`.
+    pub(crate) fn applies_to(&self, listener: &str) -> bool {
+        self.listeners.iter().any(|name| name == listener)
     }
 }
 

@@ -23,7 +23,7 @@ use crate::serve::base::reload::{FileContent, WatchedFile, WatchedFiles};
 /// The certificate in `[tls]`.
 #[derive(Debug)]
 pub(crate) struct ServerCertificate {
-    settings: Tls,
+    pub(crate) settings: Tls,
     current: ArcSwap<Version>,
 }
 
@@ -46,11 +46,6 @@ impl ServerCertificate {
             settings: settings.clone(),
             current: ArcSwap::from_pointee(version),
         })
-    }
-
-    /// `listener` is the name of the listener's section, such as `admin`.
-    pub(crate) fn is_for(&self, listener: &str) -> bool {
-        self.settings.listeners.iter().any(|name| name == listener)
     }
 
     pub(super) fn acceptor(&self) -> TlsAcceptor {

@@ -46,7 +46,7 @@ impl RunningNode {
             sockets
                 .certificate
                 .clone()
-                .filter(|certificate| certificate.is_for(listener))
+                .filter(|certificate| certificate.settings.applies_to(listener))
         };
         let startup = Startup::begin(&mesh, &stop);
         let service = forward::service(sign_out.clone(), settings, metrics, limits);
