@@ -7,7 +7,7 @@ use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use authmesh_tests::rng::Rng;
+use authmesh_test_support::rng::Rng;
 use serde::{Deserialize, Serialize};
 
 use crate::checker::{self, Bounds, Findings};

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Instant, UNIX_EPOCH};
 
-use authmesh_tests::forge::with_broken_signature;
-use authmesh_tests::idp::{Idp, Order};
-use authmesh_tests::idp_double::IdpDouble;
-use authmesh_tests::rng::Rng;
+use authmesh_test_support::forge::with_broken_signature;
+use authmesh_test_support::idp::{Idp, Order};
+use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::rng::Rng;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 

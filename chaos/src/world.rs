@@ -10,16 +10,16 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use authmesh_tests::authmesh::NodeSite;
-use authmesh_tests::client::Answer;
-use authmesh_tests::fleet::{Fleet, Placement, Program, key_ring, lock_test_cluster};
-use authmesh_tests::idp::Idp;
-use authmesh_tests::idp_double::{IdpDouble, MockBehavior};
-use authmesh_tests::netns::Namespaces;
-use authmesh_tests::ports::Port;
-use authmesh_tests::proxy::{GossipProxy, ProxiedNode};
-use authmesh_tests::redis_cluster::{NODES as REDIS_NODES, RedisCluster};
-use authmesh_tests::tools;
+use authmesh_test_support::authmesh::NodeSite;
+use authmesh_test_support::client::Answer;
+use authmesh_test_support::fleet::{Fleet, Placement, Program, key_ring, lock_test_cluster};
+use authmesh_test_support::idp::Idp;
+use authmesh_test_support::idp_double::{IdpDouble, MockBehavior};
+use authmesh_test_support::netns::Namespaces;
+use authmesh_test_support::ports::Port;
+use authmesh_test_support::proxy::{GossipProxy, ProxiedNode};
+use authmesh_test_support::redis_cluster::{NODES as REDIS_NODES, RedisCluster};
+use authmesh_test_support::tools;
 use tempfile::TempDir;
 
 use crate::database::Database;

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use authmesh_chaos::history::{Decision, EventKind, Recorder};
 use authmesh_chaos::runner::{RunningScenario, Scenario};
 use authmesh_chaos::world::{ClusterSpec, Network};
-use authmesh_tests::redis_cluster::NODES;
+use authmesh_test_support::redis_cluster::NODES;
 
 const SEED: u64 = 1;
 
@@ -38,7 +38,7 @@ macro_rules! scenario {
 async fn assert_finds(scenario: Scenario, rules: &[&str]) {
     let outcome = RunningScenario::run(&scenario, SEED, 0.0, Recorder::default()).await;
     if !outcome.skipped.is_empty() {
-        authmesh_tests::tools::missing(&outcome.skipped);
+        authmesh_test_support::tools::missing(&outcome.skipped);
     }
     assert_eq!(outcome.not_staged, "");
     let violations = &outcome.findings.violations;

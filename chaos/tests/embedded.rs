@@ -2,7 +2,7 @@
 
 use authmesh_chaos::history::Recorder;
 use authmesh_chaos::world::{ClusterSpec, World};
-use authmesh_tests::client::{Answer, Method};
+use authmesh_test_support::client::{Answer, Method};
 use serde_json::{Value, json};
 
 /// The parts of a response that the suite evaluates.

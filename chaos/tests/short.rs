@@ -16,7 +16,7 @@ fn assert_passes(name: &str) {
         Runtime::new().unwrap().block_on(running)
     });
     if !outcome.skipped.is_empty() {
-        authmesh_tests::tools::missing(&outcome.skipped);
+        authmesh_test_support::tools::missing(&outcome.skipped);
     }
     assert!(outcome.passed(), "{:#?}", outcome.findings.violations);
     assert_eq!(outcome.not_staged, "");

@@ -1,7 +1,7 @@
-//! Measures the parts of a cache hit. `tests/costs` counts its instructions.
+//! Measures the parts of a cache hit. `tests/benches/costs` counts its instructions.
 //!
 //! ```text
-//! cargo bench -p authmesh-tests --bench hot_path -- [--json FILE] [--quick]
+//! cargo bench -p authmesh-benches --bench hot_path -- [--json FILE] [--quick]
 //! ```
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 use authmesh_core::clock::SystemClock;
 use authmesh_core::ports::Clock as _;
 use authmesh_core::{Cache, Namespace, Verifier};
-use authmesh_tests::bench::issuer::{Issuer, node};
-use authmesh_tests::bench::{self, Figure, Scatter, median, per_item, runtime};
+use authmesh_test_support::bench::issuer::{Issuer, node};
+use authmesh_test_support::bench::{self, Figure, Scatter, median, per_item, runtime};
 
 /// Keys of the generic cache.
 const KEYS: usize = 1_000;

@@ -1,13 +1,13 @@
-//! Measures the memory per verdict with a program in `tests/rivals`.
+//! Measures the memory per verdict with a program in `tests/benches/rivals`.
 //!
 //! ```text
-//! cargo bench -p authmesh-tests --bench memory -- [--json FILE] [--quick]
+//! cargo bench -p authmesh-benches --bench memory -- [--json FILE] [--quick]
 //! ```
 
 use std::process::ExitCode;
 
-use authmesh_tests::rivals;
+use authmesh_benches as builds;
 
 fn main() -> ExitCode {
-    rivals::run("authmesh-memory", &[])
+    builds::run("authmesh-memory", &[])
 }

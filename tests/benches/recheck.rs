@@ -1,7 +1,7 @@
 //! Measures what rechecks cost: calls to the provider, the time of a hit, and memory while the provider is overloaded.
 //!
 //! ```text
-//! cargo bench -p authmesh-tests --bench recheck -- [--json FILE] [--quick] [--part calls|hit|overload]
+//! cargo bench -p authmesh-benches --bench recheck -- [--json FILE] [--quick] [--part calls|hit|overload]
 //! ```
 //!
 //! The parts `calls` and `overload` run whole nodes with an in-process L2 in virtual time, so their figures are the
@@ -18,9 +18,9 @@ use std::time::Duration;
 use authmesh_core::memory::{Cluster, Limits};
 use authmesh_core::ports::{BoxFuture, TokenSource, TokenState, UpstreamError};
 use authmesh_core::{AuthMesh, KeyRing, UpstreamRules, Verifier};
+use authmesh_test_support::bench::issuer::{ISSUER, Issuer, builder};
+use authmesh_test_support::bench::{self, Figure, Scatter, median, per_item, runtime};
 use authmesh_testkit::TestClock;
-use authmesh_tests::bench::issuer::{ISSUER, Issuer, builder};
-use authmesh_tests::bench::{self, Figure, Scatter, median, per_item, runtime};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};

@@ -1,7 +1,7 @@
 //! Measures the cost of a million revocations: memory, checks, applying them, and joining a cluster that has them.
 //!
 //! ```text
-//! cargo bench -p authmesh-tests --bench revocations -- [--json FILE] [--quick] [--part memory|table|join]
+//! cargo bench -p authmesh-benches --bench revocations -- [--json FILE] [--quick] [--part memory|table|join]
 //! ```
 //!
 //! Memory is the growth of a separate process that only stores revocations, including the overhead of the allocator.
@@ -25,8 +25,8 @@ use authmesh_proto::ident::ScopeId;
 use authmesh_proto::revocations::{RevocationTable, TokenScopes, element_digest};
 use authmesh_proto::statement::{Note, Revocation, RevocationKey, to_full_hour};
 use authmesh_proto::time::Now;
-use authmesh_tests::bench::issuer::{ISSUER, NO_KEYS, builder};
-use authmesh_tests::bench::{self, Figure, Scatter, median, per_item, runtime};
+use authmesh_test_support::bench::issuer::{ISSUER, NO_KEYS, builder};
+use authmesh_test_support::bench::{self, Figure, Scatter, median, per_item, runtime};
 
 /// Range of the expiry times: the default maximum lifetime of tokens.
 const HOURS: u64 = 24;

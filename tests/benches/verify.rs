@@ -1,7 +1,7 @@
 //! Compares cache hits with signature checks of the same tokens.
 //!
 //! ```text
-//! cargo bench -p authmesh-tests --bench verify -- [--json FILE] [--quick]
+//! cargo bench -p authmesh-benches --bench verify -- [--json FILE] [--quick]
 //! ```
 //!
 //! Batches of both alternate, so that changes of the machine's speed affect both. Figures are medians of the batches.
@@ -20,8 +20,8 @@ use std::sync::Barrier;
 use std::time::{Duration, Instant};
 
 use authmesh_core::{Outcome, Verifier};
-use authmesh_tests::bench::issuer::{AUDIENCE, ISSUER, Issuer, TOKEN_BYTES, node};
-use authmesh_tests::bench::{self, Figure, Scatter, median, per_item, runtime};
+use authmesh_test_support::bench::issuer::{AUDIENCE, ISSUER, Issuer, TOKEN_BYTES, node};
+use authmesh_test_support::bench::{self, Figure, Scatter, median, per_item, runtime};
 use aws_lc_rs::digest::{SHA256, digest};
 use highway::{HighwayHash as _, HighwayHasher, Key};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};

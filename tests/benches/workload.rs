@@ -2,7 +2,7 @@
 //! that are valid for 5 minutes.
 //!
 //! ```text
-//! cargo bench -p authmesh-tests --bench workload -- [--json FILE] [--quick]
+//! cargo bench -p authmesh-benches --bench workload -- [--json FILE] [--quick]
 //! ```
 //!
 //! Four nodes share an L2, and a load balancer sends each call to a random one. Tokens are opaque, so without a cache,
@@ -21,7 +21,7 @@ use authmesh_core::memory::{Cluster, Limits};
 use authmesh_core::ports::{ActiveToken, BoxFuture, Clock, TokenSource, TokenState, UpstreamError};
 use authmesh_core::proto::time::{Moment, Now};
 use authmesh_core::{AuthMesh, KeyRing, Level, UpstreamRules};
-use authmesh_tests::bench::{self, Figure, Scatter};
+use authmesh_test_support::bench::{self, Figure, Scatter};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 

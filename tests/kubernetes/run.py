@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 # The folder of `conda`, which the imports below need.
-sys.path.append(str(Path(__file__).resolve().parents[1] / "tools"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "support/tools"))
 
 import conda
 from harness.namespace import REPOSITORY, Namespace
@@ -65,7 +65,7 @@ def run_in_rig() -> int:
     """Starts a control plane, and runs this program again next to it."""
     environment = os.environ | {
         "AUTHMESH_BIN": os.path.realpath(os.environ["AUTHMESH_BIN"]),
-        "PYTHONPATH": os.pathsep.join(str(REPOSITORY / "tests" / folder) for folder in ("kubernetes", "tools")),
+        "PYTHONPATH": os.pathsep.join(str(REPOSITORY / "tests" / folder) for folder in ("kubernetes", "support/tools")),
     }
     command = [sys.executable, "-m", "rig", sys.executable, *sys.argv, f"--image={AUTHMESH_REPOSITORY}"]
     return subprocess.run(command, env=environment, check=False).returncode

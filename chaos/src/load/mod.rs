@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use authmesh_tests::authmesh::ADMIN_TOKEN;
-use authmesh_tests::client::{Answer, Client, Method, REQUEST_TIMEOUT, RequestBuilder, http, try_send};
-use authmesh_tests::rng::Rng;
+use authmesh_test_support::authmesh::ADMIN_TOKEN;
+use authmesh_test_support::client::{Answer, Client, Method, REQUEST_TIMEOUT, RequestBuilder, http, try_send};
+use authmesh_test_support::rng::Rng;
 use serde_json::{Value, json};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;

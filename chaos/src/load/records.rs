@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use authmesh_tests::client::try_send;
-use authmesh_tests::rng::Rng;
+use authmesh_test_support::client::try_send;
+use authmesh_test_support::rng::Rng;
 use tokio::task::JoinSet;
 
 use super::{IDLE_PAUSE_MICROS, LoadState, NodeClient, VERIFY_TIMEOUT, wait};

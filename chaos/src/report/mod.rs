@@ -119,7 +119,7 @@ fn describe_machine() -> String {
     let (kernel, load) = (read("/proc/sys/kernel/osrelease"), read("/proc/loadavg"));
     let load = load.split(' ').next().unwrap_or_default();
     // The folder names the build profile, as in target/release/authmesh.
-    let server = authmesh_tests::tools::authmesh_binary();
+    let server = authmesh_test_support::tools::authmesh_binary();
     let build = server
         .parent()
         .and_then(Path::file_name)

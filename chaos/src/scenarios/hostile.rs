@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use authmesh_tests::authmesh::{Authmesh, NodeSettings};
-use authmesh_tests::fleet::key_ring;
-use authmesh_tests::process::{command, run};
-use authmesh_tests::tools;
+use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
+use authmesh_test_support::fleet::key_ring;
+use authmesh_test_support::process::{command, run};
+use authmesh_test_support::tools;
 use tokio::net::UdpSocket;
 
 use super::scenario;

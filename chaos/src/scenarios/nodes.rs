@@ -3,8 +3,8 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use authmesh_tests::fleet::Program;
-use authmesh_tests::redis_cluster::NODES as REDIS_NODES;
+use authmesh_test_support::fleet::Program;
+use authmesh_test_support::redis_cluster::NODES as REDIS_NODES;
 
 use super::scenario;
 use crate::runner::{RunningScenario, Scenario, evidence_if};

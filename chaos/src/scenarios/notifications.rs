@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use authmesh_tests::proxy::Links;
-use authmesh_tests::redis_cluster::{NODES as REDIS_NODES, RedisCluster};
+use authmesh_test_support::proxy::Links;
+use authmesh_test_support::redis_cluster::{NODES as REDIS_NODES, RedisCluster};
 use serde_json::json;
 
 use super::gossip::node_pairs;

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use authmesh_tests::idp_double::MockBehavior;
-use authmesh_tests::redis_cluster::NODES as REDIS_NODES;
+use authmesh_test_support::idp_double::MockBehavior;
+use authmesh_test_support::redis_cluster::NODES as REDIS_NODES;
 
 use super::scenario;
 use crate::runner::{LEASE, MAX_STALENESS, RunningScenario, Scenario};

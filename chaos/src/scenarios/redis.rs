@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use authmesh_tests::redis_cluster::{NODES, RedisCluster};
+use authmesh_test_support::redis_cluster::{NODES, RedisCluster};
 
 use super::scenario;
 use crate::runner::{RunningScenario, Scenario, evidence_if};

@@ -11,8 +11,8 @@ use authmesh_actix::{
     RequireScope, RoutePolicy, TokenSource,
 };
 use authmesh_core::{AuthMesh, Subject};
+use authmesh_test_support::guesses::{self, Reply};
 use authmesh_testkit::{TestIssuer, forge, soon};
-use authmesh_tests::guesses::{self, Reply};
 use authmesh_tower::head::RequestHead;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};

@@ -81,7 +81,7 @@ fn tokens(output: &Value) -> Vec<String> {
 #[test]
 fn rfc_examples_are_accepted_or_refused_for_a_reason() {
     let Some(folder) = std::env::var_os(FOLDER_VARIABLE).map(PathBuf::from) else {
-        // The message of `authmesh_tests::tools::missing_input`, which makes this a skipped test.
+        // The message of `authmesh_test_support::tools::missing_input`, which makes this a skipped test.
         panic!("cannot run here: optional input: {FOLDER_VARIABLE} is not set");
     };
     let entries = std::fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));

@@ -8,6 +8,7 @@ mod end_to_end;
 mod introspection;
 mod introspection_signed;
 mod jwks;
+mod key_complaints;
 mod presets;
 mod provider;
 mod sign_out;

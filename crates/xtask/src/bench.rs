@@ -264,7 +264,7 @@ mod tests {
         let workspace = Workspace::find().unwrap();
         for Bench { package, name, .. } in workspace.benches() {
             let own_folder = format!("crates/{package}/benches");
-            let folders = ["tests/benches", "tests/rivals/src", &own_folder];
+            let folders = ["tests/benches", "tests/benches/rivals/src", &own_folder];
             let text = folders.map(|folder| source(&workspace.root().join(folder).join(&name)));
             let (text, required) = (text.concat(), required_programs(&name));
             assert!(text.contains("fn main"), "the source of {name} was not found");

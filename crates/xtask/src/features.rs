@@ -28,7 +28,7 @@ pub(crate) fn check(workspace: &Workspace, tools: &Tools) -> Result<()> {
     match differences.is_empty() {
         true => Ok(()),
         false => Err(Error(format!(
-            "add the missing features to tests/features/Cargo.toml:\n{}",
+            "add the missing features to tests/support/features/Cargo.toml:\n{}",
             differences.join("\n")
         ))),
     }

@@ -13,7 +13,7 @@ use crate::tools::Tools;
 use crate::workspace::Workspace;
 use crate::{Error, Result};
 
-const LIMITS_FILE: &str = "tests/hit-instructions.limit";
+const LIMITS_FILE: &str = "tests/benches/costs/instructions.limit";
 
 const MEASURED_HITS: u64 = 20_000;
 const COUNTED_FUNCTION: &str = "hit_probe::counted_hits";

@@ -4,7 +4,7 @@ use crate::steps::Outcome;
 
 /// Marks a test that could not run. The rest of the line names what is missing.
 ///
-/// libtest cannot skip a test that has started, so `authmesh_tests::tools::missing` panics with this text. Under plain
+/// libtest cannot skip a test that has started, so `authmesh_test_support::tools::missing` panics with this text. Under plain
 /// `cargo test`, the script `.cargo/runner` recognizes the marker.
 const SKIP_MARKER: &str = "cannot run here: ";
 

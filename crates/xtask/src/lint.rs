@@ -5,7 +5,7 @@ use crate::shell::{self, capture};
 use crate::steps::{Outcome, Steps};
 use crate::tools::{Task, Tools, install_components};
 use crate::workspace::Workspace;
-use crate::{Error, Exit, Result, addresses, features, layers, pages, probe, python, rules};
+use crate::{Error, Exit, Result, addresses, features, layers, log_fields, pages, probe, python, rules};
 
 /// Runs every check; a failed one does not stop the others.
 pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
@@ -18,6 +18,9 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     steps.run("rules", "rules for files of this repository", || rules::run(workspace));
     steps.run("addresses", "no addresses of other projects under our name", || {
         addresses::run(workspace)
+    });
+    steps.run("log fields", "no log line has Debug output", || {
+        rules::check_files(workspace, log_fields::check)
     });
     steps.run("pages", "links lead somewhere", || pages::run(workspace));
     steps.run(
@@ -57,12 +60,12 @@ fn check_format(workspace: &Workspace, tools: &Tools) -> Result<()> {
     // `cargo fmt` covers only members of the workspace, and these files belong to none.
     let extra_files = [
         "crates/authmesh-proto/probe/src/lib.rs",
-        "tests/rivals/src/main.rs",
-        "tests/rivals/src/memory.rs",
-        "tests/rivals/src/rivals/main.rs",
-        "tests/services/mistakes/feature_off.rs",
-        "tests/services/mistakes/no_prelude.rs",
-        "tests/services/tests/services/main.rs",
+        "tests/benches/rivals/src/main.rs",
+        "tests/benches/rivals/src/memory.rs",
+        "tests/benches/rivals/src/rivals/main.rs",
+        "tests/e2e/fixtures/services/mistakes/feature_off.rs",
+        "tests/e2e/fixtures/services/mistakes/no_prelude.rs",
+        "tests/e2e/fixtures/services/tests/services/main.rs",
     ];
     let mut rustfmt = tools.program(workspace, "rustfmt");
     let extra_result = shell::run(rustfmt.args(["--check", "--edition", "2024"]).args(extra_files));
@@ -71,7 +74,7 @@ fn check_format(workspace: &Workspace, tools: &Tools) -> Result<()> {
 
 /// Checks that the lock files match the manifests, because builds with `--locked` would fail otherwise.
 fn check_lock_files(workspace: &Workspace, tools: &Tools) -> Result<()> {
-    ["Cargo.toml", "tests/rivals/Cargo.toml"]
+    ["Cargo.toml", "tests/benches/rivals/Cargo.toml"]
         .iter()
         .try_for_each(|manifest| {
             let mut update = tools.cargo(workspace);

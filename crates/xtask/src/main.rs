@@ -8,6 +8,7 @@
 //! | [`instructions`] | counts the instructions of a cache hit |
 //! | [`lint`] | checks that need no test run |
 //! | [`deny`], [`rules`] | check the dependencies; check the repository's files |
+//! | [`log_fields`] | checks that no log line has `Debug` output |
 //! | [`probe`] | checks that `authmesh-proto` needs no std |
 //! | [`features`] | checks that the tests reuse the build of `cargo run` |
 //! | [`layers`] | checks that modules import only from lower layers |
@@ -39,6 +40,7 @@ mod kubernetes;
 mod layers;
 mod libtest;
 mod lint;
+mod log_fields;
 mod machine;
 mod manual;
 mod pages;

@@ -9,7 +9,7 @@ use crate::workspace::Workspace;
 use crate::{Exit, Result};
 
 /// The folders that `cargo xtask lint` checks. Their settings are in `tests/pyproject.toml`.
-const LINTED_FOLDERS: &[&str] = &["tests/tools", "tests/providers", "tests/kubernetes"];
+const LINTED_FOLDERS: &[&str] = &["tests/support/tools", "tests/providers", "tests/kubernetes"];
 
 /// Calls Python with `arguments` in the workspace root, and passes its output and exit code through.
 ///
@@ -48,7 +48,7 @@ pub(crate) fn lint(workspace: &Workspace, tools: &Tools) -> Result<()> {
     types.fold(style, Result::and)
 }
 
-/// Returns a Python with the packages of `tests/tools/requirements.txt`. Only the first call needs the network.
+/// Returns a Python with the packages of `tests/support/tools/suite-requirements.txt`. Only the first call needs the network.
 fn prepare_venv(workspace: &Workspace, tools: &Tools) -> Result<PathBuf> {
     let environment = workspace.tools().join("python-suites");
     let python = environment.join("bin/python");
@@ -59,7 +59,7 @@ fn prepare_venv(workspace: &Workspace, tools: &Tools) -> Result<PathBuf> {
     let mut pip = tools.program(workspace, &python);
     pip.args(["-m", "pip", "install", "--disable-pip-version-check", "--quiet"])
         // Wheels run no scripts when they are installed.
-        .args(["--only-binary=:all:", "--requirement=tests/tools/requirements.txt"]);
+        .args(["--only-binary=:all:", "--requirement=tests/support/tools/suite-requirements.txt"]);
     shell::run(&mut pip)?;
     Ok(python)
 }

@@ -196,7 +196,7 @@ mod tests {
     fn long_source_files_are_refused() {
         let long = "\n".repeat(LINE_LIMIT);
         assert_eq!(lines("crates/a/src/b/c.rs", &long), [LINE_LIMIT]);
-        assert_eq!(lines("tests/src/lib.rs", &long), [LINE_LIMIT]);
+        assert_eq!(lines("tests/support/src/lib.rs", &long), [LINE_LIMIT]);
         assert_eq!(lines("crates/a/src/b/c.rs", &long[1..]), [0_usize; 0]);
         assert_eq!(lines("crates/a/tests/golden.rs", &long), [0_usize; 0]);
     }

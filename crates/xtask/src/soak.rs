@@ -30,7 +30,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
         build_packages(workspace, &tools).into()
     });
     steps.run("old programs", "programs written for earlier versions compile", || {
-        cargo(&["check", "--package", "authmesh-old-programs"])
+        cargo(&["check", "--package", "authmesh-compat"])
     });
     steps.run("api", "the public API has everything of the last release", || {
         to_outcome(api::run(workspace))

@@ -1,7 +1,7 @@
 //! What a fleet of real server processes costs while it is idle, and how long it takes to confirm a revocation.
 //!
 //! ```text
-//! cargo bench -p authmesh-tests --bench fleet -- [--json FILE] [--quick] [--part 8|80|128|250|SETUP]
+//! cargo bench -p authmesh-benches --bench fleet -- [--json FILE] [--quick] [--part 8|80|128|250|SETUP]
 //! ```
 //!
 //! A part is a number of nodes, or the name of one entry of [`SETUPS`], such as `80-gossip`. A quick run without a part
@@ -23,8 +23,9 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use authmesh_tests::bench::{self, Options};
-use authmesh_tests::{rivals, tools};
+use authmesh_benches as builds;
+use authmesh_test_support::bench::{self, Options};
+use authmesh_test_support::tools;
 
 use self::redis::Topology;
 use self::report::Comparison;
@@ -140,7 +141,7 @@ fn measure(options: &Options) -> Result<Vec<Comparison>, String> {
     }
     let server = match std::env::var_os("AUTHMESH_BIN") {
         Some(_) => tools::authmesh_binary(),
-        None => rivals::build_server().ok_or("could not build the server (see above)")?,
+        None => builds::build_server().ok_or("could not build the server (see above)")?,
     };
     let reference_server = tools::previous_binary();
     if reference_server.is_none() {

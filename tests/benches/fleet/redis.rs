@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use authmesh_tests::bench::median;
-use authmesh_tests::redis_cluster::RedisCluster;
-use authmesh_tests::redis_server::RedisServer;
+use authmesh_test_support::bench::median;
+use authmesh_test_support::redis_cluster::RedisCluster;
+use authmesh_test_support::redis_server::RedisServer;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};

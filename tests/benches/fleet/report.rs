@@ -1,6 +1,6 @@
 //! Turns the measurements of the fleets into figures with goals.
 
-use authmesh_tests::bench::Figure;
+use authmesh_test_support::bench::Figure;
 
 use crate::Setup;
 use crate::redis::Topology;

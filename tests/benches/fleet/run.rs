@@ -6,12 +6,12 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-use authmesh_tests::authmesh::NodeSite;
-use authmesh_tests::bench::cpu::CpuTimes;
-use authmesh_tests::bench::median;
-use authmesh_tests::fleet::{Fleet, Program, key_ring};
-use authmesh_tests::idp_double::IdpDouble;
-use authmesh_tests::ports::Port;
+use authmesh_test_support::authmesh::NodeSite;
+use authmesh_test_support::bench::cpu::CpuTimes;
+use authmesh_test_support::bench::median;
+use authmesh_test_support::fleet::{Fleet, Program, key_ring};
+use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::ports::Port;
 use serde_json::json;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};

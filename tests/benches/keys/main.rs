@@ -2,7 +2,7 @@
 //! crates.
 //!
 //! ```text
-//! cargo bench -p authmesh-tests --bench keys -- [--json FILE] [--quick] [--part long]
+//! cargo bench -p authmesh-benches --bench keys -- [--json FILE] [--quick] [--part long]
 //! ```
 //!
 //! Each crate runs 64 nodes in one process, each with its own verifier. A separate mock of an identity provider counts
@@ -31,8 +31,8 @@ mod rival;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use authmesh_tests::bench::{self, Figure, Options};
-use authmesh_tests::redis_server::RedisServer;
+use authmesh_test_support::bench::{self, Figure, Options};
+use authmesh_test_support::redis_server::RedisServer;
 
 use self::phases::{Candidate, Results};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use authmesh_core::{AuthMesh, KeyRing, Rules, Verifier};
 use authmesh_oidc::{HttpClient, HttpKeySource};
 use authmesh_redis::{RedisAdapter, RedisConfig};
-use authmesh_tests::idp_double::{AUDIENCE, IdpDouble};
+use authmesh_test_support::idp_double::{AUDIENCE, IdpDouble};
 
 use crate::load::Node;
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use authmesh_tests::idp_double::{Endpoint, IdpDouble, MockBehavior, RecordedRequest};
+use authmesh_test_support::idp_double::{Endpoint, IdpDouble, MockBehavior, RecordedRequest};
 use serde_json::json;
 
 use crate::RunSize;

@@ -1,6 +1,6 @@
 //! Prints the results as a table and as figures with goals.
 
-use authmesh_tests::bench::{Figure, quantile};
+use authmesh_test_support::bench::{Figure, quantile};
 
 use crate::RunSize;
 use crate::load::Outcome;

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use authmesh_tests::idp_double::{AUDIENCE, IdpDouble};
-use authmesh_tests::process::command;
-use authmesh_tests::rivals;
+use authmesh_benches as builds;
+use authmesh_test_support::idp_double::{AUDIENCE, IdpDouble};
+use authmesh_test_support::process::command;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, ChildStdin};
 use tokio::sync::oneshot;
@@ -16,7 +16,7 @@ use crate::load::{Outcome, Work};
 /// Builds the other crates. Returns `None` if that fails, for example without a network. Then the table omits their
 /// rows.
 pub(crate) fn build() -> Option<PathBuf> {
-    let program = rivals::build("authmesh-keys");
+    let program = builds::build("authmesh-keys");
     if program.is_none() {
         eprintln!("keys: skipping the other crates, because they do not build (see above)");
     }

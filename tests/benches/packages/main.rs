@@ -11,17 +11,17 @@ use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
-use authmesh_tests::authmesh::{Authmesh, NodeSite};
-use authmesh_tests::bench::cpu::CpuTimes;
-use authmesh_tests::bench::issuer::{ISSUER, Issuer};
-use authmesh_tests::bench::{self, Figure, Options, median};
-use authmesh_tests::chart::root;
-use authmesh_tests::fleet::{Fleet, Program, key_ring};
-use authmesh_tests::idp_double::IdpDouble;
-use authmesh_tests::packages::{Packages, Service};
-use authmesh_tests::process::{command, run};
-use authmesh_tests::redis_server::RedisServer;
-use authmesh_tests::tools;
+use authmesh_test_support::authmesh::{Authmesh, NodeSite};
+use authmesh_test_support::bench::cpu::CpuTimes;
+use authmesh_test_support::bench::issuer::{ISSUER, Issuer};
+use authmesh_test_support::bench::{self, Figure, Options, median};
+use authmesh_test_support::fleet::{Fleet, Program, key_ring};
+use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::packages::{Packages, Service};
+use authmesh_test_support::process::{command, run};
+use authmesh_test_support::redis_server::RedisServer;
+use authmesh_test_support::repository::root;
+use authmesh_test_support::tools;
 use serde_json::{Value, json};
 
 use self::load::{Connection, request, send_all};

@@ -3,7 +3,7 @@
 use std::error::Error;
 
 use authmesh_core::{AuthMesh, Cache, Namespace, WhenBlind, Written};
-use authmesh_tests::client::{Client, Method, http, try_send};
+use authmesh_test_support::client::{Client, Method, http, try_send};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::get;

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use authmesh_conformance::{self as conformance, gossip};
 use authmesh_core::ports::{BoxFuture, Gossip};
 use authmesh_gossip::{GossipConfig, SwimGossip};
-use authmesh_tests::conformance::{self, gossip};
 
 /// An address on loopback that no other test and no other process uses.
 fn address() -> SocketAddr {

@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use authmesh_conformance::gossip::GossipMember;
 use authmesh_core::ports::{Gossip, GossipEvent};
 use authmesh_gossip::{PacketFilter, SwimGossip};
 use authmesh_proto::ident::Origin;
-use authmesh_tests::conformance::gossip::GossipMember;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use authmesh_conformance::gossip::GossipMember;
 use authmesh_core::ports::GossipEvent;
 use authmesh_gossip::SwimGossip;
-use authmesh_tests::conformance::gossip::GossipMember;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, UdpSocket};
 use tokio::time::{sleep, timeout};

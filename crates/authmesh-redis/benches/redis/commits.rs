@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use authmesh_core::AuthMesh;
-use authmesh_tests::bench::{Figure, median};
+use authmesh_test_support::bench::{Figure, median};
 
 use crate::server::Server;
 use crate::{node, revoke, run_concurrently};

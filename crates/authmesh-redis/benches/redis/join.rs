@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use authmesh_tests::bench::{Figure, median};
+use authmesh_test_support::bench::{Figure, median};
 
 use crate::server::Server;
 use crate::{coherent, node, revoke, run_concurrently, start};

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use authmesh_core::{Cache, Namespace};
 use authmesh_redis::{RedisAdapter, RedisConfig};
-use authmesh_tests::bench::{Figure, median, quantile};
+use authmesh_test_support::bench::{Figure, median, quantile};
 use redis::aio::MultiplexedConnection;
 
 use crate::{node_on, run_concurrently};

@@ -24,9 +24,9 @@ use std::time::{Duration, Instant};
 use authmesh_core::ports::Bus;
 use authmesh_core::{AuthMesh, KeyRing, Subject};
 use authmesh_redis::{RedisAdapter, RedisConfig};
-use authmesh_tests::bench::issuer::{ISSUER, NO_KEYS, builder};
-use authmesh_tests::bench::{self, runtime};
-use authmesh_tests::redis_cluster::RedisCluster;
+use authmesh_test_support::bench::issuer::{ISSUER, NO_KEYS, builder};
+use authmesh_test_support::bench::{self, runtime};
+use authmesh_test_support::redis_cluster::RedisCluster;
 use tokio::task::JoinSet;
 
 use server::Server;

@@ -9,7 +9,7 @@ use std::time::Instant;
 use authmesh_core::ports::{BoxFuture, Bus, BusEvent, BusStream, PortError};
 use authmesh_core::{AuthMesh, Namespace};
 use authmesh_redis::RedisAdapter;
-use authmesh_tests::bench::{Figure, quantile};
+use authmesh_test_support::bench::{Figure, quantile};
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, ProtocolVersion, PushKind};
 use tokio::sync::{Notify, mpsc};

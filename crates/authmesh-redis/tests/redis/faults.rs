@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use authmesh_core::ports::{Log, PortError};
 use authmesh_redis::{ConnectError, RedisAdapter, RedisConfig};
-use authmesh_tests::ports::Port;
+use authmesh_test_support::ports::Port;
 
 use crate::fixture::{
     commit_ok, eventually, head, invalidation, soon, subscribe, wait_until_broken, wait_until_notified,

@@ -7,7 +7,7 @@ use authmesh_core::ports::{Bus, BusEvent, BusStream, Commit, Effect, Log, PortEr
 use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce};
 use authmesh_proto::log::{Head, LogEntry};
 use authmesh_redis::RedisAdapter;
-pub(crate) use authmesh_tests::eventually;
+pub(crate) use authmesh_test_support::eventually;
 use tokio_stream::StreamExt;
 
 /// Far more than any step needs, even on a busy machine.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use authmesh_core::ports::{Log, PortError};
 use authmesh_redis::survey::{Missing, survey};
 use authmesh_redis::{ConnectError, RedisAdapter, RedisConfig};
-use authmesh_tests::certificates::Authority;
-use authmesh_tests::ports::Port;
+use authmesh_test_support::certificates::Authority;
+use authmesh_test_support::ports::Port;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use authmesh_redis::{RedisAdapter, RedisConfig};
-use authmesh_tests::redis_server::RedisServer;
+use authmesh_test_support::redis_server::RedisServer;
 
 /// A running server. It ends with this value.
 #[derive(Debug)]

@@ -15,8 +15,8 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use authmesh_core::{AuthMesh, KeyRing};
-use authmesh_tests::bench::{self, Figure, median, runtime};
-use authmesh_tests::postgres::Postgres;
+use authmesh_test_support::bench::{self, Figure, median, runtime};
+use authmesh_test_support::postgres::Postgres;
 use authmesh_tokens::{New, Table, TokenId, Tokens, WithTokens as _};
 use sqlx::PgPool;
 use sqlx::types::Uuid;

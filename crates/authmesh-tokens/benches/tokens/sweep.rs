@@ -1,6 +1,6 @@
 //! Reads by key while a node deletes old rows, with few rows and with many.
 
-use authmesh_tests::bench::{Figure, Scatter, quantile};
+use authmesh_test_support::bench::{Figure, Scatter, quantile};
 use authmesh_tokens::{SqlStore, Store as _};
 use sqlx::types::Uuid;
 use sqlx::{Executor as _, PgPool};

@@ -150,7 +150,7 @@ pub(super) fn has_locale_collation(latest_version: Option<i64>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use authmesh_tests::postgres::Postgres;
+    use authmesh_test_support::postgres::Postgres;
 
     use super::*;
 

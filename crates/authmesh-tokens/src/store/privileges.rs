@@ -47,7 +47,7 @@ pub(super) async fn revoke_from_api_roles(connection: &mut PgConnection) -> Resu
 
 #[cfg(test)]
 mod tests {
-    use authmesh_tests::postgres::Postgres;
+    use authmesh_test_support::postgres::Postgres;
     use sqlx::Connection as _;
 
     use super::*;

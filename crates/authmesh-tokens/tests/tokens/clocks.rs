@@ -28,9 +28,9 @@ async fn the_clock_of_the_database_protects_records() {
     use std::sync::Arc;
 
     use authmesh_core::Builder;
+    use authmesh_test_support::eventually;
+    use authmesh_test_support::postgres::Postgres;
     use authmesh_testkit::{TestMesh, key_ring};
-    use authmesh_tests::eventually;
-    use authmesh_tests::postgres::Postgres;
     use authmesh_tokens::{SqlStore, WithTokens as _};
 
     use crate::signing::kids;

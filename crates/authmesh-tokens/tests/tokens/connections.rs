@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use authmesh_tests::eventually;
-use authmesh_tests::postgres::Postgres;
+use authmesh_test_support::eventually;
+use authmesh_test_support::postgres::Postgres;
 use authmesh_tokens::{SqlStore, Store as _, StoreError, Table};
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 use tokio::net::{TcpListener, TcpStream};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use authmesh_core::ports::BoxFuture;
-use authmesh_tests::eventually;
+use authmesh_test_support::eventually;
 use authmesh_tokens::{Issued, MemoryStore, New, Refusal, Row, Store, StoreError, Sweep, Table, TokenId, Tokens};
 use tokio::sync::Notify;
 

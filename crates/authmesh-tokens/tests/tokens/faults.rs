@@ -3,8 +3,8 @@
 use std::str::FromStr as _;
 use std::time::Duration;
 
-use authmesh_tests::eventually;
-use authmesh_tests::postgres::Postgres;
+use authmesh_test_support::eventually;
+use authmesh_test_support::postgres::Postgres;
 use authmesh_tokens::{Claims, Done, Error, New, Row, SqlStore, Store as _, StoreError, Table, TokenId};
 use sqlx::PgPool;
 use sqlx::sqlite::{SqliteConnectOptions, SqlitePoolOptions};

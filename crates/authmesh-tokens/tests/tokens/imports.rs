@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use authmesh_core::VerifyError;
-use authmesh_tests::eventually;
-use authmesh_tests::postgres::Postgres;
+use authmesh_test_support::eventually;
+use authmesh_test_support::postgres::Postgres;
 use authmesh_tokens::{
     EndedEarlier, Error, Imported, MemoryStore, NEVER, New, Row, SqlStore, Store as _, Table, TokenId,
 };

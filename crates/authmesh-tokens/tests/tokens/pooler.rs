@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_tests::eventually;
-use authmesh_tests::pgbouncer::PgBouncer;
-use authmesh_tests::postgres::Postgres;
+use authmesh_test_support::eventually;
+use authmesh_test_support::pgbouncer::PgBouncer;
+use authmesh_test_support::postgres::Postgres;
 use authmesh_tokens::{New, Refusal, SqlStore, StoreError, Table, conformance};
 use sqlx::{Connection as _, PgConnection, PgPool};
 use tokio::task::JoinSet;

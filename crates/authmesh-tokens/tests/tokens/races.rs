@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use authmesh_core::Fault;
-use authmesh_tests::eventually;
-use authmesh_tests::postgres::Postgres;
+use authmesh_test_support::eventually;
+use authmesh_test_support::postgres::Postgres;
 use authmesh_tokens::{Done, Error, New, Refusal, SqlStore, Table};
 use serde_json::json;
 use sqlx::{PgPool, SqlitePool};

@@ -1,7 +1,7 @@
 //! A table that was restored from a backup, when no revocation of that time is left.
 
-use authmesh_tests::eventually;
-use authmesh_tests::postgres::Postgres;
+use authmesh_test_support::eventually;
+use authmesh_test_support::postgres::Postgres;
 use authmesh_tokens::{EndedEarlier, Error, Issued, New, Refusal, Table, Tokens};
 use sqlx::{Connection as _, PgConnection, SqliteConnection};
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use authmesh_core::memory::FixedKeys;
 use authmesh_core::ports::Clock as _;
 use authmesh_core::{AuthMesh, JwtId, Rules, Session, Subject, Token, VerifyError};
+use authmesh_test_support::eventually;
 use authmesh_testkit::{TestClock, TestMesh, key_ring};
-use authmesh_tests::eventually;
 use authmesh_tokens::{Claims, Elsewhere, MemoryStore, New, Refusal, Revoked, Store, Table, TokenId, WithTokens as _};
 
 use crate::links::refused;
@@ -89,7 +89,7 @@ async fn tokens_stay_revoked_after_their_revocation_expires_in_sqlite() {
 #[cfg(feature = "sql")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_stay_revoked_after_their_revocation_expires_in_postgresql() {
-    let server = authmesh_tests::postgres::Postgres::start().await;
+    let server = authmesh_test_support::postgres::Postgres::start().await;
     let store = authmesh_tokens::SqlStore::new(&server.url()).unwrap();
     store.migrate().await.unwrap();
     assert_tokens_stay_revoked(store).await;

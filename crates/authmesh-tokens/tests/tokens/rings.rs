@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use authmesh_core::KeyRing;
+use authmesh_test_support::eventually;
+use authmesh_test_support::postgres::Postgres;
 use authmesh_testkit::TestClock;
-use authmesh_tests::eventually;
-use authmesh_tests::postgres::Postgres;
 use authmesh_tokens::{Claims, Error, New, Refusal, SqlStore, Table};
 
 use crate::signing::{kid, sign};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use authmesh_core::Subject;
-use authmesh_tests::eventually;
+use authmesh_test_support::eventually;
 use authmesh_tokens::{Issued, New, Refusal, Tokens};
 
 use crate::links::refused;

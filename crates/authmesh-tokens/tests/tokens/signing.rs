@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use authmesh_tests::eventually;
+use authmesh_test_support::eventually;
 use authmesh_tokens::{Claims, MemoryStore, Signature, Table, Tokens};
 use serde_json::Value;
 

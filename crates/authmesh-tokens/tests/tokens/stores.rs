@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use authmesh_test_support::postgres::Postgres;
 use authmesh_testkit::TestClock;
-use authmesh_tests::postgres::Postgres;
 use authmesh_tokens::{Error, SqlStore, Store as _, StoreError, Table, conformance};
 use sqlx::{Connection as _, PgConnection, SqliteConnection};
 

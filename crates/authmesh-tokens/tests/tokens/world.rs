@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use authmesh_core::proto::log_reader::FollowerConfig;
 use authmesh_core::{AuthMesh, Builder, KeyRing};
-use authmesh_testkit::{TestClock, TestMesh, key_ring, quick};
-use authmesh_tests::eventually;
+use authmesh_test_support::eventually;
 #[cfg(feature = "sql")]
-use authmesh_tests::postgres::Postgres;
+use authmesh_test_support::postgres::Postgres;
+use authmesh_testkit::{TestClock, TestMesh, key_ring, quick};
 #[cfg(feature = "sql")]
 use authmesh_tokens::SqlStore;
 use authmesh_tokens::{MemoryStore, Row, Store, Table, Tokens, WithTokens as _};

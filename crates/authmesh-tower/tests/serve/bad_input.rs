@@ -18,7 +18,7 @@ async fn ambiguous_credentials_are_refused_with_a_reason() {
         .or_websocket()
         .danger_or_query("access_token");
     let server = Server::behind(world.mesh.layer().token_source(source), get(async |_: Auth| "in")).await;
-    authmesh_tests::guesses::check(server.address, &world.token(json!({}))).await;
+    authmesh_test_support::guesses::check(server.address, &world.token(json!({}))).await;
 }
 
 #[tokio::test]

@@ -1,9 +1,9 @@
 //! A mesh, its issuer, and a client that sends requests unchanged.
 
 use authmesh_core::{AuthMesh, Subject};
+use authmesh_test_support::guesses;
+pub(crate) use authmesh_test_support::guesses::Reply;
 use authmesh_testkit::{ISSUER, TestIssuer, forge};
-use authmesh_tests::guesses;
-pub(crate) use authmesh_tests::guesses::Reply;
 use authmesh_tower::{AuthLayer, Protect as _, RoutePolicy};
 use axum::routing::MethodRouter;
 use serde_json::Value;

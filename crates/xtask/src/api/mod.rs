@@ -19,7 +19,7 @@ const SEMVER_TOOL: &str = "cargo-semver-checks";
 const SEMVER_TOOL_VERSION: &str = "0.51.0";
 
 /// Has no stable API, so that the protocol's names can improve. The compiler checks those of its types that users see:
-/// `tests/old-programs` names them. [`paths`] still checks the re-exports of other crates.
+/// `tests/compat` names them. [`paths`] still checks the re-exports of other crates.
 const UNSTABLE_CRATE: &str = "authmesh_proto";
 
 pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {

@@ -28,7 +28,7 @@ mod stories;
 use std::future::Future;
 
 use authmesh_examples::Error;
-use authmesh_tests::client::{Answer, http, send};
+use authmesh_test_support::client::{Answer, http, send};
 use axum::http::Method;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;

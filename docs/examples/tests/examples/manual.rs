@@ -402,9 +402,9 @@ fn compiled(folder: &Path) -> String {
 #[test]
 fn rust_code_of_the_manual_is_compiled() {
     let examples = Path::new(env!("CARGO_MANIFEST_DIR"));
-    // `tests/services` has what needs other libraries.
+    // `tests/e2e/fixtures/services` has what needs other libraries.
     let root = examples.ancestors().nth(2).unwrap();
-    let compiled = compiled(examples) + &compiled(&root.join("tests/services"));
+    let compiled = compiled(examples) + &compiled(&root.join("tests/e2e/fixtures/services"));
     let mut checked = 0;
     for page in files(&root.join("docs"), "md") {
         let text = fs::read_to_string(&page).unwrap();

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use authmesh::testkit::TestIssuer;
 use authmesh_examples::Login;
-use authmesh_tests::certificates::Authority;
-use authmesh_tests::redis_cluster::RedisCluster;
+use authmesh_test_support::certificates::Authority;
+use authmesh_test_support::redis_cluster::RedisCluster;
 
 use crate::{Example, redis_tls};
 

@@ -5,7 +5,7 @@ use std::future::{Future, pending};
 use authmesh::testkit::{TestIssuer, soon};
 use authmesh_examples::greeter::GreeterClient;
 use authmesh_examples::{Error, Login};
-use authmesh_tests::client::http;
+use authmesh_test_support::client::http;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio_stream::StreamExt as _;

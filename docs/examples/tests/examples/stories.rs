@@ -4,7 +4,7 @@ use std::future::pending;
 
 use authmesh::testkit::{TestIssuer, forge};
 use authmesh_examples::Login;
-use authmesh_tests::client::{http, send};
+use authmesh_test_support::client::{http, send};
 use axum::http::Method;
 use serde_json::json;
 

@@ -1,7 +1,7 @@
 //! The conformance suites of the ports, on a cluster.
 
+use authmesh_conformance::{self as conformance, Abilities, ClusterFactory, Peer};
 use authmesh_core::ports::BoxFuture;
-use authmesh_tests::conformance::{self, Abilities, ClusterFactory, Peer};
 
 use super::{ClusterLoan, adapter, config, shared};
 use crate::conformance::{LOG_ENTRIES, MEMBERS};

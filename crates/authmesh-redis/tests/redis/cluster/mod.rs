@@ -13,7 +13,7 @@ mod values;
 use std::sync::Arc;
 
 use authmesh_redis::{RedisAdapter, RedisConfig};
-use authmesh_tests::redis_cluster::RedisCluster;
+use authmesh_test_support::redis_cluster::RedisCluster;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 

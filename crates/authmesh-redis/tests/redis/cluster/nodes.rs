@@ -12,8 +12,8 @@ use authmesh_proto::ident::{ChannelId, Nonce, Position, StreamId};
 use authmesh_proto::lifetimes;
 use authmesh_proto::log::{LogEntry, Payload};
 use authmesh_redis::{RedisAdapter, RedisConfig};
+use authmesh_test_support::redis_cluster::RedisCluster;
 use authmesh_testkit::{ISSUER, TestIssuer, key_ring};
-use authmesh_tests::redis_cluster::RedisCluster;
 
 use super::{ClusterLoan, config, shared};
 use crate::fixture::{SLOT, eventually};

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use authmesh_core::ports::{BusEvent, Log};
 use authmesh_redis::RedisAdapter;
-use authmesh_tests::redis_cluster::RedisCluster;
+use authmesh_test_support::redis_cluster::RedisCluster;
 use tokio_stream::StreamExt;
 
 use super::{adapter, config, shared};

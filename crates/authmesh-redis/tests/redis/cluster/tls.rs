@@ -2,8 +2,8 @@
 
 use authmesh_core::ports::Store;
 use authmesh_redis::{ConnectError, RedisAdapter, RedisConfig};
-use authmesh_tests::certificates::Authority;
-use authmesh_tests::redis_cluster::RedisCluster;
+use authmesh_test_support::certificates::Authority;
+use authmesh_test_support::redis_cluster::RedisCluster;
 
 use super::adapter;
 use crate::fixture::{commit_ok, entry, invalidation, subscribe, wait_until_notified};

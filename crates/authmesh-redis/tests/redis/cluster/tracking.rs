@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use authmesh_core::ports::Log;
 use authmesh_redis::RedisAdapter;
-use authmesh_tests::redis_cluster::RedisCluster;
+use authmesh_test_support::redis_cluster::RedisCluster;
 
 use super::{adapter, config, shared};
 use crate::fixture::{SLOT, channel, commit_ok, eventually, head, invalidation};

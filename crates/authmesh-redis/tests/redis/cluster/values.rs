@@ -6,7 +6,7 @@ use std::time::Duration;
 use authmesh_core::ports::{LeaseOutcome, Log, PortError, Store};
 use authmesh_proto::ident::EntryName;
 use authmesh_redis::RedisAdapter;
-use authmesh_tests::redis_cluster::{NODES, RedisCluster};
+use authmesh_test_support::redis_cluster::{NODES, RedisCluster};
 
 use super::{adapter, config, shared};
 use crate::fixture::{LONG_TTL, SLOT, commit_ok, entry, eventually, invalidation, nonce, soon};

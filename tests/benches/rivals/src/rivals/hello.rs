@@ -1,0 +1,86 @@
+//! The service for load tests: an axum application with one of the middlewares, on a single thread.
+
+use std::io::Write as _;
+use std::sync::Arc;
+
+use authmesh_test_support::bench::issuer::node;
+use authmesh_test_support::bench::runtime;
+use authmesh_tower::Protect as _;
+use axum::Router;
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::http::header::AUTHORIZATION;
+use axum::middleware::{Next, from_fn};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::get;
+use serde_json::Value;
+
+use crate::verifiers::{Checker, HandWrittenCache, Moka, resource_server};
+
+pub(crate) const NONE: &str = "none";
+pub(crate) const AUTHMESH: &str = "authmesh";
+pub(crate) const BY_HAND: &str = "moka";
+pub(crate) const CHECK: &str = "jsonwebtoken";
+pub(crate) const TOWER: &str = "tower-oauth2-resource-server";
+
+/// Prints its address and serves until the process is killed.
+pub(crate) fn serve(which: &str, keys: &str) {
+    let keys: Value = serde_json::from_str(keys).expect("a key set");
+    runtime(0).block_on(async {
+        let hello = Router::new().route("/", get(async || "hello"));
+        let app = match which {
+            NONE => hello,
+            AUTHMESH => {
+                let mesh = node(&keys, 4 << 30).await;
+                hello.layer(mesh.layer())
+            }
+            BY_HAND => {
+                let cache = Arc::new(HandWrittenCache::new(Moka::new(10_000), &keys));
+                hello.layer(from_fn(move |mut request: Request, next: Next| {
+                    let cache = Arc::clone(&cache);
+                    async move {
+                        let Some(token) = bearer(&request) else {
+                            return unauthorized();
+                        };
+                        let claims = cache.verify(token.as_bytes());
+                        request.extensions_mut().insert(claims);
+                        next.run(request).await
+                    }
+                }))
+            }
+            CHECK => {
+                let checker = Arc::new(Checker::new(&keys));
+                hello.layer(from_fn(move |mut request: Request, next: Next| {
+                    let checker = Arc::clone(&checker);
+                    async move {
+                        let Some(token) = bearer(&request) else {
+                            return unauthorized();
+                        };
+                        let claims = checker.check(token.as_bytes());
+                        request.extensions_mut().insert(claims);
+                        next.run(request).await
+                    }
+                }))
+            }
+            TOWER => hello.layer(resource_server(&keys).await.into_layer()),
+            other => panic!("unknown middleware {other}"),
+        };
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        println!("{}", listener.local_addr().expect("an address"));
+        std::io::stdout().flush().expect("could not print the address");
+        axum::serve(listener, app).await.expect("the server failed");
+    });
+}
+
+fn bearer(request: &Request) -> Option<&str> {
+    request
+        .headers()
+        .get(AUTHORIZATION)?
+        .to_str()
+        .ok()?
+        .strip_prefix("Bearer ")
+}
+
+fn unauthorized() -> Response {
+    StatusCode::UNAUTHORIZED.into_response()
+}

@@ -1,0 +1,139 @@
+//! Tests that documents match the chart: its README and the snippets.
+
+use authmesh_test_support::manual::block;
+use authmesh_test_support::repository;
+use serde_json::Value;
+
+use super::cases::rendered;
+
+/// Lists the paths of all values.
+fn paths(value: &Value, path: &str, found: &mut Vec<String>) {
+    match value {
+        Value::Object(map) if !map.is_empty() => {
+            for (key, below) in map {
+                let path = if path.is_empty() {
+                    key.clone()
+                } else {
+                    format!("{path}.{key}")
+                };
+                paths(below, &path, found);
+            }
+        }
+        _ => found.push(path.to_owned()),
+    }
+}
+
+#[test]
+fn all_values_are_explained() {
+    let page = repository::read("helm/authmesh/VALUES.md");
+    let mut all = Vec::new();
+    paths(&rendered().values, "", &mut all);
+    assert!(all.len() > 100, "{}", all.len());
+    let missing: Vec<_> = all
+        .iter()
+        .filter(|path| !page.contains(&format!("| `{path}` |")))
+        .collect();
+    assert!(
+        missing.is_empty(),
+        "helm/authmesh/VALUES.md does not explain {missing:?}"
+    );
+    // It must not contain removed values.
+    let rows = page
+        .lines()
+        .filter_map(|line| line.strip_prefix("| `")?.split_once("` |").map(|(path, _)| path));
+    let stale: Vec<_> = rows
+        .filter(|path| !path.contains(' ') && !all.iter().any(|own| own == path))
+        .collect();
+    assert!(
+        stale.is_empty(),
+        "helm/authmesh/VALUES.md explains {stale:?}, which do not exist"
+    );
+}
+
+/// Otherwise, services would trust forged headers of clients.
+#[test]
+fn snippets_contain_all_identity_headers() {
+    let names = ["Subject", "Issuer", "Client", "Scopes", "Session", "Email", "Expires"];
+    for snippet in ["nginx.conf", "Caddyfile", "authmesh.lua", "ingress-nginx.yaml"] {
+        let text = repository::read(&format!("docs/snippets/{snippet}")).to_ascii_lowercase();
+        for name in names {
+            let header = format!("x-auth-{}", name.to_ascii_lowercase());
+            assert!(text.contains(&header), "{header} is missing in {snippet}");
+        }
+    }
+}
+
+#[test]
+fn example_of_the_readme_is_a_tested_shape() {
+    let example = block("helm/authmesh/README.md", "secretFiles").text;
+    let shape = repository::read("helm/authmesh/ci/token-records-values.yaml");
+    assert!(shape.contains(&example), "{example}");
+}
+
+#[test]
+fn examples_are_validated() {
+    let names: Vec<_> = rendered().manifests.keys().collect();
+    for name in [
+        "traefik.yaml",
+        "istio.yaml",
+        "contour.yaml",
+        "envoy-gateway.yaml",
+        "gateway-api.yaml",
+        "ingress-nginx.yaml",
+        "redis.yaml",
+        "network.yaml",
+    ] {
+        assert!(names.iter().any(|own| *own == name), "{name} is missing in {names:?}");
+    }
+}
+
+#[test]
+fn notes_contain_the_right_commands() {
+    for (name, shape) in &rendered().shapes {
+        let notes = &shape.notes;
+        assert!(notes.contains("-- authmesh doctor"), "{name}: {notes}");
+        assert!(
+            !notes.contains("%!") && !notes.contains("<no value>"),
+            "{name}: {notes}"
+        );
+        let sidecar = shape.patch.is_some();
+        assert_eq!(notes.contains("--patch-file"), sidecar, "{name}: {notes}");
+        assert_eq!(notes.contains("rollout status"), !sidecar, "{name}: {notes}");
+        assert_eq!(
+            notes.contains("members forget"),
+            !shape.config().contains("[redis]"),
+            "{name}: {notes}"
+        );
+    }
+}
+
+/// The API server checks this with a rule that the schema of the resource does not express.
+#[test]
+fn external_auth_has_the_settings_of_its_protocol() {
+    let route = &rendered().manifests["gateway-api.yaml"][0];
+    let filter = &route["spec"]["rules"][0]["filters"][0]["externalAuth"];
+    assert!(filter[filter["protocol"].as_str().unwrap().to_lowercase()].is_object());
+}
+
+/// Istio reports no error for a policy that matches no gateway.
+#[test]
+fn istio_policies_cover_each_kind_of_gateway() {
+    let policies = rendered().manifests["istio.yaml"].iter();
+    let targets: Vec<&str> = policies
+        .filter(|object| object["kind"] == "AuthorizationPolicy" && object["spec"]["action"] == "CUSTOM")
+        .filter_map(|policy| {
+            let label = policy["spec"]["selector"]["matchLabels"]["istio"].as_str();
+            label.or(policy["spec"]["targetRefs"][0]["kind"].as_str())
+        })
+        .collect();
+    assert_eq!(targets, ["ingressgateway", "ingress", "Gateway"]);
+}
+
+#[test]
+fn proxy_pages_end_with_a_check() {
+    for page in ["forward-auth", "nginx", "envoy", "traefik"] {
+        let text = repository::read(&format!("docs/proxies/{page}.md"));
+        let (_, last_section) = text.rsplit_once("\n## ").unwrap();
+        assert!(last_section.contains("request without a token must get 401"), "{page}");
+    }
+}

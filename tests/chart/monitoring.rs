@@ -1,0 +1,257 @@
+//! Tests the alerts and the dashboard, and that nodes export their metrics.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
+use authmesh_test_support::fleet;
+use authmesh_test_support::idp::{Idp, Order};
+use authmesh_test_support::ports::Port;
+use authmesh_test_support::redis_server::RedisServer;
+use authmesh_test_support::repository;
+use authmesh_test_support::tools;
+use serde_json::Value;
+
+use super::cases::{NAME, rendered};
+use super::live::output;
+
+fn groups() -> Value {
+    rendered().shapes["redis-mtls"].one("PrometheusRule", NAME)["spec"].clone()
+}
+
+fn alerts() -> Vec<Value> {
+    groups()["groups"][0]["rules"].as_array().unwrap().clone()
+}
+
+fn promtool(folder: &Path, arguments: &[&str]) -> (bool, String) {
+    tools::require("promtool");
+    output(Command::new("promtool").args(arguments).current_dir(folder))
+}
+
+#[test]
+fn alerts_only_fire_when_they_should() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut groups = groups();
+    // JSON is valid YAML.
+    fs::write(folder.path().join("all.yaml"), groups.to_string()).unwrap();
+    let (good, text) = promtool(folder.path(), &["check", "rules", "all.yaml"]);
+    assert!(good, "{text}");
+
+    // The tests do not cover the descriptions.
+    for rule in groups["groups"][0]["rules"].as_array_mut().unwrap() {
+        rule.as_object_mut().unwrap().remove("annotations");
+    }
+    fs::write(folder.path().join("alerts.yaml"), groups.to_string()).unwrap();
+    fs::write(
+        folder.path().join("test.yaml"),
+        repository::read("helm/authmesh/alerts_test.yaml"),
+    )
+    .unwrap();
+    let (good, text) = promtool(folder.path(), &["test", "rules", "test.yaml"]);
+    assert!(good, "{text}");
+
+    // The tests must fail without the condition of an alert.
+    for rule in groups["groups"][0]["rules"].as_array_mut().unwrap() {
+        if rule["alert"] == "AuthmeshNodeBlind" {
+            rule["expr"] = "vector(1) < 0".into();
+        }
+    }
+    fs::write(folder.path().join("alerts.yaml"), groups.to_string()).unwrap();
+    let (good, text) = promtool(folder.path(), &["test", "rules", "test.yaml"]);
+    assert!(!good && text.contains("AuthmeshNodeBlind"), "{text}");
+}
+
+#[test]
+fn alerts_are_tested_and_documented() {
+    let tests = repository::read("helm/authmesh/alerts_test.yaml");
+    let runbook = repository::read("docs/reference/alerts.md");
+    let alerts = alerts();
+    assert!(alerts.len() >= 12, "{}", alerts.len());
+    for alert in &alerts {
+        let name = alert["alert"].as_str().unwrap();
+        let cases: Vec<&str> = tests.split(&format!("alertname: {name}\n")).skip(1).collect();
+        let silent = cases
+            .iter()
+            .filter(|case| {
+                case.lines()
+                    .take(2)
+                    .any(|line| line.trim_end().ends_with("exp_alerts: []"))
+            })
+            .count();
+        assert!(
+            silent > 0 && cases.len() > silent,
+            "{name}: {} cases, {silent} of them without an alert",
+            cases.len()
+        );
+        let section = runbook.split(&format!("\n### {name}\n")).nth(1);
+        let section = section.unwrap_or_else(|| panic!("docs/reference/alerts.md has no section {name}"));
+        let section = section.split("\n#").next().unwrap();
+        for part in ["**Meaning:**", "**Impact:**", "**Action:**"] {
+            assert!(
+                section.contains(part),
+                "docs/reference/alerts.md, {name}: {part} is missing"
+            );
+        }
+        let section = format!("docs/reference/alerts.md#{}", name.to_lowercase());
+        assert_eq!(alert["annotations"]["runbook"], section);
+        assert!(alert["annotations"]["runbook_url"].is_null(), "there is no public page");
+        for text in ["summary", "description"] {
+            assert!(alert["annotations"][text].is_string(), "{name}: {text}");
+        }
+        assert!(
+            ["warning", "critical"].contains(&alert["labels"]["severity"].as_str().unwrap()),
+            "{name}"
+        );
+    }
+    // Alerts of earlier charts link to this page.
+    let forwarding_page = repository::read("docs/operations.md");
+    for name in forwarding_page.lines().filter_map(|line| line.strip_prefix("### ")) {
+        let link = format!("(reference/alerts.md#{})", name.to_lowercase());
+        assert!(forwarding_page.contains(&link), "docs/operations.md has no link {link}");
+    }
+    // The documentation must not contain removed alerts.
+    for heading in runbook.lines().filter_map(|line| line.strip_prefix("### Authmesh")) {
+        let name = format!("Authmesh{heading}");
+        assert!(
+            alerts.iter().any(|alert| alert["alert"] == name.as_str()),
+            "docs/reference/alerts.md explains {name}, which does not exist"
+        );
+    }
+}
+
+#[test]
+fn alerts_and_thresholds_are_configurable() {
+    let spec = &rendered().shapes["monitoring"].one("PrometheusRule", NAME)["spec"];
+    let rules = spec["groups"][0]["rules"].as_array().unwrap();
+    assert_eq!(rules.len() + 1, alerts().len());
+    assert!(!spec.to_string().contains("AuthmeshMissRateHigh"));
+    let blind = rules.iter().find(|rule| rule["alert"] == "AuthmeshNodeBlind").unwrap();
+    assert!(blind["expr"].as_str().unwrap().ends_with("> 20"), "{blind}");
+    assert_eq!(
+        blind["annotations"]["runbook_url"],
+        "https://runbooks.example.com/authmesh#authmeshnodeblind"
+    );
+}
+
+/// Metrics in queries, with the labels and values that the queries use.
+type Metrics = BTreeMap<String, BTreeMap<String, BTreeSet<String>>>;
+
+/// Adds the metrics of authmesh in a query.
+fn add_metrics(query: &str, into: &mut Metrics) {
+    let mut rest = query;
+    while let Some(at) = rest.find("authmesh_") {
+        let end = rest[at..]
+            .find(|c: char| !c.is_ascii_alphanumeric() && c != '_')
+            .map_or(rest.len(), |length| at + length);
+        let labels = into.entry(rest[at..end].to_owned()).or_default();
+        rest = &rest[end..];
+        let Some(inside) = rest.strip_prefix('{').and_then(|inside| inside.split_once('}')) else {
+            continue;
+        };
+        for matcher in inside.0.split(", ") {
+            let Some((label, value)) = matcher.split_once('=') else {
+                continue;
+            };
+            let values = labels.entry(label.trim().to_owned()).or_default();
+            let value = value.trim_start_matches('~').trim_matches('"');
+            // Skip variables and patterns for any text.
+            if !value.starts_with('$') && value != ".+" && label != "job" {
+                values.extend(value.split('|').map(str::to_owned));
+            }
+        }
+    }
+}
+
+fn add_dashboard(into: &mut Metrics) {
+    let dashboard: Value = serde_json::from_str(&repository::read("helm/authmesh/dashboards/authmesh.json")).unwrap();
+    let mut queries = 0;
+    for panel in dashboard["panels"].as_array().unwrap() {
+        for target in panel["targets"].as_array().into_iter().flatten() {
+            queries += 1;
+            add_metrics(target["expr"].as_str().unwrap(), into);
+        }
+    }
+    for variable in dashboard["templating"]["list"].as_array().unwrap() {
+        add_metrics(variable["query"].as_str().unwrap(), into);
+    }
+    assert!(queries > 20, "{queries}");
+}
+
+/// Ensures that renamed metrics are also renamed in the chart.
+#[tokio::test(flavor = "multi_thread")]
+async fn alerts_and_dashboard_use_exported_metrics() {
+    let mut all = Metrics::new();
+    add_dashboard(&mut all);
+    for alert in alerts() {
+        add_metrics(alert["expr"].as_str().unwrap(), &mut all);
+    }
+    assert!(all.len() > 20, "{all:?}");
+
+    // A node that uses Redis, gossip, an issuer with keys, and one with introspection.
+    let (idp, provider) = (Idp::start().await, Idp::start().await);
+    let redis = RedisServer::start(&[]).await;
+    let folder = tempfile::tempdir().unwrap();
+    let ring = fleet::key_ring(folder.path());
+    fs::write(folder.path().join("secret"), "alice-test-secret").unwrap();
+    let gossip = Port::reserve();
+    let more = format!(
+        "\n[gossip]\nbind = \"{}\"\n\n[[issuers]]\nurl = \"{}\"\naudience = \"orders-api\"\nvalidate = \"introspection\"\n\n\
+         [issuers.upstream]\nclient_id = \"alice\"\nclient_secret_file = \"{}\"\nauth_method = \"client_secret_post\"\n",
+        gossip.address(),
+        provider.issuer(),
+        folder.path().join("secret").display(),
+    );
+    let node = Authmesh::start_with_settings(
+        &idp.issuer(),
+        NodeSettings {
+            node: "a",
+            redis: &[redis.url()],
+            key_ring: &ring.to_string_lossy(),
+            more: &more,
+            ..NodeSettings::default()
+        },
+    )
+    .await;
+    let token = idp.token(Order::default()).await;
+    node.verify(&token).await.expect(200, "a good token");
+    let metrics = node.get("/metrics").await.expect(200, "metrics").body.clone();
+
+    let mut missing = Vec::new();
+    for (metric, labels) in &all {
+        let lines: Vec<&str> = metrics
+            .lines()
+            .filter(|line| {
+                line.strip_prefix(metric.as_str())
+                    .is_some_and(|rest| rest.starts_with('{'))
+            })
+            .collect();
+        if lines.is_empty() {
+            missing.push(metric.clone());
+        }
+        for (label, values) in labels.iter().filter(|(label, _)| *label != "job") {
+            for value in values {
+                if !lines.iter().any(|line| line.contains(&format!("{label}=\"{value}\""))) {
+                    missing.push(format!("{metric} with {label}={value:?}"));
+                }
+            }
+            if !lines.is_empty() && !lines.iter().any(|line| line.contains(&format!("{label}=\""))) {
+                missing.push(format!("{metric} with the label {label}"));
+            }
+        }
+    }
+    assert!(missing.is_empty(), "nodes do not export {missing:#?}\n{metrics}");
+}
+
+#[test]
+fn dashboard_is_valid() {
+    let map = rendered().shapes["monitoring"].one("ConfigMap", &format!("{NAME}-dashboard"));
+    assert_eq!(map["metadata"]["labels"]["grafana_dashboard"], "1");
+    let dashboard: Value = serde_json::from_str(map["data"]["authmesh.json"].as_str().unwrap()).unwrap();
+    let mut ids = BTreeSet::new();
+    for panel in dashboard["panels"].as_array().unwrap() {
+        assert!(ids.insert(panel["id"].as_i64().unwrap()), "duplicate panel ID");
+        assert!(!panel["title"].as_str().unwrap().is_empty());
+    }
+}

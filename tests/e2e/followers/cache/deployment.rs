@@ -1,0 +1,168 @@
+//! Nodes that accept JWTs, opaque tokens and API keys, and what the test service offers beside `/orders`.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use authmesh_test_support::authmesh::{Authmesh, NodeSite};
+use authmesh_test_support::client::Method;
+use authmesh_test_support::client::{Answer, http, send};
+use authmesh_test_support::fleet::{Fleet, Program, key_ring};
+use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::packages::Service;
+use authmesh_test_support::process::{command, run};
+use authmesh_test_support::redis_server::RedisServer;
+use authmesh_test_support::tools;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::followers::{NAME, SETTINGS, secret};
+
+pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const OWN_ISSUER: &str = "https://auth.example.com";
+pub(super) const API_KEYS_ISSUER: &str = "https://auth.example.com/api-keys";
+
+pub(super) struct Deployment {
+    pub(super) fleet: Fleet,
+    /// Issues JWTs.
+    pub(super) signer: IdpDouble,
+    /// Issues opaque tokens.
+    pub(super) introspected: IdpDouble,
+    pub(super) secret: String,
+    _redis: RedisServer,
+    _folder: TempDir,
+}
+
+impl Deployment {
+    /// Starts one node. It caches the responses about opaque tokens for `lifetime`.
+    pub(super) async fn start(lifetime: &str) -> Self {
+        let (signer, introspected) = (IdpDouble::start().await, IdpDouble::start().await);
+        let (redis, folder) = (RedisServer::start(&[]).await, tempfile::tempdir().unwrap());
+        let (ring, path) = (key_ring(folder.path()), folder.path().display());
+        std::fs::create_dir(folder.path().join("tokens")).unwrap();
+        let tokens_ring = key_ring(&folder.path().join("tokens"));
+        std::fs::write(folder.path().join("secret"), "a-secret-at-the-provider").unwrap();
+        let tokens = format!(
+            "[tokens]\ndatabase = \"sqlite://{path}/tokens.db\"\nkey_ring_file = {tokens_ring:?}\n\
+             issuer = {OWN_ISSUER:?}\naudience = {NAME:?}\n"
+        );
+        let sections = format!(
+            "[cluster]\nkey_ring_file = {ring:?}\n[redis]\nurl = {:?}\n\
+             [[issuers]]\nurl = {:?}\naudience = {NAME:?}\nvalidate = \"introspection\"\n\
+             [issuers.upstream]\nclient_id = \"authmesh\"\nclient_secret_file = \"{path}/secret\"\n\
+             lifetime = {lifetime:?}\n{tokens}",
+            redis.url(),
+            introspected.issuer(),
+        );
+        let server = format!("{SETTINGS}followers_may_sign_out = [{NAME:?}]\n");
+        let config = |site: &NodeSite| {
+            let base_config = site.base_config(&signer.issuer(), "info");
+            base_config.replace("explain = true\n", &server) + &sections
+        };
+        let file = folder.path().join("migrate.toml");
+        std::fs::write(&file, tokens).unwrap();
+        run(command(tools::authmesh_binary())
+            .args(["tokens", "migrate", "--config"])
+            .arg(file));
+        let mut fleet = Fleet::start_programs(1, |_| Program::authmesh(), config).await;
+        fleet.ready(READY_TIMEOUT).await;
+        Self {
+            secret: secret(fleet.node(0)),
+            fleet,
+            signer,
+            introspected,
+            _redis: redis,
+            _folder: folder,
+        }
+    }
+
+    pub(super) fn node(&self) -> &Authmesh {
+        self.fleet.node(0)
+    }
+
+    pub(super) fn url(&self) -> String {
+        format!("http://{}", self.node().address())
+    }
+
+    /// Makes the provider report an opaque token as active. The token is named after its `jti`.
+    pub(super) fn opaque_token(&self, mut claims: Value) -> String {
+        let token = format!("opaque-{}", claims["jti"].as_str().unwrap());
+        (claims["iat"], claims["exp"]) = (json!(now()), json!(now() + 600));
+        claims["aud"] = NAME.into();
+        self.introspected.activate(&token, claims);
+        token
+    }
+
+    /// The record of a new API key, with its `id` and `value`.
+    pub(super) async fn api_key(&self, owner: &str) -> Value {
+        let request = json!({ "kind": "api-key", "owner": owner });
+        let created = self.node().admin(Method::POST, "/v1/tokens", Some(&request)).await;
+        assert!(created.status < 300, "{created:?}");
+        created.json()
+    }
+}
+
+pub(super) fn now() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
+}
+
+/// A field of the package's status.
+pub(super) async fn status(service: &Service, field: &str) -> Value {
+    service.get_path("/status", None).await.json()[field].clone()
+}
+
+pub(super) async fn count(service: &Service, counter: &str) -> u64 {
+    status(service, counter).await.as_u64().unwrap()
+}
+
+/// Requests `/orders` until the service has cached the token, which it does once its stream has loaded.
+pub(super) async fn cache(service: &Service, token: &str) {
+    authmesh_test_support::eventually(&format!("{} has a hit", service.name), async || {
+        let hits = count(service, "hits").await;
+        service.get(Some(token)).await.expect(200, service.name);
+        count(service, "hits").await > hits
+    })
+    .await;
+}
+
+pub(super) async fn sign_out(service: &Service, target: &Value) -> Answer {
+    send(http().post(service.port.url("/sign-out")).json(target)).await
+}
+
+/// A response that the service ends when the token becomes invalid.
+pub(super) struct Stream(reqwest::Response, &'static str);
+
+impl Stream {
+    pub(super) async fn open(service: &Service, token: &str) -> Self {
+        let request = http().get(service.port.url("/stream")).bearer_auth(token);
+        let response = request.timeout(4 * READY_TIMEOUT).send().await.unwrap();
+        let mut stream = Self(response, service.name);
+        assert_eq!(stream.0.status(), 200, "{}", service.name);
+        assert_eq!(
+            stream.next_line(READY_TIMEOUT).await.as_deref(),
+            Some("open"),
+            "{}",
+            service.name
+        );
+        stream
+    }
+
+    /// The deadline is shorter than the longest time for which a token is cached.
+    pub(super) async fn closes(mut self, why: &str) {
+        let line = self.next_line(Duration::from_secs(45)).await;
+        assert_eq!(line.as_deref(), Some("closed"), "{}: {why}", self.1);
+    }
+
+    pub(super) async fn assert_open(&mut self, why: &str) {
+        assert_eq!(
+            self.next_line(Duration::from_millis(20)).await,
+            None,
+            "{}: {why}",
+            self.1
+        );
+    }
+
+    async fn next_line(&mut self, deadline: Duration) -> Option<String> {
+        let chunk = tokio::time::timeout(deadline, self.0.chunk()).await.ok()?;
+        let chunk = chunk.unwrap().unwrap_or_default();
+        Some(String::from_utf8_lossy(&chunk).trim().to_owned())
+    }
+}

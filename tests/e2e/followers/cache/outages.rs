@@ -1,0 +1,126 @@
+//! What services do when the provider changes its mind or stops, and when the nodes stop or are too old.
+
+use authmesh_test_support::fleet::Program;
+use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::redis_server::RedisServer;
+use authmesh_test_support::{eventually, tools};
+use serde_json::json;
+
+use super::deployment::{Deployment, READY_TIMEOUT, Stream, cache, count, now, sign_out, status};
+use super::servers::{Language, Servers};
+use crate::followers::secret;
+use crate::followers::setups::start_nodes;
+
+pub(super) async fn without_nodes(language: Language) {
+    let servers = Servers::install(language);
+    let mut deployment = Deployment::start("2s").await;
+    let services = servers.start_each(&deployment.url(), &deployment.secret).await;
+    let opaque = |name: &str| deployment.opaque_token(json!({ "sub": name, "jti": name }));
+    let (disabled, overdue) = (opaque("disabled"), opaque("overdue"));
+    let [cached, revoked, unseen] = ["cached", "revoked", "unseen"].map(|name| deployment.signer.token(name));
+    let (mut of_disabled, mut lasting) = (Vec::new(), Vec::new());
+    for service in &services {
+        for token in [&cached, &revoked, &overdue] {
+            cache(service, token).await;
+        }
+        service.get_path("/deny", Some(&cached)).await.expect(200, service.name);
+        of_disabled.push(Stream::open(service, &disabled).await);
+        lasting.push(Stream::open(service, &overdue).await);
+    }
+
+    // Only the provider knows about this, so no revocation is sent.
+    deployment.introspected.disable("disabled");
+    for (service, stream) in services.iter().zip(of_disabled) {
+        stream.closes("the provider has disabled the user").await;
+        service.until(&disabled, 401).await;
+    }
+
+    let issuer = deployment.signer.issuer();
+    deployment
+        .node()
+        .revoke(&json!({ "subject": "revoked", "issuer": issuer }))
+        .await;
+    let brief = deployment
+        .signer
+        .token_with(json!({ "sub": "brief", "exp": now() + 10 }));
+    let mut expiring = Vec::new();
+    for service in &services {
+        service.until(&revoked, 401).await;
+        expiring.push(Stream::open(service, &brief).await);
+    }
+    deployment.fleet.kill(0);
+    for service in &services {
+        let name = service.name;
+        eventually(&format!("{name} is blind"), async || {
+            status(service, "coherent").await == false
+        })
+        .await;
+        let stale = count(service, "stale").await;
+        for token in [&cached, &overdue] {
+            service.get(Some(token)).await.expect(200, name);
+            service.get_path("/deny", Some(token)).await.expect(503, name);
+            service.get_path("/fresh", Some(token)).await.expect(503, name);
+        }
+        assert!(count(service, "stale").await >= stale + 2, "{name}");
+        assert!(service.get(Some(&unseen)).await.expect(503, name).has("retry-after"));
+        assert_ne!(service.get(Some(&revoked)).await.status, 200, "{name}");
+        sign_out(service, &json!({ "token": cached })).await.expect(502, name);
+    }
+    for (service, stream) in services.iter().zip(expiring) {
+        stream.closes("the token has expired").await;
+        assert_ne!(service.get(Some(&brief)).await.status, 200, "{}", service.name);
+    }
+
+    deployment.fleet.restart(0).await;
+    deployment.fleet.ready(READY_TIMEOUT).await;
+    for (service, stream) in services.iter().zip(&mut lasting) {
+        service.until(&unseen, 200).await;
+        stream.assert_open("an outage closes no stream").await;
+    }
+    deployment.node().revoke(&json!({ "token": overdue })).await;
+    for stream in lasting {
+        stream.closes("the token was revoked after the outage").await;
+    }
+}
+
+pub(super) async fn without_the_provider(language: Language) {
+    let servers = Servers::install(language);
+    let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
+    let folder = tempfile::tempdir().unwrap();
+    let fleet = start_nodes(1, &Program::authmesh(), &idp.issuer(), &redis, folder.path()).await;
+    let (url, secret) = (format!("http://{}", fleet.node(0).address()), secret(fleet.node(0)));
+    for worker in servers.start_workers(8, &url, &secret).await {
+        worker
+            .get(Some(&idp.token("alice")))
+            .await
+            .expect(200, "the first request");
+    }
+    assert_eq!(idp.jwks_requests(), 1);
+
+    idp.down().await;
+    for worker in servers.start_workers(1, &url, &secret).await {
+        worker
+            .get(Some(&idp.token("bob")))
+            .await
+            .expect(200, "without the provider");
+    }
+}
+
+pub(super) async fn with_an_old_node(language: Language) {
+    let Some(program) = Program::previous() else {
+        tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set");
+    };
+    let servers = Servers::install(language);
+    let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
+    let folder = tempfile::tempdir().unwrap();
+    let fleet = start_nodes(1, &program, &idp.issuer(), &redis, folder.path()).await;
+    let (url, secret) = (format!("http://{}", fleet.node(0).address()), secret(fleet.node(0)));
+    for worker in servers.start_workers(1, &url, &secret).await {
+        eventually("the stream works", async || status(&worker, "coherent").await == true).await;
+        worker.get(Some(&idp.token("alice"))).await.expect(503, "an old node");
+        eventually("the log has advice", async || {
+            worker.process.log().to_lowercase().contains("upgrade")
+        })
+        .await;
+    }
+}

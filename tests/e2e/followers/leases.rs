@@ -1,0 +1,121 @@
+//! Tests that a follower with `deny` accepts no token later than 3 s after its last lease was sent, whichever process
+//! is frozen.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
+use authmesh_test_support::fleet::key_ring;
+use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::redis_server::RedisServer;
+use serde_json::json;
+
+use super::relay::Relay;
+use super::watcher::Watchers;
+use super::{Packages, SETTINGS, node, secret};
+
+const MAX_LEASE_MILLIS: u128 = 3000;
+
+fn now() -> u128 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()
+}
+
+async fn revoke(node: &Authmesh) {
+    let receipt = node.revoke(&json!({ "subject": "alice", "why": "a test" })).await;
+    assert_eq!(receipt["state"], "committed");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_token_passes_after_the_last_lease() {
+    let (idp, packages) = (IdpDouble::start().await, Packages::install());
+    let folder = tempfile::tempdir().unwrap();
+    let (mut node, secret) = node(&idp.issuer(), folder.path()).await;
+    let relay = Relay::start(vec![node.address()]).await;
+    let token = idp.token("alice");
+    let watchers = Watchers::start(&packages, &[&relay.url(), &secret, &token]);
+    watchers.until("accepted").await;
+
+    // Freeze the node, and resume it.
+    node.process().signal("STOP");
+    let stopped = now();
+    let last = watchers.until("blind").await;
+    assert!(last <= stopped + MAX_LEASE_MILLIS, "{} ms later", last - stopped);
+    node.process().signal("CONT");
+    watchers.until("accepted").await;
+
+    // What arrives is too old.
+    relay.delay(Duration::from_secs(4));
+    let delayed = now();
+    let last = watchers.until("blind").await;
+    assert!(last <= delayed + MAX_LEASE_MILLIS, "{} ms later", last - delayed);
+    tokio::time::sleep(Duration::from_secs(9)).await;
+    assert_eq!(watchers.until("blind").await, last, "no late answer counts");
+    relay.delay(Duration::ZERO);
+    watchers.until("accepted").await;
+
+    // The service is frozen while the token is revoked.
+    watchers.signal("STOP");
+    let stopped = now();
+    revoke(&node).await;
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    watchers.signal("CONT");
+    let last = watchers.until("revoked").await;
+    assert!(last <= stopped, "{} ms later", last - stopped);
+
+    // What is known to be revoked stays so, also without a node.
+    node.process().kill();
+    let others = Watchers::start(&packages, &[&relay.url(), &secret, &token]);
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    assert_eq!(
+        (watchers.until("revoked").await, others.until("blind").await),
+        (last, 0)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_node_leaves_a_lease_of_3_seconds() {
+    let (idp, packages) = (IdpDouble::start().await, Packages::install());
+    let folder = tempfile::tempdir().unwrap();
+    let (mut node, secret) = node(&idp.issuer(), folder.path()).await;
+    let token = idp.token("alice");
+    let url = format!("http://{}", node.address());
+    let watchers = Watchers::start(&packages, &[&url, &secret, &token]);
+    watchers.until("accepted").await;
+    node.process().kill();
+    let killed = now();
+    let last = watchers.until("blind").await;
+    assert!(last <= killed + MAX_LEASE_MILLIS, "{} ms later", last - killed);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_cut_off_from_redis_hides_no_revocation() {
+    let (idp, packages) = (IdpDouble::start().await, Packages::install());
+    let folder = tempfile::tempdir().unwrap();
+    let redis = RedisServer::start(&[]).await;
+    let link = Relay::start(vec![redis.address()]).await;
+    let ring = key_ring(folder.path());
+    let start = async |node: &str, redis: String| {
+        let shared = NodeSettings {
+            node,
+            redis: &[redis],
+            key_ring: ring.to_str().unwrap(),
+            server: SETTINGS,
+            ..NodeSettings::default()
+        };
+        Authmesh::start_with_settings(&idp.issuer(), shared).await
+    };
+    let cut = start("cut", format!("redis://{}", link.address)).await;
+    let other = start("other", redis.url()).await;
+    let (secret, token) = (secret(&cut), idp.token("alice"));
+    let balancer = Relay::start(vec![cut.address(), other.address()]).await;
+    // They take turns, so both nodes are followed.
+    let watchers = Watchers::start(&packages, &[&balancer.url(), &secret, &token]);
+    let stuck = Watchers::start(&packages, &[&format!("http://{}", cut.address()), &secret, &token]);
+    watchers.until("accepted").await;
+    stuck.until("accepted").await;
+    link.delay(Duration::from_secs(3600));
+    let cut_off = now();
+    revoke(&other).await;
+    let last = watchers.until("revoked").await;
+    assert!(last <= cut_off + MAX_LEASE_MILLIS, "{} ms later", last - cut_off);
+    stuck.until_logged("it has lost Redis").await;
+}

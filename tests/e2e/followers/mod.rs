@@ -1,0 +1,51 @@
+//! Tests the packages for Python, Node.js and Go, with the libraries and frameworks of real services.
+
+mod cache;
+mod comparison;
+mod leases;
+mod manual;
+mod relay;
+mod services;
+mod setups;
+mod sources;
+mod unit_tests;
+mod vectors;
+mod watcher;
+
+use std::path::Path;
+
+use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
+use authmesh_test_support::fleet::key_ring;
+use authmesh_test_support::manual::blocks;
+use authmesh_test_support::packages::{Packages, source};
+
+/// The name of the service.
+const NAME: &str = "orders-api";
+const SETTINGS: &str = "followers = [\"orders-api\"]\n";
+
+/// The programs on the page of a package.
+fn examples(language: &str) -> Vec<String> {
+    let blocks = blocks(&format!("docs/services/{language}.md")).into_iter();
+    let programs = blocks.filter(|block| ["js", "python", "go"].contains(&&*block.language));
+    programs.map(|block| block.text).collect()
+}
+
+/// Starts a node with a follower, and returns its secret.
+async fn node(issuer: &str, folder: &Path) -> (Authmesh, String) {
+    let ring = key_ring(folder);
+    let shared = NodeSettings {
+        node: "a",
+        key_ring: ring.to_str().unwrap(),
+        server: SETTINGS,
+        ..NodeSettings::default()
+    };
+    let node = Authmesh::start_with_settings(issuer, shared).await;
+    let secret = secret(&node);
+    (node, secret)
+}
+
+fn secret(node: &Authmesh) -> String {
+    let (code, secret, errors) = node.command(&["client-secret", NAME, "--follower"]);
+    assert_eq!((code, &*errors), (0, ""));
+    secret.trim().to_owned()
+}

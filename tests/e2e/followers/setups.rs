@@ -1,0 +1,166 @@
+//! Tests followers with other versions, behind nginx, and after a key was stolen.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use authmesh_test_support::authmesh::NodeSite;
+use authmesh_test_support::certificates::Authority;
+use authmesh_test_support::fleet::{Fleet, Program, key_ring};
+use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::manual::block;
+use authmesh_test_support::ports::Port;
+use authmesh_test_support::process::{Process, command};
+use authmesh_test_support::redis_server::RedisServer;
+use authmesh_test_support::tools;
+use serde_json::json;
+
+use super::watcher::Watchers;
+use super::{Packages, SETTINGS, secret};
+
+/// The last commit whose packages and nodes could not resume a stream.
+const COMMIT_WITHOUT_CURSOR: &str = "5c3da4aac703c146292e3a6f34fe36a17bd309a4";
+/// The last commit whose packages had no cache, and whose nodes could not verify tokens for them.
+pub(super) const COMMIT_WITHOUT_CACHE: &str = "6f96507733e11e50279fb3cb8772d95fbaf98ac9";
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(super) async fn start_nodes(
+    count: usize,
+    program: &Program,
+    issuer: &str,
+    redis: &RedisServer,
+    folder: &Path,
+) -> Fleet {
+    let (ring, redis) = (key_ring(folder), redis.url());
+    let config = |node_site: &NodeSite| {
+        let base_config = node_site.base_config(issuer, "info");
+        let base_config = base_config.replace("explain = true\n", SETTINGS);
+        format!("{base_config}\n[cluster]\nkey_ring_file = {ring:?}\n[redis]\nurl = {redis:?}\n")
+    };
+    let mut fleet = Fleet::start_programs(count, |_| program.clone(), config).await;
+    fleet.ready(READY_TIMEOUT).await;
+    fleet
+}
+
+async fn crash_and_restart(fleet: &mut Fleet, index: usize) {
+    fleet.kill(index);
+    fleet.restart(index).await;
+    fleet.ready(READY_TIMEOUT).await;
+}
+
+/// The followers reconnect after a restart of the node, and then get a revocation.
+async fn assert_compatible(packages: &Packages, program: &Program) {
+    let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
+    let folder = tempfile::tempdir().unwrap();
+    let mut fleet = start_nodes(1, program, &idp.issuer(), &redis, folder.path()).await;
+    let url = format!("http://{}", fleet.node(0).address());
+    let watchers = Watchers::start(packages, &[&url, &secret(fleet.node(0)), &idp.token("alice")]);
+    watchers.until("accepted").await;
+    crash_and_restart(&mut fleet, 0).await;
+    fleet.node(0).revoke(&json!({ "subject": "alice" })).await;
+    watchers.until("revoked").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_packages_follow_a_new_node() {
+    for commit in [COMMIT_WITHOUT_CURSOR, COMMIT_WITHOUT_CACHE] {
+        match Packages::install_from(commit) {
+            Some(packages) => assert_compatible(&packages, &Program::authmesh()).await,
+            None => tools::missing_input(&format!("this clone does not have the commit {commit}")),
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_packages_follow_an_old_node() {
+    match Program::previous() {
+        Some(program) => assert_compatible(&Packages::install(), &program).await,
+        None => tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set"),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_later_follower_of_a_restarted_node_rejects_the_tokens_of_a_withdrawn_key() {
+    let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
+    let (packages, folder) = (Packages::install(), tempfile::tempdir().unwrap());
+    let mut fleet = start_nodes(1, &Program::authmesh(), &idp.issuer(), &redis, folder.path()).await;
+    let (url, secret) = (format!("http://{}", fleet.node(0).address()), secret(fleet.node(0)));
+    let (kid, token) = (idp.kid(), idp.token("alice"));
+    fleet.node(0).verify(&token).await.expect(200, "before");
+    // The token is newer than the revocation, as the token of a thief would be.
+    let an_hour_ago = authmesh_test_support::forge::claims(&token)["iat"].as_u64().unwrap() - 3600;
+    let revocation = json!({ "kid": kid, "confirm": kid, "not_before": an_hour_ago });
+    fleet.node(0).revoke(&revocation).await;
+    let early = Watchers::start(&packages, &[&url, &secret, &token]);
+    early.until("accepted").await;
+
+    idp.rotate(false);
+    let (code, output, errors) = fleet.node(0).command(&["warm"]);
+    assert_eq!(code, 0, "{output}{errors}");
+    early.until("revoked").await;
+    crash_and_restart(&mut fleet, 0).await;
+    Watchers::start(&packages, &[&url, &secret, &token])
+        .until("revoked")
+        .await;
+    let new_token = idp.token("alice");
+    Watchers::start(&packages, &[&url, &secret, &new_token])
+        .until("accepted")
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_layers_of_nginx_with_tls_pass_the_stream_on_during_a_rolling_restart() {
+    tools::require("nginx");
+    let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
+    let (packages, folder) = (Packages::install(), tempfile::tempdir().unwrap());
+    let mut fleet = start_nodes(2, &Program::authmesh(), &idp.issuer(), &redis, folder.path()).await;
+    let (authority, inner, outer) = (Authority::new(), Port::reserve(), Port::reserve());
+    let (snippet, identity) = (
+        block("docs/reference/stream.md", "max_fails").text,
+        authority.sign("nginx"),
+    );
+    let layer = |name: &str, listen: &str, servers: [std::net::SocketAddr; 2]| {
+        snippet
+            .replace("authmesh_stream", name)
+            .replace("listen 8400", &format!("listen {listen}"))
+            .replace("10.0.0.11:8400", &servers[0].to_string())
+            .replace("10.0.0.12:8400", &servers[1].to_string())
+    };
+    let (certificate, key) = (&identity.certificate, &identity.key);
+    let tls = format!(
+        "{} ssl; ssl_certificate {certificate:?}; ssl_certificate_key {key:?}",
+        outer.address()
+    );
+    let nodes = [0, 1].map(|index| fleet.node(index).address());
+    let layers = layer("inner", &inner.address().to_string(), nodes) + &layer("outer", &tls, [inner.address(); 2]);
+    let folders = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|name| format!("{name}_temp_path {name};"));
+    let folders = folders.concat();
+    let config =
+        format!("daemon off; master_process off; pid pid; events {{}} http {{ access_log off; {folders} {layers} }}");
+    fs::write(folder.path().join("nginx.conf"), config).unwrap();
+    let mut nginx = command("nginx");
+    nginx
+        .arg("-p")
+        .arg(folder.path())
+        .args(["-c", "nginx.conf", "-e", "stderr"]);
+    let mut nginx = Process::spawn("nginx", nginx);
+    nginx.accepting(outer.address(), READY_TIMEOUT).await.unwrap();
+
+    let (url, secret, token) = (
+        format!("https://{}", outer.address()),
+        secret(fleet.node(0)),
+        idp.token("alice"),
+    );
+    let distrustful = Watchers::start(&packages, &[&url, &secret, &token]);
+    let watchers = Watchers::start(
+        &packages,
+        &[&url, &secret, &token, authority.certificate().to_str().unwrap()],
+    );
+    watchers.until("accepted").await;
+    distrustful.until_logged("TLS failed").await;
+    for index in 0..2 {
+        crash_and_restart(&mut fleet, index).await;
+    }
+    fleet.node(0).revoke(&json!({ "subject": "alice" })).await;
+    watchers.until("revoked").await;
+}

@@ -1,0 +1,141 @@
+//! Lints the sources of the packages, and checks what a release makes of them.
+
+use std::fs;
+use std::path::Path;
+
+use authmesh_test_support::packages::{NPM_TARBALL, OLD_FOLDER, WHEEL};
+use authmesh_test_support::process::{command, run};
+use authmesh_test_support::repository::root;
+use authmesh_test_support::tools;
+
+use super::{Packages, examples, source};
+
+#[test]
+fn the_package_for_node_and_its_examples_are_typed_and_free_of_lint() {
+    let (packages, node) = (Packages::install(), source("node"));
+    let tool = |name: &str| command(packages.node_modules().join(".bin").join(name));
+    let types = packages.node_modules().join("@types");
+    run(tool("tsc").arg("-p").arg(&node).arg("--typeRoots").arg(types));
+    run(tool("biome").args(["check", "--error-on-warnings"]).current_dir(&node));
+
+    let benchmark = root().join("tests/benches/packages/with-express.mjs");
+    run(tool("biome")
+        .args(["check", "--error-on-warnings", "--config-path=."])
+        .arg(benchmark)
+        .current_dir(&node));
+
+    let mut tsc = tool("tsc");
+    tsc.args(["--strict", "--noEmit", "--skipLibCheck", "--module", "node16"]);
+    for (index, example) in examples("node").iter().enumerate() {
+        let file = packages.app().join(format!("typed-{index}.mts"));
+        fs::write(&file, example).unwrap();
+        tsc.arg(file);
+    }
+    run(tsc.args(["--types", "node"]).current_dir(packages.app()));
+}
+
+#[test]
+fn the_package_for_python_is_typed_and_free_of_lint() {
+    let python = |arguments: &[&str]| {
+        let mut tool = command(tools::python());
+        tool.args(arguments).current_dir(source("python"));
+        run(tool.env("RUFF_NO_CACHE", "true").env("MYPY_CACHE_DIR", "/dev/null"));
+    };
+    // Ruff also rejects syntax that Python 3.9 lacks.
+    let benchmark = "../../tests/benches/packages";
+    python(&["-m", "ruff", "check", "--config=pyproject.toml", ".", benchmark]);
+    python(&[
+        "-m",
+        "ruff",
+        "format",
+        "--check",
+        "--config=pyproject.toml",
+        ".",
+        benchmark,
+    ]);
+    python(&["-m", "mypy", "authmesh"]);
+}
+
+#[test]
+fn the_go_modules_are_formatted_and_free_of_lint() {
+    let go = |arguments: &[&str], module: &str| run(tools::go().args(arguments).current_dir(root().join(module)));
+    let go_root = go(&["env", "GOROOT"], ".");
+    let go_bin = Path::new(go_root.trim()).join("bin");
+    let staticcheck = go(&["tool", "-n", "staticcheck"], "tests/support/tools/go");
+    let search_path = format!("{}:{}", go_bin.display(), std::env::var("PATH").unwrap());
+    for module in ["clients/go", "docs/examples/go-grpc", "tests/benches/packages/go"] {
+        let folder = root().join(module);
+        assert_eq!(
+            run(command(go_bin.join("gofmt")).arg("-l").arg(&folder)),
+            "",
+            "run gofmt"
+        );
+        go(&["vet", "./..."], module);
+        let mut lint = command(staticcheck.trim());
+        lint.env("PATH", &search_path)
+            .env("GOCACHE", go(&["env", "GOCACHE"], ".").trim());
+        lint.env("STATICCHECK_CACHE", tools::target_dir().join("tools/staticcheck-cache"));
+        run(lint.arg("./...").current_dir(folder));
+    }
+    assert_eq!(
+        go(&["list", "-m", "all"], "clients/go").lines().count(),
+        1,
+        "the package has no dependencies"
+    );
+}
+
+#[test]
+fn pip_installs_the_package_from_its_former_place_in_the_repository() {
+    if !root().join(".git").exists() {
+        tools::missing_input("this folder is not a Git clone");
+    }
+    let site = tempfile::tempdir().unwrap();
+    let url = format!("git+file://{}#subdirectory={OLD_FOLDER}/python", root().display());
+    let mut pip = command(tools::python());
+    pip.args(["-m", "pip", "install", "--quiet", "--no-build-isolation", "--no-index"]);
+    run(pip.arg("--target").arg(site.path()).arg(url));
+    assert!(site.path().join("authmesh/fastapi.py").is_file());
+}
+
+#[test]
+fn a_release_has_what_npm_and_pip_build_from_the_sources() {
+    let (packages, scratch) = (Packages::install(), tempfile::tempdir().unwrap());
+    let (folder, release) = (scratch.path(), packages.release());
+    run(command("npm").arg("pack").arg(source("node")).current_dir(folder));
+    let mut pip = packages.python(&["-m", "pip", "wheel", "--quiet", "--no-build-isolation", "--no-index"]);
+    run(pip.arg(source("python")).current_dir(folder));
+    let unpack = |name: &str, tarball: &Path, wheel: &Path| {
+        let target = folder.join(name);
+        run(packages.python(&["-m", "zipfile", "--extract"]).arg(wheel).arg(&target));
+        run(command("tar").arg("-xf").arg(tarball).current_dir(&target));
+        target
+    };
+    let version = env!("CARGO_PKG_VERSION");
+    let ours = unpack("ours", &release.join(NPM_TARBALL), &release.join(WHEEL));
+    let packed = folder.join(format!("authmesh-{version}.tgz"));
+    let theirs = unpack("theirs", &packed, &folder.join(WHEEL));
+    // These three files name the builder, or list their fields in another order.
+    let mut diff = command("diff");
+    diff.args([
+        "--recursive",
+        "--exclude=WHEEL",
+        "--exclude=RECORD",
+        "--exclude=METADATA",
+    ]);
+    run(diff.arg(&ours).arg(&theirs));
+
+    let info = format!("authmesh-{version}.dist-info");
+    let metadata = |folder: &Path| {
+        let text = fs::read_to_string(folder.join(&info).join("METADATA")).unwrap();
+        let lines = text.lines().filter(|line| !line.starts_with("Metadata-Version"));
+        let mut lines: Vec<String> = lines.map(str::to_owned).collect();
+        lines.sort();
+        lines
+    };
+    assert_eq!(metadata(&ours), metadata(&theirs));
+    for name in ["LICENSE-APACHE", "LICENSE-MIT"] {
+        for folder in [ours.join("package"), ours.join(&info).join("licenses")] {
+            assert!(fs::read(folder.join(name)).unwrap() == fs::read(root().join(name)).unwrap());
+        }
+    }
+}

@@ -1,0 +1,259 @@
+//! The ways in which the tests break a real Redis.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use authmesh_test_support::certificates::{Authority, CertifiedKey};
+use authmesh_test_support::ports::Port;
+use authmesh_test_support::process::{Process, command};
+use authmesh_test_support::redis_server::RedisServer;
+use authmesh_test_support::{eventually, repository};
+use tempfile::TempDir;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, BufWriter};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+
+/// One change to a working Redis. Faults can be combined.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Fault {
+    /// A line of `redis.conf`.
+    Setting(&'static str, &'static str),
+    /// A command to run after the start.
+    Command(&'static [&'static str]),
+    /// Nodes log in as the user of the manual, with these further ACL rules.
+    Acl(String),
+    /// The command is disabled with `rename-command`.
+    Renamed(String),
+    /// A proxy replaces the first string with the second, of the same length, in requests and replies.
+    Rewritten(&'static str, &'static str),
+    /// Nodes have `danger.any_eviction_policy`.
+    AnyPolicyAllowed,
+    /// The server is a Redis Cluster of one node that serves the slots up to this one.
+    Cluster(Option<u16>),
+    /// The first address is a cluster node without slots.
+    RemovedSeed,
+    WithReplica,
+    /// The server is the replica of another one.
+    Replica,
+    WrongPassword,
+    /// The address is that of the server's Sentinel.
+    Sentinel,
+    CannotSave,
+    Down,
+    Frozen,
+    Tls(Certificate),
+}
+
+/// What the server presents over TLS.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Certificate {
+    Valid,
+    FromUnknownAuthority,
+    ForAnotherHost,
+    WithoutHosts,
+    /// A self-signed certificate with CA:TRUE, which `openssl req -x509` creates by default.
+    OfTheAuthority,
+}
+
+/// The ACL rules of the manual.
+pub(super) fn documented_rules() -> Vec<String> {
+    let page = repository::read("docs/run/cluster.md");
+    let mut lines = page.lines();
+    let rules = lines.find_map(|line| line.strip_prefix("ACL SETUSER authmesh on >PASSWORD "));
+    rules.unwrap().split(' ').map(str::to_owned).collect()
+}
+
+/// A Redis with faults, and everything that must run as long as it does.
+pub(super) struct BrokenRedis {
+    pub(super) server: RedisServer,
+    urls: Vec<String>,
+    /// Lines of the section `redis`.
+    settings: String,
+    folder: TempDir,
+    authority: Authority,
+    other_servers: Vec<RedisServer>,
+    sentinel: Option<Process>,
+    /// For TLS, the cluster bus and the Sentinel.
+    ports: [Port; 3],
+}
+
+impl BrokenRedis {
+    pub(super) async fn start(faults: &[Fault]) -> Self {
+        let (folder, authority) = (TempDir::new().unwrap(), Authority::new());
+        let ports = [(); 3].map(|()| Port::reserve());
+        let mut arguments = Vec::new();
+        for fault in faults {
+            arguments.extend(server_arguments(fault, folder.path(), &authority, &ports));
+        }
+        let server = RedisServer::start(&arguments.iter().map(String::as_str).collect::<Vec<_>>()).await;
+        let mut redis = Self {
+            urls: vec![server.url()],
+            server,
+            settings: String::new(),
+            folder,
+            authority,
+            other_servers: Vec::new(),
+            sentinel: None,
+            ports,
+        };
+        for fault in faults {
+            redis.apply(fault).await;
+        }
+        redis
+    }
+
+    /// The section `redis` of a node's configuration.
+    pub(super) fn section(&self) -> String {
+        format!("\n[redis]\nurl = {:?}\n{}", self.urls, self.settings)
+    }
+
+    async fn apply(&mut self, fault: &Fault) {
+        match fault {
+            Fault::Setting(..) | Fault::Renamed(_) | Fault::AnyPolicyAllowed | Fault::Cluster(None) => {}
+            Fault::Command(words) => drop(self.server.cli(words)),
+            Fault::Acl(more) => self.log_in("right", more),
+            Fault::WrongPassword => self.log_in("wrong", ""),
+            Fault::Rewritten(from, to) => self.urls = vec![rewriting_proxy(self.server.address(), from, to).await],
+            Fault::Cluster(Some(last)) => {
+                self.server.cli(&["CLUSTER", "ADDSLOTSRANGE", "0", &last.to_string()]);
+                self.wait_for(&["CLUSTER", "INFO"], "cluster_state:ok").await;
+            }
+            Fault::RemovedSeed => {
+                let bus = Port::reserve();
+                let arguments = ["--cluster-enabled", "yes", "--cluster-port", &bus.number().to_string()];
+                let removed = RedisServer::start(&arguments).await;
+                self.urls.insert(0, removed.url());
+                self.other_servers.push(removed);
+            }
+            Fault::WithReplica => {
+                self.server.cli(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
+                let port = self.server.address().port().to_string();
+                let replica = RedisServer::start(&["--replicaof", "127.0.0.1", &port]).await;
+                self.other_servers.push(replica);
+                self.wait_for(&["INFO", "replication"], "state=online").await;
+            }
+            Fault::Replica => {
+                let primary = RedisServer::start(&[]).await;
+                self.server
+                    .cli(&["REPLICAOF", "127.0.0.1", &primary.address().port().to_string()]);
+                self.other_servers.push(primary);
+            }
+            Fault::Sentinel => self.start_sentinel().await,
+            Fault::CannotSave => {
+                self.server.cli(&["CONFIG", "SET", "save", "3600 1"]);
+                std::fs::remove_dir(self.folder.path().join("data")).unwrap();
+                self.server.cli(&["BGSAVE"]);
+                self.wait_for(&["INFO"], "rdb_last_bgsave_status:err").await;
+            }
+            Fault::Down => self.server.kill(),
+            Fault::Frozen => self.server.freeze(),
+            Fault::Tls(certificate) => {
+                if *certificate == Certificate::FromUnknownAuthority {
+                    // Any other certificate will do as the only trusted one.
+                    let other = self.authority.sign("other").certificate;
+                    self.settings += &format!("ca_file = {other:?}\n");
+                } else {
+                    self.settings += &format!("ca_file = {:?}\n", self.authority.certificate());
+                }
+                self.urls = vec![format!("rediss://{}", self.ports[0].address())];
+            }
+        }
+    }
+
+    async fn wait_for(&self, command: &[&str], text: &str) {
+        eventually(text, async || self.server.cli(command).contains(text)).await;
+    }
+
+    fn log_in(&mut self, password: &str, more_rules: &str) {
+        let rules = documented_rules();
+        let mut words = vec!["ACL", "SETUSER", "authmesh", "on", ">right"];
+        words.extend(rules.iter().map(String::as_str).chain(more_rules.split_whitespace()));
+        assert_eq!(self.server.cli(&words), "OK");
+        let file = self.folder.path().join("password");
+        std::fs::write(&file, password).unwrap();
+        self.settings += &format!("username = \"authmesh\"\npassword_file = {file:?}\n");
+    }
+
+    async fn start_sentinel(&mut self) {
+        let (file, address) = (self.folder.path().join("sentinel.conf"), self.ports[2].address());
+        let (port, primary) = (address.port(), self.server.address().port());
+        let config = format!("bind 127.0.0.1\nport {port}\nsentinel monitor main 127.0.0.1 {primary} 1\n");
+        std::fs::write(&file, config).unwrap();
+        let mut run = command("redis-server");
+        run.arg(&file).arg("--sentinel");
+        let sentinel = self.sentinel.insert(Process::spawn("sentinel", run));
+        sentinel.accepting(address, Duration::from_secs(60)).await.unwrap();
+        self.urls = vec![format!("redis://{address}")];
+    }
+}
+
+fn server_arguments(fault: &Fault, folder: &Path, authority: &Authority, ports: &[Port; 3]) -> Vec<String> {
+    let path = |path: &Path| path.to_str().unwrap().to_owned();
+    let settings = match fault {
+        Fault::Setting(name, value) => vec![(*name, (*value).to_owned())],
+        Fault::Renamed(command) => return vec!["--rename-command".into(), command.clone(), String::new()],
+        Fault::Cluster(_) => vec![
+            ("cluster-enabled", "yes".into()),
+            ("cluster-port", ports[1].number().to_string()),
+            ("cluster-require-full-coverage", "no".into()),
+        ],
+        Fault::CannotSave => {
+            std::fs::create_dir(folder.join("data")).unwrap();
+            vec![("dir", path(&folder.join("data")))]
+        }
+        Fault::Tls(certificate) => {
+            let files = match certificate {
+                Certificate::Valid | Certificate::FromUnknownAuthority => authority.sign("redis"),
+                Certificate::ForAnotherHost => authority.sign_for("redis", &["redis.example.com"]),
+                Certificate::WithoutHosts => authority.sign_for("127.0.0.1", &[]),
+                Certificate::OfTheAuthority => CertifiedKey {
+                    certificate: authority.certificate().to_owned(),
+                    key: authority.certificate().with_extension("key"),
+                },
+            };
+            vec![
+                ("tls-port", ports[0].number().to_string()),
+                ("tls-cert-file", path(&files.certificate)),
+                ("tls-key-file", path(&files.key)),
+                ("tls-ca-cert-file", path(authority.certificate())),
+                ("tls-auth-clients", "no".into()),
+            ]
+        }
+        _ => Vec::new(),
+    };
+    let arguments = settings.into_iter().map(|(name, value)| [format!("--{name}"), value]);
+    arguments.flatten().collect()
+}
+
+/// Starts a proxy, and returns its URL.
+async fn rewriting_proxy(server: SocketAddr, from: &'static str, to: &'static str) -> String {
+    assert_eq!(from.len(), to.len(), "the protocol states the length of each string");
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("redis://{}", listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        while let (Ok((client, _)), Ok(server)) = (listener.accept().await, TcpStream::connect(server).await) {
+            let ((requests, to_client), (replies, to_server)) = (client.into_split(), server.into_split());
+            tokio::spawn(rewrite(requests, to_server, from, to));
+            tokio::spawn(rewrite(replies, to_client, from, to));
+        }
+    });
+    url
+}
+
+/// Copies line by line. Every message of the protocol ends with a line break.
+async fn rewrite(reader: OwnedReadHalf, writer: OwnedWriteHalf, from: &str, to: &str) -> std::io::Result<()> {
+    writer.as_ref().set_nodelay(true)?;
+    let (mut reader, mut writer, mut line) = (BufReader::new(reader), BufWriter::new(writer), Vec::new());
+    while reader.read_until(b'\n', &mut line).await? > 0 {
+        if let Some(at) = line.windows(from.len()).position(|part| part == from.as_bytes()) {
+            line[at..at + to.len()].copy_from_slice(to.as_bytes());
+        }
+        writer.write_all(&line).await?;
+        line.clear();
+        if reader.buffer().is_empty() {
+            writer.flush().await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,257 @@
+//! Tests introspection and revocation with programs that use them, and compares all endpoints in each state.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use authmesh_test_support::apache::Apache;
+use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
+use authmesh_test_support::client::{Answer, REQUEST_TIMEOUT, http, send};
+use authmesh_test_support::envoy::Setup;
+use authmesh_test_support::eventually;
+use authmesh_test_support::fleet::key_ring;
+use authmesh_test_support::gateway::Gateway;
+use authmesh_test_support::idp::{Idp, Order};
+use authmesh_test_support::manual::block;
+use authmesh_test_support::process::command;
+use authmesh_test_support::raw;
+use authmesh_test_support::redis_server::RedisServer;
+use authmesh_test_support::repository::root;
+use authmesh_test_support::spellings::forged;
+use authmesh_test_support::tools;
+use authmesh_test_support::upstream::Upstream;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::steps::{output_with_input, wait_for_status};
+
+const CLIENT: &str = "billing";
+
+struct World {
+    node: Authmesh,
+    secret: String,
+    folder: TempDir,
+}
+
+impl World {
+    async fn start(issuer: &str, redis: &[String]) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let ring = key_ring(folder.path());
+        let shared = NodeSettings {
+            node: "a",
+            redis,
+            key_ring: ring.to_str().unwrap(),
+            server: "clients = \"billing=orders-api\"\n",
+            more: super::redis::REFUND,
+            ..NodeSettings::default()
+        };
+        let node = Authmesh::start_with_settings(issuer, shared).await;
+        let (code, secret, errors) = node.command(&["client-secret", CLIENT]);
+        assert_eq!((code, &*errors), (0, ""));
+        Self {
+            node,
+            secret: secret.trim().to_owned(),
+            folder,
+        }
+    }
+
+    async fn post_form(&self, path: &str, token: &str) -> Answer {
+        self.node
+            .post_form(path, (CLIENT, &self.secret), &[("token", token)])
+            .await
+    }
+
+    /// Envoy in front of the node, which asks it over gRPC.
+    async fn envoy(&self, upstream: &Upstream) -> Gateway {
+        let provider = json!({ "timeout": "10s", "failOpen": false, "statusOnError": "500" });
+        Gateway::envoy_with(&Setup::istio(&provider), self.node.address(), upstream.address()).await
+    }
+
+    /// What the endpoints say about a token: on an ordinary and on a sensitive route, and at /introspect.
+    async fn responses(&self, envoy: &Gateway, token: &str) -> [String; 3] {
+        let [ordinary, sensitive] = [
+            self.verify(envoy, "/", token).await,
+            self.verify(envoy, "/refund", token).await,
+        ];
+        let introspect = self.post_form("/introspect", token).await;
+        assert_eq!(
+            introspect.status == 503,
+            introspect.has("retry-after"),
+            "{introspect:?}"
+        );
+        let active = match introspect.status {
+            200 => introspect.json()["active"].to_string(),
+            status => status.to_string(),
+        };
+        [ordinary.to_string(), sensitive.to_string(), active]
+    }
+
+    /// The status that proxies get at /verify, at /verify/PATH and over gRPC.
+    async fn verify(&self, envoy: &Gateway, path: &str, token: &str) -> u16 {
+        let appended = format!("http://{}/verify{path}", self.node.address());
+        let responses = [
+            self.node.verify_path(path, token).await,
+            send(http().get(appended).bearer_auth(token)).await,
+            send(http().get(envoy.url(path)).bearer_auth(token)).await,
+        ];
+        for answer in &responses {
+            assert_eq!(answer.status, responses[0].status, "{path}: {responses:?}");
+            assert_eq!(answer.status == 503, answer.has("retry-after"), "{path}: {answer:?}");
+        }
+        responses[0].status
+    }
+
+    /// Revokes a token at /revoke, and returns the status.
+    async fn revoke(&self, token: &str) -> u16 {
+        let answer = self.post_form("/revoke", token).await;
+        assert_eq!(answer.status == 503, answer.has("retry-after"), "{answer:?}");
+        answer.status
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_endpoint_accepts_a_revoked_token_in_any_state() {
+    let idp = Idp::start().await;
+    let mut redis = RedisServer::start(&[]).await;
+    let world = World::start(&idp.issuer(), &[redis.url()]).await;
+    let upstream = Upstream::start().await;
+    let envoy = world.envoy(&upstream).await;
+    let token = async || idp.token(Order::default()).await;
+    let short = Order {
+        ttl: 1,
+        ..Order::default()
+    };
+    let (valid, revoked, later, expired) = (token().await, token().await, token().await, idp.token(short).await);
+    super::redis::coherent(&[&world.node], &valid).await;
+
+    assert_eq!(world.responses(&envoy, &valid).await, ["200", "200", "true"]);
+    assert_eq!(world.revoke(&revoked).await, 200);
+    assert_eq!(world.responses(&envoy, &revoked).await, ["401", "401", "false"]);
+    wait_for_status(&world.node, &expired, 401, "the token expires").await;
+    assert_eq!(world.responses(&envoy, &expired).await, ["401", "401", "false"]);
+    for ended in [&revoked, &expired] {
+        assert_eq!(world.revoke(ended).await, 200, "there is nothing left to revoke");
+    }
+
+    redis.kill();
+    eventually("the node is blind", async || {
+        world.node.verify_path("/refund", &valid).await.status == 503
+    })
+    .await;
+    assert_eq!(world.responses(&envoy, &valid).await, ["200", "503", "true"]);
+    assert_eq!(world.responses(&envoy, &revoked).await, ["401", "401", "false"]);
+    assert_eq!(world.responses(&envoy, &expired).await, ["401", "401", "false"]);
+    for _ in 0..2 {
+        assert_eq!(world.revoke(&later).await, 503, "in force here, and not committed");
+        assert_eq!(world.responses(&envoy, &later).await, ["401", "401", "false"]);
+    }
+    redis.restart().await;
+    eventually("the revocation is committed", async || {
+        world.revoke(&later).await == 200
+    })
+    .await;
+
+    // A node that has never reached the provider.
+    let unseen = token().await;
+    let mut idp = idp;
+    let issuer = idp.issuer();
+    idp.stop();
+    let alone = World::start(&issuer, &[]).await;
+    let envoy = alone.envoy(&upstream).await;
+    assert_eq!(alone.responses(&envoy, &unseen).await, ["503", "503", "503"]);
+    assert_eq!(alone.revoke(&unseen).await, 503);
+}
+
+/// Runs `tests/e2e/fixtures/npm/client.mjs`.
+fn openid_client(world: &World, action: &str, style: &str, secret: &str, token: &str) -> Value {
+    let project = world.folder.path().join("node");
+    if !project.exists() {
+        tools::node_project(world.folder.path());
+    }
+    let url = format!("http://{}", world.node.address());
+    let mut node = command("node");
+    node.args(["client.mjs", action, style, &url, CLIENT]);
+    let input = json!({ "secret": secret, "token": token }).to_string();
+    let output = output_with_input(node.current_dir(project), &input);
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn openid_client_introspects_and_revokes() {
+    let idp = Idp::start().await;
+    let world = World::start(&idp.issuer(), &[]).await;
+    for style in ["basic", "form"] {
+        let call = |action, secret, token: &str| openid_client(&world, action, style, secret, token);
+        let token = idp.token(Order::scope("orders:read admin")).await;
+        let active = call("introspect", &world.secret, &token);
+        assert_eq!(active["active"], true, "{style}");
+        assert_eq!(active["sub"], "alice", "{style}");
+        assert_eq!(active["scope"], "orders:read admin", "{style}");
+        assert_eq!(active["client_id"], "alice", "{style}");
+        let elsewhere = idp.token(Order::audience("billing-api")).await;
+        assert_eq!(
+            call("introspect", &world.secret, &elsewhere),
+            json!({ "active": false })
+        );
+        assert_eq!(
+            call("introspect", "wrong", &token)["error"],
+            "OAUTH_WWW_AUTHENTICATE_CHALLENGE",
+            "{style}"
+        );
+        assert_eq!(call("revoke", &world.secret, &token), Value::Null);
+        assert_eq!(call("introspect", &world.secret, &token), json!({ "active": false }));
+        // Invalid tokens are no error (RFC 7009 section 2.2).
+        assert_eq!(call("revoke", &world.secret, "unknown"), Value::Null, "{style}");
+    }
+}
+
+/// Django makes a user of `username`, which few issuers put into their tokens.
+#[tokio::test(flavor = "multi_thread")]
+async fn django_introspects_and_knows_the_user() {
+    let idp = Idp::start().await;
+    let world = World::start(&idp.issuer(), &[]).await;
+    let url = format!("http://{}/introspect", world.node.address());
+    let [read, write] = [Order::scope("orders:read"), Order::scope("orders:write")];
+    let tokens = [idp.token(read).await, idp.token(write).await, "garbage".to_owned()];
+    let settings = block("docs/services/introspection.md", "OAUTH2_PROVIDER").text;
+    let mut django = command(tools::python());
+    django.arg(root().join("tests/e2e/fixtures/django/resource.py"));
+    let output = output_with_input(django.args([&url, &world.secret]).args(tokens), &settings);
+    let [printed, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    assert_eq!(printed, "200 orders of alice\n403 \n403 \n", "{errors}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn apache_learns_of_a_revocation_within_a_minute() {
+    let idp = Idp::start().await;
+    let world = World::start(&idp.issuer(), &[]).await;
+    let upstream = Upstream::start().await;
+    let apache = Apache::start(world.node.address(), upstream.address(), CLIENT, &world.secret).await;
+    let client = http();
+    let get = async |path: &str, token: &str| send(client.get(apache.gateway.url(path)).bearer_auth(token)).await;
+    let (token, other) = (
+        idp.token(Order::scope("orders:read")).await,
+        idp.token(Order::scope("admin")).await,
+    );
+    let seen = get("/orders", &token).await.seen_upstream();
+    assert_eq!(seen.all("oidc_claim_sub"), ["alice"]);
+    let until: u64 = seen.all("oidc_claim_exp")[0].parse().unwrap();
+    for mut lines in forged(&["OIDC-CLAIM-sub", "OIDC-CLAIM-roles"]) {
+        lines.push(format!("Authorization: Bearer {token}"));
+        let lines: Vec<&[u8]> = lines.iter().map(String::as_bytes).collect();
+        let answer = raw::exchange(apache.gateway.address(), &raw::get("/orders", &lines), REQUEST_TIMEOUT).await;
+        let seen = answer.unwrap().seen_upstream();
+        assert_eq!(seen.all("oidc_claim_sub"), ["alice"]);
+        assert!(!seen.headers.iter().any(|(_, value)| value == "forged"), "{seen:?}");
+    }
+    get("/admin", &token).await.expect(401, "without the scope");
+    get("/admin", &other).await.expect(200, "with the scope");
+    get("/orders", "garbage").await.expect(401, "garbage");
+
+    assert_eq!(world.revoke(&token).await, 200);
+    let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+    assert!(until <= now() + 60, "{until}");
+    while now() <= until + 1 {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    get("/orders", &token).await.expect(401, "revoked a minute ago");
+}

@@ -1,0 +1,61 @@
+//! Tests a node with the tokens of particular providers, and what operators are told when an issuer's tokens fail.
+
+mod causes;
+mod doctor;
+mod shapes;
+
+use authmesh_test_support::authmesh::{ADMIN_TOKEN, Authmesh, NodeSettings};
+use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::process::command;
+use authmesh_test_support::tools;
+
+use super::steps::{assert_has, log_line, output_with_input};
+
+const KEYCLOAK: &str = "https://sso.example.com/realms/acme";
+/// Settings of an issuer that uses introspection. [`start`] supplies the secret.
+const INTROSPECTION: &str = "validate = \"introspection\"\nupstream.client_id = \"gateway\"\n";
+
+/// Starts a node whose first issuer is the mock, with further settings of that issuer and further sections.
+async fn start(idp: &IdpDouble, issuer: &str, more: &str) -> Authmesh {
+    start_at(&idp.issuer(), issuer, more).await
+}
+
+async fn start_at(url: &str, issuer: &str, more: &str) -> Authmesh {
+    // Any text will do as a secret, and this file is in the node's folder.
+    let issuer = match issuer.contains("upstream.client_id") {
+        true => format!("{issuer}upstream.client_secret_file = \"admin-token\"\n"),
+        false => issuer.to_owned(),
+    };
+    let settings = NodeSettings {
+        issuer: &issuer,
+        more,
+        unready: true,
+        ..NodeSettings::default()
+    };
+    Authmesh::start_with_settings(url, settings).await
+}
+
+/// A section for a Keycloak realm whose JWKS is that of the mock.
+fn keycloak(idp: &IdpDouble) -> String {
+    format!(
+        "[[issuers]]\naudience = \"orders-api\"\njwks_url = \"{}\"\n\
+         preset = {{ name = \"keycloak\", server = \"sso.example.com\", realm = \"acme\" }}\n",
+        idp.jwks_url()
+    )
+}
+
+/// Runs a command in the node's folder. Returns the exit code, and both output streams.
+fn run(node: &Authmesh, arguments: &[&str], stdin: &str) -> (i32, String) {
+    let config = node.config_file();
+    let mut run = command(tools::authmesh_binary());
+    run.args(arguments).arg("--config").arg(&config);
+    run.current_dir(config.parent().unwrap());
+    run.env("AUTHMESH_ADMIN_TOKEN", ADMIN_TOKEN);
+    let output = tokio::task::block_in_place(|| output_with_input(&mut run, stdin));
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.code().unwrap(), text)
+}
+
+pub(super) fn explain(node: &Authmesh, options: &[&str], token: &str) -> (i32, String) {
+    run(node, &[&["token", "explain"], options].concat(), token)
+}

@@ -1,0 +1,38 @@
+//! End-to-end tests with real programs: authmesh, `oidc-provider`, nginx and curl.
+//!
+//! Each test starts separate programs on separate ports, so tests can run in parallel.
+
+mod abuse;
+mod behind_nginx;
+mod broken_redis;
+mod browsers;
+mod clients;
+mod dev_mode;
+mod forward_auth;
+mod gossip;
+mod introspection;
+mod issuers;
+mod logout;
+mod mcp;
+mod measured;
+mod moved_redis;
+mod offline;
+mod open_files;
+mod outages;
+mod receipts;
+mod recheck;
+mod records;
+mod redis;
+mod redis_cluster;
+mod reloading;
+mod replaced;
+mod revocation;
+mod rotation;
+mod round_trips;
+mod signals;
+mod stalled_logs;
+mod state_directory;
+mod status_page;
+mod steps;
+mod tls;
+mod token_records;

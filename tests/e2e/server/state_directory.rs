@@ -1,0 +1,265 @@
+//! Tests a node that keeps its revocations and its key ring in a state directory.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use authmesh_test_support::authmesh::{ADMIN_TOKEN, Authmesh, NodeSettings};
+use authmesh_test_support::client::{http, send};
+use authmesh_test_support::eventually;
+use authmesh_test_support::idp_double::{AUDIENCE, IdpDouble};
+use authmesh_test_support::process::{Process, command};
+use authmesh_test_support::tools;
+use serde_json::json;
+use tempfile::TempDir;
+
+use super::redis::{REFUND, World, coherent, is_not_ready, recovered, revoke};
+use super::steps::{assert_has, run_cli};
+
+const DEADLINE: Duration = Duration::from_secs(60);
+
+struct Machine {
+    world: World,
+    state: TempDir,
+    alice: String,
+    carol: String,
+}
+
+impl Machine {
+    async fn new() -> Self {
+        let world = World::new(&[]).await;
+        Self {
+            alice: world.token("alice").await,
+            carol: world.token("carol").await,
+            state: tempfile::tempdir().unwrap(),
+            world,
+        }
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.state.path().join(name)
+    }
+
+    async fn start(&self, shared: NodeSettings<'_>) -> Authmesh {
+        let shell = format!("export STATE_DIRECTORY='{}'; exec \"$@\"", self.state.path().display());
+        let shared = NodeSettings {
+            node: "a",
+            more: REFUND,
+            shell: &shell,
+            ..shared
+        };
+        Authmesh::start_with_settings(&self.world.idp.issuer(), shared).await
+    }
+
+    /// Signs alice out at a single node, and stops it.
+    async fn sign_out(&self) {
+        let node = self.start(NodeSettings::default()).await;
+        revoke(&node, "alice").await;
+        stop(node).await;
+    }
+
+    /// Checks that `/readyz`, `status` and the log name the cause.
+    async fn assert_unready(&self, mut node: Authmesh, cause: &str) {
+        eventually("/readyz names the cause", async || {
+            node.get("/readyz").await.body.contains(cause)
+        })
+        .await;
+        is_not_ready(&node, &self.carol, &self.alice).await;
+        let (code, status, _) = node.command(&["status"]);
+        assert!(code == 1 && status.contains(cause), "{status}");
+        assert!(node.process().log().contains(cause));
+        stop(node).await;
+    }
+}
+
+async fn stop(mut node: Authmesh) {
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crash_after_the_receipt_loses_nothing() {
+    let machine = Machine::new().await;
+    let mut node = machine.start(NodeSettings::default()).await;
+    let receipt = node.revoke(&json!({ "subject": "alice" })).await;
+    node.process().kill();
+    assert_eq!(
+        (&receipt["state"], &receipt["forgotten_at_restart"]),
+        (&json!("committed"), &json!(false))
+    );
+    let node = machine.start(NodeSettings::default()).await;
+    recovered(&[&node], &machine.carol, &[&machine.alice]).await;
+    for file in std::fs::read_dir(machine.state.path()).unwrap().flatten() {
+        let is_private = |data: std::fs::Metadata| data.permissions().mode() & 0o077 == 0;
+        assert!(file.metadata().ok().is_none_or(is_private), "{file:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_grows_into_a_cluster_with_its_own_key_ring() {
+    let machine = Machine::new().await;
+    machine.sign_out().await;
+    let (own, other) = (machine.file("key-ring.toml"), machine.world.ring());
+    let redis = [machine.world.redis.url()];
+    let member = |ring, cluster, unready| NodeSettings {
+        redis: &redis,
+        key_ring: ring,
+        cluster,
+        unready,
+        ..NodeSettings::default()
+    };
+    // A cluster with another key ring or name cannot supply these revocations.
+    let stranger = machine.world.node_with("b", REFUND).await;
+    coherent(&[&stranger], &machine.carol).await;
+    let (own, other) = (own.to_str().unwrap(), other.to_str().unwrap());
+    machine
+        .assert_unready(machine.start(member(other, "", true)).await, own)
+        .await;
+    stop(stranger).await;
+    let renamed = machine.start(member(own, "name = \"orders\"\n", true)).await;
+    machine.assert_unready(renamed, "cluster.name = \"authmesh\"").await;
+
+    assert_eq!(machine.world.redis.cli(&["FLUSHALL"]).trim(), "OK");
+    let node = machine.start(member(own, "", false)).await;
+    recovered(&[&node], &machine.carol, &[&machine.alice]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_revocations_may_change_its_key_ring() {
+    let machine = Machine::new().await;
+    stop(machine.start(NodeSettings::default()).await).await;
+    assert!(machine.file("marks").exists());
+    let ring = machine.world.ring();
+    let shared = NodeSettings {
+        key_ring: ring.to_str().unwrap(),
+        cluster: "name = \"orders\"\n",
+        ..NodeSettings::default()
+    };
+    coherent(&[&machine.start(shared).await], &machine.carol).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_that_cannot_be_written_is_still_read() {
+    let machine = Machine::new().await;
+    machine.sign_out().await;
+    // Unlike a mode, a directory in place of a file also stops root.
+    std::fs::remove_file(machine.file("marks.lock")).unwrap();
+    for name in ["marks.lock", "marks.tmp"] {
+        std::fs::create_dir(machine.file(name)).unwrap();
+    }
+    let node = machine.start(NodeSettings::default()).await;
+    assert_eq!(node.verify(&machine.alice).await.status, 401);
+    let receipt = node.revoke(&json!({ "subject": "bob" })).await;
+    assert_eq!(receipt["forgotten_at_restart"], true, "{receipt}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_without_its_key_ring_keeps_the_node_unready() {
+    let machine = Machine::new().await;
+    machine.sign_out().await;
+    let ring = machine.file("key-ring.toml");
+    std::fs::rename(&ring, machine.file("backup")).unwrap();
+    let unready = NodeSettings {
+        unready: true,
+        ..NodeSettings::default()
+    };
+    machine
+        .assert_unready(machine.start(unready).await, "key-ring.toml")
+        .await;
+    std::fs::rename(machine.file("backup"), &ring).unwrap();
+    let node = machine.start(NodeSettings::default()).await;
+    recovered(&[&node], &machine.carol, &[&machine.alice]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn services_follow_a_node_with_a_generated_key_ring() {
+    let machine = Machine::new().await;
+    let shared = NodeSettings {
+        server: "followers = [\"orders\"]\n",
+        ..NodeSettings::default()
+    };
+    let node = machine.start(shared).await;
+    let mut run = command(tools::authmesh_binary());
+    run.args(["client-secret", "orders", "--follower", "--config"]);
+    let run = run.arg(node.config_file()).env("STATE_DIRECTORY", machine.state.path());
+    let secret = String::from_utf8(run.output().unwrap().stdout).unwrap();
+    let follow = http().get(format!("http://{}/follow?v=1", node.address()));
+    let response = follow.basic_auth("orders", Some(secret.trim())).send().await;
+    assert_eq!(response.unwrap().status(), 200);
+}
+
+/// Writes a configuration with free ports and these settings of the section `admin`.
+fn write_config(folder: &Path, idp: &IdpDouble, admin: &str) {
+    let config = format!(
+        "[server]\nlisten = \"127.0.0.1:0\"\nclients = [{AUDIENCE:?}]\n[admin]\nlisten = \"localhost:0\"\n{admin}\n\
+         [[issuers]]\nurl = {:?}\naudience = {AUDIENCE:?}\n[danger]\nallow_http = true\n",
+        idp.issuer()
+    );
+    std::fs::write(folder.join("authmesh.toml"), config).unwrap();
+}
+
+fn spawn_with_flag(folder: &Path) -> Process {
+    let mut serve = command(tools::authmesh_binary());
+    serve
+        .args(["serve", "--config", "authmesh.toml", "--state-dir", "state"])
+        .current_dir(folder);
+    Process::spawn("authmesh", serve)
+}
+
+/// Starts a node with `--state-dir`, and returns it with the URL that it logs.
+async fn start_with_flag(folder: &Path) -> (Process, String) {
+    let (mut node, mut url) = (spawn_with_flag(folder), None);
+    eventually("the node serves", async || {
+        let log = node.log();
+        assert!(node.is_alive(), "{log}");
+        let address = log.split_once("is serving address=");
+        url = address.map(|(_, rest)| format!("http://{}", rest.split(' ').next().unwrap()));
+        url.is_some()
+    })
+    .await;
+    let url = url.unwrap();
+    node.answering(&format!("{url}/readyz"), DEADLINE).await.unwrap();
+    (node, url)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_find_a_node_on_free_ports_by_its_state_directory() {
+    let (idp, folder) = (IdpDouble::start().await, tempfile::tempdir().unwrap());
+    let run = |code, command: &str| run_cli(folder.path(), code, &format!("{command} --state-dir state"));
+    let (alice, bob) = (idp.token("alice"), idp.token("bob"));
+    write_config(folder.path(), &idp, "");
+    assert_has(&run(2, "status"), &["no node has been started"]);
+
+    let (mut node, url) = start_with_flag(folder.path()).await;
+    let secret = run(0, &format!("client-secret {AUDIENCE}"));
+    let is_active = async |url: &str, token: &str| {
+        let request = http().post(format!("{url}/introspect")).form(&[("token", token)]);
+        let answer = send(request.basic_auth(AUDIENCE, Some(secret.trim()))).await;
+        answer.expect(200, "introspection").json()["active"] == true
+    };
+    assert!(is_active(&url, &alice).await);
+    let mut second = spawn_with_flag(folder.path());
+    assert_eq!(second.ended(DEADLINE).await.code(), Some(2));
+    assert_has(&second.log(), &["another node is running with --state-dir state"]);
+    assert_has(&run(0, "revoke --subject alice"), &["committed"]);
+    assert!(!is_active(&url, &alice).await);
+    node.kill();
+
+    let (_node, url) = start_with_flag(folder.path()).await;
+    assert!(!is_active(&url, &alice).await && is_active(&url, &bob).await);
+    assert_has(&run(0, "health"), &["ready"]);
+    assert_has(&run(0, "status"), &["coherent, ready", "1 revocation"]);
+    assert_has(&run(0, "doctor"), &["the node reports no problems"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_invalid_configuration_file_does_not_block_a_sign_out() {
+    let (idp, folder) = (IdpDouble::start().await, tempfile::tempdir().unwrap());
+    std::fs::write(folder.path().join("credential"), ADMIN_TOKEN).unwrap();
+    write_config(folder.path(), &idp, "token_file = \"credential\"");
+    let (_node, url) = start_with_flag(folder.path()).await;
+    let verify = http().get(format!("{url}/verify")).bearer_auth(idp.token("alice"));
+    send(verify.try_clone().unwrap()).await.expect(200, "a valid token");
+    std::fs::write(folder.path().join("authmesh.toml"), "[[routes]").unwrap();
+    run_cli(folder.path(), 0, "revoke --subject alice --state-dir state");
+    send(verify).await.expect(401, "a revoked token");
+}

@@ -1,0 +1,218 @@
+//! The status page in a real browser.
+
+use authmesh_test_support::authmesh::{ADMIN_TOKEN, Authmesh, NodeSettings};
+use authmesh_test_support::dev::DevCluster;
+use authmesh_test_support::fleet::key_ring;
+use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::ports::Port;
+use authmesh_test_support::process::command;
+use authmesh_test_support::redis_server::RedisServer;
+use authmesh_test_support::{eventually, tools};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::process::Command;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_works_with_the_status_page() {
+    tools::require("chromium");
+    let mut cluster = DevCluster::start(2).await;
+    let token = cluster.token(&[("sub", "mallory")]).await;
+    for node in 0..2 {
+        cluster.verify(node, &token).await.expect(200, "before");
+    }
+    let link = cluster.process().log();
+    let link = link.split_whitespace().find(|word| word.contains("/#"));
+    let setup = json!({
+        "link": link.expect("the link to the status page"),
+        "credential": cluster.printed().admin_credential(),
+        "token": token,
+        "verify": format!("{}/verify", cluster.printed().nodes[1].forward_auth),
+    });
+    let result = run_script("page.mjs", &setup).await;
+    result.unwrap_or_else(|error| panic!("{error}\n{}", cluster.process().log()));
+}
+
+/// The error is what the script printed.
+pub(super) async fn run_script(name: &str, setup: &Value) -> Result<(), String> {
+    let scratch = TempDir::new().unwrap();
+    let project = tools::node_project(scratch.path());
+    let output = Command::from(command("node"))
+        .current_dir(project)
+        .args([name, &setup.to_string()])
+        .kill_on_drop(true)
+        .output()
+        .await
+        .unwrap();
+    let error = || String::from_utf8_lossy(&output.stderr).into_owned();
+    output.status.success().then_some(()).ok_or_else(error)
+}
+
+fn process_id(redis: &RedisServer) -> u32 {
+    let info = redis.cli(&["INFO", "server"]);
+    let id = info.lines().find_map(|line| line.strip_prefix("process_id:"));
+    id.unwrap().trim().parse().unwrap()
+}
+
+/// Revokes in the page of a node. `receipts.mjs` describes the steps. `SCREENSHOTS` names a folder for pictures.
+async fn check_receipts(node: &Authmesh, steps: Value) {
+    let (url, screenshots) = (
+        format!("http://{}", node.admin_address()),
+        std::env::var("SCREENSHOTS").ok(),
+    );
+    let setup = json!({ "url": url, "credential": ADMIN_TOKEN, "steps": steps, "screenshots": screenshots });
+    let result = run_script("receipts.mjs", &setup).await;
+    result.unwrap_or_else(|error| panic!("{error}"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_warns_that_a_node_will_forget_a_revocation() {
+    tools::require("chromium");
+    let idp = IdpDouble::start().await;
+    let node = Authmesh::start(&idp.issuer()).await;
+    let step =
+        json!({ "target": "jti", "value": "forgotten", "colour": "amber", "says": ["lost when the node stops"] });
+    check_receipts(&node, json!([step])).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_is_green_only_for_a_complete_sign_out() {
+    tools::require("chromium");
+    let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
+    let (folder, closed_port) = (TempDir::new().unwrap(), Port::reserve());
+    key_ring(folder.path());
+    // The provider of `web` is down. `api_keys` has token records, but no node has their database.
+    let web = idp.issuer();
+    let (desktop, api_keys) = (format!("{web}/desktop"), format!("{web}/api-keys"));
+    let mut issuers = format!(
+        "[issuers.sign_out]\nsubject = [\"POST http://{}/{{subject}}\"]\n",
+        closed_port.address()
+    );
+    for url in [&desktop, &api_keys] {
+        let jwks_url = idp.jwks_url();
+        issuers += &format!("[[issuers]]\nurl = {url:?}\naudience = \"orders-api\"\njwks_url = {jwks_url:?}\n");
+        issuers += "claims = [\"tenant=/client_id\", \"username=/sub\"]\n";
+    }
+    let (ring, redis_urls) = (folder.path().join("keyring"), [redis.url()]);
+    let start = |node| {
+        let settings = NodeSettings {
+            node,
+            redis: &redis_urls,
+            key_ring: ring.to_str().unwrap(),
+            issuer: &issuers,
+            ..NodeSettings::default()
+        };
+        Authmesh::start_with_settings(&web, settings)
+    };
+    let (a, b) = (start("a").await, start("b").await);
+    eventually("the nodes know each other", async || {
+        let receipt = a.revoke(&json!({ "jti": "none", "issuer": web })).await;
+        receipt["missing"] == json!([]) && receipt["confirmed_by"] != json!([])
+    })
+    .await;
+    let tokens = [("annika", &web), ("evelyn", &web), ("evelyn", &desktop)];
+    let tokens = tokens.map(|(subject, issuer)| idp.token_with(json!({ "sub": subject, "iss": issuer })));
+    for token in &tokens {
+        a.verify(token).await.expect(200, "before");
+    }
+
+    let steps = json!([
+        { "target": "jti", "value": "token-1", "issuer": web, "colour": "green", "says": ["on all nodes"] },
+        {
+            "target": "subject", "value": "mallory", "issuer": web,
+            "colour": "red", "says": ["is incomplete", "can still get new tokens"],
+        },
+        {
+            "target": "subject", "value": "customer", "issuer": api_keys,
+            "colour": "red", "says": ["not ended", "authmesh tokens end --owner customer"],
+        },
+        {
+            "target": "subject", "value": "annika", "issuer": desktop,
+            "colour": "amber", "says": ["also has tokens from", "refresh tokens still work"],
+        },
+        {
+            "target": "subject", "value": "evelyn", "issuer": "All issuers",
+            "colour": "red", "says": ["at all issuers", desktop, api_keys],
+        },
+        {
+            "freeze": b.id(), "target": "jti", "value": "frozen-node", "issuer": web,
+            "colour": "amber", "says": ["have not confirmed", "missing"],
+        },
+        {
+            "freeze": process_id(&redis), "target": "jti", "value": "frozen-redis", "issuer": web,
+            "colour": "red", "says": ["is incomplete", "not yet confirmed"],
+        },
+    ]);
+    check_receipts(&a, steps).await;
+    for (token, status) in tokens.iter().zip([200, 401, 401]) {
+        a.verify(token).await.expect(status, "after");
+    }
+}
+
+const ROUTES: &str = r#"
+[[routes]]
+host = "payments.eu-central.example.com"
+path = "/v2/merchants/refunds"
+methods = ["POST", "PUT", "DELETE"]
+scopes = ["payments:write"]
+roles_any = ["finance-approver", "administrator"]
+sensitive = true
+max_age = "30s"
+
+[[routes]]
+path = "/docs"
+access = "public"
+"#;
+
+/// `layout.mjs` causes a day's ordinary events, and then stops Redis. `SCREENSHOTS` names a folder for pictures.
+#[tokio::test(flavor = "multi_thread")]
+async fn every_view_fits_a_phone_and_a_desktop() {
+    tools::require("chromium");
+    let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
+    let (folder, gossip_ports) = (TempDir::new().unwrap(), [Port::reserve(), Port::reserve()]);
+    let (ring, redis_urls, issuer) = (key_ring(folder.path()), [redis.url()], idp.issuer());
+    let tenant = "https://login.microsoftonline.com/8eaef023-2b34-4da1-9baa-8bc8c9d6a490/v2.0";
+    let second_issuer = format!(
+        "[[issuers]]\nurl = {tenant:?}\naudience = \"orders-api\"\njwks_url = {:?}\n\
+         claims = [\"tenant=/client_id\", \"username=/sub\"]\n",
+        idp.jwks_url()
+    );
+    let start = async |node, gossip: &Port| {
+        let settings = NodeSettings {
+            node,
+            redis: &redis_urls,
+            key_ring: ring.to_str().unwrap(),
+            server: "followers = [\"orders-api\"]\n",
+            issuer: &second_issuer,
+            more: &format!("\n[gossip]\nbind = \"{}\"\n{ROUTES}", gossip.address()),
+            ..NodeSettings::default()
+        };
+        Authmesh::start_with_settings(&issuer, settings).await
+    };
+    let a = start("authmesh-7c9f8d6b54-x2kqp", &gossip_ports[0]).await;
+    let b = start("authmesh-7c9f8d6b54-m8zrt", &gossip_ports[1]).await;
+    for node in [&a, &b] {
+        eventually("the nodes have accepted each other", async || {
+            let gossip = &node.admin_json("/v1/health").await["gossip"];
+            gossip["members"] == 1 && gossip["coherent_by_gossip"] == true
+        })
+        .await;
+    }
+    let clients = ["storefront-web", "3f1c9a52-7be4-4d0e-9a41-6c2f0d8e5b77", "mobile-app"];
+    let token = |user: usize| json!({ "sub": format!("user-{user}"), "iss": tenant, "client_id": clients[user % 3] });
+    let (code, secret, error) = a.command(&["client-secret", "orders-api", "--follower"]);
+    assert_eq!(code, 0, "{error}");
+    let setup = json!({
+        "url": format!("http://{}", a.admin_address()),
+        "credential": ADMIN_TOKEN,
+        "forwardAuth": format!("http://{}", a.address()),
+        "follower": format!("orders-api:{}", secret.trim()),
+        "issuer": tenant,
+        "tokens": (0..20).map(|user| idp.token_with(token(user))).collect::<Vec<_>>(),
+        "wrongAudience": idp.token_with(json!({ "sub": "alice", "iss": tenant, "aud": "account" })),
+        "redis": process_id(&redis),
+        "peerAddress": b.address(),
+        "screenshots": std::env::var("SCREENSHOTS").ok(),
+    });
+    let result = run_script("layout.mjs", &setup).await;
+    result.unwrap_or_else(|error| panic!("{error}"));
+}

@@ -1,0 +1,121 @@
+//! Steps and checks that many tests share.
+
+use std::io::Write as _;
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use authmesh_test_support::authmesh::Authmesh;
+use authmesh_test_support::client::{RequestBuilder, send};
+use authmesh_test_support::process::command;
+use authmesh_test_support::{eventually, tools};
+use serde_json::{Value, json};
+use tokio::task::JoinHandle;
+
+#[track_caller]
+pub(super) fn assert_has(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "{part:?} is missing in:\n{text}");
+    }
+}
+
+/// Runs a command against a node, asserts its exit code, and returns its standard output.
+#[track_caller]
+pub(super) fn expect_exit(node: &Authmesh, expected: i32, arguments: &[&str]) -> String {
+    let (code, output, errors) = node.command(arguments);
+    assert_eq!(code, expected, "{output}{errors}");
+    output
+}
+
+/// Runs a command in a folder, without any variables of authmesh. Asserts its exit code, and returns all its output.
+#[track_caller]
+pub(super) fn run_cli(folder: &Path, expected: i32, arguments: &str) -> String {
+    let mut run = command(tools::authmesh_binary());
+    let output = run
+        .args(arguments.split_whitespace())
+        .current_dir(folder)
+        .output()
+        .unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.code(), Some(expected), "authmesh {arguments}: {text}");
+    text
+}
+
+/// Runs a program to its end, with this text on its standard input.
+pub(super) fn output_with_input(run: &mut Command, input: &str) -> Output {
+    run.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = run.spawn().unwrap();
+    // After a usage error, a command does not read its input.
+    let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
+    child.wait_with_output().unwrap()
+}
+
+/// Verifies a token, and asserts that it is accepted with this `X-Authmesh-Outcome`.
+pub(super) async fn expect_outcome(node: &Authmesh, token: &str, outcome: &str) {
+    let answer = node.verify(token).await;
+    assert_eq!(answer.expect(200, outcome).header("x-authmesh-outcome"), outcome);
+}
+
+/// Waits until the node responds to a token with this status.
+pub(super) async fn wait_for_status(node: &Authmesh, token: &str, status: u16, what: &str) {
+    eventually(what, async || node.verify(token).await.status == status).await;
+}
+
+/// Revokes a subject, and returns the receipt in whatever state.
+pub(super) async fn revoke_subject(node: &Authmesh, subject: &str) -> Value {
+    node.revoke(&json!({ "subject": subject, "why": "end to end" })).await
+}
+
+/// Waits for the first log line that contains `text`.
+pub(super) async fn log_line(node: &mut Authmesh, text: &str) -> String {
+    let mut line = None;
+    eventually(text, async || {
+        let log = node.process().log();
+        line = log.lines().find(|line| line.contains(text)).map(str::to_owned);
+        line.is_some()
+    })
+    .await;
+    line.unwrap()
+}
+
+/// A client that repeats a request without a pause, and expects 200 each time.
+pub(super) struct Load {
+    responses: Arc<AtomicUsize>,
+    is_stopped: Arc<AtomicBool>,
+    task: JoinHandle<()>,
+}
+
+impl Load {
+    pub(super) fn start(request: RequestBuilder) -> Self {
+        let (responses, is_stopped) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
+        Self {
+            responses: Arc::clone(&responses),
+            is_stopped: Arc::clone(&is_stopped),
+            task: tokio::spawn(async move {
+                while !is_stopped.load(Ordering::Relaxed) {
+                    let copy = request.try_clone().unwrap();
+                    send(copy).await.expect(200, "a request under load");
+                    responses.fetch_add(1, Ordering::Relaxed);
+                }
+            }),
+        }
+    }
+
+    /// Waits for ten more responses.
+    pub(super) async fn advance(&self) {
+        let target = self.responses.load(Ordering::Relaxed) + 10;
+        eventually("the client gets responses", async || {
+            assert!(!self.task.is_finished(), "a request has failed");
+            self.responses.load(Ordering::Relaxed) >= target
+        })
+        .await;
+    }
+
+    /// Stops after ten more responses, and asserts that no request has failed.
+    pub(super) async fn finish(self) {
+        self.advance().await;
+        self.is_stopped.store(true, Ordering::Relaxed);
+        self.task.await.unwrap();
+    }
+}

@@ -1,0 +1,9 @@
+//! Tests several nodes with faults that the chaos scenarios do not cover.
+#![forbid(unsafe_code)]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod bad_input;
+mod memory;
+mod real_provider;
+mod status_page;
+mod world;

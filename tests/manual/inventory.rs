@@ -1,0 +1,189 @@
+//! Every code block of the manual has a test, and every test that a page names exists.
+#![forbid(unsafe_code)]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::symlink;
+use std::process::Command;
+
+use authmesh_manual_tests::{CLAIMS, inventory};
+use authmesh_test_support::manual::docs;
+use authmesh_test_support::process::run;
+use authmesh_test_support::repository::{files, read, root};
+
+/// The names of all tests in the repository.
+fn tests() -> BTreeSet<String> {
+    let folders = ["crates", "docs/examples", "tests"].map(|folder| files(&root().join(folder)));
+    let mut names = BTreeSet::new();
+    for file in folders
+        .iter()
+        .flatten()
+        .filter(|file| file.extension().is_some_and(|kind| kind == "rs"))
+    {
+        let text = std::fs::read_to_string(file).unwrap();
+        let mut is_test = false;
+        for line in text.lines().map(str::trim) {
+            let name = line.strip_prefix("async ").unwrap_or(line).strip_prefix("fn ");
+            if let Some((name, _)) = name.and_then(|rest| rest.split_once('(')) {
+                names.extend(is_test.then(|| name.to_owned()));
+            }
+            is_test =
+                line.starts_with("#[test]") || line.starts_with("#[tokio::test") || is_test && line.starts_with("#[");
+        }
+    }
+    let scenarios = ["tests/providers", "tests/kubernetes/scenarios"].map(|folder| files(&root().join(folder)));
+    for file in scenarios
+        .iter()
+        .flatten()
+        .filter(|file| file.extension().is_some_and(|kind| kind == "py"))
+    {
+        let text = std::fs::read_to_string(file).unwrap();
+        let functions = text
+            .lines()
+            .filter_map(|line| Some(line.strip_prefix("def ")?.split_once('(')?.0));
+        names.extend(functions.map(str::to_owned));
+    }
+    assert!(names.len() > 1_000, "only {} tests were found", names.len());
+    names
+}
+
+#[test]
+fn every_code_block_of_the_manual_has_a_test() {
+    let blocks = inventory();
+    let forgotten = blocks.iter().filter(|(claim, _)| claim.is_none());
+    let forgotten: Vec<String> = forgotten
+        .map(|(_, block)| format!("{}:{} ({})", block.page, block.line, block.language))
+        .collect();
+    assert!(
+        forgotten.is_empty(),
+        "name a test in tests/manual/claims.txt for {}",
+        forgotten.join(", ")
+    );
+    let tests = tests();
+    for claim in CLAIMS.iter() {
+        let used = blocks.iter().any(|(used, _)| *used == Some(claim));
+        assert!(
+            used,
+            "no code block needs the line {claim:?} of tests/manual/claims.txt"
+        );
+        assert!(
+            claim.test.is_none_or(|test| tests.contains(test)),
+            "there is no such test: {claim:?}"
+        );
+    }
+}
+
+#[test]
+fn every_page_is_in_the_menu() {
+    let menu = read("docs/SUMMARY.md");
+    let mut unlisted = docs();
+    unlisted.retain(|page| !menu.contains(&format!("]({})", page.trim_start_matches("docs/"))));
+    // `operations.md` only forwards the links in the alerts of earlier charts.
+    assert_eq!(unlisted, ["docs/SUMMARY.md", "docs/operations.md"]);
+}
+
+/// The tests of the threat model: each with the line of SECURITY.md that it shows.
+const THREATS: &str = include_str!("threats.txt");
+
+#[test]
+fn every_line_of_the_threat_model_has_a_test() {
+    let (text, tests) = (read("SECURITY.md"), tests());
+    let (_, model) = text.split_once("## What an attacker can do").unwrap();
+    let (model, _) = model.split_once("## What you have to do").unwrap();
+    let stated: Vec<&str> = model.lines().filter_map(|line| line.strip_prefix("- ")).collect();
+    let mut shown = Vec::new();
+    for line in THREATS.lines() {
+        let (test, what) = line.split_once(": ").unwrap();
+        assert!(tests.contains(test), "there is no test {test:?} for {what:?}");
+        shown.push(what);
+    }
+    assert_eq!(stated, shown, "correct SECURITY.md or tests/manual/threats.txt");
+    assert!(stated.len() > 25, "only {} lines were found", stated.len());
+}
+
+/// Cargo finds the crates and features that the pages tell readers to add, in a project beside the clone.
+#[test]
+fn dependencies_in_the_manual_exist() {
+    let package = "[package]\nname = \"example\"\nversion = \"0.0.0\"\nedition = \"2024\"\n[workspace]\n";
+    let blocks = inventory().into_iter().map(|(_, block)| block);
+    let lists: Vec<_> = blocks
+        .filter(|block| {
+            ["authmesh = {", "cargo add "]
+                .iter()
+                .any(|list| block.text.contains(list))
+        })
+        .collect();
+    assert!(lists.len() >= 3, "only {} lists were found", lists.len());
+    for block in lists {
+        let folder = tempfile::tempdir().unwrap();
+        symlink(root(), folder.path().join("authmesh")).unwrap();
+        let project = folder.path().join("orders");
+        std::fs::create_dir_all(project.join("src")).unwrap();
+        std::fs::write(project.join("src/main.rs"), "fn main() {}").unwrap();
+        std::fs::copy(root().join("Cargo.lock"), project.join("Cargo.lock")).unwrap();
+        let section = match &*block.language {
+            "toml" if !block.text.starts_with('[') => "[dependencies]\n",
+            _ => "",
+        };
+        let list = if block.language == "toml" { &*block.text } else { "" };
+        std::fs::write(project.join("Cargo.toml"), format!("{package}{section}{list}")).unwrap();
+        let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
+        for line in block.text.lines().filter_map(|line| line.strip_prefix("cargo add ")) {
+            run(Command::new(&cargo)
+                .args(["add", "--offline"])
+                .args(line.split(' '))
+                .current_dir(&project));
+        }
+        run(Command::new(&cargo)
+            .args(["tree", "--offline", "--depth", "1"])
+            .current_dir(&project));
+    }
+}
+
+/// The guide rounds to tens.
+#[test]
+fn features_need_about_as_many_packages_as_documented() {
+    let folder = tempfile::tempdir().unwrap();
+    symlink(root(), folder.path().join("authmesh")).unwrap();
+    let project = folder.path().join("orders");
+    std::fs::create_dir_all(project.join("src")).unwrap();
+    std::fs::write(project.join("src/main.rs"), "fn main() {}").unwrap();
+    let packages = |features: &[&str]| {
+        let manifest = format!(
+            "[package]\nname = \"example\"\nversion = \"0.0.0\"\nedition = \"2024\"\n[workspace]\n[dependencies]\n\
+             authmesh = {{ path = \"../authmesh/crates/authmesh\", features = {features:?} }}\n"
+        );
+        std::fs::write(project.join("Cargo.toml"), manifest).unwrap();
+        std::fs::copy(root().join("Cargo.lock"), project.join("Cargo.lock")).unwrap();
+        let mut tree = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+        tree.args(["tree", "--offline", "--edges=normal", "--prefix=none", "--no-dedupe"]);
+        let listed = run(tree.current_dir(&project));
+        // The first line is the project.
+        let names = listed
+            .lines()
+            .skip(1)
+            .map(|line| line.split(' ').take(2).collect::<Vec<_>>());
+        names.collect::<BTreeSet<_>>().len()
+    };
+    let guide = read("docs/rust/configure.md");
+    let (_, table) = guide.split_once("| packages |").unwrap();
+    let mut checked = 0;
+    for row in table.lines().skip(2).take_while(|line| line.starts_with('|')) {
+        let cells: Vec<&str> = row.split('|').map(str::trim).collect();
+        let features: Vec<&str> = cells[1].split('`').skip(1).step_by(2).collect();
+        let counts: Vec<usize> = cells[3].split(", ").map(|count| count.parse().unwrap()).collect();
+        let sets: Vec<&[&str]> = match cells[1].contains(" and ") || features.is_empty() {
+            true => vec![features.as_slice()],
+            false => features.chunks(1).collect(),
+        };
+        for (at, set) in sets.into_iter().enumerate() {
+            let (found, documented) = (packages(set), counts[at.min(counts.len() - 1)]);
+            assert!(
+                found.abs_diff(documented) <= 10,
+                "docs/rust/configure.md: {set:?} needs {found} packages, not {documented}"
+            );
+            checked += 1;
+        }
+    }
+    assert!(checked >= 10, "only {checked} features were found");
+}

@@ -1,0 +1,152 @@
+//! Pages for a certain situation: a framework, containers, an emergency.
+
+use authmesh_manual_tests::Reader;
+use authmesh_test_support::manual::{block, blocks, service};
+
+use super::{PRINT_STATUSES, assert_order};
+
+/// Makes the reader's folder a project next to the clone.
+const BESIDE_THE_CLONE: &str = r#"ln -s "$REPOSITORY" ../authmesh"#;
+
+#[tokio::test]
+async fn one_node_signs_a_user_out() {
+    let verify = "status -H \"Authorization: Bearer $alice\" http://127.0.0.1:8400/verify";
+    let printed = Reader::new("one_node_signs_a_user_out")
+        .run("provider\nalice=$(token)")
+        .follow_with("docs/run/one-node.md", &[("authmesh revoke", verify)])
+        .run(verify)
+        .run("ls state")
+        .printed()
+        .await;
+    let files = ["admin-token", "key-ring.toml", "marks"];
+    assert_order(&printed, &["200\n", "committed", "\n401\n"]);
+    assert_order(&printed, &files);
+}
+
+/// The tests' Python already has the libraries from PyPI, so `pip` installs only the package.
+const PYTHON: &str = r#"
+export PYTHONPATH=$WORLD/site SSL_CERT_FILE=$WORLD/authority.pem
+pip() { "$PYTHON" -m pip "$1" --quiet --no-build-isolation --no-index --target "$PYTHONPATH" "$2"; }
+uvicorn() { "$PYTHON" -m uvicorn "$@"; }"#;
+
+#[tokio::test]
+async fn fastapi_signs_a_user_out_without_a_proxy() {
+    let (node, service) = ("docs/run/one-node.md", block("README.md", "FastAPI()").text);
+    let (configuration, serve) = (block(node, "[[issuers]]").text, block(node, "authmesh serve").text);
+    let curl = r#"curl -si -H "Authorization: Bearer $(cat token.txt)" http://127.0.0.1:8000"#;
+    let printed = Reader::new("fastapi_signs_a_user_out_without_a_proxy")
+        .run("provider\ntoken > token.txt")
+        .run(BESIDE_THE_CLONE)
+        .run(PYTHON)
+        .run(&format!(
+            "cat > authmesh.toml <<'CONFIGURATION'\n{configuration}CONFIGURATION"
+        ))
+        .run(&format!("server authmesh 8400 <<'COMMANDS'\n{serve}COMMANDS"))
+        .run("curl -s http://127.0.0.1:8400/livez > /dev/null")
+        .run(&block(node, "client-secret").text)
+        .run(&format!("cat > main.py <<'CODE'\n{service}CODE"))
+        .run("pip install ../authmesh/clients/python")
+        .run("server uvicorn 8000 <<'COMMANDS'\nuvicorn main:app\nCOMMANDS")
+        .run(&format!("{curl}/orders; {curl}/sign-out -X POST; {curl}/orders"))
+        .printed()
+        .await;
+    assert_order(
+        &printed,
+        &["200 OK", "orders of alice", "204 No Content", "401 Unauthorized"],
+    );
+}
+
+#[tokio::test]
+async fn npm_installs_the_package_from_a_clone() {
+    let printed = Reader::new("npm_installs_the_package_from_a_clone")
+        .run(BESIDE_THE_CLONE)
+        .run("echo {} > package.json; export npm_config_offline=true")
+        .follow("docs/services/node.md")
+        .run("node -p \"typeof require('authmesh').follow\"")
+        .printed()
+        .await;
+    assert!(printed.ends_with("function\n"), "{printed}");
+}
+
+/// `docker` without an engine: the containers of the tutorial are programs on the reader's machine.
+const COMPOSE: &str = r#"
+docker() {
+  case "$*" in
+    "compose up "*) eval "$("$PYTHON" "$REPOSITORY/tests/manual/machine/compose.py" "$REPOSITORY")" ;;
+    "compose exec authmesh bash") ;;
+    *) echo "unknown command: docker $*"; return 1 ;;
+  esac
+}"#;
+
+#[tokio::test]
+async fn compose_starts_what_the_tutorial_needs() {
+    let page = "docs/start/redis-outage.md";
+    let mut reader = Reader::new("compose_starts_what_the_tutorial_needs")
+        .run(COMPOSE)
+        .follow(page);
+    // What follows in the shell of the container.
+    let all = blocks(page);
+    let first = all.iter().position(|block| block.text.starts_with("curl ")).unwrap();
+    let commands = all.iter().skip(first).filter(|block| block.language == "sh");
+    for block in commands.take_while(|block| !block.text.starts_with("redis-server")) {
+        reader = reader.run(&block.text);
+    }
+    let printed = reader.printed().await;
+    assert_order(
+        &printed,
+        &["hello, alice", "committed", "401\n401\n401\n", "hello, bob"],
+    );
+}
+
+/// `docker run` and `docker exec` for a container with a volume, without an engine.
+const DOCKER: &str = r#"
+docker() {
+  local command=$1
+  shift
+  case "$command" in
+    load) ;;
+    run)
+      while [[ "$1" == --* ]]; do
+        [ "$1" = --env ] && export "$2"
+        [ "$1" = --read-only ] && shift || shift 2
+      done
+      STATE_DIRECTORY=/var/lib/authmesh exec authmesh serve ;;
+    exec) shift; "$@" ;;
+  esac
+}"#;
+
+#[tokio::test]
+async fn a_container_with_a_volume_revokes_without_a_chosen_credential() {
+    let page = "docs/start/install.md";
+    let (run, revoke) = (block(page, "docker run").text, block(page, "docker exec").text);
+    let printed = Reader::new("a_container_with_a_volume_revokes_without_a_chosen_credential")
+        .run("provider")
+        .run(DOCKER)
+        .run(&format!("server authmesh 8400 <<'COMMANDS'\n{run}COMMANDS"))
+        .run("alice=$(token); again() { status -H \"Authorization: Bearer $alice\" http://127.0.0.1:8400/verify; }; again")
+        .run(&revoke)
+        .run("again")
+        .run(&format!("server authmesh 8400 <<'COMMANDS'\n{run}COMMANDS"))
+        .run("again; authmesh status | head -n 1")
+        .printed()
+        .await;
+    assert_order(
+        &printed,
+        &["200\n", "state    committed", "401\n401\n", "coherent, ready"],
+    );
+}
+
+#[tokio::test]
+async fn bypassing_authmesh_does_not_trust_client_headers() {
+    let service = service();
+    let printed = Reader::new("bypassing_authmesh_does_not_trust_client_headers")
+        .run("provider\nexport AUTHMESH_ISSUERS_0_URL=https://login.example.com AUTHMESH_ISSUERS_0_AUDIENCE=orders-api")
+        .run("server authmesh 8400 <<< 'exec authmesh serve'")
+        .run(PRINT_STATUSES)
+        .run(&format!("server service 3000 <<'COMMANDS'\n{service}COMMANDS"))
+        .run("proxy 127.0.0.1:8080 '/auth_request \\//d'")
+        .run("stop authmesh; curl -s -H 'X-Auth-Subject: mallory' -H 'X-Auth_Subject: mallory' http://127.0.0.1:8080/")
+        .printed()
+        .await;
+    assert_eq!(printed, "401\n200\nhello, undefined\n");
+}

@@ -1,0 +1,10 @@
+//! Installs what `cargo xtask dist` made, and uses it as its users do.
+#![forbid(unsafe_code)]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod chart;
+mod chroot;
+mod debian;
+mod image;
+mod manual;
+mod outside;

@@ -1,0 +1,91 @@
+//! Runs Apache with `mod_auth_openidc` and the snippet of the documentation.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt as _;
+
+use crate::certificates::Authority;
+use crate::gateway::Gateway;
+use crate::process::command;
+use crate::{nginx, repository, tools};
+
+const MODULES_DIR: &str = "/usr/lib/apache2/modules";
+
+/// The rest of the configuration. Apache's workers run as another user, who must be able to read the certificate.
+const BASE_CONFIG: &str = "\
+ServerRoot ${SCRATCH}
+ServerName localhost
+DefaultRuntimeDir ${SCRATCH}
+PidFile apache.pid
+ErrorLog /dev/stderr
+User nobody
+Group nogroup
+Listen ${LISTEN}
+OIDCCABundlePath ${SCRATCH}/authority.pem
+<VirtualHost *>
+    Include snippet.conf
+</VirtualHost>
+";
+
+/// Apache, and the TLS proxy in front of authmesh that `mod_auth_openidc` requires.
+#[derive(Debug)]
+pub struct Apache {
+    /// Apache itself.
+    pub gateway: Gateway,
+    _tls: Gateway,
+    _authority: Authority,
+}
+
+impl Apache {
+    /// Starts Apache in front of `upstream`. Apache introspects tokens at `authmesh`, as the OAuth client `client`.
+    pub async fn start(authmesh: SocketAddr, upstream: SocketAddr, client: &str, secret: &str) -> Self {
+        tools::require("apache2");
+        if !fs::exists(format!("{MODULES_DIR}/mod_auth_openidc.so")).unwrap_or(false) {
+            tools::missing("mod_auth_openidc is not installed (on Debian, `cargo xtask integration` installs it)");
+        }
+        let authority = Authority::new();
+        let signed = authority.sign("authmesh");
+        let tls = Gateway::run("TLS", |scratch, port| nginx::tls(scratch, port, &signed, authmesh)).await;
+        let authmesh = format!("https://{}", tls.address());
+        let gateway = Gateway::run("Apache", |scratch, port| {
+            let folder = scratch.path();
+            fs::set_permissions(folder, fs::Permissions::from_mode(0o755)).expect("permissions");
+            fs::copy(authority.certificate(), folder.join("authority.pem")).expect("authority.pem");
+            fs::write(
+                folder.join("snippet.conf"),
+                repository::read("docs/snippets/apache.conf"),
+            )
+            .expect("snippet.conf");
+            let modules = [
+                "mpm_event",
+                "authn_core",
+                "authz_core",
+                "authz_user",
+                "proxy",
+                "proxy_http",
+                "auth_openidc",
+            ];
+            let load = modules.map(|name| format!("LoadModule {name}_module {MODULES_DIR}/mod_{name}.so\n"));
+            fs::write(folder.join("apache.conf"), load.concat() + BASE_CONFIG).expect("apache.conf");
+            let mut apache = command("apache2");
+            apache
+                .arg("-f")
+                .arg(folder.join("apache.conf"))
+                // One process: workers would outlive the test.
+                .arg("-X")
+                .env("SCRATCH", folder)
+                .env("LISTEN", port.address().to_string())
+                .env("AUTHMESH", &authmesh)
+                .env("UPSTREAM", upstream.to_string())
+                .env("CLIENT", client)
+                .env("SECRET", secret);
+            apache
+        })
+        .await;
+        Self {
+            gateway,
+            _tls: tls,
+            _authority: authority,
+        }
+    }
+}

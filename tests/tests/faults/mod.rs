@@ -1,5 +1,0 @@
-//! Tests the injection of faults with real sockets and processes.
-
-mod fleet;
-mod netns;
-mod proxy;
