@@ -14,7 +14,7 @@
 //! | [`database`] | the records that services cache |
 //! | [`history`], [`checker`] | all events, and the rules that they must obey |
 //! | [`shift`] | shifts the clocks of processes, to simulate clock skew |
-//! | [`relay`] | a proxy in front of Redis that drops pub/sub messages |
+//! | [`lossy_relay`] | a relay in front of Redis that drops pub/sub messages |
 //! | [`report`] | results as HTML, Markdown and JSON |
 
 #![forbid(unsafe_code)]
@@ -25,7 +25,7 @@ pub mod checker;
 pub mod database;
 pub mod history;
 pub mod load;
-pub mod relay;
+pub mod lossy_relay;
 pub mod report;
 pub mod runner;
 pub mod scenarios;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use authmesh_test_support::proxy::Links;
+use authmesh_test_support::gossip_proxy::Links;
 use authmesh_test_support::redis_cluster::{NODES as REDIS_NODES, RedisCluster};
 use serde_json::json;
 
@@ -10,7 +10,7 @@ use super::gossip::node_pairs;
 use super::scenario;
 use crate::history::{Decision, ReceiptState};
 use crate::load::StormCounts;
-use crate::relay::Relay;
+use crate::lossy_relay::LossyRelay;
 use crate::runner::{RunningScenario, Scenario, evidence_if};
 use crate::shift::TICK;
 use crate::world::{ClusterSpec, Network};
@@ -83,9 +83,9 @@ async fn drop_notifications(scenario: &mut RunningScenario) {
     let host = scenario.world.namespaces().host().into();
     for n in 0..REDIS_NODES {
         let redis = scenario.world.redis().address(n);
-        let relay = Relay::start(host, redis).await;
+        let relay = LossyRelay::start(host, redis).await;
         for node in 0..scenario.world.spec.nodes {
-            scenario.world.namespaces().redirect(node, redis, relay.address);
+            scenario.world.namespaces().redirect(node, redis, relay.address());
         }
         relays.push(relay);
     }
@@ -99,7 +99,7 @@ async fn drop_notifications(scenario: &mut RunningScenario) {
     scenario.wait(Duration::from_secs(8)).await;
     relays.iter().for_each(|relay| relay.drop_notifications(false));
     let findings = scenario.findings_since(began);
-    let dropped: u64 = relays.iter().map(Relay::dropped).sum();
+    let dropped: u64 = relays.iter().map(LossyRelay::dropped).sum();
     scenario.end_fault(
         fault,
         evidence_if(dropped > 0, format!("{dropped} messages were dropped")),

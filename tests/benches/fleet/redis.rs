@@ -1,21 +1,17 @@
 //! The Redis of a fleet, and how much work it has done.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use authmesh_test_support::bench::median;
 use authmesh_test_support::redis_cluster::RedisCluster;
 use authmesh_test_support::redis_server::RedisServer;
+use authmesh_test_support::relay::Relay;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until};
+use tokio::net::TcpStream;
+use tokio::time::Instant;
 
 /// The delay to and from a distant Redis, in each direction.
 const ONE_WAY_DELAY: Duration = Duration::from_millis(40);
-/// The number of reads that the relay holds back for one direction of a connection, before it stops reading.
-const MAX_DELAYED_READS: usize = 1_024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Topology {
@@ -30,7 +26,7 @@ pub(crate) enum Topology {
 pub(crate) enum Redis {
     Single(RedisServer),
     Cluster(RedisCluster),
-    Distant { server: RedisServer, relay: SocketAddr },
+    Distant { server: RedisServer, relay: Relay },
 }
 
 /// The totals of all primaries since they started.
@@ -49,7 +45,7 @@ impl Redis {
             Topology::Cluster => Self::Cluster(RedisCluster::start().await),
             Topology::Distant => {
                 let server = RedisServer::start(&[]).await;
-                let relay = start_relay(server.address()).await;
+                let relay = Relay::filtered(server.address(), |chunk| chunk.delay = ONE_WAY_DELAY).await;
                 Self::Distant { server, relay }
             }
         }
@@ -60,7 +56,7 @@ impl Redis {
         match self {
             Self::Single(server) => vec![server.url()],
             Self::Cluster(cluster) => cluster.urls(),
-            Self::Distant { relay, .. } => vec![format!("redis://{relay}")],
+            Self::Distant { relay, .. } => vec![relay.url("redis")],
         }
     }
 
@@ -91,7 +87,7 @@ impl Redis {
         let Self::Distant { relay, .. } = self else {
             return None;
         };
-        let mut connection = TcpStream::connect(relay).await.expect("the relay listens");
+        let mut connection = TcpStream::connect(relay.address()).await.expect("the relay listens");
         let mut times = Vec::new();
         for _ in 0..5 {
             let (sent_at, mut reply) = (Instant::now(), [0; 7]);
@@ -108,45 +104,4 @@ fn info_field(info: &str, name: &str) -> f64 {
     let value = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     let value = value.and_then(|value| value.trim().parse().ok());
     value.unwrap_or_else(|| panic!("INFO has no number {name}"))
-}
-
-/// Starts a relay to `redis` that delays both directions, and returns its address. It ends with the runtime.
-async fn start_relay(redis: SocketAddr) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let address = listener.local_addr().expect("the address of a bound socket");
-    tokio::spawn(async move {
-        while let Ok((client, _)) = listener.accept().await {
-            let server = TcpStream::connect(redis).await.expect("Redis listens");
-            let [(from_client, to_client), (from_server, to_server)] = [client, server].map(|stream| {
-                stream.set_nodelay(true).expect("a TCP socket");
-                stream.into_split()
-            });
-            tokio::spawn(copy_with_delay(from_client, to_server));
-            tokio::spawn(copy_with_delay(from_server, to_client));
-        }
-    });
-    address
-}
-
-/// Keeps reading while earlier data waits, so that pipelined commands overlap as they do on a long link.
-async fn copy_with_delay(mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
-    let (sender, mut delayed) = mpsc::channel(MAX_DELAYED_READS);
-    let read = async move {
-        let mut buffer = vec![0; 64 * 1024];
-        while let Ok(length @ 1..) = from.read(&mut buffer).await {
-            let due_at = Instant::now() + ONE_WAY_DELAY;
-            if sender.send((due_at, buffer[..length].to_vec())).await.is_err() {
-                break;
-            }
-        }
-    };
-    let write = async move {
-        while let Some((due_at, bytes)) = delayed.recv().await {
-            sleep_until(due_at).await;
-            if to.write_all(&bytes).await.is_err() {
-                break;
-            }
-        }
-    };
-    tokio::join!(read, write);
 }

@@ -7,9 +7,10 @@ use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
 use authmesh_test_support::fleet::key_ring;
 use authmesh_test_support::idp_double::IdpDouble;
 use authmesh_test_support::redis_server::RedisServer;
+use authmesh_test_support::relay::Relay;
 use serde_json::json;
 
-use super::relay::Relay;
+use super::slow_link::SlowLink;
 use super::watcher::Watchers;
 use super::{Packages, SETTINGS, node, secret};
 
@@ -29,9 +30,9 @@ async fn no_token_passes_after_the_last_lease() {
     let (idp, packages) = (IdpDouble::start().await, Packages::install());
     let folder = tempfile::tempdir().unwrap();
     let (mut node, secret) = node(&idp.issuer(), folder.path()).await;
-    let relay = Relay::start(vec![node.address()]).await;
+    let link = SlowLink::to(node.address()).await;
     let token = idp.token("alice");
-    let watchers = Watchers::start(&packages, &[&relay.url(), &secret, &token]);
+    let watchers = Watchers::start(&packages, &[&link.url(), &secret, &token]);
     watchers.until("accepted").await;
 
     // Freeze the node, and resume it.
@@ -43,13 +44,13 @@ async fn no_token_passes_after_the_last_lease() {
     watchers.until("accepted").await;
 
     // What arrives is too old.
-    relay.delay(Duration::from_secs(4));
+    link.delay(Duration::from_secs(4));
     let delayed = now();
     let last = watchers.until("blind").await;
     assert!(last <= delayed + MAX_LEASE_MILLIS, "{} ms later", last - delayed);
     tokio::time::sleep(Duration::from_secs(9)).await;
     assert_eq!(watchers.until("blind").await, last, "no late answer counts");
-    relay.delay(Duration::ZERO);
+    link.delay(Duration::ZERO);
     watchers.until("accepted").await;
 
     // The service is frozen while the token is revoked.
@@ -63,7 +64,7 @@ async fn no_token_passes_after_the_last_lease() {
 
     // What is known to be revoked stays so, also without a node.
     node.process().kill();
-    let others = Watchers::start(&packages, &[&relay.url(), &secret, &token]);
+    let others = Watchers::start(&packages, &[&link.url(), &secret, &token]);
     tokio::time::sleep(Duration::from_secs(4)).await;
     assert_eq!(
         (watchers.until("revoked").await, others.until("blind").await),
@@ -91,7 +92,7 @@ async fn a_node_that_is_cut_off_from_redis_hides_no_revocation() {
     let (idp, packages) = (IdpDouble::start().await, Packages::install());
     let folder = tempfile::tempdir().unwrap();
     let redis = RedisServer::start(&[]).await;
-    let link = Relay::start(vec![redis.address()]).await;
+    let link = SlowLink::to(redis.address()).await;
     let ring = key_ring(folder.path());
     let start = async |node: &str, redis: String| {
         let shared = NodeSettings {
@@ -103,12 +104,13 @@ async fn a_node_that_is_cut_off_from_redis_hides_no_revocation() {
         };
         Authmesh::start_with_settings(&idp.issuer(), shared).await
     };
-    let cut = start("cut", format!("redis://{}", link.address)).await;
+    let cut = start("cut", link.relay.url("redis")).await;
     let other = start("other", redis.url()).await;
     let (secret, token) = (secret(&cut), idp.token("alice"));
-    let balancer = Relay::start(vec![cut.address(), other.address()]).await;
+    let balancer = Relay::to(cut.address()).await;
+    balancer.route_to(&[cut.address(), other.address()]);
     // They take turns, so both nodes are followed.
-    let watchers = Watchers::start(&packages, &[&balancer.url(), &secret, &token]);
+    let watchers = Watchers::start(&packages, &[&balancer.url("http"), &secret, &token]);
     let stuck = Watchers::start(&packages, &[&format!("http://{}", cut.address()), &secret, &token]);
     watchers.until("accepted").await;
     stuck.until("accepted").await;

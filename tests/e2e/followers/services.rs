@@ -11,11 +11,11 @@ use authmesh_test_support::idp::{Idp, Order};
 use authmesh_test_support::packages::{OLD_FOLDER, Service};
 use authmesh_test_support::process::{command, run};
 use authmesh_test_support::redis_server::RedisServer;
+use authmesh_test_support::relay::Relay;
 use authmesh_test_support::repository::root;
 use authmesh_test_support::tools;
 use serde_json::json;
 
-use super::relay::Relay;
 use super::setups::{COMMIT_WITHOUT_CACHE, start_nodes};
 use super::{Packages, node, secret};
 
@@ -220,8 +220,9 @@ async fn no_revocation_is_missed_while_nodes_behind_a_load_balancer_stop() {
     let (idp, packages, folder) = (Idp::start().await, Packages::install(), tempfile::tempdir().unwrap());
     let redis = RedisServer::start(&[]).await;
     let mut fleet = start_nodes(2, &Program::authmesh(), &idp.issuer(), &redis, folder.path()).await;
-    let relay = Relay::start(vec![fleet.node(0).address(), fleet.node(1).address()]).await;
-    let launcher = Launcher::new(&packages, relay.url(), secret(fleet.node(0)), &idp);
+    let relay = Relay::to(fleet.node(0).address()).await;
+    relay.route_to(&[fleet.node(0).address(), fleet.node(1).address()]);
+    let launcher = Launcher::new(&packages, relay.url("http"), secret(fleet.node(0)), &idp);
     let services = launcher.without_adapters().await;
     let revoke = async |node: &Authmesh| {
         let mut tokens = Vec::new();

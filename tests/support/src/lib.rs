@@ -15,7 +15,8 @@
 //! | [`manual`] | the pages of the manual and their code blocks |
 //! | [`authmesh`] | the binary under test with a configuration file |
 //! | [`fleet`] | several nodes, which can be killed, suspended and restarted separately |
-//! | [`mod@proxy`] | a proxy that duplicates, reorders, records and injects datagrams between nodes |
+//! | [`gossip_proxy`] | a proxy that duplicates, reorders, records and injects datagrams between nodes |
+//! | [`relay`] | a TCP relay that can delay, change, reroute or stall connections |
 //! | [`netns`] | network namespaces with faults by iptables, if the system allows them |
 //! | [`dev`] | the binary under test in development mode, with the commands that it prints |
 //! | [`rng`] | reproducible random numbers |
@@ -50,6 +51,7 @@ pub mod dev;
 pub mod envoy;
 pub mod fleet;
 pub mod gateway;
+pub mod gossip_proxy;
 pub mod guesses;
 pub mod idp;
 pub mod idp_double;
@@ -61,10 +63,10 @@ pub mod pgbouncer;
 pub mod ports;
 pub mod postgres;
 pub mod process;
-pub mod proxy;
 pub mod raw;
 pub mod redis_cluster;
 pub mod redis_server;
+pub mod relay;
 pub mod repository;
 pub mod rng;
 pub mod spellings;

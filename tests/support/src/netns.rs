@@ -1,6 +1,6 @@
 //! Network namespaces, which behave like separate machines, with faults by the kernel.
 //!
-//! Unlike the [fault proxy](crate::proxy), iptables affects packets below all programs, so TCP connections experience
+//! Unlike the [fault proxy](crate::gossip_proxy), iptables affects packets below all programs, so TCP connections experience
 //! realistic packet loss. This requires root, so tests must check first:
 //!
 //! ```no_run

@@ -122,7 +122,8 @@ async fn rejected_writes_do_not_cause_a_connection_each() {
 #[tokio::test]
 async fn a_writable_replica_proves_nothing() {
     let (primary, other) = pair().await;
-    let adapter = other.adapter(Proxy::to(&primary).await.config()).await;
+    let proxy = Proxy::to(&primary).await;
+    let adapter = other.adapter(proxy.config()).await;
     commit_ok(&adapter, invalidation(1)).await;
     primary.cli(&["CONFIG", "SET", "replica-read-only", "no"]);
     other.cli(&["REPLICAOF", "NO", "ONE"]);

@@ -1,60 +1,18 @@
 //! Connections to PostgreSQL: failovers, changed passwords, and servers that grant few.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use authmesh_test_support::eventually;
 use authmesh_test_support::postgres::Postgres;
+use authmesh_test_support::relay::Relay;
 use authmesh_tokens::{SqlStore, Store as _, StoreError, Table};
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::world::row;
 
 /// The machine may be busy.
 const LONG_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// An address that can move to another server without a word.
-struct Relay {
-    address: SocketAddr,
-    /// Connections from before a change carry nothing more, and stay open.
-    target: watch::Sender<SocketAddr>,
-}
-
-impl Relay {
-    async fn to(target: SocketAddr) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        let target = watch::Sender::new(target);
-        let targets = target.clone();
-        tokio::spawn(async move {
-            while let Ok((mut client, _)) = listener.accept().await {
-                let mut moved = targets.subscribe();
-                let target = *moved.borrow_and_update();
-                tokio::spawn(async move {
-                    let Ok(mut server) = TcpStream::connect(target).await else {
-                        return;
-                    };
-                    tokio::select! {
-                        _ = tokio::io::copy_bidirectional(&mut client, &mut server) => {}
-                        _ = moved.changed() => std::future::pending().await,
-                    }
-                });
-            }
-        });
-        Self { address, target }
-    }
-
-    fn black_hole(&self) {
-        self.target.send_modify(|_| {});
-    }
-
-    fn url(&self) -> String {
-        format!("postgres://postgres@{}/postgres", self.address)
-    }
-}
 
 async fn run(server: &Postgres, statement: &str) {
     let mut connection = PgConnection::connect(&server.url()).await.unwrap();
@@ -83,12 +41,13 @@ async fn query_concurrently(stores: &[&SqlStore], calls: usize) -> Vec<Result<()
 async fn connections_to_an_unresponsive_server_are_replaced() {
     let server = Postgres::start().await;
     let relay = Relay::to(server.address()).await;
-    Table::migrate(&relay.url()).await.unwrap();
-    let store = SqlStore::new(&relay.url()).unwrap();
+    let url = format!("postgres://postgres@{}/postgres", relay.address());
+    Table::migrate(&url).await.unwrap();
+    let store = SqlStore::new(&url).unwrap();
     let with_long_timeout = store.clone().patience(LONG_TIMEOUT);
     for _ in 0..3 {
         assert_eq!(query_concurrently(&[&with_long_timeout], 32).await, vec![Ok(()); 32]);
-        relay.black_hole();
+        relay.stall_connections();
         // They may have been sent to the old server, and keep no place after their time.
         query_concurrently(&[&store.clone().patience(Duration::from_secs(2))], 32).await;
     }

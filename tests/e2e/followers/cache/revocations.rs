@@ -8,23 +8,23 @@ use serde_json::{Value, json};
 
 use super::deployment::{API_KEYS_ISSUER, Deployment, Stream, cache, count, now, sign_out};
 use super::servers::{Language, Servers};
-use crate::followers::relay::Relay;
+use crate::followers::slow_link::SlowLink;
 
 struct Scenario {
     deployment: Deployment,
     services: Vec<Service>,
-    relay: Relay,
+    link: SlowLink,
 }
 
 pub(super) async fn run(language: Language) {
     let servers = Servers::install(language);
     let deployment = Deployment::start("5m").await;
-    let relay = Relay::start(vec![deployment.node().address()]).await;
-    let services = servers.start_each(&relay.url(), &deployment.secret).await;
+    let link = SlowLink::to(deployment.node().address()).await;
+    let services = servers.start_each(&link.url(), &deployment.secret).await;
     let scenario = Scenario {
         deployment,
         services,
-        relay,
+        link,
     };
     scenario.invalid_tokens_and_route_rules().await;
     scenario.streams_close().await;
@@ -255,7 +255,7 @@ impl Scenario {
             }
             users.push((subject, sessions, tokens));
         }
-        self.relay.delay(Duration::from_secs(600));
+        self.link.delay(Duration::from_secs(600));
         for (service, (subject, sessions, tokens)) in self.services.iter().zip(users) {
             let refused = sign_out(service, &json!({ "subject": subject })).await;
             assert!(

@@ -8,11 +8,9 @@ use authmesh_test_support::certificates::{Authority, CertifiedKey};
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::process::{Process, command};
 use authmesh_test_support::redis_server::RedisServer;
+use authmesh_test_support::relay::{Chunk, Relay};
 use authmesh_test_support::{eventually, repository};
 use tempfile::TempDir;
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, BufWriter};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream};
 
 /// One change to a working Redis. Faults can be combined.
 #[derive(Debug, Clone, PartialEq)]
@@ -74,6 +72,7 @@ pub(super) struct BrokenRedis {
     authority: Authority,
     other_servers: Vec<RedisServer>,
     sentinel: Option<Process>,
+    relay: Option<Relay>,
     /// For TLS, the cluster bus and the Sentinel.
     ports: [Port; 3],
 }
@@ -95,6 +94,7 @@ impl BrokenRedis {
             authority,
             other_servers: Vec::new(),
             sentinel: None,
+            relay: None,
             ports,
         };
         for fault in faults {
@@ -114,7 +114,12 @@ impl BrokenRedis {
             Fault::Command(words) => drop(self.server.cli(words)),
             Fault::Acl(more) => self.log_in("right", more),
             Fault::WrongPassword => self.log_in("wrong", ""),
-            Fault::Rewritten(from, to) => self.urls = vec![rewriting_proxy(self.server.address(), from, to).await],
+            Fault::Rewritten(from, to) => {
+                let relay = self
+                    .relay
+                    .insert(rewriting_relay(self.server.address(), from, to).await);
+                self.urls = vec![relay.url("redis")];
+            }
             Fault::Cluster(Some(last)) => {
                 self.server.cli(&["CLUSTER", "ADDSLOTSRANGE", "0", &last.to_string()]);
                 self.wait_for(&["CLUSTER", "INFO"], "cluster_state:ok").await;
@@ -226,34 +231,18 @@ fn server_arguments(fault: &Fault, folder: &Path, authority: &Authority, ports: 
     arguments.flatten().collect()
 }
 
-/// Starts a proxy, and returns its URL.
-async fn rewriting_proxy(server: SocketAddr, from: &'static str, to: &'static str) -> String {
+async fn rewriting_relay(server: SocketAddr, from: &'static str, to: &'static str) -> Relay {
     assert_eq!(from.len(), to.len(), "the protocol states the length of each string");
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("redis://{}", listener.local_addr().unwrap());
-    tokio::spawn(async move {
-        while let (Ok((client, _)), Ok(server)) = (listener.accept().await, TcpStream::connect(server).await) {
-            let ((requests, to_client), (replies, to_server)) = (client.into_split(), server.into_split());
-            tokio::spawn(rewrite(requests, to_server, from, to));
-            tokio::spawn(rewrite(replies, to_client, from, to));
+    let mut partial_lines = [Vec::new(), Vec::new()];
+    let rewrite = move |chunk: &mut Chunk| {
+        // Sends only whole lines. Every message of the protocol ends with a line break.
+        let unsent = &mut partial_lines[chunk.direction as usize];
+        unsent.append(&mut chunk.bytes);
+        let end = unsent.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+        chunk.bytes = unsent.drain(..end).collect();
+        while let Some(at) = chunk.bytes.windows(from.len()).position(|part| part == from.as_bytes()) {
+            chunk.bytes[at..at + to.len()].copy_from_slice(to.as_bytes());
         }
-    });
-    url
-}
-
-/// Copies line by line. Every message of the protocol ends with a line break.
-async fn rewrite(reader: OwnedReadHalf, writer: OwnedWriteHalf, from: &str, to: &str) -> std::io::Result<()> {
-    writer.as_ref().set_nodelay(true)?;
-    let (mut reader, mut writer, mut line) = (BufReader::new(reader), BufWriter::new(writer), Vec::new());
-    while reader.read_until(b'\n', &mut line).await? > 0 {
-        if let Some(at) = line.windows(from.len()).position(|part| part == from.as_bytes()) {
-            line[at..at + to.len()].copy_from_slice(to.as_bytes());
-        }
-        writer.write_all(&line).await?;
-        line.clear();
-        if reader.buffer().is_empty() {
-            writer.flush().await?;
-        }
-    }
-    Ok(())
+    };
+    Relay::filtered(server, rewrite).await
 }

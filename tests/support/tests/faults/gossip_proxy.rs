@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh_test_support::proxy::{GossipProxy, MAX_CAPTURED, ProxiedNode};
+use authmesh_test_support::gossip_proxy::{GossipProxy, MAX_CAPTURED, ProxiedNode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, UdpSocket};
 use tokio::time::timeout;

@@ -1,15 +1,12 @@
-//! A TCP proxy between a node and Redis that can drop the pub/sub notifications of the revocation log.
+//! A relay between a node and Redis that can drop the pub/sub notifications of the revocation log.
 //!
 //! The subscriber cannot notice, because its connection stays open and its heartbeats get responses.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
+use authmesh_test_support::relay::{Chunk, Direction, Relay};
 
 /// The first element of a RESP3 push message from sharded pub/sub.
 const NOTIFICATION_PREFIX: &[u8] = b"$8\r\nsmessage\r\n";
@@ -18,79 +15,61 @@ const MAX_DEPTH: u32 = 16;
 
 /// A running relay. Dropping it closes its connections.
 #[derive(Debug)]
-pub struct Relay {
-    pub address: SocketAddr,
-    dropping: Arc<AtomicBool>,
-    dropped: Arc<AtomicU64>,
-    _tasks: JoinSet<()>,
+pub struct LossyRelay {
+    relay: Relay,
+    losses: Arc<Losses>,
 }
 
-impl Relay {
+#[derive(Debug, Default)]
+struct Losses {
+    is_dropping: AtomicBool,
+    dropped: AtomicU64,
+}
+
+impl LossyRelay {
     /// Starts a relay to `redis` on a free port of `ip`.
-    pub async fn start(ip: std::net::IpAddr, redis: SocketAddr) -> Self {
-        let listener = TcpListener::bind((ip, 0)).await.expect("a free port");
-        let address = listener.local_addr().expect("address of a bound socket");
-        let (dropping, dropped) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let mut tasks = JoinSet::new();
-        let (drop_flag, drop_count) = (Arc::clone(&dropping), Arc::clone(&dropped));
-        tasks.spawn(async move {
-            let mut connections = JoinSet::new();
-            while let Ok((client, _)) = listener.accept().await {
-                connections.spawn(serve(client, redis, Arc::clone(&drop_flag), Arc::clone(&drop_count)));
-                while connections.try_join_next().is_some() {}
+    pub async fn start(ip: IpAddr, redis: SocketAddr) -> Self {
+        let losses = Arc::new(Losses::default());
+        let (shared, mut unsent) = (Arc::clone(&losses), Vec::new());
+        let filter = move |chunk: &mut Chunk| {
+            if chunk.direction == Direction::Response {
+                unsent.append(&mut chunk.bytes);
+                chunk.bytes = shared.take_frames(&mut unsent);
             }
-        });
-        Self {
-            address,
-            dropping,
-            dropped,
-            _tasks: tasks,
-        }
+        };
+        let relay = Relay::filtered_on(ip, redis, filter).await;
+        Self { relay, losses }
     }
 
-    pub fn drop_notifications(&self, dropping: bool) {
-        self.dropping.store(dropping, Ordering::SeqCst);
+    pub fn address(&self) -> SocketAddr {
+        self.relay.address()
+    }
+
+    pub fn drop_notifications(&self, is_dropping: bool) {
+        self.losses.is_dropping.store(is_dropping, Ordering::SeqCst);
     }
 
     pub fn dropped(&self) -> u64 {
-        self.dropped.load(Ordering::SeqCst)
+        self.losses.dropped.load(Ordering::SeqCst)
     }
 }
 
-/// Relays one connection until it closes or fails. The node then reconnects.
-async fn serve(client: TcpStream, redis: SocketAddr, dropping: Arc<AtomicBool>, dropped: Arc<AtomicU64>) {
-    let Ok(server) = TcpStream::connect(redis).await else {
-        return;
-    };
-    let (mut from_client, to_client) = client.into_split();
-    let (from_server, mut to_server) = server.into_split();
-    tokio::select! {
-        _ = tokio::io::copy(&mut from_client, &mut to_server) => {}
-        _ = relay_responses(from_server, to_client, &dropping, &dropped) => {}
-    }
-}
-
-async fn relay_responses(
-    mut from: OwnedReadHalf,
-    mut to: OwnedWriteHalf,
-    dropping: &AtomicBool,
-    dropped: &AtomicU64,
-) -> std::io::Result<()> {
-    let mut buffer = Vec::new();
-    while from.read_buf(&mut buffer).await? > 0 {
-        let mut offset = 0;
-        while let Some(length) = frame_len(&buffer[offset..], MAX_DEPTH) {
-            let frame = &buffer[offset..offset + length];
-            if dropping.load(Ordering::SeqCst) && is_notification(frame) {
-                dropped.fetch_add(1, Ordering::SeqCst);
+impl Losses {
+    /// Removes the complete frames from `unsent`, and returns those that are not lost.
+    fn take_frames(&self, unsent: &mut Vec<u8>) -> Vec<u8> {
+        let (mut kept, mut offset) = (Vec::new(), 0);
+        while let Some(length) = frame_len(&unsent[offset..], MAX_DEPTH) {
+            let frame = &unsent[offset..offset + length];
+            if self.is_dropping.load(Ordering::SeqCst) && is_notification(frame) {
+                self.dropped.fetch_add(1, Ordering::SeqCst);
             } else {
-                to.write_all(frame).await?;
+                kept.extend_from_slice(frame);
             }
             offset += length;
         }
-        buffer.drain(..offset);
+        unsent.drain(..offset);
+        kept
     }
-    Ok(())
 }
 
 fn is_notification(frame: &[u8]) -> bool {
