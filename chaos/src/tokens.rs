@@ -6,7 +6,7 @@ use std::time::{Instant, UNIX_EPOCH};
 
 use authmesh_test_support::forge::with_broken_signature;
 use authmesh_test_support::idp::{Idp, Order};
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::rng::Rng;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -24,7 +24,7 @@ const LIFETIME_SECS: u64 = 6 * 3_600;
 /// All tokens of one scenario.
 #[derive(Debug)]
 pub struct Tokens {
-    idps: Vec<Arc<IdpDouble>>,
+    idps: Vec<Arc<MockProvider>>,
     /// A real provider in addition to the mock ones. Its issuer index is `idps.len()`.
     real_idp: Option<Arc<Idp>>,
     recorder: Recorder,

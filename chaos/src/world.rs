@@ -15,7 +15,7 @@ use authmesh_test_support::client::Answer;
 use authmesh_test_support::fleet::{Fleet, Placement, Program, key_ring, lock_test_cluster};
 use authmesh_test_support::gossip_proxy::{GossipProxy, ProxiedNode};
 use authmesh_test_support::idp::Idp;
-use authmesh_test_support::idp_double::{IdpDouble, MockBehavior};
+use authmesh_test_support::mock_provider::{MockBehavior, MockProvider};
 use authmesh_test_support::netns::Namespaces;
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::redis_cluster::{NODES as REDIS_NODES, RedisCluster};
@@ -106,7 +106,7 @@ pub struct World {
     pub fleet: Fleet,
     pub redis: Option<RedisCluster>,
     /// The simulated identity providers.
-    pub idps: Vec<Arc<IdpDouble>>,
+    pub idps: Vec<Arc<MockProvider>>,
     /// The real identity provider, which gets no faults.
     pub real_idp: Option<Arc<Idp>>,
     /// The database whose records the embedded nodes cache.
@@ -145,7 +145,7 @@ impl World {
         let host = namespaces.as_ref().map_or(Ipv4Addr::LOCALHOST, |all| all.host());
         let mut idps = Vec::new();
         for _ in 0..spec.issuers {
-            idps.push(Arc::new(IdpDouble::start_at(Port::reserve_on(host)).await));
+            idps.push(Arc::new(MockProvider::start_at(Port::reserve_on(host)).await));
         }
         let real_idp = if spec.real_issuer {
             Some(Arc::new(Idp::start_on(host).await))

@@ -6,7 +6,7 @@ use authmesh_test_support::client::{REQUEST_TIMEOUT, http, send};
 use authmesh_test_support::envoy::Setup;
 use authmesh_test_support::gateway::Gateway;
 use authmesh_test_support::idp::{Idp, Order};
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::raw;
 use authmesh_test_support::repository;
 use authmesh_test_support::spellings::{IDENTITY, forged};
@@ -106,7 +106,7 @@ async fn rejections_apply_although_envoy_fails_open() {
     let mut provider = istio_provider();
     provider["failOpen"] = json!(true);
     provider["includeRequestBodyInCheck"] = json!({"maxRequestBytes": 4 << 20, "allowPartialMessage": true});
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     let token = idp.token("alice");
     idp.down().await;
     let authmesh = Authmesh::start(&idp.issuer()).await;
@@ -127,7 +127,7 @@ async fn envoy_passes_verified_client_certificates() {
     let authority = Authority::new();
     let (server, own, other) = (authority.sign("server"), authority.sign("own"), authority.sign("other"));
     let setup = Setup::contour(snippet("contour.yaml", "HTTPProxy")).with_client_certificates(&authority, &server);
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     let authmesh = Authmesh::start(&idp.issuer()).await;
     let upstream = Upstream::start().await;
     let gateway = Gateway::envoy_with(&setup, authmesh.address(), upstream.address()).await;

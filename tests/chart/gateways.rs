@@ -5,7 +5,7 @@ use authmesh_test_support::client::{http, send};
 use authmesh_test_support::forge;
 use authmesh_test_support::gateway::{Gateway, Kind, LUA};
 use authmesh_test_support::idp::Order;
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::repository;
 use authmesh_test_support::spellings::{IDENTITY, forged};
 use authmesh_test_support::stack::Stack;
@@ -233,7 +233,7 @@ async fn go_middleware_reuses_its_connections() {
 /// HAProxy ignores the errors of an action, and goes on with the request.
 #[tokio::test(flavor = "multi_thread")]
 async fn haproxy_refuses_all_requests_if_its_action_fails() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     let token = idp.token("alice");
     let authmesh = Authmesh::start(&idp.issuer()).await;
     let upstream = Upstream::start().await;

@@ -10,7 +10,7 @@ use authmesh_test_support::client::Answer;
 use authmesh_test_support::client::Method;
 use authmesh_test_support::eventually;
 use authmesh_test_support::fleet::{Fleet, Program, key_ring, lock_test_cluster};
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::redis_server::RedisServer;
 use serde_json::{Value, json};
 
@@ -29,7 +29,7 @@ async fn an_older_node_stops_serving_rather_than_accepting_a_revoked_token() {
         authmesh_test_support::tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set");
     };
     let _cluster_lock = lock_test_cluster().await;
-    let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
+    let (idp, redis) = (MockProvider::start().await, RedisServer::start(&[]).await);
     let folder = tempfile::tempdir().unwrap();
     let ring = key_ring(folder.path());
     let config = |node_site: &NodeSite| {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use authmesh_test_support::idp_double::MockBehavior;
+use authmesh_test_support::mock_provider::MockBehavior;
 use tokio::task::JoinSet;
 
 use super::scenario;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use authmesh_test_support::idp_double::MockBehavior;
+use authmesh_test_support::mock_provider::MockBehavior;
 use authmesh_test_support::redis_cluster::NODES as REDIS_NODES;
 
 use super::scenario;

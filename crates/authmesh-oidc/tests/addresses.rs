@@ -1,17 +1,14 @@
 //! `public_addresses_only`: addresses that the client refuses.
 
-use crate::provider::{KEYS, Provider, assert_error, fetch_keys, json, local};
+use crate::fixture::{KEYS, assert_error, fetch_keys, local};
 use authmesh_core::ports::{Fetched, UpstreamError, UpstreamFault};
 use authmesh_oidc::{HttpClient, HttpClientBuilder, HttpKeySource};
+use authmesh_test_support::mock_provider::{MockProvider, json};
 
 fn strict() -> HttpClientBuilder {
     HttpClient::builder()
         .danger_allow_http(true)
         .public_addresses_only(true)
-}
-
-fn port(provider: &Provider) -> &str {
-    provider.url.rsplit(':').next().unwrap()
 }
 
 async fn fetch(url: &str, http: HttpClientBuilder) -> Result<Fetched, UpstreamError> {
@@ -20,8 +17,8 @@ async fn fetch(url: &str, http: HttpClientBuilder) -> Result<Fetched, UpstreamEr
 
 #[tokio::test]
 async fn an_address_in_a_url_is_refused_before_anything_is_sent() {
-    let provider = Provider::start(|_| json(KEYS)).await;
-    let port = port(&provider);
+    let provider = MockProvider::scripted(|_| json(KEYS)).await;
+    let port = provider.address().port();
     for host in ["127.0.0.1", "127.1", "0x7f000001", "[::ffff:127.0.0.1]"] {
         let url = format!("http://{host}:{port}/jwks");
         let error = fetch(&url, strict()).await.unwrap_err();
@@ -33,8 +30,8 @@ async fn an_address_in_a_url_is_refused_before_anything_is_sent() {
 
 #[tokio::test]
 async fn a_name_with_a_private_address_is_refused() {
-    let provider = Provider::start(|_| json(KEYS)).await;
-    let url = format!("http://localhost:{}/jwks", port(&provider));
+    let provider = MockProvider::scripted(|_| json(KEYS)).await;
+    let url = format!("http://localhost:{}/jwks", provider.address().port());
     let error = fetch(&url, strict()).await.unwrap_err();
     assert_error(&error, UpstreamFault::Configuration, &["localhost resolves to"]);
     assert_eq!(provider.connections(), 0);
@@ -54,7 +51,7 @@ async fn a_name_with_a_private_address_is_refused() {
 
 #[tokio::test]
 async fn a_discovery_document_cannot_name_a_private_address() {
-    let provider = Provider::start(|request| {
+    let provider = MockProvider::scripted(|request| {
         let host = request.header("host").unwrap();
         let port = host.rsplit(':').next().unwrap();
         json(&format!(
@@ -62,8 +59,8 @@ async fn a_discovery_document_cannot_name_a_private_address() {
         ))
     })
     .await;
-    let address = provider.url.trim_start_matches("http://").parse().unwrap();
-    let issuer = format!("http://login.example.com:{}", port(&provider));
+    let address = provider.issuer().trim_start_matches("http://").parse().unwrap();
+    let issuer = format!("http://login.example.com:{}", provider.address().port());
     let http = strict().resolve("login.example.com", address).build().unwrap();
     let source = HttpKeySource::discover(&issuer, &http).unwrap();
     let error = fetch_keys(&source).await.unwrap_err();
@@ -73,9 +70,9 @@ async fn a_discovery_document_cannot_name_a_private_address() {
 
 #[tokio::test]
 async fn a_configured_address_may_be_private() {
-    let provider = Provider::start(|_| json(KEYS)).await;
-    let address = provider.url.trim_start_matches("http://").parse().unwrap();
-    let url = format!("http://keys.example.com:{}/jwks", port(&provider));
+    let provider = MockProvider::scripted(|_| json(KEYS)).await;
+    let address = provider.issuer().trim_start_matches("http://").parse().unwrap();
+    let url = format!("http://keys.example.com:{}/jwks", provider.address().port());
     fetch(&url, strict().resolve("keys.example.com", address))
         .await
         .unwrap();

@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::provider::{
-    KEYS, OPENID, Provider, Reply, Request, assert_error, fetch_keys, json, json_with, local, status,
-};
+use crate::fixture::{KEYS, OPENID, assert_error, fetch_keys, local};
 use authmesh_core::ports::{FetchedBody, KeyFetch, KeySource, UpstreamFault};
 use authmesh_oidc::HttpKeySource;
+use authmesh_test_support::mock_provider::{MockProvider, Reply, Request, json, json_with, status};
 
 const OAUTH: &str = "/.well-known/oauth-authorization-server";
 const METADATA: &str = r#"{"issuer":"{base}","jwks_uri":"{base}/jwks"}"#;
@@ -18,8 +17,8 @@ fn source(issuer: &str) -> HttpKeySource {
 }
 
 /// Checks that a new source refuses the provider's responses, with an error that contains `word`.
-async fn refuses(provider: &Provider, word: &str) {
-    let error = fetch_keys(&source(&provider.url)).await.unwrap_err();
+async fn refuses(provider: &MockProvider, word: &str) {
+    let error = fetch_keys(&source(&provider.issuer())).await.unwrap_err();
     assert_error(&error, UpstreamFault::Answer, &[word]);
 }
 
@@ -46,8 +45,8 @@ fn good(request: &Request) -> Reply {
 
 #[tokio::test]
 async fn the_keys_of_an_issuer_are_found() {
-    let provider = Provider::start(good).await;
-    let source = source(&provider.url);
+    let provider = MockProvider::scripted(good).await;
+    let source = source(&provider.issuer());
     assert!(provider.paths().is_empty(), "nothing is sent before the first fetch");
     let fetched = fetch_keys(&source).await.unwrap();
     assert_eq!(fetched.body, FetchedBody::Document(KEYS.into()));
@@ -56,8 +55,8 @@ async fn the_keys_of_an_issuer_are_found() {
 
 #[tokio::test]
 async fn the_address_of_the_keys_is_remembered_for_an_hour() {
-    let provider = Provider::start(good).await;
-    let source = source(&provider.url);
+    let provider = MockProvider::scripted(good).await;
+    let source = source(&provider.issuer());
     fetch_keys(&source).await.unwrap();
     fetch_keys(&source).await.unwrap();
     assert_eq!(provider.paths(), [OPENID, "/jwks", "/jwks"]);
@@ -76,7 +75,7 @@ async fn the_address_of_the_keys_is_remembered_for_an_hour() {
 async fn cache_bypassing_fetch_runs_discovery_again() {
     let moved = Arc::new(AtomicUsize::new(0));
     let state = Arc::clone(&moved);
-    let provider = Provider::start(
+    let provider = MockProvider::scripted(
         move |request| match (request.path.as_str(), state.load(Ordering::SeqCst)) {
             (OPENID, 0) => json(METADATA),
             (OPENID, 1) => json(r#"{"issuer":"{base}","jwks_uri":"{base}/new"}"#),
@@ -87,7 +86,7 @@ async fn cache_bypassing_fetch_runs_discovery_again() {
         },
     )
     .await;
-    let source = source(&provider.url);
+    let source = source(&provider.issuer());
     let fetch = async |no_cache| source.fetch(KeyFetch { no_cache, etag: None }).await.unwrap().body;
     let old = FetchedBody::Document(KEYS.into());
     assert_eq!(fetch(false).await, old);
@@ -106,8 +105,8 @@ async fn cache_bypassing_fetch_runs_discovery_again() {
 
 #[tokio::test]
 async fn zero_rediscovery_interval_runs_discovery_for_every_fetch() {
-    let provider = Provider::start(good).await;
-    let source = source(&provider.url).rediscover_after(Duration::ZERO);
+    let provider = MockProvider::scripted(good).await;
+    let source = source(&provider.issuer()).rediscover_after(Duration::ZERO);
     fetch_keys(&source).await.unwrap();
     fetch_keys(&source).await.unwrap();
     assert_eq!(provider.paths(), [OPENID, "/jwks", OPENID, "/jwks"]);
@@ -115,7 +114,7 @@ async fn zero_rediscovery_interval_runs_discovery_for_every_fetch() {
 
 #[tokio::test]
 async fn the_rfc_8414_address_is_used_only_after_404() {
-    let provider = Provider::start(|request| match request.path.as_str() {
+    let provider = MockProvider::scripted(|request| match request.path.as_str() {
         "/.well-known/oauth-authorization-server/tenant" => {
             json(r#"{"issuer":"{base}/tenant","jwks_uri":"{base}/tenant/jwks"}"#)
         }
@@ -123,7 +122,7 @@ async fn the_rfc_8414_address_is_used_only_after_404() {
         _ => status("404 Not Found", ""),
     })
     .await;
-    let tenant = source(&format!("{}/tenant", provider.url));
+    let tenant = source(&format!("{}/tenant", provider.issuer()));
     fetch_keys(&tenant).await.unwrap();
     assert_eq!(
         provider.paths(),
@@ -135,7 +134,7 @@ async fn the_rfc_8414_address_is_used_only_after_404() {
     );
 
     for other in ["403 Forbidden", "500 Internal Server Error"] {
-        let provider = Provider::start(move |_| status(other, "")).await;
+        let provider = MockProvider::scripted(move |_| status(other, "")).await;
         refuses(&provider, other).await;
         assert_eq!(provider.paths(), [OPENID], "{other}");
     }
@@ -143,14 +142,14 @@ async fn the_rfc_8414_address_is_used_only_after_404() {
 
 #[tokio::test]
 async fn a_missing_discovery_document_is_reported() {
-    let provider = Provider::start(|_| status("404 Not Found", "")).await;
+    let provider = MockProvider::scripted(|_| status("404 Not Found", "")).await;
     refuses(&provider, "no discovery document").await;
     assert_eq!(provider.paths(), [OPENID, OAUTH]);
 }
 
 #[tokio::test]
 async fn the_document_of_another_issuer_is_refused() {
-    let provider = Provider::start(|request| match request.path.as_str() {
+    let provider = MockProvider::scripted(|request| match request.path.as_str() {
         OPENID => json(r#"{"issuer":"https://other.example","jwks_uri":"{base}/jwks"}"#),
         _ => json(KEYS),
     })
@@ -161,40 +160,41 @@ async fn the_document_of_another_issuer_is_refused() {
 
 #[tokio::test]
 async fn a_trailing_slash_in_the_issuer_does_not_matter() {
-    let provider = Provider::start(|request| match request.path.as_str() {
+    let provider = MockProvider::scripted(|request| match request.path.as_str() {
         "/tenant/.well-known/openid-configuration" => json(r#"{"issuer":"{base}/tenant/","jwks_uri":"{base}/jwks"}"#),
         "/jwks" => json(KEYS),
         _ => status("404 Not Found", ""),
     })
     .await;
     for issuer in ["tenant/", "tenant"] {
-        let source = source(&format!("{}/{issuer}", provider.url));
+        let source = source(&format!("{}/{issuer}", provider.issuer()));
         fetch_keys(&source).await.unwrap();
     }
 }
 
 #[tokio::test]
 async fn a_redirected_or_oversized_document_is_refused() {
-    let provider = Provider::start(|_| status("301 Moved Permanently", "Location: https://other.example/x\r\n")).await;
+    let provider =
+        MockProvider::scripted(|_| status("301 Moved Permanently", "Location: https://other.example/x\r\n")).await;
     refuses(&provider, "https://other.example/x").await;
     assert_eq!(provider.paths(), [OPENID]);
 
-    let provider = Provider::start(|_| json(&" ".repeat(256 * 1024 + 1))).await;
+    let provider = MockProvider::scripted(|_| json(&" ".repeat(256 * 1024 + 1))).await;
     refuses(&provider, "HttpClientBuilder::discovery_limit").await;
 }
 
 #[tokio::test]
 async fn retry_after_on_discovery_is_passed_on() {
-    let provider = Provider::start(|_| status("503 Service Unavailable", "Retry-After: 9\r\n")).await;
-    let error = fetch_keys(&source(&provider.url)).await.unwrap_err();
+    let provider = MockProvider::scripted(|_| status("503 Service Unavailable", "Retry-After: 9\r\n")).await;
+    let error = fetch_keys(&source(&provider.issuer())).await.unwrap_err();
     assert_eq!(error.retry_after, Some(Duration::from_secs(9)));
 }
 
 /// A provider whose key set moves from `/jwks` to `/moved` once the counter is above 0.
-async fn moving(gone: &'static str) -> (Provider, Arc<AtomicUsize>) {
+async fn moving(gone: &'static str) -> (MockProvider, Arc<AtomicUsize>) {
     let moved = Arc::new(AtomicUsize::new(0));
     let seen = Arc::clone(&moved);
-    let provider = Provider::start(move |request| {
+    let provider = MockProvider::scripted(move |request| {
         let moved = seen.load(Ordering::SeqCst) > 0;
         match request.path.as_str() {
             OPENID if moved => json(r#"{"issuer":"{base}","jwks_uri":"{base}/moved"}"#),
@@ -210,7 +210,7 @@ async fn moving(gone: &'static str) -> (Provider, Arc<AtomicUsize>) {
 #[tokio::test]
 async fn moved_jwks_is_found_immediately() {
     let (provider, moved) = moving("410 Gone").await;
-    let source = source(&provider.url);
+    let source = source(&provider.issuer());
     fetch_keys(&source).await.unwrap();
     moved.store(1, Ordering::SeqCst);
     source.fetch(conditional()).await.unwrap();
@@ -239,7 +239,7 @@ async fn moved_jwks_is_found_immediately() {
 async fn rate_limits_and_server_errors_cause_no_discovery() {
     for line in ["429 Too Many Requests", "500 Internal Server Error"] {
         let (provider, moved) = moving(line).await;
-        let source = source(&provider.url);
+        let source = source(&provider.issuer());
         fetch_keys(&source).await.unwrap();
         moved.store(1, Ordering::SeqCst);
         fetch_keys(&source).await.unwrap_err();
@@ -251,7 +251,7 @@ async fn rate_limits_and_server_errors_cause_no_discovery() {
 async fn one_fetch_never_sends_more_than_four_requests() {
     let calls = AtomicUsize::new(0);
     // Names another address each time, at the second well-known path, and serves keys only once.
-    let provider = Provider::start(move |request| {
+    let provider = MockProvider::scripted(move |request| {
         let call = calls.fetch_add(1, Ordering::SeqCst);
         match request.path.as_str() {
             OAUTH => json(&format!(r#"{{"issuer":"{{base}}","jwks_uri":"{{base}}/jwks{call}"}}"#)),
@@ -260,7 +260,7 @@ async fn one_fetch_never_sends_more_than_four_requests() {
         }
     })
     .await;
-    let source = source(&provider.url);
+    let source = source(&provider.issuer());
     fetch_keys(&source).await.unwrap();
     fetch_keys(&source).await.unwrap_err();
     assert_eq!(provider.paths()[3..], ["/jwks1", OPENID, OAUTH, "/jwks5"]);
@@ -268,12 +268,12 @@ async fn one_fetch_never_sends_more_than_four_requests() {
 
 #[tokio::test]
 async fn a_fetch_runs_discovery_once_for_a_wrong_address() {
-    let provider = Provider::start(|request| match request.path.as_str() {
+    let provider = MockProvider::scripted(|request| match request.path.as_str() {
         OPENID => json(METADATA),
         _ => status("404 Not Found", ""),
     })
     .await;
-    let source = source(&provider.url);
+    let source = source(&provider.issuer());
     let error = fetch_keys(&source).await.unwrap_err();
     assert!(error.what.contains("404"), "{}", error.what);
     assert_eq!(provider.paths(), [OPENID, "/jwks"]);
@@ -284,13 +284,13 @@ async fn a_fetch_runs_discovery_once_for_a_wrong_address() {
 #[tokio::test]
 async fn an_address_that_discovery_confirms_is_not_retried() {
     let calls = AtomicUsize::new(0);
-    let provider = Provider::start(move |request| match request.path.as_str() {
+    let provider = MockProvider::scripted(move |request| match request.path.as_str() {
         OPENID => json(METADATA),
         _ if calls.fetch_add(1, Ordering::SeqCst) == 0 => json(KEYS),
         _ => status("403 Forbidden", ""),
     })
     .await;
-    let source = source(&provider.url);
+    let source = source(&provider.issuer());
     fetch_keys(&source).await.unwrap();
     let error = fetch_keys(&source).await.unwrap_err();
     assert!(error.what.contains("403"), "{}", error.what);

@@ -4,15 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
-use crate::provider::{OPENID, Provider, basic, json, local, status};
+use crate::fixture::{OPENID, basic, local};
 use authmesh_core::{AuthMesh, Fault, Subject, UpstreamRules};
 use authmesh_oidc::Introspection;
+use authmesh_test_support::mock_provider::{MockProvider, json, status};
 
 #[tokio::test]
 async fn an_opaque_token_is_cached_until_it_is_revoked() {
     let down = Arc::new(AtomicBool::new(false));
     let is_down = Arc::clone(&down);
-    let provider = Provider::start(move |request| {
+    let provider = MockProvider::scripted(move |request| {
         if is_down.load(Ordering::SeqCst) {
             return status("401 Unauthorized", "");
         }
@@ -31,10 +32,10 @@ async fn an_opaque_token_is_cached_until_it_is_revoked() {
         }
     })
     .await;
-    let source = Introspection::discover(&provider.url, basic(), &local().build().unwrap()).unwrap();
+    let source = Introspection::discover(&provider.issuer(), basic(), &local().build().unwrap()).unwrap();
     let mesh = AuthMesh::builder()
         .upstream(
-            &*provider.url,
+            &*provider.issuer(),
             Arc::new(source),
             UpstreamRules::for_audiences(["orders"]),
         )
@@ -54,7 +55,7 @@ async fn an_opaque_token_is_cached_until_it_is_revoked() {
     let unknown = verifier.verify("unknown").await.unwrap_err();
     assert_eq!(unknown.fault(), Fault::Token, "{unknown}");
 
-    mesh.revoke(Subject::new(&*provider.url, "alice"))
+    mesh.revoke(Subject::new(&*provider.issuer(), "alice"))
         .why("test")
         .await
         .unwrap();

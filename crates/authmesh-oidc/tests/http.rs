@@ -5,12 +5,13 @@
 mod addresses;
 mod discovery;
 mod end_to_end;
+mod fixture;
 mod introspection;
 mod introspection_signed;
 mod jwks;
 mod key_complaints;
 mod presets;
-mod provider;
+mod recording;
 mod sign_out;
 mod signer;
 mod silence;

@@ -4,30 +4,29 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::provider::{
-    Flood, NOW, OPENID, Provider, Reply, Request, answer, assert_error, basic, clock, json, json_with, local, status,
-};
+use crate::fixture::{NOW, OPENID, assert_error, basic, clock, local};
 use authmesh_core::jose::{Algorithm, AlgorithmSet, KeySet, KeySetLimits, verify_jws};
 use authmesh_core::ports::UpstreamFault::{Answer, Configuration, Timeout, Unreachable};
 use authmesh_core::ports::{ActiveToken, TokenSource, TokenState, UpstreamError};
 use authmesh_oidc::{
     AssertionAudience, ClientAuth, HttpClient, HttpClientBuilder, Introspection, PrivateKeyJwt, SigningKey,
 };
+use authmesh_test_support::mock_provider::{Flood, MockProvider, Reply, Request, answer, json, json_with, status};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
 const TOKEN: &str = "opaque-token.secret+part";
 
-fn at(provider: &Provider, auth: ClientAuth, http: HttpClientBuilder) -> Introspection {
-    let url = format!("{}/introspect?key=hidden", provider.url);
+fn at(provider: &MockProvider, auth: ClientAuth, http: HttpClientBuilder) -> Introspection {
+    let url = format!("{}/introspect?key=hidden", provider.issuer());
     Introspection::at(&url, auth, &http.build().unwrap())
         .unwrap()
         .clock(clock())
 }
 
-fn discovered(provider: &Provider) -> Introspection {
-    Introspection::discover(&provider.url, basic(), &local().build().unwrap()).unwrap()
+fn discovered(provider: &MockProvider) -> Introspection {
+    Introspection::discover(&provider.issuer(), basic(), &local().build().unwrap()).unwrap()
 }
 
 /// Asks about the token, and checks that an error contains no secret.
@@ -68,14 +67,15 @@ fn is_active(answer: &Result<TokenState, UpstreamError>) -> bool {
 
 /// The error for a provider that always sends this reply.
 async fn error(reply: impl Fn(&Request) -> Reply + Send + Sync + 'static) -> UpstreamError {
-    let provider = Provider::start(reply).await;
+    let provider = MockProvider::scripted(reply).await;
     introspect(&at(&provider, basic(), local())).await.unwrap_err()
 }
 
 #[tokio::test]
 async fn the_request_is_a_form_with_basic_authentication() {
     let provider =
-        Provider::start(|_| json_with("Cache-Control: max-age=20\r\n", r#"{"active":true,"sub":"alice"}"#)).await;
+        MockProvider::scripted(|_| json_with("Cache-Control: max-age=20\r\n", r#"{"active":true,"sub":"alice"}"#))
+            .await;
     let token = active(&at(&provider, basic(), local())).await;
     assert_eq!(token.subject.as_deref(), Some("alice"));
     assert_eq!(token.max_age, Some(Duration::from_secs(20)));
@@ -99,7 +99,7 @@ async fn the_request_is_a_form_with_basic_authentication() {
 #[tokio::test]
 async fn a_null_member_counts_as_absent() {
     let body = r#"{"active":true,"exp":null,"sub":null,"aud":null,"scope":null,"ext":{"a":null}}"#;
-    let provider = Provider::start(move |_| json(body)).await;
+    let provider = MockProvider::scripted(move |_| json(body)).await;
     let token = active(&at(&provider, basic(), local())).await;
     let expected = ActiveToken {
         claims: br#"{"active":true,"ext":{"a":null}}"#.to_vec(),
@@ -112,7 +112,7 @@ async fn a_null_member_counts_as_absent() {
 
 #[tokio::test]
 async fn other_methods_send_the_credentials_in_body_or_header() {
-    let provider = Provider::start(|_| json(r#"{"active":false}"#)).await;
+    let provider = MockProvider::scripted(|_| json(r#"{"active":false}"#)).await;
     let post = ClientAuth::client_secret_post("orders", "h&nter=2").unwrap();
     assert_eq!(
         introspect(&at(&provider, post, local())).await.unwrap(),
@@ -145,7 +145,7 @@ fn assertion(request: &Request) -> Value {
 
 #[tokio::test]
 async fn each_request_has_a_new_client_assertion() {
-    let provider = Provider::start(|request| match request.path.as_str() {
+    let provider = MockProvider::scripted(|request| match request.path.as_str() {
         OPENID => json(
             r#"{"issuer":"{base}","introspection_endpoint":"{base}/introspect","token_endpoint":"https://sso.example/token"}"#,
         ),
@@ -156,7 +156,7 @@ async fn each_request_has_a_new_client_assertion() {
     let source = |audience| {
         let client = PrivateKeyJwt::new("orders", key()).unwrap().audience(audience);
         let auth = ClientAuth::private_key_jwt(client);
-        Introspection::discover(&provider.url, auth, &local().build().unwrap())
+        Introspection::discover(&provider.issuer(), auth, &local().build().unwrap())
             .unwrap()
             .clock(clock())
     };
@@ -184,8 +184,8 @@ async fn each_request_has_a_new_client_assertion() {
     assert_eq!(
         audiences,
         [
-            provider.url.as_str(),
-            &provider.url,
+            provider.issuer().as_str(),
+            &provider.issuer(),
             "https://sso.example/token",
             "https://other.example"
         ]
@@ -202,7 +202,7 @@ async fn an_assertion_without_an_audience_is_refused() {
 
 #[tokio::test]
 async fn text_that_cannot_be_a_token_is_inactive_and_not_sent() {
-    let provider = Provider::start(|_| json(r#"{"active":true}"#)).await;
+    let provider = MockProvider::scripted(|_| json(r#"{"active":true}"#)).await;
     let source = at(&provider, basic(), local());
     for text in ["", "two words", "line\nbreak", "t\u{f6}ken", "\u{0}"] {
         assert_eq!(source.ask(text).await.unwrap(), TokenState::Inactive, "{text:?}");
@@ -240,7 +240,7 @@ async fn an_invalid_response_is_an_error_and_not_inactive() {
 
 #[tokio::test]
 async fn a_token_expires_by_this_nodes_clock() {
-    let provider = Provider::start(|_| json(&format!(r#"{{"active":true,"exp":{}}}"#, NOW + 10))).await;
+    let provider = MockProvider::scripted(|_| json(&format!(r#"{{"active":true,"exp":{}}}"#, NOW + 10))).await;
     let clock = clock();
     let source = at(&provider, basic(), local()).clock(Arc::clone(&clock) as _);
     assert_eq!(active(&source).await.expires_at, Some(NOW + 10));
@@ -283,7 +283,7 @@ async fn refused_credentials_are_a_configuration_fault() {
 
 #[tokio::test]
 async fn client_secret_post_is_suggested_only_for_credentials_that_basic_encodes() {
-    let provider = Provider::start(|_| status("401 Unauthorized", "")).await;
+    let provider = MockProvider::scripted(|_| status("401 Unauthorized", "")).await;
     for (auth, is_suggested) in [
         (ClientAuth::client_secret_basic("gateway@example.com", "0f3b"), true),
         (ClientAuth::client_secret_basic("gateway", "0f3b+8c/1d="), true),
@@ -298,7 +298,7 @@ async fn client_secret_post_is_suggested_only_for_credentials_that_basic_encodes
 
 #[tokio::test]
 async fn an_unsupported_auth_method_explains_the_refusal() {
-    let provider = Provider::start(|request| match request.path.as_str() {
+    let provider = MockProvider::scripted(|request| match request.path.as_str() {
         OPENID => json(
             r#"{"issuer":"{base}","introspection_endpoint":"{base}/introspect",
                 "introspection_endpoint_auth_methods_supported":["private_key_jwt"]}"#,
@@ -328,13 +328,13 @@ async fn retry_after_is_passed_on() {
 #[tokio::test]
 async fn an_endless_response_is_abandoned() {
     let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n";
-    let provider = Provider::start(move |_| Reply::ThenFlood(head.to_owned())).await;
+    let provider = MockProvider::scripted(move |_| Reply::ThenFlood(head.to_owned())).await;
     let error = introspect(&at(&provider, basic(), local())).await.unwrap_err();
     assert_error(&error, Answer, &["HttpClientBuilder::token_answer_limit"]);
     assert!(matches!(provider.flood().await, Flood::Stopped(_)));
 
     let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 9999\r\n\r\n";
-    let drip = Provider::start(move |_| Reply::ThenDrip(head.to_owned())).await;
+    let drip = MockProvider::scripted(move |_| Reply::dripping(head)).await;
     let short_timeout = local().request_timeout(Duration::from_millis(300));
     let error = introspect(&at(&drip, basic(), short_timeout)).await.unwrap_err();
     assert_error(&error, Timeout, &["no complete response"]);
@@ -342,7 +342,7 @@ async fn an_endless_response_is_abandoned() {
 
 #[tokio::test]
 async fn no_store_counts_only_if_configured() {
-    let provider = Provider::start(|_| json_with("Cache-Control: no-store\r\n", r#"{"active":true}"#)).await;
+    let provider = MockProvider::scripted(|_| json_with("Cache-Control: no-store\r\n", r#"{"active":true}"#)).await;
     let source = at(&provider, basic(), local());
     assert_eq!(active(&source).await.max_age, None);
     let honouring = source.honour_no_store(true);
@@ -353,7 +353,7 @@ async fn no_store_counts_only_if_configured() {
 async fn many_requests_share_one_discovery() {
     let moved = Arc::new(AtomicUsize::new(0));
     let seen = Arc::clone(&moved);
-    let provider = Provider::start(move |request| {
+    let provider = MockProvider::scripted(move |request| {
         let moved = seen.load(Ordering::SeqCst) > 0;
         match (request.path.as_str(), moved) {
             (OPENID, false) => json(r#"{"issuer":"{base}","introspection_endpoint":"{base}/old"}"#),
@@ -377,7 +377,7 @@ async fn many_requests_share_one_discovery() {
 
 #[tokio::test]
 async fn many_requests_share_a_failed_discovery() {
-    let provider = Provider::start(|_| status("500 Internal Server Error", "")).await;
+    let provider = MockProvider::scripted(|_| status("500 Internal Server Error", "")).await;
     let source = Arc::new(discovered(&provider));
     assert!(introspect_concurrently(&source, 16).await.iter().all(Result::is_err));
     assert_eq!(provider.paths(), [OPENID]);
@@ -388,7 +388,7 @@ async fn many_requests_share_a_failed_discovery() {
 #[tokio::test]
 async fn while_discovery_fails_the_known_endpoint_is_used() {
     let calls = AtomicUsize::new(0);
-    let provider = Provider::start(move |request| match request.path.as_str() {
+    let provider = MockProvider::scripted(move |request| match request.path.as_str() {
         OPENID if calls.fetch_add(1, Ordering::SeqCst) == 0 => {
             json(r#"{"issuer":"{base}","introspection_endpoint":"{base}/introspect"}"#)
         }
@@ -412,7 +412,7 @@ async fn while_discovery_fails_the_known_endpoint_is_used() {
 
 #[tokio::test]
 async fn a_request_whose_connection_closes_is_repeated_on_a_new_one() {
-    let provider = Provider::start(|request| match request.is_on_used_connection {
+    let provider = MockProvider::scripted(|request| match request.is_on_used_connection {
         true => Reply::ThenClose(String::new()),
         false => json(r#"{"active":true}"#),
     })
@@ -425,7 +425,7 @@ async fn a_request_whose_connection_closes_is_repeated_on_a_new_one() {
     }
     assert!(provider.requests().iter().any(|request| request.is_on_used_connection));
 
-    let provider = Provider::start(|_| Reply::ThenClose(String::new())).await;
+    let provider = MockProvider::scripted(|_| Reply::ThenClose(String::new())).await;
     let error = introspect(&at(&provider, basic(), local())).await.unwrap_err();
     assert_eq!((error.fault, provider.requests().len()), (Unreachable, 2));
 }

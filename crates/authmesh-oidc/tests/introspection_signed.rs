@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::provider::{NOW, OPENID, Provider, Request, answer, assert_error, basic, clock, json, local, status};
+use crate::fixture::{NOW, OPENID, assert_error, basic, clock, local};
 use crate::signer::{self, changed};
 use authmesh_core::clock::ManualClock;
 use authmesh_core::jose::pair::KeyPair;
@@ -11,6 +11,7 @@ use authmesh_core::jose::{Algorithm, AlgorithmSet};
 use authmesh_core::memory::FixedKeys;
 use authmesh_core::ports::{TokenSource, TokenState, UpstreamError, UpstreamFault};
 use authmesh_oidc::{ClientAuth, HttpKeySource, Introspection, SignedAnswers};
+use authmesh_test_support::mock_provider::{MockProvider, Request, answer, json, status};
 use serde_json::{Value, json};
 
 const ISSUER: &str = "https://login.example.com";
@@ -18,7 +19,7 @@ const TYPE: &str = "application/token-introspection+jwt";
 
 /// A provider with a variable response, and a client that accepts only signed ones.
 struct World {
-    provider: Provider,
+    provider: MockProvider,
     response: Arc<Mutex<String>>,
     keys: Arc<FixedKeys>,
     clock: Arc<ManualClock>,
@@ -29,14 +30,14 @@ impl World {
     async fn new() -> Self {
         let response = Arc::new(Mutex::new(String::new()));
         let current = Arc::clone(&response);
-        let provider = Provider::start(move |request: &Request| {
+        let provider = MockProvider::scripted(move |request: &Request| {
             assert_eq!(request.header("accept"), Some(TYPE));
             answer("200 OK", TYPE, "", &current.lock().unwrap())
         })
         .await;
         let keys = Arc::new(FixedKeys::new(signer::PUBLIC));
         let clock = clock();
-        let source = source(&provider.url, SignedAnswers::new(ISSUER, Arc::clone(&keys) as _))
+        let source = source(&provider.issuer(), SignedAnswers::new(ISSUER, Arc::clone(&keys) as _))
             .unwrap()
             .clock(Arc::clone(&clock) as _);
         Self {
@@ -147,7 +148,7 @@ async fn a_response_with_an_invalid_signature_is_refused() {
     }
     let strict =
         SignedAnswers::new(ISSUER, Arc::clone(&world.keys) as _).algorithms(AlgorithmSet::of(&[Algorithm::RS256]));
-    let strict = source(&world.provider.url, strict)
+    let strict = source(&world.provider.issuer(), strict)
         .unwrap()
         .clock(Arc::clone(&world.clock) as _);
     *world.response.lock().unwrap() = good;
@@ -156,9 +157,9 @@ async fn a_response_with_an_invalid_signature_is_refused() {
 
 #[tokio::test]
 async fn a_plain_response_is_refused_if_signed_ones_are_required() {
-    let provider = Provider::start(|_| json(r#"{"active":true}"#)).await;
+    let provider = MockProvider::scripted(|_| json(r#"{"active":true}"#)).await;
     let keys = Arc::new(FixedKeys::new(signer::PUBLIC));
-    let source = source(&provider.url, SignedAnswers::new(ISSUER, keys)).unwrap();
+    let source = source(&provider.issuer(), SignedAnswers::new(ISSUER, keys)).unwrap();
     let error = source.ask("opaque").await.unwrap_err();
     assert_error(&error, UpstreamFault::Answer, &["unsigned JSON"]);
 }
@@ -211,7 +212,7 @@ async fn a_key_that_is_replaced_under_its_kid_is_fetched() {
 
 #[tokio::test]
 async fn the_keys_must_belong_to_the_discovered_issuer() {
-    let provider = Provider::start(|request| match request.path.as_str() {
+    let provider = MockProvider::scripted(|request| match request.path.as_str() {
         OPENID => json(
             r#"{"issuer":"{base}","jwks_uri":"{base}/jwks","introspection_endpoint":"{base}/introspect",
                 "introspection_signing_alg_values_supported":["ES256"]}"#,
@@ -225,11 +226,11 @@ async fn the_keys_must_belong_to_the_discovered_issuer() {
     })
     .await;
     let http = local().build().unwrap();
-    let keys = || Arc::new(HttpKeySource::discover(&provider.url, &http).unwrap());
-    let source = || Introspection::discover(&provider.url, basic(), &http).unwrap();
+    let keys = || Arc::new(HttpKeySource::discover(&provider.issuer(), &http).unwrap());
+    let source = || Introspection::discover(&provider.issuer(), basic(), &http).unwrap();
     let signed = source()
         .clock(clock())
-        .signed(SignedAnswers::new(&*provider.url, keys()))
+        .signed(SignedAnswers::new(&*provider.issuer(), keys()))
         .unwrap();
     assert!(matches!(signed.ask("opaque").await.unwrap(), TokenState::Active(_)));
     assert_ne!(
@@ -242,9 +243,9 @@ async fn the_keys_must_belong_to_the_discovered_issuer() {
     assert_eq!(other.fault, UpstreamFault::Configuration);
 
     let bearer = ClientAuth::bearer("orders", "token").unwrap();
-    let without_id = Introspection::discover(&provider.url, bearer, &http).unwrap();
+    let without_id = Introspection::discover(&provider.issuer(), bearer, &http).unwrap();
     let refused = without_id
-        .signed(SignedAnswers::new(&*provider.url, keys()))
+        .signed(SignedAnswers::new(&*provider.issuer(), keys()))
         .unwrap_err();
     assert!(refused.what.contains("audience"), "{}", refused.what);
 }

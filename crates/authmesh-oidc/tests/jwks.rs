@@ -3,25 +3,30 @@
 use std::io::Write as _;
 use std::time::Duration;
 
-use crate::provider::{Flood, KEYS, Provider, Reply, answer, assert_error, fetch_keys, json, json_with, local, status};
+use crate::fixture::{KEYS, assert_error, fetch_keys, local};
 use authmesh_core::ports::UpstreamFault::{Answer, Configuration, Timeout, Unreachable};
 use authmesh_core::ports::{Fetched, FetchedBody, KeyFetch, KeySource, UpstreamError};
 use authmesh_oidc::{HttpClient, HttpClientBuilder, HttpKeySource};
+use authmesh_test_support::mock_provider::{Flood, MockProvider, Reply, answer, json, json_with, status};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-fn source(provider: &Provider, http: HttpClientBuilder) -> HttpKeySource {
-    HttpKeySource::jwks_url(&format!("{}/jwks?tenant=hidden", provider.url), &http.build().unwrap()).unwrap()
+fn source(provider: &MockProvider, http: HttpClientBuilder) -> HttpKeySource {
+    HttpKeySource::jwks_url(
+        &format!("{}/jwks?tenant=hidden", provider.issuer()),
+        &http.build().unwrap(),
+    )
+    .unwrap()
 }
 
-async fn fetch(provider: &Provider, request: KeyFetch) -> Result<Fetched, UpstreamError> {
+async fn fetch(provider: &MockProvider, request: KeyFetch) -> Result<Fetched, UpstreamError> {
     source(provider, local()).fetch(request).await
 }
 
 /// Fetches, and expects an error that does not contain the URL's query.
-async fn error(provider: &Provider, http: HttpClientBuilder) -> UpstreamError {
+async fn error(provider: &MockProvider, http: HttpClientBuilder) -> UpstreamError {
     let error = fetch_keys(&source(provider, http)).await.unwrap_err();
     assert!(!error.what.contains("hidden"), "{}", error.what);
     error
@@ -30,7 +35,7 @@ async fn error(provider: &Provider, http: HttpClientBuilder) -> UpstreamError {
 #[tokio::test]
 async fn a_document_comes_with_entity_tag_max_age_and_date() {
     let headers = "ETag: \"v1\"\r\nCache-Control: public, max-age=300\r\nDate: Sun, 06 Nov 1994 08:49:37 GMT\r\n";
-    let provider = Provider::start(move |_| json_with(headers, KEYS)).await;
+    let provider = MockProvider::scripted(move |_| json_with(headers, KEYS)).await;
     let fetched = fetch(&provider, KeyFetch::default()).await.unwrap();
     assert_eq!(
         fetched,
@@ -55,7 +60,7 @@ async fn a_document_comes_with_entity_tag_max_age_and_date() {
 
 #[tokio::test]
 async fn no_cache_and_the_entity_tag_are_sent() {
-    let provider = Provider::start(|_| status("304 Not Modified", "Cache-Control: max-age=60\r\n")).await;
+    let provider = MockProvider::scripted(|_| status("304 Not Modified", "Cache-Control: max-age=60\r\n")).await;
     let request = KeyFetch {
         no_cache: true,
         etag: Some("\"v1\"".to_owned()),
@@ -76,7 +81,7 @@ async fn no_cache_and_the_entity_tag_are_sent() {
 /// The API server of Kubernetes shows its keys only to service accounts, whose tokens are replaced while they run.
 #[tokio::test]
 async fn requests_for_keys_carry_the_present_token_of_a_file() {
-    let provider = Provider::start(|_| json(KEYS)).await;
+    let provider = MockProvider::scripted(|_| json(KEYS)).await;
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("token");
     let keys = source(&provider, local().key_token_file(&path));
@@ -100,13 +105,13 @@ async fn requests_for_keys_carry_the_present_token_of_a_file() {
 
 #[tokio::test]
 async fn not_modified_without_a_tag_is_an_error() {
-    let provider = Provider::start(|_| status("304 Not Modified", "")).await;
+    let provider = MockProvider::scripted(|_| status("304 Not Modified", "")).await;
     assert_error(&error(&provider, local()).await, Answer, &["304"]);
 }
 
 #[tokio::test]
 async fn an_entity_tag_that_is_not_a_header_value_is_not_sent() {
-    let provider = Provider::start(|_| json(KEYS)).await;
+    let provider = MockProvider::scripted(|_| json(KEYS)).await;
     let request = KeyFetch {
         no_cache: false,
         etag: Some("\"a\"\r\nX-Evil: 1".to_owned()),
@@ -119,7 +124,7 @@ async fn an_entity_tag_that_is_not_a_header_value_is_not_sent() {
 
 #[tokio::test]
 async fn a_redirect_is_refused_and_not_followed() {
-    let provider = Provider::start(|_| status("302 Found", "Location: /elsewhere?hidden\r\n")).await;
+    let provider = MockProvider::scripted(|_| status("302 Found", "Location: /elsewhere?hidden\r\n")).await;
     let error = error(&provider, local()).await;
     assert_error(&error, Answer, &["302", "/elsewhere", "Configure the final address"]);
     assert_eq!(provider.paths().len(), 1);
@@ -128,7 +133,7 @@ async fn a_redirect_is_refused_and_not_followed() {
 #[tokio::test]
 async fn a_body_with_a_content_length_over_the_limit_is_not_read() {
     let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 10485760\r\n\r\n";
-    let provider = Provider::start(move |_| Reply::ThenDrip(head.to_owned())).await;
+    let provider = MockProvider::scripted(move |_| Reply::dripping(head)).await;
     let refused = error(&provider, local()).await;
     assert_error(&refused, Answer, &["10485760 bytes, but the limit is 524288"]);
 }
@@ -136,7 +141,7 @@ async fn a_body_with_a_content_length_over_the_limit_is_not_read() {
 #[tokio::test]
 async fn an_endless_body_is_read_only_up_to_the_limit() {
     let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n";
-    let provider = Provider::start(move |_| Reply::ThenFlood(head.to_owned())).await;
+    let provider = MockProvider::scripted(move |_| Reply::ThenFlood(head.to_owned())).await;
     let refused = error(&provider, local()).await;
     assert_error(&refused, Answer, &["HttpClientBuilder::key_set_limit"]);
     let Flood::Stopped(sent) = provider.flood().await else {
@@ -152,8 +157,8 @@ async fn the_body_limit_is_exact() {
         &KEYS[..4],
         &KEYS[4..]
     );
-    let with_length = Provider::start(|_| json(KEYS)).await;
-    let in_chunks = Provider::start(move |_| Reply::Whole(chunked.clone())).await;
+    let with_length = MockProvider::scripted(|_| json(KEYS)).await;
+    let in_chunks = MockProvider::scripted(move |_| Reply::Whole(chunked.clone())).await;
     for provider in [with_length, in_chunks] {
         let exact = source(&provider, local().key_set_limit(KEYS.len()));
         let fetched = fetch_keys(&exact).await.unwrap();
@@ -170,7 +175,7 @@ async fn a_truncated_body_is_an_error() {
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n9\r\n{\"keys\":[\r\n",
         "HTTP/1.1 200 OK\r\nContent-Le",
     ] {
-        let provider = Provider::start(move |_| Reply::ThenClose(head.to_owned())).await;
+        let provider = MockProvider::scripted(move |_| Reply::ThenClose(head.to_owned())).await;
         let error = error(&provider, local()).await;
         assert_error(&error, Unreachable, &["broke before"]);
     }
@@ -179,14 +184,14 @@ async fn a_truncated_body_is_an_error() {
 #[tokio::test]
 async fn the_timeout_covers_the_whole_response() {
     let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 1000\r\n\r\n";
-    let provider = Provider::start(move |_| Reply::ThenDrip(head.to_owned())).await;
+    let provider = MockProvider::scripted(move |_| Reply::dripping(head)).await;
     let error = error(&provider, local().request_timeout(Duration::from_millis(300))).await;
     assert_error(&error, Timeout, &["300ms"]);
 }
 
 #[tokio::test]
 async fn a_silent_provider_causes_a_timeout() {
-    let provider = Provider::start(|_| Reply::Silence).await;
+    let provider = MockProvider::scripted(|_| Reply::Silence).await;
     let error = error(&provider, local().request_timeout(Duration::from_millis(100))).await;
     assert_eq!(error.fault, Timeout, "{}", error.what);
 }
@@ -198,21 +203,21 @@ async fn the_body_matters_more_than_its_content_type() {
         ("text/html; charset=utf-8", "an HTML page"),
         ("image/png", "content of type \"image/png\""),
     ] {
-        let provider = Provider::start(move |_| answer("200 OK", content_type, "", page)).await;
+        let provider = MockProvider::scripted(move |_| answer("200 OK", content_type, "", page)).await;
         assert_error(&error(&provider, local()).await, Answer, &[word]);
         // The error names the type, not the length.
         assert_error(&error(&provider, local().key_set_limit(9)).await, Answer, &[word]);
         for body in [KEYS.to_owned(), format!("\u{feff}\r\n{KEYS}")] {
             let sent = body.clone();
-            let provider = Provider::start(move |_| answer("200 OK", content_type, "", &sent)).await;
+            let provider = MockProvider::scripted(move |_| answer("200 OK", content_type, "", &sent)).await;
             let fetched = fetch(&provider, KeyFetch::default()).await.unwrap();
             assert_eq!(fetched.body, FetchedBody::Document(body.into()), "{content_type}");
         }
     }
-    let provider = Provider::start(|_| json_with("Content-Encoding: br\r\n", "\u{1}")).await;
+    let provider = MockProvider::scripted(|_| json_with("Content-Encoding: br\r\n", "\u{1}")).await;
     assert_error(&error(&provider, local()).await, Answer, &["compressed"]);
     let without_type = format!("HTTP/1.1 200 OK\r\nContent-Length: {{length}}\r\n\r\n{KEYS}");
-    let provider = Provider::start(move |_| Reply::Whole(without_type.clone())).await;
+    let provider = MockProvider::scripted(move |_| Reply::Whole(without_type.clone())).await;
     assert!(fetch(&provider, KeyFetch::default()).await.is_ok());
 }
 
@@ -227,7 +232,7 @@ async fn a_gzip_document_is_unpacked_up_to_the_limit() {
     let ask = async |headers: &str, body: Vec<u8>, limit| {
         let head = format!("HTTP/1.1 200 OK\r\n{headers}Content-Length: {}\r\n\r\n", body.len());
         let response = [head.into_bytes(), body].concat();
-        let provider = Provider::start(move |_| Reply::Bytes(response.clone())).await;
+        let provider = MockProvider::scripted(move |_| Reply::Bytes(response.clone())).await;
         let source = source(&provider, local().key_set_limit(limit));
         fetch_keys(&source).await
     };
@@ -264,7 +269,7 @@ async fn retry_after_is_passed_on_and_capped() {
         ),
         ("500 Internal Server Error", "Retry-After: 7\r\n", None),
     ] {
-        let provider = Provider::start(move |_| status(line, header)).await;
+        let provider = MockProvider::scripted(move |_| status(line, header)).await;
         let error = error(&provider, local()).await;
         assert_error(&error, Answer, &[&line[..3]]);
         assert_eq!(error.retry_after, expected.map(Duration::from_secs), "{line}");
@@ -279,7 +284,7 @@ async fn other_statuses_are_errors() {
         "401 Unauthorized",
         "500 Internal Server Error",
     ] {
-        let provider = Provider::start(move |_| status(line, "")).await;
+        let provider = MockProvider::scripted(move |_| status(line, "")).await;
         assert_error(&error(&provider, local()).await, Answer, &[&line[..3]]);
         assert_eq!(provider.paths().len(), 1, "no hidden retry");
     }
@@ -320,11 +325,11 @@ async fn a_server_without_tls_is_unreachable_over_https() {
 
 #[tokio::test]
 async fn http_is_refused_by_default_before_anything_is_sent() {
-    let provider = Provider::start(|_| json(KEYS)).await;
+    let provider = MockProvider::scripted(|_| json(KEYS)).await;
     let http = HttpClient::builder().environment_proxy(false).build().unwrap();
     for error in [
-        HttpKeySource::jwks_url(&provider.url, &http).unwrap_err(),
-        HttpKeySource::discover(&provider.url, &http).unwrap_err(),
+        HttpKeySource::jwks_url(&provider.issuer(), &http).unwrap_err(),
+        HttpKeySource::discover(&provider.issuer(), &http).unwrap_err(),
     ] {
         assert_error(&error, Configuration, &["uses http"]);
     }
@@ -333,10 +338,10 @@ async fn http_is_refused_by_default_before_anything_is_sent() {
 
 #[tokio::test]
 async fn connections_are_kept_and_shared_between_sources() {
-    let provider = Provider::start(|_| json(KEYS)).await;
+    let provider = MockProvider::scripted(|_| json(KEYS)).await;
     let http = local().build().unwrap();
     for round in 0..10 {
-        let source = HttpKeySource::jwks_url(&format!("{}/{round}", provider.url), &http).unwrap();
+        let source = HttpKeySource::jwks_url(&format!("{}/{round}", provider.issuer()), &http).unwrap();
         fetch_keys(&source).await.unwrap();
         // A separate task returns the connection to the pool. Let it run.
         tokio::task::yield_now().await;
@@ -347,7 +352,7 @@ async fn connections_are_kept_and_shared_between_sources() {
 
 #[tokio::test]
 async fn debug_output_hides_the_query() {
-    let provider = Provider::start(|_| json(KEYS)).await;
+    let provider = MockProvider::scripted(|_| json(KEYS)).await;
     let text = format!("{:?}", source(&provider, local()));
     assert!(text.contains("/jwks"), "{text}");
     assert!(!text.contains("hidden"), "{text}");

@@ -1,6 +1,6 @@
 //! Tests known problems of other libraries with key sets, on one node and over HTTP.
 //!
-//! The identity provider is [a mock](authmesh_test_support::idp_double). `authmesh-proto` has tests with several nodes and
+//! The identity provider is [a mock](authmesh_test_support::mock_provider). `authmesh-proto` has tests with several nodes and
 //! with hours of virtual time.
 
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use authmesh_core::{AuthMesh, KeyPolicy, KeyRing, Rules, VerifyError};
 use authmesh_oidc::{HttpClient, HttpKeySource};
 use authmesh_test_support::forge;
-use authmesh_test_support::idp_double::{AUDIENCE, Edge, Endpoint, IdpDouble, MockBehavior};
+use authmesh_test_support::mock_provider::{AUDIENCE, Edge, Endpoint, MockBehavior, MockProvider};
 use serde_json::json;
 
 /// Timeout, long enough for busy machines.
@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(40);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Starts a node with these issuers, each with separate connections.
-async fn node(issuers: &[&IdpDouble], policy: KeyPolicy) -> AuthMesh {
+async fn node(issuers: &[&MockProvider], policy: KeyPolicy) -> AuthMesh {
     let mut builder = AuthMesh::builder().key_ring(KeyRing::new([1; 32], [[2; 32]]).unwrap());
     for idp in issuers {
         let http = HttpClient::builder().danger_allow_http(true).build().unwrap();
@@ -29,7 +29,7 @@ async fn node(issuers: &[&IdpDouble], policy: KeyPolicy) -> AuthMesh {
 }
 
 /// Starts a node with one issuer, and loads its keys.
-async fn started(idp: &IdpDouble) -> AuthMesh {
+async fn started(idp: &MockProvider) -> AuthMesh {
     let mesh = node(&[idp], KeyPolicy::default()).await;
     mesh.verifier().verify(idp.token("first")).await.unwrap();
     mesh
@@ -61,7 +61,7 @@ async fn accepted(mesh: &AuthMesh, token: &str, is_expected: impl Fn(&VerifyErro
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_refreshes_do_not_delay_requests() {
     for manner in [MockBehavior::Silent, MockBehavior::Dripping(Duration::from_secs(1))] {
-        let idp = IdpDouble::start().await;
+        let idp = MockProvider::start().await;
         let mesh = Arc::new(started(&idp).await);
         let before = idp.jwks_requests();
         // Change the key set, because the response for an unchanged one would have no body.
@@ -86,7 +86,7 @@ async fn slow_refreshes_do_not_delay_requests() {
 /// Attackers who exhaust the limit for fetches due to unknown keys must not delay a real rotation.
 #[tokio::test(flavor = "multi_thread")]
 async fn floods_of_unknown_keys_do_not_delay_rotations() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     let policy = KeyPolicy {
         unknown_kid_burst: 5,
         unknown_kid_period: Duration::from_secs(3),
@@ -131,7 +131,7 @@ async fn floods_of_unknown_keys_do_not_delay_rotations() {
 /// Requests beyond the limit for fetches must fail immediately instead of waiting.
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_beyond_the_budget_fail_immediately() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     let mesh = started(&idp).await;
     let mut beyond_budget = 0;
     for n in 0..60 {
@@ -155,18 +155,18 @@ async fn requests_beyond_the_budget_fail_immediately() {
 /// Edge caches can return the key set from before a rotation.
 #[tokio::test(flavor = "multi_thread")]
 async fn fetches_for_unknown_keys_bypass_caches() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     let mesh = started(&idp).await;
     idp.edge(Edge::Stale);
     idp.rotate(true);
     accepted(&mesh, &idp.token("alice"), |_| false).await;
-    assert!(idp.requests().pop().unwrap().no_cache);
+    assert!(idp.requests().pop().unwrap().has_no_cache());
 }
 
 /// With several edge caches, refreshes can alternate between the old and the new key set.
 #[tokio::test(flavor = "multi_thread")]
 async fn stale_edges_do_not_remove_keys() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     let policy = KeyPolicy {
         soft_lifetime: Duration::from_secs(1),
         lifetime_floor: Duration::from_secs(1),
@@ -181,7 +181,7 @@ async fn stale_edges_do_not_remove_keys() {
     let begin = Instant::now();
     let fetches = |no_cache: bool| {
         let all = idp.requests().into_iter();
-        all.filter(|request| request.endpoint == Endpoint::Jwks && request.no_cache == no_cache)
+        all.filter(|request| request.endpoint() == Endpoint::Jwks && request.has_no_cache() == no_cache)
             .count()
     };
     let refreshed = || fetches(false);
@@ -205,7 +205,7 @@ async fn stale_edges_do_not_remove_keys() {
 /// A failed fetch must not be cached as a missing key.
 #[tokio::test(flavor = "multi_thread")]
 async fn outages_are_not_cached_as_unknown_keys() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     let mesh = started(&idp).await;
     idp.rotate(true);
     let (old, new) = (idp.token_of_kid("bob", "key-1"), idp.token("alice"));
@@ -223,7 +223,7 @@ async fn outages_are_not_cached_as_unknown_keys() {
 /// An unsupported key must not make the others unusable.
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_keys_are_skipped() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     idp.publish_also(&[
         json!(null),
         json!("key"),
@@ -250,7 +250,7 @@ async fn failed_fetches_have_no_fallback_keys() {
         MockBehavior::RateLimited { retry_after: 1 },
     ];
     for manner in failures {
-        let idp = IdpDouble::start().await;
+        let idp = MockProvider::start().await;
         idp.behave(manner);
         let mesh = node(&[&idp], KeyPolicy::default()).await;
         let good = idp.token("alice");
@@ -272,7 +272,7 @@ async fn failed_fetches_have_no_fallback_keys() {
 /// Cached keys must become invalid when the issuer removes them.
 #[tokio::test(flavor = "multi_thread")]
 async fn removed_keys_are_no_longer_trusted() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     let mesh = started(&idp).await;
     let old = idp.token("alice");
     verify(&mesh, &old).await.unwrap();
@@ -286,9 +286,9 @@ async fn removed_keys_are_no_longer_trusted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn issuers_do_not_affect_each_other() {
     let (slow, dead, good) = (
-        IdpDouble::start().await,
-        IdpDouble::start().await,
-        IdpDouble::start().await,
+        MockProvider::start().await,
+        MockProvider::start().await,
+        MockProvider::start().await,
     );
     slow.behave(MockBehavior::Silent);
     dead.down().await;
@@ -317,7 +317,7 @@ async fn issuers_do_not_affect_each_other() {
 /// After a rotation, new tokens must be accepted immediately.
 #[tokio::test(flavor = "multi_thread")]
 async fn new_keys_are_accepted_immediately() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     let mesh = Arc::new(started(&idp).await);
     for keep_old in [true, false, true] {
         // Wait for the minimum time between two fetches, which real rotations also exceed.

@@ -6,29 +6,19 @@
 use authmesh_core::ports::FetchedBody;
 use authmesh_core::ports::UpstreamFault::Unreachable;
 use authmesh_oidc::{HttpClient, HttpClientBuilder, HttpKeySource};
-use tokio::io::AsyncWriteExt;
-use tokio::net::TcpListener;
+use authmesh_test_support::mock_provider::{MockProvider, json};
 
-use crate::provider::{KEYS, KEYS_RESPONSE, assert_error, fetch_keys, read_head, tls};
+use crate::fixture::{KEYS, assert_error, fetch_keys};
 
 const ROOT: &str = include_str!("tls/root.pem");
 
-/// Starts a server that answers one request. Returns its URL.
-async fn provider() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-    tokio::spawn(async move {
-        let (stream, _) = listener.accept().await.unwrap();
-        let acceptor = tls(include_bytes!("tls/server.pem"), include_bytes!("tls/server.key"));
-        // The handshake fails if the client does not trust the certificate, as some tests expect.
-        let Ok(mut stream) = acceptor.accept(stream).await else {
-            return;
-        };
-        read_head(&mut stream).await.unwrap();
-        stream.write_all(KEYS_RESPONSE).await.unwrap();
-        stream.flush().await.unwrap();
-    });
-    format!("https://{address}/jwks?hidden")
+async fn provider() -> MockProvider {
+    let (certificate, key) = (include_bytes!("tls/server.pem"), include_bytes!("tls/server.key"));
+    MockProvider::scripted_with_tls(certificate, key, |_| json(KEYS)).await
+}
+
+fn url(provider: &MockProvider) -> String {
+    provider.jwks_url() + "?hidden"
 }
 
 fn source(url: &str, http: HttpClientBuilder) -> HttpKeySource {
@@ -37,28 +27,31 @@ fn source(url: &str, http: HttpClientBuilder) -> HttpKeySource {
 
 #[tokio::test]
 async fn an_extra_root_works_with_and_without_system_roots() {
+    let provider = provider().await;
     for system in [true, false] {
         let http = HttpClient::builder().extra_roots_pem(ROOT).system_roots(system);
-        let fetched = fetch_keys(&source(&provider().await, http)).await.unwrap();
+        let fetched = fetch_keys(&source(&url(&provider), http)).await.unwrap();
         assert_eq!(fetched.body, FetchedBody::Document(KEYS.into()));
     }
 }
 
 #[tokio::test]
 async fn a_certificate_of_an_unknown_authority_is_refused() {
+    let provider = provider().await;
     // Use no system roots, so that the test does not depend on the machine.
     let nothing = HttpClient::builder().danger_allow_http(true).system_roots(false);
-    let error = fetch_keys(&source(&provider().await, nothing)).await.unwrap_err();
+    let error = fetch_keys(&source(&url(&provider), nothing)).await.unwrap_err();
     assert_error(&error, Unreachable, &["certificate", "unknown authority"]);
     assert!(!error.what.contains("hidden"), "{}", error.what);
 }
 
 #[tokio::test]
 async fn roots_can_be_replaced() {
+    let provider = provider().await;
     let http = HttpClient::builder().danger_allow_http(true).system_roots(false);
     let http = http.environment_proxy(false).build().unwrap();
     let fetch = async || {
-        let source = HttpKeySource::jwks_url(&provider().await, &http).unwrap();
+        let source = HttpKeySource::jwks_url(&url(&provider), &http).unwrap();
         fetch_keys(&source).await
     };
     fetch().await.unwrap_err();
@@ -70,7 +63,8 @@ async fn roots_can_be_replaced() {
 
 #[tokio::test]
 async fn a_certificate_for_another_name_is_refused() {
-    let url = provider().await.replace("127.0.0.1", "localhost");
+    let provider = provider().await;
+    let url = url(&provider).replace("127.0.0.1", "localhost");
     let http = HttpClient::builder().extra_roots_pem(ROOT).system_roots(false);
     let error = fetch_keys(&source(&url, http)).await.unwrap_err();
     assert_error(&error, Unreachable, &["not valid for name"]);

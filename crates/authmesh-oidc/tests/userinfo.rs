@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::provider::recording::{HYDRA, KEYCLOAKS};
-use crate::provider::{OPENID, Provider, Reply, Request, answer, assert_error, json, json_with, local, status};
+use crate::fixture::{OPENID, assert_error, local};
+use crate::recording::{HYDRA, KEYCLOAKS};
 use authmesh_core::ports::{ActiveToken, TokenSource, TokenState, UpstreamError, UpstreamFault};
 use authmesh_oidc::{UserInfo, presets};
+use authmesh_test_support::mock_provider::{MockProvider, Reply, Request, answer, json, json_with, status};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::Deserialize;
@@ -15,18 +16,18 @@ use serde_json::Value;
 
 const TOKEN: &str = "opaque-secret";
 
-fn source(provider: &Provider) -> UserInfo {
-    UserInfo::at(&format!("{}/userinfo", provider.url), &local().build().unwrap()).unwrap()
+fn source(provider: &MockProvider) -> UserInfo {
+    UserInfo::at(&format!("{}/userinfo", provider.issuer()), &local().build().unwrap()).unwrap()
 }
 
-fn discovered(provider: &Provider) -> UserInfo {
-    UserInfo::discover(&provider.url, &local().build().unwrap()).unwrap()
+fn discovered(provider: &MockProvider) -> UserInfo {
+    UserInfo::discover(&provider.issuer(), &local().build().unwrap()).unwrap()
 }
 
 async fn fetch_userinfo(
     reply: impl Fn(&Request) -> Reply + Send + Sync + 'static,
 ) -> Result<TokenState, UpstreamError> {
-    let provider = Provider::start(reply).await;
+    let provider = MockProvider::scripted(reply).await;
     let answer = source(&provider).ask(TOKEN).await;
     if let Err(error) = &answer {
         assert!(!error.what.contains("secret"), "{}", error.what);
@@ -37,7 +38,7 @@ async fn fetch_userinfo(
 #[tokio::test]
 async fn the_request_uses_the_token_and_returns_the_subject() {
     let body = r#"{"email":"a@example.com","sub":"alice"}"#;
-    let provider = Provider::start(move |_| json_with("Cache-Control: max-age=9\r\n", body)).await;
+    let provider = MockProvider::scripted(move |_| json_with("Cache-Control: max-age=9\r\n", body)).await;
     let source = source(&provider);
     let expected = ActiveToken {
         subject: Some("alice".to_owned()),
@@ -127,8 +128,8 @@ async fn the_responses_of_each_provider_are_understood() {
     let (http, mut wrong) = (local().build().unwrap(), Vec::new());
     for row in &table.responses {
         let (served, token) = (row.clone(), row.token());
-        let provider = Provider::start(move |_| served.reply()).await;
-        let source = UserInfo::at(&provider.url, &http).unwrap();
+        let provider = MockProvider::scripted(move |_| served.reply()).await;
+        let source = UserInfo::at(&provider.issuer(), &http).unwrap();
         let mut results = vec![describe(source.recheck(&token).await)];
         // Only a recheck can fall back on the signature.
         if row.result != "unsupported" {
@@ -180,7 +181,7 @@ async fn a_response_without_a_subject_is_an_error() {
 #[tokio::test]
 async fn a_moved_endpoint_is_discovered_again() {
     let calls = AtomicUsize::new(0);
-    let provider = Provider::start(move |request| match request.path.as_str() {
+    let provider = MockProvider::scripted(move |request| match request.path.as_str() {
         OPENID if calls.fetch_add(1, Ordering::SeqCst) == 0 => {
             json(r#"{"issuer":"{base}","userinfo_endpoint":"{base}/old"}"#)
         }
@@ -196,7 +197,7 @@ async fn a_moved_endpoint_is_discovered_again() {
     }
     assert_eq!(provider.paths(), [OPENID, "/old", "/old", OPENID, "/new", "/new"]);
 
-    let without = Provider::start(|_| json(r#"{"issuer":"{base}"}"#)).await;
+    let without = MockProvider::scripted(|_| json(r#"{"issuer":"{base}"}"#)).await;
     let error = discovered(&without).ask(TOKEN).await.unwrap_err();
     assert!(error.what.contains("has no userinfo_endpoint"), "{}", error.what);
 }

@@ -10,7 +10,7 @@ use authmesh_test_support::authmesh::NodeSite;
 use authmesh_test_support::bench::cpu::CpuTimes;
 use authmesh_test_support::bench::median;
 use authmesh_test_support::fleet::{Fleet, Program, key_ring};
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::ports::Port;
 use serde_json::json;
 use tokio::sync::Mutex;
@@ -70,7 +70,7 @@ pub(crate) struct IdleCost {
 }
 
 pub(crate) async fn measure(setup: Setup, server: &Path, run_size: RunSize) -> Measurement {
-    let (redis, idp) = (Redis::start(setup.topology).await, IdpDouble::start().await);
+    let (redis, idp) = (Redis::start(setup.topology).await, MockProvider::start().await);
     let folder = tempfile::tempdir().expect("a folder for the key ring");
     let ring = key_ring(folder.path());
     let gossip_ports: Vec<Port> = (0..setup.nodes).map(|_| Port::reserve()).collect();

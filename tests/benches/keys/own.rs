@@ -5,7 +5,7 @@ use std::sync::Arc;
 use authmesh_core::{AuthMesh, KeyRing, Rules, Verifier};
 use authmesh_oidc::{HttpClient, HttpKeySource};
 use authmesh_redis::{RedisAdapter, RedisConfig};
-use authmesh_test_support::idp_double::{AUDIENCE, IdpDouble};
+use authmesh_test_support::mock_provider::{AUDIENCE, MockProvider};
 
 use crate::load::Node;
 
@@ -16,7 +16,7 @@ pub(crate) struct AuthmeshNode {
 }
 
 /// Starts nodes that share a Redis, if there is one.
-pub(crate) async fn start(count: usize, idp: &IdpDouble, redis: Option<&str>) -> Vec<Arc<AuthmeshNode>> {
+pub(crate) async fn start(count: usize, idp: &MockProvider, redis: Option<&str>) -> Vec<Arc<AuthmeshNode>> {
     let ring = KeyRing::new([1; 32], [[2; 32]]).expect("a key ring");
     let mut nodes = Vec::new();
     for index in 0..count {

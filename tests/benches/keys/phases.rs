@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use authmesh_test_support::idp_double::{Endpoint, IdpDouble, MockBehavior, RecordedRequest};
+use authmesh_test_support::mock_provider::{Endpoint, MockBehavior, MockProvider, Request};
 use serde_json::json;
 
 use crate::RunSize;
@@ -89,14 +89,14 @@ pub(crate) struct Calls {
 }
 
 impl Calls {
-    fn so_far(idp: &IdpDouble) -> Self {
+    fn so_far(idp: &MockProvider) -> Self {
         Self {
             jwks: idp.jwks_requests(),
             discoveries: idp.discoveries(),
         }
     }
 
-    fn since(idp: &IdpDouble, before: Self) -> Self {
+    fn since(idp: &MockProvider, before: Self) -> Self {
         let now = Self::so_far(idp);
         Self {
             jwks: now.jwks - before.jwks,
@@ -149,7 +149,7 @@ impl Nodes {
 
 /// Runs all phases.
 pub(crate) async fn run(candidate: Candidate, run_size: RunSize) -> Results {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     idp.headers("Cache-Control: max-age=30\r\n");
     let nodes = match &candidate {
         Candidate::Authmesh { redis } => Nodes::Authmesh(own::start(NODES, &idp, redis.as_deref()).await),
@@ -240,18 +240,18 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).expect("a short time")
 }
 
-fn tokens(idp: &IdpDouble) -> Vec<String> {
+fn tokens(idp: &MockProvider) -> Vec<String> {
     (0..TOKENS)
         .map(|n| idp.token_with(json!({"sub": format!("user-{n}"), "jti": n.to_string()})))
         .collect()
 }
 
 /// Returns the number of calls since `since`, divided by the number of refreshes.
-fn calls_per_refresh(idp: &IdpDouble, since: Instant) -> Option<f64> {
+fn calls_per_refresh(idp: &MockProvider, since: Instant) -> Option<f64> {
     let times: Vec<Instant> = idp
         .requests()
         .iter()
-        .filter(|request: &&RecordedRequest| request.endpoint != Endpoint::Other && request.at >= since)
+        .filter(|request: &&Request| request.endpoint() != Endpoint::Other && request.at >= since)
         .map(|request| request.at)
         .collect();
     let gaps = times.windows(2).filter(|pair| pair[1] - pair[0] > REFRESH_GAP).count();

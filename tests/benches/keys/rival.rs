@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use authmesh_benches as builds;
-use authmesh_test_support::idp_double::{AUDIENCE, IdpDouble};
+use authmesh_test_support::mock_provider::{AUDIENCE, MockProvider};
 use authmesh_test_support::process::command;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, ChildStdin};
@@ -33,7 +33,7 @@ pub(crate) struct Rival {
 type Waiting = Arc<Mutex<HashMap<u64, oneshot::Sender<Outcome>>>>;
 
 impl Rival {
-    pub(crate) async fn start(program: &Path, crate_name: &str, nodes: usize, idp: &IdpDouble) -> Self {
+    pub(crate) async fn start(program: &Path, crate_name: &str, nodes: usize, idp: &MockProvider) -> Self {
         let mut run = command(program);
         run.args([crate_name, &nodes.to_string(), &idp.issuer(), AUDIENCE]);
         let mut run = tokio::process::Command::from(run);

@@ -16,7 +16,7 @@ use authmesh_test_support::bench::cpu::CpuTimes;
 use authmesh_test_support::bench::issuer::{ISSUER, Issuer};
 use authmesh_test_support::bench::{self, Figure, Options, median};
 use authmesh_test_support::fleet::{Fleet, Program, key_ring};
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::packages::{Packages, Service};
 use authmesh_test_support::process::{command, run};
 use authmesh_test_support::redis_server::RedisServer;
@@ -93,7 +93,7 @@ async fn measure(options: &Options) -> Vec<Figure> {
     figures
 }
 
-async fn start_node(idp: &IdpDouble, folder: &Path) -> Fleet {
+async fn start_node(idp: &MockProvider, folder: &Path) -> Fleet {
     let ring = key_ring(folder);
     let config = |site: &NodeSite| {
         let config = site.base_config(ISSUER, "warn");
@@ -113,7 +113,11 @@ async fn measure_service(
     start: impl Fn(&str) -> Command,
     options: &Options,
 ) -> Vec<Figure> {
-    let (issuer, idp, redis) = (Issuer::new(), IdpDouble::start().await, RedisServer::start(&[]).await);
+    let (issuer, idp, redis) = (
+        Issuer::new(),
+        MockProvider::start().await,
+        RedisServer::start(&[]).await,
+    );
     idp.publish_instead(issuer.jwks().to_string().as_bytes());
     let folder = tempfile::tempdir().unwrap();
     let fleet = start_node(&idp, folder.path()).await;

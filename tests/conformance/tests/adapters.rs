@@ -9,7 +9,7 @@ use authmesh_conformance::{self as conformance, Abilities, ClusterFactory, Peer,
 use authmesh_core::memory;
 use authmesh_core::ports::{BoxFuture, Gossip, KeySource};
 use authmesh_oidc::{HttpClient, HttpKeySource};
-use authmesh_test_support::idp_double::{Endpoint, IdpDouble, MockBehavior};
+use authmesh_test_support::mock_provider::{Endpoint, MockBehavior, MockProvider};
 use authmesh_testkit::{Faulty, Op, TestIssuer};
 
 /// In-memory clusters, without and with inactive fault injection, which must not change anything.
@@ -186,7 +186,7 @@ impl key_source::KeyServerFactory for Http {
     fn upstream(&self, document: &[u8]) -> BoxFuture<'_, Box<dyn key_source::KeyServer>> {
         let document = document.to_vec();
         Box::pin(async move {
-            let idp = IdpDouble::start().await;
+            let idp = MockProvider::start().await;
             idp.publish_instead(&document);
             idp.headers("Cache-Control: max-age=300\r\nDate: Fri, 07 Aug 2026 08:49:37 GMT\r\n");
             let http = HttpClient::builder().danger_allow_http(true).environment_proxy(false);
@@ -204,7 +204,7 @@ impl key_source::KeyServerFactory for Http {
     }
 }
 
-struct HttpUpstream(IdpDouble, Arc<HttpKeySource>);
+struct HttpUpstream(MockProvider, Arc<HttpKeySource>);
 
 impl key_source::KeyServer for HttpUpstream {
     fn source(&self) -> Arc<dyn KeySource> {
@@ -226,8 +226,8 @@ impl key_source::KeyServer for HttpUpstream {
 
     fn bypassed_caches(&self) -> bool {
         let requests = self.0.requests();
-        let last = requests.iter().rfind(|request| request.endpoint == Endpoint::Jwks);
-        last.is_some_and(|request| request.no_cache)
+        let last = requests.iter().rfind(|request| request.endpoint() == Endpoint::Jwks);
+        last.is_some_and(|request| request.has_no_cache())
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
 use authmesh_test_support::fleet::key_ring;
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::redis_server::RedisServer;
 use authmesh_test_support::relay::Relay;
 use serde_json::json;
@@ -27,7 +27,7 @@ async fn revoke(node: &Authmesh) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_token_passes_after_the_last_lease() {
-    let (idp, packages) = (IdpDouble::start().await, Packages::install());
+    let (idp, packages) = (MockProvider::start().await, Packages::install());
     let folder = tempfile::tempdir().unwrap();
     let (mut node, secret) = node(&idp.issuer(), folder.path()).await;
     let link = SlowLink::to(node.address()).await;
@@ -74,7 +74,7 @@ async fn no_token_passes_after_the_last_lease() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_node_leaves_a_lease_of_3_seconds() {
-    let (idp, packages) = (IdpDouble::start().await, Packages::install());
+    let (idp, packages) = (MockProvider::start().await, Packages::install());
     let folder = tempfile::tempdir().unwrap();
     let (mut node, secret) = node(&idp.issuer(), folder.path()).await;
     let token = idp.token("alice");
@@ -89,7 +89,7 @@ async fn a_killed_node_leaves_a_lease_of_3_seconds() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_cut_off_from_redis_hides_no_revocation() {
-    let (idp, packages) = (IdpDouble::start().await, Packages::install());
+    let (idp, packages) = (MockProvider::start().await, Packages::install());
     let folder = tempfile::tempdir().unwrap();
     let redis = RedisServer::start(&[]).await;
     let link = SlowLink::to(redis.address()).await;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use authmesh_test_support::authmesh::NodeSite;
 use authmesh_test_support::certificates::Authority;
 use authmesh_test_support::fleet::{Fleet, Program, key_ring};
-use authmesh_test_support::idp_double::IdpDouble;
 use authmesh_test_support::manual::block;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::process::{Process, command};
 use authmesh_test_support::redis_server::RedisServer;
@@ -50,7 +50,7 @@ async fn crash_and_restart(fleet: &mut Fleet, index: usize) {
 
 /// The followers reconnect after a restart of the node, and then get a revocation.
 async fn assert_compatible(packages: &Packages, program: &Program) {
-    let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
+    let (idp, redis) = (MockProvider::start().await, RedisServer::start(&[]).await);
     let folder = tempfile::tempdir().unwrap();
     let mut fleet = start_nodes(1, program, &idp.issuer(), &redis, folder.path()).await;
     let url = format!("http://{}", fleet.node(0).address());
@@ -81,7 +81,7 @@ async fn new_packages_follow_an_old_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_later_follower_of_a_restarted_node_rejects_the_tokens_of_a_withdrawn_key() {
-    let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
+    let (idp, redis) = (MockProvider::start().await, RedisServer::start(&[]).await);
     let (packages, folder) = (Packages::install(), tempfile::tempdir().unwrap());
     let mut fleet = start_nodes(1, &Program::authmesh(), &idp.issuer(), &redis, folder.path()).await;
     let (url, secret) = (format!("http://{}", fleet.node(0).address()), secret(fleet.node(0)));
@@ -111,7 +111,7 @@ async fn a_later_follower_of_a_restarted_node_rejects_the_tokens_of_a_withdrawn_
 #[tokio::test(flavor = "multi_thread")]
 async fn two_layers_of_nginx_with_tls_pass_the_stream_on_during_a_rolling_restart() {
     tools::require("nginx");
-    let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
+    let (idp, redis) = (MockProvider::start().await, RedisServer::start(&[]).await);
     let (packages, folder) = (Packages::install(), tempfile::tempdir().unwrap());
     let mut fleet = start_nodes(2, &Program::authmesh(), &idp.issuer(), &redis, folder.path()).await;
     let (authority, inner, outer) = (Authority::new(), Port::reserve(), Port::reserve());

@@ -8,8 +8,8 @@ use authmesh_test_support::client::{http, send, try_send};
 use authmesh_test_support::eventually;
 use authmesh_test_support::fleet::Fleet;
 use authmesh_test_support::gateway::Gateway;
-use authmesh_test_support::idp_double::IdpDouble;
 use authmesh_test_support::manual::block;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::raw::exchange;
 use authmesh_test_support::upstream::Upstream;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -26,14 +26,14 @@ struct Pair {
     nodes: Fleet,
     upstream: Upstream,
     /// A node that starts fetches the keys.
-    _idp: IdpDouble,
+    _idp: MockProvider,
     token: String,
 }
 
 impl Pair {
     /// `servers` replaces the `server` of the published configuration, if it is not empty.
     async fn start(servers: &str) -> Self {
-        let idp = IdpDouble::start().await;
+        let idp = MockProvider::start().await;
         let mut nodes = Fleet::start(2, |node_site| node_site.base_config(&idp.issuer(), "warn")).await;
         nodes.ready(DEADLINE).await;
         let token = idp.token("alice");

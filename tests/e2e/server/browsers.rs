@@ -3,8 +3,8 @@
 use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
 use authmesh_test_support::client::{Answer, Method, RequestBuilder, http, send};
 use authmesh_test_support::gateway::{Gateway, Kind};
-use authmesh_test_support::idp_double::IdpDouble;
 use authmesh_test_support::manual::block;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::upstream::{OWN_CORS_PATH, Upstream};
 use authmesh_test_support::{forge, repository, tools};
@@ -26,13 +26,13 @@ struct Backend {
     expired: String,
     /// From an issuer that is down, so it gets 503.
     unverifiable: String,
-    _idp: IdpDouble,
+    _idp: MockProvider,
     _closed_port: Port,
 }
 
 impl Backend {
     async fn start() -> Self {
-        let (idp, closed_port) = (IdpDouble::start().await, Port::reserve());
+        let (idp, closed_port) = (MockProvider::start().await, Port::reserve());
         let second_issuer = format!(
             "[[issuers]]\nurl = {:?}\naudience = \"orders-api\"\nclaims = [\"tenant=/client_id\", \"username=/sub\"]\n",
             closed_port.url("")

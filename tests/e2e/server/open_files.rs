@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
 use authmesh_test_support::client::Method;
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-async fn node(idp: &IdpDouble, shell: &str, server: &str) -> Authmesh {
+async fn node(idp: &MockProvider, shell: &str, server: &str) -> Authmesh {
     let shared = NodeSettings {
         shell,
         server,
@@ -37,7 +37,7 @@ async fn send_request(address: SocketAddr, token: &str) -> (u16, TcpStream) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_raise_their_open_file_limit() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     let node = node(&idp, "ulimit -Sn 128 && exec \"$@\"", "").await;
     let limits = std::fs::read_to_string(format!("/proc/{}/limits", node.id())).unwrap();
     let files = limits.lines().find(|line| line.starts_with("Max open files")).unwrap();
@@ -55,7 +55,7 @@ async fn nodes_raise_their_open_file_limit() {
 /// Kubernetes would restart a node that does not answer, which would lose its memory.
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_at_their_connection_limit_serve_health_checks_and_operators() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     for (shell, server) in [
         ("ulimit -n 256 && exec \"$@\"", ""),
         ("exec \"$@\"", "max_connections = 20\n"),

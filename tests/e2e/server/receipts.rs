@@ -4,12 +4,10 @@ use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
 use authmesh_test_support::eventually;
 use authmesh_test_support::fleet::key_ring;
 use authmesh_test_support::idp::{Failure, Idp, Order};
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::{MockProvider, status};
 use authmesh_test_support::redis_server::RedisServer;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::TcpListener;
 
 use super::steps::{revoke_subject, wait_for_status};
 
@@ -54,7 +52,7 @@ fn missing(receipt: &Value) -> Vec<&str> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_node_accepts_a_token_after_its_receipt() {
-    let (world, idp) = (World::start().await, IdpDouble::start().await);
+    let (world, idp) = (World::start().await, MockProvider::start().await);
     let count = std::env::var("AUTHMESH_REVOCATIONS").map_or(REVOCATIONS, |count| count.parse().unwrap());
     let start = async |name| world.node(&idp.issuer(), name, "", "").await;
     let mut nodes = [start("a").await, start("b").await, start("c").await];
@@ -81,23 +79,11 @@ async fn no_node_accepts_a_token_after_its_receipt() {
     assert_eq!(missing(&receipt), ["c"], "{receipt}");
 }
 
-/// Responds to one request without a body with 204.
-async fn confirm_sign_out(listener: TcpListener) {
-    let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
-    while lines.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}
-    lines
-        .get_mut()
-        .write_all(b"HTTP/1.1 204 No Content\r\n\r\n")
-        .await
-        .unwrap();
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promised_revocation_is_made_after_its_node_was_killed() {
-    let (world, idp) = (World::start().await, IdpDouble::start().await);
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-    tokio::spawn(confirm_sign_out(listener));
+    let (world, idp) = (World::start().await, MockProvider::start().await);
+    let admin_api = MockProvider::scripted(|_| status("204 No Content", "")).await;
+    let address = admin_api.address();
     let sign_out = format!("[issuers.sign_out]\nsubject = [\"POST http://{address}/{{subject}}\"]\nsettles = \"3s\"\n");
     let mut first = world.node(&idp.issuer(), "a", &sign_out, "").await;
     eventually("the node is alone", async || {

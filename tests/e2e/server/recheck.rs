@@ -4,7 +4,7 @@
 use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
 use authmesh_test_support::eventually;
 use authmesh_test_support::fleet::key_ring;
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::redis_server::RedisServer;
 use serde_json::json;
 use tempfile::TempDir;
@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use super::steps::{assert_has, expect_outcome, wait_for_status};
 
 struct World {
-    idp: IdpDouble,
+    idp: MockProvider,
     redis: RedisServer,
     folder: TempDir,
     mode: &'static str,
@@ -24,7 +24,7 @@ impl World {
         key_ring(folder.path());
         std::fs::write(folder.path().join("secret"), "the-secret").unwrap();
         Self {
-            idp: IdpDouble::start().await,
+            idp: MockProvider::start().await,
             redis: RedisServer::start(&[]).await,
             folder,
             mode,

@@ -3,13 +3,13 @@
 use authmesh_test_support::authmesh::Authmesh;
 use authmesh_test_support::client::http;
 use authmesh_test_support::eventually;
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 
 use super::steps::Load;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_request_fails_while_routes_are_reloaded() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     let (node, token) = (Authmesh::start_quiet(&idp.issuer()).await, idp.token("alice"));
     let request = http().get(format!("http://{}/verify/orders", node.address()));
     let load = Load::start(request.bearer_auth(&token));

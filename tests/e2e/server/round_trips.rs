@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
 use authmesh_test_support::eventually;
 use authmesh_test_support::fleet::key_ring;
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::redis_server::RedisServer;
 use authmesh_test_support::relay::{Chunk, Direction, Relay};
 use serde_json::json;
@@ -29,7 +29,7 @@ impl Rounds {
 /// A busy machine can only add rounds, so one receipt in two rounds shows that the protocol needs no more.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_complete_receipt_takes_two_round_trips() {
-    let (redis, idp) = (RedisServer::start(&[]).await, IdpDouble::start().await);
+    let (redis, idp) = (RedisServer::start(&[]).await, MockProvider::start().await);
     let rounds = Rounds(Instant::now());
     // Replies wait for the next round, so each round trip takes at least one.
     let hold_replies = move |chunk: &mut Chunk| {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
 use authmesh_test_support::client::Method;
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -60,7 +60,7 @@ async fn sign_out(node: &Authmesh, user: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stalled_log_blocks_no_request() {
-    let (idp, pipe) = (IdpDouble::start().await, Pipe::new());
+    let (idp, pipe) = (MockProvider::start().await, Pipe::new());
     let shared = NodeSettings {
         shell: &format!("exec \"$@\" 2> {}", pipe.path.display()),
         ..NodeSettings::default()
@@ -88,7 +88,7 @@ async fn a_stalled_log_blocks_no_request() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_keep_serving_without_standard_error() {
-    let (idp, pipe) = (IdpDouble::start().await, Pipe::new());
+    let (idp, pipe) = (MockProvider::start().await, Pipe::new());
     for (what, log) in [
         ("a closed pipe", ">(exec true)"),
         ("a full disk", "/dev/full"),
@@ -118,7 +118,7 @@ fn users(lines: impl Iterator<Item = String>) -> Vec<String> {
     revoked.take(SIGN_OUTS_TO_FILL_PIPE).collect()
 }
 
-async fn node_with_audit_log(idp: &IdpDouble, path: &Path) -> Authmesh {
+async fn node_with_audit_log(idp: &MockProvider, path: &Path) -> Authmesh {
     let shared = NodeSettings {
         more: &format!("\n[audit]\nfile = \"{}\"\n", path.display()),
         ..NodeSettings::default()
@@ -128,7 +128,7 @@ async fn node_with_audit_log(idp: &IdpDouble, path: &Path) -> Authmesh {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stalled_audit_log_blocks_no_request_and_loses_no_line() {
-    let (idp, pipe) = (IdpDouble::start().await, Pipe::new());
+    let (idp, pipe) = (MockProvider::start().await, Pipe::new());
     let node = node_with_audit_log(&idp, &pipe.path).await;
     let expected: Vec<String> = (0..SIGN_OUTS_TO_FILL_PIPE).map(|user| format!("user-{user}")).collect();
     for user in &expected {
@@ -141,7 +141,7 @@ async fn a_stalled_audit_log_blocks_no_request_and_loses_no_line() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_start_before_the_reader_of_their_audit_file() {
-    let (idp, pipe) = (IdpDouble::start().await, Pipe::new());
+    let (idp, pipe) = (MockProvider::start().await, Pipe::new());
     let Pipe { path, reader, _folder } = pipe;
     drop(reader);
     let node = node_with_audit_log(&idp, &path).await;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use authmesh_test_support::authmesh::{ADMIN_TOKEN, Authmesh, NodeSettings};
 use authmesh_test_support::client::{http, send};
 use authmesh_test_support::eventually;
-use authmesh_test_support::idp_double::{AUDIENCE, IdpDouble};
+use authmesh_test_support::mock_provider::{AUDIENCE, MockProvider};
 use authmesh_test_support::process::{Process, command};
 use authmesh_test_support::tools;
 use serde_json::json;
@@ -188,7 +188,7 @@ async fn services_follow_a_node_with_a_generated_key_ring() {
 }
 
 /// Writes a configuration with free ports and these settings of the section `admin`.
-fn write_config(folder: &Path, idp: &IdpDouble, admin: &str) {
+fn write_config(folder: &Path, idp: &MockProvider, admin: &str) {
     let config = format!(
         "[server]\nlisten = \"127.0.0.1:0\"\nclients = [{AUDIENCE:?}]\n[admin]\nlisten = \"localhost:0\"\n{admin}\n\
          [[issuers]]\nurl = {:?}\naudience = {AUDIENCE:?}\n[danger]\nallow_http = true\n",
@@ -223,7 +223,7 @@ async fn start_with_flag(folder: &Path) -> (Process, String) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_find_a_node_on_free_ports_by_its_state_directory() {
-    let (idp, folder) = (IdpDouble::start().await, tempfile::tempdir().unwrap());
+    let (idp, folder) = (MockProvider::start().await, tempfile::tempdir().unwrap());
     let run = |code, command: &str| run_cli(folder.path(), code, &format!("{command} --state-dir state"));
     let (alice, bob) = (idp.token("alice"), idp.token("bob"));
     write_config(folder.path(), &idp, "");
@@ -253,7 +253,7 @@ async fn commands_find_a_node_on_free_ports_by_its_state_directory() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_configuration_file_does_not_block_a_sign_out() {
-    let (idp, folder) = (IdpDouble::start().await, tempfile::tempdir().unwrap());
+    let (idp, folder) = (MockProvider::start().await, tempfile::tempdir().unwrap());
     std::fs::write(folder.path().join("credential"), ADMIN_TOKEN).unwrap();
     write_config(folder.path(), &idp, "token_file = \"credential\"");
     let (_node, url) = start_with_flag(folder.path()).await;

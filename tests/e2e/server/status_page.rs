@@ -3,7 +3,7 @@
 use authmesh_test_support::authmesh::{ADMIN_TOKEN, Authmesh, NodeSettings};
 use authmesh_test_support::dev::DevCluster;
 use authmesh_test_support::fleet::key_ring;
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::process::command;
 use authmesh_test_support::redis_server::RedisServer;
@@ -67,7 +67,7 @@ async fn check_receipts(node: &Authmesh, steps: Value) {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_warns_that_a_node_will_forget_a_revocation() {
     tools::require("chromium");
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     let node = Authmesh::start(&idp.issuer()).await;
     let step =
         json!({ "target": "jti", "value": "forgotten", "colour": "amber", "says": ["lost when the node stops"] });
@@ -77,7 +77,7 @@ async fn the_page_warns_that_a_node_will_forget_a_revocation() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_is_green_only_for_a_complete_sign_out() {
     tools::require("chromium");
-    let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
+    let (idp, redis) = (MockProvider::start().await, RedisServer::start(&[]).await);
     let (folder, closed_port) = (TempDir::new().unwrap(), Port::reserve());
     key_ring(folder.path());
     // The provider of `web` is down. `api_keys` has token records, but no node has their database.
@@ -167,7 +167,7 @@ access = "public"
 #[tokio::test(flavor = "multi_thread")]
 async fn every_view_fits_a_phone_and_a_desktop() {
     tools::require("chromium");
-    let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
+    let (idp, redis) = (MockProvider::start().await, RedisServer::start(&[]).await);
     let (folder, gossip_ports) = (TempDir::new().unwrap(), [Port::reserve(), Port::reserve()]);
     let (ring, redis_urls, issuer) = (key_ring(folder.path()), [redis.url()], idp.issuer());
     let tenant = "https://login.microsoftonline.com/8eaef023-2b34-4da1-9baa-8bc8c9d6a490/v2.0";

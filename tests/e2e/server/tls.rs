@@ -5,7 +5,7 @@ use authmesh_test_support::certificates::Authority;
 use authmesh_test_support::client::{http, send};
 use authmesh_test_support::eventually;
 use authmesh_test_support::gateway::{Gateway, Kind};
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::repository;
 use authmesh_test_support::upstream::Upstream;
 
@@ -23,7 +23,7 @@ type Edit<'a> = (&'a str, &'a str);
 /// `patience` raises the timeout for a handshake, for a busy machine. `no_keep_alive` makes the proxy open a connection
 /// for each request.
 async fn assert_renewal_fails_no_request(kind: Kind, snippet: &str, patience: Edit<'_>, no_keep_alive: Edit<'_>) {
-    let (idp, upstream, authority) = (IdpDouble::start().await, Upstream::start().await, Authority::new());
+    let (idp, upstream, authority) = (MockProvider::start().await, Upstream::start().await, Authority::new());
     let (mut node, token) = (Authmesh::start_quiet(&idp.issuer()).await, idp.token("alice"));
     node.enable_tls(&authority, &authority.sign_for("first", &["127.0.0.1", NAME]))
         .await;
@@ -91,7 +91,7 @@ async fn no_request_through_envoy_fails_while_the_certificate_is_renewed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_verify_the_certificate_unless_they_are_local() {
-    let (idp, authority, other_authority) = (IdpDouble::start().await, Authority::new(), Authority::new());
+    let (idp, authority, other_authority) = (MockProvider::start().await, Authority::new(), Authority::new());
     let (mut node, token) = (Authmesh::start_quiet(&idp.issuer()).await, idp.token("alice"));
     node.enable_tls(&authority, &authority.sign_for("first", &["127.0.0.1"]))
         .await;

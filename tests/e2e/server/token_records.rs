@@ -6,7 +6,7 @@ use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
 use authmesh_test_support::client::{Answer, Method, http, send};
 use authmesh_test_support::eventually;
 use authmesh_test_support::fleet::key_ring;
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::postgres::Postgres;
 use authmesh_test_support::redis_server::RedisServer;
@@ -54,7 +54,7 @@ impl Node {
 }
 
 struct World {
-    idp: IdpDouble,
+    idp: MockProvider,
     redis: RedisServer,
     postgres: Postgres,
     folder: TempDir,
@@ -63,7 +63,7 @@ struct World {
 impl World {
     async fn start() -> Self {
         Self {
-            idp: IdpDouble::start().await,
+            idp: MockProvider::start().await,
             redis: RedisServer::start(&[]).await,
             postgres: Postgres::start().await,
             folder: tempfile::tempdir().unwrap(),

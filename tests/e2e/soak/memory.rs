@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use authmesh_test_support::authmesh::NodeSite;
 use authmesh_test_support::client::http;
 use authmesh_test_support::fleet::{Fleet, Program, lock_test_cluster};
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::process::command;
 use authmesh_test_support::tools;
@@ -183,7 +183,7 @@ async fn fills(fleet: &Fleet, group: &ControlGroup, kind: &str, size: u64) {
 async fn automatic_memory_fits_into_its_container() {
     let group = ControlGroup::new(MEMORY_LIMIT);
     let _cluster_lock = lock_test_cluster().await;
-    let idp = Arc::new(IdpDouble::start().await);
+    let idp = Arc::new(MockProvider::start().await);
     let scratch = tempfile::tempdir().unwrap();
     let program = Program {
         path: group.script(scratch.path(), &Program::authmesh().path),

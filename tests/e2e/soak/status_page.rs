@@ -13,7 +13,7 @@ use authmesh_test_support::authmesh::{ADMIN_TOKEN, NodeSite};
 use authmesh_test_support::client::Answer;
 use authmesh_test_support::client::Method;
 use authmesh_test_support::fleet::{Fleet, key_ring, lock_test_cluster};
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::process::command;
 use authmesh_test_support::redis_server::RedisServer;
 use authmesh_test_support::tools;
@@ -92,7 +92,7 @@ async fn simulate_members(redis: RedisAdapter, sealer: Sealer) {
 async fn an_open_status_page_costs_little_and_stays_responsive() {
     tools::require("chromium");
     let _cluster_lock = lock_test_cluster().await;
-    let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
+    let (idp, redis) = (MockProvider::start().await, RedisServer::start(&[]).await);
     let scratch = tempfile::tempdir().unwrap();
     let ring = key_ring(scratch.path());
     let config = |node_site: &NodeSite| {

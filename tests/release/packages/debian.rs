@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use authmesh_test_support::client::{http, send};
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::process::{Process, run};
 use authmesh_test_support::tools::previous_binary;
@@ -87,7 +87,7 @@ async fn debian_package_keeps_revocations_through_an_upgrade() {
         root: Root::debian(),
         listen: Port::reserve(),
     };
-    let (idp, admin) = (IdpDouble::start().await, Port::reserve());
+    let (idp, admin) = (MockProvider::start().await, Port::reserve());
     system.install(&previous(&package, scratch.path()));
     system.configure(&idp.issuer(), &admin);
 

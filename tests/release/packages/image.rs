@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use authmesh_test_support::client::{http, send};
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::process::run;
 use authmesh_test_support::repository::read;
@@ -104,7 +104,7 @@ fn program_runs_on_the_kernels_of_the_guide() {
 async fn image_runs_as_its_user_with_a_read_only_root() {
     let root = Root::empty();
     let config = Layout::open().unpack(root.path());
-    let (idp, listen) = (IdpDouble::start().await, Port::reserve());
+    let (idp, listen) = (MockProvider::start().await, Port::reserve());
     // What a container engine provides.
     let write = |path: &str, text: &str| std::fs::write(root.path().join(path), text).unwrap();
     root.add_devices();

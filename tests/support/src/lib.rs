@@ -6,7 +6,7 @@
 //! | [`process`] | child processes with logs, which end with the test |
 //! | [`tools`] | paths of external programs, and instructions if they are missing |
 //! | [`idp`] | `oidc-provider`, a certified identity provider, with rotation, faults and counters |
-//! | [`idp_double`] | a mock of an identity provider, which can misbehave |
+//! | [`mock_provider`] | a mock of an identity provider, which can misbehave |
 //! | [`upstream`] | a service that responds with the headers that it received |
 //! | [`gateway`] | nginx, Caddy, HAProxy and Envoy with the snippets of the documentation |
 //! | [`envoy`] | the settings of gateways that are built on Envoy |
@@ -54,8 +54,8 @@ pub mod gateway;
 pub mod gossip_proxy;
 pub mod guesses;
 pub mod idp;
-pub mod idp_double;
 pub mod manual;
+pub mod mock_provider;
 pub mod netns;
 mod nginx;
 pub mod packages;

@@ -4,7 +4,7 @@ use std::io::{Error, ErrorKind, Result};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::client::Answer;
@@ -26,7 +26,7 @@ pub fn get(target: &str, headers: &[&[u8]]) -> Vec<u8> {
 }
 
 /// Reads the head of a request. Returns `None` if the client disconnects before its end.
-pub(crate) async fn read_head(stream: &mut BufReader<TcpStream>) -> Option<String> {
+pub(crate) async fn read_head(stream: &mut (impl AsyncBufRead + Unpin)) -> Option<String> {
     let mut head = Vec::new();
     let mut limited = stream.take(MAX_HEAD_BYTES);
     while !head.ends_with(b"\r\n\r\n") {

@@ -3,9 +3,9 @@
 use authmesh_oidc::presets::{self, PresetError, Provider};
 use serde_json::{Value, json};
 
+use crate::fixture::NOW;
 use crate::presets::World;
 use crate::presets::providers::token;
-use crate::provider::NOW;
 
 fn build(preset: Result<presets::Preset, PresetError>) -> Provider {
     preset.unwrap().audience("api").build().unwrap()

@@ -3,7 +3,7 @@
 //! A fake provider on loopback serves all of them: their names resolve to it, and its certificate covers them.
 
 mod claims;
-mod mock_providers;
+mod documents;
 mod providers;
 mod real;
 mod replay;
@@ -18,15 +18,15 @@ use authmesh_core::{AuthMesh, Verdict, Verifier};
 use authmesh_oidc::presets::Provider;
 use serde_json::{Value, json};
 
-use crate::provider::clock;
+use crate::fixture::clock;
 use crate::signer;
-use mock_providers::MockProviders;
+use documents::RecordedDocuments;
 
 /// A node, and the provider whose tokens it accepts.
 pub(crate) struct World {
     mesh: AuthMesh,
     verifier: Verifier,
-    mock_providers: MockProviders,
+    documents: RecordedDocuments,
     kid: String,
 }
 
@@ -36,10 +36,10 @@ impl World {
         let own: Value = serde_json::from_str(signer::PUBLIC).unwrap();
         let kid = own["keys"][0]["kid"].as_str().unwrap_or_default().to_owned();
         let keys = Arc::new(FixedKeys::new(signer::PUBLIC));
-        Self::new(provider, keys, MockProviders::start("oidc").await, kid).await
+        Self::new(provider, keys, RecordedDocuments::start("oidc").await, kid).await
     }
 
-    async fn new(provider: Provider, keys: Arc<dyn KeySource>, mock_providers: MockProviders, kid: String) -> Self {
+    async fn new(provider: Provider, keys: Arc<dyn KeySource>, documents: RecordedDocuments, kid: String) -> Self {
         let mesh = AuthMesh::builder()
             .clock(clock())
             .issuer(provider.issuer, keys, provider.rules)
@@ -49,7 +49,7 @@ impl World {
         Self {
             verifier: mesh.verifier().clone(),
             mesh,
-            mock_providers,
+            documents,
             kid,
         }
     }
@@ -70,9 +70,9 @@ impl World {
 
     /// `recorded`: the provider's folder.
     pub(crate) async fn of(recorded: &str, provider: Provider) -> Self {
-        let mock_providers = MockProviders::start(recorded).await;
-        let keys = Arc::new(provider.key_source(&mock_providers.client(false)).unwrap());
-        Self::new(provider, keys, mock_providers, kid_of(recorded)).await
+        let documents = RecordedDocuments::start(recorded).await;
+        let keys = Arc::new(provider.key_source(&documents.client(false)).unwrap());
+        Self::new(provider, keys, documents, kid_of(recorded)).await
     }
 
     /// The result for a token: "accepted", or the error code.
@@ -92,14 +92,14 @@ impl World {
 
     pub(crate) async fn end(self) -> Vec<String> {
         self.mesh.shutdown().await;
-        self.mock_providers.requests()
+        self.documents.requests()
     }
 }
 
 /// The `kid` in the provider's key set of the key with which the tests sign.
 fn kid_of(recorded: &str) -> String {
     let own: Value = serde_json::from_str(signer::PUBLIC).unwrap();
-    let set: Value = serde_json::from_str(&mock_providers::recorded(recorded, "jwks.json").unwrap()).unwrap();
+    let set: Value = serde_json::from_str(&documents::recorded(recorded, "jwks.json").unwrap()).unwrap();
     let keys = set["keys"].as_array().unwrap();
     let ours = keys.iter().find(|key| key["n"] == own["keys"][0]["n"]).unwrap();
     ours["kid"].as_str().unwrap().to_owned()

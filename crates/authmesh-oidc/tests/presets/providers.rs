@@ -3,8 +3,8 @@
 use authmesh_oidc::presets::{self, Preset};
 use serde_json::{Value, json};
 
+use crate::fixture::NOW;
 use crate::presets::{Token, World};
-use crate::provider::NOW;
 
 const TENANT: &str = "8eaef023-2b34-4da1-9baa-8bc8c9d6a490";
 const OTHER_TENANT: &str = "72f988bf-86f1-41af-91ab-2d7cd011db47";

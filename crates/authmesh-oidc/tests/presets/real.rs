@@ -6,23 +6,24 @@ use authmesh_core::ports::{TokenSource as _, TokenState};
 use authmesh_core::{AuthMesh, UpstreamRules};
 use authmesh_oidc::ClientAuth;
 use authmesh_oidc::presets::{self, Preset};
+use authmesh_test_support::mock_provider::MockProvider;
 
-use super::mock_providers::MockProviders;
-use crate::provider::recording::{HYDRA, KEYCLOAKS, KUBERNETES, Recording};
-use crate::provider::{Provider, clock_at, local};
+use super::documents::RecordedDocuments;
+use crate::fixture::{clock_at, local};
+use crate::recording::{HYDRA, KEYCLOAKS, KUBERNETES, Recording};
 
 const ISSUER: &str = "https://login.example.com";
 
 /// Starts a node at the time of the recording. It accepts logout tokens for `client`.
-async fn start(recording: Recording, preset: Preset, client: &str) -> (AuthMesh, MockProviders) {
+async fn start(recording: Recording, preset: Preset, client: &str) -> (AuthMesh, RecordedDocuments) {
     let provider = preset.build().unwrap();
-    let mock_providers = MockProviders::start(&format!("real/{}", recording.0)).await;
-    let keys = Arc::new(provider.key_source(&mock_providers.client(false)).unwrap());
+    let documents = RecordedDocuments::start(&format!("real/{}", recording.0)).await;
+    let keys = Arc::new(provider.key_source(&documents.client(false)).unwrap());
     let builder = AuthMesh::builder()
         .clock(clock_at(recording.time()))
         .logout(&provider.issuer, provider.logout_rules([client]))
         .issuer(provider.issuer, keys, provider.rules);
-    (builder.start().await.unwrap(), mock_providers)
+    (builder.start().await.unwrap(), documents)
 }
 
 /// Those of the recorded tokens that the node accepts.
@@ -39,7 +40,7 @@ async fn accepted<'a>(mesh: &AuthMesh, recording: Recording, names: &[&'a str]) 
 
 /// Checks that only access tokens are accepted, and that the logout token revokes only its session.
 async fn check_sign_in_and_logout(recording: Recording, preset: Preset, client: &str) {
-    let (mesh, _mock_providers) = start(recording, preset, client).await;
+    let (mesh, _documents) = start(recording, preset, client).await;
     let names = [
         "access",
         "access_other_session",
@@ -65,7 +66,7 @@ async fn keycloak() {
 async fn hydra() {
     let preset = presets::hydra(ISSUER).unwrap().audience("orders-api");
     // The recording's client has a random ID.
-    let (mesh, _mock_providers) = start(HYDRA, preset.clone(), "unused").await;
+    let (mesh, _documents) = start(HYDRA, preset.clone(), "unused").await;
     let verdict = mesh.verifier().verify(HYDRA.token("access")).await.unwrap();
     let names = ["access_of_client", "access_without_session", "access_without_audience"];
     assert_eq!(accepted(&mesh, HYDRA, &names).await, names[..2]);
@@ -74,9 +75,9 @@ async fn hydra() {
 
 #[tokio::test]
 async fn hydra_introspects_at_its_admin_port_without_credentials() {
-    let admin = Provider::start(|request| HYDRA.reply(&request.field("token").unwrap())).await;
+    let admin = MockProvider::scripted(|request| HYDRA.reply(&request.field("token").unwrap())).await;
     let preset = presets::hydra(ISSUER).unwrap().audience("orders-api");
-    let preset = preset.with("admin", format!("{}/", admin.url)).unwrap();
+    let preset = preset.with("admin", format!("{}/", admin.issuer())).unwrap();
     let provider = preset.build().unwrap();
     let source = provider.introspection(ClientAuth::none(), &local().build().unwrap());
     let source = Arc::new(source.unwrap().clock(clock_at(HYDRA.time())));
@@ -102,7 +103,7 @@ async fn hydra_introspects_at_its_admin_port_without_credentials() {
 #[tokio::test]
 async fn kubernetes() {
     let preset = presets::kubernetes(ISSUER).unwrap().audience("orders-api");
-    let (mesh, _mock_providers) = start(KUBERNETES, preset, "unused").await;
+    let (mesh, _documents) = start(KUBERNETES, preset, "unused").await;
     let names = ["access", "access_other_audience", "default_of_pod"];
     assert_eq!(accepted(&mesh, KUBERNETES, &names).await, names[..1]);
 }

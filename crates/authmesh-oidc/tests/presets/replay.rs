@@ -8,8 +8,8 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 
-use super::mock_providers::{MockProviders, recorded};
-use crate::provider::clock_at;
+use super::documents::{RecordedDocuments, recorded};
+use crate::fixture::clock_at;
 
 const KEYCLOAKS: [&str; 2] = ["keycloak-26.4.0", "keycloak-26.7.3"];
 const HYDRA: &str = "hydra-2.3.0";
@@ -19,14 +19,14 @@ const ISSUER: &str = "https://login.example.com";
 struct Replay {
     mesh: AuthMesh,
     tokens: Value,
-    _mock_providers: MockProviders,
+    _documents: RecordedDocuments,
 }
 
 impl Replay {
     async fn start(recording: &str, preset: Preset) -> Self {
         let folder = format!("real/{recording}");
         let tokens: Value = serde_json::from_str(&recorded(&folder, "tokens.json").unwrap()).unwrap();
-        let mock_providers = MockProviders::start(&folder).await;
+        let documents = RecordedDocuments::start(&folder).await;
         let provider = preset.build().unwrap();
         let mut builder = AuthMesh::builder().clock(clock_at(tokens["recorded_at"].as_u64().unwrap()));
         if let Some(access) = tokens["access"].as_str().map(claims)
@@ -34,12 +34,12 @@ impl Replay {
         {
             builder = builder.logout(&provider.issuer, provider.logout_rules([client]));
         }
-        let keys = Arc::new(provider.key_source(&mock_providers.client(false)).unwrap());
+        let keys = Arc::new(provider.key_source(&documents.client(false)).unwrap());
         let builder = builder.issuer(provider.issuer, keys, provider.rules);
         Self {
             mesh: builder.start().await.unwrap(),
             tokens,
-            _mock_providers: mock_providers,
+            _documents: documents,
         }
     }
 

@@ -4,7 +4,7 @@ use authmesh_core::ports::{KeyFetch, KeySource, TokenSource, UpstreamFault};
 use authmesh_oidc::{ClientAuth, presets};
 
 use crate::presets::World;
-use crate::presets::mock_providers::MockProviders;
+use crate::presets::documents::RecordedDocuments;
 use crate::presets::providers::{entra_v2, token};
 
 #[tokio::test]
@@ -27,14 +27,14 @@ async fn tokens_of_a_templates_tenant_are_verified() {
 
 #[tokio::test]
 async fn a_template_issuer_with_a_private_address_is_refused() {
-    let mock_providers = MockProviders::start("keycloak").await;
-    let http = mock_providers.client(true);
+    let documents = RecordedDocuments::start("keycloak").await;
+    let http = documents.client(true);
     // localhost resolves to a private address on every machine.
     let source =
         authmesh_oidc::HttpKeySource::jwks_url("https://localhost/jwks", &http.only_public_addresses().unwrap());
     let error = source.unwrap().fetch(KeyFetch::default()).await.unwrap_err();
     assert_eq!(error.fault, UpstreamFault::Configuration, "{}", error.what);
-    assert!(mock_providers.requests().is_empty());
+    assert!(documents.requests().is_empty());
 }
 
 /// For version 1.0, the metadata has another address than the issuer.
@@ -46,8 +46,8 @@ async fn a_providers_other_endpoints_come_from_its_metadata() {
         .audience("api://orders")
         .build()
         .unwrap();
-    let mock_providers = MockProviders::start("entra-v1").await;
-    let userinfo = provider.userinfo(&mock_providers.client(false)).unwrap();
+    let documents = RecordedDocuments::start("entra-v1").await;
+    let userinfo = provider.userinfo(&documents.client(false)).unwrap();
     let error = userinfo.ask("opaque").await.unwrap_err();
     assert!(
         error.what.contains("404"),
@@ -55,14 +55,14 @@ async fn a_providers_other_endpoints_come_from_its_metadata() {
         error.what
     );
     assert_eq!(
-        mock_providers.requests(),
+        documents.requests(),
         [
             format!("https://login.microsoftonline.com/{tenant}/.well-known/openid-configuration"),
             format!("https://login.microsoftonline.com/{tenant}/openid/userinfo"),
         ]
     );
     let auth = ClientAuth::client_secret_basic("orders", "hunter2").unwrap();
-    let introspection = provider.introspection(auth, &mock_providers.client(false)).unwrap();
+    let introspection = provider.introspection(auth, &documents.client(false)).unwrap();
     let error = introspection.ask("opaque").await.unwrap_err();
     assert!(error.what.contains("has no introspection_endpoint"), "{}", error.what);
 }

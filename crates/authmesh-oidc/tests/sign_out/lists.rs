@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use authmesh_oidc::{SignOut, SignedOut, presets};
+use authmesh_test_support::mock_provider::{MockProvider, Reply, Request, answer, json};
 use serde_json::{Value, json};
 
 use super::{empty_reply, for_preset, json_error};
-use crate::provider::recording::{KEYCLOAKS, Recording};
-use crate::provider::{Provider, Reply, Request, answer, json};
+use crate::recording::{KEYCLOAKS, Recording};
 
 /// The live sessions of the user `ann`.
 #[derive(Clone)]
@@ -39,7 +39,7 @@ fn query<'a>(request: &'a Request, name: &str) -> Option<&'a str> {
 }
 
 /// Replays responses recorded from Keycloak. The logout of a user leaves offline sessions in place.
-async fn keycloak(recording: Recording, online: &Sessions, offline: &Sessions) -> Provider {
+async fn keycloak(recording: Recording, online: &Sessions, offline: &Sessions) -> MockProvider {
     let (online, offline) = (online.clone(), offline.clone());
     let list = move |name: &str, sessions: &Sessions| {
         let entries = sessions.ids().into_iter().map(|id| {
@@ -51,7 +51,7 @@ async fn keycloak(recording: Recording, online: &Sessions, offline: &Sessions) -
     };
     let offline_request = recording.request("list_offline_sessions");
     let recorded_client = offline_request.rsplit('/').next().unwrap().to_owned();
-    Provider::start(move |request| {
+    MockProvider::scripted(move |request| {
         let path = request.path.strip_prefix("/admin/realms/acme/").unwrap();
         match (request.method.as_str(), &*path.split(['/', '?']).collect::<Vec<_>>()) {
             (_, ["users", user, ..]) if *user != "ann" => recording.reply("end_user_unknown"),
@@ -102,7 +102,7 @@ async fn keycloak_terminates_online_and_offline_sessions() {
     }
 }
 
-fn at_clerk(provider: &Provider) -> SignOut {
+fn at_clerk(provider: &MockProvider) -> SignOut {
     for_preset(presets::clerk("clerk.example.com").unwrap(), provider)
 }
 
@@ -125,7 +125,7 @@ async fn clerk_terminates_the_sessions_of_all_pages() {
     // More pages than the sign-out makes attempts, so its retries cannot hide that it reads only the first page.
     let sessions = Sessions::numbered(520);
     let state = sessions.clone();
-    let provider = Provider::start(move |request| match clerk_revocation(request) {
+    let provider = MockProvider::scripted(move |request| match clerk_revocation(request) {
         Some(id) => empty_reply(if state.remove(id) { 200 } else { 400 }),
         None if query(request, "user_id") == Some("ann") => clerk_page(request, &state.ids()),
         None => empty_reply(422),
@@ -142,7 +142,7 @@ async fn clerk_terminates_the_sessions_of_all_pages() {
 /// Source: `Sessions.list`, which has no 404, and `Users.get` in clerk/clerk-sdk-python.
 #[tokio::test]
 async fn clerk_distinguishes_an_unknown_user_from_one_without_sessions() {
-    let provider = Provider::start(|request| match request.path.strip_prefix("/v1/users/") {
+    let provider = MockProvider::scripted(|request| match request.path.strip_prefix("/v1/users/") {
         Some("ann") => json(r#"{"object":"user","id":"ann"}"#),
         Some("unlucky") => empty_reply(500),
         Some(_) => json_error(404, r#"{"errors":[{"code":"resource_not_found"}]}"#),
@@ -160,7 +160,7 @@ async fn clerk_distinguishes_an_unknown_user_from_one_without_sessions() {
 async fn workos_terminates_the_active_sessions_of_all_pages() {
     let (all, live) = (Sessions::numbered(250), Sessions::new(["s0000", "s0150", "s0249"]));
     let state = live.clone();
-    let provider = Provider::start(move |request| {
+    let provider = MockProvider::scripted(move |request| {
         if request.path == "/user_management/sessions/revoke" {
             let body: Value = serde_json::from_str(&request.body).unwrap();
             let was_live = state.remove(body["session_id"].as_str().unwrap());
@@ -195,7 +195,7 @@ async fn a_session_that_is_not_confirmed_must_leave_the_list() {
     ] {
         let sessions = Sessions::new(["a", "b", "c"]);
         let state = sessions.clone();
-        let provider = Provider::start(move |request| match clerk_revocation(request) {
+        let provider = MockProvider::scripted(move |request| match clerk_revocation(request) {
             Some("b") if stays_listed || state.remove("b") => refusal(),
             Some(id) => empty_reply(if state.remove(id) { 200 } else { 400 }),
             None => clerk_page(request, &state.ids()),
@@ -209,7 +209,7 @@ async fn a_session_that_is_not_confirmed_must_leave_the_list() {
 
 #[tokio::test]
 async fn endless_pages_and_endless_new_sessions_are_failures() {
-    let provider = Provider::start(|request| match request.method.as_str() {
+    let provider = MockProvider::scripted(|request| match request.method.as_str() {
         "GET" => json(r#"{"data":[{"id":"s1"}],"list_metadata":{"after":"s1"}}"#),
         _ => empty_reply(200),
     })
@@ -224,7 +224,7 @@ async fn endless_pages_and_endless_new_sessions_are_failures() {
     );
 
     let listings = AtomicUsize::new(0);
-    let provider = Provider::start(move |request| match clerk_revocation(request) {
+    let provider = MockProvider::scripted(move |request| match clerk_revocation(request) {
         Some(_) => empty_reply(200),
         None => clerk_page(request, &[listings.fetch_add(1, Ordering::Relaxed).to_string()]),
     })
@@ -243,7 +243,7 @@ async fn a_response_that_is_no_list_is_a_failure() {
         (&huge, "larger than 4 MiB"),
     ] {
         let body = body.to_owned();
-        let provider = Provider::start(move |_| answer("200 OK", "text/plain", "", &body)).await;
+        let provider = MockProvider::scripted(move |_| answer("200 OK", "text/plain", "", &body)).await;
         let error = at_clerk(&provider).end_subject("ann").await.unwrap_err();
         assert!(error.what.contains(problem) && !error.what.contains("ann"), "{error}");
     }

@@ -8,14 +8,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use authmesh_core::ports::UpstreamFault;
 use authmesh_oidc::presets::{self, Preset};
 use authmesh_oidc::{SignOut, SignedOut};
+use authmesh_test_support::mock_provider::{MockProvider, Reply, Request, answer, json, status};
 
-use crate::provider::recording::{HYDRA, KEYCLOAKS};
-use crate::provider::{OPENID, Provider, Reply, Request, answer, basic, json, local, status};
+use crate::fixture::{OPENID, basic, local};
+use crate::recording::{HYDRA, KEYCLOAKS};
 
 /// A provider whose token endpoint gives out `access-N`, and whose other paths answer with this.
-async fn provider(respond: impl Fn(&Request) -> Reply + Send + Sync + 'static) -> Provider {
+async fn provider(respond: impl Fn(&Request) -> Reply + Send + Sync + 'static) -> MockProvider {
     let issued = AtomicUsize::new(0);
-    Provider::start(move |request| match request.path.as_str() {
+    MockProvider::scripted(move |request| match request.path.as_str() {
         OPENID => json(r#"{"issuer":"{base}","jwks_uri":"{base}/jwks","token_endpoint":"{base}/token"}"#),
         "/token" => {
             let number = issued.fetch_add(1, Ordering::Relaxed);
@@ -37,13 +38,13 @@ fn json_error(status_code: u16, body: &str) -> Reply {
 }
 
 /// Sends the requests of a preset to `provider`, without credentials.
-fn for_preset(preset: Preset, provider: &Provider) -> SignOut {
-    let preset = preset.with("admin", &provider.url).unwrap().audience("api");
+fn for_preset(preset: Preset, provider: &MockProvider) -> SignOut {
+    let preset = preset.with("admin", provider.issuer()).unwrap().audience("api");
     let plan = preset.build().unwrap().sign_out.unwrap();
     SignOut::new(&local().build().unwrap()).plan(&plan).unwrap()
 }
 
-fn ends(provider: &Provider) -> Vec<(String, String, String)> {
+fn ends(provider: &MockProvider) -> Vec<(String, String, String)> {
     let requests = provider.requests().into_iter();
     let ends = requests.filter(|request| !["/token", OPENID].contains(&request.path.as_str()));
     let authorization = |request: &Request| request.header("authorization").unwrap_or_default().to_owned();
@@ -51,10 +52,10 @@ fn ends(provider: &Provider) -> Vec<(String, String, String)> {
         .collect()
 }
 
-fn client(provider: &Provider) -> SignOut {
-    let request = format!("POST {}/users/{{subject}}/logout", provider.url);
+fn client(provider: &MockProvider) -> SignOut {
+    let request = format!("POST {}/users/{{subject}}/logout", provider.issuer());
     let sign_out = SignOut::new(&local().build().unwrap()).subject([request]).unwrap();
-    sign_out.client_of(&provider.url, basic()).unwrap()
+    sign_out.client_of(&provider.issuer(), basic()).unwrap()
 }
 
 #[tokio::test]
@@ -108,7 +109,7 @@ async fn a_request_is_repeated_once_and_after_401_with_a_new_access_token() {
 #[tokio::test]
 async fn a_provider_without_credentials_gets_none_and_a_body_is_filled() {
     let provider = provider(|_| empty_reply(200)).await;
-    let request = format!("POST {}/global-token-revocation", provider.url);
+    let request = format!("POST {}/global-token-revocation", provider.issuer());
     let sign_out = SignOut::new(&local().build().unwrap()).subject([request]).unwrap();
     let sign_out = sign_out
         .body(r#"{"sub_id":{"format":"opaque","id":"{subject}"}}"#)
@@ -155,7 +156,7 @@ async fn a_404_means_unknown_only_if_it_is_about_the_user() {
 #[tokio::test]
 async fn hydra_revokes_logins_and_consents_at_its_admin_port() {
     let preset = || presets::hydra("https://login.example.com").unwrap();
-    let admin = Provider::start(|_| HYDRA.reply("end_logins")).await;
+    let admin = MockProvider::scripted(|_| HYDRA.reply("end_logins")).await;
     let sign_out = for_preset(preset(), &admin);
     assert_eq!(sign_out.end_subject("bob").await.unwrap(), SignedOut::Ended);
     assert_eq!(sign_out.end_session("unknown").await.unwrap(), SignedOut::Ended);
@@ -165,7 +166,7 @@ async fn hydra_revokes_logins_and_consents_at_its_admin_port() {
     let recorded = ["end_logins", "end_consents", "end_session_unknown"].map(|name| HYDRA.request(name));
     assert_eq!(sent.collect::<Vec<_>>(), recorded);
 
-    let public = Provider::start(|_| HYDRA.reply("end_logins_at_public_port")).await;
+    let public = MockProvider::scripted(|_| HYDRA.reply("end_logins_at_public_port")).await;
     for_preset(preset(), &public).end_session("s1").await.unwrap_err();
 }
 
@@ -213,7 +214,7 @@ async fn a_retry_waits_for_the_reset_of_the_rate_limit_if_that_is_near() {
 /// Source: <https://github.com/okta/okta-sdk-dotnet/issues/697>.
 #[tokio::test]
 async fn error_for_a_rejected_client_says_what_to_change() {
-    let provider = Provider::start(|request| match request.path.as_str() {
+    let provider = MockProvider::scripted(|request| match request.path.as_str() {
         "/okta" => json_error(
             400,
             r#"{"error":"invalid_dpop_proof","error_description":"The DPoP proof JWT header is missing."}"#,
@@ -225,7 +226,7 @@ async fn error_for_a_rejected_client_says_what_to_change() {
         ("okta", "turn off \"Require Demonstrating Proof of Possession"),
         ("keycloak", "Check the client's credentials"),
     ] {
-        let sign_out = client(&provider).client_at(&format!("{}/{path}", provider.url), basic());
+        let sign_out = client(&provider).client_at(&format!("{}/{path}", provider.issuer()), basic());
         let error = sign_out.unwrap().end_subject("ann").await.unwrap_err();
         assert!(error.what.contains(advice), "{error}");
     }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use authmesh_test_support::authmesh::Authmesh;
 use authmesh_test_support::bench::runtime;
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use http::{Request, StatusCode, Version};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Bytes, Incoming};
@@ -47,7 +47,7 @@ fn main() {
         .nth(1)
         .map_or(DEFAULT_HITS, |hits| hits.parse().expect("a number of hits"));
     runtime(1).block_on(async {
-        let idp = IdpDouble::start().await;
+        let idp = MockProvider::start().await;
         let tokens: Vec<String> = (0..TOKENS).map(|n| token(&idp, n)).collect();
         let verify: Vec<_> = tokens.iter().map(|token| verify(token)).collect();
         let check: Vec<_> = tokens.iter().map(|token| check(token)).collect();
@@ -61,7 +61,7 @@ fn main() {
 }
 
 /// A token of 960 bytes.
-fn token(idp: &IdpDouble, n: usize) -> String {
+fn token(idp: &MockProvider, n: usize) -> String {
     idp.token_with(json!({
         "sub": format!("user-{n:08}"), "client_id": "web-frontend", "sid": format!("session-{n:08}"),
         "jti": format!("3f2a6c1e-{n:012}"), "scope": "orders:read orders:write profile",
@@ -143,7 +143,7 @@ struct CallgrindNode {
 }
 
 impl CallgrindNode {
-    async fn start(idp: &IdpDouble, server: &str) -> Self {
+    async fn start(idp: &MockProvider, server: &str) -> Self {
         Self {
             node: Authmesh::start_measured(&idp.issuer(), server, CALLGRIND_COMMAND).await,
             files: 0,

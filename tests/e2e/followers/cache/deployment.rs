@@ -6,7 +6,7 @@ use authmesh_test_support::authmesh::{Authmesh, NodeSite};
 use authmesh_test_support::client::Method;
 use authmesh_test_support::client::{Answer, http, send};
 use authmesh_test_support::fleet::{Fleet, Program, key_ring};
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::packages::Service;
 use authmesh_test_support::process::{command, run};
 use authmesh_test_support::redis_server::RedisServer;
@@ -23,9 +23,9 @@ pub(super) const API_KEYS_ISSUER: &str = "https://auth.example.com/api-keys";
 pub(super) struct Deployment {
     pub(super) fleet: Fleet,
     /// Issues JWTs.
-    pub(super) signer: IdpDouble,
+    pub(super) signer: MockProvider,
     /// Issues opaque tokens.
-    pub(super) introspected: IdpDouble,
+    pub(super) introspected: MockProvider,
     pub(super) secret: String,
     _redis: RedisServer,
     _folder: TempDir,
@@ -34,7 +34,7 @@ pub(super) struct Deployment {
 impl Deployment {
     /// Starts one node. It caches the responses about opaque tokens for `lifetime`.
     pub(super) async fn start(lifetime: &str) -> Self {
-        let (signer, introspected) = (IdpDouble::start().await, IdpDouble::start().await);
+        let (signer, introspected) = (MockProvider::start().await, MockProvider::start().await);
         let (redis, folder) = (RedisServer::start(&[]).await, tempfile::tempdir().unwrap());
         let (ring, path) = (key_ring(folder.path()), folder.path().display());
         std::fs::create_dir(folder.path().join("tokens")).unwrap();

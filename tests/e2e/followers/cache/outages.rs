@@ -1,7 +1,7 @@
 //! What services do when the provider changes its mind or stops, and when the nodes stop or are too old.
 
 use authmesh_test_support::fleet::Program;
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::redis_server::RedisServer;
 use authmesh_test_support::{eventually, tools};
 use serde_json::json;
@@ -85,7 +85,7 @@ pub(super) async fn without_nodes(language: Language) {
 
 pub(super) async fn without_the_provider(language: Language) {
     let servers = Servers::install(language);
-    let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
+    let (idp, redis) = (MockProvider::start().await, RedisServer::start(&[]).await);
     let folder = tempfile::tempdir().unwrap();
     let fleet = start_nodes(1, &Program::authmesh(), &idp.issuer(), &redis, folder.path()).await;
     let (url, secret) = (format!("http://{}", fleet.node(0).address()), secret(fleet.node(0)));
@@ -111,7 +111,7 @@ pub(super) async fn with_an_old_node(language: Language) {
         tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set");
     };
     let servers = Servers::install(language);
-    let (idp, redis) = (IdpDouble::start().await, RedisServer::start(&[]).await);
+    let (idp, redis) = (MockProvider::start().await, RedisServer::start(&[]).await);
     let folder = tempfile::tempdir().unwrap();
     let fleet = start_nodes(1, &program, &idp.issuer(), &redis, folder.path()).await;
     let (url, secret) = (format!("http://{}", fleet.node(0).address()), secret(fleet.node(0)));

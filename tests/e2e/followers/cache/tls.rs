@@ -2,7 +2,7 @@
 
 use authmesh_test_support::certificates::Authority;
 use authmesh_test_support::eventually;
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use serde_json::json;
 
 use super::deployment::{Stream, cache, status};
@@ -11,7 +11,11 @@ use crate::followers::{SETTINGS, node};
 
 pub(super) async fn run(language: Language) {
     let servers = Servers::install(language);
-    let (idp, authority, folder) = (IdpDouble::start().await, Authority::new(), tempfile::tempdir().unwrap());
+    let (idp, authority, folder) = (
+        MockProvider::start().await,
+        Authority::new(),
+        tempfile::tempdir().unwrap(),
+    );
     let (mut node, secret) = node(&idp.issuer(), folder.path()).await;
     node.enable_tls(&authority, &authority.sign("node")).await;
     let url = format!("https://{}", node.address());

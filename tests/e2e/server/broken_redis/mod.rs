@@ -10,7 +10,7 @@ use authmesh_test_support::authmesh::{Authmesh, NodeSettings, NodeSite};
 use authmesh_test_support::client::Method;
 use authmesh_test_support::eventually;
 use authmesh_test_support::fleet::key_ring;
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use serde_json::json;
 
 use self::faults::{BrokenRedis, Certificate, Fault, documented_rules};
@@ -140,7 +140,7 @@ fn other_cases() -> Vec<Case> {
 #[test]
 fn revocations_work_or_doctor_names_the_cause() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let idp = runtime.block_on(IdpDouble::start());
+    let idp = runtime.block_on(MockProvider::start());
     let folder = tempfile::tempdir().unwrap();
     let ring = key_ring(folder.path());
     let cases = Mutex::new(other_cases().into_iter().chain(command_cases()));
@@ -166,7 +166,7 @@ fn revocations_work_or_doctor_names_the_cause() {
     );
 }
 
-async fn check(case: &Case, idp: &IdpDouble, ring: &Path) {
+async fn check(case: &Case, idp: &MockProvider, ring: &Path) {
     let redis = BrokenRedis::start(&case.faults).await;
     let timeouts = if case.faults == [Fault::Frozen] {
         ""
@@ -208,7 +208,7 @@ fn assert_no_debug_output(text: &str) {
 
 /// The settings that all nodes of a case share.
 struct Cluster<'a> {
-    idp: &'a IdpDouble,
+    idp: &'a MockProvider,
     ring: &'a Path,
     /// The section `redis`.
     redis: String,
@@ -276,7 +276,7 @@ impl Cluster<'_> {
 /// The node stays coherent, so only the failing commits show that something is wrong.
 #[tokio::test(flavor = "multi_thread")]
 async fn rejected_commits_are_reported_until_redis_accepts_them() {
-    let (idp, folder) = (IdpDouble::start().await, tempfile::tempdir().unwrap());
+    let (idp, folder) = (MockProvider::start().await, tempfile::tempdir().unwrap());
     let redis = BrokenRedis::start(&[Fault::Acl(String::new())]).await;
     let cluster = Cluster {
         idp: &idp,

@@ -10,7 +10,7 @@ use super::*;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_provider_that_calls_every_token_inactive_is_diagnosed_until_one_is_active() {
     const DIAGNOSIS: &str = "every token as inactive";
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     let mut node = start(&idp, INTROSPECTION, "").await;
     for user in 0..10 {
         let expired = idp.token_with(json!({ "sub": format!("user-{user}"), "iat": 1, "exp": 2 }));
@@ -51,7 +51,7 @@ async fn a_provider_that_calls_every_token_inactive_is_diagnosed_until_one_is_ac
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_issuer_is_shown_beside_the_accepted_ones() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     let node = start(&idp, "", "").await;
     let (_, text) = explain(
         &node,
@@ -70,7 +70,7 @@ async fn a_wrong_issuer_is_shown_beside_the_accepted_ones() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_log_of_a_403_names_the_role_and_the_claim_that_was_read() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     let route = "[[routes]]\npath = \"/reports\"\nroles_any = [\"auditor\", \"boss\"]\n";
     let mut node = start(&idp, "", &(keycloak(&idp) + route)).await;
     let token = idp.token_with(json!({
@@ -90,7 +90,7 @@ async fn the_log_of_a_403_names_the_role_and_the_claim_that_was_read() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn explain_applies_the_routes_for_a_request() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     let routes = "[[routes]]\npath = \"/reports\"\nroles_all = [\"auditor\", \"boss\"]\n\
                   [[routes]]\npath = \"/acme\"\nclaims = [\"tenant=acme\"]\n\
                   [[routes]]\npath = \"/open\"\naccess = \"public\"\n";
@@ -133,7 +133,7 @@ async fn explain_applies_the_routes_for_a_request() {
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_for_the_api_of_their_provider_are_recognized() {
     const OKTA: &str = "https://acme.okta.com";
-    let (idp, unpublished) = (IdpDouble::start().await, IdpDouble::start().await);
+    let (idp, unpublished) = (MockProvider::start().await, MockProvider::start().await);
     let section = format!(
         "[[issuers]]\nurl = \"{OKTA}\"\naudience = \"{OKTA}\"\njwks_url = \"{}\"\n",
         idp.jwks_url()
@@ -156,7 +156,7 @@ async fn tokens_for_the_api_of_their_provider_are_recognized() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deep_nesting_is_named() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     let node = start(&idp, "", "").await;
     // The claims themselves are the first level.
     let nested = |depth: usize| idp.token_with(json!({ "x": (1..depth).fold(Value::Null, |inner, _| json!([inner])) }));
@@ -167,7 +167,7 @@ async fn deep_nesting_is_named() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn oversized_headers_get_a_reason_and_a_log_line() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     let cookie = format!("Cookie: a={}", "x".repeat(1 << 20));
     for (more, limit) in [
         ("", "65536 bytes"),
@@ -185,7 +185,7 @@ async fn oversized_headers_get_a_reason_and_a_log_line() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_audience_is_shown_with_the_accepted_ones() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     let signed = idp.token_with(json!({ "sub": "alice", "aud": "account" }));
     idp.activate("opaque", forge::claims(&signed));
     for (issuer, token) in [("", signed.as_str()), (INTROSPECTION, "opaque")] {
@@ -196,7 +196,7 @@ async fn a_wrong_audience_is_shown_with_the_accepted_ones() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failing_outbound_proxy_is_named_without_its_password() {
-    let (idp, closed_port) = (IdpDouble::start().await, Port::reserve());
+    let (idp, closed_port) = (MockProvider::start().await, Port::reserve());
     let proxy = closed_port.address();
     let settings = NodeSettings {
         shell: &format!("HTTP_PROXY=http://me:p@hunter2@{proxy} NO_PROXY= exec \"$@\""),

@@ -4,17 +4,12 @@ use std::sync::Arc;
 
 use authmesh_test_support::certificates::Authority;
 use authmesh_test_support::forge;
-use authmesh_test_support::idp_double::MockBehavior;
+use authmesh_test_support::mock_provider::{MockBehavior, Reply};
 use authmesh_test_support::ports::Port;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::ServerConfig;
-use tokio_rustls::rustls::crypto::aws_lc_rs;
-use tokio_rustls::rustls::pki_types::pem::PemObject as _;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::*;
 
@@ -85,19 +80,11 @@ const TABLE: [(Breakage, [Option<&str>; 2]); 16] = [
 ];
 
 /// Serves TLS with a certificate from an authority that no node trusts.
-async fn serve_untrusted(listener: TcpListener) {
+async fn untrusted_provider() -> MockProvider {
     let authority = Authority::new();
     let files = authority.sign("issuer");
-    let chain = vec![CertificateDer::from_pem_file(&files.certificate).unwrap()];
-    let tls = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
-        .with_safe_default_protocol_versions()
-        .unwrap()
-        .with_no_client_auth()
-        .with_single_cert(chain, PrivateKeyDer::from_pem_file(&files.key).unwrap());
-    let acceptor = TlsAcceptor::from(Arc::new(tls.unwrap()));
-    while let Ok((stream, _)) = listener.accept().await {
-        tokio::spawn(acceptor.accept(stream));
-    }
+    let [certificate, key] = [files.certificate, files.key].map(|file| std::fs::read(file).unwrap());
+    MockProvider::scripted_with_tls(&certificate, &key, |_| Reply::Silence).await
 }
 
 /// Responds to a TLS handshake as a plain HTTP server does.
@@ -110,11 +97,12 @@ async fn serve_plain(listener: TcpListener) {
 
 /// Breaks an issuer, and describes how the node and `doctor` differ from the table, if they do.
 async fn check(mode: Mode, breakage: Breakage, cause: Option<&str>) -> Option<String> {
-    let (idp, tls_port, other_authority) = (IdpDouble::start().await, Port::reserve(), Authority::new());
+    let (idp, tls_port, other_authority) = (MockProvider::start().await, Port::reserve(), Authority::new());
     let mut settings = match mode {
         Mode::Signature => String::new(),
         Mode::Introspection => INTROSPECTION.to_owned(),
     };
+    let untrusted = untrusted_provider().await;
     let (mut url, mut servers) = (idp.issuer(), JoinSet::new());
     match breakage {
         Breakage::None | Breakage::Garbage | Breakage::AllInactive => {}
@@ -125,14 +113,11 @@ async fn check(mode: Mode, breakage: Breakage, cause: Option<&str>) -> Option<St
             settings.push_str("http.token_file = \"admin-token\"\n");
             idp.behave(MockBehavior::Failing(403));
         }
-        Breakage::NoTls | Breakage::UnknownAuthority | Breakage::WrongCaFile => {
+        Breakage::NoTls => {
             url = format!("https://{}", tls_port.address());
-            let listener = TcpListener::bind(tls_port.address()).await.unwrap();
-            match breakage {
-                Breakage::NoTls => servers.spawn(serve_plain(listener)),
-                _ => servers.spawn(serve_untrusted(listener)),
-            };
+            servers.spawn(serve_plain(TcpListener::bind(tls_port.address()).await.unwrap()));
         }
+        Breakage::UnknownAuthority | Breakage::WrongCaFile => url = untrusted.issuer(),
     }
     if breakage == Breakage::WrongCaFile {
         settings.push_str(&format!("http.ca_file = {:?}\n", other_authority.certificate()));
@@ -186,7 +171,7 @@ async fn either_requests_work_or_doctor_names_the_cause() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_checks_the_jwks_for_logout_tokens() {
-    let (idp, port) = (IdpDouble::start().await, Port::reserve());
+    let (idp, port) = (MockProvider::start().await, Port::reserve());
     idp.publish_instead(br#"{"keys":[]}"#);
     let settings = format!("{INTROSPECTION}logout.client_ids = \"web\"\n");
     let node = start(&idp, &settings, &format!("[logout]\nlisten = \"{}\"\n", port.address())).await;
@@ -197,7 +182,7 @@ async fn doctor_checks_the_jwks_for_logout_tokens() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_warns_of_a_keycloak_client_that_is_no_audience() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     for (client, is_warned) in [("gateway", true), ("orders-api", false)] {
         let section = format!(
             "{}validate = \"introspection\"\n[issuers.upstream]\nclient_id = \"{client}\"\n\

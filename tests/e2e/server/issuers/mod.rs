@@ -5,7 +5,7 @@ mod doctor;
 mod shapes;
 
 use authmesh_test_support::authmesh::{ADMIN_TOKEN, Authmesh, NodeSettings};
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::process::command;
 use authmesh_test_support::tools;
 
@@ -16,7 +16,7 @@ const KEYCLOAK: &str = "https://sso.example.com/realms/acme";
 const INTROSPECTION: &str = "validate = \"introspection\"\nupstream.client_id = \"gateway\"\n";
 
 /// Starts a node whose first issuer is the mock, with further settings of that issuer and further sections.
-async fn start(idp: &IdpDouble, issuer: &str, more: &str) -> Authmesh {
+async fn start(idp: &MockProvider, issuer: &str, more: &str) -> Authmesh {
     start_at(&idp.issuer(), issuer, more).await
 }
 
@@ -36,7 +36,7 @@ async fn start_at(url: &str, issuer: &str, more: &str) -> Authmesh {
 }
 
 /// A section for a Keycloak realm whose JWKS is that of the mock.
-fn keycloak(idp: &IdpDouble) -> String {
+fn keycloak(idp: &MockProvider) -> String {
     format!(
         "[[issuers]]\naudience = \"orders-api\"\njwks_url = \"{}\"\n\
          preset = {{ name = \"keycloak\", server = \"sso.example.com\", realm = \"acme\" }}\n",

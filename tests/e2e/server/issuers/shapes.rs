@@ -21,7 +21,10 @@ fn now() -> u64 {
 /// `cnf` is that of Keycloak 26.7.3.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dpop_token_of_keycloak_needs_only_its_proof() {
-    let (idp, key) = (IdpDouble::start().await, KeyPair::generate(Algorithm::ES256).unwrap());
+    let (idp, key) = (
+        MockProvider::start().await,
+        KeyPair::generate(Algorithm::ES256).unwrap(),
+    );
     let node = start(&idp, "", &keycloak(&idp)).await;
     let cnf = json!({ "jkt": base64url::encode(&key.thumbprint()), "kc-jkt-type": "DPoP" });
     let token = idp.token_with(json!({ "iss": KEYCLOAK, "typ": "DPoP", "azp": "web", "cnf": cnf }));
@@ -42,7 +45,7 @@ async fn a_dpop_token_of_keycloak_needs_only_its_proof() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_encryption_key_of_keycloak_causes_no_warning() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     let recorded = repository::read("crates/authmesh-oidc/tests/recorded/keycloak/jwks.json");
     let mut keys: Vec<Value> =
         serde_json::from_value(serde_json::from_str::<Value>(&recorded).unwrap()["keys"].take()).unwrap();
@@ -61,7 +64,7 @@ async fn the_encryption_key_of_keycloak_causes_no_warning() {
 
 /// A node that receives logout tokens as Hydra 2.3.0 sends them: with `sid`, but without `sub` and `exp`.
 struct Hydra {
-    idp: IdpDouble,
+    idp: MockProvider,
     key: KeyPair,
     logout: Port,
     node: Authmesh,
@@ -69,7 +72,7 @@ struct Hydra {
 
 impl Hydra {
     async fn start(settings: &str) -> Self {
-        let (idp, logout) = (IdpDouble::start().await, Port::reserve());
+        let (idp, logout) = (MockProvider::start().await, Port::reserve());
         let key = KeyPair::generate(Algorithm::EdDSA).unwrap();
         idp.publish_also(&[key.jwk("logout")]);
         let settings = format!("{settings}logout.client_ids = \"web\"\nlogout.require_exp = false\n");
@@ -136,7 +139,7 @@ async fn a_logout_token_without_sub_is_named_as_the_cause() {
 }
 
 /// Starts a node with a key ring, and these further settings of the section `server`.
-async fn start_with_ring(idp: &IdpDouble, folder: &tempfile::TempDir, server: &str, more: &str) -> Authmesh {
+async fn start_with_ring(idp: &MockProvider, folder: &tempfile::TempDir, server: &str, more: &str) -> Authmesh {
     let ring = key_ring(folder.path());
     let settings = NodeSettings {
         node: "a",
@@ -152,7 +155,7 @@ async fn start_with_ring(idp: &IdpDouble, folder: &tempfile::TempDir, server: &s
 /// Hydra writes `scp` as a list, and zitadel/oidc cannot parse a list in `scope`.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_scope_of_an_introspection_response_is_a_string_or_absent() {
-    let (idp, folder) = (IdpDouble::start().await, tempfile::tempdir().unwrap());
+    let (idp, folder) = (MockProvider::start().await, tempfile::tempdir().unwrap());
     let node = start_with_ring(&idp, &folder, "clients = \"billing=orders-api\"\n", "").await;
     let (_, secret, _) = node.command(&["client-secret", "billing"]);
     for (claims, expected) in [
@@ -175,7 +178,7 @@ async fn the_scope_of_an_introspection_response_is_a_string_or_absent() {
 /// The roles have Zitadel's shape, and the organizations that of Keycloak's mapper with `addOrganizationId`.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_keys_of_an_object_count_in_routes_headers_and_revocations() {
-    let (idp, folder) = (IdpDouble::start().await, tempfile::tempdir().unwrap());
+    let (idp, folder) = (MockProvider::start().await, tempfile::tempdir().unwrap());
     let route = "[[routes]]\npath = \"/reports\"\nroles_any = [\"admin\"]\n";
     let node = start_with_ring(&idp, &folder, "", &(keycloak(&idp) + route)).await;
     let user = |role: &str, organization: &str| {
@@ -211,7 +214,7 @@ async fn the_keys_of_an_object_count_in_routes_headers_and_revocations() {
 /// Each proxy's snippet is changed as `docs/proxies/forward-auth.md` says.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_proxy_can_pass_the_token_in_another_header() {
-    let (idp, upstream) = (IdpDouble::start().await, Upstream::start().await);
+    let (idp, upstream) = (MockProvider::start().await, Upstream::start().await);
     let settings = NodeSettings {
         server: "token_header = \"X-API-Key\"\n",
         ..NodeSettings::default()

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
 use authmesh_test_support::certificates::Authority;
 use authmesh_test_support::client::Method;
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::pgbouncer::PgBouncer;
 use authmesh_test_support::postgres::Postgres;
 use authmesh_test_support::process::command;
@@ -228,7 +228,7 @@ impl<'a> Database<'a> {
         }
     }
 
-    async fn start_node(&self, idp: &IdpDouble) -> Authmesh {
+    async fn start_node(&self, idp: &MockProvider) -> Authmesh {
         let settings = NodeSettings {
             more: &self.section,
             shell: OBEY_FILE_MODES,
@@ -270,7 +270,7 @@ async fn records_work(node: &Authmesh) -> bool {
         && node.verify(text(&key["value"])).await.status == 401
 }
 
-async fn check(database: &mut Database<'_>, idp: &IdpDouble, case: (Route, Fault, Expectation)) {
+async fn check(database: &mut Database<'_>, idp: &MockProvider, case: (Route, Fault, Expectation)) {
     let (route, fault, expectation) = case;
     let has = |findings: &str, level: &str, cause: &str| {
         findings
@@ -337,7 +337,7 @@ async fn check(database: &mut Database<'_>, idp: &IdpDouble, case: (Route, Fault
 fn token_records_work_or_the_tools_name_the_cause() {
     const GROUPS: usize = 4;
     let check_group = async |group: usize| {
-        let (idp, mut server) = (IdpDouble::start().await, Postgres::start().await);
+        let (idp, mut server) = (MockProvider::start().await, Postgres::start().await);
         for (index, case) in CASES.iter().enumerate().skip(group).step_by(GROUPS) {
             let mut database = Database::create(&mut server, format!("case_{index}"), case.0).await;
             check(&mut database, &idp, *case).await;
@@ -355,7 +355,7 @@ fn token_records_work_or_the_tools_name_the_cause() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_fails_as_long_as_the_node_fails() {
-    let (idp, mut server) = (IdpDouble::start().await, Postgres::start().await);
+    let (idp, mut server) = (MockProvider::start().await, Postgres::start().await);
     let database = Database::create(&mut server, "auth".into(), Direct).await;
     let node = database.start_node(&idp).await;
     let doctor = async || {
@@ -376,7 +376,7 @@ async fn doctor_fails_as_long_as_the_node_fails() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_succeed_when_the_database_is_writable_again() {
-    let (idp, mut server) = (IdpDouble::start().await, Postgres::start().await);
+    let (idp, mut server) = (MockProvider::start().await, Postgres::start().await);
     let database = Database::create(&mut server, "auth".into(), Direct).await;
     let node = database.start_node(&idp).await;
     database.change("ALTER DATABASE NAME SET default_transaction_read_only = on");

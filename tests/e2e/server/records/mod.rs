@@ -13,7 +13,7 @@ use std::time::Duration;
 use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
 use authmesh_test_support::client::{Answer, Method, http, send};
 use authmesh_test_support::fleet::key_ring;
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::process::command;
 use authmesh_test_support::tools;
@@ -63,12 +63,16 @@ struct Records {
     /// The API key of the service `web`.
     service_key: String,
     folder: TempDir,
-    _idp: IdpDouble,
+    _idp: MockProvider,
 }
 
 impl Records {
     async fn start() -> Self {
-        let (folder, api, idp) = (tempfile::tempdir().unwrap(), Port::reserve(), IdpDouble::start().await);
+        let (folder, api, idp) = (
+            tempfile::tempdir().unwrap(),
+            Port::reserve(),
+            MockProvider::start().await,
+        );
         let path = folder.path().display();
         let (file, section) = configure(folder.path(), &format!("sqlite://{path}/tokens.db"));
         assert_eq!(authmesh(&["tokens", "migrate"], &file, "").await.0, 0);

@@ -4,4 +4,4 @@
 
 mod calculations;
 mod embedded_settings;
-mod idp_double;
+mod mock_provider;

@@ -9,7 +9,7 @@ use authmesh_test_support::authmesh::Authmesh;
 use authmesh_test_support::bench::issuer::{Issuer, NO_KEYS};
 use authmesh_test_support::bench::{Figure, median, runtime};
 use authmesh_test_support::gateway::{Gateway, Kind};
-use authmesh_test_support::idp_double::IdpDouble;
+use authmesh_test_support::mock_provider::MockProvider;
 
 use crate::hello::{AUTHMESH, BY_HAND, CHECK, NONE, TOWER};
 use crate::load::{Load, load, pin_to_cpu, requests};
@@ -132,7 +132,7 @@ pub(crate) fn services(run_size: &RunSize) -> Vec<Figure> {
 
 /// The service and the node behind a proxy.
 struct Backend {
-    _idp: IdpDouble,
+    _idp: MockProvider,
     authmesh: Authmesh,
     service: Service,
     requests: Rc<[Vec<u8>]>,
@@ -140,7 +140,7 @@ struct Backend {
 
 impl Backend {
     async fn start() -> Self {
-        let idp = IdpDouble::start().await;
+        let idp = MockProvider::start().await;
         let authmesh = Authmesh::start_quiet(&idp.issuer()).await;
         let tokens: Vec<String> = (0..TOKENS).map(|n| idp.token(&format!("user-{n:08}"))).collect();
         Self {

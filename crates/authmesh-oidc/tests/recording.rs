@@ -1,8 +1,7 @@
 //! Replays what real providers sent. `tests/recorded/real` has the recordings.
 
+use authmesh_test_support::mock_provider::Reply;
 use serde_json::Value;
-
-use super::Reply;
 
 pub(crate) const KEYCLOAKS: [Recording; 2] = [Recording("keycloak-26.4.0"), Recording("keycloak-26.7.3")];
 pub(crate) const HYDRA: Recording = Recording("hydra-2.3.0");

@@ -4,12 +4,12 @@ use std::time::{Duration, Instant};
 
 use authmesh_test_support::client::{http, send, try_send};
 use authmesh_test_support::forge;
-use authmesh_test_support::idp_double::{Edge, Endpoint, IdpDouble, MockBehavior};
+use authmesh_test_support::mock_provider::{Edge, Endpoint, MockBehavior, MockProvider};
 use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-async fn kids(idp: &IdpDouble, no_cache: bool) -> Vec<String> {
+async fn kids(idp: &MockProvider, no_cache: bool) -> Vec<String> {
     let mut request = http().get(idp.jwks_url());
     if no_cache {
         request = request.header("Cache-Control", "no-cache");
@@ -21,7 +21,7 @@ async fn kids(idp: &IdpDouble, no_cache: bool) -> Vec<String> {
 
 #[tokio::test]
 async fn requests_are_recorded() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     let client = http();
     let found = send(client.get(idp.issuer() + "/.well-known/openid-configuration")).await;
     assert_eq!(found.json()["jwks_uri"], idp.jwks_url());
@@ -40,9 +40,9 @@ async fn requests_are_recorded() {
         .into_iter()
         .map(|request| {
             (
-                request.endpoint,
-                request.no_cache,
-                request.if_none_match,
+                request.endpoint(),
+                request.has_no_cache(),
+                request.header("if-none-match").map(str::to_owned),
                 request.status,
             )
         })
@@ -60,7 +60,7 @@ async fn requests_are_recorded() {
 
 #[tokio::test]
 async fn keys_can_be_rotated_and_removed() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     assert_eq!(kids(&idp, false).await, ["key-1"]);
     idp.rotate(true);
     assert_eq!(forge::header(&idp.token("alice"))["kid"], "key-2");
@@ -76,7 +76,7 @@ async fn keys_can_be_rotated_and_removed() {
 
 #[tokio::test]
 async fn no_cache_bypasses_a_stale_edge() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     idp.edge(Edge::Stale);
     idp.rotate(false);
     assert_eq!(kids(&idp, false).await, ["key-1"]);
@@ -97,7 +97,7 @@ async fn no_cache_bypasses_a_stale_edge() {
 
 #[tokio::test]
 async fn faults_have_their_documented_effect() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     let fetch = async || send(http().get(idp.jwks_url())).await;
     idp.behave(MockBehavior::Failing(500));
     fetch().await.expect(500, "a failure");
@@ -126,7 +126,7 @@ async fn faults_have_their_documented_effect() {
 
 #[tokio::test]
 async fn delayed_responses_contain_the_current_keys() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     idp.behave(MockBehavior::Paused);
     let (seen, ()) = tokio::join!(kids(&idp, false), async {
         idp.wait_for_jwks_requests(1, TIMEOUT).await;
@@ -138,7 +138,7 @@ async fn delayed_responses_contain_the_current_keys() {
 
 #[tokio::test]
 async fn outages_close_connections_and_keep_the_port() {
-    let idp = IdpDouble::start().await;
+    let idp = MockProvider::start().await;
     // Use a new client each time, because one with open connections would first notice their end.
     let fetch = async || try_send(http().get(idp.jwks_url()).timeout(TIMEOUT)).await;
     assert_eq!(fetch().await.unwrap().status, 200);

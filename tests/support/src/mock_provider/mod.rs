@@ -3,23 +3,30 @@
 //! [`Idp`](crate::idp::Idp) runs a real provider. This mock can behave in ways that a real one cannot, such as sending
 //! one byte per second, always responding with "not modified", or using an outdated edge cache. It runs on a separate
 //! thread, so that tests cannot slow it down.
+//!
+//! By default, the mock is a small OpenID provider. With a script, a test chooses every reply.
 
 mod keys;
-mod response;
+mod oidc;
+mod reply;
+mod request;
 mod serve;
 
 use std::collections::HashMap;
 use std::fmt;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
+use tokio_rustls::TlsAcceptor;
 
 use self::keys::Keys;
-pub use self::response::{Edge, MockBehavior};
+pub use self::oidc::{Edge, MockBehavior};
+pub use self::reply::{Flood, Reply, answer, json, json_with, status};
+pub use self::request::{Endpoint, Request};
 use crate::ports::Port;
 
 /// The audience of all tokens, which matches the basic configuration of [`Authmesh`](crate::authmesh::Authmesh).
@@ -29,46 +36,18 @@ const MAX_RECORDED_REQUESTS: usize = 200_000;
 const LISTENER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running mock, which stops when this value is dropped.
-pub struct IdpDouble {
+pub struct MockProvider {
     server: Arc<MockServer>,
     port: Port,
     thread: Option<std::thread::JoinHandle<()>>,
 }
 
-/// An endpoint of the mock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Endpoint {
-    /// The JWKS.
-    Jwks,
-    /// The discovery document.
-    Discovery,
-    /// The introspection endpoint.
-    Introspection,
-    /// The userinfo endpoint.
-    UserInfo,
-    /// Anything else: 404.
-    Other,
-}
-
-/// A recorded request.
-#[derive(Clone, Debug)]
-pub struct RecordedRequest {
-    /// When the request's head was received.
-    pub at: Instant,
-    /// Address of the client.
-    pub client_ip: IpAddr,
-    /// The requested endpoint.
-    pub endpoint: Endpoint,
-    /// Whether the request has `Cache-Control: no-cache`.
-    pub no_cache: bool,
-    /// Value of `If-None-Match`.
-    pub if_none_match: Option<String>,
-    /// Status of the response, or 0 until the mock responds.
-    pub status: u16,
-}
+type Script = Box<dyn Fn(&Request) -> Reply + Send + Sync>;
 
 struct MockServer {
     base_url: String,
+    tls: Option<TlsAcceptor>,
+    script: Option<Script>,
     state: Mutex<MockState>,
     /// The current behavior. Waiting requests react to changes.
     behavior: watch::Sender<MockBehavior>,
@@ -77,6 +56,8 @@ struct MockServer {
     listening: watch::Sender<bool>,
     /// Publishes [`MockState::jwks_requests`] to waiting tests.
     jwks_request_count: watch::Sender<u64>,
+    /// How the last flood ended.
+    flood: watch::Sender<Option<Flood>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,14 +83,15 @@ struct MockState {
     active_tokens: HashMap<String, Value>,
     /// The subjects whose tokens are inactive.
     disabled_subjects: Vec<Value>,
-    requests: Vec<RecordedRequest>,
+    requests: Vec<Request>,
+    connections: usize,
     /// Number of requests for the JWKS.
     jwks_requests: u64,
     /// Number of requests for the discovery document.
     discoveries: u64,
 }
 
-impl IdpDouble {
+impl MockProvider {
     /// Starts the mock with one key, normal behavior and no edge cache.
     pub async fn start() -> Self {
         Self::start_at(Port::reserve()).await
@@ -117,10 +99,32 @@ impl IdpDouble {
 
     /// Like [`start`](Self::start), on a given port, for example one that is reachable from network namespaces.
     pub async fn start_at(port: Port) -> Self {
+        Self::launch(port, None, None).await
+    }
+
+    /// Starts a mock that calls `script` for the reply to each request.
+    pub async fn scripted(script: impl Fn(&Request) -> Reply + Send + Sync + 'static) -> Self {
+        Self::launch(Port::reserve(), None, Some(Box::new(script))).await
+    }
+
+    /// Like [`scripted`](Self::scripted), over TLS with this certificate and key in PEM.
+    pub async fn scripted_with_tls(
+        certificate: &[u8],
+        key: &[u8],
+        script: impl Fn(&Request) -> Reply + Send + Sync + 'static,
+    ) -> Self {
+        let tls = serve::acceptor(certificate, key);
+        Self::launch(Port::reserve(), Some(tls), Some(Box::new(script))).await
+    }
+
+    async fn launch(port: Port, tls: Option<TlsAcceptor>, script: Option<Script>) -> Self {
+        let scheme = if tls.is_some() { "https" } else { "http" };
         let keys = Keys::new();
         let cached_jwks = keys.document();
         let server = Arc::new(MockServer {
-            base_url: port.url(""),
+            base_url: format!("{scheme}://{}", port.address()),
+            tls,
+            script,
             state: Mutex::new(MockState {
                 keys,
                 edge: Edge::None,
@@ -131,6 +135,7 @@ impl IdpDouble {
                 active_tokens: HashMap::new(),
                 disabled_subjects: Vec::new(),
                 requests: Vec::new(),
+                connections: 0,
                 jwks_requests: 0,
                 discoveries: 0,
             }),
@@ -138,29 +143,35 @@ impl IdpDouble {
             desired_state: watch::Sender::new(ListenerState::On),
             listening: watch::Sender::new(false),
             jwks_request_count: watch::Sender::new(0),
+            flood: watch::Sender::new(None),
         });
-        let thread = std::thread::Builder::new().name("idp-double".into());
+        let thread = std::thread::Builder::new().name("mock-provider".into());
         let (address, for_thread) = (port.address(), Arc::clone(&server));
         let thread = thread
             .spawn(move || serve::run(address, &for_thread))
             .expect("a thread");
-        let double = Self {
+        let provider = Self {
             server,
             port,
             thread: Some(thread),
         };
-        double.set_listener_state(ListenerState::On).await;
-        double
+        provider.set_listener_state(ListenerState::On).await;
+        provider
     }
 
-    /// The value of `iss`.
+    /// The mock's URL, which is also the value of `iss`.
     pub fn issuer(&self) -> String {
         self.server.base_url.clone()
     }
 
+    /// Where the mock listens.
+    pub fn address(&self) -> SocketAddr {
+        self.port.address()
+    }
+
     /// URL of the JWKS.
     pub fn jwks_url(&self) -> String {
-        self.port.url("/jwks")
+        self.issuer() + "/jwks"
     }
 
     /// Refuses new connections and closes existing ones.
@@ -260,8 +271,7 @@ impl IdpDouble {
 
     /// Number of recorded introspection and userinfo requests.
     pub fn token_checks(&self) -> usize {
-        let is_check =
-            |request: &&RecordedRequest| matches!(request.endpoint, Endpoint::Introspection | Endpoint::UserInfo);
+        let is_check = |request: &&Request| matches!(request.endpoint(), Endpoint::Introspection | Endpoint::UserInfo);
         self.server.state.lock().requests.iter().filter(is_check).count()
     }
 
@@ -295,8 +305,24 @@ impl IdpDouble {
     }
 
     /// Returns all recorded requests in order.
-    pub fn requests(&self) -> Vec<RecordedRequest> {
+    pub fn requests(&self) -> Vec<Request> {
         self.server.state.lock().requests.clone()
+    }
+
+    /// Returns the paths of all recorded requests in order.
+    pub fn paths(&self) -> Vec<String> {
+        self.requests().into_iter().map(|request| request.path).collect()
+    }
+
+    /// Number of accepted connections.
+    pub fn connections(&self) -> usize {
+        self.server.state.lock().connections
+    }
+
+    /// Waits until a [`Reply::ThenFlood`] has ended.
+    pub async fn flood(&self) -> Flood {
+        let mut ended = self.server.flood.subscribe();
+        ended.wait_for(Option::is_some).await.unwrap().unwrap()
     }
 
     /// Waits until this number of requests for the JWKS has arrived.
@@ -312,7 +338,7 @@ impl IdpDouble {
     }
 }
 
-impl Drop for IdpDouble {
+impl Drop for MockProvider {
     fn drop(&mut self) {
         self.server.desired_state.send_replace(ListenerState::Ended);
         if let Some(thread) = self.thread.take() {
@@ -322,17 +348,17 @@ impl Drop for IdpDouble {
     }
 }
 
-impl fmt::Debug for IdpDouble {
+impl fmt::Debug for MockProvider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "IdpDouble({})", self.server.base_url)
+        write!(f, "MockProvider({})", self.server.base_url)
     }
 }
 
 impl MockServer {
     /// Records a request and returns its number.
-    fn record(&self, request: RecordedRequest) -> usize {
+    fn record(&self, request: Request) -> usize {
         let mut state = self.state.lock();
-        let endpoint = request.endpoint;
+        let endpoint = request.endpoint();
         let number = state.requests.len();
         if number < MAX_RECORDED_REQUESTS {
             state.requests.push(request);
