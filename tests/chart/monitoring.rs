@@ -5,13 +5,10 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
-use authmesh_test_support::fleet;
-use authmesh_test_support::idp::{Idp, Order};
+use authmesh_test_support::cluster::Cluster;
+use authmesh_test_support::idp::Idp;
 use authmesh_test_support::ports::Port;
-use authmesh_test_support::redis_server::RedisServer;
-use authmesh_test_support::repository;
-use authmesh_test_support::tools;
+use authmesh_test_support::{repository, tools};
 use serde_json::Value;
 
 use super::cases::{NAME, rendered};
@@ -190,31 +187,17 @@ async fn alerts_and_dashboard_use_exported_metrics() {
     assert!(all.len() > 20, "{all:?}");
 
     // A node that uses Redis, gossip, an issuer with keys, and one with introspection.
-    let (idp, provider) = (Idp::start().await, Idp::start().await);
-    let redis = RedisServer::start(&[]).await;
-    let folder = tempfile::tempdir().unwrap();
-    let ring = fleet::key_ring(folder.path());
-    fs::write(folder.path().join("secret"), "alice-test-secret").unwrap();
+    let (cluster, provider) = (Cluster::with_real_provider().await, Idp::start().await);
     let gossip = Port::reserve();
     let more = format!(
         "\n[gossip]\nbind = \"{}\"\n\n[[issuers]]\nurl = \"{}\"\naudience = \"orders-api\"\nvalidate = \"introspection\"\n\n\
          [issuers.upstream]\nclient_id = \"alice\"\nclient_secret_file = \"{}\"\nauth_method = \"client_secret_post\"\n",
         gossip.address(),
         provider.issuer(),
-        folder.path().join("secret").display(),
+        cluster.write("secret", "alice-test-secret").display(),
     );
-    let node = Authmesh::start_with_settings(
-        &idp.issuer(),
-        NodeSettings {
-            node: "a",
-            redis: &[redis.url()],
-            key_ring: &ring.to_string_lossy(),
-            more: &more,
-            ..NodeSettings::default()
-        },
-    )
-    .await;
-    let token = idp.token(Order::default()).await;
+    let node = cluster.node("a").sections(&more).start().await;
+    let token = cluster.token("alice").await;
     node.verify(&token).await.expect(200, "a good token");
     let metrics = node.get("/metrics").await.expect(200, "metrics").body.clone();
 

@@ -6,12 +6,10 @@
 use std::time::Duration;
 
 use authmesh_test_support::authmesh::NodeSite;
-use authmesh_test_support::client::Answer;
-use authmesh_test_support::client::Method;
+use authmesh_test_support::client::{Answer, Method};
+use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::eventually;
-use authmesh_test_support::fleet::{Fleet, Program, key_ring, lock_test_cluster};
-use authmesh_test_support::mock_provider::MockProvider;
-use authmesh_test_support::redis_server::RedisServer;
+use authmesh_test_support::fleet::{Fleet, Program, lock_test_cluster};
 use serde_json::{Value, json};
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -29,25 +27,16 @@ async fn an_older_node_stops_serving_rather_than_accepting_a_revoked_token() {
         authmesh_test_support::tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set");
     };
     let _cluster_lock = lock_test_cluster().await;
-    let (idp, redis) = (MockProvider::start().await, RedisServer::start(&[]).await);
-    let folder = tempfile::tempdir().unwrap();
-    let ring = key_ring(folder.path());
-    let config = |node_site: &NodeSite| {
-        let base_config = node_site.base_config(&idp.issuer(), "info");
-        let (known, own) = match node_site.index {
-            // Settings that the previous version does not have.
-            OLD => (
-                base_config
-                    .lines()
-                    .filter(|line| !line.contains("claim"))
-                    .collect::<Vec<_>>()
-                    .join("\n"),
-                "",
-            ),
-            _ => (base_config, "claim_revocations = true\n"),
-        };
-        let (index, url) = (node_site.index, redis.url());
-        format!("{known}\n[cluster]\nnode = \"n{index}\"\nkey_ring_file = {ring:?}\n{own}\n[redis]\nurl = [{url:?}]\n")
+    let cluster = Cluster::start().await;
+    let idp = &cluster.idp;
+    let config = |site: &NodeSite| {
+        let node = cluster.node(&format!("n{}", site.index)).log_level("info");
+        if site.index != OLD {
+            return node.cluster("claim_revocations = true\n").config(site);
+        }
+        // The previous version has no settings for claims.
+        let config = node.config(site);
+        Vec::from_iter(config.lines().filter(|line| !line.contains("claim"))).join("\n")
     };
     let program = |index| {
         if index == OLD {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
+use authmesh_test_support::authmesh::Authmesh;
 use authmesh_test_support::fleet::key_ring;
 use authmesh_test_support::process::{command, run};
 use authmesh_test_support::tools;
@@ -82,15 +82,8 @@ async fn forge_packets(scenario: &mut RunningScenario) {
         .map(|node| node.bind.to_string())
         .collect();
     let gossip_config = format!("\n[gossip]\nbind = \"127.0.0.1:0\"\nseeds = {seeds:?}\nexpect = 5\n");
-    let ring = foreign_ring.to_string_lossy().into_owned();
-    let settings = NodeSettings {
-        node: "foreign",
-        key_ring: &ring,
-        more: &gossip_config,
-        unready: true,
-        ..NodeSettings::default()
-    };
-    let foreign_node = Authmesh::start_with_settings(&scenario.world.idps[0].issuer(), settings).await;
+    let foreign_node = Authmesh::builder(&scenario.world.idps[0].issuer()).member("foreign", &foreign_ring);
+    let foreign_node = foreign_node.sections(&gossip_config).unready().start().await;
     scenario.wait(Duration::from_secs(5)).await;
     let members_after = scenario.stats("/gossip/members").await;
     scenario.check(members_after == members, "foreign", || {

@@ -3,10 +3,9 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
-use authmesh_test_support::fleet::key_ring;
+use authmesh_test_support::authmesh::Authmesh;
+use authmesh_test_support::cluster::{Cluster, NoRedis};
 use authmesh_test_support::mock_provider::MockProvider;
-use authmesh_test_support::redis_server::RedisServer;
 use authmesh_test_support::relay::Relay;
 use serde_json::json;
 
@@ -16,7 +15,7 @@ use super::{Packages, SETTINGS, node, secret};
 
 const MAX_LEASE_MILLIS: u128 = 3000;
 
-fn now() -> u128 {
+fn now_millis() -> u128 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()
 }
 
@@ -28,8 +27,8 @@ async fn revoke(node: &Authmesh) {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_token_passes_after_the_last_lease() {
     let (idp, packages) = (MockProvider::start().await, Packages::install());
-    let folder = tempfile::tempdir().unwrap();
-    let (mut node, secret) = node(&idp.issuer(), folder.path()).await;
+    let cluster = Cluster::new(&idp, NoRedis);
+    let (mut node, secret) = node(&cluster).await;
     let link = SlowLink::to(node.address()).await;
     let token = idp.token("alice");
     let watchers = Watchers::start(&packages, &[&link.url(), &secret, &token]);
@@ -37,7 +36,7 @@ async fn no_token_passes_after_the_last_lease() {
 
     // Freeze the node, and resume it.
     node.process().signal("STOP");
-    let stopped = now();
+    let stopped = now_millis();
     let last = watchers.until("blind").await;
     assert!(last <= stopped + MAX_LEASE_MILLIS, "{} ms later", last - stopped);
     node.process().signal("CONT");
@@ -45,7 +44,7 @@ async fn no_token_passes_after_the_last_lease() {
 
     // What arrives is too old.
     link.delay(Duration::from_secs(4));
-    let delayed = now();
+    let delayed = now_millis();
     let last = watchers.until("blind").await;
     assert!(last <= delayed + MAX_LEASE_MILLIS, "{} ms later", last - delayed);
     tokio::time::sleep(Duration::from_secs(9)).await;
@@ -55,7 +54,7 @@ async fn no_token_passes_after_the_last_lease() {
 
     // The service is frozen while the token is revoked.
     watchers.signal("STOP");
-    let stopped = now();
+    let stopped = now_millis();
     revoke(&node).await;
     tokio::time::sleep(Duration::from_secs(4)).await;
     watchers.signal("CONT");
@@ -75,38 +74,26 @@ async fn no_token_passes_after_the_last_lease() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_node_leaves_a_lease_of_3_seconds() {
     let (idp, packages) = (MockProvider::start().await, Packages::install());
-    let folder = tempfile::tempdir().unwrap();
-    let (mut node, secret) = node(&idp.issuer(), folder.path()).await;
+    let cluster = Cluster::new(&idp, NoRedis);
+    let (mut node, secret) = node(&cluster).await;
     let token = idp.token("alice");
     let url = format!("http://{}", node.address());
     let watchers = Watchers::start(&packages, &[&url, &secret, &token]);
     watchers.until("accepted").await;
     node.process().kill();
-    let killed = now();
+    let killed = now_millis();
     let last = watchers.until("blind").await;
     assert!(last <= killed + MAX_LEASE_MILLIS, "{} ms later", last - killed);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_cut_off_from_redis_hides_no_revocation() {
-    let (idp, packages) = (MockProvider::start().await, Packages::install());
-    let folder = tempfile::tempdir().unwrap();
-    let redis = RedisServer::start(&[]).await;
-    let link = SlowLink::to(redis.address()).await;
-    let ring = key_ring(folder.path());
-    let start = async |node: &str, redis: String| {
-        let shared = NodeSettings {
-            node,
-            redis: &[redis],
-            key_ring: ring.to_str().unwrap(),
-            server: SETTINGS,
-            ..NodeSettings::default()
-        };
-        Authmesh::start_with_settings(&idp.issuer(), shared).await
-    };
-    let cut = start("cut", link.relay.url("redis")).await;
-    let other = start("other", redis.url()).await;
-    let (secret, token) = (secret(&cut), idp.token("alice"));
+    let (cluster, packages) = (Cluster::start().await, Packages::install());
+    let link = SlowLink::to(cluster.redis.address()).await;
+    let node = |name| cluster.node(name).server(SETTINGS);
+    let cut = node("cut").redis(&[link.relay.url("redis")]).start().await;
+    let other = node("other").start().await;
+    let (secret, token) = (secret(&cut), cluster.idp.token("alice"));
     let balancer = Relay::to(cut.address()).await;
     balancer.route_to(&[cut.address(), other.address()]);
     // They take turns, so both nodes are followed.
@@ -115,7 +102,7 @@ async fn a_node_that_is_cut_off_from_redis_hides_no_revocation() {
     watchers.until("accepted").await;
     stuck.until("accepted").await;
     link.delay(Duration::from_secs(3600));
-    let cut_off = now();
+    let cut_off = now_millis();
     revoke(&other).await;
     let last = watchers.until("revoked").await;
     assert!(last <= cut_off + MAX_LEASE_MILLIS, "{} ms later", last - cut_off);

@@ -12,10 +12,8 @@ mod unit_tests;
 mod vectors;
 mod watcher;
 
-use std::path::Path;
-
-use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
-use authmesh_test_support::fleet::key_ring;
+use authmesh_test_support::authmesh::Authmesh;
+use authmesh_test_support::cluster::{Cluster, NoRedis, Provider};
 use authmesh_test_support::manual::blocks;
 use authmesh_test_support::packages::{Packages, source};
 
@@ -31,15 +29,8 @@ fn examples(language: &str) -> Vec<String> {
 }
 
 /// Starts a node with a follower, and returns its secret.
-async fn node(issuer: &str, folder: &Path) -> (Authmesh, String) {
-    let ring = key_ring(folder);
-    let shared = NodeSettings {
-        node: "a",
-        key_ring: ring.to_str().unwrap(),
-        server: SETTINGS,
-        ..NodeSettings::default()
-    };
-    let node = Authmesh::start_with_settings(issuer, shared).await;
+async fn node(cluster: &Cluster<impl Provider, NoRedis>) -> (Authmesh, String) {
+    let node = cluster.node("a").server(SETTINGS).start().await;
     let secret = secret(&node);
     (node, secret)
 }

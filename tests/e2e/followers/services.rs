@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use authmesh_test_support::authmesh::Authmesh;
 use authmesh_test_support::client::{http, send};
+use authmesh_test_support::cluster::{Cluster, NoRedis};
 use authmesh_test_support::fleet::Program;
 use authmesh_test_support::idp::{Idp, Order};
 use authmesh_test_support::packages::{OLD_FOLDER, Service};
 use authmesh_test_support::process::{command, run};
-use authmesh_test_support::redis_server::RedisServer;
 use authmesh_test_support::relay::Relay;
 use authmesh_test_support::repository::root;
 use authmesh_test_support::tools;
@@ -146,8 +146,9 @@ async fn assert_tokens_are_checked(services: &[Service], idp: &Idp, node: &Authm
 
 #[tokio::test(flavor = "multi_thread")]
 async fn old_programs_for_node_run_unchanged() {
-    let (idp, packages, folder) = (Idp::start().await, Packages::install(), tempfile::tempdir().unwrap());
-    let (node, secret) = node(&idp.issuer(), folder.path()).await;
+    let (idp, packages) = (Idp::start().await, Packages::install());
+    let cluster = Cluster::new(&idp, NoRedis);
+    let (node, secret) = node(&cluster).await;
     let launcher = Launcher::new(&packages, format!("http://{}", node.address()), secret, &idp);
     let [express, fastify, unit_test] = old_examples("node", "js").try_into().unwrap();
     launcher.write("unit-test.mjs", &unit_test, "");
@@ -166,8 +167,9 @@ async fn old_programs_for_node_run_unchanged() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn old_programs_for_python_run_unchanged() {
-    let (idp, packages, folder) = (Idp::start().await, Packages::install(), tempfile::tempdir().unwrap());
-    let (node, secret) = node(&idp.issuer(), folder.path()).await;
+    let (idp, packages) = (Idp::start().await, Packages::install());
+    let cluster = Cluster::new(&idp, NoRedis);
+    let (node, secret) = node(&cluster).await;
     let launcher = Launcher::new(&packages, format!("http://{}", node.address()), secret, &idp);
     let examples: [String; 4] = old_examples("python", "python").try_into().unwrap();
     let files = ["with_fastapi.py", "with_flask.py", "with_starlette.py", "unit_test.py"];
@@ -194,8 +196,9 @@ async fn old_programs_for_python_run_unchanged() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn services_without_an_adapter_reject_a_signed_out_user() {
-    let (idp, packages, folder) = (Idp::start().await, Packages::install(), tempfile::tempdir().unwrap());
-    let (mut node, secret) = node(&idp.issuer(), folder.path()).await;
+    let (idp, packages) = (Idp::start().await, Packages::install());
+    let cluster = Cluster::new(&idp, NoRedis);
+    let (mut node, secret) = node(&cluster).await;
     let launcher = Launcher::new(&packages, format!("http://{}", node.address()), secret, &idp);
     let services = launcher.without_adapters().await;
     let (alice, bob) = (idp.token(Order::default()).await, idp.token(Order::client("bob")).await);
@@ -217,12 +220,12 @@ async fn services_without_an_adapter_reject_a_signed_out_user() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_revocation_is_missed_while_nodes_behind_a_load_balancer_stop() {
-    let (idp, packages, folder) = (Idp::start().await, Packages::install(), tempfile::tempdir().unwrap());
-    let redis = RedisServer::start(&[]).await;
-    let mut fleet = start_nodes(2, &Program::authmesh(), &idp.issuer(), &redis, folder.path()).await;
+    let (cluster, packages) = (Cluster::with_real_provider().await, Packages::install());
+    let idp = &cluster.idp;
+    let mut fleet = start_nodes(&cluster, 2, &Program::authmesh()).await;
     let relay = Relay::to(fleet.node(0).address()).await;
     relay.route_to(&[fleet.node(0).address(), fleet.node(1).address()]);
-    let launcher = Launcher::new(&packages, relay.url("http"), secret(fleet.node(0)), &idp);
+    let launcher = Launcher::new(&packages, relay.url("http"), secret(fleet.node(0)), idp);
     let services = launcher.without_adapters().await;
     let revoke = async |node: &Authmesh| {
         let mut tokens = Vec::new();

@@ -1,17 +1,15 @@
 //! Tests followers with other versions, behind nginx, and after a key was stolen.
 
 use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
 use authmesh_test_support::authmesh::NodeSite;
 use authmesh_test_support::certificates::Authority;
-use authmesh_test_support::fleet::{Fleet, Program, key_ring};
+use authmesh_test_support::cluster::{Cluster, Provider};
+use authmesh_test_support::fleet::{Fleet, Program};
 use authmesh_test_support::manual::block;
-use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::process::{Process, command};
-use authmesh_test_support::redis_server::RedisServer;
 use authmesh_test_support::tools;
 use serde_json::json;
 
@@ -24,18 +22,10 @@ const COMMIT_WITHOUT_CURSOR: &str = "5c3da4aac703c146292e3a6f34fe36a17bd309a4";
 pub(super) const COMMIT_WITHOUT_CACHE: &str = "6f96507733e11e50279fb3cb8772d95fbaf98ac9";
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(super) async fn start_nodes(
-    count: usize,
-    program: &Program,
-    issuer: &str,
-    redis: &RedisServer,
-    folder: &Path,
-) -> Fleet {
-    let (ring, redis) = (key_ring(folder), redis.url());
-    let config = |node_site: &NodeSite| {
-        let base_config = node_site.base_config(issuer, "info");
-        let base_config = base_config.replace("explain = true\n", SETTINGS);
-        format!("{base_config}\n[cluster]\nkey_ring_file = {ring:?}\n[redis]\nurl = {redis:?}\n")
+pub(super) async fn start_nodes(cluster: &Cluster<impl Provider>, count: usize, program: &Program) -> Fleet {
+    let config = |site: &NodeSite| {
+        let node = cluster.node(&format!("n{}", site.index));
+        node.log_level("info").server(SETTINGS).config(site)
     };
     let mut fleet = Fleet::start_programs(count, |_| program.clone(), config).await;
     fleet.ready(READY_TIMEOUT).await;
@@ -50,9 +40,9 @@ async fn crash_and_restart(fleet: &mut Fleet, index: usize) {
 
 /// The followers reconnect after a restart of the node, and then get a revocation.
 async fn assert_compatible(packages: &Packages, program: &Program) {
-    let (idp, redis) = (MockProvider::start().await, RedisServer::start(&[]).await);
-    let folder = tempfile::tempdir().unwrap();
-    let mut fleet = start_nodes(1, program, &idp.issuer(), &redis, folder.path()).await;
+    let cluster = Cluster::start().await;
+    let idp = &cluster.idp;
+    let mut fleet = start_nodes(&cluster, 1, program).await;
     let url = format!("http://{}", fleet.node(0).address());
     let watchers = Watchers::start(packages, &[&url, &secret(fleet.node(0)), &idp.token("alice")]);
     watchers.until("accepted").await;
@@ -81,9 +71,10 @@ async fn new_packages_follow_an_old_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_later_follower_of_a_restarted_node_rejects_the_tokens_of_a_withdrawn_key() {
-    let (idp, redis) = (MockProvider::start().await, RedisServer::start(&[]).await);
-    let (packages, folder) = (Packages::install(), tempfile::tempdir().unwrap());
-    let mut fleet = start_nodes(1, &Program::authmesh(), &idp.issuer(), &redis, folder.path()).await;
+    let cluster = Cluster::start().await;
+    let idp = &cluster.idp;
+    let packages = Packages::install();
+    let mut fleet = start_nodes(&cluster, 1, &Program::authmesh()).await;
     let (url, secret) = (format!("http://{}", fleet.node(0).address()), secret(fleet.node(0)));
     let (kid, token) = (idp.kid(), idp.token("alice"));
     fleet.node(0).verify(&token).await.expect(200, "before");
@@ -111,9 +102,10 @@ async fn a_later_follower_of_a_restarted_node_rejects_the_tokens_of_a_withdrawn_
 #[tokio::test(flavor = "multi_thread")]
 async fn two_layers_of_nginx_with_tls_pass_the_stream_on_during_a_rolling_restart() {
     tools::require("nginx");
-    let (idp, redis) = (MockProvider::start().await, RedisServer::start(&[]).await);
-    let (packages, folder) = (Packages::install(), tempfile::tempdir().unwrap());
-    let mut fleet = start_nodes(2, &Program::authmesh(), &idp.issuer(), &redis, folder.path()).await;
+    let cluster = Cluster::start().await;
+    let idp = &cluster.idp;
+    let packages = Packages::install();
+    let mut fleet = start_nodes(&cluster, 2, &Program::authmesh()).await;
     let (authority, inner, outer) = (Authority::new(), Port::reserve(), Port::reserve());
     let (snippet, identity) = (
         block("docs/reference/stream.md", "max_fails").text,
@@ -137,11 +129,11 @@ async fn two_layers_of_nginx_with_tls_pass_the_stream_on_during_a_rolling_restar
     let folders = folders.concat();
     let config =
         format!("daemon off; master_process off; pid pid; events {{}} http {{ access_log off; {folders} {layers} }}");
-    fs::write(folder.path().join("nginx.conf"), config).unwrap();
+    fs::write(cluster.folder().join("nginx.conf"), config).unwrap();
     let mut nginx = command("nginx");
     nginx
         .arg("-p")
-        .arg(folder.path())
+        .arg(cluster.folder())
         .args(["-c", "nginx.conf", "-e", "stderr"]);
     let mut nginx = Process::spawn("nginx", nginx);
     nginx.accepting(outer.address(), READY_TIMEOUT).await.unwrap();

@@ -1,6 +1,6 @@
 //! Tests what a web page at another origin needs from each proxy's snippet: CORS and WebSockets.
 
-use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
+use authmesh_test_support::authmesh::Authmesh;
 use authmesh_test_support::client::{Answer, Method, RequestBuilder, http, send};
 use authmesh_test_support::gateway::{Gateway, Kind};
 use authmesh_test_support::manual::block;
@@ -37,12 +37,11 @@ impl Backend {
             "[[issuers]]\nurl = {:?}\naudience = \"orders-api\"\nclaims = [\"tenant=/client_id\", \"username=/sub\"]\n",
             closed_port.url("")
         );
-        let settings = NodeSettings {
-            server: "websocket_subprotocol = true\n",
-            issuer: &second_issuer,
-            ..NodeSettings::default()
-        };
-        let node = Authmesh::start_with_settings(&idp.issuer(), settings).await;
+        let node = Authmesh::builder(&idp.issuer())
+            .server("websocket_subprotocol = true\n")
+            .issuer(&second_issuer)
+            .start()
+            .await;
         let valid = idp.token("alice");
         // Fetch the JWKS now, so that no proxy has to wait for it.
         node.verify(&valid).await.expect(200, "a valid token");

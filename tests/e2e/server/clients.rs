@@ -1,55 +1,43 @@
 //! Tests introspection and revocation with programs that use them, and compares all endpoints in each state.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::path::Path;
+use std::time::Duration;
 
 use authmesh_test_support::apache::Apache;
-use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
+use authmesh_test_support::authmesh::Authmesh;
 use authmesh_test_support::client::{Answer, REQUEST_TIMEOUT, http, send};
+use authmesh_test_support::cluster::{Cluster, NoRedis};
 use authmesh_test_support::envoy::Setup;
-use authmesh_test_support::eventually;
-use authmesh_test_support::fleet::key_ring;
 use authmesh_test_support::gateway::Gateway;
 use authmesh_test_support::idp::{Idp, Order};
 use authmesh_test_support::manual::block;
+use authmesh_test_support::node_builder::NodeBuilder;
 use authmesh_test_support::process::command;
-use authmesh_test_support::raw;
-use authmesh_test_support::redis_server::RedisServer;
 use authmesh_test_support::repository::root;
 use authmesh_test_support::spellings::forged;
-use authmesh_test_support::tools;
 use authmesh_test_support::upstream::Upstream;
+use authmesh_test_support::{eventually, now, raw, tools};
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
-use super::steps::{output_with_input, wait_for_status};
+use super::steps::{REFUND, coherent, output_with_input, wait_for_status};
 
 const CLIENT: &str = "billing";
 
-struct World {
+/// A node, and the secret of its OAuth client.
+struct Endpoints {
     node: Authmesh,
     secret: String,
-    folder: TempDir,
 }
 
-impl World {
-    async fn start(issuer: &str, redis: &[String]) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let ring = key_ring(folder.path());
-        let shared = NodeSettings {
-            node: "a",
-            redis,
-            key_ring: ring.to_str().unwrap(),
-            server: "clients = \"billing=orders-api\"\n",
-            more: super::redis::REFUND,
-            ..NodeSettings::default()
-        };
-        let node = Authmesh::start_with_settings(issuer, shared).await;
+impl Endpoints {
+    async fn start(node: NodeBuilder) -> Self {
+        let node = node.server("clients = \"billing=orders-api\"\n").sections(REFUND);
+        let node = node.start().await;
         let (code, secret, errors) = node.command(&["client-secret", CLIENT]);
         assert_eq!((code, &*errors), (0, ""));
         Self {
             node,
             secret: secret.trim().to_owned(),
-            folder,
         }
     }
 
@@ -109,64 +97,58 @@ impl World {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_endpoint_accepts_a_revoked_token_in_any_state() {
-    let idp = Idp::start().await;
-    let mut redis = RedisServer::start(&[]).await;
-    let world = World::start(&idp.issuer(), &[redis.url()]).await;
+    let mut cluster = Cluster::with_real_provider().await;
+    let endpoints = Endpoints::start(cluster.node("a")).await;
+    let (idp, redis) = (&cluster.idp, &mut cluster.redis);
     let upstream = Upstream::start().await;
-    let envoy = world.envoy(&upstream).await;
+    let envoy = endpoints.envoy(&upstream).await;
     let token = async || idp.token(Order::default()).await;
     let short = Order {
         ttl: 1,
         ..Order::default()
     };
     let (valid, revoked, later, expired) = (token().await, token().await, token().await, idp.token(short).await);
-    super::redis::coherent(&[&world.node], &valid).await;
+    coherent(&[&endpoints.node], &valid).await;
 
-    assert_eq!(world.responses(&envoy, &valid).await, ["200", "200", "true"]);
-    assert_eq!(world.revoke(&revoked).await, 200);
-    assert_eq!(world.responses(&envoy, &revoked).await, ["401", "401", "false"]);
-    wait_for_status(&world.node, &expired, 401, "the token expires").await;
-    assert_eq!(world.responses(&envoy, &expired).await, ["401", "401", "false"]);
+    assert_eq!(endpoints.responses(&envoy, &valid).await, ["200", "200", "true"]);
+    assert_eq!(endpoints.revoke(&revoked).await, 200);
+    assert_eq!(endpoints.responses(&envoy, &revoked).await, ["401", "401", "false"]);
+    wait_for_status(&endpoints.node, &expired, 401, "the token expires").await;
+    assert_eq!(endpoints.responses(&envoy, &expired).await, ["401", "401", "false"]);
     for ended in [&revoked, &expired] {
-        assert_eq!(world.revoke(ended).await, 200, "there is nothing left to revoke");
+        assert_eq!(endpoints.revoke(ended).await, 200, "there is nothing left to revoke");
     }
 
     redis.kill();
     eventually("the node is blind", async || {
-        world.node.verify_path("/refund", &valid).await.status == 503
+        endpoints.node.verify_path("/refund", &valid).await.status == 503
     })
     .await;
-    assert_eq!(world.responses(&envoy, &valid).await, ["200", "503", "true"]);
-    assert_eq!(world.responses(&envoy, &revoked).await, ["401", "401", "false"]);
-    assert_eq!(world.responses(&envoy, &expired).await, ["401", "401", "false"]);
+    assert_eq!(endpoints.responses(&envoy, &valid).await, ["200", "503", "true"]);
+    assert_eq!(endpoints.responses(&envoy, &revoked).await, ["401", "401", "false"]);
+    assert_eq!(endpoints.responses(&envoy, &expired).await, ["401", "401", "false"]);
     for _ in 0..2 {
-        assert_eq!(world.revoke(&later).await, 503, "in force here, and not committed");
-        assert_eq!(world.responses(&envoy, &later).await, ["401", "401", "false"]);
+        assert_eq!(endpoints.revoke(&later).await, 503, "in force here, and not committed");
+        assert_eq!(endpoints.responses(&envoy, &later).await, ["401", "401", "false"]);
     }
     redis.restart().await;
     eventually("the revocation is committed", async || {
-        world.revoke(&later).await == 200
+        endpoints.revoke(&later).await == 200
     })
     .await;
 
     // A node that has never reached the provider.
     let unseen = token().await;
-    let mut idp = idp;
-    let issuer = idp.issuer();
-    idp.stop();
-    let alone = World::start(&issuer, &[]).await;
+    cluster.idp.stop();
+    let alone = Endpoints::start(cluster.node("alone").redis(&[])).await;
     let envoy = alone.envoy(&upstream).await;
     assert_eq!(alone.responses(&envoy, &unseen).await, ["503", "503", "503"]);
     assert_eq!(alone.revoke(&unseen).await, 503);
 }
 
 /// Runs `tests/e2e/fixtures/npm/client.mjs`.
-fn openid_client(world: &World, action: &str, style: &str, secret: &str, token: &str) -> Value {
-    let project = world.folder.path().join("node");
-    if !project.exists() {
-        tools::node_project(world.folder.path());
-    }
-    let url = format!("http://{}", world.node.address());
+fn openid_client(project: &Path, endpoints: &Endpoints, action: &str, style: &str, secret: &str, token: &str) -> Value {
+    let url = format!("http://{}", endpoints.node.address());
     let mut node = command("node");
     node.args(["client.mjs", action, style, &url, CLIENT]);
     let input = json!({ "secret": secret, "token": token }).to_string();
@@ -178,18 +160,20 @@ fn openid_client(world: &World, action: &str, style: &str, secret: &str, token: 
 #[tokio::test(flavor = "multi_thread")]
 async fn openid_client_introspects_and_revokes() {
     let idp = Idp::start().await;
-    let world = World::start(&idp.issuer(), &[]).await;
+    let cluster = Cluster::new(&idp, NoRedis);
+    let endpoints = Endpoints::start(cluster.node("a")).await;
+    let project = tools::node_project(cluster.folder());
     for style in ["basic", "form"] {
-        let call = |action, secret, token: &str| openid_client(&world, action, style, secret, token);
+        let call = |action, secret, token: &str| openid_client(&project, &endpoints, action, style, secret, token);
         let token = idp.token(Order::scope("orders:read admin")).await;
-        let active = call("introspect", &world.secret, &token);
+        let active = call("introspect", &endpoints.secret, &token);
         assert_eq!(active["active"], true, "{style}");
         assert_eq!(active["sub"], "alice", "{style}");
         assert_eq!(active["scope"], "orders:read admin", "{style}");
         assert_eq!(active["client_id"], "alice", "{style}");
         let elsewhere = idp.token(Order::audience("billing-api")).await;
         assert_eq!(
-            call("introspect", &world.secret, &elsewhere),
+            call("introspect", &endpoints.secret, &elsewhere),
             json!({ "active": false })
         );
         assert_eq!(
@@ -197,10 +181,13 @@ async fn openid_client_introspects_and_revokes() {
             "OAUTH_WWW_AUTHENTICATE_CHALLENGE",
             "{style}"
         );
-        assert_eq!(call("revoke", &world.secret, &token), Value::Null);
-        assert_eq!(call("introspect", &world.secret, &token), json!({ "active": false }));
+        assert_eq!(call("revoke", &endpoints.secret, &token), Value::Null);
+        assert_eq!(
+            call("introspect", &endpoints.secret, &token),
+            json!({ "active": false })
+        );
         // Invalid tokens are no error (RFC 7009 section 2.2).
-        assert_eq!(call("revoke", &world.secret, "unknown"), Value::Null, "{style}");
+        assert_eq!(call("revoke", &endpoints.secret, "unknown"), Value::Null, "{style}");
     }
 }
 
@@ -208,14 +195,15 @@ async fn openid_client_introspects_and_revokes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn django_introspects_and_knows_the_user() {
     let idp = Idp::start().await;
-    let world = World::start(&idp.issuer(), &[]).await;
-    let url = format!("http://{}/introspect", world.node.address());
+    let cluster = Cluster::new(&idp, NoRedis);
+    let endpoints = Endpoints::start(cluster.node("a")).await;
+    let url = format!("http://{}/introspect", endpoints.node.address());
     let [read, write] = [Order::scope("orders:read"), Order::scope("orders:write")];
     let tokens = [idp.token(read).await, idp.token(write).await, "garbage".to_owned()];
     let settings = block("docs/services/introspection.md", "OAUTH2_PROVIDER").text;
     let mut django = command(tools::python());
     django.arg(root().join("tests/e2e/fixtures/django/resource.py"));
-    let output = output_with_input(django.args([&url, &world.secret]).args(tokens), &settings);
+    let output = output_with_input(django.args([&url, &endpoints.secret]).args(tokens), &settings);
     let [printed, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     assert_eq!(printed, "200 orders of alice\n403 \n403 \n", "{errors}");
 }
@@ -223,9 +211,10 @@ async fn django_introspects_and_knows_the_user() {
 #[tokio::test(flavor = "multi_thread")]
 async fn apache_learns_of_a_revocation_within_a_minute() {
     let idp = Idp::start().await;
-    let world = World::start(&idp.issuer(), &[]).await;
+    let cluster = Cluster::new(&idp, NoRedis);
+    let endpoints = Endpoints::start(cluster.node("a")).await;
     let upstream = Upstream::start().await;
-    let apache = Apache::start(world.node.address(), upstream.address(), CLIENT, &world.secret).await;
+    let apache = Apache::start(endpoints.node.address(), upstream.address(), CLIENT, &endpoints.secret).await;
     let client = http();
     let get = async |path: &str, token: &str| send(client.get(apache.gateway.url(path)).bearer_auth(token)).await;
     let (token, other) = (
@@ -247,8 +236,7 @@ async fn apache_learns_of_a_revocation_within_a_minute() {
     get("/admin", &other).await.expect(200, "with the scope");
     get("/orders", "garbage").await.expect(401, "garbage");
 
-    assert_eq!(world.revoke(&token).await, 200);
-    let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+    assert_eq!(endpoints.revoke(&token).await, 200);
     assert!(until <= now() + 60, "{until}");
     while now() <= until + 1 {
         tokio::time::sleep(Duration::from_millis(200)).await;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
+use authmesh_test_support::authmesh::Authmesh;
+use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::dev::DevCluster;
 use authmesh_test_support::eventually;
 use authmesh_test_support::fleet::key_ring;
@@ -10,34 +11,26 @@ use authmesh_test_support::idp::Idp;
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::redis_server::RedisServer;
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
-use super::redis::{REFUND, coherent, is_blind, is_not_ready, recovered, token, tokens};
-use super::steps::{assert_has, expect_exit};
+use super::steps::{REFUND, assert_has, coherent, expect_exit, is_blind, is_not_ready, recovered};
 
 const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Exit code of a node that the others have forgotten.
 const EXIT_FORGOTTEN: i32 = 3;
 
 /// Three nodes with reserved ports for gossip.
-pub(super) struct World {
-    idp: Idp,
-    redis: Option<RedisServer>,
-    folder: TempDir,
+pub(super) struct GossipNodes {
+    pub(super) cluster: Cluster<Idp, Option<RedisServer>>,
     /// The last one is for the third node, if it returns at another address.
     ports: [Port; 4],
 }
 
-impl World {
+impl GossipNodes {
     pub(super) async fn new(redis: Option<RedisServer>) -> Self {
-        let world = Self {
-            idp: Idp::start().await,
-            redis,
-            folder: tempfile::tempdir().unwrap(),
-            ports: [Port::reserve(), Port::reserve(), Port::reserve(), Port::reserve()],
-        };
-        key_ring(world.folder.path());
-        world
+        Self {
+            cluster: Cluster::new(Idp::start().await, redis),
+            ports: [(); 4].map(|()| Port::reserve()),
+        }
     }
 
     async fn node(&self, at: usize) -> Authmesh {
@@ -47,34 +40,21 @@ impl World {
     /// Starts a node, which becomes ready when it has found the others. `at` selects its address, and `cluster` has
     /// further settings of that section.
     pub(super) async fn node_with(&self, name: &str, at: usize, cluster: &str) -> Authmesh {
-        let redis: Vec<String> = self.redis.iter().map(RedisServer::url).collect();
         // Like a headless service, the seeds list the nodes that are there now, including this one.
         let there = if at == 3 { [0, 1, 3] } else { [0, 1, 2] };
         let seeds = there.map(|at: usize| self.ports[at].address().to_string());
-        let founding = match redis.is_empty() {
+        let founding = match self.cluster.redis.is_none() {
             true => format!("seeds = {seeds:?}\nexpect = 3\n"),
             // With Redis, nodes find each other by their registration.
             false => String::new(),
         };
-        let (bind, ring) = (self.ports[at].address(), self.folder.path().join("keyring"));
-        let settings = NodeSettings {
-            node: name,
-            redis: &redis,
-            key_ring: ring.to_str().unwrap(),
-            cluster,
-            more: &format!("\n[gossip]\nbind = \"{bind}\"\n{founding}{REFUND}"),
-            unready: true,
-            ..NodeSettings::default()
-        };
-        Authmesh::start_with_settings(&self.idp.issuer(), settings).await
+        let gossip = format!("\n[gossip]\nbind = \"{}\"\n{founding}", self.ports[at].address());
+        let node = self.cluster.node(name).cluster(cluster);
+        node.sections(&gossip).sections(REFUND).unready().start().await
     }
 
     async fn nodes(&self) -> [Authmesh; 3] {
         tokio::join!(self.node(0), self.node(1), self.node(2)).into()
-    }
-
-    pub(super) async fn token(&self, client: &str) -> String {
-        token(&self.idp, client).await
     }
 }
 
@@ -109,11 +89,11 @@ async fn joined(nodes: &[&Authmesh], good: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_redis_nodes_wait_until_a_dead_one_is_forgotten() {
-    let world = World::new(None).await;
-    let [alice, carol] = [world.token("alice").await, world.token("carol").await];
+    let setup = GossipNodes::new(None).await;
+    let [alice, carol] = [setup.cluster.token("alice").await, setup.cluster.token("carol").await];
 
     // Two of three expected nodes do not form a cluster yet.
-    let (a, b) = tokio::join!(world.node(0), world.node(1));
+    let (a, b) = tokio::join!(setup.node(0), setup.node(1));
     for node in [&a, &b] {
         eventually("the nodes find each other", async || {
             node.admin_json("/v1/stats").await["gossip"]["up"] == 1
@@ -121,7 +101,7 @@ async fn without_redis_nodes_wait_until_a_dead_one_is_forgotten() {
         .await;
         is_not_ready(node, &carol, &alice).await;
     }
-    let mut c = world.node(2).await;
+    let mut c = setup.node(2).await;
     joined(&[&a, &b, &c], &carol).await;
     coherent(&[&a, &b, &c], &alice).await;
 
@@ -173,23 +153,23 @@ async fn without_redis_nodes_wait_until_a_dead_one_is_forgotten() {
     }
 
     // After a restart with the same address and name, it joins as a new member.
-    let mut c = world.node(2).await;
+    let mut c = setup.node(2).await;
     joined(&[&a, &b, &c], &carol).await;
     c.verify(&alice).await.expect(401, "revoked before it started");
 
     // It also replaces its previous process if that was not forgotten.
     c.process().kill();
     is_blind(&a, &carol, &alice).await;
-    let c = world.node(2).await;
+    let c = setup.node(2).await;
     joined(&[&a, &b, &c], &carol).await;
     c.verify(&alice).await.expect(401, "revoked before it started");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn forgotten_processes_stop_with_an_explanation() {
-    let world = World::new(None).await;
-    let [a, b, mut c] = world.nodes().await;
-    let carol = world.token("carol").await;
+    let setup = GossipNodes::new(None).await;
+    let [a, b, mut c] = setup.nodes().await;
+    let carol = setup.cluster.token("carol").await;
     joined(&[&a, &b, &c], &carol).await;
 
     c.process().signal("STOP");
@@ -203,23 +183,23 @@ async fn forgotten_processes_stop_with_an_explanation() {
     assert!(c.process().log().contains("the other nodes have forgotten this node"));
 
     // The supervisor restarts it.
-    let c = world.node(2).await;
+    let c = setup.node(2).await;
     joined(&[&a, &b, &c], &carol).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn gossip_keeps_nodes_coherent_without_redis() {
-    let world = World::new(Some(RedisServer::start(&[]).await)).await;
-    let nodes = world.nodes().await;
+    let setup = GossipNodes::new(Some(RedisServer::start(&[]).await)).await;
+    let nodes = setup.nodes().await;
     let [a, b, c] = &nodes;
-    let [alice, bob, carol] = tokens(&world.idp).await;
+    let [alice, bob, carol] = setup.cluster.tokens().await;
     joined(&[a, b, c], &carol).await;
     coherent(&[a, b, c], &bob).await;
     let receipt = a.revoke(&json!({ "subject": "alice", "wait_for": "all_live" })).await;
     assert_eq!(receipt["state"], "committed", "{receipt}");
     assert_eq!(receipt["single_copy"], false, "{receipt}");
 
-    let redis = world.redis.as_ref().unwrap();
+    let redis = setup.cluster.redis.as_ref().unwrap();
     redis.freeze();
     // Wait for more than three times the duration of a lease.
     eventually("the proofs by Redis are outdated", async || {
@@ -302,7 +282,7 @@ async fn gossip_without_redis_requires_expect() {
         ring.to_str().unwrap()
     );
     std::fs::write(&file, text).unwrap();
-    let (code, output) = super::redis::authmesh(&["config", "check", file.to_str().unwrap()]);
+    let (code, output) = super::steps::authmesh(&["config", "check", file.to_str().unwrap()]);
     assert_eq!(code, 1, "{output}");
     assert_has(&output, &[":7: gossip.expect is missing: without Redis"]);
 }

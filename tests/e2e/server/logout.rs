@@ -2,11 +2,13 @@
 
 use authmesh_test_support::authmesh::Authmesh;
 use authmesh_test_support::client::{Answer, http, send};
+use authmesh_test_support::cluster::Cluster;
+use authmesh_test_support::idp::Idp;
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::{eventually, forge};
 use serde_json::{Value, json};
 
-use super::redis::{REFUND, World, coherent, recovered, until};
+use super::steps::{REFUND, coherent, recovered, until};
 
 const PATH: &str = "/backchannel-logout";
 const STATEMENTS_MADE: &str = "authmesh_statements_total{direction=\"made\"";
@@ -17,12 +19,12 @@ fn session(client: &str) -> String {
 }
 
 /// Starts a node with a logout listener for the clients `alice` and `bob`.
-async fn node(world: &World, name: &str, logout: &Port) -> Authmesh {
+async fn node(cluster: &Cluster<Idp>, name: &str, logout: &Port) -> Authmesh {
     let more = format!(
         "{REFUND}\n[issuers.logout]\nclient_ids = [\"alice\", \"bob\"]\nrequire_typ = true\n\n[logout]\nlisten = \"{}\"\n",
         logout.address()
     );
-    world.node_with(name, &more).await
+    cluster.node(name).sections(&more).start().await
 }
 
 async fn post(logout: &Port, token: &str) -> Answer {
@@ -41,11 +43,11 @@ async fn metric(node: &Authmesh, start: &str) -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn logouts_apply_to_all_nodes() {
-    let world = World::new(&[]).await;
-    let idp = &world.idp;
+    let cluster = Cluster::with_real_provider().await;
+    let idp = &cluster.idp;
     let (to_a, to_b) = (Port::reserve(), Port::reserve());
-    let (mut a, b) = (node(&world, "a", &to_a).await, node(&world, "b", &to_b).await);
-    let (alice, bob) = (world.token("alice").await, world.token("bob").await);
+    let (mut a, b) = (node(&cluster, "a", &to_a).await, node(&cluster, "b", &to_b).await);
+    let (alice, bob) = (cluster.token("alice").await, cluster.token("bob").await);
     coherent(&[&a, &b], &alice).await;
     coherent(&[&a, &b], &bob).await;
 
@@ -80,7 +82,7 @@ async fn logouts_apply_to_all_nodes() {
 
     // Logout tokens are not access tokens, and vice versa. Logout tokens for other clients are refused.
     a.verify(&out.token).await.expect(401, "a logout token");
-    for wrong in [world.token("carol").await, idp.logout_token("carol", None).await] {
+    for wrong in [cluster.token("carol").await, idp.logout_token("carol", None).await] {
         let refused = post(&to_a, &wrong).await;
         refused.expect(400, "not a logout token for this service");
         assert_eq!(refused.json()["error"], "invalid_request");
@@ -95,22 +97,22 @@ async fn logouts_apply_to_all_nodes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn logouts_get_503_until_the_cluster_confirms_them() {
-    let mut world = World::new(&[]).await;
+    let mut cluster = Cluster::with_real_provider().await;
     let (to_a, to_b) = (Port::reserve(), Port::reserve());
-    let (a, b) = (node(&world, "a", &to_a).await, node(&world, "b", &to_b).await);
-    let (alice, bob) = (world.token("alice").await, world.token("bob").await);
+    let (a, b) = (node(&cluster, "a", &to_a).await, node(&cluster, "b", &to_b).await);
+    let (alice, bob) = (cluster.token("alice").await, cluster.token("bob").await);
     coherent(&[&a, &b], &alice).await;
     coherent(&[&a, &b], &bob).await;
 
-    world.redis.kill();
-    let idp = &world.idp;
+    cluster.redis.kill();
+    let idp = &cluster.idp;
     let out = idp.log_out("alice", Some(&session("alice")), &to_a.url(PATH)).await;
     assert_eq!((out.status, out.retry_after.as_deref()), (503, Some("1")), "{out:?}");
     assert!(out.error.is_some(), "the provider must notice the failure");
     a.verify(&alice).await.expect(401, "in force on a");
     post(&to_a, &out.token).await.expect(503, "a replay");
 
-    world.redis.restart().await;
+    cluster.redis.restart().await;
     eventually("the replay is confirmed", async || {
         post(&to_a, &out.token).await.status == 200
     })

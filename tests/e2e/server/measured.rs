@@ -1,25 +1,26 @@
 //! Measures through the published nginx, as operators do, how long a revoked token keeps working.
 
+use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::gateway::Gateway;
 use authmesh_test_support::upstream::Upstream;
 
-use super::redis::{World, coherent};
+use super::steps::coherent;
 
 /// What must be enough for a node that has not lost its connection to Redis, also on a busy machine.
 const MAX_REVOCATION_DELAY: u64 = 3_000;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_token_is_soon_rejected_behind_nginx() {
-    let world = World::new(&[]).await;
-    let (a, b) = (world.node_with("a", "").await, world.node_with("b", "").await);
-    let carol = world.token("carol").await;
+    let cluster = Cluster::with_real_provider().await;
+    let (a, b) = (cluster.node("a").start().await, cluster.node("b").start().await);
+    let carol = cluster.token("carol").await;
     coherent(&[&a, &b], &carol).await;
     let upstream = Upstream::start().await;
     let nginx = Gateway::nginx([a.address(), b.address()], upstream.address(), "").await;
 
     let folder = tempfile::tempdir().unwrap();
     for run in 1..=2 {
-        std::fs::write(folder.path().join(format!("{run}.txt")), world.token("alice").await).unwrap();
+        std::fs::write(folder.path().join(format!("{run}.txt")), cluster.token("alice").await).unwrap();
     }
     let fresh = format!(
         "cd '{}' && for next in *.txt; do cat $next; rm $next; break; done",

@@ -65,14 +65,14 @@ fn save(folder: &Path, name: &str, text: &str) -> String {
 }
 
 /// A provider and its saved key set.
-struct World {
+struct SavedKeys {
     idp: Idp,
     folder: TempDir,
     jwks: String,
     good: String,
 }
 
-impl World {
+impl SavedKeys {
     async fn start() -> Self {
         let (idp, folder) = (Idp::start().await, tempfile::tempdir().unwrap());
         Self {
@@ -92,11 +92,11 @@ impl World {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn exit_codes_distinguish_refusals_and_usage_errors() {
-    let world = World::start().await;
-    let (idp, good, jwks) = (&world.idp, &world.good, &*world.jwks);
+    let saved = SavedKeys::start().await;
+    let (idp, good, jwks) = (&saved.idp, &saved.good, &*saved.jwks);
     let issuer = idp.issuer();
-    let strict = world.strict(&issuer, &[]);
-    let allows = |algorithm| world.strict(&issuer, &["--algorithms", algorithm]);
+    let strict = saved.strict(&issuer, &[]);
+    let allows = |algorithm| saved.strict(&issuer, &["--algorithms", algorithm]);
 
     let expect = async |code: i32, arguments: &[&str], token: &str, why: &str| {
         let run = verify(arguments, token).await;
@@ -129,12 +129,12 @@ async fn exit_codes_distinguish_refusals_and_usage_errors() {
     ] {
         expect(EXIT_REJECTED, &strict, &token, why).await;
     }
-    let another = world.strict("https://elsewhere.example", &[]);
+    let another = saved.strict("https://elsewhere.example", &[]);
     expect(EXIT_REJECTED, &another, good, "another issuer").await;
     expect(EXIT_REJECTED, &allows("ES256"), good, "RS256 not allowed").await;
 
-    let missing = world.folder.path().join("missing.json");
-    let broken = save(world.folder.path(), "broken.json", "{\"keys\":");
+    let missing = saved.folder.path().join("missing.json");
+    let broken = save(saved.folder.path(), "broken.json", "{\"keys\":");
     for (file, name) in [(missing.to_str().unwrap(), "missing.json"), (&broken, "broken.json")] {
         let run = expect(EXIT_USAGE, &["--jwks", file, "-"], good, name).await;
         assert!(
@@ -147,11 +147,11 @@ async fn exit_codes_distinguish_refusals_and_usage_errors() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn json_output_is_one_object() {
-    let world = World::start().await;
-    let issuer = world.idp.issuer();
-    let arguments = world.strict(&issuer, &["--json"]);
-    let broken = forge::with_broken_signature(&world.good);
-    for (token, code) in [(&world.good, EXIT_VALID), (&broken, EXIT_REJECTED)] {
+    let saved = SavedKeys::start().await;
+    let issuer = saved.idp.issuer();
+    let arguments = saved.strict(&issuer, &["--json"]);
+    let broken = forge::with_broken_signature(&saved.good);
+    for (token, code) in [(&saved.good, EXIT_VALID), (&broken, EXIT_REJECTED)] {
         let run = verify(&arguments, token).await;
         assert_eq!(run.code, Some(code), "{run:?}");
         let verdict: serde_json::Value = serde_json::from_str(&run.stdout)

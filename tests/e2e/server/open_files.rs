@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
+use authmesh_test_support::authmesh::Authmesh;
 use authmesh_test_support::client::Method;
 use authmesh_test_support::mock_provider::MockProvider;
 use serde_json::json;
@@ -13,12 +13,11 @@ use tokio::net::TcpStream;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn node(idp: &MockProvider, shell: &str, server: &str) -> Authmesh {
-    let shared = NodeSettings {
-        shell,
-        server,
-        ..NodeSettings::default()
-    };
-    Authmesh::start_with_settings(&idp.issuer(), shared).await
+    Authmesh::builder(&idp.issuer())
+        .shell(shell)
+        .server(server)
+        .start()
+        .await
 }
 
 /// Sends a request, and returns the status and the connection, which stays open if the node allows it.

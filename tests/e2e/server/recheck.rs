@@ -1,66 +1,35 @@
 //! Tests rechecks on two nodes with a real Redis. The provider is a mock, because `oidc-provider` does not introspect
 //! JWTs. `cargo xtask providers` runs such scenarios against Keycloak.
 
-use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
-use authmesh_test_support::eventually;
-use authmesh_test_support::fleet::key_ring;
-use authmesh_test_support::mock_provider::MockProvider;
-use authmesh_test_support::redis_server::RedisServer;
+use authmesh_test_support::authmesh::Authmesh;
+use authmesh_test_support::cluster::Cluster;
+use authmesh_test_support::{eventually, now};
 use serde_json::json;
-use tempfile::TempDir;
 
 use super::steps::{assert_has, expect_outcome, wait_for_status};
 
-struct World {
-    idp: MockProvider,
-    redis: RedisServer,
-    folder: TempDir,
-    mode: &'static str,
+/// Starts a node whose issuer has this value of `recheck`.
+async fn node(cluster: &Cluster, name: &str, mode: &str) -> Authmesh {
+    let secret = cluster.write(&format!("secret-of-{name}"), "the-secret");
+    let client = match mode {
+        "introspection" => format!("client_id = \"orders-api\"\nclient_secret_file = {secret:?}\n"),
+        _ => String::new(),
+    };
+    // With this soft timeout, a busy machine does not look like a slow provider.
+    let sections = format!(
+        "\n[issuers.upstream]\n{client}lifetime = \"2s\"\nsoft_timeout = \"9s\"\nfailures = 1\n\
+         [[routes]]\npath = \"/payouts\"\nsensitive = true\n"
+    );
+    let node = cluster.node(name).issuer(&format!("recheck = {mode:?}\n"));
+    node.sections(&sections).start().await
 }
 
-impl World {
-    async fn start(mode: &'static str) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        key_ring(folder.path());
-        std::fs::write(folder.path().join("secret"), "the-secret").unwrap();
-        Self {
-            idp: MockProvider::start().await,
-            redis: RedisServer::start(&[]).await,
-            folder,
-            mode,
-        }
-    }
-
-    async fn node(&self, name: &str) -> Authmesh {
-        let (secret, ring) = (self.folder.path().join("secret"), self.folder.path().join("keyring"));
-        let client = match self.mode {
-            "introspection" => format!("client_id = \"orders-api\"\nclient_secret_file = {secret:?}\n"),
-            _ => String::new(),
-        };
-        // With this soft timeout, a busy machine does not look like a slow provider.
-        let more = format!(
-            "\n[issuers.upstream]\n{client}lifetime = \"2s\"\nsoft_timeout = \"9s\"\nfailures = 1\n\
-             [[routes]]\npath = \"/payouts\"\nsensitive = true\n"
-        );
-        let settings = NodeSettings {
-            node: name,
-            redis: &[self.redis.url()],
-            key_ring: ring.to_str().unwrap(),
-            issuer: &format!("recheck = \"{}\"\n", self.mode),
-            more: &more,
-            ..NodeSettings::default()
-        };
-        Authmesh::start_with_settings(&self.idp.issuer(), settings).await
-    }
-
-    /// A token that is old enough to need a recheck.
-    fn token(&self, subject: &str, scope: &str) -> String {
-        let issued_at = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() - 60;
-        let claims = json!({"sub": subject, "scope": scope, "iat": issued_at});
-        let token = self.idp.token_with(claims.clone());
-        self.idp.activate(&token, claims);
-        token
-    }
+/// A token that is old enough to need a recheck.
+fn old_token(cluster: &Cluster, subject: &str, scope: &str) -> String {
+    let claims = json!({"sub": subject, "scope": scope, "iat": now() - 60});
+    let token = cluster.idp.token_with(claims.clone());
+    cluster.idp.activate(&token, claims);
+    token
 }
 
 /// The line of `token explain` with this label.
@@ -81,9 +50,13 @@ async fn userinfo_keeps_a_disabled_user_out_through_an_outage_and_a_restart() {
 }
 
 async fn disable_a_user(mode: &'static str) {
-    let world = World::start(mode).await;
-    let (a, b) = tokio::join!(world.node("a"), world.node("b"));
-    let (leaver, colleague) = (world.token("leaver", "openid"), world.token("colleague", "openid"));
+    let cluster = Cluster::start().await;
+    let start = |name| node(&cluster, name, mode);
+    let (a, b) = tokio::join!(start("a"), start("b"));
+    let (leaver, colleague) = (
+        old_token(&cluster, "leaver", "openid"),
+        old_token(&cluster, "colleague", "openid"),
+    );
     for node in [&a, &b] {
         node.verify(&leaver).await.expect(200, mode);
     }
@@ -91,11 +64,11 @@ async fn disable_a_user(mode: &'static str) {
     assert!(code == 0 && report.contains(&format!("{mode} works")), "{report}");
     assert_has(&report, &["the node reports no problems"]);
 
-    world.idp.disable("leaver");
+    cluster.idp.disable("leaver");
     wait_for_status(&a, &leaver, 401, "the user is rejected").await;
     assert!(explain(&a, &leaver, "recheck").contains("inactive"));
-    world.idp.down().await;
-    let started_later = world.node("c").await;
+    cluster.idp.down().await;
+    let started_later = start("c").await;
     drop(a);
     for node in [&b, &started_later] {
         wait_for_status(node, &leaver, 401, "the user is rejected").await;
@@ -120,18 +93,18 @@ async fn disable_a_user(mode: &'static str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_that_userinfo_cannot_check_pass_with_one_warning() {
-    let world = World::start("userinfo").await;
-    let mut node = world.node("a").await;
+    let cluster = Cluster::start().await;
+    let mut node = node(&cluster, "a", "userinfo").await;
     for subject in ["alice", "bob", "carol"] {
-        let token = world.token(subject, "orders:read");
+        let token = old_token(&cluster, subject, "orders:read");
         node.verify_path("/payouts", &token)
             .await
             .expect(200, "without the scope openid");
     }
-    assert_eq!(world.idp.token_checks(), 3);
+    assert_eq!(cluster.idp.token_checks(), 3);
     let warnings = |node: &mut Authmesh| node.process().log().matches("cannot recheck some tokens").count();
     eventually("the warning is logged", async || warnings(&mut node) > 0).await;
-    assert!(explain(&node, &world.token("dave", ""), "recheck").contains("cannot check"));
+    assert!(explain(&node, &old_token(&cluster, "dave", ""), "recheck").contains("cannot check"));
     let (code, report, _) = node.command(&["doctor"]);
     assert!(code == 0 && report.contains("without a recheck"), "{report}");
     assert_eq!(warnings(&mut node), 1);
@@ -140,11 +113,11 @@ async fn tokens_that_userinfo_cannot_check_pass_with_one_warning() {
 /// Keycloak does so if the node's client is not in `aud`.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cause_is_named_if_the_provider_reports_every_token_as_inactive() {
-    let world = World::start("introspection").await;
-    let mut node = world.node("a").await;
-    let issued_at = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() - 60;
+    let cluster = Cluster::start().await;
+    let mut node = node(&cluster, "a", "introspection").await;
+    let issued_at = now() - 60;
     let token = |n| {
-        world
+        cluster
             .idp
             .token_with(json!({"sub": format!("user-{n}"), "iat": issued_at}))
     };

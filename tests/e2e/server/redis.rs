@@ -1,69 +1,35 @@
 //! Tests processes that share a Redis: revocations apply to all of them, and outages do not invalidate tokens.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
+use authmesh_test_support::authmesh::Authmesh;
+use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::dev::DevCluster;
 use authmesh_test_support::eventually;
-use authmesh_test_support::fleet::key_ring;
-use authmesh_test_support::idp::{Idp, Order};
-use authmesh_test_support::process::command;
+use authmesh_test_support::idp::Idp;
+use authmesh_test_support::node_builder::NodeBuilder;
 use authmesh_test_support::redis_server::RedisServer;
-use authmesh_test_support::tools;
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
-use super::steps::{assert_has, expect_exit, log_line, revoke_subject, wait_for_status};
+use super::steps::{
+    REFUND, assert_has, authmesh, coherent, expect_exit, is_blind, is_not_ready, log_line, recovered, revoke,
+    revoke_subject, until, wait_for_status,
+};
 
-/// A sensitive route. All other paths are ordinary.
-pub(crate) const REFUND: &str = "\n[[routes]]\npath = \"/refund\"\nsensitive = true\n";
-
-/// An identity provider, a Redis, and the folder of the nodes.
-pub(crate) struct World {
-    pub(crate) idp: Idp,
-    pub(crate) redis: RedisServer,
-    folder: TempDir,
-}
-
-impl World {
-    pub(crate) async fn new(redis: &[&str]) -> Self {
-        let world = Self {
-            idp: Idp::start().await,
-            redis: RedisServer::start(redis).await,
-            folder: tempfile::tempdir().unwrap(),
-        };
-        key_ring(world.folder.path());
-        world
-    }
-
-    pub(crate) fn ring(&self) -> PathBuf {
-        self.folder.path().join("keyring")
-    }
-
-    async fn node(&self, name: &str, unready: bool) -> Authmesh {
-        node(&self.idp, &[self.redis.url()], &self.ring(), name, unready).await
-    }
-
-    /// Starts a node with further sections of the configuration.
-    pub(crate) async fn node_with(&self, name: &str, more: &str) -> Authmesh {
-        start(&self.idp, &[self.redis.url()], &self.ring(), name, more, false).await
-    }
-
-    pub(crate) async fn token(&self, client: &str) -> String {
-        token(&self.idp, client).await
-    }
+fn node(cluster: &Cluster<Idp>, name: &str) -> NodeBuilder {
+    cluster.node(name).sections(REFUND)
 }
 
 #[tokio::test]
 async fn snapshots_preserve_revocations_without_redis() {
-    let world = World::new(&[]).await;
-    let place = |name: &str| world.folder.path().join(format!("marks-{name}"));
+    let cluster = Cluster::with_real_provider().await;
+    let place = |name: &str| cluster.folder().join(format!("marks-{name}"));
     let start = async |name: &'static str| {
         let more = format!("\n[marks]\nsnapshot = \"{}\"\n", place(name).display());
-        world.node_with(name, &more).await
+        cluster.node(name).sections(&more).start().await
     };
     let mut nodes = [start("a").await, start("b").await, start("c").await];
-    let token = world.token("alice").await;
+    let token = cluster.token("alice").await;
     assert_eq!(nodes[0].verify(&token).await.status, 200);
     let receipt = nodes[0].revoke(&json!({"token": token, "why": "stolen"})).await;
     assert_eq!(receipt["state"], "committed", "{receipt}");
@@ -73,75 +39,13 @@ async fn snapshots_preserve_revocations_without_redis() {
     }
     // Kill the nodes.
     drop(nodes);
-    assert_eq!(world.redis.cli(&["FLUSHALL"]).trim(), "OK");
+    assert_eq!(cluster.redis.cli(&["FLUSHALL"]).trim(), "OK");
 
     let again = start("b").await;
     assert_eq!(again.verify(&token).await.status, 401);
     // Redis receives it again, for nodes without a snapshot.
-    let new = world.node("d", false).await;
+    let new = node(&cluster, "d").start().await;
     wait_for_status(&new, &token, 401, "the revocation is in Redis again").await;
-}
-
-pub(crate) async fn node(idp: &Idp, redis: &[String], ring: &Path, name: &str, unready: bool) -> Authmesh {
-    start(idp, redis, ring, name, REFUND, unready).await
-}
-
-/// Starts a node of a cluster with further sections of the configuration.
-async fn start(idp: &Idp, redis: &[String], ring: &Path, node: &str, more: &str, unready: bool) -> Authmesh {
-    let shared = NodeSettings {
-        node,
-        redis,
-        key_ring: ring.to_str().unwrap(),
-        more,
-        unready,
-        ..NodeSettings::default()
-    };
-    Authmesh::start_with_settings(&idp.issuer(), shared).await
-}
-
-/// Gets tokens for alice, bob and carol.
-pub(crate) async fn tokens(idp: &Idp) -> [String; 3] {
-    [
-        token(idp, "alice").await,
-        token(idp, "bob").await,
-        token(idp, "carol").await,
-    ]
-}
-
-pub(crate) async fn token(idp: &Idp, client: &str) -> String {
-    idp.token(Order::client(client)).await
-}
-
-/// Runs a command without a node. Returns its exit code and output.
-pub(crate) fn authmesh(arguments: &[&str]) -> (i32, String) {
-    let output = command(tools::authmesh_binary()).args(arguments).output().unwrap();
-    let printed = [output.stdout, output.stderr].concat();
-    (
-        output.status.code().unwrap(),
-        String::from_utf8_lossy(&printed).into_owned(),
-    )
-}
-
-/// Waits until the node returns `status` for `path`. It must not return `never` before.
-pub(crate) async fn until(node: &Authmesh, path: &str, token: &str, status: u16, never: u16) {
-    eventually(&format!("{status} on {path}"), async || {
-        let answer = node.verify_path(path, token).await;
-        assert_ne!(answer.status, never, "{answer:?}");
-        answer.status == status
-    })
-    .await;
-}
-
-/// Waits until the nodes are coherent, so that they serve a sensitive route.
-pub(crate) async fn coherent(nodes: &[&Authmesh], token: &str) {
-    for node in nodes {
-        until(node, "/refund", token, 200, 401).await;
-    }
-}
-
-pub(crate) async fn revoke(node: &Authmesh, subject: &str) {
-    let receipt = revoke_subject(node, subject).await;
-    assert_eq!(receipt["state"], "committed", "{receipt}");
 }
 
 /// Checks that the log of the node contains no keys.
@@ -158,9 +62,9 @@ fn assert_no_keys_in_log(node: &mut Authmesh, ring: &Path) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn revocations_apply_to_all_processes() {
-    let world = World::new(&[]).await;
-    let (mut a, b) = (world.node("a", false).await, world.node("b", false).await);
-    let (alice, bob) = (world.token("alice").await, world.token("bob").await);
+    let cluster = Cluster::with_real_provider().await;
+    let (mut a, b) = (node(&cluster, "a").start().await, node(&cluster, "b").start().await);
+    let (alice, bob) = (cluster.token("alice").await, cluster.token("bob").await);
     coherent(&[&a, &b], &alice).await;
     coherent(&[&a, &b], &bob).await;
 
@@ -177,111 +81,67 @@ async fn revocations_apply_to_all_processes() {
     .await;
 
     // New nodes load the existing revocations.
-    let c = world.node("c", false).await;
+    let c = node(&cluster, "c").start().await;
     coherent(&[&c], &bob).await;
     c.verify(&alice).await.expect(401, "revoked before the node started");
-    assert_no_keys_in_log(&mut a, &world.ring());
-}
-
-/// Waits until a node is blind, and checks its behavior: it serves ordinary routes, refuses sensitive ones, and never
-/// accepts tokens that it knows to be revoked.
-pub(crate) async fn is_blind(node: &Authmesh, good: &str, revoked: &str) {
-    eventually("the node is blind", async || {
-        node.verify(revoked).await.expect(401, "revoked tokens");
-        let sensitive = node.verify_path("/refund", good).await;
-        assert!([200, 503].contains(&sensitive.status), "{sensitive:?}");
-        sensitive.status == 503
-    })
-    .await;
-    let sensitive = node.verify_path("/refund", good).await;
-    assert!(!sensitive.header("retry-after").is_empty(), "{sensitive:?}");
-    let ordinary = node.verify(good).await;
-    ordinary.expect(200, "an ordinary route of a blind node");
-    assert_eq!(ordinary.header("x-authmesh-outcome"), "blind", "{ordinary:?}");
-    expect_exit(node, 1, &["status"]);
-}
-
-/// Checks that a node that has never been coherent refuses all requests.
-pub(crate) async fn is_not_ready(node: &Authmesh, good: &str, revoked: &str) {
-    assert_eq!(node.get("/readyz").await.status, 503);
-    for token in [good, revoked] {
-        for path in ["/", "/refund"] {
-            node.verify_path(path, token)
-                .await
-                .expect(503, "the node has no revocations yet");
-        }
-    }
-}
-
-pub(crate) async fn recovered(nodes: &[&Authmesh], good: &str, revoked: &[&str]) {
-    for node in nodes {
-        until(node, "/refund", good, 200, 401).await;
-        assert_eq!(node.get("/readyz").await.status, 200);
-        for token in revoked {
-            until(node, "/", token, 401, 503).await;
-            node.verify_path("/refund", token)
-                .await
-                .expect(401, "revocations must not be lost");
-        }
-    }
+    assert_no_keys_in_log(&mut a, cluster.key_ring());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_recover_after_redis_was_suspended() {
-    let world = World::new(&[]).await;
-    let (a, b) = (world.node("a", false).await, world.node("b", false).await);
-    let [alice, bob, carol] = &tokens(&world.idp).await;
+    let cluster = Cluster::with_real_provider().await;
+    let (a, b) = (node(&cluster, "a").start().await, node(&cluster, "b").start().await);
+    let [alice, bob, carol] = &cluster.tokens().await;
     coherent(&[&a, &b], bob).await;
     coherent(&[&a, &b], carol).await;
     revoke(&a, "alice").await;
     until(&b, "/", alice, 401, 503).await;
 
-    world.redis.freeze();
+    cluster.redis.freeze();
     for node in [&a, &b] {
         is_blind(node, carol, alice).await;
     }
-    let late = world.node("late", true).await;
+    let late = node(&cluster, "late").unready().start().await;
     is_not_ready(&late, carol, alice).await;
     // During the outage, a revocation only applies to this node. The others learn about it when Redis recovers.
     let receipt = revoke_subject(&a, "bob").await;
     assert_eq!(receipt["state"], "unconfirmed", "{receipt}");
     a.verify(bob).await.expect(401, "immediately on this node");
 
-    world.redis.thaw();
+    cluster.redis.thaw();
     recovered(&[&a, &b, &late], carol, &[alice, bob]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_restore_revocations_in_an_empty_redis() {
-    let mut world = World::new(&[]).await;
-    let (a, b) = (world.node("a", false).await, world.node("b", false).await);
-    let (alice, carol) = (world.token("alice").await, world.token("carol").await);
+    let mut cluster = Cluster::with_real_provider().await;
+    let (a, b) = (node(&cluster, "a").start().await, node(&cluster, "b").start().await);
+    let (alice, carol) = (cluster.token("alice").await, cluster.token("carol").await);
     coherent(&[&a, &b], &carol).await;
     coherent(&[&a, &b], &alice).await;
     revoke(&a, "alice").await;
     until(&b, "/", &alice, 401, 503).await;
 
-    world.redis.kill();
+    cluster.redis.kill();
     for node in [&a, &b] {
         is_blind(node, &carol, &alice).await;
     }
-    let late = world.node("late", true).await;
+    let late = node(&cluster, "late").unready().start().await;
     is_not_ready(&late, &carol, &alice).await;
 
-    world.redis.restart().await;
+    cluster.redis.restart().await;
     recovered(&[&a, &b, &late], &carol, &[&alice]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_can_be_rotated_without_a_restart() {
-    let world = World::new(&[]).await;
-    let (mut a, b) = (world.node("a", false).await, world.node("b", false).await);
-    let [alice, bob, carol] = tokens(&world.idp).await;
+    let cluster = Cluster::with_real_provider().await;
+    let (mut a, b) = (node(&cluster, "a").start().await, node(&cluster, "b").start().await);
+    let [alice, bob, carol] = cluster.tokens().await;
     coherent(&[&a, &b], &carol).await;
     coherent(&[&a, &b], &alice).await;
     revoke(&a, "alice").await;
-    let ring = world.ring();
-    let ring = ring.to_str().unwrap();
+    let ring = cluster.key_ring().to_str().unwrap();
     let ids = || -> Vec<String> {
         let (code, output) = authmesh(&["keyring", "status", ring]);
         assert_eq!(code, 0, "{output}");
@@ -323,27 +183,32 @@ async fn keys_can_be_rotated_without_a_restart() {
         new[1..4] == ["encrypts", "3", "2"] && old[1..4] == ["decrypts", "0", "0"]
     })
     .await;
-    assert_no_keys_in_log(&mut a, &world.ring());
+    assert_no_keys_in_log(&mut a, cluster.key_ring());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_finds_problems_with_redis() {
-    let mut world = World::new(&["--maxmemory-policy", "allkeys-lru"]).await;
+    let mut cluster = Cluster::new(
+        Idp::start().await,
+        RedisServer::start(&["--maxmemory-policy", "allkeys-lru"]).await,
+    );
     // The node also refuses this Redis, so it does not become ready.
-    let mut node = world.node("a", true).await;
+    let mut node = node(&cluster, "a").unready().start().await;
     let output = expect_exit(&node, 1, &["doctor"]);
     let finding = "FAIL  maxmemory-policy allkeys-lru may evict revocations.   Set it to volatile-lru or noeviction.";
     assert_has(&output, &[finding]);
     log_line(&mut node, "maxmemory-policy allkeys-lru").await;
     assert_eq!(node.get("/readyz").await.status, 503);
 
-    world.redis.cli(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
+    cluster
+        .redis
+        .cli(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
     eventually("the node notices the new setting by itself", async || {
         node.get("/readyz").await.status == 200
     })
     .await;
     // A ready node still reports the error of its last registration, until it has retried that and is coherent.
-    let alice = world.token("alice").await;
+    let alice = cluster.token("alice").await;
     coherent(&[&node], &alice).await;
     let output = expect_exit(&node, 0, &["doctor"]);
     assert!(output.starts_with("warn  ") || output.starts_with("ok    "), "{output}");
@@ -369,14 +234,14 @@ async fn doctor_finds_problems_with_redis() {
 
     // Use a different key ring than the other nodes.
     revoke(&node, "alice").await;
-    let ring = world.ring();
-    std::fs::remove_file(&ring).unwrap();
+    let ring = cluster.key_ring();
+    std::fs::remove_file(ring).unwrap();
     authmesh(&["keyring", "generate", ring.to_str().unwrap()]);
     let output = expect_exit(&node, 1, &["doctor"]);
     assert_has(&output, &["with a key that is not in the key ring"]);
 
-    world.redis.kill();
-    world.idp.stop();
+    cluster.redis.kill();
+    cluster.idp.stop();
     let output = expect_exit(&node, 1, &["doctor"]);
     // What the node itself says depends on when it has noticed.
     let failed = output.lines().filter(|line| line.starts_with("FAIL"));

@@ -2,27 +2,27 @@
 
 use authmesh_test_support::authmesh::Authmesh;
 use authmesh_test_support::client::{Answer, http, send};
+use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::eventually;
-use authmesh_test_support::fleet::key_ring;
 use authmesh_test_support::gateway::{Gateway, Kind};
 use authmesh_test_support::idp::Idp;
 use authmesh_test_support::redis_cluster::RedisCluster;
 use authmesh_test_support::upstream::Upstream;
 
-use super::redis::{coherent, is_blind, is_not_ready, node, recovered, revoke, token, tokens, until};
-use super::steps::{assert_has, expect_exit, revoke_subject};
+use super::steps::{
+    REFUND, assert_has, coherent, expect_exit, is_blind, is_not_ready, recovered, revoke, revoke_subject, until,
+};
 
 /// Nodes must behave like with a single server, even if a primary fails.
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_survive_the_failure_of_a_primary() {
-    let (idp, cluster) = (Idp::start().await, RedisCluster::start().await);
-    let folder = tempfile::tempdir().unwrap();
-    let ring = key_ring(folder.path());
-    let urls = cluster.urls();
-    let a = node(&idp, &urls, &ring, "a", false).await;
+    let cluster = Cluster::new(Idp::start().await, RedisCluster::start().await);
+    let (redis, urls) = (&cluster.redis, cluster.redis.urls());
+    let node = |name| cluster.node(name).sections(REFUND);
+    let a = node("a").start().await;
     // Configure only one address, which belongs to a replica. The node discovers the others.
-    let b = node(&idp, &urls[3..4], &ring, "b", false).await;
-    let [alice, bob, carol] = tokens(&idp).await;
+    let b = node("b").redis(&urls[3..4]).start().await;
+    let [alice, bob, carol] = cluster.tokens().await;
     for token in [&alice, &bob, &carol] {
         coherent(&[&a, &b], token).await;
     }
@@ -41,16 +41,16 @@ async fn nodes_survive_the_failure_of_a_primary() {
     );
     expect_exit(&b, 0, &["doctor"]);
 
-    let primary = cluster.primaries().await[0];
-    cluster.kill(primary);
+    let primary = redis.primaries().await[0];
+    redis.kill(primary);
     // Until the replica takes over, nodes may be blind, but must not accept revoked tokens.
     revoke_during_failover(&b, "bob").await;
     recovered(&[&a, &b], &carol, &[&alice, &bob]).await;
-    let late = node(&idp, &urls, &ring, "late", false).await;
+    let late = node("late").start().await;
     recovered(&[&late], &carol, &[&alice, &bob]).await;
     // The doctor reports the failed server, but succeeds.
     let output = expect_exit(&a, 0, &["doctor"]);
-    let dead = format!("127.0.0.1:{}", cluster.port(primary));
+    let dead = format!("127.0.0.1:{}", redis.port(primary));
     let warns_of_it = |line: &str| line.starts_with("warn") && line.contains(&dead);
     assert!(output.lines().any(warns_of_it), "{output}");
     assert_has(&output, &["this primary has no replica"]);
@@ -89,14 +89,13 @@ impl NginxStack {
 /// Tests the complete setup: an identity provider, two nodes with nginx, and an outage of a Redis Cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_of_nginx_during_an_outage_of_redis() {
-    let (idp, cluster) = (Idp::start().await, RedisCluster::start().await);
-    let folder = tempfile::tempdir().unwrap();
-    let ring = key_ring(folder.path());
-    let urls = cluster.urls();
-    let a = node(&idp, &urls, &ring, "a", false).await;
-    let b = node(&idp, &urls, &ring, "b", false).await;
+    let cluster = Cluster::new(Idp::start().await, RedisCluster::start().await);
+    let (redis, urls) = (&cluster.redis, cluster.redis.urls());
+    let node = |name| cluster.node(name).sections(REFUND);
+    let a = node("a").start().await;
+    let b = node("b").start().await;
     let [at_a, at_b] = [NginxStack::before(&a).await, NginxStack::before(&b).await];
-    let [alice, carol] = [token(&idp, "alice").await, token(&idp, "carol").await];
+    let [alice, carol] = [cluster.token("alice").await, cluster.token("carol").await];
     for gate in [&at_a, &at_b] {
         for token in [&alice, &carol] {
             gate.until("/refund", token, 200, 401).await;
@@ -108,7 +107,7 @@ async fn clients_of_nginx_during_an_outage_of_redis() {
     at_b.until("/", &alice, 401, 503).await;
 
     for n in 0..urls.len() {
-        cluster.pause(n);
+        redis.pause(n);
     }
     for (node, gate) in [(&a, &at_a), (&b, &at_b)] {
         // When the lease expires, sensitive routes refuse requests. Revoked tokens are always refused.
@@ -118,7 +117,7 @@ async fn clients_of_nginx_during_an_outage_of_redis() {
         gate.get("/", &alice).await.expect(401, "revoked");
         gate.get("/refund", &alice).await.expect(401, "revoked");
     }
-    let late = node(&idp, &urls, &ring, "late", true).await;
+    let late = node("late").unready().start().await;
     let at_late = NginxStack::before(&late).await;
     is_not_ready(&late, &carol, &alice).await;
     at_late
@@ -127,9 +126,9 @@ async fn clients_of_nginx_during_an_outage_of_redis() {
         .expect(503, "the node has no revocations yet");
 
     for n in 0..urls.len() {
-        cluster.resume(n);
+        redis.resume(n);
     }
-    cluster.healthy().await;
+    redis.healthy().await;
     recovered(&[&a, &b, &late], &carol, &[&alice]).await;
     for gate in [&at_a, &at_b, &at_late] {
         gate.until("/refund", &carol, 200, 401).await;

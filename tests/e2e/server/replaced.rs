@@ -7,8 +7,8 @@ use authmesh_test_support::eventually;
 use authmesh_test_support::redis_server::RedisServer;
 use serde_json::{Value, json};
 
-use super::gossip::World;
-use super::redis::coherent;
+use super::gossip::GossipNodes;
+use super::steps::coherent;
 
 /// Time for the nodes to replace the former process. With Redis, they would drop it by themselves after 38 s.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -23,10 +23,10 @@ async fn members(node: &Authmesh) -> Vec<(String, bool)> {
 /// Ordinary requests are answered from the first 200 of `/readyz` on, also while the others still wait for the former
 /// process.
 async fn a_pod_returns(redis: Option<RedisServer>) {
-    let world = World::new(redis).await;
+    let setup = GossipNodes::new(redis).await;
     // Starts a node as a pod of a StatefulSet.
-    let pod = async |name: &str, at: usize| world.node_with(name, at, "unique_names = true\n").await;
-    let (alice, carol) = (world.token("alice").await, world.token("carol").await);
+    let pod = async |name: &str, at: usize| setup.node_with(name, at, "unique_names = true\n").await;
+    let (alice, carol) = (setup.cluster.token("alice").await, setup.cluster.token("carol").await);
     let (a, b, mut c) = tokio::join!(pod("a", 0), pod("b", 1), pod("c", 2));
     coherent(&[&a, &b, &c], &carol).await;
     let receipt = a.revoke(&json!({ "subject": "alice", "wait_for": "all_live" })).await;

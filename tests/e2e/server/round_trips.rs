@@ -2,11 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
+use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::eventually;
-use authmesh_test_support::fleet::key_ring;
-use authmesh_test_support::mock_provider::MockProvider;
-use authmesh_test_support::redis_server::RedisServer;
 use authmesh_test_support::relay::{Chunk, Direction, Relay};
 use serde_json::json;
 
@@ -29,7 +26,7 @@ impl Rounds {
 /// A busy machine can only add rounds, so one receipt in two rounds shows that the protocol needs no more.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_complete_receipt_takes_two_round_trips() {
-    let (redis, idp) = (RedisServer::start(&[]).await, MockProvider::start().await);
+    let cluster = Cluster::start().await;
     let rounds = Rounds(Instant::now());
     // Replies wait for the next round, so each round trip takes at least one.
     let hold_replies = move |chunk: &mut Chunk| {
@@ -37,16 +34,8 @@ async fn a_complete_receipt_takes_two_round_trips() {
             chunk.delay = rounds.time_until_next();
         }
     };
-    let relay = Relay::filtered(redis.address(), hold_replies).await;
-    let folder = tempfile::tempdir().unwrap();
-    let (urls, ring, issuer) = ([relay.url("redis")], key_ring(folder.path()), idp.issuer());
-    let settings = |node| NodeSettings {
-        node,
-        redis: &urls,
-        key_ring: ring.to_str().unwrap(),
-        ..NodeSettings::default()
-    };
-    let start = |node| Authmesh::start_with_settings(&issuer, settings(node));
+    let relay = Relay::filtered(cluster.redis.address(), hold_replies).await;
+    let start = |name| cluster.node(name).redis(&[relay.url("redis")]).start();
     let (origin, _other) = tokio::join!(start("a"), start("b"));
     eventually("a complete receipt takes two rounds", async || {
         tokio::time::sleep(rounds.time_until_next()).await;

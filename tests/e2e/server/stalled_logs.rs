@@ -1,12 +1,12 @@
 //! Tests nodes that cannot write their log or audit log: the collector is down, or the disk is full or hangs.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
+use authmesh_test_support::authmesh::Authmesh;
 use authmesh_test_support::client::Method;
 use authmesh_test_support::mock_provider::MockProvider;
 use serde_json::{Value, json};
@@ -61,11 +61,10 @@ async fn sign_out(node: &Authmesh, user: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stalled_log_blocks_no_request() {
     let (idp, pipe) = (MockProvider::start().await, Pipe::new());
-    let shared = NodeSettings {
-        shell: &format!("exec \"$@\" 2> {}", pipe.path.display()),
-        ..NodeSettings::default()
-    };
-    let mut node = Authmesh::start_with_settings(&idp.issuer(), shared).await;
+    let mut node = Authmesh::builder(&idp.issuer())
+        .shell(&format!("exec \"$@\" 2> {}", pipe.path.display()))
+        .start()
+        .await;
     let token = idp.token("alice");
     // At level trace, each request has a line, and a pipe has room for some 500.
     for _ in 0..1000 {
@@ -94,11 +93,10 @@ async fn nodes_keep_serving_without_standard_error() {
         ("a full disk", "/dev/full"),
         ("no one reads to the end", pipe.path.to_str().unwrap()),
     ] {
-        let shared = NodeSettings {
-            shell: &format!("exec \"$@\" 2> {log}"),
-            ..NodeSettings::default()
-        };
-        let mut node = Authmesh::start_with_settings(&idp.issuer(), shared).await;
+        let mut node = Authmesh::builder(&idp.issuer())
+            .shell(&format!("exec \"$@\" 2> {log}"))
+            .start()
+            .await;
         for user in 0..SIGN_OUTS_TO_FILL_PIPE {
             sign_out(&node, &format!("user-{user}")).await;
         }
@@ -119,11 +117,10 @@ fn users(lines: impl Iterator<Item = String>) -> Vec<String> {
 }
 
 async fn node_with_audit_log(idp: &MockProvider, path: &Path) -> Authmesh {
-    let shared = NodeSettings {
-        more: &format!("\n[audit]\nfile = \"{}\"\n", path.display()),
-        ..NodeSettings::default()
-    };
-    Authmesh::start_with_settings(&idp.issuer(), shared).await
+    Authmesh::builder(&idp.issuer())
+        .sections(&format!("\n[audit]\nfile = \"{}\"\n", path.display()))
+        .start()
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

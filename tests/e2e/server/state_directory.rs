@@ -4,22 +4,23 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use authmesh_test_support::authmesh::{ADMIN_TOKEN, Authmesh, NodeSettings};
+use authmesh_test_support::authmesh::{ADMIN_TOKEN, Authmesh};
 use authmesh_test_support::client::{http, send};
-use authmesh_test_support::eventually;
+use authmesh_test_support::cluster::Cluster;
+use authmesh_test_support::idp::Idp;
 use authmesh_test_support::mock_provider::{AUDIENCE, MockProvider};
+use authmesh_test_support::node_builder::NodeBuilder;
 use authmesh_test_support::process::{Process, command};
-use authmesh_test_support::tools;
+use authmesh_test_support::{eventually, tools};
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::redis::{REFUND, World, coherent, is_not_ready, recovered, revoke};
-use super::steps::{assert_has, run_cli};
+use super::steps::{REFUND, assert_has, coherent, is_not_ready, recovered, revoke, run_cli};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
 struct Machine {
-    world: World,
+    cluster: Cluster<Idp>,
     state: TempDir,
     alice: String,
     carol: String,
@@ -27,12 +28,12 @@ struct Machine {
 
 impl Machine {
     async fn new() -> Self {
-        let world = World::new(&[]).await;
+        let cluster = Cluster::with_real_provider().await;
         Self {
-            alice: world.token("alice").await,
-            carol: world.token("carol").await,
+            alice: cluster.token("alice").await,
+            carol: cluster.token("carol").await,
             state: tempfile::tempdir().unwrap(),
-            world,
+            cluster,
         }
     }
 
@@ -40,20 +41,19 @@ impl Machine {
         self.state.path().join(name)
     }
 
-    async fn start(&self, shared: NodeSettings<'_>) -> Authmesh {
+    /// Makes a node use the state directory.
+    fn hosting(&self, node: NodeBuilder) -> NodeBuilder {
         let shell = format!("export STATE_DIRECTORY='{}'; exec \"$@\"", self.state.path().display());
-        let shared = NodeSettings {
-            node: "a",
-            more: REFUND,
-            shell: &shell,
-            ..shared
-        };
-        Authmesh::start_with_settings(&self.world.idp.issuer(), shared).await
+        node.sections(REFUND).shell(&shell)
+    }
+
+    fn single_node(&self) -> NodeBuilder {
+        self.hosting(Authmesh::builder(&self.cluster.idp.issuer()))
     }
 
     /// Signs alice out at a single node, and stops it.
     async fn sign_out(&self) {
-        let node = self.start(NodeSettings::default()).await;
+        let node = self.single_node().start().await;
         revoke(&node, "alice").await;
         stop(node).await;
     }
@@ -79,14 +79,14 @@ async fn stop(mut node: Authmesh) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crash_after_the_receipt_loses_nothing() {
     let machine = Machine::new().await;
-    let mut node = machine.start(NodeSettings::default()).await;
+    let mut node = machine.single_node().start().await;
     let receipt = node.revoke(&json!({ "subject": "alice" })).await;
     node.process().kill();
     assert_eq!(
         (&receipt["state"], &receipt["forgotten_at_restart"]),
         (&json!("committed"), &json!(false))
     );
-    let node = machine.start(NodeSettings::default()).await;
+    let node = machine.single_node().start().await;
     recovered(&[&node], &machine.carol, &[&machine.alice]).await;
     for file in std::fs::read_dir(machine.state.path()).unwrap().flatten() {
         let is_private = |data: std::fs::Metadata| data.permissions().mode() & 0o077 == 0;
@@ -98,43 +98,33 @@ async fn a_crash_after_the_receipt_loses_nothing() {
 async fn a_single_node_grows_into_a_cluster_with_its_own_key_ring() {
     let machine = Machine::new().await;
     machine.sign_out().await;
-    let (own, other) = (machine.file("key-ring.toml"), machine.world.ring());
-    let redis = [machine.world.redis.url()];
-    let member = |ring, cluster, unready| NodeSettings {
-        redis: &redis,
-        key_ring: ring,
-        cluster,
-        unready,
-        ..NodeSettings::default()
-    };
+    let own_ring = machine.file("key-ring.toml");
+    let member = || machine.hosting(machine.cluster.node("a"));
     // A cluster with another key ring or name cannot supply these revocations.
-    let stranger = machine.world.node_with("b", REFUND).await;
+    let stranger = machine.cluster.node("b").sections(REFUND).start().await;
     coherent(&[&stranger], &machine.carol).await;
-    let (own, other) = (own.to_str().unwrap(), other.to_str().unwrap());
+    let with_other_ring = member().unready().start().await;
     machine
-        .assert_unready(machine.start(member(other, "", true)).await, own)
+        .assert_unready(with_other_ring, own_ring.to_str().unwrap())
         .await;
     stop(stranger).await;
-    let renamed = machine.start(member(own, "name = \"orders\"\n", true)).await;
+    let renamed = member().member("a", &own_ring).cluster("name = \"orders\"\n");
+    let renamed = renamed.unready().start().await;
     machine.assert_unready(renamed, "cluster.name = \"authmesh\"").await;
 
-    assert_eq!(machine.world.redis.cli(&["FLUSHALL"]).trim(), "OK");
-    let node = machine.start(member(own, "", false)).await;
+    assert_eq!(machine.cluster.redis.cli(&["FLUSHALL"]).trim(), "OK");
+    let node = member().member("a", &own_ring).start().await;
     recovered(&[&node], &machine.carol, &[&machine.alice]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_revocations_may_change_its_key_ring() {
     let machine = Machine::new().await;
-    stop(machine.start(NodeSettings::default()).await).await;
+    stop(machine.single_node().start().await).await;
     assert!(machine.file("marks").exists());
-    let ring = machine.world.ring();
-    let shared = NodeSettings {
-        key_ring: ring.to_str().unwrap(),
-        cluster: "name = \"orders\"\n",
-        ..NodeSettings::default()
-    };
-    coherent(&[&machine.start(shared).await], &machine.carol).await;
+    let node = machine.single_node().member("a", machine.cluster.key_ring());
+    let node = node.cluster("name = \"orders\"\n").start().await;
+    coherent(&[&node], &machine.carol).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -146,7 +136,7 @@ async fn a_directory_that_cannot_be_written_is_still_read() {
     for name in ["marks.lock", "marks.tmp"] {
         std::fs::create_dir(machine.file(name)).unwrap();
     }
-    let node = machine.start(NodeSettings::default()).await;
+    let node = machine.single_node().start().await;
     assert_eq!(node.verify(&machine.alice).await.status, 401);
     let receipt = node.revoke(&json!({ "subject": "bob" })).await;
     assert_eq!(receipt["forgotten_at_restart"], true, "{receipt}");
@@ -158,26 +148,17 @@ async fn a_snapshot_without_its_key_ring_keeps_the_node_unready() {
     machine.sign_out().await;
     let ring = machine.file("key-ring.toml");
     std::fs::rename(&ring, machine.file("backup")).unwrap();
-    let unready = NodeSettings {
-        unready: true,
-        ..NodeSettings::default()
-    };
-    machine
-        .assert_unready(machine.start(unready).await, "key-ring.toml")
-        .await;
+    let node = machine.single_node().unready().start().await;
+    machine.assert_unready(node, "key-ring.toml").await;
     std::fs::rename(machine.file("backup"), &ring).unwrap();
-    let node = machine.start(NodeSettings::default()).await;
+    let node = machine.single_node().start().await;
     recovered(&[&node], &machine.carol, &[&machine.alice]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn services_follow_a_node_with_a_generated_key_ring() {
     let machine = Machine::new().await;
-    let shared = NodeSettings {
-        server: "followers = [\"orders\"]\n",
-        ..NodeSettings::default()
-    };
-    let node = machine.start(shared).await;
+    let node = machine.single_node().server("followers = [\"orders\"]\n").start().await;
     let mut run = command(tools::authmesh_binary());
     run.args(["client-secret", "orders", "--follower", "--config"]);
     let run = run.arg(node.config_file()).env("STATE_DIRECTORY", machine.state.path());

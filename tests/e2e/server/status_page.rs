@@ -1,12 +1,11 @@
 //! The status page in a real browser.
 
-use authmesh_test_support::authmesh::{ADMIN_TOKEN, Authmesh, NodeSettings};
+use authmesh_test_support::authmesh::{ADMIN_TOKEN, Authmesh};
+use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::dev::DevCluster;
-use authmesh_test_support::fleet::key_ring;
 use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::process::command;
-use authmesh_test_support::redis_server::RedisServer;
 use authmesh_test_support::{eventually, tools};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -47,12 +46,6 @@ pub(super) async fn run_script(name: &str, setup: &Value) -> Result<(), String> 
     output.status.success().then_some(()).ok_or_else(error)
 }
 
-fn process_id(redis: &RedisServer) -> u32 {
-    let info = redis.cli(&["INFO", "server"]);
-    let id = info.lines().find_map(|line| line.strip_prefix("process_id:"));
-    id.unwrap().trim().parse().unwrap()
-}
-
 /// Revokes in the page of a node. `receipts.mjs` describes the steps. `SCREENSHOTS` names a folder for pictures.
 async fn check_receipts(node: &Authmesh, steps: Value) {
     let (url, screenshots) = (
@@ -77,9 +70,9 @@ async fn the_page_warns_that_a_node_will_forget_a_revocation() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_is_green_only_for_a_complete_sign_out() {
     tools::require("chromium");
-    let (idp, redis) = (MockProvider::start().await, RedisServer::start(&[]).await);
-    let (folder, closed_port) = (TempDir::new().unwrap(), Port::reserve());
-    key_ring(folder.path());
+    let cluster = Cluster::start().await;
+    let idp = &cluster.idp;
+    let closed_port = Port::reserve();
     // The provider of `web` is down. `api_keys` has token records, but no node has their database.
     let web = idp.issuer();
     let (desktop, api_keys) = (format!("{web}/desktop"), format!("{web}/api-keys"));
@@ -92,17 +85,7 @@ async fn the_page_is_green_only_for_a_complete_sign_out() {
         issuers += &format!("[[issuers]]\nurl = {url:?}\naudience = \"orders-api\"\njwks_url = {jwks_url:?}\n");
         issuers += "claims = [\"tenant=/client_id\", \"username=/sub\"]\n";
     }
-    let (ring, redis_urls) = (folder.path().join("keyring"), [redis.url()]);
-    let start = |node| {
-        let settings = NodeSettings {
-            node,
-            redis: &redis_urls,
-            key_ring: ring.to_str().unwrap(),
-            issuer: &issuers,
-            ..NodeSettings::default()
-        };
-        Authmesh::start_with_settings(&web, settings)
-    };
+    let start = |name| cluster.node(name).issuer(&issuers).start();
     let (a, b) = (start("a").await, start("b").await);
     eventually("the nodes know each other", async || {
         let receipt = a.revoke(&json!({ "jti": "none", "issuer": web })).await;
@@ -138,7 +121,7 @@ async fn the_page_is_green_only_for_a_complete_sign_out() {
             "colour": "amber", "says": ["have not confirmed", "missing"],
         },
         {
-            "freeze": process_id(&redis), "target": "jti", "value": "frozen-redis", "issuer": web,
+            "freeze": cluster.redis.id(), "target": "jti", "value": "frozen-redis", "issuer": web,
             "colour": "red", "says": ["is incomplete", "not yet confirmed"],
         },
     ]);
@@ -167,26 +150,22 @@ access = "public"
 #[tokio::test(flavor = "multi_thread")]
 async fn every_view_fits_a_phone_and_a_desktop() {
     tools::require("chromium");
-    let (idp, redis) = (MockProvider::start().await, RedisServer::start(&[]).await);
-    let (folder, gossip_ports) = (TempDir::new().unwrap(), [Port::reserve(), Port::reserve()]);
-    let (ring, redis_urls, issuer) = (key_ring(folder.path()), [redis.url()], idp.issuer());
+    let cluster = Cluster::start().await;
+    let idp = &cluster.idp;
+    let gossip_ports = [Port::reserve(), Port::reserve()];
     let tenant = "https://login.microsoftonline.com/8eaef023-2b34-4da1-9baa-8bc8c9d6a490/v2.0";
     let second_issuer = format!(
         "[[issuers]]\nurl = {tenant:?}\naudience = \"orders-api\"\njwks_url = {:?}\n\
          claims = [\"tenant=/client_id\", \"username=/sub\"]\n",
         idp.jwks_url()
     );
-    let start = async |node, gossip: &Port| {
-        let settings = NodeSettings {
-            node,
-            redis: &redis_urls,
-            key_ring: ring.to_str().unwrap(),
-            server: "followers = [\"orders-api\"]\n",
-            issuer: &second_issuer,
-            more: &format!("\n[gossip]\nbind = \"{}\"\n{ROUTES}", gossip.address()),
-            ..NodeSettings::default()
-        };
-        Authmesh::start_with_settings(&issuer, settings).await
+    let start = async |name, gossip: &Port| {
+        let node = cluster
+            .node(name)
+            .server("followers = [\"orders-api\"]\n")
+            .issuer(&second_issuer);
+        let gossip = format!("\n[gossip]\nbind = \"{}\"\n", gossip.address());
+        node.sections(&gossip).sections(ROUTES).start().await
     };
     let a = start("authmesh-7c9f8d6b54-x2kqp", &gossip_ports[0]).await;
     let b = start("authmesh-7c9f8d6b54-m8zrt", &gossip_ports[1]).await;
@@ -209,7 +188,7 @@ async fn every_view_fits_a_phone_and_a_desktop() {
         "issuer": tenant,
         "tokens": (0..20).map(|user| idp.token_with(token(user))).collect::<Vec<_>>(),
         "wrongAudience": idp.token_with(json!({ "sub": "alice", "iss": tenant, "aud": "account" })),
-        "redis": process_id(&redis),
+        "redis": cluster.redis.id(),
         "peerAddress": b.address(),
         "screenshots": std::env::var("SCREENSHOTS").ok(),
     });

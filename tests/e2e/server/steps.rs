@@ -13,6 +13,9 @@ use authmesh_test_support::{eventually, tools};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
+/// A sensitive route. All other paths are ordinary.
+pub(super) const REFUND: &str = "\n[[routes]]\npath = \"/refund\"\nsensitive = true\n";
+
 #[track_caller]
 pub(super) fn assert_has(text: &str, parts: &[&str]) {
     for part in parts {
@@ -77,6 +80,81 @@ pub(super) async fn log_line(node: &mut Authmesh, text: &str) -> String {
     })
     .await;
     line.unwrap()
+}
+
+/// Runs a command without a node. Returns its exit code and output.
+pub(super) fn authmesh(arguments: &[&str]) -> (i32, String) {
+    let output = command(tools::authmesh_binary()).args(arguments).output().unwrap();
+    let printed = [output.stdout, output.stderr].concat();
+    (
+        output.status.code().unwrap(),
+        String::from_utf8_lossy(&printed).into_owned(),
+    )
+}
+
+/// Waits until the node returns `status` for `path`. It must not return `never` before.
+pub(super) async fn until(node: &Authmesh, path: &str, token: &str, status: u16, never: u16) {
+    eventually(&format!("{status} on {path}"), async || {
+        let answer = node.verify_path(path, token).await;
+        assert_ne!(answer.status, never, "{answer:?}");
+        answer.status == status
+    })
+    .await;
+}
+
+/// Waits until the nodes are coherent, so that they serve a sensitive route.
+pub(super) async fn coherent(nodes: &[&Authmesh], token: &str) {
+    for node in nodes {
+        until(node, "/refund", token, 200, 401).await;
+    }
+}
+
+pub(super) async fn revoke(node: &Authmesh, subject: &str) {
+    let receipt = revoke_subject(node, subject).await;
+    assert_eq!(receipt["state"], "committed", "{receipt}");
+}
+
+/// Waits until a node is blind, and checks its behavior: it serves ordinary routes, refuses sensitive ones, and never
+/// accepts tokens that it knows to be revoked.
+pub(super) async fn is_blind(node: &Authmesh, good: &str, revoked: &str) {
+    eventually("the node is blind", async || {
+        node.verify(revoked).await.expect(401, "revoked tokens");
+        let sensitive = node.verify_path("/refund", good).await;
+        assert!([200, 503].contains(&sensitive.status), "{sensitive:?}");
+        sensitive.status == 503
+    })
+    .await;
+    let sensitive = node.verify_path("/refund", good).await;
+    assert!(!sensitive.header("retry-after").is_empty(), "{sensitive:?}");
+    let ordinary = node.verify(good).await;
+    ordinary.expect(200, "an ordinary route of a blind node");
+    assert_eq!(ordinary.header("x-authmesh-outcome"), "blind", "{ordinary:?}");
+    expect_exit(node, 1, &["status"]);
+}
+
+/// Checks that a node that has never been coherent refuses all requests.
+pub(super) async fn is_not_ready(node: &Authmesh, good: &str, revoked: &str) {
+    assert_eq!(node.get("/readyz").await.status, 503);
+    for token in [good, revoked] {
+        for path in ["/", "/refund"] {
+            node.verify_path(path, token)
+                .await
+                .expect(503, "the node has no revocations yet");
+        }
+    }
+}
+
+pub(super) async fn recovered(nodes: &[&Authmesh], good: &str, revoked: &[&str]) {
+    for node in nodes {
+        until(node, "/refund", good, 200, 401).await;
+        assert_eq!(node.get("/readyz").await.status, 200);
+        for token in revoked {
+            until(node, "/", token, 401, 503).await;
+            node.verify_path("/refund", token)
+                .await
+                .expect(401, "revocations must not be lost");
+        }
+    }
 }
 
 /// A client that repeats a request without a pause, and expects 200 each time.

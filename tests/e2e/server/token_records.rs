@@ -1,21 +1,20 @@
 //! Tests token records as a service in another language uses them: two nodes, a PostgreSQL and a Redis.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
+use authmesh_test_support::authmesh::Authmesh;
 use authmesh_test_support::client::{Answer, Method, http, send};
+use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::eventually;
 use authmesh_test_support::fleet::key_ring;
-use authmesh_test_support::mock_provider::MockProvider;
+use authmesh_test_support::node_builder::NodeBuilder;
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::postgres::Postgres;
-use authmesh_test_support::redis_server::RedisServer;
 use jsonwebtoken::jwk::JwkSet;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
-use super::redis::authmesh;
+use super::steps::authmesh;
 
 const ISSUER: &str = "https://auth.example.com";
 
@@ -26,16 +25,10 @@ struct Node {
 }
 
 impl Node {
-    async fn start(name: &str, issuer: &str, redis: &str, ring: &Path, tokens: &str) -> Self {
+    async fn start(node: NodeBuilder, tokens: &str) -> Self {
         let api = Port::reserve();
-        let shared = NodeSettings {
-            node: name,
-            redis: &[redis.to_owned()],
-            key_ring: ring.to_str().unwrap(),
-            more: &format!("{tokens}listen = \"{}\"\n", api.address()),
-            ..NodeSettings::default()
-        };
-        let authmesh = Authmesh::start_with_settings(issuer, shared).await;
+        let node = node.sections(&format!("{tokens}listen = \"{}\"\n", api.address()));
+        let authmesh = node.start().await;
         Self { authmesh, api }
     }
 
@@ -53,39 +46,22 @@ impl Node {
     }
 }
 
-struct World {
-    idp: MockProvider,
-    redis: RedisServer,
-    postgres: Postgres,
-    folder: TempDir,
+/// The section `[tokens]`, with a key ring of its own.
+fn tokens_section(cluster: &Cluster, postgres: &Postgres) -> String {
+    let own = cluster.folder().join("tokens");
+    std::fs::create_dir_all(&own).unwrap();
+    format!(
+        "\n[tokens]\ndatabase = \"{}\"\nkey_ring_file = \"{}\"\nissuer = \"{ISSUER}\"\naudience = \"orders-api\"\n",
+        postgres.url(),
+        key_ring(&own).display()
+    )
 }
 
-impl World {
-    async fn start() -> Self {
-        Self {
-            idp: MockProvider::start().await,
-            redis: RedisServer::start(&[]).await,
-            postgres: Postgres::start().await,
-            folder: tempfile::tempdir().unwrap(),
-        }
-    }
-
-    /// The section `[tokens]`, with a key ring of its own.
-    fn tokens(&self) -> String {
-        let own = self.folder.path().join("tokens");
-        std::fs::create_dir_all(&own).unwrap();
-        format!(
-            "\n[tokens]\ndatabase = \"{}\"\nkey_ring_file = \"{}\"\nissuer = \"{ISSUER}\"\naudience = \"orders-api\"\n",
-            self.postgres.url(),
-            key_ring(&own).display()
-        )
-    }
-
-    fn config(&self, tokens: &str) -> PathBuf {
-        let file = self.folder.path().join("authmesh.toml");
-        std::fs::write(&file, format!("[server]\nlisten = \"127.0.0.1:0\"\n{tokens}")).unwrap();
-        file
-    }
+fn write_config(cluster: &Cluster, tokens: &str) -> PathBuf {
+    cluster.write(
+        "authmesh.toml",
+        &format!("[server]\nlisten = \"127.0.0.1:0\"\n{tokens}"),
+    )
 }
 
 /// Verifies a token as any program does, by the published key set.
@@ -101,9 +77,9 @@ async fn verified(node: &Authmesh, token: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn services_use_token_records_over_http() {
-    let mut world = World::start().await;
-    let tokens = world.tokens();
-    let config = world.config(&tokens);
+    let (cluster, mut postgres) = (Cluster::start().await, Postgres::start().await);
+    let tokens = tokens_section(&cluster, &postgres);
+    let config = write_config(&cluster, &tokens);
     let file = config.to_str().unwrap();
     let (code, refused) = authmesh(&["serve", "--config", file]);
     assert!(code == 2 && refused.contains("authmesh tokens migrate"), "{refused}");
@@ -112,9 +88,7 @@ async fn services_use_token_records_over_http() {
         assert_eq!((code, &*output), (0, "the table for token records is ready\n"));
     }
 
-    let ring = key_ring(world.folder.path());
-    let (issuer, redis) = (world.idp.issuer(), world.redis.url());
-    let start = async |name: &str| Node::start(name, &issuer, &redis, &ring, &tokens).await;
+    let start = async |name: &str| Node::start(cluster.node(name), &tokens).await;
     let (a, b) = (start("a").await, start("b").await);
     let scopes = ["issue", "read", "end", "sign"].map(|scope| format!("tokens:{scope}"));
     let mut create = vec!["tokens", "create", "--owner", "sign-up"];
@@ -186,7 +160,7 @@ async fn services_use_token_records_over_http() {
     b.authmesh.verify(other).await.expect(200, "before the outage");
 
     // Without the database, known keys work and can be ended.
-    world.postgres.stop().await;
+    postgres.stop().await;
     b.authmesh.verify(other).await.expect(200, "during the outage");
     let refresh = json!({ "token": next["value"] });
     let failed = a.post(service, "/v1/tokens/refresh", refresh.clone()).await;
@@ -196,7 +170,7 @@ async fn services_use_token_records_over_http() {
         .await;
     assert_eq!(ended.expect(503, "no database").json()["refused_already"], true);
     b.authmesh.verify(other).await.expect(401, "it is refused anyway");
-    world.postgres.restart().await;
+    postgres.restart().await;
     eventually("the session goes on", async || {
         a.post(service, "/v1/tokens/refresh", refresh.clone()).await.status == 200
     })
@@ -207,17 +181,19 @@ async fn services_use_token_records_over_http() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cache_api_cannot_reach_token_records() {
     const CACHE: &str = "end-to-end-cache-credential";
-    let world = World::start().await;
-    let tokens = world.tokens();
-    let (code, output) = authmesh(&["tokens", "migrate", "--config", world.config(&tokens).to_str().unwrap()]);
+    let (cluster, postgres) = (Cluster::start().await, Postgres::start().await);
+    let tokens = tokens_section(&cluster, &postgres);
+    let (code, output) = authmesh(&[
+        "tokens",
+        "migrate",
+        "--config",
+        write_config(&cluster, &tokens).to_str().unwrap(),
+    ]);
     assert_eq!(code, 0, "{output}");
-    let ring = key_ring(world.folder.path());
-    let secret = world.folder.path().join("cache-token");
-    std::fs::write(&secret, CACHE).unwrap();
-    let (issuer, redis) = (world.idp.issuer(), world.redis.url());
+    let secret = cluster.write("cache-token", CACHE);
     let start = async |name: &str, more: &str| {
         let cache = format!("\n[cache_api]\ntoken_file = \"{}\"\n{more}", secret.display());
-        Node::start(name, &issuer, &redis, &ring, &cache).await
+        Node::start(cluster.node(name), &cache).await
     };
     // The address of the API stands at the end of what a node is given.
     let cache = Port::reserve();

@@ -2,47 +2,46 @@
 
 use std::time::Duration;
 
-use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
 use authmesh_test_support::eventually;
 use authmesh_test_support::fleet::key_ring;
 use authmesh_test_support::gossip_proxy::{GossipProxy, ProxiedNode};
 use authmesh_test_support::idp::Order;
 use authmesh_test_support::rng::Rng;
 use serde_json::{Value, json};
-use tokio::io::AsyncWriteExt;
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpStream, UdpSocket};
 
-use super::world::{DEADLINE, World};
+use super::nodes::{DEADLINE, Nodes};
 
 /// Number of nodes: the one under test, one that it receives messages from, and two that exchange others.
 const NODES: usize = 4;
 
 /// Returns the gossip counters of the first node.
-async fn counts(world: &World) -> Value {
-    world.stats(0).await["gossip"]["counts"].clone()
+async fn counts(setup: &Nodes) -> Value {
+    setup.stats(0).await["gossip"]["counts"].clone()
 }
 
 /// Waits until a counter of the first node has increased by `by`.
-async fn wait_for_increase(world: &World, counter: &str, since: &Value, by: u64) {
+async fn wait_for_increase(setup: &Nodes, counter: &str, since: &Value, by: u64) {
     let before = since[counter].as_u64().unwrap();
     eventually(&format!("{counter} increases by {by} from {before}"), async || {
-        counts(world).await[counter].as_u64().unwrap() >= before + by
+        counts(setup).await[counter].as_u64().unwrap() >= before + by
     })
     .await;
 }
 
 /// Waits until all messages have been counted, so that the counters remain the same for ten polls.
-async fn stable_counts(world: &World) -> Value {
+async fn stable_counts(setup: &Nodes) -> Value {
     let (mut last, mut polls) = (Value::Null, 0);
     eventually("the counters remain the same", async || {
-        let counts = counts(world).await;
+        let counts = counts(setup).await;
         let now = json!([counts["unopened"], counts["limited"], counts["malformed"]]);
         polls = if now == last { polls + 1 } else { 0 };
         last = now;
         polls >= 10
     })
     .await;
-    counts(world).await
+    counts(setup).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -54,20 +53,20 @@ async fn invalid_messages_are_counted_and_ignored() {
         let seed = seed.advertise;
         format!("[gossip]\nbind = \"{bind}\"\nadvertise = \"{advertise}\"\nseeds = [\"{seed}\"]\nexpect = {expect}\n")
     };
-    let mut world = World::start(NODES, |index| {
+    let mut setup = Nodes::start(NODES, |index| {
         gossip(nodes[index], nodes[usize::from(index == 0)], NODES)
     })
     .await;
-    let good = world.idp.token(Order::default()).await;
-    let revoked = world.idp.token(Order::default()).await;
+    let good = setup.cluster.idp.token(Order::default()).await;
+    let revoked = setup.cluster.idp.token(Order::default()).await;
     let target = nodes[0];
     let link = gossip_proxy.one_way(nodes[1], target);
-    let revocations = world.stats(0).await["marks"].as_u64().unwrap();
-    let load = world.load(1, Duration::from_millis(150), "/refund", good);
+    let revocations = setup.stats(0).await["marks"].as_u64().unwrap();
+    let load = setup.load(1, Duration::from_millis(150), "/refund", good);
     let mut noise = Rng::new(8, &[]);
 
     // Send random datagrams of different lengths, including oversized ones, from outside.
-    let before = counts(&world).await;
+    let before = counts(&setup).await;
     let outside = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     for length in [0, 1, 133, 134, 700, 1400, 1401, 9000, 60_000]
         .into_iter()
@@ -76,18 +75,18 @@ async fn invalid_messages_are_counted_and_ignored() {
     {
         outside.send_to(&noise.bytes(length), target.bind).await.unwrap();
     }
-    wait_for_increase(&world, "limited", &before, 50).await;
+    wait_for_increase(&setup, "limited", &before, 50).await;
 
     // Replay datagrams of a member, unchanged, truncated and modified, with the address of that member.
     link.capture();
     eventually("the link has recorded datagrams", async || link.captured().len() >= 40).await;
     let recorded = link.captured();
-    let before = counts(&world).await;
+    let before = counts(&setup).await;
     for datagram in &recorded {
         link.inject(datagram);
     }
-    wait_for_increase(&world, "replayed", &before, 30).await;
-    let before = counts(&world).await;
+    wait_for_increase(&setup, "replayed", &before, 30).await;
+    let before = counts(&setup).await;
     for datagram in &recorded {
         link.inject(&datagram[..datagram.len() - 1]);
         link.inject(&datagram[..datagram.len() / 2]);
@@ -99,7 +98,7 @@ async fn invalid_messages_are_counted_and_ignored() {
         link.inject(&[datagram.as_slice(), &noise.bytes(9_000)].concat());
     }
     // Oversized and short datagrams are refused before decryption.
-    wait_for_increase(&world, "unopened", &before, 2 * recorded.len() as u64).await;
+    wait_for_increase(&setup, "unopened", &before, 2 * recorded.len() as u64).await;
     // Replay datagrams to other nodes.
     let elsewhere = gossip_proxy.one_way(nodes[2], nodes[3]);
     elsewhere.capture();
@@ -114,24 +113,19 @@ async fn invalid_messages_are_counted_and_ignored() {
     // Start nodes of other clusters, with the same and with different keys, that use this node as a seed.
     let folder = tempfile::tempdir().unwrap();
     let other_ring = key_ring(folder.path());
-    for (ring, name) in [(world.ring(), "name = \"another\"\n"), (other_ring, "")] {
-        let before = stable_counts(&world).await;
-        let shared = NodeSettings {
-            node: "stranger",
-            key_ring: ring.to_str().unwrap(),
-            more: &format!("{name}\n{}", gossip(gossip_proxy.join(), target, 2)),
-            unready: true,
-            ..NodeSettings::default()
-        };
-        let stranger = Authmesh::start_with_settings(&world.idp.issuer(), shared).await;
-        wait_for_increase(&world, "unopened", &before, 3).await;
+    for (ring, name) in [(setup.cluster.key_ring(), "name = \"another\"\n"), (&other_ring, "")] {
+        let before = stable_counts(&setup).await;
+        let stranger = setup.cluster.node("stranger").member("stranger", ring).cluster(name);
+        let stranger = stranger.sections(&gossip(gossip_proxy.join(), target, 2));
+        let stranger = stranger.unready().start().await;
+        wait_for_increase(&setup, "unopened", &before, 3).await;
         let stats = stranger.try_admin("/v1/stats", DEADLINE).await.unwrap().json();
         assert_eq!(stats["gossip"]["members"], 0, "the node must not join this cluster");
     }
 
     // Open idle streams, and one that sends endless data.
     let mut silent = Vec::new();
-    let before = stable_counts(&world).await;
+    let before = stable_counts(&setup).await;
     for _ in 0..40 {
         silent.push(TcpStream::connect(target.bind).await.unwrap());
     }
@@ -146,10 +140,10 @@ async fn invalid_messages_are_counted_and_ignored() {
     };
     let ended = tokio::time::timeout(DEADLINE, writing).await;
     assert!(ended.is_ok(), "the node must close the stream");
-    wait_for_increase(&world, "limited", &before, 20).await;
+    wait_for_increase(&setup, "limited", &before, 20).await;
 
     let order = json!({ "token": revoked, "wait_for": "all_live", "deadline_seconds": 12 });
-    let receipt = world.fleet.node(0).revoke(&order).await;
+    let receipt = setup.fleet.node(0).revoke(&order).await;
     assert_eq!(receipt["state"], "committed", "{receipt}");
     assert_eq!(
         receipt["confirmed_by"].as_array().unwrap().len(),
@@ -157,10 +151,10 @@ async fn invalid_messages_are_counted_and_ignored() {
         "{receipt}"
     );
     drop(silent);
-    world.coherent().await;
+    setup.coherent().await;
     load.stop(20).await;
     for index in 0..NODES {
-        let stats = world.stats(index).await;
+        let stats = setup.stats(index).await;
         assert_eq!(
             stats["marks"],
             revocations + 1,
@@ -168,12 +162,12 @@ async fn invalid_messages_are_counted_and_ignored() {
         );
         assert_eq!(stats["gossip"]["lost_statements"], 0, "{stats}");
     }
-    let log = world.fleet.node_mut(0).process().log();
+    let log = setup.fleet.node_mut(0).process().log();
     assert!(
         log.contains("rejected gossip that was replayed or did not come from a member"),
         "the log must contain a warning"
     );
-    let metrics = world.fleet.node(0).get("/metrics").await;
+    let metrics = setup.fleet.node(0).get("/metrics").await;
     for result in ["limited", "replayed", "unopened"] {
         let row = metrics.body.lines().find(|line| {
             line.starts_with("authmesh_gossip_datagrams_total") && line.contains(&format!("\"{result}\""))

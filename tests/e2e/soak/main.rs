@@ -4,6 +4,6 @@
 
 mod bad_input;
 mod memory;
+mod nodes;
 mod real_provider;
 mod status_page;
-mod world;

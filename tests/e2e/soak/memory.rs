@@ -18,7 +18,7 @@ use serde_json::json;
 use tempfile::NamedTempFile;
 use tokio::task::JoinSet;
 
-use super::world::DEADLINE;
+use super::nodes::DEADLINE;
 
 const MIB: u64 = 1 << 20;
 const MEMORY_LIMIT: u64 = 128 * MIB;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use authmesh_test_support::idp::{Idp, Order};
 use authmesh_test_support::redis_server::RedisServer;
 
-use super::world::{Load, World};
+use super::nodes::{Load, Nodes};
 
 /// Number of nodes. Three are enough to share fetches, and leave time for the load.
 const NODES: usize = 3;
@@ -25,9 +25,9 @@ const PHASE: Duration = Duration::from_secs(3);
 #[tokio::test(flavor = "multi_thread")]
 async fn rotations_under_load_cause_no_errors() {
     let redis = RedisServer::start(&[]).await;
-    let world = World::start(NODES, |_| format!("[redis]\nurl = {:?}\n", redis.url())).await;
-    let idp = &world.idp;
-    let load = world.load(CLIENTS, PAUSE, "/", idp.token(Order::default()).await);
+    let setup = Nodes::start(NODES, |_| format!("[redis]\nurl = {:?}\n", redis.url())).await;
+    let idp = &setup.cluster.idp;
+    let load = setup.load(CLIENTS, PAUSE, "/", idp.token(Order::default()).await);
     add_tokens(idp, &load).await;
     for _ in 0..ROTATIONS {
         idp.rotate(true).await;

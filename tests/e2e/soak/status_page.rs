@@ -21,7 +21,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::process::Command;
 
-use super::world::DEADLINE;
+use super::nodes::DEADLINE;
 
 const NODES: u64 = 1_000;
 const REVOCATIONS: usize = 100_000;

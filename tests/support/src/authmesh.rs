@@ -12,11 +12,12 @@ use tempfile::TempDir;
 use crate::certificates::{Authority, CertifiedKey};
 use crate::client::{Answer, http, send, trusting, try_send};
 use crate::manual::block;
+use crate::node_builder::{NodeBuilder, server_command};
 use crate::ports::Port;
 use crate::process::{NotReady, Process, command, started};
 use crate::tools;
 
-const READY_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(20);
 /// The admin credential of all nodes.
 pub const ADMIN_TOKEN: &str = "end-to-end-admin-credential";
 
@@ -122,77 +123,15 @@ pub struct Authmesh {
     node_site: NodeSite,
 }
 
-/// Further settings of a node, for example to join a cluster.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct NodeSettings<'a> {
-    /// Name of the node.
-    pub node: &'a str,
-    /// URLs of the shared Redis. Empty for none.
-    pub redis: &'a [String],
-    /// Path of the shared key ring file. Empty for none.
-    pub key_ring: &'a str,
-    /// Further settings of the section `cluster`, if there is a key ring.
-    pub cluster: &'a str,
-    /// Further settings of the section `server`.
-    pub server: &'a str,
-    /// Further settings of the issuer.
-    pub issuer: &'a str,
-    /// Further sections of the configuration.
-    pub more: &'a str,
-    /// Whether to wait only until the node listens, for a node that cannot become ready yet.
-    pub unready: bool,
-    /// A line of Bash that prepares the process, in which `exec "$@"` runs the program. Empty for none.
-    pub shell: &'a str,
-}
-
-impl NodeSettings<'_> {
-    fn command(&self, binary: &Path) -> Command {
-        if self.shell.is_empty() {
-            return command(binary);
-        }
-        let mut run = command("bash");
-        run.args(["-c", self.shell, "authmesh"]).arg(binary);
-        run
-    }
-
-    fn extra_sections(&self) -> String {
-        let mut text = String::new();
-        if !self.key_ring.is_empty() {
-            text.push_str(&format!(
-                "\n[cluster]\nnode = \"{}\"\nkey_ring_file = \"{}\"\n{}",
-                self.node, self.key_ring, self.cluster
-            ));
-        }
-        if !self.redis.is_empty() {
-            text.push_str(&format!("\n[redis]\nurl = {:?}\n", self.redis));
-        }
-        text + self.more
-    }
-}
-
 impl Authmesh {
     /// Starts a node for one issuer, and waits until it is ready.
     pub async fn start(issuer: &str) -> Self {
-        Self::start_with_settings(issuer, NodeSettings::default()).await
+        Self::builder(issuer).start().await
     }
 
-    /// Like [`start`](Self::start), with further settings, for example to join a cluster.
-    pub async fn start_with_settings(issuer: &str, settings: NodeSettings<'_>) -> Self {
-        let binary = tools::authmesh_binary();
-        started(async || {
-            let node_site = NodeSite::on_loopback(0);
-            let base_config = node_site.base_config(issuer, "trace");
-            let leeway = "leeway = \"0s\"\n";
-            let explain = "explain = true\n";
-            let base_config = base_config.replace(explain, &format!("{explain}{}", settings.server));
-            let config =
-                base_config.replace(leeway, &format!("{leeway}{}", settings.issuer)) + &settings.extra_sections();
-            let mut node = Self::launch(node_site, "authmesh", &config, settings.command(&binary));
-            let path = if settings.unready { "/livez" } else { "/readyz" };
-            node.answering(path, READY_TIMEOUT).await?;
-            Ok(node)
-        })
-        .await
+    /// Prepares a node for one issuer, with further settings.
+    pub fn builder(issuer: &str) -> NodeBuilder {
+        NodeBuilder::new(issuer)
     }
 
     /// Starts a node with few log messages, as in production, for measurements.
@@ -201,13 +140,8 @@ impl Authmesh {
     }
 
     /// Like [`start_quiet`](Self::start_quiet), with further settings of the section `server`, and a line of Bash as in
-    /// [`NodeSettings::shell`].
+    /// [`NodeBuilder::shell`].
     pub async fn start_measured(issuer: &str, server: &str, shell: &str) -> Self {
-        let binary = tools::authmesh_binary();
-        let settings = NodeSettings {
-            shell,
-            ..NodeSettings::default()
-        };
         // Instruction counters make a program about fifty times slower.
         let deadline = if shell.is_empty() {
             READY_TIMEOUT
@@ -220,7 +154,7 @@ impl Authmesh {
                 .base_config(issuer, "warn")
                 .replace("claim_headers", "# claim_headers");
             let config = config.replace("explain = true", server);
-            let mut node = Self::launch(node_site, "authmesh", &config, settings.command(&binary));
+            let mut node = Self::launch(node_site, "authmesh", &config, server_command(shell));
             node.answering("/readyz", deadline).await?;
             Ok(node)
         })

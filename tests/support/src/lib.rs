@@ -14,6 +14,8 @@
 //! | [`repository`] | the files of this repository |
 //! | [`manual`] | the pages of the manual and their code blocks |
 //! | [`authmesh`] | the binary under test with a configuration file |
+//! | [`node_builder`] | further settings of such a node |
+//! | [`cluster`] | what the nodes of a test share: a provider, a Redis and a key ring |
 //! | [`fleet`] | several nodes, which can be killed, suspended and restarted separately |
 //! | [`gossip_proxy`] | a proxy that duplicates, reorders, records and injects datagrams between nodes |
 //! | [`relay`] | a TCP relay that can delay, change, reroute or stall connections |
@@ -47,6 +49,7 @@ pub mod authmesh;
 pub mod bench;
 pub mod certificates;
 pub mod client;
+pub mod cluster;
 pub mod dev;
 pub mod envoy;
 pub mod fleet;
@@ -58,6 +61,7 @@ pub mod manual;
 pub mod mock_provider;
 pub mod netns;
 mod nginx;
+pub mod node_builder;
 pub mod packages;
 pub mod pgbouncer;
 pub mod ports;
@@ -75,6 +79,11 @@ pub mod tools;
 pub mod upstream;
 
 pub use authmesh_testkit::forge;
+
+/// The time in seconds since the Unix epoch.
+pub fn now() -> u64 {
+    std::time::UNIX_EPOCH.elapsed().expect("it is after 1970").as_secs()
+}
 
 /// Waits until the condition is true, for at most a minute, which is enough for busy machines.
 pub async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {

@@ -1,18 +1,16 @@
 //! Nodes that accept JWTs, opaque tokens and API keys, and what the test service offers beside `/orders`.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-use authmesh_test_support::authmesh::{Authmesh, NodeSite};
-use authmesh_test_support::client::Method;
-use authmesh_test_support::client::{Answer, http, send};
-use authmesh_test_support::fleet::{Fleet, Program, key_ring};
+use authmesh_test_support::authmesh::Authmesh;
+use authmesh_test_support::client::{Answer, Method, http, send};
+use authmesh_test_support::cluster::Cluster;
+use authmesh_test_support::fleet::{Fleet, key_ring};
 use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::packages::Service;
 use authmesh_test_support::process::{command, run};
-use authmesh_test_support::redis_server::RedisServer;
-use authmesh_test_support::tools;
+use authmesh_test_support::{now, tools};
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
 use crate::followers::{NAME, SETTINGS, secret};
 
@@ -22,55 +20,44 @@ pub(super) const API_KEYS_ISSUER: &str = "https://auth.example.com/api-keys";
 
 pub(super) struct Deployment {
     pub(super) fleet: Fleet,
-    /// Issues JWTs.
-    pub(super) signer: MockProvider,
+    /// Its provider issues JWTs.
+    pub(super) cluster: Cluster,
     /// Issues opaque tokens.
     pub(super) introspected: MockProvider,
     pub(super) secret: String,
-    _redis: RedisServer,
-    _folder: TempDir,
 }
 
 impl Deployment {
     /// Starts one node. It caches the responses about opaque tokens for `lifetime`.
     pub(super) async fn start(lifetime: &str) -> Self {
-        let (signer, introspected) = (MockProvider::start().await, MockProvider::start().await);
-        let (redis, folder) = (RedisServer::start(&[]).await, tempfile::tempdir().unwrap());
-        let (ring, path) = (key_ring(folder.path()), folder.path().display());
-        std::fs::create_dir(folder.path().join("tokens")).unwrap();
-        let tokens_ring = key_ring(&folder.path().join("tokens"));
-        std::fs::write(folder.path().join("secret"), "a-secret-at-the-provider").unwrap();
+        let (cluster, introspected) = (Cluster::start().await, MockProvider::start().await);
+        let path = cluster.folder().display();
+        std::fs::create_dir(cluster.folder().join("tokens")).unwrap();
+        let tokens_ring = key_ring(&cluster.folder().join("tokens"));
+        let secret_file = cluster.write("secret", "a-secret-at-the-provider");
         let tokens = format!(
             "[tokens]\ndatabase = \"sqlite://{path}/tokens.db\"\nkey_ring_file = {tokens_ring:?}\n\
              issuer = {OWN_ISSUER:?}\naudience = {NAME:?}\n"
         );
         let sections = format!(
-            "[cluster]\nkey_ring_file = {ring:?}\n[redis]\nurl = {:?}\n\
-             [[issuers]]\nurl = {:?}\naudience = {NAME:?}\nvalidate = \"introspection\"\n\
-             [issuers.upstream]\nclient_id = \"authmesh\"\nclient_secret_file = \"{path}/secret\"\n\
+            "[[issuers]]\nurl = {:?}\naudience = {NAME:?}\nvalidate = \"introspection\"\n\
+             [issuers.upstream]\nclient_id = \"authmesh\"\nclient_secret_file = {secret_file:?}\n\
              lifetime = {lifetime:?}\n{tokens}",
-            redis.url(),
             introspected.issuer(),
         );
         let server = format!("{SETTINGS}followers_may_sign_out = [{NAME:?}]\n");
-        let config = |site: &NodeSite| {
-            let base_config = site.base_config(&signer.issuer(), "info");
-            base_config.replace("explain = true\n", &server) + &sections
-        };
-        let file = folder.path().join("migrate.toml");
-        std::fs::write(&file, tokens).unwrap();
+        let node = cluster.node("a").log_level("info").server(&server).sections(&sections);
+        let file = cluster.write("migrate.toml", &tokens);
         run(command(tools::authmesh_binary())
             .args(["tokens", "migrate", "--config"])
             .arg(file));
-        let mut fleet = Fleet::start_programs(1, |_| Program::authmesh(), config).await;
+        let mut fleet = Fleet::start(1, |site| node.config(site)).await;
         fleet.ready(READY_TIMEOUT).await;
         Self {
             secret: secret(fleet.node(0)),
             fleet,
-            signer,
+            cluster,
             introspected,
-            _redis: redis,
-            _folder: folder,
         }
     }
 
@@ -98,10 +85,6 @@ impl Deployment {
         assert!(created.status < 300, "{created:?}");
         created.json()
     }
-}
-
-pub(super) fn now() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
 }
 
 /// A field of the package's status.

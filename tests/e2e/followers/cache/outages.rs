@@ -1,12 +1,11 @@
 //! What services do when the provider changes its mind or stops, and when the nodes stop or are too old.
 
+use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::fleet::Program;
-use authmesh_test_support::mock_provider::MockProvider;
-use authmesh_test_support::redis_server::RedisServer;
-use authmesh_test_support::{eventually, tools};
+use authmesh_test_support::{eventually, now, tools};
 use serde_json::json;
 
-use super::deployment::{Deployment, READY_TIMEOUT, Stream, cache, count, now, sign_out, status};
+use super::deployment::{Deployment, READY_TIMEOUT, Stream, cache, count, sign_out, status};
 use super::servers::{Language, Servers};
 use crate::followers::secret;
 use crate::followers::setups::start_nodes;
@@ -17,7 +16,7 @@ pub(super) async fn without_nodes(language: Language) {
     let services = servers.start_each(&deployment.url(), &deployment.secret).await;
     let opaque = |name: &str| deployment.opaque_token(json!({ "sub": name, "jti": name }));
     let (disabled, overdue) = (opaque("disabled"), opaque("overdue"));
-    let [cached, revoked, unseen] = ["cached", "revoked", "unseen"].map(|name| deployment.signer.token(name));
+    let [cached, revoked, unseen] = ["cached", "revoked", "unseen"].map(|name| deployment.cluster.idp.token(name));
     let (mut of_disabled, mut lasting) = (Vec::new(), Vec::new());
     for service in &services {
         for token in [&cached, &revoked, &overdue] {
@@ -35,13 +34,14 @@ pub(super) async fn without_nodes(language: Language) {
         service.until(&disabled, 401).await;
     }
 
-    let issuer = deployment.signer.issuer();
+    let issuer = deployment.cluster.idp.issuer();
     deployment
         .node()
         .revoke(&json!({ "subject": "revoked", "issuer": issuer }))
         .await;
     let brief = deployment
-        .signer
+        .cluster
+        .idp
         .token_with(json!({ "sub": "brief", "exp": now() + 10 }));
     let mut expiring = Vec::new();
     for service in &services {
@@ -85,9 +85,9 @@ pub(super) async fn without_nodes(language: Language) {
 
 pub(super) async fn without_the_provider(language: Language) {
     let servers = Servers::install(language);
-    let (idp, redis) = (MockProvider::start().await, RedisServer::start(&[]).await);
-    let folder = tempfile::tempdir().unwrap();
-    let fleet = start_nodes(1, &Program::authmesh(), &idp.issuer(), &redis, folder.path()).await;
+    let cluster = Cluster::start().await;
+    let idp = &cluster.idp;
+    let fleet = start_nodes(&cluster, 1, &Program::authmesh()).await;
     let (url, secret) = (format!("http://{}", fleet.node(0).address()), secret(fleet.node(0)));
     for worker in servers.start_workers(8, &url, &secret).await {
         worker
@@ -111,9 +111,9 @@ pub(super) async fn with_an_old_node(language: Language) {
         tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set");
     };
     let servers = Servers::install(language);
-    let (idp, redis) = (MockProvider::start().await, RedisServer::start(&[]).await);
-    let folder = tempfile::tempdir().unwrap();
-    let fleet = start_nodes(1, &program, &idp.issuer(), &redis, folder.path()).await;
+    let cluster = Cluster::start().await;
+    let idp = &cluster.idp;
+    let fleet = start_nodes(&cluster, 1, &program).await;
     let (url, secret) = (format!("http://{}", fleet.node(0).address()), secret(fleet.node(0)));
     for worker in servers.start_workers(1, &url, &secret).await {
         eventually("the stream works", async || status(&worker, "coherent").await == true).await;

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use authmesh_test_support::client::Method;
+use authmesh_test_support::now;
 use authmesh_test_support::packages::Service;
 use serde_json::{Value, json};
 
-use super::deployment::{API_KEYS_ISSUER, Deployment, Stream, cache, count, now, sign_out};
+use super::deployment::{API_KEYS_ISSUER, Deployment, Stream, cache, count, sign_out};
 use super::servers::{Language, Servers};
 use crate::followers::slow_link::SlowLink;
 
@@ -82,8 +83,9 @@ impl Scenario {
 
     async fn revocations_of_tokens(&self) {
         let Deployment {
-            signer, introspected, ..
+            cluster, introspected, ..
         } = &self.deployment;
+        let signer = &cluster.idp;
         let jwt = |claims| signer.token_with(claims);
         let opaque = |claims| self.deployment.opaque_token(claims);
         let formats: [(String, &dyn Fn(Value) -> String); 2] =
@@ -163,7 +165,7 @@ impl Scenario {
     }
 
     async fn invalid_tokens_and_route_rules(&self) {
-        let signer = &self.deployment.signer;
+        let signer = &self.deployment.cluster.idp;
         let invalid = [
             signer.token_with(json!({ "aud": "another-api" })),
             signer.token_with(json!({ "iat": now() - 20, "exp": now() - 10 })),
@@ -218,7 +220,7 @@ impl Scenario {
     }
 
     async fn streams_close(&self) {
-        let signer = &self.deployment.signer;
+        let signer = &self.deployment.cluster.idp;
         let tokens =
             [claims("by-subject"), claims("by-claim"), claims("stays")].map(|claims| signer.token_with(claims));
         let mut streams = [Vec::new(), Vec::new(), Vec::new()];
@@ -242,7 +244,7 @@ impl Scenario {
 
     /// Comes last, because it holds the streams of revocations back.
     async fn sign_outs(&self) {
-        let (signer, issuer) = (&self.deployment.signer, self.deployment.signer.issuer());
+        let (signer, issuer) = (&self.deployment.cluster.idp, self.deployment.cluster.idp.issuer());
         let mut users = Vec::new();
         for service in &self.services {
             let subject = format!("user-{}", service.port.number());

@@ -1,6 +1,7 @@
 //! A node with TLS and a private CA, whose list of followers changes.
 
 use authmesh_test_support::certificates::Authority;
+use authmesh_test_support::cluster::{Cluster, NoRedis};
 use authmesh_test_support::eventually;
 use authmesh_test_support::mock_provider::MockProvider;
 use serde_json::json;
@@ -11,12 +12,9 @@ use crate::followers::{SETTINGS, node};
 
 pub(super) async fn run(language: Language) {
     let servers = Servers::install(language);
-    let (idp, authority, folder) = (
-        MockProvider::start().await,
-        Authority::new(),
-        tempfile::tempdir().unwrap(),
-    );
-    let (mut node, secret) = node(&idp.issuer(), folder.path()).await;
+    let (idp, authority) = (MockProvider::start().await, Authority::new());
+    let cluster = Cluster::new(&idp, NoRedis);
+    let (mut node, secret) = node(&cluster).await;
     node.enable_tls(&authority, &authority.sign("node")).await;
     let url = format!("https://{}", node.address());
     let service = servers.start_with_ca(&url, &secret, authority.certificate()).await;

@@ -3,19 +3,18 @@
 mod faults;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::Path;
 use std::sync::Mutex;
 
-use authmesh_test_support::authmesh::{Authmesh, NodeSettings, NodeSite};
+use authmesh_test_support::authmesh::{Authmesh, NodeSite};
 use authmesh_test_support::client::Method;
+use authmesh_test_support::cluster::{Cluster, NoRedis};
 use authmesh_test_support::eventually;
-use authmesh_test_support::fleet::key_ring;
 use authmesh_test_support::mock_provider::MockProvider;
+use authmesh_test_support::node_builder::NodeBuilder;
 use serde_json::json;
 
 use self::faults::{BrokenRedis, Certificate, Fault, documented_rules};
-use super::redis::{REFUND, authmesh, coherent, until};
-use super::steps::{log_line, revoke_subject};
+use super::steps::{REFUND, authmesh, coherent, log_line, revoke_subject, until};
 
 const PARALLEL_CASES: usize = 6;
 const ALL_SLOTS: Fault = Fault::Cluster(Some(16_383));
@@ -140,9 +139,7 @@ fn other_cases() -> Vec<Case> {
 #[test]
 fn revocations_work_or_doctor_names_the_cause() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let idp = runtime.block_on(MockProvider::start());
-    let folder = tempfile::tempdir().unwrap();
-    let ring = key_ring(folder.path());
+    let cluster = Cluster::new(runtime.block_on(MockProvider::start()), NoRedis);
     let cases = Mutex::new(other_cases().into_iter().chain(command_cases()));
     let failed = Mutex::new(Vec::new());
     let next_case = || cases.lock().unwrap().next();
@@ -150,7 +147,7 @@ fn revocations_work_or_doctor_names_the_cause() {
         for _ in 0..PARALLEL_CASES {
             scope.spawn(|| {
                 while let Some(case) = next_case() {
-                    if catch_unwind(AssertUnwindSafe(|| runtime.block_on(check(&case, &idp, &ring)))).is_err() {
+                    if catch_unwind(AssertUnwindSafe(|| runtime.block_on(check(&case, &cluster)))).is_err() {
                         failed.lock().unwrap().push(format!("{case:?}"));
                     }
                 }
@@ -166,21 +163,19 @@ fn revocations_work_or_doctor_names_the_cause() {
     );
 }
 
-async fn check(case: &Case, idp: &MockProvider, ring: &Path) {
+async fn check(case: &Case, cluster: &Cluster<MockProvider, NoRedis>) {
     let redis = BrokenRedis::start(&case.faults).await;
     let timeouts = if case.faults == [Fault::Frozen] {
         ""
     } else {
         LONG_TIMEOUTS
     };
-    let any_policy = case.faults.contains(&Fault::AnyPolicyAllowed);
-    let cluster = Cluster {
-        idp,
-        ring,
+    let nodes = Nodes {
+        cluster,
         redis: redis.section() + timeouts,
-        danger: format!("any_eviction_policy = {any_policy}\n"),
+        has_any_policy: case.faults.contains(&Fault::AnyPolicyAllowed),
     };
-    let (code, output) = cluster.doctor();
+    let (code, output) = nodes.doctor();
     let (expected_code, level) = match case.outcome {
         Outcome::Works => (0, "ok"),
         Outcome::Warns => (0, "warn"),
@@ -193,9 +188,9 @@ async fn check(case: &Case, idp: &MockProvider, ring: &Path) {
     match case.outcome {
         Outcome::Works | Outcome::Warns => {
             assert_eq!(redis.server.cli(&["DBSIZE"]), "0", "doctor leaves no keys: {case:?}");
-            cluster.assert_revocations_work().await;
+            nodes.assert_revocations_work().await;
         }
-        Outcome::FailsOnNode => cluster.assert_node_reports(&case.text).await,
+        Outcome::FailsOnNode => nodes.assert_node_reports(&case.text).await,
         Outcome::Fails => {}
     }
 }
@@ -206,50 +201,36 @@ fn assert_no_debug_output(text: &str) {
     }
 }
 
-/// The settings that all nodes of a case share.
-struct Cluster<'a> {
-    idp: &'a MockProvider,
-    ring: &'a Path,
+/// The nodes of one case.
+struct Nodes<'a> {
+    cluster: &'a Cluster<MockProvider, NoRedis>,
     /// The section `redis`.
     redis: String,
-    /// Further lines of the section `danger`.
-    danger: String,
+    has_any_policy: bool,
 }
 
-impl Cluster<'_> {
-    /// What follows the basic configuration, which ends in the section `danger`.
-    fn config(&self, node: &str) -> String {
-        let Self {
-            ring, redis, danger, ..
-        } = self;
-        format!("{danger}\n[cluster]\nname = \"orders\"\nnode = \"{node}\"\nkey_ring_file = {ring:?}\n{redis}{REFUND}")
+impl Nodes<'_> {
+    fn node(&self, name: &str) -> NodeBuilder {
+        let node = self.cluster.node(name).cluster("name = \"orders\"\n").log_level("info");
+        let node = node.danger(&format!("any_eviction_policy = {}\n", self.has_any_policy));
+        node.sections(&self.redis).sections(REFUND)
     }
 
     /// Runs `doctor` while no node is running.
     fn doctor(&self) -> (i32, String) {
-        let node_site = NodeSite::on_loopback(0);
-        let file = node_site.folder().join("authmesh.toml");
-        std::fs::write(
-            &file,
-            node_site.base_config(&self.idp.issuer(), "info") + &self.config("a"),
-        )
-        .unwrap();
+        let site = NodeSite::on_loopback(0);
+        let file = site.folder().join("authmesh.toml");
+        std::fs::write(&file, self.node("a").config(&site)).unwrap();
         authmesh(&["doctor", "--config", file.to_str().unwrap()])
     }
 
     async fn start_node(&self, name: &str) -> Authmesh {
-        let settings = NodeSettings {
-            more: &self.config(name),
-            unready: true,
-            shell: "AUTHMESH_LOG_LEVEL=info exec \"$@\"",
-            ..NodeSettings::default()
-        };
-        Authmesh::start_with_settings(&self.idp.issuer(), settings).await
+        self.node(name).unready().start().await
     }
 
     async fn assert_revocations_work(&self) {
         let (mut a, b) = tokio::join!(self.start_node("a"), self.start_node("b"));
-        let (alice, bob) = (self.idp.token("alice"), self.idp.token("bob"));
+        let (alice, bob) = (self.cluster.idp.token("alice"), self.cluster.idp.token("bob"));
         coherent(&[&a, &b], &alice).await;
         revoke_subject(&a, "alice").await;
         until(&b, "/", &alice, 401, 403).await;
@@ -276,16 +257,15 @@ impl Cluster<'_> {
 /// The node stays coherent, so only the failing commits show that something is wrong.
 #[tokio::test(flavor = "multi_thread")]
 async fn rejected_commits_are_reported_until_redis_accepts_them() {
-    let (idp, folder) = (MockProvider::start().await, tempfile::tempdir().unwrap());
+    let cluster = Cluster::new(MockProvider::start().await, NoRedis);
     let redis = BrokenRedis::start(&[Fault::Acl(String::new())]).await;
-    let cluster = Cluster {
-        idp: &idp,
-        ring: &key_ring(folder.path()),
+    let nodes = Nodes {
+        cluster: &cluster,
         redis: redis.section(),
-        danger: String::new(),
+        has_any_policy: false,
     };
-    let (mut a, b) = tokio::join!(cluster.start_node("a"), cluster.start_node("b"));
-    let alice = idp.token("alice");
+    let (mut a, b) = tokio::join!(nodes.start_node("a"), nodes.start_node("b"));
+    let alice = cluster.idp.token("alice");
     coherent(&[&a, &b], &alice).await;
     let failing_seconds = async |node: &Authmesh| -> u64 {
         let metrics = node.get("/metrics").await.body;

@@ -198,12 +198,11 @@ async fn a_wrong_audience_is_shown_with_the_accepted_ones() {
 async fn a_failing_outbound_proxy_is_named_without_its_password() {
     let (idp, closed_port) = (MockProvider::start().await, Port::reserve());
     let proxy = closed_port.address();
-    let settings = NodeSettings {
-        shell: &format!("HTTP_PROXY=http://me:p@hunter2@{proxy} NO_PROXY= exec \"$@\""),
-        unready: true,
-        ..NodeSettings::default()
-    };
-    let node = Authmesh::start_with_settings(&idp.issuer(), settings).await;
+    let node = Authmesh::builder(&idp.issuer())
+        .shell(&format!("HTTP_PROXY=http://me:p@hunter2@{proxy} NO_PROXY= exec \"$@\""))
+        .unready()
+        .start()
+        .await;
     let (_, text) = explain(&node, &[], &idp.token("alice"));
     assert_has(
         &text,

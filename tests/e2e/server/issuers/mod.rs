@@ -4,7 +4,7 @@ mod causes;
 mod doctor;
 mod shapes;
 
-use authmesh_test_support::authmesh::{ADMIN_TOKEN, Authmesh, NodeSettings};
+use authmesh_test_support::authmesh::{ADMIN_TOKEN, Authmesh};
 use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::process::command;
 use authmesh_test_support::tools;
@@ -26,13 +26,12 @@ async fn start_at(url: &str, issuer: &str, more: &str) -> Authmesh {
         true => format!("{issuer}upstream.client_secret_file = \"admin-token\"\n"),
         false => issuer.to_owned(),
     };
-    let settings = NodeSettings {
-        issuer: &issuer,
-        more,
-        unready: true,
-        ..NodeSettings::default()
-    };
-    Authmesh::start_with_settings(url, settings).await
+    Authmesh::builder(url)
+        .issuer(&issuer)
+        .sections(more)
+        .unready()
+        .start()
+        .await
 }
 
 /// A section for a Keycloak realm whose JWKS is that of the mock.

@@ -1,22 +1,16 @@
 //! Valid tokens and keys work in the shapes in which real providers and gateways send them.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use authmesh_core::jose::pair::KeyPair;
 use authmesh_core::jose::{Algorithm, base64url};
 use authmesh_test_support::client::{http, send};
-use authmesh_test_support::fleet::key_ring;
+use authmesh_test_support::cluster::{Cluster, NoRedis};
 use authmesh_test_support::gateway::{Gateway, Kind};
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::upstream::Upstream;
-use authmesh_test_support::{forge, repository};
+use authmesh_test_support::{forge, now, repository};
 use serde_json::{Value, json};
 
 use super::*;
-
-fn now() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
-}
 
 /// `cnf` is that of Keycloak 26.7.3.
 #[tokio::test(flavor = "multi_thread")]
@@ -139,24 +133,17 @@ async fn a_logout_token_without_sub_is_named_as_the_cause() {
 }
 
 /// Starts a node with a key ring, and these further settings of the section `server`.
-async fn start_with_ring(idp: &MockProvider, folder: &tempfile::TempDir, server: &str, more: &str) -> Authmesh {
-    let ring = key_ring(folder.path());
-    let settings = NodeSettings {
-        node: "a",
-        key_ring: ring.to_str().unwrap(),
-        cluster: "claim_revocations = true\n",
-        server,
-        more,
-        ..NodeSettings::default()
-    };
-    Authmesh::start_with_settings(&idp.issuer(), settings).await
+async fn start_with_ring(cluster: &Cluster<&MockProvider, NoRedis>, server: &str, more: &str) -> Authmesh {
+    let node = cluster.node("a").cluster("claim_revocations = true\n");
+    node.server(server).sections(more).start().await
 }
 
 /// Hydra writes `scp` as a list, and zitadel/oidc cannot parse a list in `scope`.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_scope_of_an_introspection_response_is_a_string_or_absent() {
-    let (idp, folder) = (MockProvider::start().await, tempfile::tempdir().unwrap());
-    let node = start_with_ring(&idp, &folder, "clients = \"billing=orders-api\"\n", "").await;
+    let idp = MockProvider::start().await;
+    let cluster = Cluster::new(&idp, NoRedis);
+    let node = start_with_ring(&cluster, "clients = \"billing=orders-api\"\n", "").await;
     let (_, secret, _) = node.command(&["client-secret", "billing"]);
     for (claims, expected) in [
         (json!({ "scope": [] }), None),
@@ -178,9 +165,10 @@ async fn the_scope_of_an_introspection_response_is_a_string_or_absent() {
 /// The roles have Zitadel's shape, and the organizations that of Keycloak's mapper with `addOrganizationId`.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_keys_of_an_object_count_in_routes_headers_and_revocations() {
-    let (idp, folder) = (MockProvider::start().await, tempfile::tempdir().unwrap());
+    let idp = MockProvider::start().await;
+    let cluster = Cluster::new(&idp, NoRedis);
     let route = "[[routes]]\npath = \"/reports\"\nroles_any = [\"admin\"]\n";
-    let node = start_with_ring(&idp, &folder, "", &(keycloak(&idp) + route)).await;
+    let node = start_with_ring(&cluster, "", &(keycloak(&idp) + route)).await;
     let user = |role: &str, organization: &str| {
         idp.token_with(json!({
             "iss": KEYCLOAK, "typ": "Bearer", "azp": "web",
@@ -215,11 +203,10 @@ async fn the_keys_of_an_object_count_in_routes_headers_and_revocations() {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_proxy_can_pass_the_token_in_another_header() {
     let (idp, upstream) = (MockProvider::start().await, Upstream::start().await);
-    let settings = NodeSettings {
-        server: "token_header = \"X-API-Key\"\n",
-        ..NodeSettings::default()
-    };
-    let node = Authmesh::start_with_settings(&idp.issuer(), settings).await;
+    let node = Authmesh::builder(&idp.issuer())
+        .server("token_header = \"X-API-Key\"\n")
+        .start()
+        .await;
     let (alice, bob) = (idp.token("alice"), idp.token("bob"));
     let nginx = "proxy_set_header X-API-Key $http_x_api_key; proxy_set_header Authorization ";
     let envoy = format!("- exact: x-api-key\n{:26}- exact: cookie", "");

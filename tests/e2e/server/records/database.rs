@@ -4,7 +4,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
-use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
+use authmesh_test_support::authmesh::Authmesh;
 use authmesh_test_support::certificates::Authority;
 use authmesh_test_support::client::Method;
 use authmesh_test_support::mock_provider::MockProvider;
@@ -229,12 +229,11 @@ impl<'a> Database<'a> {
     }
 
     async fn start_node(&self, idp: &MockProvider) -> Authmesh {
-        let settings = NodeSettings {
-            more: &self.section,
-            shell: OBEY_FILE_MODES,
-            ..NodeSettings::default()
-        };
-        Authmesh::start_with_settings(&idp.issuer(), settings).await
+        Authmesh::builder(&idp.issuer())
+            .sections(&self.section)
+            .shell(OBEY_FILE_MODES)
+            .start()
+            .await
     }
 
     /// The exit code of `doctor`, and its findings about the database as lines with their level. No node is asked.

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use authmesh_test_support::authmesh::{Authmesh, NodeSettings};
+use authmesh_test_support::authmesh::Authmesh;
 use authmesh_test_support::client::{Answer, Method, http, send};
 use authmesh_test_support::fleet::key_ring;
 use authmesh_test_support::mock_provider::MockProvider;
@@ -77,11 +77,12 @@ impl Records {
         let (file, section) = configure(folder.path(), &format!("sqlite://{path}/tokens.db"));
         assert_eq!(authmesh(&["tokens", "migrate"], &file, "").await.0, 0);
         let listen = api.address();
-        let settings = NodeSettings {
-            more: &format!("{section}listen = \"{listen}\"\n[audit]\nfile = \"{path}/audit.jsonl\"\n"),
-            ..NodeSettings::default()
-        };
-        let node = Authmesh::start_with_settings(&idp.issuer(), settings).await;
+        let node = Authmesh::builder(&idp.issuer())
+            .sections(&format!(
+                "{section}listen = \"{listen}\"\n[audit]\nfile = \"{path}/audit.jsonl\"\n"
+            ))
+            .start()
+            .await;
         let order = json!({ "kind": "api-key", "owner": "web", "scopes": ["tokens:issue", "tokens:end"] });
         let key = node.admin(Method::POST, "/v1/tokens", Some(&order)).await;
         let service_key = text(&key.expect(201, "the service's key").json()["value"]).to_owned();

@@ -1,7 +1,5 @@
 //! The mock provider's signing keys, and the tokens that they sign.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use authmesh_core::jose::Algorithm;
 use authmesh_core::jose::pair::KeyPair;
 use serde_json::{Value, json};
@@ -91,10 +89,7 @@ impl Keys {
 
 impl MockKey {
     fn sign(&self, kid: &str, issuer: &str, extra_claims: Value) -> String {
-        let now = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .expect("the clock is right");
-        let now = now.as_secs();
+        let now = crate::now();
         let mut claims = json!({"iss": issuer, "aud": AUDIENCE, "sub": "alice", "iat": now, "exp": now + 600});
         for (name, value) in extra_claims.as_object().expect("claims are an object") {
             claims[name] = value.clone();

@@ -1,56 +1,48 @@
 //! Several nodes, and a constant load that records the responses.
 
 use std::fs::File;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use authmesh_test_support::authmesh::NodeSite;
 use authmesh_test_support::client::{Answer, http, try_send};
-use authmesh_test_support::fleet::{Fleet, key_ring, lock_test_cluster};
+use authmesh_test_support::cluster::{Cluster, NoRedis};
+use authmesh_test_support::fleet::{Fleet, lock_test_cluster};
 use authmesh_test_support::idp::Idp;
 use serde_json::Value;
-use tempfile::TempDir;
 use tokio::task::JoinSet;
 
 /// Timeout, long enough for busy machines.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Nodes with a real identity provider.
-pub(crate) struct World {
+pub(crate) struct Nodes {
     pub(crate) fleet: Fleet,
-    pub(crate) idp: Idp,
-    folder: TempDir,
+    pub(crate) cluster: Cluster<Idp, NoRedis>,
     _cluster_lock: File,
 }
 
-impl World {
+impl Nodes {
     /// Starts nodes and waits until they are coherent. `transport` returns the configuration that connects a node to
     /// the others.
     pub(crate) async fn start(size: usize, transport: impl Fn(usize) -> String) -> Self {
         let cluster_lock = lock_test_cluster().await;
-        let idp = Idp::start().await;
-        let folder = tempfile::tempdir().unwrap();
-        let ring = key_ring(folder.path());
-        let config = |node_site: &NodeSite| {
-            format!(
-                "{}\n[[routes]]\npath = \"/refund\"\nsensitive = true\n\n[cluster]\nnode = \"n{}\"\nkey_ring_file = {ring:?}\n\n{}",
-                node_site.base_config(&idp.issuer(), "info"),
-                node_site.index,
-                transport(node_site.index),
-            )
+        let cluster = Cluster::new(Idp::start().await, NoRedis);
+        let config = |site: &NodeSite| {
+            let node = cluster.node(&format!("n{}", site.index)).log_level("info");
+            let node = node.sections("\n[[routes]]\npath = \"/refund\"\nsensitive = true\n");
+            node.sections(&transport(site.index)).config(site)
         };
         let mut fleet = Fleet::start(size, config).await;
         fleet.ready(DEADLINE).await;
-        let world = Self {
+        let setup = Self {
             fleet,
-            idp,
-            folder,
+            cluster,
             _cluster_lock: cluster_lock,
         };
-        world.coherent().await;
-        world
+        setup.coherent().await;
+        setup
     }
 
     /// Waits until all nodes are coherent, and with gossip have accepted each other.
@@ -64,11 +56,6 @@ impl World {
         };
         let what = "all nodes are coherent and know each other";
         self.fleet.until_all(what, "/v1/health", DEADLINE, condition).await;
-    }
-
-    /// The key ring of the cluster.
-    pub(crate) fn ring(&self) -> PathBuf {
-        self.folder.path().join("keyring")
     }
 
     /// Returns the statistics of a node.
