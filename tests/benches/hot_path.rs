@@ -17,7 +17,8 @@ use authmesh_core::clock::SystemClock;
 use authmesh_core::ports::Clock as _;
 use authmesh_core::{Cache, Namespace, Verifier};
 use authmesh_test_support::bench::issuer::{Issuer, node};
-use authmesh_test_support::bench::{self, Figure, Scatter, median, per_item, runtime};
+use authmesh_test_support::bench::{self, Figure, median, per_item, runtime};
+use authmesh_test_support::rng::Rng;
 
 /// Keys of the generic cache.
 const KEYS: usize = 1_000;
@@ -91,7 +92,7 @@ fn figures(quick: bool) -> Vec<Figure> {
     let clock = SystemClock;
     let verdict = spacious.try_hit(&tokens[0]).unwrap().unwrap().verdict;
 
-    let mut rng = Scatter::new(0x9e37_79b9_7f4a_7c15);
+    let mut rng = Rng::new(1, &[]);
     let mut times: [Vec<f64>; 5] = Default::default();
     for round in 0..rounds + rounds / 10 {
         let indexes: Vec<usize> = (0..BATCH_SIZE).map(|_| rng.below(KEYS)).collect();
@@ -144,7 +145,7 @@ fn throughput(cache: &Cache<String>, keys: &[String], threads: usize, time: Dura
             .map(|thread| {
                 let begin = &begin;
                 scope.spawn(move || {
-                    let (mut rng, mut hits) = (Scatter::new(thread as u64 + 1), 0_u64);
+                    let (mut rng, mut hits) = (Rng::new(thread as u64 + 1, &[]), 0_u64);
                     begin.wait();
                     let from = Instant::now();
                     while from.elapsed() < time {

@@ -19,7 +19,8 @@ use authmesh_core::memory::{Cluster, Limits};
 use authmesh_core::ports::{BoxFuture, TokenSource, TokenState, UpstreamError};
 use authmesh_core::{AuthMesh, KeyRing, UpstreamRules, Verifier};
 use authmesh_test_support::bench::issuer::{ISSUER, Issuer, builder};
-use authmesh_test_support::bench::{self, Figure, Scatter, median, per_item, runtime};
+use authmesh_test_support::bench::{self, Figure, median, per_item, runtime};
+use authmesh_test_support::rng::Rng;
 use authmesh_testkit::TestClock;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -124,7 +125,7 @@ struct RequestCounts {
 async fn load(nodes: &[AuthMesh], tokens: &[Arc<str>], per_step: usize, time: Duration) -> RequestCounts {
     let verifiers: Vec<Verifier> = nodes.iter().map(AuthMesh::verifier).collect();
     let (began, mut requests, mut counts) = (Instant::now(), JoinSet::new(), RequestCounts::default());
-    let mut rng = Scatter::new(time.as_secs() | 1);
+    let mut rng = Rng::new(time.as_secs() | 1, &[]);
     let mut count = |(is_ok, wait): (bool, Duration)| {
         counts.failed += u64::from(!is_ok);
         counts.waited += u64::from(!wait.is_zero());

@@ -26,7 +26,8 @@ use authmesh_proto::revocations::{RevocationTable, TokenScopes, element_digest};
 use authmesh_proto::statement::{Note, Revocation, RevocationKey, to_full_hour};
 use authmesh_proto::time::Now;
 use authmesh_test_support::bench::issuer::{ISSUER, NO_KEYS, builder};
-use authmesh_test_support::bench::{self, Figure, Scatter, median, per_item, runtime};
+use authmesh_test_support::bench::{self, Figure, median, per_item, runtime};
+use authmesh_test_support::rng::Rng;
 
 /// Range of the expiry times: the default maximum lifetime of tokens.
 const HOURS: u64 = 24;
@@ -117,10 +118,10 @@ fn ring() -> KeyRing {
     KeyRing::new([1; 32], [[2; 32]]).unwrap()
 }
 
-fn random_revocation(rng: &mut Scatter, n: usize, now: Now, notes: Notes) -> Revocation {
+fn random_revocation(rng: &mut Rng, n: usize, now: Now, notes: Notes) -> Revocation {
     let mut scope = [0; 16];
-    scope[..8].copy_from_slice(&rng.next().to_be_bytes());
-    scope[8..].copy_from_slice(&rng.next().to_be_bytes());
+    scope[..8].copy_from_slice(&rng.next_u64().to_be_bytes());
+    scope[8..].copy_from_slice(&rng.next_u64().to_be_bytes());
     Revocation {
         key: RevocationKey::from(ScopeId(scope)),
         kind: ScopeKind::Subject,
@@ -140,7 +141,7 @@ fn random_revocation(rng: &mut Scatter, n: usize, now: Now, notes: Notes) -> Rev
 
 /// Creates a table of revocations. Also returns the time per revocation in nanoseconds, by batch.
 fn fill_table(count: usize, notes: Notes, namer: &Namer) -> (RevocationTable, Vec<f64>) {
-    let (mut revocations, mut rng) = (RevocationTable::new(count), Scatter::new(0x9e37_79b9_7f4a_7c15));
+    let (mut revocations, mut rng) = (RevocationTable::new(count), Rng::new(1, &[]));
     let (now, mut times) = (SystemClock.now(), Vec::with_capacity(count / BATCH_SIZE + 1));
     for first in (0..count).step_by(BATCH_SIZE) {
         let some = first..count.min(first + BATCH_SIZE);
@@ -233,7 +234,7 @@ fn table(run_size: &RunSize) -> Vec<Figure> {
     let tokens: Vec<CheckedToken> = (0..run_size.tokens).map(token).collect();
     let scopes = tokens[0].scopes.iter().len() as f64;
     let now = SystemClock.now();
-    let mut rng = Scatter::new(7);
+    let mut rng = Rng::new(7, &[]);
     let digested: Vec<Revocation> = (0..BATCH_SIZE)
         .map(|n| random_revocation(&mut rng, n, now, Notes::Shared))
         .collect();

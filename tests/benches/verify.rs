@@ -21,7 +21,8 @@ use std::time::{Duration, Instant};
 
 use authmesh_core::{Outcome, Verifier};
 use authmesh_test_support::bench::issuer::{AUDIENCE, ISSUER, Issuer, TOKEN_BYTES, node};
-use authmesh_test_support::bench::{self, Figure, Scatter, median, per_item, runtime};
+use authmesh_test_support::bench::{self, Figure, median, per_item, runtime};
+use authmesh_test_support::rng::Rng;
 use aws_lc_rs::digest::{SHA256, digest};
 use highway::{HighwayHash as _, HighwayHasher, Key};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
@@ -127,7 +128,7 @@ fn hits(verifier: &Verifier, issuer: &Issuer, hot: &[String], many: &[String], r
         black_box(data.claims);
     };
 
-    let (mut buffer, mut rng) = (TokenBuffer::new(), Scatter::new(0x9e37_79b9_7f4a_7c15));
+    let (mut buffer, mut rng) = (TokenBuffer::new(), Rng::new(1, &[]));
     let (mut hot_times, mut many_times, mut check_times) = (Vec::new(), Vec::new(), Vec::new());
     // The first rounds do not count. They warm up the processor and finish the cache's maintenance after it was filled.
     for round in 0..run_size.rounds + run_size.rounds / 10 {
@@ -178,7 +179,7 @@ fn throughput(verifier: &Verifier, hot: &[String], threads: usize, time: Duratio
             .map(|thread| {
                 let begin = &begin;
                 scope.spawn(move || {
-                    let (mut buffer, mut rng) = (TokenBuffer::new(), Scatter::new(thread as u64 + 1));
+                    let (mut buffer, mut rng) = (TokenBuffer::new(), Rng::new(thread as u64 + 1, &[]));
                     let (mut hits, mut spent) = (0_u64, Duration::ZERO);
                     begin.wait();
                     let end = Instant::now() + time;

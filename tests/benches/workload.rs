@@ -21,7 +21,8 @@ use authmesh_core::memory::{Cluster, Limits};
 use authmesh_core::ports::{ActiveToken, BoxFuture, Clock, TokenSource, TokenState, UpstreamError};
 use authmesh_core::proto::time::{Moment, Now};
 use authmesh_core::{AuthMesh, KeyRing, Level, UpstreamRules};
-use authmesh_test_support::bench::{self, Figure, Scatter};
+use authmesh_test_support::bench::{self, Figure};
+use authmesh_test_support::rng::Rng;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -130,14 +131,14 @@ async fn measure(time: Duration) -> Vec<Figure> {
     let nodes: Arc<[AuthMesh]> = nodes.into();
     let users = Arc::new(Mutex::new(Users::default()));
 
-    let (popular, mut rng) = (Zipf::over(USERS), Scatter::new(20));
+    let (popular, mut rng) = (Zipf::over(USERS), Rng::new(20, &[]));
     let begin = Instant::now();
     let mut sessions = JoinSet::new();
     while begin.elapsed() < time {
         sleep(exponential(&mut rng, MEAN_SESSION_GAP_SECS)).await;
         let user = popular.pick(&mut rng);
         let (nodes, users, clock) = (Arc::clone(&nodes), Arc::clone(&users), Arc::clone(&clock));
-        sessions.spawn(session(user, nodes, users, clock, Scatter::new(rng.next() | 1)));
+        sessions.spawn(session(user, nodes, users, clock, Rng::new(rng.next_u64(), &[])));
         while sessions.try_join_next().is_some() {}
     }
     sessions.abort_all();
@@ -169,7 +170,7 @@ async fn session(
     nodes: Arc<[AuthMesh]>,
     users: Arc<Mutex<Users>>,
     clock: Arc<RuntimeClock>,
-    mut rng: Scatter,
+    mut rng: Rng,
 ) {
     let end = Instant::now() + exponential(&mut rng, MEAN_SESSION_SECS);
     while Instant::now() < end {
@@ -200,13 +201,8 @@ async fn session(
 }
 
 /// Returns an exponentially distributed time with this mean in seconds.
-fn exponential(rng: &mut Scatter, mean: f64) -> Duration {
-    Duration::from_secs_f64(-mean * (1.0 - sample(rng)).ln())
-}
-
-/// Returns a random number from 0 to below 1.
-fn sample(rng: &mut Scatter) -> f64 {
-    (rng.next() >> 11) as f64 / (1_u64 << 53) as f64
+fn exponential(rng: &mut Rng, mean: f64) -> Duration {
+    Duration::from_secs_f64(-mean * (1.0 - rng.sample()).ln())
 }
 
 /// Selects users by Zipf's law: the n-th user comes 1/n as often as the first.
@@ -222,8 +218,8 @@ impl Zipf {
         Self(sums.collect())
     }
 
-    fn pick(&self, rng: &mut Scatter) -> usize {
-        let place = sample(rng) * self.0.last().expect("there are users");
+    fn pick(&self, rng: &mut Rng) -> usize {
+        let place = rng.sample() * self.0.last().expect("there are users");
         self.0.partition_point(|sum| *sum <= place).min(self.0.len() - 1)
     }
 }

@@ -2,6 +2,7 @@
 //! upstream calls.
 
 use authmesh_core::{KeyPolicy, RevokeError, Token, VerifyError};
+use authmesh_test_support::rng::Rng;
 use authmesh_testkit::forge::with_broken_signature;
 use serde_json::json;
 
@@ -10,23 +11,9 @@ use crate::support::{all_accepted, assert_all_hit, builder, join, manual_clock_c
 const GOOD: usize = 100;
 const BAD: usize = 20_000;
 
-/// A small pseudo-random generator (xorshift), the same in every run.
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0
-    }
-
-    fn text(&mut self, length: usize) -> String {
-        const ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_..";
-        (0..length)
-            .map(|_| char::from(ALPHABET[self.next() as usize % ALPHABET.len()]))
-            .collect()
-    }
+fn random_text(rng: &mut Rng, length: usize) -> String {
+    const ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_..";
+    (0..length).map(|_| char::from(*rng.choose(ALPHABET))).collect()
 }
 
 /// Fetches for unknown `kid`s have a budget, a token that fails its check changes no cached verdict, and `revoke`
@@ -41,17 +28,21 @@ async fn a_flood_of_bad_tokens_changes_nothing() {
     assert_all_hit(&mesh, &good).await;
     let fetches = issuer.requests();
 
-    let mut random = Random(0x9e37_79b9_7f4a_7c15);
+    let mut rng = Rng::new(1, &[]);
     let claims = issuer.claims(json!({}));
     let template = issuer.token_with(json!({}));
     let (input, _) = template.rsplit_once('.').unwrap();
     let unsigned = "A".repeat(86);
     for n in 0..BAD {
         let bad = match n % 4 {
-            0 => random.text(300),
-            1 => format!("{input}.{}{}", &unsigned[..80], random.text(6).replace('.', "A")),
+            0 => random_text(&mut rng, 300),
+            1 => format!(
+                "{input}.{}{}",
+                &unsigned[..80],
+                random_text(&mut rng, 6).replace('.', "A")
+            ),
             2 => {
-                let kid = format!("k-{}", random.next());
+                let kid = format!("k-{}", rng.next_u64());
                 with_broken_signature(&issuer.sign(json!({"kid": kid}), &claims))
             }
             _ => issuer.sign(json!({"alg": "none"}), &claims),

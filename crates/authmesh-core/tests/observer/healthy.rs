@@ -6,25 +6,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use authmesh_core::{AuthMesh, Checked, Load, Subject};
+use authmesh_test_support::rng::Rng;
 use serde_json::json;
 
 use super::{is_consistent, observe, put_back, stored};
 use crate::support::{Site, Testbed, cache, entry, pass};
 
 const KEYS: usize = 40;
-
-/// SplitMix64 (Steele, Lea and Flood 2014).
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((mixed ^ (mixed >> 31)) % bound as u64) as usize
-    }
-}
 
 /// The source of truth. A writer drops the key after each write.
 #[derive(Clone, Default)]
@@ -62,10 +50,10 @@ async fn work(
     issuer: String,
     stop: Arc<AtomicBool>,
 ) {
-    let mut random = Random(seed);
+    let mut rng = Rng::new(seed, &[]);
     while !stop.load(Ordering::Relaxed) {
-        let key = random.below(KEYS);
-        match random.below(100) {
+        let key = rng.below(KEYS);
+        match rng.below(100) {
             0..4 => {
                 database.write(key);
                 cache(&mesh).remove(format!("k{key}")).await.unwrap();
@@ -74,11 +62,11 @@ async fn work(
                 cache(&mesh).invalidate_tag(&format!("t{}", key % 3)).await.unwrap();
             }
             5 => {
-                let user = Subject::new(&*issuer, format!("user{}", random.below(400)));
+                let user = Subject::new(&*issuer, format!("user{}", rng.below(400)));
                 mesh.revoke(user).await.unwrap();
             }
             6..50 => {
-                let token = &tokens[random.below(tokens.len())];
+                let token = &tokens[rng.below(tokens.len())];
                 // Some subjects are revoked by now.
                 let _ = mesh.verifier().verify(token).await;
             }
@@ -86,7 +74,7 @@ async fn work(
                 read(&mesh, &database, key).await;
             }
         }
-        tokio::time::sleep(Duration::from_millis(1 + random.below(4) as u64)).await;
+        tokio::time::sleep(Duration::from_millis(1 + rng.below(4) as u64)).await;
     }
 }
 

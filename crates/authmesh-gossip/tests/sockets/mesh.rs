@@ -10,6 +10,7 @@ use authmesh_conformance::gossip::GossipMember;
 use authmesh_core::ports::{Gossip, GossipEvent};
 use authmesh_gossip::{PacketFilter, SwimGossip};
 use authmesh_proto::ident::Origin;
+use authmesh_test_support::rng::Rng;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -171,17 +172,13 @@ async fn sixteen_nodes_exchange_items_lose_one_and_readmit_it() {
 }
 
 /// Drops 30 % of all datagrams, reproducibly.
-#[derive(Debug, Default)]
-struct Lossy(AtomicU64, Mutex<u64>);
+#[derive(Debug)]
+struct Lossy(AtomicU64, Mutex<Rng>);
 
 impl PacketFilter for Lossy {
     fn datagram(&self, _: SocketAddr, _: usize) -> bool {
-        // An xorshift generator (Marsaglia 2003), because a protocol could synchronize with a simple pattern.
-        let mut state = self.1.lock().unwrap();
-        *state ^= *state << 13;
-        *state ^= *state >> 7;
-        *state ^= *state << 17;
-        let passes = *state % 100 >= 30;
+        // Random, because a protocol could synchronize with a simple pattern.
+        let passes = self.1.lock().unwrap().below(100) >= 30;
         self.0.fetch_add(u64::from(!passes), Ordering::Relaxed);
         passes
     }
@@ -193,7 +190,7 @@ impl PacketFilter for Lossy {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sixteen_nodes_stay_together_at_30_percent_loss() {
-    let lossy = Arc::new(Lossy(AtomicU64::new(0), Mutex::new(0x9e37_79b9_7f4a_7c15)));
+    let lossy = Arc::new(Lossy(AtomicU64::new(0), Mutex::new(Rng::new(1, &[]))));
     let mut mesh = Mesh::joined(Some(Arc::clone(&lossy) as _)).await;
     let mut took = Vec::new();
     let (mut complete, items) = (0, 100_usize);

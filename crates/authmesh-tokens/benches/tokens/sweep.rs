@@ -1,6 +1,7 @@
 //! Reads by key while a node deletes old rows, with few rows and with many.
 
-use authmesh_test_support::bench::{Figure, Scatter, quantile};
+use authmesh_test_support::bench::{Figure, quantile};
+use authmesh_test_support::rng::Rng;
 use authmesh_tokens::{SqlStore, Store as _};
 use sqlx::types::Uuid;
 use sqlx::{Executor as _, PgPool};
@@ -69,7 +70,7 @@ async fn while_sweeping(url: &str, pool: &PgPool, reads: usize) -> (f64, i64) {
         .await
         .unwrap();
     let store = SqlStore::new(url).unwrap();
-    let mut random = Scatter::new(7);
+    let mut random = Rng::new(7, &[]);
     let mut times = Vec::with_capacity(reads);
     // It begins to sweep at once.
     let (mesh, _tokens) = node(url).await;

@@ -7,7 +7,7 @@ use authmesh_tokens::{Imported, MemoryStore, NEVER, New, Refusal, Row, Store as 
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
-use crate::crashes::CrashingStore;
+use crate::faulty_store::FaultyStore;
 use crate::links::refused;
 use crate::world::{AUDIENCE, ISSUER, World};
 
@@ -163,7 +163,7 @@ async fn a_table_has_one_issuer() {
 /// People keep their keys and sessions when the product is renamed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn values_with_a_former_prefix_keep_working() {
-    let store = CrashingStore::default();
+    let store = FaultyStore::default();
     let before = World::on(1, store.clone()).await;
     let tokens = &before.tokens[0];
     let key = tokens.create(New::api_key("alice")).await.unwrap();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use authmesh_testkit::TestClock;
 use authmesh_tokens::{New, Row, Store, Table};
 
-use crate::crashes::CrashingStore;
+use crate::faulty_store::FaultyStore;
 use crate::month::cluster::Cluster;
 use crate::world::{World, row};
 
@@ -73,7 +73,7 @@ async fn the_clock_of_the_database_protects_records() {
 /// The table has no clock of its own, and NTP corrects the node's after a minute.
 #[tokio::test(start_paused = true)]
 async fn a_clock_that_is_corrected_soon_deletes_nothing() {
-    let store = CrashingStore::default();
+    let store = FaultyStore::default();
     let world = World::on(1, store.clone()).await;
     let session = world.tokens[0].create(New::session("alice")).await.unwrap();
     world.mesh.shutdown().await;

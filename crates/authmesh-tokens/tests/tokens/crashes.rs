@@ -1,127 +1,15 @@
 //! A node crashes after each step of each flow, and must leave one of the states that `docs/token-records.md` lists.
 
-use std::future::pending;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 
-use authmesh_core::ports::BoxFuture;
 use authmesh_test_support::eventually;
-use authmesh_tokens::{Issued, MemoryStore, New, Refusal, Row, Store, StoreError, Sweep, Table, TokenId, Tokens};
-use tokio::sync::Notify;
+use authmesh_tokens::{Issued, New, Refusal, Table, Tokens};
 
+use crate::faulty_store::FaultyStore;
 use crate::links::refused;
 use crate::signing::{kid, sign};
-use crate::world::{ISSUER, World};
-
-/// When a node crashes. Each call to the table is two steps: one before it, and one after.
-#[derive(Debug, Default)]
-struct CrashPoint {
-    /// 0 if the node does not crash.
-    steps_left: AtomicUsize,
-    has_crashed: AtomicBool,
-    crashed: Notify,
-}
-
-impl CrashPoint {
-    /// Never returns once the node has crashed.
-    async fn step(&self) {
-        let steps_left = self
-            .steps_left
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |steps_left| {
-                steps_left.checked_sub(1)
-            });
-        if steps_left == Ok(1) {
-            self.has_crashed.store(true, Ordering::SeqCst);
-            self.crashed.notify_one();
-        }
-        // A dead process does nothing more.
-        if self.has_crashed.load(Ordering::SeqCst) {
-            pending::<()>().await;
-        }
-    }
-}
-
-/// The table, as seen by a node that may crash.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct CrashingStore {
-    table: Arc<MemoryStore>,
-    crash_point: Arc<CrashPoint>,
-    /// Whether the database is down for this node.
-    pub(crate) is_down: Arc<AtomicBool>,
-}
-
-impl CrashingStore {
-    /// The same table, as another node uses it.
-    pub(crate) fn for_another_node(&self) -> Self {
-        Self {
-            table: Arc::clone(&self.table),
-            ..Self::default()
-        }
-    }
-
-    fn call<'a, T: Send + 'a>(
-        &'a self,
-        is_background: bool,
-        call: impl FnOnce(&'a MemoryStore) -> BoxFuture<'a, Result<T, StoreError>> + Send + 'a,
-    ) -> BoxFuture<'a, Result<T, StoreError>> {
-        Box::pin(async move {
-            if self.is_down.load(Ordering::SeqCst) {
-                return Err(StoreError::Unavailable("it is down".into()));
-            }
-            if is_background {
-                return call(&self.table).await;
-            }
-            self.crash_point.step().await;
-            let result = call(&self.table).await;
-            self.crash_point.step().await;
-            result
-        })
-    }
-}
-
-impl Store for CrashingStore {
-    fn insert<'a>(&'a self, row: &'a Row) -> BoxFuture<'a, Result<bool, StoreError>> {
-        self.call(false, |table| table.insert(row))
-    }
-
-    fn get(&self, id: TokenId) -> BoxFuture<'_, Result<Option<Row>, StoreError>> {
-        self.call(false, move |table| table.get(id))
-    }
-
-    fn list<'a>(
-        &'a self,
-        owner: &'a str,
-        kind: Option<&'a str>,
-        limit: u32,
-    ) -> BoxFuture<'a, Result<Vec<Row>, StoreError>> {
-        self.call(owner == ISSUER, move |table| table.list(owner, kind, limit))
-    }
-
-    fn page(&self, after: TokenId, limit: u32) -> BoxFuture<'_, Result<Vec<Row>, StoreError>> {
-        self.call(true, move |table| table.page(after, limit))
-    }
-
-    fn swap<'a>(&'a self, row: &'a Row) -> BoxFuture<'a, Result<bool, StoreError>> {
-        self.call(false, |table| table.swap(row))
-    }
-
-    fn end<'a>(
-        &'a self,
-        owner: &'a str,
-        kinds: [&'a str; 2],
-        now: u64,
-    ) -> BoxFuture<'a, Result<Vec<TokenId>, StoreError>> {
-        self.call(false, move |table| table.end(owner, kinds, now))
-    }
-
-    fn touch(&self, id: TokenId, used_at: u64) -> BoxFuture<'_, Result<(), StoreError>> {
-        self.call(true, move |table| table.touch(id, used_at))
-    }
-
-    fn sweep<'a>(&'a self, what: Sweep<'a>, limit: u32) -> BoxFuture<'a, Result<u64, StoreError>> {
-        self.call(matches!(what, Sweep::Old { .. }), move |table| table.sweep(what, limit))
-    }
-}
+use crate::world::World;
 
 /// What alice has before the node crashes.
 struct AliceTokens {
@@ -138,7 +26,7 @@ async fn crash_at_each_step<F: Future<Output = ()> + Send + 'static>(
     check: impl AsyncFn(&World, &AliceTokens),
 ) {
     for step in 1.. {
-        let first = CrashingStore::default();
+        let first = FaultyStore::default();
         let crash_point = Arc::clone(&first.crash_point);
         let second = first.for_another_node();
         let mut world = World::with(2, |node| Table::new([&first, &second][node].clone())).await;

@@ -12,6 +12,7 @@ mod counts;
 mod crashes;
 #[cfg(feature = "sql")]
 mod faults;
+mod faulty_store;
 #[cfg(feature = "sql")]
 mod imports;
 mod links;

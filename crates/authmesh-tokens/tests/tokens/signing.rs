@@ -7,7 +7,7 @@ use authmesh_test_support::eventually;
 use authmesh_tokens::{Claims, MemoryStore, Signature, Table, Tokens};
 use serde_json::Value;
 
-use crate::crashes::CrashingStore;
+use crate::faulty_store::FaultyStore;
 use crate::world::{AUDIENCE, ISSUER, World};
 
 pub(crate) fn kids(tokens: &Tokens) -> Vec<String> {
@@ -49,7 +49,7 @@ fn signer(tokens: &Tokens) -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_node_signs_with_a_withdrawn_key() {
-    let store = CrashingStore::default();
+    let store = FaultyStore::default();
     let world = World::with(3, |_| Table::new(store.clone())).await;
     let old = sign(&world.tokens[1]);
     for node in 0..3 {
@@ -78,7 +78,7 @@ async fn no_node_signs_with_a_withdrawn_key() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rotation_names_nodes_that_may_still_sign_with_the_withdrawn_key() {
-    let store = CrashingStore::default();
+    let store = FaultyStore::default();
     let cut_off = store.for_another_node();
     let world = World::with(2, |node| Table::new([&store, &cut_off][node].clone())).await;
     let old = kid(&sign(&world.tokens[1]));

@@ -238,27 +238,3 @@ pub fn per_item<T>(items: &[T], mut work: impl FnMut(&T)) -> f64 {
     items.iter().for_each(&mut work);
     begin.elapsed().as_nanos() as f64 / items.len() as f64
 }
-
-/// A random number generator (xorshift64*) with the same sequence in every run.
-#[derive(Debug, Clone)]
-pub struct Scatter(u64);
-
-impl Scatter {
-    /// `seed` must not be zero.
-    pub const fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    /// Returns the next 64 bits.
-    pub const fn next(&mut self) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        self.0.wrapping_mul(0x2545_f491_4f6c_dd1d)
-    }
-
-    /// Returns a uniformly distributed number below `end`.
-    pub const fn below(&mut self, end: usize) -> usize {
-        (self.next() >> 33) as usize % end
-    }
-}

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::{AuthMesh, UpstreamRules};
+use authmesh_test_support::rng::Rng;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -53,18 +54,6 @@ fn every_promise_about_rechecks_holds() {
     );
 }
 
-/// SplitMix64.
-struct Rng(u64);
-
-impl Rng {
-    fn below(&mut self, end: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mixed = (self.0 ^ self.0 >> 30).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94D0_49BB_1331_11EB);
-        ((mixed ^ mixed >> 31) % end as u64) as usize
-    }
-}
-
 struct Simulation {
     world: World,
     rng: Rng,
@@ -80,7 +69,7 @@ async fn play(seed: u64) -> History {
     let history = History::new(tokens.collect());
     let mut simulation = Simulation {
         world,
-        rng: Rng(seed),
+        rng: Rng::new(seed, &[]),
         nodes: Vec::new(),
         history,
     };

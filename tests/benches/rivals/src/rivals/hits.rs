@@ -3,8 +3,9 @@
 use std::hint::black_box;
 use std::time::Instant;
 
+use authmesh_test_support::rng::Rng;
 use authmesh_test_support::bench::issuer::{Issuer, TOKEN_BYTES, node};
-use authmesh_test_support::bench::{Figure, Scatter, runtime};
+use authmesh_test_support::bench::{Figure, runtime};
 
 use crate::RunSize;
 use crate::verifiers::{
@@ -26,7 +27,7 @@ const AUTHORIZER: &str = "jwt-authorizer, RS256";
 const TOWER: &str = "tower-oauth2-resource-server, RS256";
 
 /// Copies random tokens of a set, so that they are in the processor's cache, like tokens from a socket.
-fn sample_tokens(set: &[String], count: usize, rng: &mut Scatter) -> Vec<Vec<u8>> {
+fn sample_tokens(set: &[String], count: usize, rng: &mut Rng) -> Vec<Vec<u8>> {
     (0..count)
         .map(|_| {
             let mut token = Vec::with_capacity(TOKEN_BYTES + 1);

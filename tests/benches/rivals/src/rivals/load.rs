@@ -7,7 +7,8 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use authmesh_test_support::bench::{Scatter, runtime};
+use authmesh_test_support::rng::Rng;
+use authmesh_test_support::bench::{runtime};
 use rustix::thread::{CpuSet, sched_setaffinity};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -78,7 +79,7 @@ pub(crate) fn load(
 async fn drive(address: SocketAddr, requests: Rc<[Vec<u8>]>, seed: u64, end: Instant) -> Vec<u32> {
     let mut connection = TcpStream::connect(address).await.expect("the server listens");
     connection.set_nodelay(true).expect("a TCP socket");
-    let (mut rng, mut times, mut buffer) = (Scatter::new(seed), Vec::new(), vec![0; 4_096]);
+    let (mut rng, mut times, mut buffer) = (Rng::new(seed, &[]), Vec::new(), vec![0; 4_096]);
     loop {
         let begin = Instant::now();
         if begin >= end {

@@ -3,7 +3,8 @@
 use std::sync::{Barrier, Mutex};
 use std::time::{Duration, Instant};
 
-use authmesh_test_support::bench::{Figure, Scatter, median};
+use authmesh_test_support::rng::Rng;
+use authmesh_test_support::bench::{Figure, median};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::Handle;
 
@@ -57,11 +58,11 @@ fn cpu_time() -> Duration {
 /// A candidate to measure.
 pub(crate) struct Candidate<'a> {
     pub(crate) name: &'static str,
-    batch: Box<dyn Fn(&mut Scatter) -> Batch + Sync + 'a>,
+    batch: Box<dyn Fn(&mut Rng) -> Batch + Sync + 'a>,
 }
 
 impl<'a> Candidate<'a> {
-    pub(crate) fn new(name: &'static str, batch: impl Fn(&mut Scatter) -> Batch + Sync + 'a) -> Self {
+    pub(crate) fn new(name: &'static str, batch: impl Fn(&mut Rng) -> Batch + Sync + 'a) -> Self {
         Self {
             name,
             batch: Box::new(batch),
@@ -96,7 +97,7 @@ pub(crate) fn take_turns(candidates: &[Candidate<'_>], cycles: usize, time: Dura
             let (barrier, times) = (&barrier, &times);
             scope.spawn(move || {
                 let _entered = runtime.enter();
-                let mut rng = Scatter::new(0x9e37_79b9_7f4a_7c15 + thread as u64);
+                let mut rng = Rng::new(thread as u64, &[]);
                 // The first cycle does not count. It fills caches and finishes their maintenance.
                 for cycle in 0..=cycles {
                     for (candidate, times) in candidates.iter().zip(times) {
@@ -137,7 +138,7 @@ pub(crate) fn take_turns(candidates: &[Candidate<'_>], cycles: usize, time: Dura
 }
 
 /// Measures the elapsed time and the processor time per operation, in nanoseconds.
-fn work(candidate: &Candidate<'_>, rng: &mut Scatter, time: Duration) -> [f64; 2] {
+fn work(candidate: &Candidate<'_>, rng: &mut Rng, time: Duration) -> [f64; 2] {
     // Warm up the processor's cache again after the previous candidate.
     for _ in 0..4 {
         (candidate.batch)(rng);
