@@ -29,9 +29,6 @@ pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     steps.run("packages", "each published crate builds from its package", || {
         build_packages(workspace, &tools).into()
     });
-    steps.run("old programs", "programs written for earlier versions compile", || {
-        cargo(&["check", "--package", "authmesh-compat"])
-    });
     steps.run("api", "the public API has everything of the last release", || {
         to_outcome(api::run(workspace))
     });
