@@ -127,7 +127,9 @@ impl Reader {
             run.args(["--map-current-user", "--keep-caps"]);
         }
         // The end of the first process in the namespace ends all others.
-        run.args(["--net", "--mount", "--pid", "--fork", "--kill-child", "bash", "-c"])
+        run.args(["--net", "--mount", "--pid", "--fork", "--kill-child"])
+            // The script stops servers with SIGINT, which the children of a background job would ignore.
+            .args(["env", "--default-signal=INT", "bash", "-c"])
             .arg(self.script)
             .current_dir(path.join("clone"))
             .env("PATH", search_path)
