@@ -1,7 +1,9 @@
 //! `cargo xtask integration`: runs the tests that need external programs such as nginx, and counts the CPU instructions
 //! of a cache hit.
 
-use crate::artifacts::BuildArtifacts;
+use std::cmp::Reverse;
+
+use crate::artifacts::{BuildArtifacts, Program};
 use crate::suite::{self, RunOptions, TestSelection};
 use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
@@ -29,15 +31,18 @@ pub(crate) fn run(workspace: &Workspace, selection: &TestSelection) -> Result<Ex
     let build = BuildArtifacts::build(workspace, &tools, &TARGETS, |_| {})?;
     let run_options = RunOptions {
         filter: selection.filter.as_deref(),
-        parallel_programs: 1,
+        parallel_programs: 2,
         // These tests mostly wait for other programs.
-        threads: 3 * suite::cpu_count(),
+        threads: 2 * suite::cpu_count(),
         server: Some(build.program("authmesh")?),
         previous: None,
         hang_timeout: suite::HANG_TIMEOUT,
         seed: None,
     };
-    let mut counts = suite::run(&tools, build.tests(), run_options)?;
+    let mut programs: Vec<Program> = build.tests().collect();
+    // The largest program takes the longest, so it starts first.
+    programs.sort_by_key(|program| Reverse(program.path.metadata().map_or(0, |file| file.len())));
+    let mut counts = suite::run(&tools, programs.into_iter(), run_options)?;
     if selection.filter.is_none() {
         counts.add_check("instructions of a hit", instructions::run(workspace, &tools, &build));
     }

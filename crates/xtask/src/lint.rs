@@ -1,5 +1,7 @@
 //! `cargo xtask lint`: all checks that need no test run.
 
+use std::process::Command;
+
 use crate::deny::Deny;
 use crate::shell::{self, capture};
 use crate::steps::{Outcome, Steps};
@@ -123,20 +125,28 @@ fn lint_go(workspace: &Workspace, tools: &Tools) -> Result<()> {
     }
 }
 
+/// Cargo with clippy in place of the compiler, as `cargo clippy` runs it, so that rustdoc can reuse clippy's results.
+/// It has a target directory of its own, so that it can run while tests are built.
+fn cargo_with_clippy(workspace: &Workspace, tools: &Tools) -> Command {
+    let mut cargo = tools.cargo(workspace);
+    cargo
+        .env("CARGO_TARGET_DIR", workspace.target().join("lint"))
+        .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
+        .env("RUSTFLAGS", "-D warnings")
+        .env("RUSTDOCFLAGS", "-D warnings");
+    cargo
+}
+
 fn clippy(workspace: &Workspace, tools: &Tools) -> Result<()> {
     // `--all-targets` omits the test programs that `cargo test` does not run by default.
     let extra_targets = ["--test=integration", "--test=soak", "--test=searches", "--test=suite"];
     let lint = |targets: &[&str]| {
-        let mut clippy = tools.cargo(workspace);
-        clippy.args(["clippy", "--workspace"]).args(targets);
-        shell::run(clippy.args(["--", "-D", "warnings"]))
+        let mut clippy = cargo_with_clippy(workspace, tools);
+        shell::run(clippy.args(["check", "--workspace", "--keep-going"]).args(targets))
     };
     lint(&["--all-targets"]).and(lint(&extra_targets))
 }
 
 fn build_docs(workspace: &Workspace, tools: &Tools) -> Result<()> {
-    let mut doc = tools.cargo(workspace);
-    doc.env("RUSTDOCFLAGS", "-D warnings")
-        .args(["doc", "--workspace", "--no-deps", "--lib"]);
-    shell::run(&mut doc)
+    shell::run(cargo_with_clippy(workspace, tools).args(["doc", "--workspace", "--no-deps", "--lib"]))
 }

@@ -349,6 +349,9 @@ pub(crate) fn is_known(name: &str) -> bool {
 }
 
 fn apt_install(missing: &[&Tool]) -> Result<()> {
+    // apt fails instead of waiting if another xtask is using it. The lock ends when the file is closed.
+    let lock = fs::File::open("/etc/apt").and_then(|folder| folder.lock().map(|()| folder));
+    let _lock = lock.map_err(|e| Error(format!("could not lock /etc/apt: {e}")))?;
     let apt_get = || {
         let mut command = program("apt-get");
         command.env("DEBIAN_FRONTEND", "noninteractive");
