@@ -1,6 +1,6 @@
 //! Injects faults into a cluster of real processes and checks the recorded responses against authmesh's guarantees.
 //!
-//! `cargo xtask chaos` runs the [`scenarios`] one after another. Each starts its own [`world`] (authmesh nodes, a Redis
+//! `cargo xtask chaos` runs the [`scenarios`] one after another. Each starts its own [`deployment`] (authmesh nodes, a Redis
 //! Cluster, identity providers, a database and the network between them) and a steady [`load`]. It injects faults,
 //! proves that they happened, ends them, waits until the cluster is healthy, and verifies every token at every node.
 //! The [`history`] records all requests and responses, and the [`checker`] uses nothing else.
@@ -9,7 +9,7 @@
 //! | --- | --- |
 //! | [`scenarios`] | the faults |
 //! | [`runner`] | runs one scenario, and takes its measurements |
-//! | [`world`] | the processes and the network of one scenario |
+//! | [`deployment`] | the processes and the network of one scenario |
 //! | [`load`], [`tokens`] | requests, revocations, users |
 //! | [`database`] | the records that services cache |
 //! | [`history`], [`checker`] | all events, and the rules that they must obey |
@@ -23,6 +23,7 @@
 
 pub mod checker;
 pub mod database;
+pub mod deployment;
 pub mod history;
 pub mod load;
 pub mod lossy_relay;
@@ -31,4 +32,3 @@ pub mod runner;
 pub mod scenarios;
 pub mod shift;
 pub mod tokens;
-pub mod world;

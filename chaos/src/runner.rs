@@ -11,9 +11,9 @@ use authmesh_test_support::rng::Rng;
 use serde::{Deserialize, Serialize};
 
 use crate::checker::{self, Bounds, Findings};
+use crate::deployment::{ClusterSpec, Deployment};
 use crate::history::{Decision, Event, EventKind, Recorder};
 use crate::load::Load;
-use crate::world::{ClusterSpec, World};
 
 /// The duration of a node's lease.
 pub const LEASE: Duration = Duration::from_secs(3);
@@ -160,7 +160,7 @@ pub fn run_until_staged(mut attempt: impl FnMut() -> Outcome) -> Outcome {
 #[derive(Debug)]
 pub struct RunningScenario {
     /// The processes and their network.
-    pub world: World,
+    pub deployment: Deployment,
     pub load: Load,
     pub rng: Rng,
     /// Records the history.
@@ -219,8 +219,8 @@ impl RunningScenario {
     /// Starts all processes, runs a scenario and checks its history, even if it panics (for example after a timeout).
     pub async fn run(definition: &Scenario, seed: u64, minutes: f64, recorder: Recorder) -> Outcome {
         let spec = (definition.spec)();
-        let world = match World::start(spec, &recorder, seed).await {
-            Ok(world) => world,
+        let deployment = match Deployment::start(spec, &recorder, seed).await {
+            Ok(deployment) => deployment,
             Err(reason) => {
                 return Outcome {
                     skipped: reason,
@@ -228,10 +228,10 @@ impl RunningScenario {
                 };
             }
         };
-        let mut load = Load::new(&world, &recorder).await;
+        let mut load = Load::new(&deployment, &recorder).await;
         load.start(seed);
         let mut scenario = Self {
-            world,
+            deployment,
             load,
             // The 3 is arbitrary. It makes this generator independent of others with the same seed.
             rng: Rng::new(seed, &[3]),
@@ -364,7 +364,7 @@ impl RunningScenario {
     /// The sum of [`RunningScenario::stat`] over all running nodes.
     pub async fn stats(&self, pointer: &str) -> u64 {
         let mut sum = 0;
-        for node in self.world.fleet.running() {
+        for node in self.deployment.fleet.running() {
             sum += self.stat(node, pointer).await;
         }
         sum
@@ -434,9 +434,17 @@ impl RunningScenario {
 
     /// How often a text occurs in the logs of all nodes.
     pub fn count_in_logs(&mut self, text: &str) -> usize {
-        let nodes = 0..self.world.fleet.count();
+        let nodes = 0..self.deployment.fleet.count();
         nodes
-            .map(|node| self.world.fleet.node_mut(node).process().log().matches(text).count())
+            .map(|node| {
+                self.deployment
+                    .fleet
+                    .node_mut(node)
+                    .process()
+                    .log()
+                    .matches(text)
+                    .count()
+            })
             .sum()
     }
 
@@ -463,7 +471,7 @@ impl RunningScenario {
     /// How many members SWIM considers gone, summed over the views of all running nodes.
     pub async fn count_declared_dead(&self) -> u64 {
         let mut sum = 0;
-        for node in self.world.fleet.running() {
+        for node in self.deployment.fleet.running() {
             let members = self.members(node).await;
             // A node that does not respond has no view.
             if !members.is_empty() {
@@ -471,7 +479,7 @@ impl RunningScenario {
                     .iter()
                     .filter(|member| member.is_self || member.is_alive_in_swim)
                     .count();
-                sum += self.world.fleet.count().saturating_sub(live_count) as u64;
+                sum += self.deployment.fleet.count().saturating_sub(live_count) as u64;
             }
         }
         sum
@@ -490,14 +498,14 @@ impl RunningScenario {
 
     /// Number of JWKS and discovery requests that reached the identity providers.
     pub fn idp_calls(&self) -> u64 {
-        let providers = self.world.idps.iter();
+        let providers = self.deployment.idps.iter();
         providers.map(|idp| idp.jwks_requests() + idp.discoveries()).sum()
     }
 
     fn resources(&mut self) -> Vec<Resources> {
         let mut resources = Vec::new();
-        for node in 0..self.world.fleet.count() {
-            let process = self.world.fleet.node_mut(node).process();
+        for node in 0..self.deployment.fleet.count() {
+            let process = self.deployment.fleet.node_mut(node).process();
             let files = std::fs::read_dir(format!("/proc/{}/fd", process.id())).map_or(0, Iterator::count);
             resources.push(Resources {
                 pid: process.id(),
@@ -534,16 +542,16 @@ impl RunningScenario {
     /// Ends all faults, waits until the cluster is healthy, and verifies every token at every node.
     async fn settle(&mut self) {
         let heal_start = Instant::now();
-        self.world.heal().await;
-        self.world.until_healthy().await;
+        self.deployment.heal().await;
+        self.deployment.until_healthy().await;
         self.outcome.healed_in = u64::try_from(heal_start.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.load.set_revocation_rate(0).set_change_rate(0);
         // A node may claim to be coherent until its lease ends, even if it has missed something. So wait that long.
         self.wait(LEASE + Duration::from_millis(500)).await;
-        self.world.until_healthy().await;
+        self.deployment.until_healthy().await;
         self.load.stop().await;
         self.recorder.record_since(Instant::now(), None, EventKind::Recovered);
-        self.load.sweep(&self.world.fleet.running()).await;
+        self.load.sweep(&self.deployment.fleet.running()).await;
     }
 
     /// Checks the history. `Err` is the scenario's panic message, which is reported as a violation of rule "ended".
@@ -570,7 +578,7 @@ impl RunningScenario {
         self.outcome.idp_calls = self.idp_calls();
         self.outcome.history = history;
         if !self.outcome.passed() {
-            let logs = self.world.fleet.write_logs();
+            let logs = self.deployment.fleet.write_logs();
             self.report_violation("logs", format!("the nodes' logs are in {}", logs.display()));
         }
         self.outcome

@@ -11,8 +11,8 @@ use authmesh_test_support::rng::Rng;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
+use crate::deployment::Deployment;
 use crate::history::{EventKind, Recorder, Scope, TokenId};
-use crate::world::World;
 
 /// Each session has one token.
 const SESSIONS_PER_USER: u32 = 2;
@@ -65,10 +65,10 @@ enum Kind {
 }
 
 impl Tokens {
-    pub fn new(world: &World, recorder: &Recorder) -> Self {
+    pub fn new(deployment: &Deployment, recorder: &Recorder) -> Self {
         Self {
-            idps: world.idps.clone(),
-            real_idp: world.real_idp.clone(),
+            idps: deployment.idps.clone(),
+            real_idp: deployment.real_idp.clone(),
             recorder: recorder.clone(),
             state: Mutex::default(),
         }

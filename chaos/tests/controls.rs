@@ -13,9 +13,9 @@
 
 use std::time::{Duration, Instant};
 
+use authmesh_chaos::deployment::{ClusterSpec, Network};
 use authmesh_chaos::history::{Decision, EventKind, Recorder};
 use authmesh_chaos::runner::{RunningScenario, Scenario};
-use authmesh_chaos::world::{ClusterSpec, Network};
 use authmesh_test_support::redis_cluster::NODES;
 
 const SEED: u64 = 1;
@@ -58,15 +58,15 @@ const LOSS_RULES: &[&str] = &["revoked", "disagreement", "regression", "stale-re
 
 async fn split(scenario: &mut RunningScenario) {
     let fault = scenario.begin_fault("a partition separates two nodes from the other two");
-    scenario.world.namespaces().partition(&[0, 1], &[2, 3]);
+    scenario.deployment.namespaces().partition(&[0, 1], &[2, 3]);
     scenario.load.set_revocation_rate(40);
     scenario.wait(Duration::from_secs(1)).await;
     // Long enough that the nodes no longer repeat their last statements, and short enough that they do not declare each
     // other dead.
     scenario.load.set_revocation_rate(0);
     scenario.wait(Duration::from_millis(2_500)).await;
-    let lost = scenario.world.namespaces().affected_packets(0, 2);
-    scenario.world.namespaces().heal();
+    let lost = scenario.deployment.namespaces().affected_packets(0, 2);
+    scenario.deployment.namespaces().heal();
     scenario.end_fault(fault, format!("{lost} packets were lost"));
     scenario.tolerate_errors();
 }
@@ -87,7 +87,7 @@ async fn failover(scenario: &mut RunningScenario) {
     // Let all revocations finish first: the frozen heads must not be older than the log, or nodes would notice.
     scenario.load.set_revocation_rate(0);
     scenario.wait(Duration::from_secs(3)).await;
-    let redis = scenario.world.redis();
+    let redis = scenario.deployment.redis();
     let fault = scenario.begin_fault("a primary is killed");
     let primary = redis.primary_of(0).await;
     redis.kill(primary);
@@ -98,7 +98,7 @@ async fn failover(scenario: &mut RunningScenario) {
         })
         .await;
     scenario.end_fault(fault, format!("node {primary}"));
-    scenario.world.until_healthy().await;
+    scenario.deployment.until_healthy().await;
     // Revoke at the node that still gets notifications, because a node knows its own revocations anyway.
     scenario.load.revoke_many(0, 100, Duration::from_secs(2)).await;
     scenario.tolerate_errors();
@@ -123,15 +123,15 @@ async fn wipe(scenario: &mut RunningScenario) {
     scenario.load.set_revocation_rate(0);
     scenario.wait(Duration::from_secs(4)).await;
     let fault = scenario.begin_fault("Redis is killed and restarts without data, then all nodes restart");
-    (0..NODES).for_each(|n| scenario.world.redis().kill(n));
-    scenario.world.redis().revive().await;
-    scenario.world.until_healthy().await;
+    (0..NODES).for_each(|n| scenario.deployment.redis().kill(n));
+    scenario.deployment.redis().revive().await;
+    scenario.deployment.until_healthy().await;
     scenario.wait(Duration::from_secs(4)).await;
-    (0..scenario.world.spec.nodes).for_each(|node| scenario.world.kill(node));
-    for node in 0..scenario.world.spec.nodes {
-        scenario.world.restart_unready(node).await;
+    (0..scenario.deployment.spec.nodes).for_each(|node| scenario.deployment.kill(node));
+    for node in 0..scenario.deployment.spec.nodes {
+        scenario.deployment.restart_unready(node).await;
     }
-    scenario.world.until_healthy().await;
+    scenario.deployment.until_healthy().await;
     let decision = scenario.load.verify_at(0, valid_token).await;
     scenario.end_fault(fault, format!("a good token got the verdict {decision:?}"));
     assert_eq!(decision, Decision::Accepted);
@@ -153,10 +153,10 @@ async fn without_recommits_an_emptied_redis_loses_revocations() {
 async fn change_without_invalidation(scenario: &mut RunningScenario) {
     scenario.load.set_change_rate(0);
     // Every node now has the record in its cache.
-    scenario.load.sweep(&scenario.world.fleet.running()).await;
+    scenario.load.sweep(&scenario.deployment.fleet.running()).await;
     let fault = scenario.begin_fault("the database changes without any invalidation");
     let requested_at = Instant::now();
-    let version = scenario.world.database.change(0);
+    let version = scenario.deployment.database.change(0);
     let changed = EventKind::Changed {
         record: 0,
         version,

@@ -1,7 +1,7 @@
 //! The load and the checker rely on equal responses from the server and from the service that embeds the SDK.
 
+use authmesh_chaos::deployment::{ClusterSpec, Deployment};
 use authmesh_chaos::history::Recorder;
-use authmesh_chaos::world::{ClusterSpec, World};
 use authmesh_test_support::client::{Answer, Method};
 use serde_json::{Value, json};
 
@@ -23,8 +23,8 @@ async fn embedded_service_responds_like_the_server() {
         redis: false,
         ..ClusterSpec::default()
     };
-    let world = World::start(spec, &Recorder::default(), 1).await.unwrap();
-    let (idp, server, service) = (&world.idps[0], world.fleet.node(0), world.fleet.node(1));
+    let deployment = Deployment::start(spec, &Recorder::default(), 1).await.unwrap();
+    let (idp, server, service) = (&deployment.idps[0], deployment.fleet.node(0), deployment.fleet.node(1));
     let revoked = idp.token("mallory");
     for (node, order) in [
         (service, json!([{"issuer": idp.issuer(), "subject": "mallory"}])),

@@ -1,10 +1,10 @@
 //! A scenario whose fault did not happen is repeated, and counts neither as passed nor as a violation.
 
 use authmesh_chaos::checker::Violation;
+use authmesh_chaos::deployment::ClusterSpec;
 use authmesh_chaos::history::Recorder;
 use authmesh_chaos::report::{Report, Row};
 use authmesh_chaos::runner::{MAX_ATTEMPTS, Outcome, RunningScenario, Scenario, Status, run_until_staged};
-use authmesh_chaos::world::ClusterSpec;
 
 const WITHOUT_EVIDENCE: Scenario = Scenario {
     number: "0",

@@ -17,10 +17,10 @@ use serde_json::{Value, json};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
+use crate::deployment::Deployment;
 use crate::history::{Decision, EventKind, ReceiptState, Recorder, Scope, TokenId};
 use crate::shift::Shift;
 use crate::tokens::Tokens;
-use crate::world::World;
 
 pub use self::storm::StormCounts;
 
@@ -182,27 +182,27 @@ pub struct Load {
 
 impl Load {
     /// Prepares clients and tokens without sending requests yet.
-    pub async fn new(world: &World, recorder: &Recorder) -> Self {
+    pub async fn new(deployment: &Deployment, recorder: &Recorder) -> Self {
         let client = |node| NodeClient {
             node,
             http: http(),
-            auth_address: world.fleet.node(node).address(),
-            admin_address: world.fleet.node(node).admin_address(),
+            auth_address: deployment.fleet.node(node).address(),
+            admin_address: deployment.fleet.node(node).admin_address(),
             recorder: recorder.clone(),
         };
-        let tokens = Tokens::new(world, recorder);
+        let tokens = Tokens::new(deployment, recorder);
         while tokens.valid_count() < MIN_VALID_TOKENS {
             tokens.add_user().await;
         }
         tokens.add_invalid_tokens();
         let shared = LoadState {
-            clients: (0..world.fleet.count()).map(client).collect(),
+            clients: (0..deployment.fleet.count()).map(client).collect(),
             tokens,
             recorder: recorder.clone(),
             verify_pause_micros: AtomicU64::new(25_000),
             revoke_pause_micros: AtomicU64::new(250_000),
             change_pause_micros: AtomicU64::new(500_000),
-            caching_nodes: world.spec.embedded_nodes(),
+            caching_nodes: deployment.spec.embedded_nodes(),
             running: watch::Sender::new(true),
         };
         Self {

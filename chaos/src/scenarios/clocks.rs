@@ -12,10 +12,10 @@ use serde_json::json;
 use tokio::task::JoinSet;
 
 use super::scenario;
+use crate::deployment::ClusterSpec;
 use crate::load::NodeClient;
 use crate::runner::{RunningScenario, Scenario};
 use crate::shift::Shift;
-use crate::world::ClusterSpec;
 
 const SKEW_SECS: i64 = 300;
 /// The tolerance for a token's `nbf` and `exp`.
@@ -56,7 +56,7 @@ async fn clocks(scenario: &mut RunningScenario) {
         let mut evidence = Vec::new();
         let mut watchers = JoinSet::new();
         // Node 0 keeps the correct time. The other nodes get each shift in turn.
-        for (index, node) in (1..scenario.world.spec.nodes).enumerate() {
+        for (index, node) in (1..scenario.deployment.spec.nodes).enumerate() {
             let shift = shifts[(index + round) % shifts.len()];
             let node_time = scenario.load.client(node).set_clock(shift).await;
             evidence.extend(node_time.map(|node_time| format!("node {node}: {shift} s, it shows {node_time}")));
@@ -103,7 +103,8 @@ async fn clocks(scenario: &mut RunningScenario) {
 /// Issues 20 tokens and revokes them at once, through these nodes in turn. Returns how many of them the node with the
 /// correct clock still accepts.
 async fn revoke_fresh_tokens(scenario: &RunningScenario, nodes: &[usize]) -> u32 {
-    let (idp, reference_node, mut accepted_tokens) = (&scenario.world.idps[0], scenario.load.client(0), Vec::new());
+    let (idp, reference_node, mut accepted_tokens) =
+        (&scenario.deployment.idps[0], scenario.load.client(0), Vec::new());
     for number in 0..20 {
         let (node, name) = (nodes[number % nodes.len()], format!("fresh-{}-{number}", nodes[0]));
         let token = idp.token(&name);
@@ -146,7 +147,7 @@ fn timed_tokens(scenario: &RunningScenario) -> Vec<TimedToken> {
     let tokens = lifetimes.map(|(from, to)| (now + from, now + to));
     let issue_token = |(nbf, exp)| {
         let claims = json!({"iat": now, "nbf": nbf, "exp": exp});
-        let token = scenario.world.idps[0].token_with(claims);
+        let token = scenario.deployment.idps[0].token_with(claims);
         TimedToken { token, nbf, exp }
     };
     tokens.map(issue_token).into()

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use super::scenario;
+use crate::deployment::{ClusterSpec, Network};
 use crate::runner::{LEASE, RunningScenario, Scenario, evidence_if};
-use crate::world::{ClusterSpec, Network};
 
 pub(super) fn scenarios() -> Vec<Scenario> {
     let in_namespaces = || ClusterSpec::with_network(Network::Kernel);
@@ -45,7 +45,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 }
 
 pub(super) fn node_pairs(scenario: &RunningScenario) -> Vec<(usize, usize)> {
-    let nodes = scenario.world.spec.nodes;
+    let nodes = scenario.deployment.spec.nodes;
     let pairs_from = |from| (0..nodes).filter(move |to| *to != from).map(move |to| (from, to));
     (0..nodes).flat_map(pairs_from).collect()
 }
@@ -53,20 +53,20 @@ pub(super) fn node_pairs(scenario: &RunningScenario) -> Vec<(usize, usize)> {
 fn lost_packets(scenario: &RunningScenario) -> u64 {
     node_pairs(scenario)
         .into_iter()
-        .map(|(from, to)| scenario.world.namespaces().affected_packets(from, to))
+        .map(|(from, to)| scenario.deployment.namespaces().affected_packets(from, to))
         .sum()
 }
 
 async fn lose_packets(scenario: &mut RunningScenario) {
     let fault = scenario.begin_fault("Redis refuses connections, and 30 % of the packets between nodes are lost");
     let began = Instant::now();
-    scenario.world.refuse_redis();
+    scenario.deployment.refuse_redis();
     for (from, to) in node_pairs(scenario) {
-        scenario.world.namespaces().lose(from, to, 0.3);
+        scenario.deployment.namespaces().lose(from, to, 0.3);
     }
     scenario.wait(Duration::from_secs(12)).await;
     let findings = scenario.findings_since(began);
-    let (lost, refused) = (lost_packets(scenario), scenario.world.refused_by_redis());
+    let (lost, refused) = (lost_packets(scenario), scenario.deployment.refused_by_redis());
     let evidence = format!("{lost} packets lost, {refused} refused");
     scenario.end_fault(fault, evidence_if(lost > 0 && refused > 0, evidence));
     let worst = findings.propagation_at(1.0).unwrap_or_default();
@@ -76,16 +76,16 @@ async fn lose_packets(scenario: &mut RunningScenario) {
 
 async fn partition(scenario: &mut RunningScenario) {
     let fault = scenario.begin_fault("Redis refuses connections, and a partition splits the nodes into halves");
-    scenario.world.refuse_redis();
-    let nodes: Vec<usize> = (0..scenario.world.spec.nodes).collect();
+    scenario.deployment.refuse_redis();
+    let nodes: Vec<usize> = (0..scenario.deployment.spec.nodes).collect();
     let (left, right) = nodes.split_at(nodes.len() / 2);
-    scenario.world.namespaces().partition(left, right);
+    scenario.deployment.namespaces().partition(left, right);
     scenario.wait(Duration::from_secs(30)).await;
-    let (lost, refused) = (lost_packets(scenario), scenario.world.refused_by_redis());
-    scenario.world.namespaces().heal();
+    let (lost, refused) = (lost_packets(scenario), scenario.deployment.refused_by_redis());
+    scenario.deployment.namespaces().heal();
     // `heal` has also restored Redis. Cut it off again, so that the nodes must find each other by gossip.
-    scenario.world.refuse_redis();
-    let recovery_time = scenario.world.until_healthy().await;
+    scenario.deployment.refuse_redis();
+    let recovery_time = scenario.deployment.until_healthy().await;
     let evidence = format!("{lost} packets lost, {refused} refused");
     scenario.end_fault(fault, evidence_if(lost > 0 && refused > 0, evidence));
     scenario.record_duration("until all were coherent, still without Redis", recovery_time, None);
@@ -93,15 +93,15 @@ async fn partition(scenario: &mut RunningScenario) {
 
 async fn cut_one_direction(scenario: &mut RunningScenario) {
     let fault = scenario.begin_fault("packets from node 0 to node 1 are lost");
-    scenario.world.namespaces().cut_one_way(0, 1);
+    scenario.deployment.namespaces().cut_one_way(0, 1);
     let (began, mut declared_dead) = (Instant::now(), 0);
     while began.elapsed() < Duration::from_secs(15) {
         declared_dead += scenario.count_declared_dead().await;
         scenario.wait(Duration::from_millis(250)).await;
     }
-    let lost = scenario.world.namespaces().affected_packets(0, 1);
-    scenario.world.namespaces().heal();
-    let recovery_time = scenario.world.until_healthy().await;
+    let lost = scenario.deployment.namespaces().affected_packets(0, 1);
+    scenario.deployment.namespaces().heal();
+    let recovery_time = scenario.deployment.until_healthy().await;
     scenario.end_fault(fault, evidence_if(lost > 0, format!("{lost} packets were lost")));
     scenario.record_count("times that a node declared a living one dead", declared_dead, 0);
     let limit = Duration::from_secs(10);
@@ -109,19 +109,19 @@ async fn cut_one_direction(scenario: &mut RunningScenario) {
 }
 
 async fn isolate_node(scenario: &mut RunningScenario) {
-    let node = scenario.world.spec.nodes - 1;
+    let node = scenario.deployment.spec.nodes - 1;
     let fault = scenario.begin_fault("one node is cut off");
     let began = Instant::now();
-    for namespace in (0..scenario.world.namespaces().count()).filter(|namespace| *namespace != node) {
-        scenario.world.namespaces().cut(node, namespace);
+    for namespace in (0..scenario.deployment.namespaces().count()).filter(|namespace| *namespace != node) {
+        scenario.deployment.namespaces().cut(node, namespace);
     }
     // The links were cut one by one, so the node is isolated only from now on.
     let isolated_at = Instant::now();
     scenario.wait(Duration::from_secs(10)).await;
-    let lost = scenario.world.namespaces().affected_packets(node, 0);
+    let lost = scenario.deployment.namespaces().affected_packets(node, 0);
     let coherent_for = scenario.coherent_for(node, began).saturating_sub(isolated_at - began);
-    scenario.world.namespaces().heal();
-    let recovery_time = scenario.world.until_healthy().await;
+    scenario.deployment.namespaces().heal();
+    let recovery_time = scenario.deployment.until_healthy().await;
     scenario.end_fault(
         fault,
         evidence_if(lost > 0, format!("{lost} packets to node 0 were lost")),

@@ -9,8 +9,8 @@ use authmesh_test_support::tools;
 use tokio::net::UdpSocket;
 
 use super::scenario;
+use crate::deployment::{ClusterSpec, Network};
 use crate::runner::{RunningScenario, Scenario, evidence_if};
-use crate::world::{ClusterSpec, Network};
 
 const ATTACK_SCRIPT: &str = include_str!("attack.lua");
 /// Longer than nodes take to notice a changed key ring file.
@@ -40,7 +40,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 
 async fn forge_packets(scenario: &mut RunningScenario) {
     // Records the datagrams between all nodes.
-    let links = scenario.world.gossip_proxy().all_links();
+    let links = scenario.deployment.gossip_proxy().all_links();
     links.capture();
     scenario.wait(Duration::from_secs(2)).await;
     let captured = links.captured();
@@ -52,7 +52,8 @@ async fn forge_packets(scenario: &mut RunningScenario) {
     let lengths = [0, 1, 133, 134, 700, 1_400, 1_401, 9_000];
     for length in lengths.into_iter().cycle().take(2_000) {
         let noise = scenario.rng.bytes(length);
-        let to = scenario.world.proxy_addresses[scenario.rng.below(scenario.world.proxy_addresses.len())].bind;
+        let to =
+            scenario.deployment.proxy_addresses[scenario.rng.below(scenario.deployment.proxy_addresses.len())].bind;
         // A full buffer drops the packet, like a real network.
         let _ = socket.send_to(&noise, to).await;
     }
@@ -76,13 +77,13 @@ async fn forge_packets(scenario: &mut RunningScenario) {
     let folder = tempfile::tempdir().expect("a scratch folder");
     let foreign_ring = key_ring(folder.path());
     let seeds: Vec<String> = scenario
-        .world
+        .deployment
         .proxy_addresses
         .iter()
         .map(|node| node.bind.to_string())
         .collect();
     let gossip_config = format!("\n[gossip]\nbind = \"127.0.0.1:0\"\nseeds = {seeds:?}\nexpect = 5\n");
-    let foreign_node = Authmesh::builder(&scenario.world.idps[0].issuer()).member("foreign", &foreign_ring);
+    let foreign_node = Authmesh::builder(&scenario.deployment.idps[0].issuer()).member("foreign", &foreign_ring);
     let foreign_node = foreign_node.sections(&gossip_config).unready().start().await;
     scenario.wait(Duration::from_secs(5)).await;
     let members_after = scenario.stats("/gossip/members").await;
@@ -93,7 +94,12 @@ async fn forge_packets(scenario: &mut RunningScenario) {
     scenario.end_fault(fault, "it ran for 5 s with every node as a seed");
 
     let fault = scenario.begin_fault("the key ring rotates under load");
-    let file = scenario.world.folder().join("keyring").to_string_lossy().into_owned();
+    let file = scenario
+        .deployment
+        .folder()
+        .join("keyring")
+        .to_string_lossy()
+        .into_owned();
     let old_ids = key_ids(&file);
     run_keyring_command(&["generate", "--add", "--standby", &file]);
     scenario.wait(KEY_RING_RELOAD_WAIT).await;
@@ -132,7 +138,7 @@ async fn tamper_with_redis(scenario: &mut RunningScenario) {
     for attack in ["replay", "forge", "withhold"] {
         let fault = scenario.begin_fault(attack);
         let mut changed = 0;
-        let redis = scenario.world.redis();
+        let redis = scenario.deployment.redis();
         for n in redis.primaries().await {
             // Attacks every seventh key of each primary.
             let keys = redis.cli(n, &["KEYS", "*"]).await.unwrap();

@@ -7,9 +7,9 @@ use authmesh_test_support::mock_provider::MockBehavior;
 use tokio::task::JoinSet;
 
 use super::scenario;
+use crate::deployment::{ClusterSpec, Network};
 use crate::history::{Decision, TokenId};
 use crate::runner::{RunningScenario, Scenario, evidence_if};
-use crate::world::{ClusterSpec, Network};
 
 /// Keys are trusted for 20 s and fetched every 5 s.
 const SHORT_TRUST_SETTINGS: &str = "[issuers.keys]\nmax_trust_age = \"20s\"\nsoft_lifetime = \"5s\"\nlifetime_floor = \"1s\"\n\
@@ -83,7 +83,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 
 async fn verify_everywhere(scenario: &RunningScenario, token: TokenId) -> Vec<Decision> {
     let mut decisions = Vec::new();
-    for node in scenario.world.fleet.running() {
+    for node in scenario.deployment.fleet.running() {
         decisions.push(scenario.load.verify_at(node, token).await);
     }
     decisions
@@ -97,7 +97,7 @@ async fn is_accepted_everywhere(scenario: &RunningScenario, token: TokenId) -> b
 async fn provider_fails(scenario: &mut RunningScenario) {
     let valid_token = scenario.load.tokens().issue_outside_load();
     let errors_before = scenario.findings().errors;
-    let idp = Arc::clone(&scenario.world.idps[0]);
+    let idp = Arc::clone(&scenario.deployment.idps[0]);
     let began = Instant::now();
     for (name, mock_behavior) in [
         ("500 to every request", MockBehavior::Failing(500)),
@@ -144,14 +144,14 @@ async fn provider_fails(scenario: &mut RunningScenario) {
 
 async fn cold_start(scenario: &mut RunningScenario) {
     let valid_token = scenario.load.tokens().issue_outside_load();
-    let nodes = scenario.world.spec.nodes;
+    let nodes = scenario.deployment.spec.nodes;
     scenario.tolerate_errors();
-    for idp in &scenario.world.idps {
+    for idp in &scenario.deployment.idps {
         idp.down().await;
     }
     let fault = scenario.begin_fault("a node starts while the providers are down");
-    scenario.world.kill(nodes - 1);
-    scenario.world.restart(nodes - 1).await;
+    scenario.deployment.kill(nodes - 1);
+    scenario.deployment.restart(nodes - 1).await;
     let decision = scenario.load.verify_at(nodes - 1, valid_token).await;
     scenario.check(decision == Decision::Accepted, "from-l2", || {
         format!("a restarted node answered {decision:?}")
@@ -159,8 +159,8 @@ async fn cold_start(scenario: &mut RunningScenario) {
     scenario.end_fault(fault, "the providers' ports are closed");
 
     let fault = scenario.begin_fault("all nodes start, and L2 contains no keys");
-    (0..nodes).for_each(|node| scenario.world.kill(node));
-    let redis = scenario.world.redis();
+    (0..nodes).for_each(|node| scenario.deployment.kill(node));
+    let redis = scenario.deployment.redis();
     // L2 values are Redis strings. The revocations have other types, and stay.
     let mut deletions = 0;
     for primary in redis.primaries().await {
@@ -173,9 +173,9 @@ async fn cold_start(scenario: &mut RunningScenario) {
         }
     }
     for node in 0..nodes {
-        scenario.world.restart_unready(node).await;
+        scenario.deployment.restart_unready(node).await;
     }
-    scenario.world.until_healthy().await;
+    scenario.deployment.until_healthy().await;
     let decisions = verify_everywhere(scenario, valid_token).await;
     let evidence = format!("{deletions} values in L2 were deleted");
     scenario.end_fault(fault, evidence_if(deletions > 0, evidence));
@@ -188,13 +188,13 @@ async fn cold_start(scenario: &mut RunningScenario) {
 async fn rotation(scenario: &mut RunningScenario) {
     scenario.load.set_verification_rate(5).set_revocation_rate(0);
     scenario.wait(Duration::from_secs(3)).await;
-    let idp = Arc::clone(&scenario.world.idps[0]);
+    let idp = Arc::clone(&scenario.deployment.idps[0]);
     let fetches_before = idp.jwks_requests();
     let fault = scenario.begin_fault("the provider signs with a new key");
     idp.rotate(true);
     let token = scenario.load.tokens().issue_outside_load();
     let (began, mut requests, is_sensitive) = (Instant::now(), JoinSet::new(), false);
-    for node in 0..scenario.world.spec.nodes {
+    for node in 0..scenario.deployment.spec.nodes {
         for _ in 0..8 {
             let (client, encoded) = (
                 scenario.load.client(node).clone(),
@@ -220,8 +220,8 @@ async fn rotation(scenario: &mut RunningScenario) {
 
 async fn bogus_kids(scenario: &mut RunningScenario) {
     scenario.load.set_revocation_rate(1).set_verification_rate(20);
-    let idp = Arc::clone(&scenario.world.idps[0]);
-    let (fetches_before, nodes, began) = (idp.jwks_requests(), scenario.world.spec.nodes, Instant::now());
+    let idp = Arc::clone(&scenario.deployment.idps[0]);
+    let (fetches_before, nodes, began) = (idp.jwks_requests(), scenario.deployment.spec.nodes, Instant::now());
     let fault = scenario.begin_fault("tokens with unknown key IDs");
     let mut flood = JoinSet::new();
     for worker in 0..16 {
@@ -265,13 +265,13 @@ async fn bogus_kids(scenario: &mut RunningScenario) {
 async fn fetcher_killed(scenario: &mut RunningScenario) {
     scenario.load.set_revocation_rate(0).set_verification_rate(10);
     scenario.wait(Duration::from_secs(2)).await;
-    let idp = Arc::clone(&scenario.world.idps[0]);
+    let idp = Arc::clone(&scenario.deployment.idps[0]);
     let fetches_before = idp.jwks_requests();
     idp.behave(MockBehavior::Paused);
     idp.rotate(true);
     let token = scenario.load.tokens().issue_outside_load();
     let (mut requests, is_sensitive) = (JoinSet::new(), false);
-    for node in 0..scenario.world.spec.nodes {
+    for node in 0..scenario.deployment.spec.nodes {
         let (client, encoded) = (
             scenario.load.client(node).clone(),
             scenario.load.tokens().encoded(token),
@@ -282,11 +282,11 @@ async fn fetcher_killed(scenario: &mut RunningScenario) {
         .await;
     // Each node has its own network namespace, so the source address of the last request identifies it.
     let fetcher_ip = idp.requests().last().map(|request| request.client_ip);
-    let victim = (0..scenario.world.spec.nodes)
-        .find(|node| Some(scenario.world.namespaces().address(*node).into()) == fetcher_ip);
+    let victim = (0..scenario.deployment.spec.nodes)
+        .find(|node| Some(scenario.deployment.namespaces().address(*node).into()) == fetcher_ip);
     let victim = victim.expect("one of the nodes asked");
     let fault = scenario.begin_fault("the node that fetches keys for all is killed");
-    scenario.world.kill(victim);
+    scenario.deployment.kill(victim);
     let killed_at = Instant::now();
     idp.behave(MockBehavior::Normal);
     let responses = requests.join_all().await;
@@ -312,7 +312,7 @@ async fn fetcher_killed(scenario: &mut RunningScenario) {
 
 async fn garbage(scenario: &mut RunningScenario) {
     let valid_token = scenario.load.tokens().issue_outside_load();
-    let idp = Arc::clone(&scenario.world.idps[0]);
+    let idp = Arc::clone(&scenario.deployment.idps[0]);
     for (name, mock_behavior) in [
         ("an empty set", MockBehavior::Body("{\"keys\":[]}")),
         ("an empty body", MockBehavior::Body("")),
@@ -336,9 +336,9 @@ async fn garbage(scenario: &mut RunningScenario) {
     }
     let fault = scenario.begin_fault("a node starts while the provider reports another issuer name");
     idp.set_discovery_issuer(Some("https://elsewhere.test"));
-    let (node, calls_before) = (scenario.world.spec.nodes - 1, idp.discoveries());
-    scenario.world.kill(node);
-    scenario.world.restart(node).await;
+    let (node, calls_before) = (scenario.deployment.spec.nodes - 1, idp.discoveries());
+    scenario.deployment.kill(node);
+    scenario.deployment.restart(node).await;
     force_refresh(scenario, node, async || idp.discoveries() > calls_before).await;
     let decision = scenario.load.verify_at(node, valid_token).await;
     scenario.check(decision == Decision::Accepted, "keys-lost", || {

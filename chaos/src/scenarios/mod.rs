@@ -27,7 +27,7 @@ mod redis;
 use crate::runner::Scenario;
 
 /// Declares a scenario: its number in the report, its name, the fault, the expected behaviour, a function that returns
-/// its [`ClusterSpec`](crate::world::ClusterSpec), and the function that runs it.
+/// its [`ClusterSpec`](crate::deployment::ClusterSpec), and the function that runs it.
 macro_rules! scenario {
     ($number:literal, $name:literal, $fault:literal, $expected:literal, $spec:expr, $run:path) => {
         $crate::runner::Scenario {

@@ -7,8 +7,8 @@ use authmesh_test_support::fleet::Program;
 use authmesh_test_support::redis_cluster::NODES as REDIS_NODES;
 
 use super::scenario;
+use crate::deployment::ClusterSpec;
 use crate::runner::{RunningScenario, Scenario, evidence_if};
-use crate::world::ClusterSpec;
 
 pub(super) fn scenarios() -> Vec<Scenario> {
     vec![
@@ -43,17 +43,17 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 }
 
 async fn starve_node(scenario: &mut RunningScenario) {
-    let victim = scenario.world.spec.nodes - 1;
+    let victim = scenario.deployment.spec.nodes - 1;
     let fault = scenario.begin_fault("a node repeatedly runs for 10 ms and stops for 190 ms");
     let (began, mut freezes, mut declared_dead) = (Instant::now(), 0, 0);
     while began.elapsed() < Duration::from_secs(10) {
-        scenario.world.freeze(victim);
+        scenario.deployment.freeze(victim);
         let ((), count) = tokio::join!(
             scenario.wait(Duration::from_millis(190)),
             scenario.count_declared_dead()
         );
         declared_dead += count;
-        scenario.world.thaw(victim);
+        scenario.deployment.thaw(victim);
         scenario.wait(Duration::from_millis(10)).await;
         freezes += 1;
     }
@@ -67,21 +67,21 @@ async fn rolling_restart(scenario: &mut RunningScenario) {
     scenario.wait(Duration::from_secs(5)).await;
     let base_rate = per_second(redis_reads(scenario).await - reads_before, began);
     let (began, reads_before) = (Instant::now(), redis_reads(scenario).await);
-    let (calls_before, nodes) = (scenario.idp_calls(), scenario.world.spec.nodes);
+    let (calls_before, nodes) = (scenario.idp_calls(), scenario.deployment.spec.nodes);
     // The first nodes are servers, and the others are services that embed the SDK.
-    let server_count = scenario.world.spec.embedded_nodes().start;
+    let server_count = scenario.deployment.spec.embedded_nodes().start;
     let fault = scenario.begin_fault("each node shuts down and is replaced");
     for node in 0..nodes {
         if node < server_count {
             // The node's next start uses the current build.
-            scenario.world.fleet.install(node, Program::authmesh());
+            scenario.deployment.fleet.install(node, Program::authmesh());
         }
         replace(scenario, node).await;
     }
     let (mut replaced, mut evidence) = (nodes as u64, format!("{nodes} nodes were replaced by the same version"));
     if let Some(previous) = Program::previous() {
         let versions_differ = fs::read(&previous.path).ok() != fs::read(Program::authmesh().path).ok();
-        scenario.world.fleet.install(0, previous);
+        scenario.deployment.fleet.install(0, previous);
         replace(scenario, 0).await;
         replaced += 1;
         let text = format!("{server_count} servers were upgraded from the previous version, and one was downgraded");
@@ -103,7 +103,7 @@ async fn rolling_restart(scenario: &mut RunningScenario) {
 
 /// How many socket reads the Redis Cluster has done. Pipelined requests count once, and so does a script.
 async fn redis_reads(scenario: &RunningScenario) -> u64 {
-    let (redis, mut sum) = (scenario.world.redis(), 0);
+    let (redis, mut sum) = (scenario.deployment.redis(), 0);
     for n in 0..REDIS_NODES {
         let stats = redis.cli(n, &["INFO", "stats"]).await.unwrap_or_default();
         let counts = stats
@@ -120,22 +120,22 @@ fn per_second(count: u64, since: Instant) -> f64 {
 }
 
 async fn replace(scenario: &mut RunningScenario, node: usize) {
-    scenario.world.leave(node).await;
+    scenario.deployment.leave(node).await;
     scenario.wait(Duration::from_secs(1)).await;
-    scenario.world.restart(node).await;
-    scenario.world.until_healthy().await;
+    scenario.deployment.restart(node).await;
+    scenario.deployment.until_healthy().await;
 }
 
 async fn reuse_address(scenario: &mut RunningScenario) {
-    let victim = scenario.world.spec.nodes - 1;
+    let victim = scenario.deployment.spec.nodes - 1;
     let fault = scenario.begin_fault("a node is killed, and another starts at its address at once");
     let old_id = scenario.origin(victim).await;
-    scenario.world.kill(victim);
-    scenario.world.restart(victim).await;
+    scenario.deployment.kill(victim);
+    scenario.deployment.restart(victim).await;
     let restarted_at = Instant::now();
-    scenario.world.until_healthy().await;
+    scenario.deployment.until_healthy().await;
     let new_id = scenario.origin(victim).await;
-    let nodes = scenario.world.spec.nodes;
+    let nodes = scenario.deployment.spec.nodes;
     let goal = "every node knows the new one and not the old one";
     let wait = scenario.until(goal, Duration::from_secs(60), async || {
         for node in 0..nodes {

@@ -8,12 +8,12 @@ use serde_json::json;
 
 use super::gossip::node_pairs;
 use super::scenario;
+use crate::deployment::{ClusterSpec, Network};
 use crate::history::{Decision, ReceiptState};
 use crate::load::StormCounts;
 use crate::lossy_relay::LossyRelay;
 use crate::runner::{RunningScenario, Scenario, evidence_if};
 use crate::shift::TICK;
-use crate::world::{ClusterSpec, Network};
 
 /// The longest `why` or `by` of a revocation that authmesh accepts.
 const MAX_NOTE_BYTES: usize = 256;
@@ -80,19 +80,19 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 
 async fn drop_notifications(scenario: &mut RunningScenario) {
     let mut relays = Vec::new();
-    let host = scenario.world.namespaces().host().into();
+    let host = scenario.deployment.namespaces().host().into();
     for n in 0..REDIS_NODES {
-        let redis = scenario.world.redis().address(n);
+        let redis = scenario.deployment.redis().address(n);
         let relay = LossyRelay::start(host, redis).await;
-        for node in 0..scenario.world.spec.nodes {
-            scenario.world.namespaces().redirect(node, redis, relay.address());
+        for node in 0..scenario.deployment.spec.nodes {
+            scenario.deployment.namespaces().redirect(node, redis, relay.address());
         }
         relays.push(relay);
     }
     // Nodes subscribe again, now through the relays.
-    scenario.world.redis().client_kill_pubsub().await;
+    scenario.deployment.redis().client_kill_pubsub().await;
     scenario.wait(Duration::from_secs(2)).await;
-    scenario.world.until_healthy().await;
+    scenario.deployment.until_healthy().await;
     let fault = scenario.begin_fault("all log notifications are dropped");
     let began = Instant::now();
     relays.iter().for_each(|relay| relay.drop_notifications(true));
@@ -109,7 +109,7 @@ async fn drop_notifications(scenario: &mut RunningScenario) {
     let limit = Duration::from_millis(1_500);
     scenario.record_duration("from the request to the last node, worst", worst, Some(limit));
     // Dropping the relays closes their connections. New ones go directly to Redis.
-    scenario.world.namespaces().heal();
+    scenario.deployment.namespaces().heal();
 }
 
 /// Revokes a user, lets the user log in again, and revokes the user again. Returns the datagrams of the first
@@ -118,7 +118,7 @@ async fn revoke_twice(scenario: &RunningScenario) -> Vec<(Links, Vec<Vec<u8>>)> 
     let (user, scope, body) = scenario.load.tokens().user_to_revoke();
     scenario.load.revoke(0, scope, &body).await;
     scenario.wait(Duration::from_millis(300)).await;
-    let (gossip_proxy, addresses) = (scenario.world.gossip_proxy(), &scenario.world.proxy_addresses);
+    let (gossip_proxy, addresses) = (scenario.deployment.gossip_proxy(), &scenario.deployment.proxy_addresses);
     let links = node_pairs(scenario).into_iter().map(|(from, to)| {
         let link = gossip_proxy.one_way(addresses[from], addresses[to]);
         let datagrams = link.captured();
@@ -132,7 +132,7 @@ async fn revoke_twice(scenario: &RunningScenario) -> Vec<(Links, Vec<Vec<u8>>)> 
     scenario.wait(TICK).await;
     scenario.load.verify_at(0, new_token).await;
     scenario.load.revoke(0, scope, &body).await;
-    for node in 0..scenario.world.spec.nodes {
+    for node in 0..scenario.deployment.spec.nodes {
         let goal = format!("node {node} refuses the user's new token");
         scenario
             .until(&goal, Duration::from_secs(20), async || {
@@ -145,7 +145,7 @@ async fn revoke_twice(scenario: &RunningScenario) -> Vec<(Links, Vec<Vec<u8>>)> 
 
 async fn duplicate_datagrams(scenario: &mut RunningScenario) {
     let fault = scenario.begin_fault("30 % of the datagrams are duplicated, 30 % reordered, and old ones replayed");
-    let all_links = scenario.world.gossip_proxy().all_links();
+    let all_links = scenario.deployment.gossip_proxy().all_links();
     all_links.capture();
     let old_datagrams = revoke_twice(scenario).await;
     all_links.duplicate(0.3).reorder(0.3).jitter(Duration::from_millis(30));
@@ -159,11 +159,11 @@ async fn duplicate_datagrams(scenario: &mut RunningScenario) {
         let captured = all_links.captured();
         for _ in 0..20 {
             let datagram = scenario.rng.choose(&captured).clone();
-            let addresses = &scenario.world.proxy_addresses;
+            let addresses = &scenario.deployment.proxy_addresses;
             let (to, from) = (scenario.rng.below(addresses.len()), scenario.rng.below(addresses.len()));
             if to != from {
                 scenario
-                    .world
+                    .deployment
                     .gossip_proxy()
                     .one_way(addresses[from], addresses[to])
                     .inject(&datagram);
@@ -196,9 +196,9 @@ async fn subscriptions(redis: &RedisCluster) -> usize {
 }
 
 async fn slow_subscriber(scenario: &mut RunningScenario) {
-    let (victim, redis) = (scenario.world.spec.nodes - 1, scenario.world.redis());
+    let (victim, redis) = (scenario.deployment.spec.nodes - 1, scenario.deployment.redis());
     // Smallest possible kernel buffers, so that unread messages pile up in Redis.
-    let namespaces = scenario.world.namespaces();
+    let namespaces = scenario.deployment.namespaces();
     for namespace in 0..namespaces.count() {
         for name in ["tcp_rmem", "tcp_wmem"] {
             let setting = format!("net.ipv4.{name}=4096 4096 8192");
@@ -218,11 +218,11 @@ async fn slow_subscriber(scenario: &mut RunningScenario) {
     scenario.wait(Duration::from_secs(2)).await;
     let count_before = subscriptions(redis).await;
     let fault = scenario.begin_fault("a node does not read, and Redis disconnects it");
-    scenario.world.freeze(victim);
+    scenario.deployment.freeze(victim);
     scenario.load.revoke_many(0, 6_000, Duration::from_secs(2)).await;
-    let count_during = subscriptions(scenario.world.redis()).await;
-    scenario.world.thaw(victim);
-    let repair_time = scenario.world.until_healthy().await;
+    let count_during = subscriptions(scenario.deployment.redis()).await;
+    scenario.deployment.thaw(victim);
+    let repair_time = scenario.deployment.until_healthy().await;
     let evidence = evidence_if(
         count_during < count_before,
         format!("the number of subscriptions fell from {count_before} to {count_during}"),
@@ -257,7 +257,7 @@ async fn large_statements(scenario: &mut RunningScenario) {
                 continue;
             }
             accepted += size;
-            for node in 0..scenario.world.spec.nodes {
+            for node in 0..scenario.deployment.spec.nodes {
                 let token = *scenario.rng.choose(&tokens);
                 let goal = format!("node {node} knows one of {size} statements with notes of {length} bytes");
                 scenario
@@ -283,7 +283,7 @@ async fn storm(scenario: &mut RunningScenario) {
     let (began, time) = (Instant::now(), Duration::from_secs(10));
     let storm = scenario.load.storm(10_000, time).await;
     let end = Instant::now();
-    scenario.world.until_healthy().await;
+    scenario.deployment.until_healthy().await;
     let StormCounts {
         offered,
         acknowledged,

@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use super::scenario;
+use crate::deployment::{ClusterSpec, Network};
 use crate::history::Decision;
 use crate::runner::{RunningScenario, Scenario, evidence_if};
-use crate::world::{ClusterSpec, Network};
 
 /// A starting node that cannot load the revocations rejects all requests for at least this long.
 const MIN_STARTUP_WAIT: Duration = Duration::from_secs(9);
@@ -47,10 +47,10 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 
 async fn redis_down(scenario: &mut RunningScenario) {
     let fault = scenario.begin_fault("Redis refuses every connection");
-    scenario.world.refuse_redis();
+    scenario.deployment.refuse_redis();
     let began = Instant::now();
     scenario.wait(Duration::from_secs(60)).await;
-    let (findings, refused) = (scenario.findings_since(began), scenario.world.refused_by_redis());
+    let (findings, refused) = (scenario.findings_since(began), scenario.deployment.refused_by_redis());
     scenario.end_fault(
         fault,
         evidence_if(refused > 0, format!("{refused} packets were refused")),
@@ -70,13 +70,13 @@ async fn redis_down(scenario: &mut RunningScenario) {
 
 async fn member_dead(scenario: &mut RunningScenario) {
     let (victim, valid_token) = (
-        scenario.world.spec.nodes - 1,
+        scenario.deployment.spec.nodes - 1,
         scenario.load.tokens().issue_outside_load(),
     );
     scenario.load.verify_at(0, valid_token).await;
     let fault = scenario.begin_fault("Redis refuses connections, and a node is killed");
-    scenario.world.refuse_redis();
-    scenario.world.kill(victim);
+    scenario.deployment.refuse_redis();
+    scenario.deployment.kill(victim);
     let goal = "the other nodes are blind";
     let wait = scenario.until(goal, Duration::from_secs(20), async || {
         // A blind node returns 503 on a sensitive route.
@@ -99,14 +99,14 @@ async fn member_dead(scenario: &mut RunningScenario) {
         scenario.members(0).await.iter().any(|member| !member.live)
     });
     wait.await;
-    let refused = scenario.world.refused_by_redis();
+    let refused = scenario.deployment.refused_by_redis();
     let name = format!("n{victim}");
     let arguments = ["members", "forget", name.as_str(), "--yes"];
-    let (code, stdout, stderr) = scenario.world.fleet.node(0).command(&arguments);
+    let (code, stdout, stderr) = scenario.deployment.fleet.node(0).command(&arguments);
     scenario.check(code == 0, "forget", || {
         format!("`members forget {name}` exited with {code}: {stdout}{stderr}")
     });
-    let recovery_time = scenario.world.until_healthy().await;
+    let recovery_time = scenario.deployment.until_healthy().await;
     scenario.end_fault(
         fault,
         evidence_if(refused > 0, format!("{refused} packets were refused")),
@@ -116,7 +116,7 @@ async fn member_dead(scenario: &mut RunningScenario) {
 }
 
 async fn all_restarted(scenario: &mut RunningScenario) {
-    let nodes = scenario.world.spec.nodes;
+    let nodes = scenario.deployment.spec.nodes;
     scenario.wait(Duration::from_secs(3)).await;
     // Revocations of the last second may not be on disk yet, so stop revoking first.
     scenario.load.set_revocation_rate(0);
@@ -124,19 +124,19 @@ async fn all_restarted(scenario: &mut RunningScenario) {
     let fault = scenario.begin_fault("Redis refuses connections, and all nodes are killed and restarted");
     // 503s and missing responses are expected while all nodes are down.
     scenario.tolerate_errors();
-    scenario.world.refuse_redis();
-    (0..nodes).for_each(|node| scenario.world.kill(node));
+    scenario.deployment.refuse_redis();
+    (0..nodes).for_each(|node| scenario.deployment.kill(node));
     // `MIN_STARTUP_WAIT` counts from the first start, because the first node may serve before the last one runs.
     let started = Instant::now();
     for node in 0..nodes {
-        scenario.world.restart_unready(node).await;
+        scenario.deployment.restart_unready(node).await;
     }
     scenario.wait(Duration::from_secs(16)).await;
     let accepted = scenario.accepted_between(started, started + MIN_STARTUP_WAIT);
     let serving_since = Instant::now();
     scenario.wait(Duration::from_secs(5)).await;
     let served = scenario.accepted_since(serving_since);
-    let refused = scenario.world.refused_by_redis();
+    let refused = scenario.deployment.refused_by_redis();
     scenario.end_fault(
         fault,
         evidence_if(refused > 0, format!("{refused} packets were refused")),
@@ -146,7 +146,7 @@ async fn all_restarted(scenario: &mut RunningScenario) {
         "no node accepted a token during the outage".into()
     });
     // Removes the network faults, so that Redis is reachable again.
-    scenario.world.namespaces().heal();
-    let recovery_time = scenario.world.until_healthy().await;
+    scenario.deployment.namespaces().heal();
+    let recovery_time = scenario.deployment.until_healthy().await;
     scenario.record_duration("until all were coherent after Redis returned", recovery_time, None);
 }

@@ -6,8 +6,8 @@ use authmesh_test_support::mock_provider::MockBehavior;
 use authmesh_test_support::redis_cluster::NODES as REDIS_NODES;
 
 use super::scenario;
+use crate::deployment::{ClusterSpec, Network};
 use crate::runner::{LEASE, MAX_STALENESS, RunningScenario, Scenario};
-use crate::world::{ClusterSpec, Network};
 
 pub(super) fn scenarios() -> Vec<Scenario> {
     let spec = || ClusterSpec {
@@ -95,91 +95,91 @@ async fn random(scenario: &mut RunningScenario) {
             scenario.wait(MAX_STALENESS + LEASE).await;
         }
         // Ends all faults.
-        scenario.world.heal().await;
+        scenario.deployment.heal().await;
         for (fault, description) in faults {
             scenario.end_fault(fault, description);
         }
         if scenario.rng.sample() < 0.5 {
-            scenario.world.until_healthy().await;
+            scenario.deployment.until_healthy().await;
         }
     }
 }
 
 /// Injects a fault and describes it.
 async fn inject(scenario: &mut RunningScenario, kind: FaultKind) -> String {
-    let nodes = scenario.world.spec.nodes;
+    let nodes = scenario.deployment.spec.nodes;
     let (node, receiver_offset) = (scenario.rng.below(nodes), scenario.rng.below(nodes));
     let redis_node = scenario.rng.below(REDIS_NODES);
-    let world = &mut scenario.world;
+    let deployment = &mut scenario.deployment;
     match kind {
         FaultKind::KillRedis => {
-            world.redis().kill(redis_node);
+            deployment.redis().kill(redis_node);
             format!("node {redis_node}")
         }
         FaultKind::PauseRedis => {
-            if !world.redis().runs(redis_node) {
+            if !deployment.redis().runs(redis_node) {
                 return "it was already dead".to_owned();
             }
-            world.redis().pause(redis_node);
+            deployment.redis().pause(redis_node);
             format!("node {redis_node}")
         }
         FaultKind::Promote => {
-            let reply = world.redis().cli(redis_node, &["CLUSTER", "FAILOVER"]).await;
+            let reply = deployment.redis().cli(redis_node, &["CLUSTER", "FAILOVER"]).await;
             format!("node {redis_node}: {}", reply.unwrap_or_else(|error| error).trim())
         }
         FaultKind::RefuseRedis => {
-            world.refuse_redis();
+            deployment.refuse_redis();
             "to all nodes".to_owned()
         }
         FaultKind::RefuseRedisToOne => {
-            world.refuse_redis_to(node);
+            deployment.refuse_redis_to(node);
             format!("to node {node}")
         }
-        FaultKind::KillNode | FaultKind::FreezeNode if world.fleet.running().len() < nodes => {
+        FaultKind::KillNode | FaultKind::FreezeNode if deployment.fleet.running().len() < nodes => {
             "a node is already down".to_owned()
         }
         FaultKind::KillNode => {
-            world.kill(node);
+            deployment.kill(node);
             format!("node {node}")
         }
         FaultKind::FreezeNode => {
-            world.freeze(node);
+            deployment.freeze(node);
             format!("node {node}")
         }
         FaultKind::Partition => {
             let all_nodes: Vec<usize> = (0..nodes).collect();
             let (left, right) = all_nodes.split_at(nodes / 2);
-            world.namespaces().partition(left, right);
+            deployment.namespaces().partition(left, right);
             format!("{left:?} from {right:?}")
         }
         FaultKind::Loss => {
             (0..nodes)
                 .filter(|sender| *sender != node)
-                .for_each(|sender| world.namespaces().lose(sender, node, 0.3));
+                .for_each(|sender| deployment.namespaces().lose(sender, node, 0.3));
             format!("30 % of the packets to node {node}")
         }
         FaultKind::OneWay => {
             let receiver = (node + 1 + receiver_offset % (nodes - 1)) % nodes;
-            world.namespaces().cut_one_way(node, receiver);
+            deployment.namespaces().cut_one_way(node, receiver);
             format!("from node {node}")
         }
         FaultKind::IdpFails => {
-            world.idps[0].behave(MockBehavior::Failing(500));
+            deployment.idps[0].behave(MockBehavior::Failing(500));
             "the first provider".to_owned()
         }
         FaultKind::IdpHangs => {
-            world.idps[0].behave(MockBehavior::Silent);
+            deployment.idps[0].behave(MockBehavior::Silent);
             "the first provider".to_owned()
         }
         FaultKind::Rotate => {
             let keep_old_keys = true;
-            world.idps[0].rotate(keep_old_keys);
-            format!("to {}", world.idps[0].kid())
+            deployment.idps[0].rotate(keep_old_keys);
+            format!("to {}", deployment.idps[0].kid())
         }
         FaultKind::CutSubscribers => {
             let mut cut_count = 0;
-            for n in (0..REDIS_NODES).filter(|n| world.redis().runs(*n)) {
-                let reply = world.redis().cli(n, &["CLIENT", "KILL", "TYPE", "pubsub"]).await;
+            for n in (0..REDIS_NODES).filter(|n| deployment.redis().runs(*n)) {
+                let reply = deployment.redis().cli(n, &["CLIENT", "KILL", "TYPE", "pubsub"]).await;
                 cut_count += usize::from(reply.is_ok());
             }
             format!("at {cut_count} nodes of Redis")

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::scenario;
+use crate::deployment::ClusterSpec;
 use crate::runner::{RunningScenario, Scenario, evidence_if};
-use crate::world::ClusterSpec;
 
 /// How long the result of a recheck is valid.
 const RECHECK_LIFETIME: Duration = Duration::from_secs(4);
@@ -37,7 +37,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 /// The status with which each running node responds to a token.
 async fn statuses(scenario: &RunningScenario, token: &str) -> Vec<u16> {
     let mut statuses = Vec::new();
-    for node in scenario.world.fleet.running() {
+    for node in scenario.deployment.fleet.running() {
         statuses.push(scenario.load.client(node).status(token).await);
     }
     statuses
@@ -58,7 +58,7 @@ async fn check_for(scenario: &mut RunningScenario, time: Duration, [disabled, en
 }
 
 async fn user_disabled(scenario: &mut RunningScenario) {
-    let idp = Arc::clone(&scenario.world.idps[0]);
+    let idp = Arc::clone(&scenario.deployment.idps[0]);
     let tokens = ["leaver", "colleague"].map(|subject| idp.token_with(json!({"sub": subject, "scope": "openid"})));
     let all_nodes_respond_with = async |scenario: &RunningScenario, status| {
         statuses(scenario, &tokens[0]).await.iter().all(|seen| *seen == status)
@@ -84,8 +84,8 @@ async fn user_disabled(scenario: &mut RunningScenario) {
     let fault = scenario.begin_fault("the provider stops, and a node restarts");
     idp.down().await;
     check_for(scenario, 2 * RECHECK_LIFETIME, &tokens).await;
-    scenario.world.kill(0);
-    scenario.world.restart(0).await;
+    scenario.deployment.kill(0);
+    scenario.deployment.restart(0).await;
     // The user must stay rejected even after the cached result of the recheck has expired.
     check_for(scenario, 2 * RECHECK_LIFETIME, &tokens).await;
     let failures = scenario.stats("/counts/rechecks_failed").await;

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use authmesh_test_support::redis_cluster::{NODES, RedisCluster};
 
 use super::scenario;
+use crate::deployment::{ClusterSpec, Network};
 use crate::runner::{RunningScenario, Scenario, evidence_if};
-use crate::world::{ClusterSpec, Network};
 
 /// On an idle machine, a failover takes at most 2.6 s.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -124,7 +124,7 @@ async fn control(scenario: &mut RunningScenario) {
 async fn await_failover(scenario: &mut RunningScenario, slot: u16, old_primary: usize) -> Option<usize> {
     let began = Instant::now();
     while began.elapsed() < FAILOVER_TIMEOUT {
-        let primary = scenario.world.redis().primary_of(slot).await;
+        let primary = scenario.deployment.redis().primary_of(slot).await;
         if primary != old_primary {
             return Some(primary);
         }
@@ -142,7 +142,7 @@ async fn replication_offset(redis: &RedisCluster, node: usize) -> u64 {
 
 async fn kill_primary(scenario: &mut RunningScenario) {
     let fault = scenario.begin_fault("a primary is killed");
-    let redis = scenario.world.redis();
+    let redis = scenario.deployment.redis();
     let (slot, began) = (0, Instant::now());
     let primary = redis.primary_of(slot).await;
     redis.kill(primary);
@@ -160,7 +160,7 @@ async fn kill_primary(scenario: &mut RunningScenario) {
 
 async fn promote_replicas(scenario: &mut RunningScenario) {
     let fault = scenario.begin_fault("every primary fails over to its replica");
-    let redis = scenario.world.redis();
+    let redis = scenario.deployment.redis();
     let before = redis.primaries().await;
     for primary in &before {
         let replica = redis.replica_of(*primary).await;
@@ -175,7 +175,7 @@ async fn promote_replicas(scenario: &mut RunningScenario) {
 
 async fn move_slots(scenario: &mut RunningScenario) {
     let fault = scenario.begin_fault("slots that hold revocations move to another primary");
-    let redis = scenario.world.redis();
+    let redis = scenario.deployment.redis();
     let primaries = redis.primaries().await;
     let (mut slots, mut keys) = (0, 0);
     for (turn, from) in primaries.iter().copied().enumerate() {
@@ -207,8 +207,8 @@ async fn freeze_primary(scenario: &mut RunningScenario) {
     let log_line = "the pub/sub connection was lost";
     let lines_before = scenario.count_in_logs(log_line);
     let fault = scenario.begin_fault("a primary is frozen with open connections");
-    let primary = scenario.world.redis().primary_of(0).await;
-    scenario.world.redis().pause(primary);
+    let primary = scenario.deployment.redis().primary_of(0).await;
+    scenario.deployment.redis().pause(primary);
     let began = Instant::now();
     while scenario.count_in_logs(log_line) == lines_before && began.elapsed() < Duration::from_secs(6) {
         scenario.wait(Duration::from_millis(20)).await;
@@ -219,7 +219,7 @@ async fn freeze_primary(scenario: &mut RunningScenario) {
         .await;
     let was_noticed = scenario.count_in_logs(log_line) > lines_before;
     scenario.check(was_noticed, "noticed", || "no node noticed within 6 s".to_owned());
-    scenario.world.redis().resume(primary);
+    scenario.deployment.redis().resume(primary);
     scenario.wait(Duration::from_secs(2)).await;
     scenario.end_fault(fault, format!("Redis node {primary} was frozen for 6 s"));
     let limit = Duration::from_millis(600);
@@ -232,14 +232,14 @@ async fn black_hole_primary(scenario: &mut RunningScenario) {
     let baseline = scenario.latency(baseline_start, 0.99);
     let fault = scenario.begin_fault("packets from the nodes to one primary vanish");
     let began = Instant::now();
-    let primary = scenario.world.redis().primary_of(0).await;
-    let redis_namespace = scenario.world.redis_namespace(primary);
-    for node in 0..scenario.world.spec.nodes {
-        scenario.world.namespaces().cut(node, redis_namespace);
+    let primary = scenario.deployment.redis().primary_of(0).await;
+    let redis_namespace = scenario.deployment.redis_namespace(primary);
+    for node in 0..scenario.deployment.spec.nodes {
+        scenario.deployment.namespaces().cut(node, redis_namespace);
     }
     scenario.wait(Duration::from_secs(10)).await;
-    let lost: u64 = (0..scenario.world.spec.nodes)
-        .map(|node| scenario.world.namespaces().affected_packets(node, redis_namespace))
+    let lost: u64 = (0..scenario.deployment.spec.nodes)
+        .map(|node| scenario.deployment.namespaces().affected_packets(node, redis_namespace))
         .sum();
     let fault_latency = scenario.latency(began, 0.99);
     scenario.end_fault(fault, evidence_if(lost > 0, format!("{lost} packets vanished")));
@@ -257,14 +257,14 @@ async fn wipe_redis(scenario: &mut RunningScenario) {
     scenario.wait(Duration::from_secs(3)).await;
     scenario.load.set_revocation_rate(2);
     let fault = scenario.begin_fault("all six Redis nodes are killed and restart without data");
-    let redis = scenario.world.redis();
+    let redis = scenario.deployment.redis();
     for n in 0..NODES {
         redis.kill(n);
     }
     scenario.wait(Duration::from_secs(1)).await;
     redis.revive().await;
     let revived_at = Instant::now();
-    scenario.world.until_healthy().await;
+    scenario.deployment.until_healthy().await;
     let recovery_time = revived_at.elapsed();
     scenario.record_duration(
         "until all nodes were coherent after Redis returned",
@@ -283,7 +283,7 @@ async fn check_restored(scenario: &mut RunningScenario) {
     // `authmesh observe` compares a node with Redis. It skips channels under repair, so require that it checked all 64.
     let arguments = ["observe", "--channels", "64", "--sample", "1", "--json"];
     while began.elapsed() < Duration::from_secs(90) {
-        let (code, out, error) = scenario.world.fleet.node(1).command(&arguments);
+        let (code, out, error) = scenario.deployment.fleet.node(1).command(&arguments);
         let report: serde_json::Value = serde_json::from_str(&out).unwrap_or_default();
         difference = out + &error;
         if code == 0 && report["checked"]["channels"] == 64 {
@@ -297,13 +297,13 @@ async fn check_restored(scenario: &mut RunningScenario) {
     });
     scenario.record_duration("until Redis had every revocation", began.elapsed(), None);
     let fault = scenario.begin_fault("all nodes are killed and restart with the data in Redis");
-    for node in 0..scenario.world.spec.nodes {
-        scenario.world.kill(node);
+    for node in 0..scenario.deployment.spec.nodes {
+        scenario.deployment.kill(node);
     }
-    for node in 0..scenario.world.spec.nodes {
-        scenario.world.restart_unready(node).await;
+    for node in 0..scenario.deployment.spec.nodes {
+        scenario.deployment.restart_unready(node).await;
     }
-    scenario.world.until_healthy().await;
+    scenario.deployment.until_healthy().await;
     scenario.end_fault(fault, "all nodes were killed");
     // Tolerates 503s, because nodes are still blind right after the restart.
     scenario.tolerate_errors();
@@ -311,7 +311,7 @@ async fn check_restored(scenario: &mut RunningScenario) {
 
 async fn lost_writes(scenario: &mut RunningScenario) {
     scenario.load.set_revocation_rate(1).set_verification_rate(10);
-    let redis = scenario.world.redis();
+    let redis = scenario.deployment.redis();
     let primary = redis.primary_of(0).await;
     let replica = redis.replica_of(primary).await;
     // By default, a replica does not take over once it has been cut off for about 20 times `cluster-node-timeout`. On a
@@ -320,10 +320,13 @@ async fn lost_writes(scenario: &mut RunningScenario) {
     redis.cli(replica, &any_data_age).await.unwrap();
     let fault = scenario.begin_fault("a primary dies before its replica has received all writes");
     let (primary_namespace, replica_namespace) = (
-        scenario.world.redis_namespace(primary),
-        scenario.world.redis_namespace(replica),
+        scenario.deployment.redis_namespace(primary),
+        scenario.deployment.redis_namespace(replica),
     );
-    scenario.world.namespaces().cut(primary_namespace, replica_namespace);
+    scenario
+        .deployment
+        .namespaces()
+        .cut(primary_namespace, replica_namespace);
     let acknowledged = scenario.load.revoke_many(0, 15_000, Duration::from_secs(10)).await;
     let written = replication_offset(redis, primary).await;
     let lost_bytes = written.saturating_sub(replication_offset(redis, replica).await);
@@ -331,7 +334,7 @@ async fn lost_writes(scenario: &mut RunningScenario) {
     if await_failover(scenario, 0, primary).await.is_none() {
         return;
     }
-    scenario.world.namespaces().heal();
+    scenario.deployment.namespaces().heal();
     scenario.wait(Duration::from_secs(5)).await;
     let evidence = format!("the replica took over without {lost_bytes} bytes of writes");
     scenario.end_fault(fault, evidence_if(lost_bytes > 0, evidence));
@@ -355,9 +358,9 @@ async fn lost_writes(scenario: &mut RunningScenario) {
 
 async fn isolate_primary(scenario: &mut RunningScenario) {
     let fault = scenario.begin_fault("one primary and one authmesh node are cut off from all others");
-    let primary = scenario.world.redis().primary_of(0).await;
-    let namespaces = scenario.world.namespaces();
-    let minority = [0, scenario.world.redis_namespace(primary)];
+    let primary = scenario.deployment.redis().primary_of(0).await;
+    let namespaces = scenario.deployment.namespaces();
+    let minority = [0, scenario.deployment.redis_namespace(primary)];
     let majority: Vec<usize> = (0..namespaces.count()).filter(|n| !minority.contains(n)).collect();
     namespaces.partition(&minority, &majority);
     let mut rng = scenario.rng.clone();
@@ -378,7 +381,7 @@ async fn cut_l2_connections(scenario: &mut RunningScenario) {
     scenario.load.set_verification_rate(10).set_change_rate(16);
     let fault = scenario.begin_fault("connections of the cluster client are cut one after the other");
     let (began, mut cuts, mut rng) = (Instant::now(), 0, scenario.rng.clone());
-    let redis = scenario.world.redis();
+    let redis = scenario.deployment.redis();
     let primaries = redis.primaries().await;
     while cuts < 50 && began.elapsed() < Duration::from_secs(20) {
         let node = *rng.choose(&primaries);

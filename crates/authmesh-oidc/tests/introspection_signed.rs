@@ -18,7 +18,7 @@ const ISSUER: &str = "https://login.example.com";
 const TYPE: &str = "application/token-introspection+jwt";
 
 /// A provider with a variable response, and a client that accepts only signed ones.
-struct World {
+struct SignedIntrospection {
     provider: MockProvider,
     response: Arc<Mutex<String>>,
     keys: Arc<FixedKeys>,
@@ -26,7 +26,7 @@ struct World {
     source: Introspection,
 }
 
-impl World {
+impl SignedIntrospection {
     async fn new() -> Self {
         let response = Arc::new(Mutex::new(String::new()));
         let current = Arc::clone(&response);
@@ -74,9 +74,9 @@ fn response(header: Value, claims: Value) -> String {
 
 #[tokio::test]
 async fn a_signed_response_is_accepted() {
-    let world = World::new().await;
+    let setup = SignedIntrospection::new().await;
     let good = response(json!({}), json!({}));
-    let TokenState::Active(token) = world.introspect(good.as_str()).await.unwrap() else {
+    let TokenState::Active(token) = setup.introspect(good.as_str()).await.unwrap() else {
         panic!("inactive");
     };
     assert_eq!(token.subject.as_deref(), Some("alice"));
@@ -84,17 +84,17 @@ async fn a_signed_response_is_accepted() {
     assert_eq!(claims, json!({"active": true, "sub": "alice", "exp": NOW + 60}));
 
     let listed = json!({"aud": ["other", "orders"], "token_introspection": {"active": false}});
-    let state = world.introspect(response(json!({}), listed)).await.unwrap();
+    let state = setup.introspect(response(json!({}), listed)).await.unwrap();
     assert_eq!(state, TokenState::Inactive);
     let rs256 = json!({"alg": "RS256", "kid": "rsa", "typ": "application/token-introspection+jwt"});
-    world.introspect(response(rs256, json!({}))).await.unwrap();
-    world.introspect(format!("{good}\n")).await.unwrap();
-    assert_eq!(world.keys.fetches(), 1);
+    setup.introspect(response(rs256, json!({}))).await.unwrap();
+    setup.introspect(format!("{good}\n")).await.unwrap();
+    assert_eq!(setup.keys.fetches(), 1);
 }
 
 #[tokio::test]
 async fn type_issuer_audience_and_time_must_match() {
-    let world = World::new().await;
+    let setup = SignedIntrospection::new().await;
     let none = || json!({});
     for (header, claims, word) in [
         (json!({"typ": "at+jwt"}), none(), "typ"),
@@ -121,7 +121,7 @@ async fn type_issuer_audience_and_time_must_match() {
             "no member \"active\"",
         ),
     ] {
-        let error = world.introspect(response(header, claims.clone())).await.unwrap_err();
+        let error = setup.introspect(response(header, claims.clone())).await.unwrap_err();
         assert_eq!(error.fault, UpstreamFault::Answer, "{claims}: {}", error.what);
         assert!(error.what.contains(word), "{word}: {}", error.what);
     }
@@ -129,7 +129,7 @@ async fn type_issuer_audience_and_time_must_match() {
 
 #[tokio::test]
 async fn a_response_with_an_invalid_signature_is_refused() {
-    let world = World::new().await;
+    let setup = SignedIntrospection::new().await;
     let good = response(json!({}), json!({}));
     let (input, signature) = good.rsplit_once('.').unwrap();
     let other = response(json!({}), json!({"token_introspection": {"active": false}}));
@@ -142,16 +142,16 @@ async fn a_response_with_an_invalid_signature_is_refused() {
         ("a.b.c.d.e".to_owned(), "encrypted"),
         (r#"{"active":true}"#.to_owned(), "rejected"),
     ] {
-        let error = world.introspect(jws.as_str()).await.unwrap_err();
+        let error = setup.introspect(jws.as_str()).await.unwrap_err();
         assert_eq!(error.fault, UpstreamFault::Answer, "{jws}");
         assert!(error.what.contains(word), "{jws}: {}", error.what);
     }
     let strict =
-        SignedAnswers::new(ISSUER, Arc::clone(&world.keys) as _).algorithms(AlgorithmSet::of(&[Algorithm::RS256]));
-    let strict = source(&world.provider.issuer(), strict)
+        SignedAnswers::new(ISSUER, Arc::clone(&setup.keys) as _).algorithms(AlgorithmSet::of(&[Algorithm::RS256]));
+    let strict = source(&setup.provider.issuer(), strict)
         .unwrap()
-        .clock(Arc::clone(&world.clock) as _);
-    *world.response.lock().unwrap() = good;
+        .clock(Arc::clone(&setup.clock) as _);
+    *setup.response.lock().unwrap() = good;
     assert!(strict.ask("opaque").await.unwrap_err().what.contains("ES256"));
 }
 
@@ -166,47 +166,47 @@ async fn a_plain_response_is_refused_if_signed_ones_are_required() {
 
 #[tokio::test]
 async fn key_fetches_are_limited_and_keys_trusted_for_a_day() {
-    let world = World::new().await;
+    let setup = SignedIntrospection::new().await;
     let jws = |now: u64| response(json!({}), json!({"iat": now, "token_introspection": {"active": true}}));
-    world.introspect(jws(NOW)).await.unwrap();
-    assert_eq!(world.keys.fetches(), 1);
+    setup.introspect(jws(NOW)).await.unwrap();
+    assert_eq!(setup.keys.fetches(), 1);
 
     // Signed with an unknown key.
     let unknown = response(json!({"kid": "other"}), json!({}));
     for _ in 0..5 {
-        assert!(world.introspect(unknown.as_str()).await.is_err());
+        assert!(setup.introspect(unknown.as_str()).await.is_err());
     }
-    assert_eq!(world.keys.fetches(), 1, "the set was fetched a moment ago");
-    world.clock.advance(Duration::from_secs(10));
+    assert_eq!(setup.keys.fetches(), 1, "the set was fetched a moment ago");
+    setup.clock.advance(Duration::from_secs(10));
     for _ in 0..5 {
-        assert!(world.introspect(unknown.as_str()).await.is_err());
+        assert!(setup.introspect(unknown.as_str()).await.is_err());
     }
-    assert_eq!(world.keys.fetches(), 2);
+    assert_eq!(setup.keys.fetches(), 2);
 
-    world.keys.take_down();
-    world.clock.advance(Duration::from_secs(23 * 3_600));
+    setup.keys.take_down();
+    setup.clock.advance(Duration::from_secs(23 * 3_600));
     let later = NOW + 10 + 23 * 3_600;
-    world.introspect(jws(later)).await.unwrap();
-    assert_eq!(world.keys.fetches(), 3, "there was an attempt");
-    world.clock.advance(Duration::from_secs(3_601));
-    let error = world.introspect(jws(later + 3_601)).await.unwrap_err();
+    setup.introspect(jws(later)).await.unwrap();
+    assert_eq!(setup.keys.fetches(), 3, "there was an attempt");
+    setup.clock.advance(Duration::from_secs(3_601));
+    let error = setup.introspect(jws(later + 3_601)).await.unwrap_err();
     assert_eq!(error.fault, UpstreamFault::Unreachable, "{}", error.what);
-    world.keys.set(signer::PUBLIC);
-    world.clock.advance(Duration::from_secs(10));
-    world.introspect(jws(later + 3_611)).await.unwrap();
+    setup.keys.set(signer::PUBLIC);
+    setup.clock.advance(Duration::from_secs(10));
+    setup.introspect(jws(later + 3_611)).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_key_that_is_replaced_under_its_kid_is_fetched() {
     for algorithm in [Algorithm::ES256, Algorithm::EdDSA] {
-        let world = World::new().await;
+        let setup = SignedIntrospection::new().await;
         let former = KeyPair::generate(algorithm).unwrap().jwk("p256");
-        world.keys.set(json!({"keys": [former]}).to_string());
+        setup.keys.set(json!({"keys": [former]}).to_string());
         let jws = response(json!({}), json!({}));
-        world.introspect(jws.as_str()).await.unwrap_err();
-        world.keys.set(signer::PUBLIC);
-        world.clock.advance(Duration::from_secs(10));
-        world.introspect(jws).await.unwrap();
+        setup.introspect(jws.as_str()).await.unwrap_err();
+        setup.keys.set(signer::PUBLIC);
+        setup.clock.advance(Duration::from_secs(10));
+        setup.introspect(jws).await.unwrap();
     }
 }
 

@@ -32,7 +32,7 @@ enum Orders {
 }
 
 /// What one node shares between its threads.
-struct World {
+struct NodeState {
     orders: Orders,
     namer: Namer,
     revocation_counter: RevocationCounter,
@@ -54,7 +54,7 @@ struct World {
 /// Issue time of the token.
 const ISSUED_AT: u64 = 3;
 
-impl World {
+impl NodeState {
     fn new(orders: Orders) -> Self {
         let namer = Namer::new(&KeyRing::new([1; 32], [[2; 32]]).unwrap(), "model");
         let alice = (ScopeKind::Subject, b"alice".as_slice());
@@ -120,17 +120,17 @@ enum Thread {
 struct StaleResponse(#[allow(dead_code)] String);
 
 impl Thread {
-    fn advance(&mut self, world: &mut World) -> Result<(), StaleResponse> {
-        let reversed = |orders| world.orders == orders;
+    fn advance(&mut self, setup: &mut NodeState) -> Result<(), StaleResponse> {
+        let reversed = |orders| setup.orders == orders;
         match self {
             Self::Revoker { not_before, step } => {
                 match (*step, reversed(Orders::ApplierReversed)) {
-                    (0, false) | (1, true) => world.revocation(*not_before),
-                    (1, false) | (0, true) => world.revocation_counter.bump(),
+                    (0, false) | (1, true) => setup.revocation(*not_before),
+                    (1, false) | (0, true) => setup.revocation_counter.bump(),
                     _ => return Ok(()),
                 }
                 if *step == 1 {
-                    world.revoked_up_to = world.revoked_up_to.max(*not_before);
+                    setup.revoked_up_to = setup.revoked_up_to.max(*not_before);
                 }
                 *step += 1;
             }
@@ -140,11 +140,11 @@ impl Thread {
                 step,
             } => match *step {
                 0 => {
-                    *asked = world.revoked_up_to;
-                    *revocation_counter = world.revocation_counter.load();
+                    *asked = setup.revoked_up_to;
+                    *revocation_counter = setup.revocation_counter.load();
                     *step = 1;
                 }
-                1 if world.checked.load(Ordering::Acquire) == *revocation_counter => {
+                1 if setup.checked.load(Ordering::Acquire) == *revocation_counter => {
                     *step = 0;
                     if ISSUED_AT <= *asked {
                         return Err(StaleResponse(format!(
@@ -153,16 +153,16 @@ impl Thread {
                     }
                 }
                 1 => {
-                    let is_invalid = world.revocations.check(&world.scopes).is_some();
+                    let is_invalid = setup.revocations.check(&setup.scopes).is_some();
                     *step = if is_invalid { 0 } else { 2 };
                 }
                 _ => {
                     let stamp = if reversed(Orders::ReaderReversed) {
-                        world.revocation_counter.load()
+                        setup.revocation_counter.load()
                     } else {
                         *revocation_counter
                     };
-                    world.checked.store(stamp, Ordering::Release);
+                    setup.checked.store(stamp, Ordering::Release);
                     *step = 0;
                     if ISSUED_AT <= *asked {
                         return Err(StaleResponse(format!(
@@ -173,32 +173,32 @@ impl Thread {
             },
             Self::Invalidator { step } => {
                 match *step {
-                    0 => world.source += 1,
+                    0 => setup.source += 1,
                     1 => {
-                        let written = world.source;
-                        world.versions.bump(world.name.slot());
+                        let written = setup.source;
+                        setup.versions.bump(setup.name.slot());
                         // Every later response must have what was written before this increment.
-                        world.least_version = written;
+                        setup.least_version = written;
                     }
                     _ => return Ok(()),
                 }
                 *step += 1;
             }
             Self::Filler { stamp, version, step } => {
-                let slot = world.name.slot();
+                let slot = setup.name.slot();
                 match (*step, reversed(Orders::FillReversed)) {
-                    (0, false) | (1, true) => *stamp = Some(world.versions.capture(slot)),
-                    (1, false) | (0, true) => *version = world.source,
-                    _ => world.record = stamp.map(|stamp| (*version, stamp)),
+                    (0, false) | (1, true) => *stamp = Some(setup.versions.capture(slot)),
+                    (1, false) | (0, true) => *version = setup.source,
+                    _ => setup.record = stamp.map(|stamp| (*version, stamp)),
                 }
                 *step = (*step + 1) % 3;
             }
             Self::Getter { least, step, found } => {
                 if *step == 0 {
-                    *least = world.least_version;
-                    *found = world.record;
+                    *least = setup.least_version;
+                    *found = setup.record;
                 } else if let Some((version, stamp)) = found
-                    && world.versions.is_current(stamp)
+                    && setup.versions.is_current(stamp)
                     && *version < *least
                 {
                     return Err(StaleResponse(format!(
@@ -243,11 +243,11 @@ fn threads() -> Vec<Thread> {
 }
 
 fn run(orders: Orders, schedule: &[usize]) -> Result<(), StaleResponse> {
-    let mut world = World::new(orders);
+    let mut setup = NodeState::new(orders);
     let mut threads = threads();
     schedule.iter().try_for_each(|next| {
         let at = next % threads.len();
-        threads[at].advance(&mut world)
+        threads[at].advance(&mut setup)
     })
 }
 

@@ -9,9 +9,9 @@ use authmesh_tower::rejection::Rejection;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use serde_json::{Value, json};
 
-use crate::serve::world::World;
+use crate::serve::setup::TestNode;
 
-impl World {
+impl TestNode {
     /// A token with these claims, `null` included, and no others that a header shows.
     fn plain_token(&self, more: &Value) -> String {
         let mut claims = self.issuer.claims(json!({"sub": null}));
@@ -34,9 +34,9 @@ impl World {
 
 #[tokio::test]
 async fn every_identity_header_is_written() {
-    let world = World::new().await;
-    let exp = world.issuer.now() + 300;
-    let headers = world
+    let setup = TestNode::new().await;
+    let exp = setup.issuer.now() + 300;
+    let headers = setup
         .identity(&json!({
             "sub": "jürgen 100%", "client_id": "shop", "scope": "read write", "sid": "s-1",
             "email": "j@example.com", "exp": exp,
@@ -59,7 +59,7 @@ async fn every_identity_header_is_written() {
 
 #[tokio::test]
 async fn absent_claims_overwrite_existing_headers() {
-    let world = World::new().await;
+    let setup = TestNode::new().await;
     let names = IdentityHeaders::default();
     for email in [
         json!({}),
@@ -72,7 +72,7 @@ async fn absent_claims_overwrite_existing_headers() {
             headers.append(name, HeaderValue::from_static("spoofed"));
             headers.append(name, HeaderValue::from_static("spoofed again"));
         }
-        names.write(&world.answer(&email).await.verdict, &mut headers);
+        names.write(&setup.answer(&email).await.verdict, &mut headers);
         assert_eq!(headers.len(), 7, "one value for each name");
         for name in [
             "x-auth-subject",
@@ -88,8 +88,8 @@ async fn absent_claims_overwrite_existing_headers() {
 
 #[tokio::test]
 async fn a_scope_with_a_space_never_looks_like_two() {
-    let world = World::new().await;
-    let answer = world.answer(&json!({"scp": ["read admin", "", "write"]})).await;
+    let setup = TestNode::new().await;
+    let answer = setup.answer(&json!({"scp": ["read admin", "", "write"]})).await;
     assert!(!answer.verdict.has_scope("admin"));
     let mut headers = HeaderMap::new();
     IdentityHeaders::default().write(&answer.verdict, &mut headers);
@@ -98,9 +98,9 @@ async fn a_scope_with_a_space_never_looks_like_two() {
 
 #[tokio::test]
 async fn debug_output_hides_identity_headers() {
-    let world = World::new().await;
+    let setup = TestNode::new().await;
     let claims = json!({"sub": "alice", "email": "alice@example.com"});
-    let headers = world.identity(&claims).await;
+    let headers = setup.identity(&claims).await;
     assert!(
         !format!("{headers:?}").contains("alice"),
         "a log of the headers would name the holder"
@@ -109,7 +109,7 @@ async fn debug_output_hides_identity_headers() {
 
 #[tokio::test]
 async fn headers_that_are_off_are_not_written() {
-    let world = World::new().await;
+    let setup = TestNode::new().await;
     let names = IdentityHeaders {
         subject: Some(HeaderName::from_static("x-user")),
         issuer: None,
@@ -120,15 +120,15 @@ async fn headers_that_are_off_are_not_written() {
         expires: None,
     };
     let mut headers = HeaderMap::new();
-    names.write(&world.answer(&json!({"sub": "alice"})).await.verdict, &mut headers);
+    names.write(&setup.answer(&json!({"sub": "alice"})).await.verdict, &mut headers);
     assert_eq!(headers.len(), 1);
     assert_eq!(headers["x-user"], "alice");
 }
 
 #[tokio::test]
 async fn explain_headers_describe_the_answer() {
-    let world = World::new().await;
-    let mut answer = world.answer(&json!({})).await;
+    let setup = TestNode::new().await;
+    let mut answer = setup.answer(&json!({})).await;
     let mut headers = HeaderMap::new();
     explain_headers(&answer, &mut headers);
     assert_eq!(headers["x-authmesh-outcome"], "verified");
@@ -160,8 +160,8 @@ async fn explain_headers_describe_the_answer() {
 #[tokio::test]
 async fn an_issuer_that_is_invalid_in_a_header_is_omitted() {
     let issuer = TestIssuer::builder().url("https://issuer.test/\r\nx-admin: 1");
-    let world = World::of(issuer.build()).await;
-    let answer = world.answer(&json!({})).await;
+    let setup = TestNode::of(issuer.build()).await;
+    let answer = setup.answer(&json!({})).await;
     let mut headers = HeaderMap::new();
     headers.insert("x-authmesh-issuer", HeaderValue::from_static("another"));
     explain_headers(&answer, &mut headers);
@@ -171,10 +171,10 @@ async fn an_issuer_that_is_invalid_in_a_header_is_omitted() {
 
 #[tokio::test]
 async fn a_refusal_does_not_quote_the_token() {
-    let world = World::new().await;
+    let setup = TestNode::new().await;
     let more = json!({"sub": "alice-of-wonderland", "aud": "billing-of-wonderland"});
-    let token = world.plain_token(&more);
-    let error = world.mesh.verifier().verify(&token).await.unwrap_err();
+    let token = setup.plain_token(&more);
+    let error = setup.mesh.verifier().verify(&token).await.unwrap_err();
     let response = Rejection::from(error).into_response();
     assert_eq!(response.status(), 401);
     let text = format!("{:?} {}", response.headers(), response.body());

@@ -16,7 +16,7 @@ use crate::support::{
 
 const URI: &str = "https://api.example.com/orders";
 
-struct World {
+struct BoundToken {
     issuer: TestIssuer,
     clock: Arc<ManualClock>,
     mesh: AuthMesh,
@@ -24,16 +24,16 @@ struct World {
     token: String,
 }
 
-async fn world() -> World {
+async fn setup() -> BoundToken {
     world_of(Holder::new(), |builder| builder).await
 }
 
-async fn world_of(holder: Holder, change: impl FnOnce(Builder) -> Builder) -> World {
+async fn world_of(holder: Holder, change: impl FnOnce(Builder) -> Builder) -> BoundToken {
     let clock = manual_clock();
     let issuer = TestIssuer::at(clock.clone());
     let mesh = change(builder("a", &issuer)).start().await.unwrap();
     let token = issuer.token_with(json!({ "cnf": holder.cnf() }));
-    World {
+    BoundToken {
         issuer,
         clock,
         mesh,
@@ -63,7 +63,7 @@ fn presented<'a, P: AsRef<[u8]> + ?Sized>(token: &'a str, proof: &'a P) -> Prese
     presentation.request("POST", RequestUri::absolute(URI))
 }
 
-impl World {
+impl BoundToken {
     fn request<'a>(&'a self, jti: &'a str) -> Request<'a> {
         request(&self.token, self.issuer.now(), jti)
     }
@@ -120,67 +120,67 @@ fn unique_number() -> u64 {
 #[tokio::test]
 async fn the_holder_of_the_key_is_accepted() {
     for holder in [Holder::new(), Holder::ed25519()] {
-        let world = world_of(holder, |builder| builder).await;
-        assert_eq!(world.present(&world.proof("1")).await, Ok(Outcome::Verified));
-        world.warm().await;
-        let proof = world.proof("2");
-        let hit = world.mesh.verifier().try_hit_presented(&world.presentation(&proof));
+        let setup = world_of(holder, |builder| builder).await;
+        assert_eq!(setup.present(&setup.proof("1")).await, Ok(Outcome::Verified));
+        setup.warm().await;
+        let proof = setup.proof("2");
+        let hit = setup.mesh.verifier().try_hit_presented(&setup.presentation(&proof));
         let verdict = hit.unwrap().unwrap().verdict;
         assert!(verdict.binding().unwrap().jkt().is_some());
-        assert!(world.mesh.stats().counts.possession_proven >= 3);
+        assert!(setup.mesh.stats().counts.possession_proven >= 3);
     }
 }
 
 /// The first call verifies the token, and later ones find its verdict in memory.
 #[tokio::test]
 async fn a_bound_token_is_refused_as_a_bearer_token() {
-    let world = world().await;
-    let verifier = world.mesh.verifier();
+    let setup = setup().await;
+    let verifier = setup.mesh.verifier();
     for round in 0..3 {
-        assert_eq!(verifier.verify(&world.token).await.unwrap_err(), VerifyError::Bound);
-        assert_eq!(verifier.answer(&world.token).await.unwrap_err(), VerifyError::Bound);
-        if let Some(hit) = verifier.try_hit(&world.token) {
+        assert_eq!(verifier.verify(&setup.token).await.unwrap_err(), VerifyError::Bound);
+        assert_eq!(verifier.answer(&setup.token).await.unwrap_err(), VerifyError::Bound);
+        if let Some(hit) = verifier.try_hit(&setup.token) {
             assert_eq!(hit.unwrap_err(), VerifyError::Bound);
         } else {
             assert_eq!(round, 0);
         }
         // A valid proof does not help: the scheme has to be DPoP (RFC 9449 section 7.2).
-        let proof = world.proof("bearer");
-        let bearer = Presentation::bearer(&world.token).proofs([&proof]);
+        let proof = setup.proof("bearer");
+        let bearer = Presentation::bearer(&setup.token).proofs([&proof]);
         let bearer = bearer.request("POST", RequestUri::absolute(URI));
         let refused = verifier.answer_presented(&bearer).await.unwrap_err();
         assert_eq!(refused, VerifyError::Bound);
-        world.warm().await;
+        setup.warm().await;
     }
 }
 
 #[tokio::test]
 async fn an_unbound_token_is_refused_with_the_dpop_scheme() {
-    let world = world().await;
-    let token = world.issuer.token_with(json!({}));
+    let setup = setup().await;
+    let token = setup.issuer.token_with(json!({}));
     for _ in 0..2 {
-        let proof = world.proof_of(&world.holder, &token, "1");
-        assert_eq!(world.present_token(&token, &proof).await, Err(VerifyError::NotBound));
-        world.mesh.verifier().verify(&token).await.unwrap();
+        let proof = setup.proof_of(&setup.holder, &token, "1");
+        assert_eq!(setup.present_token(&token, &proof).await, Err(VerifyError::NotBound));
+        setup.mesh.verifier().verify(&token).await.unwrap();
     }
-    let strict = world.verifier(world.issuer.rules().require_bound(), DpopRules::default());
+    let strict = setup.verifier(setup.issuer.rules().require_bound(), DpopRules::default());
     assert_eq!(strict.verify(&token).await.unwrap_err(), VerifyError::NotBound);
-    let proof = world.proof("2");
-    strict.answer_presented(&world.presentation(&proof)).await.unwrap();
+    let proof = setup.proof("2");
+    strict.answer_presented(&setup.presentation(&proof)).await.unwrap();
 }
 
 /// Each case runs without and with a verdict in memory.
 #[tokio::test]
 async fn a_proof_must_match_its_request_token_and_key() {
     for from_memory in [false, true] {
-        let world = world().await;
+        let setup = setup().await;
         if from_memory {
-            world.warm().await;
+            setup.warm().await;
         }
         let (none, other) = (json!({}), Holder::new());
         let refused = |header: Value, claims: Value| {
-            let world = &world;
-            async move { world.present_with("1", header, claims).await.unwrap_err() }
+            let setup = &setup;
+            async move { setup.present_with("1", header, claims).await.unwrap_err() }
         };
         for (claims, error) in [
             (json!({"htm": "GET"}), ProofError::WrongMethod),
@@ -221,7 +221,7 @@ async fn a_proof_must_match_its_request_token_and_key() {
             let refused = refused(json!({ "typ": typ }), none.clone()).await;
             assert_eq!(refused, invalid(ProofError::WrongType));
         }
-        let mut with_private = world.holder.jwk();
+        let mut with_private = setup.holder.jwk();
         with_private["d"] = json!("AA");
         for (jwk, error) in [
             (other.jwk(), ProofError::WrongKey),
@@ -239,21 +239,21 @@ async fn a_proof_must_match_its_request_token_and_key() {
             ));
         }
         // A proof of another key, and one that names the right key without having it.
-        let foreign = other.proof(&world.request("1"));
-        assert_eq!(world.present(&foreign).await, Err(invalid(ProofError::WrongKey)));
-        let forged = other.proof_with(&world.request("1"), json!({"jwk": world.holder.jwk()}), none.clone());
-        assert_eq!(world.present(&forged).await, Err(invalid(ProofError::BadSignature)));
+        let foreign = other.proof(&setup.request("1"));
+        assert_eq!(setup.present(&foreign).await, Err(invalid(ProofError::WrongKey)));
+        let forged = other.proof_with(&setup.request("1"), json!({"jwk": setup.holder.jwk()}), none.clone());
+        assert_eq!(setup.present(&forged).await, Err(invalid(ProofError::BadSignature)));
         // None of them has used up the `jti`.
-        world.present_with("1", none, json!({"jti": "1"})).await.unwrap();
+        setup.present_with("1", none, json!({"jti": "1"})).await.unwrap();
     }
 }
 
 #[tokio::test]
 async fn a_bound_token_needs_one_proof_and_a_known_request() {
-    let world = world().await;
-    let verifier = world.mesh.verifier();
-    let proof = world.proof("1");
-    let plain = Presentation::new(&world.token, Scheme::Dpop);
+    let setup = setup().await;
+    let verifier = setup.mesh.verifier();
+    let proof = setup.proof("1");
+    let plain = Presentation::new(&setup.token, Scheme::Dpop);
     let uri = RequestUri::absolute(URI);
     for _ in 0..2 {
         for (presentation, error) in [
@@ -273,73 +273,73 @@ async fn a_bound_token_needs_one_proof_and_a_known_request() {
             assert_eq!(refused, invalid(error), "{presentation:?}");
             assert_eq!((refused.fault(), refused.code()), (Fault::Token, "invalid_dpop_proof"));
         }
-        world.warm().await;
+        setup.warm().await;
     }
     // The URI comes in parts and with a query, and the token from a place without a scheme, such as a cookie.
     let parts = RequestUri::from_parts("https", "API.example.com:443", "/orders?page=2");
-    let unnamed = Presentation::new(&world.token, Scheme::Unnamed).proofs([&proof]);
+    let unnamed = Presentation::new(&setup.token, Scheme::Unnamed).proofs([&proof]);
     let unnamed = unnamed.request("POST", parts);
     verifier.answer_presented(&unnamed).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_proof_with_a_flipped_bit_is_refused() {
-    let world = world().await;
-    world.warm().await;
-    let good = world.proof("1").into_bytes();
-    let verifier = world.mesh.verifier();
+    let setup = setup().await;
+    setup.warm().await;
+    let good = setup.proof("1").into_bytes();
+    let verifier = setup.mesh.verifier();
     for bit in 0..good.len() * 8 {
         let mut corrupted = good.clone();
         corrupted[bit / 8] ^= 1 << (bit % 8);
-        let refused = verifier.answer_presented(&presented(&world.token, &corrupted)).await;
+        let refused = verifier.answer_presented(&presented(&setup.token, &corrupted)).await;
         assert!(refused.is_err(), "bit {bit}");
     }
-    world.present(std::str::from_utf8(&good).unwrap()).await.unwrap();
+    setup.present(std::str::from_utf8(&good).unwrap()).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_proof_is_accepted_once() {
-    let world = world().await;
-    let proof = world.proof("1");
-    world.present(&proof).await.unwrap();
+    let setup = setup().await;
+    let proof = setup.proof("1");
+    setup.present(&proof).await.unwrap();
     let replayed = invalid(ProofError::Replayed);
     for step in [0, 1, 59, 1, 300] {
-        world.clock.advance(Duration::from_secs(step));
-        let refused = world.present(&proof).await.unwrap_err();
+        setup.clock.advance(Duration::from_secs(step));
+        let refused = setup.present(&proof).await.unwrap_err();
         let old = matches!(refused, VerifyError::InvalidDpopProof(ProofError::TooOld { .. }));
         assert!(old || refused == replayed, "{refused}");
     }
     // The same proof with another signature is still the same proof.
-    let again = world.proof("2");
-    world.present(&again).await.unwrap();
+    let again = setup.proof("2");
+    setup.present(&again).await.unwrap();
     assert_eq!(
-        world.present(&with_malleated_signature(&again)).await.unwrap_err(),
+        setup.present(&with_malleated_signature(&again)).await.unwrap_err(),
         replayed
     );
-    let resigned = world.proof("2");
+    let resigned = setup.proof("2");
     assert_ne!(resigned, again);
-    assert_eq!(world.present(&resigned).await.unwrap_err(), replayed);
+    assert_eq!(setup.present(&resigned).await.unwrap_err(), replayed);
     // A `jti` counts for one holder only.
     let other = Holder::new();
-    let token = world.issuer.token_with(json!({ "cnf": other.cnf() }));
-    let proof = world.proof_of(&other, &token, "2");
-    world.present_token(&token, &proof).await.unwrap();
-    assert!(world.mesh.stats().counts.possession_replayed >= 4);
+    let token = setup.issuer.token_with(json!({ "cnf": other.cnf() }));
+    let proof = setup.proof_of(&other, &token, "2");
+    setup.present_token(&token, &proof).await.unwrap();
+    assert!(setup.mesh.stats().counts.possession_replayed >= 4);
 }
 
 /// Two layers and a handler may check the proof of their common request. In another request it is a replay.
 #[tokio::test]
 async fn one_request_may_check_its_proof_repeatedly() {
-    let world = world().await;
-    let (request, proof) = (RequestProof::new(), world.proof("1"));
-    let verifier = world.mesh.verifier();
-    let presentation = world.presentation(&proof).within(&request);
+    let setup = setup().await;
+    let (request, proof) = (RequestProof::new(), setup.proof("1"));
+    let verifier = setup.mesh.verifier();
+    let presentation = setup.presentation(&proof).within(&request);
     verifier.answer_presented(&presentation).await.unwrap();
     let fresh = verifier.clone().max_age(Duration::ZERO);
     fresh.answer_presented(&presentation).await.unwrap();
     let replayed = invalid(ProofError::Replayed);
     let other = RequestProof::new();
-    for elsewhere in [world.presentation(&proof), world.presentation(&proof).within(&other)] {
+    for elsewhere in [setup.presentation(&proof), setup.presentation(&proof).within(&other)] {
         assert_eq!(verifier.answer_presented(&elsewhere).await.unwrap_err(), replayed);
     }
     // Each check is a full one.
@@ -355,29 +355,29 @@ async fn one_client_cannot_fill_the_replay_cache() {
         proofs: 6,
         of_one_key: 4,
     };
-    let world = world_of(Holder::new(), |builder| builder.proof_memory(memory)).await;
-    let proofs: Vec<String> = (0..5).map(|n| world.proof(&n.to_string())).collect();
+    let setup = world_of(Holder::new(), |builder| builder.proof_memory(memory)).await;
+    let proofs: Vec<String> = (0..5).map(|n| setup.proof(&n.to_string())).collect();
     for proof in &proofs[..4] {
-        world.present(proof).await.unwrap();
+        setup.present(proof).await.unwrap();
     }
-    let refused = world.present(&proofs[4]).await.unwrap_err();
+    let refused = setup.present(&proofs[4]).await.unwrap_err();
     assert_eq!((refused.code(), refused.fault()), ("too_many_proofs", Fault::Service));
     assert!(refused.retry_after().unwrap() > Duration::ZERO);
     for proof in &proofs[..4] {
-        assert_eq!(world.present(proof).await.unwrap_err(), invalid(ProofError::Replayed));
+        assert_eq!(setup.present(proof).await.unwrap_err(), invalid(ProofError::Replayed));
     }
     // Another client is not affected, and garbage takes no room.
     let other = Holder::new();
-    let token = world.issuer.token_with(json!({ "cnf": other.cnf() }));
+    let token = setup.issuer.token_with(json!({ "cnf": other.cnf() }));
     for n in 0..20 {
-        let proof = world.proof_of(&Holder::new(), &token, &n.to_string());
-        world.present_token(&token, &proof).await.unwrap_err();
+        let proof = setup.proof_of(&Holder::new(), &token, &n.to_string());
+        setup.present_token(&token, &proof).await.unwrap_err();
     }
-    let proof = world.proof_of(&other, &token, "1");
-    world.present_token(&token, &proof).await.unwrap();
+    let proof = setup.proof_of(&other, &token, "1");
+    setup.present_token(&token, &proof).await.unwrap();
     // Old proofs make room again.
-    world.clock.advance(Duration::from_secs(190));
-    world.present(&world.proof("later")).await.unwrap();
+    setup.clock.advance(Duration::from_secs(190));
+    setup.present(&setup.proof("later")).await.unwrap();
 }
 
 #[tokio::test]
@@ -411,15 +411,15 @@ async fn a_policy_can_demand_a_nonce_of_any_node() {
 
 #[tokio::test]
 async fn a_certificate_is_compared_on_every_call() {
-    let world = world().await;
+    let setup = setup().await;
     let thumbprint = "A4DtL2JmUMhAsvJj5tKyn64SqzmuXbMrJa0n761y5v0";
     let sha256: [u8; 32] = {
         use base64::Engine as _;
         let decoded = base64::engine::general_purpose::URL_SAFE_NO_PAD.decode(thumbprint);
         decoded.unwrap().try_into().unwrap()
     };
-    let token = world.issuer.token_with(json!({"cnf": {"x5t#S256": thumbprint}}));
-    let verifier = world.mesh.verifier();
+    let token = setup.issuer.token_with(json!({"cnf": {"x5t#S256": thumbprint}}));
+    let verifier = setup.mesh.verifier();
     let bearer = Presentation::bearer(&token);
     for _ in 0..3 {
         let none = verifier.answer_presented(&bearer).await.unwrap_err();
@@ -437,10 +437,10 @@ async fn a_certificate_is_compared_on_every_call() {
         assert_eq!(refused, VerifyError::NotBound);
     }
     // A token that is bound to both needs both.
-    let mut cnf = world.holder.cnf();
+    let mut cnf = setup.holder.cnf();
     cnf["x5t#S256"] = json!(thumbprint);
-    let token = world.issuer.token_with(json!({ "cnf": cnf }));
-    let proof = world.proof_of(&world.holder, &token, "both");
+    let token = setup.issuer.token_with(json!({ "cnf": cnf }));
+    let proof = setup.proof_of(&setup.holder, &token, "both");
     let plain = Presentation::new(&token, Scheme::Dpop).request("POST", RequestUri::absolute(URI));
     let proven = plain.proofs([&proof]);
     let refused = verifier.answer_presented(&proven).await.unwrap_err();
@@ -452,43 +452,43 @@ async fn a_certificate_is_compared_on_every_call() {
 
 #[tokio::test]
 async fn revoking_or_explaining_a_token_needs_no_proof() {
-    let world = world().await;
-    let explained = world.mesh.verifier().explain(&world.token).await;
+    let setup = setup().await;
+    let explained = setup.mesh.verifier().explain(&setup.token).await;
     let binding = explained.binding.unwrap();
-    assert_eq!(binding.jkt.unwrap(), world.holder.cnf()["jkt"].as_str().unwrap());
+    assert_eq!(binding.jkt.unwrap(), setup.holder.cnf()["jkt"].as_str().unwrap());
     assert!(explained.reason.contains("proof"), "{}", explained.reason);
-    world.warm().await;
-    let receipt = world.mesh.revoke(Token::new(world.token.clone())).await.unwrap();
+    setup.warm().await;
+    let receipt = setup.mesh.revoke(Token::new(setup.token.clone())).await.unwrap();
     assert_eq!(receipt.state, CommitState::Committed);
-    let refused = world.present(&world.proof("after")).await.unwrap_err();
+    let refused = setup.present(&setup.proof("after")).await.unwrap_err();
     assert_eq!(refused.code(), "revoked");
 }
 
 #[tokio::test]
 async fn the_token_is_checked_before_its_proof() {
-    let world = world().await;
-    world.warm().await;
-    world.clock.advance(Duration::from_secs(3600));
-    let refused = world.present("garbage").await.unwrap_err();
+    let setup = setup().await;
+    setup.warm().await;
+    setup.clock.advance(Duration::from_secs(3600));
+    let refused = setup.present("garbage").await.unwrap_err();
     assert_eq!(refused.code(), "expired");
 }
 
 #[tokio::test]
 async fn only_a_danger_rule_accepts_a_bound_token_as_bearer() {
-    let world = world().await;
-    let lax = world.verifier(world.issuer.rules().danger_bound_as_bearer(), DpopRules::default());
+    let setup = setup().await;
+    let lax = setup.verifier(setup.issuer.rules().danger_bound_as_bearer(), DpopRules::default());
     for _ in 0..2 {
-        let verdict = lax.verify(&world.token).await.unwrap();
+        let verdict = lax.verify(&setup.token).await.unwrap();
         assert!(verdict.binding().is_some());
-        assert_eq!(refused(&world.mesh, &world.token).await, VerifyError::Bound);
+        assert_eq!(refused(&setup.mesh, &setup.token).await, VerifyError::Bound);
         // A caller that uses the DPoP scheme still needs a valid proof.
-        let error = lax.answer_presented(&world.presentation("garbage")).await.unwrap_err();
+        let error = lax.answer_presented(&setup.presentation("garbage")).await.unwrap_err();
         assert_eq!(error.code(), "invalid_dpop_proof");
     }
     let mut off = DpopRules::default();
     off.accepted = false;
-    let off = world.verifier(world.issuer.rules(), off);
-    let proof = world.proof("off");
-    let bound = off.answer_presented(&world.presentation(&proof)).await.unwrap_err();
+    let off = setup.verifier(setup.issuer.rules(), off);
+    let proof = setup.proof("off");
+    let bound = off.answer_presented(&setup.presentation(&proof)).await.unwrap_err();
     assert_eq!(bound, VerifyError::Bound);
 }

@@ -23,13 +23,13 @@ const LACKS_REVOCATIONS: &str = "lacks earlier revocations";
 const STATE_FILE: &str = "the state file";
 
 /// Nodes that keep their snapshots in one folder, and a token of the user whom the tests sign out.
-struct World {
+struct SnapshotNodes {
     testbed: Testbed,
     folder: TempDir,
     token: String,
 }
 
-impl World {
+impl SnapshotNodes {
     fn new() -> Self {
         let testbed = Testbed::new();
         Self {
@@ -82,7 +82,7 @@ impl World {
         mesh.shutdown().await;
     }
 
-    /// Like [`World::stopped_node`]. Returns what a server without a snapshot would have in its state file.
+    /// Like [`SnapshotNodes::stopped_node`]. Returns what a server without a snapshot would have in its state file.
     async fn summary_of_stopped_node(&self, name: &str) -> RevocationSummary {
         let mesh = self.builder(name).start().await.unwrap();
         self.sign_out(&mesh).await;
@@ -126,206 +126,206 @@ fn truncate(path: &Path) {
 
 #[tokio::test(start_paused = true)]
 async fn a_joiner_gets_the_revocations_that_members_read_from_disk() {
-    let world = World::new();
-    world.stopped_cluster().await;
-    let restarted = world.gossiping(&["a", "b", "c"], |node| node).await;
+    let setup = SnapshotNodes::new();
+    setup.stopped_cluster().await;
+    let restarted = setup.gossiping(&["a", "b", "c"], |node| node).await;
     Testbed::settled(&restarted).await;
-    let joiner = world.gossiping(&["d"], |node| node).await;
-    world.assert_rejects_once_ready(&joiner[0].mesh).await;
+    let joiner = setup.gossiping(&["d"], |node| node).await;
+    setup.assert_rejects_once_ready(&joiner[0].mesh).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn members_get_the_revocations_that_a_joiner_read_from_disk() {
-    let world = World::new();
-    world.stopped_node("d").await;
-    let mut sites = world.gossiping(&["a", "b", "c"], |node| node).await;
+    let setup = SnapshotNodes::new();
+    setup.stopped_node("d").await;
+    let mut sites = setup.gossiping(&["a", "b", "c"], |node| node).await;
     Testbed::settled(&sites).await;
-    sites.extend(world.gossiping(&["d"], |node| node).await);
+    sites.extend(setup.gossiping(&["d"], |node| node).await);
     Testbed::settled(&sites).await;
     for site in &sites {
-        world.assert_rejects_once_ready(&site.mesh).await;
+        setup.assert_rejects_once_ready(&site.mesh).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_of_an_existing_cluster_waits_out_an_outage() {
-    let world = World::new();
-    let old = join(world.builder("old"), &world.testbed.cluster).await;
-    world.sign_out(&old).await;
+    let setup = SnapshotNodes::new();
+    let old = join(setup.builder("old"), &setup.testbed.cluster).await;
+    setup.sign_out(&old).await;
     old.shutdown().await;
     // A snapshot lacks whatever was revoked after it was written.
     for name in ["new", "old"] {
-        let wire = faulty_wire(&world.testbed.cluster);
+        let wire = faulty_wire(&setup.testbed.cluster);
         wire.faults().cut();
-        let node = world.builder(name).existing_cluster(true).join(Arc::clone(&wire));
+        let node = setup.builder(name).existing_cluster(true).join(Arc::clone(&wire));
         let mesh = node.start().await.unwrap();
-        world.assert_stays_unready(&mesh, "cluster.existing = false").await;
+        setup.assert_stays_unready(&mesh, "cluster.existing = false").await;
         wire.faults().clear();
-        world.assert_rejects_once_ready(&mesh).await;
+        setup.assert_rejects_once_ready(&mesh).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_existing_cluster_without_redis_is_not_bootstrapped_again() {
-    let world = World::new();
-    world.stopped_node("a").await;
+    let setup = SnapshotNodes::new();
+    setup.stopped_node("a").await;
     let existing = |node: Builder| node.existing_cluster(true);
-    let single = existing(world.builder("single")).start().await.unwrap();
-    world.assert_stays_unready(&single, "cluster.existing = false").await;
-    let sites = world.gossiping(&["x", "y", "z"], existing).await;
-    world.assert_stays_unready(&sites[0].mesh, "cluster.existing").await;
+    let single = existing(setup.builder("single")).start().await.unwrap();
+    setup.assert_stays_unready(&single, "cluster.existing = false").await;
+    let sites = setup.gossiping(&["x", "y", "z"], existing).await;
+    setup.assert_stays_unready(&sites[0].mesh, "cluster.existing").await;
 
     // One node with a snapshot supplies all others.
-    let restored = world.gossiping(&["a"], existing).await;
+    let restored = setup.gossiping(&["a"], existing).await;
     for site in sites.iter().chain(&restored) {
-        world.assert_rejects_once_ready(&site.mesh).await;
+        setup.assert_rejects_once_ready(&site.mesh).await;
     }
-    world.stopped_node("b").await;
-    let single = existing(world.builder("b")).start().await.unwrap();
-    world.assert_rejects_once_ready(&single).await;
+    setup.stopped_node("b").await;
+    let single = existing(setup.builder("b")).start().await.unwrap();
+    setup.assert_rejects_once_ready(&single).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_redis_rejected_does_not_serve_in_a_later_outage() {
-    let world = World::new();
-    let wire = faulty_wire(&world.testbed.cluster);
+    let setup = SnapshotNodes::new();
+    let wire = faulty_wire(&setup.testbed.cluster);
     wire.faults().all().fail_with(PortError::Refused("WRONGPASS".into()));
-    let mesh = world.builder("a").join(Arc::clone(&wire)).start().await.unwrap();
-    world.assert_stays_unready(&mesh, "WRONGPASS").await;
+    let mesh = setup.builder("a").join(Arc::clone(&wire)).start().await.unwrap();
+    setup.assert_stays_unready(&mesh, "WRONGPASS").await;
     wire.faults().clear();
     wire.faults().cut();
-    world.assert_stays_unready(&mesh, "").await;
+    setup.assert_stays_unready(&mesh, "").await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_single_node_that_cannot_read_its_snapshot_stays_unready() {
-    let world = World::new();
-    world.stopped_node("a").await;
-    let path = world.snapshot("a");
+    let setup = SnapshotNodes::new();
+    setup.stopped_node("a").await;
+    let path = setup.snapshot("a");
     let bytes = std::fs::read(&path).unwrap();
     let renamed: fn(Builder) -> Builder = |node| node.cluster("renamed");
     for (change, cause) in [(renamed, "cluster.name"), (with_another_ring, "key ring")] {
-        let mesh = change(world.builder("a")).start().await.unwrap();
-        world.assert_stays_unready(&mesh, cause).await;
-        world.sign_out(&mesh).await;
+        let mesh = change(setup.builder("a")).start().await.unwrap();
+        setup.assert_stays_unready(&mesh, cause).await;
+        setup.sign_out(&mesh).await;
         assert!(mesh.forgets_at_restart());
         mesh.shutdown().await;
         assert_eq!(std::fs::read(&path).unwrap(), bytes, "the next start needs the file");
     }
-    let mesh = world.builder("a").start().await.unwrap();
-    world.assert_rejects_once_ready(&mesh).await;
+    let mesh = setup.builder("a").start().await.unwrap();
+    setup.assert_rejects_once_ready(&mesh).await;
     mesh.shutdown().await;
 
     truncate(&path);
-    let mesh = world.builder("a").start().await.unwrap();
-    world.assert_stays_unready(&mesh, path.to_str().unwrap()).await;
+    let mesh = setup.builder("a").start().await.unwrap();
+    setup.assert_stays_unready(&mesh, path.to_str().unwrap()).await;
     mesh.shutdown().await;
     std::fs::remove_file(&path).unwrap();
-    assert!(world.builder("a").start().await.unwrap().is_ready());
+    assert!(setup.builder("a").start().await.unwrap().is_ready());
 }
 
 #[tokio::test(start_paused = true)]
 async fn only_a_redis_with_the_cluster_replaces_an_unreadable_snapshot() {
-    let world = World::new();
-    world.stopped_node("a").await;
-    world.stopped_node("b").await;
-    truncate(&world.snapshot("a"));
-    let cluster = &world.testbed.cluster;
+    let setup = SnapshotNodes::new();
+    setup.stopped_node("a").await;
+    setup.stopped_node("b").await;
+    truncate(&setup.snapshot("a"));
+    let cluster = &setup.testbed.cluster;
     let wire = faulty_wire(cluster);
     wire.faults().cut();
-    let mesh = world.builder("a").join(Arc::clone(&wire)).start().await.unwrap();
-    world.assert_stays_unready(&mesh, "snapshot").await;
+    let mesh = setup.builder("a").join(Arc::clone(&wire)).start().await.unwrap();
+    setup.assert_stays_unready(&mesh, "snapshot").await;
     wire.faults().clear();
-    world.assert_stays_unready(&mesh, "no data for this cluster").await;
+    setup.assert_stays_unready(&mesh, "no data for this cluster").await;
 
-    let _newcomer = join(world.builder("newcomer"), cluster).await;
-    world.assert_stays_unready(&mesh, LACKS_REVOCATIONS).await;
+    let _newcomer = join(setup.builder("newcomer"), cluster).await;
+    setup.assert_stays_unready(&mesh, LACKS_REVOCATIONS).await;
 
-    let _other = join(world.builder("b"), cluster).await;
-    world.assert_rejects_once_ready(&mesh).await;
+    let _other = join(setup.builder("b"), cluster).await;
+    setup.assert_rejects_once_ready(&mesh).await;
 }
 
 /// A deployment tool has replaced the key ring, and an autoscaler adds a node with an empty disk.
 #[tokio::test(start_paused = true)]
 async fn no_cluster_is_bootstrapped_beside_unreadable_snapshots() {
-    let world = World::new();
-    world.stopped_cluster().await;
-    let sites = world.gossiping(&["a", "b", "c", "d"], with_another_ring).await;
-    world.assert_stays_unready(&sites[0].mesh, "key ring").await;
-    world.assert_stays_unready(&sites[3].mesh, "").await;
+    let setup = SnapshotNodes::new();
+    setup.stopped_cluster().await;
+    let sites = setup.gossiping(&["a", "b", "c", "d"], with_another_ring).await;
+    setup.assert_stays_unready(&sites[0].mesh, "key ring").await;
+    setup.assert_stays_unready(&sites[3].mesh, "").await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn members_replace_an_unreadable_snapshot() {
-    let world = World::new();
-    world.stopped_cluster().await;
-    truncate(&world.snapshot("a"));
-    for site in &world.gossiping(&["a", "b", "c"], |node| node).await {
-        world.assert_rejects_once_ready(&site.mesh).await;
+    let setup = SnapshotNodes::new();
+    setup.stopped_cluster().await;
+    truncate(&setup.snapshot("a"));
+    for site in &setup.gossiping(&["a", "b", "c"], |node| node).await {
+        setup.assert_rejects_once_ready(&site.mesh).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_newcomer_releases_no_node_that_waits_at_an_empty_redis() {
-    let world = World::new();
-    let cluster = &world.testbed.cluster;
-    let summary = world.summary_of_stopped_node("old").await;
+    let setup = SnapshotNodes::new();
+    let cluster = &setup.testbed.cluster;
+    let summary = setup.summary_of_stopped_node("old").await;
     let without_samples = RevocationSummary {
         samples: Vec::new(),
         ..summary.clone()
     };
     let mut waiters = vec![
-        join(world.waiter(&summary), cluster).await,
+        join(setup.waiter(&summary), cluster).await,
         join(
-            world.builder("b").await_revocations(without_samples, STATE_FILE),
+            setup.builder("b").await_revocations(without_samples, STATE_FILE),
             cluster,
         )
         .await,
-        join(world.builder("c").existing_cluster(true), cluster).await,
+        join(setup.builder("c").existing_cluster(true), cluster).await,
     ];
     pass(Duration::from_secs(2)).await;
-    let newcomer = join(world.builder("newcomer"), cluster).await;
+    let newcomer = join(setup.builder("newcomer"), cluster).await;
     newcomer
-        .revoke(Subject::new(world.testbed.issuer.url(), "carol"))
+        .revoke(Subject::new(setup.testbed.issuer.url(), "carol"))
         .await
         .unwrap();
     // Samples also protect a node that starts after the newcomer.
-    waiters.push(join(world.builder("d").await_revocations(summary, STATE_FILE), cluster).await);
+    waiters.push(join(setup.builder("d").await_revocations(summary, STATE_FILE), cluster).await);
     for waiter in &waiters {
-        world.assert_stays_unready(waiter, LACKS_REVOCATIONS).await;
+        setup.assert_stays_unready(waiter, LACKS_REVOCATIONS).await;
     }
-    assert!(!world.snapshot("waiter").exists(), "it would overrule the evidence");
+    assert!(!setup.snapshot("waiter").exists(), "it would overrule the evidence");
 
-    let _old = join(world.builder("old"), cluster).await;
+    let _old = join(setup.builder("old"), cluster).await;
     for waiter in &waiters {
-        world.assert_rejects_once_ready(waiter).await;
+        setup.assert_rejects_once_ready(waiter).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn newcomers_release_no_waiting_node_by_gossip() {
-    let world = World::new();
-    let summary = world.summary_of_stopped_node("old").await;
-    let newcomers = world.gossiping(&["x", "y", "z"], |node| node).await;
+    let setup = SnapshotNodes::new();
+    let summary = setup.summary_of_stopped_node("old").await;
+    let newcomers = setup.gossiping(&["x", "y", "z"], |node| node).await;
     Testbed::settled(&newcomers).await;
-    let waiter = world.gossiping(&["waiter"], |_| world.waiter(&summary)).await;
-    world.assert_stays_unready(&waiter[0].mesh, LACKS_REVOCATIONS).await;
-    let _old = world.gossiping(&["old"], |node| node).await;
-    world.assert_rejects_once_ready(&waiter[0].mesh).await;
+    let waiter = setup.gossiping(&["waiter"], |_| setup.waiter(&summary)).await;
+    setup.assert_stays_unready(&waiter[0].mesh, LACKS_REVOCATIONS).await;
+    let _old = setup.gossiping(&["old"], |node| node).await;
+    setup.assert_rejects_once_ready(&waiter[0].mesh).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_member_without_the_revocations_does_not_let_a_waiting_node_fill_an_empty_redis() {
-    let world = World::new();
-    let summary = world.summary_of_stopped_node("old").await;
-    let newcomer = world.testbed.site("newcomer").await;
-    world.testbed.hub.name_seeds([&*newcomer.gossip]);
+    let setup = SnapshotNodes::new();
+    let summary = setup.summary_of_stopped_node("old").await;
+    let newcomer = setup.testbed.site("newcomer").await;
+    setup.testbed.hub.name_seeds([&*newcomer.gossip]);
     let empty = faulty_wire(&Cluster::new());
-    let waiter = world
+    let waiter = setup
         .testbed
-        .site_with("waiter", |_, _| world.waiter(&summary).join(empty));
+        .site_with("waiter", |_, _| setup.waiter(&summary).join(empty));
     let waiter = waiter.await;
-    world
+    setup
         .assert_stays_unready(&waiter.mesh, "no data for this cluster")
         .await;
 }
@@ -333,35 +333,35 @@ async fn a_member_without_the_revocations_does_not_let_a_waiting_node_fill_an_em
 /// The revocation has been repeated later, and re-encrypted with a key that the waiting node did not have before.
 #[tokio::test(start_paused = true)]
 async fn a_later_revocation_under_another_key_ends_the_wait() {
-    let world = World::new();
-    let mut summary = world.summary_of_stopped_node("old").await;
+    let setup = SnapshotNodes::new();
+    let mut summary = setup.summary_of_stopped_node("old").await;
     summary.samples[0].expires -= 3600;
     let ring = |keys: &[[u8; 32]]| KeyRing::new([1; 32], keys.iter().copied()).unwrap();
-    let old = world.builder("old").key_ring(ring(&[[3; 32], [2; 32]]));
-    let _old = join(old, &world.testbed.cluster).await;
-    let waiter = world.waiter(&summary).key_ring(ring(&[[3; 32]]));
-    let waiter = join(waiter, &world.testbed.cluster).await;
-    world.assert_rejects_once_ready(&waiter).await;
+    let old = setup.builder("old").key_ring(ring(&[[3; 32], [2; 32]]));
+    let _old = join(old, &setup.testbed.cluster).await;
+    let waiter = setup.waiter(&summary).key_ring(ring(&[[3; 32]]));
+    let waiter = join(waiter, &setup.testbed.cluster).await;
+    setup.assert_rejects_once_ready(&waiter).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_wait_ends_when_the_revocations_have_expired() {
-    let world = World::new();
-    let mut summary = world.summary_of_stopped_node("old").await;
-    summary.until = world.testbed.issuer.clock().now().wall + 2 * OUTAGE_SECONDS;
+    let setup = SnapshotNodes::new();
+    let mut summary = setup.summary_of_stopped_node("old").await;
+    summary.until = setup.testbed.issuer.clock().now().wall + 2 * OUTAGE_SECONDS;
     summary.samples[0].expires = summary.until;
-    let waiter = |name| world.builder(name).await_revocations(summary.clone(), STATE_FILE);
+    let waiter = |name| setup.builder(name).await_revocations(summary.clone(), STATE_FILE);
     let unreachable = faulty_wire(&Cluster::new());
     unreachable.faults().cut();
     let alone = waiter("alone").start().await.unwrap();
-    let at_empty_redis = join(waiter("empty"), &world.testbed.cluster).await;
+    let at_empty_redis = join(waiter("empty"), &setup.testbed.cluster).await;
     let in_outage = waiter("outage").join(unreachable).start().await.unwrap();
-    let gossiping = world.gossiping(&["x", "y", "z"], |node| {
+    let gossiping = setup.gossiping(&["x", "y", "z"], |node| {
         node.await_revocations(summary.clone(), STATE_FILE)
     });
     let gossiping = gossiping.await;
     let nodes = [&alone, &at_empty_redis, &in_outage, &gossiping[0].mesh];
-    world.assert_stays_unready(&at_empty_redis, STATE_FILE).await;
+    setup.assert_stays_unready(&at_empty_redis, STATE_FILE).await;
     assert!(nodes.iter().all(|node| !node.is_ready()));
     for node in nodes {
         until("the node is ready", || node.is_ready()).await;
@@ -371,12 +371,12 @@ async fn the_wait_ends_when_the_revocations_have_expired() {
 
 #[tokio::test(start_paused = true)]
 async fn a_clock_that_is_ahead_of_redis_does_not_end_the_wait() {
-    let world = World::new();
-    let summary = world.summary_of_stopped_node("old").await;
-    let waiter = world
+    let setup = SnapshotNodes::new();
+    let summary = setup.summary_of_stopped_node("old").await;
+    let waiter = setup
         .waiter(&summary)
         .clock(Arc::new(TestClock::at(summary.until + 60)));
-    let waiter = join(waiter, &world.testbed.cluster).await;
+    let waiter = join(waiter, &setup.testbed.cluster).await;
     pass(Duration::from_secs(OUTAGE_SECONDS)).await;
     assert!(waiter.health().trouble.unwrap().contains(STATE_FILE));
 }
@@ -402,11 +402,11 @@ async fn a_node_without_samples_accepts_a_younger_cluster_after_the_token_lifeti
 
 #[tokio::test(start_paused = true)]
 async fn a_revocation_becomes_a_sample_only_after_its_commit() {
-    let world = World::new();
-    let wire = faulty_wire(&world.testbed.cluster);
-    let mesh = world.builder("a").join(Arc::clone(&wire)).start().await.unwrap();
+    let setup = SnapshotNodes::new();
+    let wire = faulty_wire(&setup.testbed.cluster);
+    let mesh = setup.builder("a").join(Arc::clone(&wire)).start().await.unwrap();
     let failing = wire.faults().on(Op::Commit).fail();
-    world.sign_out(&mesh).await;
+    setup.sign_out(&mesh).await;
     let (pending, is_final) = mesh.revocation_summary();
     assert!(pending.until > START && pending.samples.is_empty() && !is_final);
     failing.lift();
@@ -417,30 +417,30 @@ async fn a_revocation_becomes_a_sample_only_after_its_commit() {
 /// The writer finds logs, because a newcomer has created them. Its commits then fail for longer than five minutes.
 #[tokio::test(start_paused = true)]
 async fn a_joiner_waits_for_as_long_as_a_write_back_lasts() {
-    let world = World::new();
-    let issuer = &world.testbed.issuer;
+    let setup = SnapshotNodes::new();
+    let issuer = &setup.testbed.issuer;
     let tokens = user_tokens(issuer, 3);
-    let old = world.builder("old").start().await.unwrap();
+    let old = setup.builder("old").start().await.unwrap();
     for n in 0..tokens.len() {
         old.revoke(Subject::new(issuer.url(), format!("user-{n}")))
             .await
             .unwrap();
     }
     old.shutdown().await;
-    let cluster = &world.testbed.cluster;
-    join(world.builder("newcomer"), cluster).await.shutdown().await;
+    let cluster = &setup.testbed.cluster;
+    join(setup.builder("newcomer"), cluster).await.shutdown().await;
 
     let wire = faulty_wire(cluster);
     let failing = wire.faults().on(Op::Commit).fail();
-    let _writer = world.builder("old").join(wire).start().await.unwrap();
-    let joiner = join(world.builder("joiner"), cluster).await;
+    let _writer = setup.builder("old").join(wire).start().await.unwrap();
+    let joiner = join(setup.builder("joiner"), cluster).await;
     pass(Duration::from_secs(300)).await;
     // A failed read does not show that the writer has finished.
     cluster.set_up(false);
     pass(Duration::from_secs(1)).await;
     cluster.set_up(true);
     pass(Duration::from_secs(2)).await;
-    world
+    setup
         .assert_stays_unready(&joiner, "writing its revocations back")
         .await;
 
@@ -452,15 +452,15 @@ async fn a_joiner_waits_for_as_long_as_a_write_back_lasts() {
 /// The writer's repair never ends, because it cannot read a table in which it has nothing to write.
 #[tokio::test(start_paused = true)]
 async fn a_joiner_does_not_wait_for_a_node_that_has_stopped_writing() {
-    let world = World::new();
-    world.stopped_node("old").await;
-    let wire = faulty_wire(&world.testbed.cluster);
-    let unused = subject(&world.testbed.issuer, "bob").slot().channel;
+    let setup = SnapshotNodes::new();
+    setup.stopped_node("old").await;
+    let wire = faulty_wire(&setup.testbed.cluster);
+    let unused = subject(&setup.testbed.issuer, "bob").slot().channel;
     let loads_unused = move |call: &Call| matches!(call, Call::Load { channel, .. } if *channel == unused);
     wire.faults().when(loads_unused).fail();
-    let _writer = world.builder("old").join(wire).start().await.unwrap();
-    let joiner = join(world.builder("joiner"), &world.testbed.cluster).await;
+    let _writer = setup.builder("old").join(wire).start().await.unwrap();
+    let joiner = join(setup.builder("joiner"), &setup.testbed.cluster).await;
     assert!(!joiner.is_ready());
     pass(Duration::from_secs(OUTAGE_SECONDS)).await;
-    world.assert_rejects_once_ready(&joiner).await;
+    setup.assert_rejects_once_ready(&joiner).await;
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use authmesh_core::Verifier;
 use serde_json::{Value, json};
 
-use super::world::{Condition, LIFETIME, SECOND, World};
+use super::setup::{Condition, LIFETIME, RecheckSetup, SECOND};
 use crate::support::{builder, pass};
 
 async fn terms(verifier: &Verifier, token: &str) -> Value {
@@ -19,11 +19,11 @@ async fn ttl(verifier: &Verifier, token: &str) -> Duration {
 
 #[tokio::test(start_paused = true)]
 async fn a_signed_token_is_cached_for_a_minute_and_never_past_its_expiry() {
-    let world = World::new();
-    let mesh = builder("a", &world.issuer).start().await.unwrap();
-    let (verifier, token) = (mesh.verifier(), world.token("alice", Duration::ZERO));
+    let setup = RecheckSetup::new();
+    let mesh = builder("a", &setup.issuer).start().await.unwrap();
+    let (verifier, token) = (mesh.verifier(), setup.token("alice", Duration::ZERO));
     assert_eq!(ttl(&verifier, &token).await, 60 * SECOND);
-    let brief = world.issuer.token_with(json!({ "exp": world.issuer.now() + 10 }));
+    let brief = setup.issuer.token_with(json!({ "exp": setup.issuer.now() + 10 }));
     assert_eq!(ttl(&verifier, &brief).await, 9 * SECOND);
     assert_eq!(terms(&verifier, &brief).await["expires_in_ms"], 9000);
     pass(2 * SECOND).await;
@@ -37,12 +37,12 @@ async fn a_signed_token_is_cached_for_a_minute_and_never_past_its_expiry() {
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_returns_in_time_for_a_recheck_in_the_background() {
-    let world = World::new();
-    let mesh = world.node("a").await;
-    let (verifier, token) = (mesh.verifier(), world.old_token("alice"));
+    let setup = RecheckSetup::new();
+    let mesh = setup.node("a").await;
+    let (verifier, token) = (mesh.verifier(), setup.old_token("alice"));
     for calls in 1..=3 {
         pass(ttl(&verifier, &token).await + Duration::from_millis(1)).await;
-        assert_eq!(world.provider.calls(), calls);
+        assert_eq!(setup.provider.calls(), calls);
         let began = tokio::time::Instant::now();
         assert!(ttl(&verifier, &token).await <= LIFETIME / 10);
         assert_eq!(began.elapsed(), Duration::ZERO, "the request does not wait");
@@ -54,9 +54,9 @@ async fn a_follower_returns_in_time_for_a_recheck_in_the_background() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stale_result_is_not_cached() {
-    let world = World::new();
-    let mesh = world.node("a").await;
-    world.provider.set(Condition::Down);
-    let terms = terms(&mesh.verifier(), &world.old_token("alice")).await;
+    let setup = RecheckSetup::new();
+    let mesh = setup.node("a").await;
+    setup.provider.set(Condition::Down);
+    let terms = terms(&mesh.verifier(), &setup.old_token("alice")).await;
     assert_eq!((&terms["stale"], &terms["ttl_ms"]), (&json!(true), &json!(0)));
 }

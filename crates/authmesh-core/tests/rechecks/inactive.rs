@@ -8,7 +8,7 @@ use authmesh_core::{AuthMesh, ExplainedRecheck, Token};
 use sha2::{Digest as _, Sha256};
 
 use super::calls::explained;
-use super::world::{Condition, LIFETIME, SECOND, World, timed};
+use super::setup::{Condition, LIFETIME, RecheckSetup, SECOND, timed};
 use crate::support::{join, namer, outcome, pass, rare_polling};
 
 /// The namespaces of a token's counters in Redis.
@@ -21,21 +21,21 @@ fn counter_name(namespace: &str, token: &str) -> EntryName {
 }
 
 /// A token that the node has found inactive.
-async fn disabled_token(world: &World, mesh: &AuthMesh, subject: &str) -> String {
-    let token = world.old_token(subject);
-    world.provider.disable(&token);
+async fn disabled_token(setup: &RecheckSetup, mesh: &AuthMesh, subject: &str) -> String {
+    let token = setup.old_token(subject);
+    setup.provider.disable(&token);
     assert_eq!(outcome(mesh, &token).await, "inactive");
     token
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_busy_token_is_rejected_on_all_nodes_within_the_lifetime() {
-    let world = World::new();
-    let (a, b, token) = (world.node("a").await, world.node("b").await, world.old_token("alice"));
+    let setup = RecheckSetup::new();
+    let (a, b, token) = (setup.node("a").await, setup.node("b").await, setup.old_token("alice"));
     for mesh in [&a, &b] {
         assert_eq!(outcome(mesh, &token).await, "verified");
     }
-    world.provider.disable(&token);
+    setup.provider.disable(&token);
     pass(LIFETIME - 2 * SECOND).await;
     assert_eq!(outcome(&a, &token).await, "hit");
     pass(SECOND / 2).await;
@@ -49,14 +49,14 @@ async fn a_busy_token_is_rejected_on_all_nodes_within_the_lifetime() {
 #[tokio::test(start_paused = true)]
 async fn an_outage_revives_an_inactive_token_on_no_node() {
     for condition in [Condition::Down, Condition::Hangs, Condition::Limits] {
-        let world = World::new();
-        let node = |name| join(world.builder(name).follower(rare_polling()), &world.cluster);
+        let setup = RecheckSetup::new();
+        let node = |name| join(setup.builder(name).follower(rare_polling()), &setup.cluster);
         let (a, b) = (node("a").await, node("b").await);
-        let token = disabled_token(&world, &a, "alice").await;
-        world.provider.set(condition);
+        let token = disabled_token(&setup, &a, "alice").await;
+        setup.provider.set(condition);
         b.clear().await.unwrap();
         pass(20 * LIFETIME).await;
-        for mesh in [a, b, world.node("started later").await] {
+        for mesh in [a, b, setup.node("started later").await] {
             assert_eq!(outcome(&mesh, &token).await, "inactive", "{condition:?}");
             assert_eq!(timed(&mesh.verifier().sensitive(), &token).await.0, "inactive");
         }
@@ -65,12 +65,12 @@ async fn an_outage_revives_an_inactive_token_on_no_node() {
 
 #[tokio::test(start_paused = true)]
 async fn a_call_that_hangs_does_not_revive_a_young_token() {
-    let world = World::new();
-    let (a, b) = (world.node("a").await, world.node("b").await);
-    let token = world.token("alice", LIFETIME - 2 * SECOND);
-    world.provider.disable(&token);
+    let setup = RecheckSetup::new();
+    let (a, b) = (setup.node("a").await, setup.node("b").await);
+    let token = setup.token("alice", LIFETIME - 2 * SECOND);
+    setup.provider.disable(&token);
     assert_eq!(timed(&a.verifier().max_age(Duration::ZERO), &token).await.0, "inactive");
-    world.provider.set(Condition::Hangs);
+    setup.provider.set(Condition::Hangs);
     pass(SECOND).await;
     // Starts the recheck in the background.
     outcome(&b, &token).await;
@@ -80,21 +80,21 @@ async fn a_call_that_hangs_does_not_revive_a_young_token() {
 
 #[tokio::test(start_paused = true)]
 async fn a_second_valid_signature_does_not_revive_an_inactive_token() {
-    let world = World::new();
-    let mesh = world.node("a").await;
-    let twin = authmesh_testkit::forge::es256_twin(&disabled_token(&world, &mesh, "alice").await);
-    world.provider.set(Condition::Down);
+    let setup = RecheckSetup::new();
+    let mesh = setup.node("a").await;
+    let twin = authmesh_testkit::forge::es256_twin(&disabled_token(&setup, &mesh, "alice").await);
+    setup.provider.set(Condition::Down);
     assert_eq!(outcome(&mesh, &twin).await, "inactive");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_keeps_an_inactive_record_without_redis_and_shares_it_later() {
-    let world = World::new();
-    let ((a, wire), b) = (world.node_with_faulty_wire("a").await, world.node("b").await);
-    assert_eq!(outcome(&a, &world.token("bob", SECOND)).await, "verified");
+    let setup = RecheckSetup::new();
+    let ((a, wire), b) = (setup.node_with_faulty_wire("a").await, setup.node("b").await);
+    assert_eq!(outcome(&a, &setup.token("bob", SECOND)).await, "verified");
     let cut = wire.faults().cut();
-    let token = disabled_token(&world, &a, "alice").await;
-    world.provider.set(Condition::Down);
+    let token = disabled_token(&setup, &a, "alice").await;
+    setup.provider.set(Condition::Down);
     pass(LIFETIME).await;
     assert_eq!(outcome(&a, &token).await, "inactive");
     assert_eq!(outcome(&b, &token).await, "stale");
@@ -105,21 +105,21 @@ async fn a_node_keeps_an_inactive_record_without_redis_and_shares_it_later() {
 
 #[tokio::test(start_paused = true)]
 async fn a_token_that_is_active_again_passes_also_in_a_later_outage() {
-    let world = World::new();
-    let (a, b) = (world.node("a").await, world.node("b").await);
-    let token = world.old_token("alice");
+    let setup = RecheckSetup::new();
+    let (a, b) = (setup.node("a").await, setup.node("b").await);
+    let token = setup.old_token("alice");
     // The second round starts with the counters that the first one has left in Redis.
     for _ in 0..2 {
-        world.provider.set(Condition::UP);
-        world.provider.disable(&token);
+        setup.provider.set(Condition::UP);
+        setup.provider.disable(&token);
         pass(2 * LIFETIME).await;
         for mesh in [&a, &b] {
             assert_eq!(outcome(mesh, &token).await, "inactive");
         }
-        world.provider.enable(&token);
-        pass(world.rules.inactive_lifetime).await;
+        setup.provider.enable(&token);
+        pass(setup.rules.inactive_lifetime).await;
         assert_eq!(outcome(&a, &token).await, "verified");
-        world.provider.set(Condition::Down);
+        setup.provider.set(Condition::Down);
         pass(2 * LIFETIME).await;
         for mesh in [&a, &b] {
             assert_eq!(outcome(mesh, &token).await, "stale");
@@ -129,11 +129,11 @@ async fn a_token_that_is_active_again_passes_also_in_a_later_outage() {
 
 #[tokio::test(start_paused = true)]
 async fn an_active_response_counts_even_if_no_request_waits_for_it() {
-    let world = World::new();
-    let (mesh, wire) = world.node_with_faulty_wire("a").await;
-    let token = disabled_token(&world, &mesh, "alice").await;
-    world.provider.enable(&token);
-    world.provider.set(Condition::Responds(SECOND));
+    let setup = RecheckSetup::new();
+    let (mesh, wire) = setup.node_with_faulty_wire("a").await;
+    let token = disabled_token(&setup, &mesh, "alice").await;
+    setup.provider.enable(&token);
+    setup.provider.set(Condition::Responds(SECOND));
     pass(LIFETIME).await;
     assert_eq!(
         outcome(&mesh, &token).await,
@@ -141,7 +141,7 @@ async fn an_active_response_counts_even_if_no_request_waits_for_it() {
         "the response is not there yet"
     );
     pass(SECOND).await;
-    world.provider.set(Condition::Down);
+    setup.provider.set(Condition::Down);
     wire.faults().cut();
     pass(2 * LIFETIME).await;
     assert_eq!(outcome(&mesh, &token).await, "stale");
@@ -150,18 +150,18 @@ async fn an_active_response_counts_even_if_no_request_waits_for_it() {
 #[tokio::test(start_paused = true)]
 async fn a_node_without_redis_removes_the_inactive_record_later_unless_it_was_set_again() {
     for (is_set_again, expected) in [(false, "stale"), (true, "inactive")] {
-        let world = World::new();
-        let ((a, wire), b) = (world.node_with_faulty_wire("a").await, world.node("b").await);
-        let token = disabled_token(&world, &a, "alice").await;
+        let setup = RecheckSetup::new();
+        let ((a, wire), b) = (setup.node_with_faulty_wire("a").await, setup.node("b").await);
+        let token = disabled_token(&setup, &a, "alice").await;
         let cut = wire.faults().cut();
-        world.provider.enable(&token);
+        setup.provider.enable(&token);
         pass(LIFETIME).await;
         assert_eq!(outcome(&a, &token).await, "blind");
         if is_set_again {
-            world.provider.disable(&token);
+            setup.provider.disable(&token);
             assert_eq!(outcome(&b, &token).await, "inactive");
         }
-        world.provider.set(Condition::Down);
+        setup.provider.set(Condition::Down);
         cut.lift();
         pass(2 * LIFETIME).await;
         for mesh in [&a, &b] {
@@ -172,17 +172,17 @@ async fn a_node_without_redis_removes_the_inactive_record_later_unless_it_was_se
 
 #[tokio::test(start_paused = true)]
 async fn an_inactive_record_that_redis_has_lost_is_no_reactivation() {
-    let world = World::new();
-    let mesh = world.node("a").await;
-    let token = disabled_token(&world, &mesh, "alice").await;
+    let setup = RecheckSetup::new();
+    let mesh = setup.node("a").await;
+    let token = disabled_token(&setup, &mesh, "alice").await;
     let always = mesh.verifier().max_age(Duration::ZERO);
-    world.provider.enable(&token);
+    setup.provider.enable(&token);
     assert_eq!(timed(&always, &token).await.0, "verified");
-    world.provider.disable(&token);
+    setup.provider.disable(&token);
     assert_eq!(timed(&always, &token).await.0, "inactive");
-    world.provider.set(Condition::Down);
+    setup.provider.set(Condition::Down);
     for namespace in NAMESPACES {
-        let deleted = world.cluster.counter(counter_name(namespace, &token), true).await;
+        let deleted = setup.cluster.counter(counter_name(namespace, &token), true).await;
         assert!(deleted.unwrap().is_some());
         pass(LIFETIME).await;
         assert_eq!(outcome(&mesh, &token).await, "inactive", "without {namespace}");
@@ -192,44 +192,44 @@ async fn an_inactive_record_that_redis_has_lost_is_no_reactivation() {
 /// Nodes of the previous version know only the inactive record's counter: they increment it, read it and delete it.
 #[tokio::test(start_paused = true)]
 async fn the_inactive_record_is_shared_with_the_previous_version() {
-    let world = World::new();
-    let (mesh, token) = (world.node("a").await, world.old_token("alice"));
+    let setup = RecheckSetup::new();
+    let (mesh, token) = (setup.node("a").await, setup.old_token("alice"));
     let name = counter_name(NAMESPACES[0], &token);
     let always = mesh.verifier().max_age(Duration::ZERO);
     for _ in 0..2 {
-        world.cluster.increment(name, 7, 3600 * SECOND).await.unwrap();
-        world.provider.set(Condition::Down);
+        setup.cluster.increment(name, 7, 3600 * SECOND).await.unwrap();
+        setup.provider.set(Condition::Down);
         assert_eq!(timed(&always, &token).await.0, "inactive");
-        world.provider.set(Condition::UP);
+        setup.provider.set(Condition::UP);
         assert_eq!(timed(&always, &token).await.0, "verified");
-        assert_eq!(world.cluster.counter(name, false).await.unwrap(), None);
+        assert_eq!(setup.cluster.counter(name, false).await.unwrap(), None);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_active_response_does_not_undo_a_later_inactive_one() {
-    let world = World::new();
-    let (a, b) = (world.node("a").await, world.node("b").await);
-    let token = disabled_token(&world, &a, "alice").await;
+    let setup = RecheckSetup::new();
+    let (a, b) = (setup.node("a").await, setup.node("b").await);
+    let token = disabled_token(&setup, &a, "alice").await;
     let [a_always, b_always] = [&a, &b].map(|mesh| mesh.verifier().max_age(Duration::ZERO).sensitive());
-    world.provider.enable(&token);
-    world.provider.set(Condition::Responds(2 * SECOND));
+    setup.provider.enable(&token);
+    setup.provider.set(Condition::Responds(2 * SECOND));
     let overtake = async {
         pass(SECOND).await;
-        world.provider.disable(&token);
-        world.provider.set(Condition::UP);
+        setup.provider.disable(&token);
+        setup.provider.set(Condition::UP);
         timed(&b_always, &token).await.0
     };
     assert_eq!(tokio::join!(timed(&a_always, &token), overtake).1, "inactive");
-    world.provider.set(Condition::Down);
-    assert_eq!(outcome(&world.node("c").await, &token).await, "inactive");
+    setup.provider.set(Condition::Down);
+    assert_eq!(outcome(&setup.node("c").await, &token).await, "inactive");
 }
 
 #[tokio::test(start_paused = true)]
 async fn requests_with_an_inactive_token_do_not_flood_the_provider_or_the_log() {
-    let world = World::new();
-    let nodes = [world.node("a").await, world.node("b").await, world.node("c").await];
-    let token = disabled_token(&world, &nodes[0], "alice").await;
+    let setup = RecheckSetup::new();
+    let nodes = [setup.node("a").await, setup.node("b").await, setup.node("c").await];
+    let token = disabled_token(&setup, &nodes[0], "alice").await;
     let statements = || {
         nodes
             .iter()
@@ -243,28 +243,28 @@ async fn requests_with_an_inactive_token_do_not_flood_the_provider_or_the_log() 
             assert_eq!(outcome(mesh, &token).await, "inactive");
         }
     }
-    assert!(world.provider.calls() <= 3 * 7 + 1, "{}", world.provider.calls());
+    assert!(setup.provider.calls() <= 3 * 7 + 1, "{}", setup.provider.calls());
     assert_eq!(statements(), before);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_inactive_token_can_be_revoked() {
-    let world = World::new();
-    let mesh = world.node("a").await;
-    let token = disabled_token(&world, &mesh, "alice").await;
+    let setup = RecheckSetup::new();
+    let mesh = setup.node("a").await;
+    let token = disabled_token(&setup, &mesh, "alice").await;
     mesh.revoke(Token::new(token.clone())).await.unwrap();
-    world.provider.enable(&token);
+    setup.provider.enable(&token);
     pass(LIFETIME).await;
     assert_eq!(outcome(&mesh, &token).await, "revoked");
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_counters_in_redis_expire_after_the_token() {
-    let world = World::new();
-    let mesh = world.node("a").await;
-    let disabled = disabled_token(&world, &mesh, "alice").await;
-    let enabled = disabled_token(&world, &mesh, "bob").await;
-    world.provider.enable(&enabled);
+    let setup = RecheckSetup::new();
+    let mesh = setup.node("a").await;
+    let disabled = disabled_token(&setup, &mesh, "alice").await;
+    let enabled = disabled_token(&setup, &mesh, "bob").await;
+    setup.provider.enable(&enabled);
     assert_eq!(
         timed(&mesh.verifier().max_age(Duration::ZERO), &enabled).await.0,
         "verified"
@@ -275,27 +275,27 @@ async fn the_counters_in_redis_expire_after_the_token() {
         counter_name(NAMESPACES[1], &enabled),
     ];
     for (time, exists) in [
-        (3600 * SECOND + world.issuer.rules().leeway, true),
+        (3600 * SECOND + setup.issuer.rules().leeway, true),
         (60 * SECOND, false),
     ] {
         pass(time).await;
         for name in names {
-            assert_eq!(world.cluster.counter(name, false).await.unwrap().is_some(), exists);
+            assert_eq!(setup.cluster.counter(name, false).await.unwrap().is_some(), exists);
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_full_node_evicts_the_inactive_record_that_expires_first() {
-    let mut world = World::new();
-    world.rules.inactive_cap = 2;
-    let (mesh, wire) = world.node_with_faulty_wire("a").await;
+    let mut setup = RecheckSetup::new();
+    setup.rules.inactive_cap = 2;
+    let (mesh, wire) = setup.node_with_faulty_wire("a").await;
     let mut tokens = Vec::new();
     for subject in ["alice", "bob", "carol"] {
-        tokens.push(disabled_token(&world, &mesh, subject).await);
+        tokens.push(disabled_token(&setup, &mesh, subject).await);
         pass(SECOND).await;
     }
-    world.provider.set(Condition::Down);
+    setup.provider.set(Condition::Down);
     let cut = wire.faults().cut();
     pass(LIFETIME).await;
     for (token, expected) in tokens.iter().zip(["stale", "inactive", "inactive"]) {

@@ -4,5 +4,5 @@ mod calls;
 mod followers;
 mod inactive;
 mod outages;
+mod setup;
 mod simulation;
-mod world;

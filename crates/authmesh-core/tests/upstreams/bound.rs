@@ -5,7 +5,7 @@ use authmesh_core::possession::{Presentation, RequestUri, Scheme};
 use authmesh_core::{AuthMesh, Level, VerifyError};
 use serde_json::json;
 
-use super::provider::{Response, SECOND, World, active_with};
+use super::provider::{Response, SECOND, UpstreamSetup, active_with};
 use crate::support::{Holder, Request, START, pass};
 
 const URI: &str = "https://api.example.com/";
@@ -30,11 +30,11 @@ async fn present(mesh: &AuthMesh, holder: &Holder, token: &str, jti: &str) -> Re
 
 #[tokio::test(start_paused = true)]
 async fn an_opaque_token_is_bound_on_every_node() {
-    let world = World::new();
+    let setup = UpstreamSetup::new();
     let holder = Holder::new();
     let reply = active_with(json!({"cnf": holder.cnf(), "token_type": "DPoP"}));
-    world.provider.set_response("bound", Response::Active(reply));
-    let (a, b) = (world.node("a").await, world.node("b").await);
+    setup.provider.set_response("bound", Response::Active(reply));
+    let (a, b) = (setup.node("a").await, setup.node("b").await);
     let mut levels = Vec::new();
     for (n, mesh) in [&a, &a, &b, &b].into_iter().enumerate() {
         assert_eq!(mesh.verifier().verify("bound").await.unwrap_err(), VerifyError::Bound);
@@ -43,21 +43,21 @@ async fn an_opaque_token_is_bound_on_every_node() {
         assert_eq!(foreign.code(), "invalid_dpop_proof");
         assert_eq!(mesh.verifier().verify("bound").await.unwrap_err(), VerifyError::Bound);
     }
-    assert_eq!(world.provider.calls(), 1, "the answer is shared, not the proof");
+    assert_eq!(setup.provider.calls(), 1, "the answer is shared, not the proof");
     assert_eq!(
         levels,
         [Level::L1; 4],
         "the refused call before it brought the verdict into memory"
     );
     // The same holds while the provider is down.
-    world.provider.go_down();
+    setup.provider.go_down();
     pass(301 * SECOND).await;
     assert_eq!(a.verifier().verify("bound").await.unwrap_err(), VerifyError::Bound);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_binding_that_is_not_understood_is_refused() {
-    let (world, mesh) = World::with_node().await;
+    let (setup, mesh) = UpstreamSetup::with_node().await;
     for (n, more) in [
         json!({"cnf": {}}),
         json!({"cnf": {"jwk": {"kty": "EC"}}}),
@@ -70,11 +70,11 @@ async fn a_binding_that_is_not_understood_is_refused() {
     .enumerate()
     {
         let token = format!("odd-{n}");
-        world.provider.set_active(&token, more.clone());
+        setup.provider.set_active(&token, more.clone());
         let refused = mesh.verifier().verify(&token).await.unwrap_err();
         assert_eq!(refused.code(), "unsupported_binding", "{more}");
     }
-    world.provider.set_active("plain", json!({"token_type": "Bearer"}));
+    setup.provider.set_active("plain", json!({"token_type": "Bearer"}));
     mesh.verifier().verify("plain").await.unwrap();
 }
 
@@ -82,7 +82,7 @@ async fn a_binding_that_is_not_understood_is_refused() {
 #[tokio::test(start_paused = true)]
 async fn a_provider_cannot_remove_the_tokens_own_binding() {
     use base64::Engine as _;
-    let (world, mesh) = World::with_node().await;
+    let (setup, mesh) = UpstreamSetup::with_node().await;
     let (holder, other) = (Holder::new(), Holder::new());
     let part = |value: serde_json::Value| base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(value.to_string());
     let claims = json!({"iss": super::provider::ISSUER, "aud": "api", "cnf": holder.cnf()});
@@ -103,7 +103,7 @@ async fn a_provider_cannot_remove_the_tokens_own_binding() {
                 .replacen('{', "{\"cnf\":null,", 1)
                 .into_bytes();
         }
-        world.provider.set_response(&token, Response::Active(reply));
+        setup.provider.set_response(&token, Response::Active(reply));
         mesh.verifier().invalidate(&token).await.unwrap();
         let refused = mesh.verifier().verify(&token).await.unwrap_err();
         assert_eq!(refused.code(), code, "{n}");

@@ -6,12 +6,12 @@ use authmesh_core::ports::UpstreamFault;
 use tokio::time::Instant;
 
 use crate::support::{outcome, outcome_of, pass};
-use crate::upstreams::provider::{LIFETIME, Response, SECOND, World, rules_with, spawn_outcome};
+use crate::upstreams::provider::{LIFETIME, Response, SECOND, UpstreamSetup, rules_with, spawn_outcome};
 
 #[tokio::test(start_paused = true)]
 async fn a_flood_is_bounded_in_calls_and_waiting_callers() {
-    let (world, mesh) = World::with_node().await;
-    world.provider.block();
+    let (setup, mesh) = UpstreamSetup::with_node().await;
+    setup.provider.block();
     let flood: Vec<_> = (0..1000)
         .map(|n| {
             let mesh = mesh.clone();
@@ -21,10 +21,10 @@ async fn a_flood_is_bounded_in_calls_and_waiting_callers() {
             })
         })
         .collect();
-    world.provider.until_called(64).await;
+    setup.provider.until_called(64).await;
     pass(SECOND).await;
-    assert_eq!(world.provider.calls(), 64, "at once");
-    world.provider.unblock();
+    assert_eq!(setup.provider.calls(), 64, "at once");
+    setup.provider.unblock();
     let (mut refused, mut asked) = (0, 0);
     for one in flood {
         match one.await.unwrap() {
@@ -40,13 +40,13 @@ async fn a_flood_is_bounded_in_calls_and_waiting_callers() {
 /// Some calls are reserved for tokens that were active before.
 #[tokio::test(start_paused = true)]
 async fn a_flood_does_not_delay_calls_for_known_tokens() {
-    let world = World::new();
-    let mesh = world
+    let setup = UpstreamSetup::new();
+    let mesh = setup
         .node_with("a", rules_with(|rules| rules.stale_for = Duration::ZERO))
         .await;
     outcome(&mesh, "good").await;
     pass(LIFETIME - SECOND).await;
-    world.provider.set_delay(5 * SECOND);
+    setup.provider.set_delay(5 * SECOND);
     for n in 0..2000 {
         spawn_outcome(&mesh, format!("garbage-{n}"));
     }
@@ -60,15 +60,15 @@ async fn a_flood_does_not_delay_calls_for_known_tokens() {
 /// A stranger can provoke errors, so they open the circuit breaker for unknown tokens only.
 #[tokio::test(start_paused = true)]
 async fn failures_of_unknown_tokens_do_not_block_known_ones() {
-    let (world, mesh) = World::with_warm_node().await;
+    let (setup, mesh) = UpstreamSetup::with_warm_node().await;
     for n in 0..50 {
         let token = format!("odd-{n}");
-        world
+        setup
             .provider
             .set_response(&token, Response::fails(UpstreamFault::Answer));
         assert_eq!(outcome(&mesh, &token).await, "could_not_ask");
     }
-    assert!(world.provider.calls() <= 6);
+    assert!(setup.provider.calls() <= 6);
     assert!(mesh.health().upstreams[0].open);
     let fresh = mesh.verifier().max_age(Duration::ZERO);
     assert_eq!(outcome_of(&fresh, "good").await, "verified");
@@ -79,10 +79,10 @@ async fn failures_of_unknown_tokens_do_not_block_known_ones() {
 /// A caller takes the cluster's lock for a token only when its turn has come.
 #[tokio::test(start_paused = true)]
 async fn a_caller_that_waits_for_its_turn_blocks_no_other_node() {
-    let world = World::new();
-    let crowded = world.node_with("a", rules_with(|rules| rules.calls = 1)).await;
-    let free = world.node("b").await;
-    world.provider.set_delay(4 * SECOND);
+    let setup = UpstreamSetup::new();
+    let crowded = setup.node_with("a", rules_with(|rules| rules.calls = 1)).await;
+    let free = setup.node("b").await;
+    setup.provider.set_delay(4 * SECOND);
     for n in 0..20 {
         spawn_outcome(&crowded, format!("garbage-{n}"));
     }
@@ -90,7 +90,7 @@ async fn a_caller_that_waits_for_its_turn_blocks_no_other_node() {
     let waiting = spawn_outcome(&crowded, "good");
     // Within the lifetime of a lock that is not renewed.
     pass(SECOND / 10).await;
-    world.provider.set_delay(Duration::ZERO);
+    setup.provider.set_delay(Duration::ZERO);
     let began = Instant::now();
     assert_eq!(outcome(&free, "good").await, "verified");
     assert!(began.elapsed() < SECOND / 10, "{:?}", began.elapsed());
@@ -99,11 +99,11 @@ async fn a_caller_that_waits_for_its_turn_blocks_no_other_node() {
 
 #[tokio::test(start_paused = true)]
 async fn the_wait_for_a_turn_counts_toward_the_ten_seconds() {
-    let world = World::new();
-    let mesh = world.node_with("a", rules_with(|rules| rules.calls = 1)).await;
-    world.provider.set_delay(9 * SECOND);
+    let setup = UpstreamSetup::new();
+    let mesh = setup.node_with("a", rules_with(|rules| rules.calls = 1)).await;
+    setup.provider.set_delay(9 * SECOND);
     spawn_outcome(&mesh, "garbage");
-    world.provider.until_called(1).await;
+    setup.provider.until_called(1).await;
     let began = Instant::now();
     assert_eq!(outcome(&mesh, "good").await, "could_not_ask");
     assert_eq!(began.elapsed(), 10 * SECOND);

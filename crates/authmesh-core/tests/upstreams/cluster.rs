@@ -9,14 +9,14 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use crate::support::{START, answer, eventually, faulty_wire, is_revoked, outcome, pass, refused, soon};
-use crate::upstreams::provider::{ISSUER, LIFETIME, Response, SECOND, World, rules, rules_with, spawn_outcome};
+use crate::upstreams::provider::{ISSUER, LIFETIME, Response, SECOND, UpstreamSetup, rules, rules_with, spawn_outcome};
 
 #[tokio::test(start_paused = true)]
 async fn one_call_serves_all_nodes_and_later_ones() {
-    let (world, a, b) = World::with_two_nodes().await;
+    let (setup, a, b) = UpstreamSetup::with_two_nodes().await;
     assert_eq!(outcome(&a, "good").await, "verified");
     pass(5 * SECOND).await;
-    for mesh in [b, world.node("restarted").await] {
+    for mesh in [b, setup.node("restarted").await] {
         let shared = answer(&mesh, "good").await;
         assert_eq!((shared.outcome, shared.level), (Outcome::L2, Level::L2));
         assert_eq!(shared.age, 5 * SECOND);
@@ -24,7 +24,7 @@ async fn one_call_serves_all_nodes_and_later_ones() {
         assert_eq!(outcome(&mesh, "good").await, "hit");
         assert_eq!((mesh.stats().counts.l2, mesh.stats().counts.hits), (1, 1));
     }
-    assert_eq!(world.provider.calls(), 1);
+    assert_eq!(setup.provider.calls(), 1);
 }
 
 /// Waiting is right even if the call is slow: a call of each node's own would be just as slow.
@@ -35,51 +35,51 @@ async fn callers_of_all_nodes_wait_for_one_call() {
 }
 
 async fn wait_for_one_call_that_takes(long: Duration) {
-    let world = World::new();
-    world.provider.set_delay(long);
-    let nodes = [world.node("a").await, world.node("b").await, world.node("c").await];
+    let setup = UpstreamSetup::new();
+    setup.provider.set_delay(long);
+    let nodes = [setup.node("a").await, setup.node("b").await, setup.node("c").await];
     let calls: Vec<_> = (0..90).map(|n| spawn_outcome(&nodes[n % 3], "good")).collect();
     let mut outcomes = Vec::new();
     for call in calls {
         outcomes.push(soon("an answer", call).await.unwrap());
     }
-    assert_eq!(world.provider.calls(), 1);
+    assert_eq!(setup.provider.calls(), 1);
     let count = |word| outcomes.iter().filter(|outcome| **outcome == word).count();
     assert_eq!((count("verified"), count("l2")), (30, 60));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_response_from_l2_ages_from_the_original_call() {
-    let (world, a, b) = World::with_two_nodes().await;
+    let (setup, a, b) = UpstreamSetup::with_two_nodes().await;
     outcome(&a, "good").await;
     pass(200 * SECOND).await;
     assert_eq!(outcome(&b, "good").await, "l2");
     pass(60 * SECOND).await;
-    world.provider.block();
+    setup.provider.block();
     pass(40 * SECOND).await;
     assert!(b.verifier().try_hit("good").is_none(), "five minutes after the call");
 }
 
 #[tokio::test(start_paused = true)]
 async fn without_l2_each_node_calls_the_provider() {
-    let world = World::new();
+    let setup = UpstreamSetup::new();
     for name in ["a", "b"] {
-        let mesh = world.node_with(name, rules_with(|rules| rules.l2 = false)).await;
+        let mesh = setup.node_with(name, rules_with(|rules| rules.l2 = false)).await;
         assert_eq!(outcome(&mesh, "good").await, "verified");
     }
-    assert_eq!(world.provider.calls(), 2);
+    assert_eq!(setup.provider.calls(), 2);
 }
 
 /// Only the first request learns that Redis is silent.
 #[tokio::test(start_paused = true)]
 async fn new_tokens_do_not_wait_for_a_redis_that_hangs() {
-    let world = World::new();
+    let setup = UpstreamSetup::new();
     for token in ["first", "second", "third"] {
-        world.provider.set_active(token, json!({}));
+        setup.provider.set_active(token, json!({}));
     }
-    let wire = faulty_wire(&world.cluster);
-    let builder = world.builder("a").join(Arc::clone(&wire));
-    let mesh = world.start(builder, rules()).await;
+    let wire = faulty_wire(&setup.cluster);
+    let builder = setup.builder("a").join(Arc::clone(&wire));
+    let mesh = setup.start(builder, rules()).await;
     wire.faults().all().hang();
     assert_eq!(outcome(&mesh, "first").await, "verified");
     let began = Instant::now();
@@ -92,32 +92,32 @@ async fn new_tokens_do_not_wait_for_a_redis_that_hangs() {
     pass(5 * SECOND).await;
     assert_eq!(outcome(&mesh, "third").await, "verified");
     pass(SECOND).await;
-    assert_eq!(outcome(&world.node("b").await, "third").await, "l2");
+    assert_eq!(outcome(&setup.node("b").await, "third").await, "l2");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_token_that_the_provider_has_revoked_is_rejected_everywhere() {
-    let world = World::new();
-    let (a, b, c) = (world.node("a").await, world.node("b").await, world.node("c").await);
+    let setup = UpstreamSetup::new();
+    let (a, b, c) = (setup.node("a").await, setup.node("b").await, setup.node("c").await);
     for mesh in [&a, &b] {
         outcome(mesh, "good").await;
     }
-    world.provider.set_response("good", Response::Inactive);
+    setup.provider.set_response("good", Response::Inactive);
     // The provider has not been asked again.
     assert_eq!(outcome(&b, "good").await, "hit");
     // A node that never saw the token finds out, since it asks past every cache.
     let always = c.verifier().max_age(Duration::ZERO);
     assert_eq!(always.verify("good").await.unwrap_err(), VerifyError::Inactive);
     pass(SECOND).await;
-    for mesh in [&a, &b, &c, &world.node("d").await] {
+    for mesh in [&a, &b, &c, &setup.node("d").await] {
         assert_eq!(refused(mesh, "good").await, VerifyError::Inactive);
     }
     // The same happens when a caller wants a younger answer than L2 has.
     for mesh in [&a, &b] {
-        world.provider.set_active("other", json!({}));
+        setup.provider.set_active("other", json!({}));
         outcome(mesh, "other").await;
     }
-    world.provider.set_response("other", Response::Inactive);
+    setup.provider.set_response("other", Response::Inactive);
     pass(30 * SECOND).await;
     assert!(c.verifier().max_age(20 * SECOND).verify("other").await.is_err());
     pass(SECOND).await;
@@ -126,7 +126,7 @@ async fn a_token_that_the_provider_has_revoked_is_rejected_everywhere() {
 
 #[tokio::test(start_paused = true)]
 async fn opaque_tokens_can_be_previewed_explained_and_revoked() {
-    let (_, a, b) = World::with_two_nodes().await;
+    let (_, a, b) = UpstreamSetup::with_two_nodes().await;
     for mesh in [&a, &b] {
         outcome(mesh, "good").await;
         assert_eq!(mesh.preview(Subject::new(ISSUER, "alice")).await.unwrap(), 1);
@@ -157,9 +157,9 @@ async fn opaque_tokens_can_be_previewed_explained_and_revoked() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stream_ends_when_its_token_does() {
-    let world = World::new();
-    world.provider.set_active("short", json!({"exp": START + 400}));
-    let mesh = world.node("a").await;
+    let setup = UpstreamSetup::new();
+    setup.provider.set_active("short", json!({"exp": START + 400}));
+    let mesh = setup.node("a").await;
     let held = answer(&mesh, "short").await;
     let since = tokio::time::Instant::now();
     assert_eq!(held.revoked().await, Ended::Expired);
@@ -169,9 +169,9 @@ async fn a_stream_ends_when_its_token_does() {
 
 #[tokio::test(start_paused = true)]
 async fn a_revocation_can_spare_an_opaque_token() {
-    let world = World::new();
-    world.provider.set_active("mine", json!({"sid": "s2", "jti": "j2"}));
-    let (a, b) = (world.node("a").await, world.node("b").await);
+    let setup = UpstreamSetup::new();
+    setup.provider.set_active("mine", json!({"sid": "s2", "jti": "j2"}));
+    let (a, b) = (setup.node("a").await, setup.node("b").await);
     for token in ["good", "mine"] {
         outcome(&b, token).await;
     }
@@ -187,11 +187,11 @@ async fn a_revocation_can_spare_an_opaque_token() {
 /// To get a younger answer, a node replaces the one in L2 by its lock. If the call fails, it puts the old one back.
 #[tokio::test(start_paused = true)]
 async fn a_failed_call_for_a_younger_response_leaves_l2_as_it_was() {
-    let world = World::new();
-    let (a, b, c) = (world.node("a").await, world.node("b").await, world.node("c").await);
+    let setup = UpstreamSetup::new();
+    let (a, b, c) = (setup.node("a").await, setup.node("b").await, setup.node("c").await);
     outcome(&a, "good").await;
     pass(60 * SECOND).await;
-    world.provider.go_down();
+    setup.provider.go_down();
     let error = b.verifier().max_age(30 * SECOND).verify("good").await.unwrap_err();
     assert_eq!(error.code(), "could_not_ask");
     pass(SECOND).await;
@@ -199,17 +199,17 @@ async fn a_failed_call_for_a_younger_response_leaves_l2_as_it_was() {
     assert_eq!((shared.outcome, shared.age), (Outcome::L2, 61 * SECOND));
     // It does not last longer than before.
     pass(LIFETIME - 61 * SECOND).await;
-    assert_eq!(outcome(&world.node("d").await, "good").await, "could_not_ask");
+    assert_eq!(outcome(&setup.node("d").await, "good").await, "could_not_ask");
 }
 
 /// Discovery answers to both, so the setting is changed without a thought.
 #[tokio::test(start_paused = true)]
 async fn revocations_count_with_and_without_the_final_slash_of_the_address() {
-    let world = World::new();
-    world.provider.set_active("mine", json!({"sub": "bob"}));
+    let setup = UpstreamSetup::new();
+    setup.provider.set_active("mine", json!({"sub": "bob"}));
     let node = async |name: &str, address: &str| {
-        let builder = world.builder(name);
-        let builder = builder.upstream(address, Arc::clone(&world.provider) as _, rules());
+        let builder = setup.builder(name);
+        let builder = builder.upstream(address, Arc::clone(&setup.provider) as _, rules());
         builder.start().await.unwrap()
     };
     let with_slash = format!("{ISSUER}/");

@@ -10,14 +10,14 @@ use serde_json::json;
 use crate::support::{
     TARGETS, accepted, eventually, faulty_wire, is_revoked, namer, outcome, outcome_of, pass, refused, soon, until,
 };
-use crate::upstreams::provider::{ISSUER, LIFETIME, Response, SECOND, World, active, rules, spawn_outcome};
+use crate::upstreams::provider::{ISSUER, LIFETIME, Response, SECOND, UpstreamSetup, active, rules, spawn_outcome};
 
 /// Invariant 1 for each scope: from memory, in a new call, from L2, and as a stale answer.
 #[tokio::test(start_paused = true)]
 async fn a_revoked_token_is_refused_from_every_level() {
     for (kind, target) in TARGETS {
-        let world = World::with_rare_polling();
-        let (a, b, c) = (world.node("a").await, world.node("b").await, world.node("c").await);
+        let setup = UpstreamSetup::with_rare_polling();
+        let (a, b, c) = (setup.node("a").await, setup.node("b").await, setup.node("c").await);
         for mesh in [&a, &b] {
             outcome(mesh, "good").await;
         }
@@ -37,7 +37,7 @@ async fn a_revoked_token_is_refused_from_every_level() {
         until("c has the revocation", || c.stats().marks == 1).await;
         revoked(&c).await;
         pass(LIFETIME + SECOND).await;
-        world.provider.go_down();
+        setup.provider.go_down();
         for mesh in [&a, &b, &c] {
             let code = outcome(mesh, "good").await;
             assert!(["revoked", "could_not_ask"].contains(&code), "{code}");
@@ -48,13 +48,13 @@ async fn a_revoked_token_is_refused_from_every_level() {
 /// Invariant 1: an answer that was asked for before the revocation does not restore the token.
 #[tokio::test(start_paused = true)]
 async fn a_call_from_before_a_revocation_restores_no_token() {
-    let (world, a, b) = World::with_two_nodes().await;
-    world.provider.block();
+    let (setup, a, b) = UpstreamSetup::with_two_nodes().await;
+    setup.provider.block();
     let asking = spawn_outcome(&a, "good");
-    world.provider.until_called(1).await;
+    setup.provider.until_called(1).await;
     b.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
     until("a has the revocation", || a.stats().marks == 1).await;
-    world.provider.unblock();
+    setup.provider.unblock();
     assert_eq!(soon("the caller", asking).await.unwrap(), "revoked");
     for mesh in [&a, &b] {
         assert_eq!(outcome(mesh, "good").await, "revoked");
@@ -64,16 +64,16 @@ async fn a_call_from_before_a_revocation_restores_no_token() {
 /// Invariant 2: a node that is blind for longer than its rule allows gives no such answer either, stale or not.
 #[tokio::test(start_paused = true)]
 async fn the_rule_for_blindness_covers_responses_of_a_provider() {
-    let world = World::new();
-    let wire = faulty_wire(&world.cluster);
-    let builder = world.builder("a").join(Arc::clone(&wire));
-    let mesh = world.start(builder, rules()).await;
+    let setup = UpstreamSetup::new();
+    let wire = faulty_wire(&setup.cluster);
+    let builder = setup.builder("a").join(Arc::clone(&wire));
+    let mesh = setup.start(builder, rules()).await;
     outcome(&mesh, "good").await;
     wire.faults().cut();
     pass(10 * SECOND).await;
     assert_eq!(outcome(&mesh, "good").await, "blind");
     assert_eq!(outcome_of(&mesh.verifier().sensitive(), "good").await, "blind");
-    world.provider.go_down();
+    setup.provider.go_down();
     pass(LIFETIME).await;
     let bounded = mesh.verifier().when_blind(WhenBlind::Serve { at_most: 10 * SECOND });
     // The stale answer is not given either.
@@ -84,13 +84,13 @@ async fn the_rule_for_blindness_covers_responses_of_a_provider() {
 #[tokio::test(start_paused = true)]
 async fn response_is_not_cached_if_invalidated_during_the_call() {
     for clears_all in [false, true] {
-        let (world, a, b) = World::with_two_nodes().await;
-        world.provider.block();
+        let (setup, a, b) = UpstreamSetup::with_two_nodes().await;
+        setup.provider.block();
         let asking = tokio::spawn({
             let a = a.clone();
             async move { accepted(&a, "good").await.subject().map(str::to_owned) }
         });
-        world.provider.until_called(1).await;
+        setup.provider.until_called(1).await;
         if clears_all {
             b.clear().await.unwrap();
         } else {
@@ -101,17 +101,17 @@ async fn response_is_not_cached_if_invalidated_during_the_call() {
             applied > 0 || a.stats().counts.statements_applied > applied
         })
         .await;
-        world.provider.unblock();
+        setup.provider.unblock();
         let subject = soon("the early caller", asking).await.unwrap();
         assert_eq!(subject.as_deref(), Some("alice"));
         // The provider has changed its answer, which everyone who asks from now on gets.
-        world.provider.set_active("good", json!({"sub": "bob"}));
+        setup.provider.set_active("good", json!({"sub": "bob"}));
         pass(SECOND).await;
-        for mesh in [&a, &b, &world.node("c").await] {
+        for mesh in [&a, &b, &setup.node("c").await] {
             let verdict = mesh.verifier().verify("good").await.unwrap();
             assert_eq!(verdict.subject(), Some("bob"), "clears_all: {clears_all}");
         }
-        assert_eq!(world.provider.calls(), 2);
+        assert_eq!(setup.provider.calls(), 2);
     }
 }
 
@@ -119,29 +119,29 @@ async fn response_is_not_cached_if_invalidated_during_the_call() {
 /// caller has its answer.
 #[tokio::test(start_paused = true)]
 async fn a_caller_after_an_invalidation_does_not_join_an_earlier_call() {
-    let (world, mesh) = World::with_node().await;
-    world.provider.set_delay(5 * SECOND);
+    let (setup, mesh) = UpstreamSetup::with_node().await;
+    setup.provider.set_delay(5 * SECOND);
     let early = spawn_outcome(&mesh, "good");
-    world.provider.until_called(1).await;
+    setup.provider.until_called(1).await;
     mesh.verifier().invalidate("good").await.unwrap();
-    world.provider.set_delay(Duration::ZERO);
-    world.provider.set_active("good", json!({"sub": "bob"}));
+    setup.provider.set_delay(Duration::ZERO);
+    setup.provider.set_active("good", json!({"sub": "bob"}));
     let began = tokio::time::Instant::now();
     assert_eq!(mesh.verifier().verify("good").await.unwrap().subject(), Some("bob"));
     assert!(began.elapsed() < SECOND, "{:?}", began.elapsed());
     assert_eq!(soon("the early caller", early).await.unwrap(), "verified");
-    assert_eq!(world.provider.calls(), 2);
+    assert_eq!(setup.provider.calls(), 2);
 }
 
 /// Invariant 7: garbage evicts no verdict, makes no revocation and no statement, and causes one call for each token.
 #[tokio::test(start_paused = true)]
 async fn garbage_evicts_nothing_and_makes_no_statement() {
-    let world = World::new();
-    let builder = world.builder("a").verdict_bytes(256 << 10).entry_bytes(256 << 10);
-    let mesh = world.start(builder, rules()).await;
+    let setup = UpstreamSetup::new();
+    let builder = setup.builder("a").verdict_bytes(256 << 10).entry_bytes(256 << 10);
+    let mesh = setup.start(builder, rules()).await;
     let good: Vec<String> = (0..50).map(|n| format!("good-{n}")).collect();
     for token in &good {
-        world.provider.set_active(token, json!({}));
+        setup.provider.set_active(token, json!({}));
         assert_eq!(outcome(&mesh, token).await, "verified");
     }
     for token in &good {
@@ -163,15 +163,15 @@ async fn garbage_evicts_nothing_and_makes_no_statement() {
     assert_eq!((after.marks, after.outbox), (0, 0));
     assert_eq!((after.verdicts, after.entries), (50, 50));
     assert_eq!(after.counts.statements_made, before.counts.statements_made);
-    assert_eq!(world.provider.calls(), 50 + 5000);
+    assert_eq!(setup.provider.calls(), 50 + 5000);
 }
 
 /// Invariant 8: L2 holds neither the token nor the answer in the clear, not even as the name of the entry.
 #[tokio::test(start_paused = true)]
 async fn the_store_reveals_no_token_and_no_claim() {
-    let (world, mesh) = World::with_node().await;
+    let (setup, mesh) = UpstreamSetup::with_node().await;
     let token = "a-token-that-stays-secret";
-    world.provider.set_active(token, json!({"sub": "secret-subject-alice"}));
+    setup.provider.set_active(token, json!({"sub": "secret-subject-alice"}));
     outcome(&mesh, token).await;
     pass(SECOND).await;
     let identity = "introspection of idp.test as orders-api";
@@ -179,7 +179,7 @@ async fn the_store_reveals_no_token_and_no_claim() {
     key.extend_from_slice(identity.as_bytes());
     key.extend_from_slice(token.as_bytes());
     let name = namer().entry("authmesh/upstream", &key);
-    let stored = world.cluster.read(name).await.unwrap().value.unwrap();
+    let stored = setup.cluster.read(name).await.unwrap().value.unwrap();
     for secret in [token, "secret-subject-alice", ISSUER] {
         let mut windows = stored.windows(secret.len());
         assert!(!windows.any(|window| window == secret.as_bytes()), "{secret}");
@@ -196,8 +196,8 @@ async fn an_outage_of_the_provider_is_never_a_verdict() {
         UpstreamFault::Answer,
         UpstreamFault::Configuration,
     ] {
-        let (world, a, b) = World::with_two_nodes().await;
-        world.provider.set_all_responses(Response::fails(fault));
+        let (setup, a, b) = UpstreamSetup::with_two_nodes().await;
+        setup.provider.set_all_responses(Response::fails(fault));
         for _ in 0..3 {
             let error = refused(&a, "good").await;
             assert_eq!((error.fault(), error.code()), (Fault::Service, "could_not_ask"));
@@ -206,14 +206,14 @@ async fn an_outage_of_the_provider_is_never_a_verdict() {
         let counts = a.stats().counts;
         assert_eq!((counts.could_not_ask, counts.refused, a.stats().verdicts), (3, 0, 0));
         // The provider is back, and the next caller gets its answer, on this node and on others.
-        world.provider.set_all_responses(Response::Active(active()));
+        setup.provider.set_all_responses(Response::Active(active()));
         assert_eq!(outcome(&a, "good").await, "verified");
         assert_eq!(outcome(&b, "good").await, "l2");
         // It fails again after it has refused a token. The refusal counts for its ten seconds, and then there is no
         // answer.
-        world.provider.set_all_responses(Response::Inactive);
+        setup.provider.set_all_responses(Response::Inactive);
         assert_eq!(outcome(&a, "ended").await, "inactive");
-        world.provider.set_all_responses(Response::fails(fault));
+        setup.provider.set_all_responses(Response::fails(fault));
         pass(11 * SECOND).await;
         assert_eq!(outcome_of(&a.verifier(), "ended").await, "could_not_ask");
     }

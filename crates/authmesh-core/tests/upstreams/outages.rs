@@ -10,16 +10,17 @@ use tokio::time::Instant;
 
 use crate::support::{START, TestIssuer, answer, outcome, outcome_of, pass, refused};
 use crate::upstreams::provider::{
-    ISSUER, LIFETIME, Provider, Response, SECOND, World, active, jws_only_rules, rules, rules_with, spawn_outcome,
+    ISSUER, LIFETIME, Provider, Response, SECOND, UpstreamSetup, active, jws_only_rules, rules, rules_with,
+    spawn_outcome,
 };
 
 const SOFT: Duration = Duration::from_millis(250);
 
 #[tokio::test(start_paused = true)]
 async fn with_a_stale_response_a_slow_provider_costs_250_ms() {
-    let (world, mesh) = World::with_warm_node().await;
+    let (setup, mesh) = UpstreamSetup::with_warm_node().await;
     pass(LIFETIME + 10 * SECOND).await;
-    world.provider.set_delay(3 * SECOND);
+    setup.provider.set_delay(3 * SECOND);
     let asked = Instant::now();
     let stale = answer(&mesh, "good").await;
     assert_eq!(
@@ -30,23 +31,23 @@ async fn with_a_stale_response_a_slow_provider_costs_250_ms() {
     assert_eq!(mesh.stats().counts.stale, 1);
     // Another caller waits for the same call.
     assert_eq!(outcome(&mesh, "good").await, "stale");
-    assert_eq!(world.provider.calls(), 2);
+    assert_eq!(setup.provider.calls(), 2);
     // The call went on, and its answer counts.
     pass(3 * SECOND).await;
     let fresh = answer(&mesh, "good").await;
     assert_eq!(fresh.outcome, Outcome::Hit);
     assert!(fresh.age < 4 * SECOND);
-    assert_eq!(world.provider.calls(), 2);
+    assert_eq!(setup.provider.calls(), 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn without_a_stale_response_a_caller_waits_at_most_10_s() {
-    let (world, mesh) = World::with_node().await;
-    world.provider.set_delay(3 * SECOND);
+    let (setup, mesh) = UpstreamSetup::with_node().await;
+    setup.provider.set_delay(3 * SECOND);
     let asked = Instant::now();
     assert_eq!(outcome(&mesh, "good").await, "verified");
     assert_eq!(asked.elapsed(), 3 * SECOND);
-    world.provider.set_delay(3600 * SECOND);
+    setup.provider.set_delay(3600 * SECOND);
     let asked = Instant::now();
     let error = refused(&mesh, "new").await;
     assert_eq!((error.code(), error.fault()), ("could_not_ask", Fault::Service));
@@ -57,12 +58,12 @@ async fn without_a_stale_response_a_caller_waits_at_most_10_s() {
 }
 
 /// For how many seconds after its call an answer is served while the provider is down.
-async fn served_for(world: &World, token: &str, rules: authmesh_core::UpstreamRules) -> u64 {
-    let mesh = world.node_with("a", rules).await;
+async fn served_for(setup: &UpstreamSetup, token: &str, rules: authmesh_core::UpstreamRules) -> u64 {
+    let mesh = setup.node_with("a", rules).await;
     let began = Instant::now();
     assert_eq!(outcome(&mesh, token).await, "verified");
     pass(20 * SECOND).await;
-    world.provider.go_down();
+    setup.provider.go_down();
     let mut last = 0;
     loop {
         match outcome(&mesh, token).await {
@@ -80,24 +81,24 @@ async fn served_for(world: &World, token: &str, rules: authmesh_core::UpstreamRu
 async fn a_stale_response_is_served_up_to_its_limit() {
     for (stale_for, end) in [(0, 300), (60, 360), (300, 600)] {
         let rules = rules_with(|rules| rules.stale_for = stale_for * SECOND);
-        let last = served_for(&World::with_rare_polling(), "good", rules).await;
+        let last = served_for(&UpstreamSetup::with_rare_polling(), "good", rules).await;
         assert!((end - 2..end).contains(&last), "{last} of {end}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_stale_response_is_never_served_after_exp() {
-    let world = World::new();
-    world.provider.set_active("short", json!({"exp": START + 400}));
-    let last = served_for(&world, "short", rules()).await;
+    let setup = UpstreamSetup::new();
+    setup.provider.set_active("short", json!({"exp": START + 400}));
+    let last = served_for(&setup, "short", rules()).await;
     assert!((397..400).contains(&last), "{last}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_stale_response_is_marked_counted_and_explained() {
-    let (world, mesh) = World::with_warm_node().await;
+    let (setup, mesh) = UpstreamSetup::with_warm_node().await;
     pass(LIFETIME + SECOND).await;
-    world.provider.go_down();
+    setup.provider.go_down();
     let stale = answer(&mesh, "good").await;
     assert_eq!((stale.outcome, stale.level), (Outcome::Stale, Level::L1));
     assert_eq!(stale.age, LIFETIME + SECOND);
@@ -113,14 +114,14 @@ async fn a_stale_response_is_marked_counted_and_explained() {
 
 #[tokio::test(start_paused = true)]
 async fn strict_routes_get_no_stale_response() {
-    let world = World::new();
-    let mesh = world
+    let setup = UpstreamSetup::new();
+    let mesh = setup
         .node_with("a", rules_with(|rules| rules.lifetime = 30 * SECOND))
         .await;
     let verifier = mesh.verifier();
     outcome(&mesh, "good").await;
     pass(40 * SECOND).await;
-    world.provider.go_down();
+    setup.provider.go_down();
     for strict in [
         verifier.clone().sensitive(),
         verifier.clone().sensitive().when_blind(WhenBlind::default()),
@@ -140,20 +141,20 @@ async fn strict_routes_get_no_stale_response() {
 
 #[tokio::test(start_paused = true)]
 async fn no_stale_response_after_the_provider_has_revoked_the_token() {
-    let (world, mesh) = World::with_warm_node().await;
+    let (setup, mesh) = UpstreamSetup::with_warm_node().await;
     pass(LIFETIME + SECOND).await;
-    world.provider.set_response("good", Response::Inactive);
+    setup.provider.set_response("good", Response::Inactive);
     assert_eq!(refused(&mesh, "good").await, VerifyError::Inactive);
-    world.provider.go_down();
+    setup.provider.go_down();
     pass(11 * SECOND).await;
     assert_eq!(outcome(&mesh, "good").await, "could_not_ask");
 }
 
 #[tokio::test(start_paused = true)]
 async fn after_five_failures_there_is_one_probe_at_a_time() {
-    let world = World::with_rare_polling();
-    let mesh = world.node("a").await;
-    world.provider.go_down();
+    let setup = UpstreamSetup::with_rare_polling();
+    let mesh = setup.node("a").await;
+    setup.provider.go_down();
     for n in 0..5 {
         assert_eq!(outcome(&mesh, &format!("new-{n}")).await, "could_not_ask");
     }
@@ -164,24 +165,24 @@ async fn after_five_failures_there_is_one_probe_at_a_time() {
         let error = refused(&mesh, &format!("more-{n}")).await;
         assert!(error.retry_after() >= Some(SECOND) && error.code() == "could_not_ask");
     }
-    assert_eq!((world.provider.calls(), asked.elapsed()), (5, Duration::ZERO));
+    assert_eq!((setup.provider.calls(), asked.elapsed()), (5, Duration::ZERO));
 
-    world.provider.set_delay(SECOND);
+    setup.provider.set_delay(SECOND);
     pass(SECOND).await;
     let many: Vec<_> = (0..50).map(|n| spawn_outcome(&mesh, format!("probe-{n}"))).collect();
     for one in many {
         assert_eq!(one.await.unwrap(), "could_not_ask");
     }
-    assert_eq!(world.provider.calls(), 6, "one probe");
+    assert_eq!(setup.provider.calls(), 6, "one probe");
     // During half an hour of failures, probes are half a second to half a minute apart.
-    world.provider.set_delay(Duration::ZERO);
+    setup.provider.set_delay(Duration::ZERO);
     for _ in 0..3600 {
         outcome(&mesh, "good").await;
         pass(SECOND / 2).await;
     }
-    let probes = world.provider.calls() - 6;
+    let probes = setup.provider.calls() - 6;
     assert!((1800 / 31..400).contains(&probes), "{probes}");
-    world.provider.set_all_responses(Response::Active(active()));
+    setup.provider.set_all_responses(Response::Active(active()));
     let mut waited = 0;
     while outcome(&mesh, "good").await != "verified" {
         pass(SECOND).await;
@@ -193,32 +194,32 @@ async fn after_five_failures_there_is_one_probe_at_a_time() {
 
 #[tokio::test(start_paused = true)]
 async fn retry_after_of_the_provider_is_respected() {
-    let (world, mesh) = World::with_node().await;
+    let (setup, mesh) = UpstreamSetup::with_node().await;
     let mut busy = UpstreamError::new(UpstreamFault::Answer, "429");
     busy.retry_after = Some(20 * SECOND);
-    world.provider.set_all_responses(Response::Fails(busy));
+    setup.provider.set_all_responses(Response::Fails(busy));
     assert_eq!(refused(&mesh, "good").await.retry_after(), Some(20 * SECOND));
-    world.provider.set_all_responses(Response::Active(active()));
+    setup.provider.set_all_responses(Response::Active(active()));
     pass(10 * SECOND).await;
     assert_eq!(refused(&mesh, "good").await.retry_after(), Some(10 * SECOND));
-    assert_eq!(world.provider.calls(), 1);
+    assert_eq!(setup.provider.calls(), 1);
     pass(10 * SECOND).await;
     assert_eq!(outcome(&mesh, "good").await, "verified");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_provider_costs_other_issuers_nothing() {
-    let world = World::new();
-    let signer = TestIssuer::at(Arc::clone(&world.clock) as _);
+    let setup = UpstreamSetup::new();
+    let signer = TestIssuer::at(Arc::clone(&setup.clock) as _);
     let other = Provider::named("another");
-    let mesh = world.builder("a").issuer(signer.url(), signer.source(), signer.rules());
+    let mesh = setup.builder("a").issuer(signer.url(), signer.source(), signer.rules());
     let mesh = mesh
-        .upstream(ISSUER, Arc::clone(&world.provider) as _, rules())
+        .upstream(ISSUER, Arc::clone(&setup.provider) as _, rules())
         .upstream("https://other.test", Arc::clone(&other) as _, jws_only_rules());
     let mesh = mesh.start().await.unwrap();
-    world.provider.block();
+    setup.provider.block();
     let stuck: Vec<_> = (0..1000).map(|n| spawn_outcome(&mesh, format!("stuck-{n}"))).collect();
-    world.provider.until_called(64).await;
+    setup.provider.until_called(64).await;
     let asked = Instant::now();
     for n in 0..200 {
         let claims = json!({"iss": "https://other.test", "n": n, "iat": START, "exp": START + 600});
@@ -236,12 +237,12 @@ async fn a_dead_provider_costs_other_issuers_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stale_response_for_a_revoked_token_is_not_served() {
-    let (world, a, b) = World::with_two_nodes().await;
+    let (setup, a, b) = UpstreamSetup::with_two_nodes().await;
     for mesh in [&a, &b] {
         outcome(mesh, "good").await;
     }
     pass(LIFETIME + SECOND).await;
-    world.provider.go_down();
+    setup.provider.go_down();
     assert_eq!(outcome(&b, "good").await, "stale");
     a.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
     assert_eq!(outcome(&a, "good").await, "revoked");
@@ -252,10 +253,10 @@ async fn a_stale_response_for_a_revoked_token_is_not_served() {
 #[tokio::test(start_paused = true)]
 async fn no_stale_response_for_an_invalidated_token() {
     for clears_all in [false, true] {
-        let (world, a, b) = World::with_two_nodes().await;
+        let (setup, a, b) = UpstreamSetup::with_two_nodes().await;
         outcome(&a, "good").await;
         pass(LIFETIME + SECOND).await;
-        world.provider.go_down();
+        setup.provider.go_down();
         assert_eq!(outcome(&a, "good").await, "stale");
         if clears_all {
             b.clear().await.unwrap();

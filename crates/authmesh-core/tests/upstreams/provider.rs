@@ -161,14 +161,14 @@ pub(crate) fn active_with(more: Value) -> Box<ActiveToken> {
 }
 
 /// A provider and a cluster with one clock.
-pub(crate) struct World {
+pub(crate) struct UpstreamSetup {
     pub(crate) clock: Arc<TestClock>,
     pub(crate) cluster: Cluster,
     pub(crate) provider: Arc<Provider>,
     log_reader: FollowerConfig,
 }
 
-impl World {
+impl UpstreamSetup {
     /// With a provider that calls `good` active.
     pub(crate) fn new() -> Self {
         let clock = Arc::new(TestClock::at(START));
@@ -182,7 +182,7 @@ impl World {
         }
     }
 
-    /// Like [`World::new`], for tests in which minutes pass and Redis stays up.
+    /// Like [`UpstreamSetup::new`], for tests in which minutes pass and Redis stays up.
     pub(crate) fn with_rare_polling() -> Self {
         Self {
             log_reader: rare_polling(),
@@ -190,25 +190,25 @@ impl World {
         }
     }
 
-    /// Like [`World::new`], with a node.
+    /// Like [`UpstreamSetup::new`], with a node.
     pub(crate) async fn with_node() -> (Self, AuthMesh) {
-        let world = Self::new();
-        let mesh = world.node("a").await;
-        (world, mesh)
+        let setup = Self::new();
+        let mesh = setup.node("a").await;
+        (setup, mesh)
     }
 
-    /// Like [`World::new`], with two nodes.
+    /// Like [`UpstreamSetup::new`], with two nodes.
     pub(crate) async fn with_two_nodes() -> (Self, AuthMesh, AuthMesh) {
-        let (world, a) = Self::with_node().await;
-        let b = world.node("b").await;
-        (world, a, b)
+        let (setup, a) = Self::with_node().await;
+        let b = setup.node("b").await;
+        (setup, a, b)
     }
 
-    /// Like [`World::new`], with a node that has the response for `good` in memory.
+    /// Like [`UpstreamSetup::new`], with a node that has the response for `good` in memory.
     pub(crate) async fn with_warm_node() -> (Self, AuthMesh) {
-        let (world, mesh) = Self::with_node().await;
+        let (setup, mesh) = Self::with_node().await;
         outcome(&mesh, "good").await;
-        (world, mesh)
+        (setup, mesh)
     }
 
     pub(crate) fn builder(&self, name: &str) -> Builder {

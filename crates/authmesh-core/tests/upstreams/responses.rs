@@ -8,11 +8,11 @@ use authmesh_core::{Answer, Client, Level, Outcome, Rules, VerifyError, VouchedB
 use serde_json::json;
 
 use crate::support::{LaggingClock, START, accepted, answer, outcome, pass, policy, refused};
-use crate::upstreams::provider::{ISSUER, LIFETIME, Response, SECOND, World, active, rules_with};
+use crate::upstreams::provider::{ISSUER, LIFETIME, Response, SECOND, UpstreamSetup, active, rules_with};
 
 #[tokio::test(start_paused = true)]
 async fn after_one_call_an_opaque_token_is_served_from_memory() {
-    let (world, mesh) = World::with_node().await;
+    let (setup, mesh) = UpstreamSetup::with_node().await;
     let how = |answer: &Answer| (answer.outcome, answer.level, answer.age);
     let first = answer(&mesh, "good").await;
     assert_eq!(how(&first), (Outcome::Verified, Level::Source, Duration::ZERO));
@@ -20,7 +20,7 @@ async fn after_one_call_an_opaque_token_is_served_from_memory() {
     let second = answer(&mesh, "good").await;
     assert_eq!(how(&second), (Outcome::Hit, Level::L1, 2 * SECOND));
     assert!(mesh.verifier().try_hit("good").unwrap().is_ok());
-    assert_eq!(world.provider.calls(), 1);
+    assert_eq!(setup.provider.calls(), 1);
 
     let verdict = second.verdict;
     assert_eq!((verdict.issuer(), verdict.vouched_by()), (ISSUER, VouchedBy::Provider));
@@ -38,22 +38,22 @@ async fn after_one_call_an_opaque_token_is_served_from_memory() {
 
 #[tokio::test(start_paused = true)]
 async fn a_response_about_a_token_of_this_second_needs_no_leeway() {
-    let world = World::new();
+    let setup = UpstreamSetup::new();
     let rules = rules_with(|rules| rules.tokens.leeway = Duration::ZERO);
-    let clock = Arc::new(LaggingClock(Arc::clone(&world.clock) as _));
-    let mesh = world.start(world.builder("a").clock(clock), rules).await;
-    world.provider.set_active("new", json!({"iat": START, "nbf": START}));
+    let clock = Arc::new(LaggingClock(Arc::clone(&setup.clock) as _));
+    let mesh = setup.start(setup.builder("a").clock(clock), rules).await;
+    setup.provider.set_active("new", json!({"iat": START, "nbf": START}));
     assert_eq!(outcome(&mesh, "new").await, "verified");
     assert_eq!(outcome(&mesh, "new").await, "hit");
-    assert_eq!(world.provider.calls(), 1);
+    assert_eq!(setup.provider.calls(), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_response_of_a_provider_has_named_claims() {
-    let world = World::new();
-    world.provider.set_active("good", json!({"org": "acme"}));
+    let setup = UpstreamSetup::new();
+    setup.provider.set_active("good", json!({"org": "acme"}));
     let rules = rules_with(|rules| rules.tokens = rules.tokens.clone().named_claim("tenant", "/org"));
-    let mesh = world.node_with("a", rules).await;
+    let mesh = setup.node_with("a", rules).await;
     let read = accepted(&mesh, "good").await.named_claims();
     assert_eq!(read.get("tenant"), Some(&json!("acme")));
     assert_eq!(mesh.claim_names(ISSUER).unwrap().pointer("tenant"), Some("/org"));
@@ -61,20 +61,20 @@ async fn the_response_of_a_provider_has_named_claims() {
 
 #[tokio::test(start_paused = true)]
 async fn a_response_may_name_the_client_in_its_own_way() {
-    let world = World::new();
-    world
+    let setup = UpstreamSetup::new();
+    setup
         .provider
         .set_active("good", json!({"client_id": null, "cid": "shop"}));
     let rules = rules_with(|rules| rules.tokens = rules.tokens.clone().named_claim("client", "/cid"));
-    let mesh = world.node_with("a", rules).await;
+    let mesh = setup.node_with("a", rules).await;
     assert_eq!(accepted(&mesh, "good").await.client(), Some("shop"));
     mesh.revoke(Client::new(ISSUER, "shop")).await.unwrap();
     assert_eq!(outcome(&mesh, "good").await, "revoked");
 }
 
 /// For how many seconds from now on the token is a hit.
-async fn seconds_cached(world: &World, token: &str, max_seconds: u64) -> u64 {
-    let mesh = world.node("a").await;
+async fn seconds_cached(setup: &UpstreamSetup, token: &str, max_seconds: u64) -> u64 {
+    let mesh = setup.node("a").await;
     mesh.verifier().verify(token).await.unwrap();
     for second in 0..max_seconds {
         match mesh.verifier().try_hit(token) {
@@ -88,12 +88,12 @@ async fn seconds_cached(world: &World, token: &str, max_seconds: u64) -> u64 {
 
 #[tokio::test(start_paused = true)]
 async fn a_response_is_cached_for_five_minutes() {
-    let world = World::new();
-    let mesh = world.node("a").await;
+    let setup = UpstreamSetup::new();
+    let mesh = setup.node("a").await;
     mesh.verifier().verify("good").await.unwrap();
     pass(LIFETIME - SECOND).await;
     // The next hit starts a refresh, which would extend the cached response.
-    world.provider.block();
+    setup.provider.block();
     assert!(mesh.verifier().try_hit("good").is_some());
     pass(SECOND).await;
     assert!(mesh.verifier().try_hit("good").is_none());
@@ -101,63 +101,63 @@ async fn a_response_is_cached_for_five_minutes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_response_is_never_cached_beyond_exp() {
-    let world = World::new();
-    world.provider.set_active("short", json!({"exp": START + 60}));
-    let passed = seconds_cached(&world, "short", 100).await;
+    let setup = UpstreamSetup::new();
+    setup.provider.set_active("short", json!({"exp": START + 60}));
+    let passed = seconds_cached(&setup, "short", 100).await;
     assert!((58..=60).contains(&passed), "{passed}");
     // There is no leeway, even for a response that has just come from the provider.
-    let mesh = world.node("b").await;
+    let mesh = setup.node("b").await;
     assert!(matches!(refused(&mesh, "short").await, VerifyError::Expired { .. }));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_response_is_never_cached_longer_than_the_provider_allows() {
-    let world = World::new();
+    let setup = UpstreamSetup::new();
     let mut brief = active();
     brief.max_age = Some(40 * SECOND);
-    world.provider.set_response("brief", Response::Active(brief.clone()));
+    setup.provider.set_response("brief", Response::Active(brief.clone()));
     brief.max_age = Some(Duration::ZERO);
-    world.provider.set_response("never", Response::Active(brief));
-    let mesh = world.node("a").await;
+    setup.provider.set_response("never", Response::Active(brief));
+    let mesh = setup.node("a").await;
     answer(&mesh, "brief").await;
-    world.provider.block();
+    setup.provider.block();
     pass(39 * SECOND).await;
     assert!(mesh.verifier().try_hit("brief").is_some());
     pass(SECOND).await;
     assert!(mesh.verifier().try_hit("brief").is_none());
-    world.provider.unblock();
+    setup.provider.unblock();
 
     // It is kept nowhere: neither in memory, nor in L2, nor as a stale response.
-    let other = world.node("b").await;
+    let other = setup.node("b").await;
     for _ in 0..2 {
         for mesh in [&mesh, &other] {
-            let calls = world.provider.calls();
+            let calls = setup.provider.calls();
             assert_eq!(outcome(mesh, "never").await, "verified");
-            assert_eq!(world.provider.calls(), calls + 1);
+            assert_eq!(setup.provider.calls(), calls + 1);
         }
     }
-    world.provider.go_down();
+    setup.provider.go_down();
     assert_eq!(outcome(&mesh, "never").await, "could_not_ask");
 }
 
 #[tokio::test(start_paused = true)]
 async fn max_age_limits_the_age_of_a_response() {
-    let (world, mesh) = World::with_node().await;
+    let (setup, mesh) = UpstreamSetup::with_node().await;
     let (always, minute) = (
         mesh.verifier().max_age(Duration::ZERO),
         mesh.verifier().max_age(60 * SECOND),
     );
     for calls in 1..=5 {
         assert_eq!(always.answer("good").await.unwrap().outcome.as_str(), "verified");
-        assert_eq!(world.provider.calls(), calls);
+        assert_eq!(setup.provider.calls(), calls);
     }
     assert_eq!(minute.answer("good").await.unwrap().outcome.as_str(), "hit");
     pass(60 * SECOND).await;
     assert_eq!(outcome(&mesh, "good").await, "hit");
     assert_eq!(minute.answer("good").await.unwrap().outcome.as_str(), "verified");
-    assert_eq!(world.provider.calls(), 6);
+    assert_eq!(setup.provider.calls(), 6);
     // With zero, a response must not be older than its caller's request, so concurrent callers share no call.
-    world.provider.set_delay(SECOND);
+    setup.provider.set_delay(SECOND);
     let together = (0..5).map(|_| {
         let always = always.clone();
         tokio::spawn(async move { always.verify("good").await })
@@ -165,31 +165,31 @@ async fn max_age_limits_the_age_of_a_response() {
     for call in together.collect::<Vec<_>>() {
         call.await.unwrap().unwrap();
     }
-    assert_eq!(world.provider.calls(), 11);
+    assert_eq!(setup.provider.calls(), 11);
 }
 
 #[tokio::test(start_paused = true)]
 async fn inactive_is_remembered_briefly_and_never_as_success() {
-    let (world, mesh) = World::with_node().await;
+    let (setup, mesh) = UpstreamSetup::with_node().await;
     for _ in 0..20 {
         assert_eq!(refused(&mesh, "ended").await, VerifyError::Inactive);
     }
-    assert_eq!(world.provider.calls(), 1);
+    assert_eq!(setup.provider.calls(), 1);
     assert_eq!((mesh.stats().verdicts, mesh.stats().counts.refused), (0, 20));
     let always = mesh.verifier().max_age(Duration::ZERO);
     assert_eq!(always.verify("ended").await.unwrap_err(), VerifyError::Inactive);
-    assert_eq!(world.provider.calls(), 2, "`max_age` zero always asks");
+    assert_eq!(setup.provider.calls(), 2, "`max_age` zero always asks");
     pass(9 * SECOND).await;
     assert_eq!(refused(&mesh, "ended").await, VerifyError::Inactive);
-    assert_eq!(world.provider.calls(), 2);
-    world.provider.set_active("ended", json!({}));
+    assert_eq!(setup.provider.calls(), 2);
+    setup.provider.set_active("ended", json!({}));
     pass(SECOND).await;
     assert_eq!(outcome(&mesh, "ended").await, "verified");
 }
 
 #[tokio::test(start_paused = true)]
 async fn one_response_serves_policies_with_different_rules() {
-    let (world, mesh) = World::with_node().await;
+    let (setup, mesh) = UpstreamSetup::with_node().await;
     let under = |rules: Rules| mesh.verifier_for(policy(ISSUER, rules.opaque(true))).unwrap();
     let mut strict = Rules::for_audiences(["api"]);
     strict.required_claims = vec!["tenant".into()];
@@ -202,12 +202,12 @@ async fn one_response_serves_policies_with_different_rules() {
     }
     let same = under(Rules::danger_any_audience()).answer("good").await.unwrap();
     assert_eq!((same.outcome, same.level), (Outcome::Hit, Level::L1));
-    assert_eq!(world.provider.calls(), 1);
+    assert_eq!(setup.provider.calls(), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn bad_responses_are_refused() {
-    let (world, mesh) = World::with_node().await;
+    let (setup, mesh) = UpstreamSetup::with_node().await;
     let missing = |claim: &str| VerifyError::MissingClaim(claim.into());
     for (n, (more, error)) in [
         (json!({"iss": "https://other.test"}), VerifyError::WrongIssuer),
@@ -239,15 +239,15 @@ async fn bad_responses_are_refused() {
     .enumerate()
     {
         let token = format!("token-{n}");
-        world.provider.set_active(&token, more.clone());
+        setup.provider.set_active(&token, more.clone());
         assert_eq!(refused(&mesh, &token).await, error, "{more}");
     }
     let mut odd = active();
     for claims in [&b"[]"[..], b"{\"a\":1,\"a\":2}", b"{\"a\":\"\xff\"}", b""] {
         odd.claims = claims.to_vec();
-        world.provider.set_response("odd", Response::Active(odd.clone()));
+        setup.provider.set_response("odd", Response::Active(odd.clone()));
         assert_eq!(outcome(&mesh, "odd").await, "could_not_ask");
-        world.provider.set_active("fine", json!({}));
+        setup.provider.set_active("fine", json!({}));
         mesh.verifier().max_age(Duration::ZERO).verify("fine").await.unwrap();
     }
     assert_eq!(mesh.stats().verdicts, 1);
@@ -256,25 +256,25 @@ async fn bad_responses_are_refused() {
 /// Revocations are kept only for the longest lifetime, so no token may outlive it.
 #[tokio::test(start_paused = true)]
 async fn a_token_without_exp_gets_the_longest_lifetime() {
-    let world = World::new();
-    world.provider.set_active("endless", json!({"exp": null}));
-    world
+    let setup = UpstreamSetup::new();
+    setup.provider.set_active("endless", json!({"exp": null}));
+    setup
         .provider
         .set_active("old", json!({"exp": null, "iat": START - 86_401}));
-    world.provider.set_active("ageless", json!({"exp": null, "iat": null}));
-    let mesh = world.node("a").await;
+    setup.provider.set_active("ageless", json!({"exp": null, "iat": null}));
+    let mesh = setup.node("a").await;
     assert_eq!(answer(&mesh, "endless").await.verdict.expires_at(), START - 10 + 86_400);
     assert!(matches!(refused(&mesh, "old").await, VerifyError::Expired { .. }));
     assert_eq!(refused(&mesh, "ageless").await, VerifyError::MissingClaim("iat".into()));
     let danger = Rules::for_audiences(["api"]).danger_without_issued_at().opaque(true);
-    let lax = world.node_with("b", rules_with(|rules| rules.tokens = danger)).await;
+    let lax = setup.node_with("b", rules_with(|rules| rules.tokens = danger)).await;
     assert_eq!(answer(&lax, "ageless").await.verdict.issued_at(), None);
 }
 
 /// A provider's response has a different cache key than the verdict of a signed token, and both must be invalidated.
 #[tokio::test(start_paused = true)]
 async fn invalidate_and_clear_cause_a_new_call() {
-    let (world, a, b) = World::with_two_nodes().await;
+    let (setup, a, b) = UpstreamSetup::with_two_nodes().await;
     let warm = async || {
         for mesh in [&a, &b] {
             mesh.verifier().verify("good").await.unwrap();
@@ -282,38 +282,38 @@ async fn invalidate_and_clear_cause_a_new_call() {
         }
     };
     warm().await;
-    let calls = world.provider.calls();
+    let calls = setup.provider.calls();
     assert!(b.verifier().invalidate("good").await.unwrap());
     pass(SECOND).await;
     assert_eq!(outcome(&a, "good").await, "verified");
-    assert_eq!(world.provider.calls(), calls + 1);
+    assert_eq!(setup.provider.calls(), calls + 1);
     warm().await;
     assert!(b.clear().await.unwrap());
     pass(SECOND).await;
     assert_eq!(outcome(&a, "good").await, "verified");
-    assert_eq!(world.provider.calls(), calls + 2);
+    assert_eq!(setup.provider.calls(), calls + 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_call_goes_on_after_its_caller_has_left() {
-    let world = World::new();
-    world.provider.set_delay(2 * SECOND);
-    let mesh = world.node("a").await;
+    let setup = UpstreamSetup::new();
+    setup.provider.set_delay(2 * SECOND);
+    let mesh = setup.node("a").await;
     let verifier = mesh.verifier();
     assert!(tokio::time::timeout(SECOND, verifier.verify("good")).await.is_err());
     pass(2 * SECOND).await;
     assert_eq!(outcome(&mesh, "good").await, "hit");
-    assert_eq!(world.provider.calls(), 1);
+    assert_eq!(setup.provider.calls(), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_failed_call_is_not_repeated_for_its_caller() {
-    let (world, mesh) = World::with_node().await;
-    world
+    let (setup, mesh) = UpstreamSetup::with_node().await;
+    setup
         .provider
         .set_all_responses(Response::fails(UpstreamFault::Timeout));
     for calls in 1..=4 {
         assert_eq!(outcome(&mesh, "good").await, "could_not_ask");
-        assert_eq!(world.provider.calls(), calls);
+        assert_eq!(setup.provider.calls(), calls);
     }
 }

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::json;
 
 use crate::support::{START, TestIssuer, answer, outcome, refused};
-use crate::upstreams::provider::{ISSUER, Provider, Response, World, active, jws_only_rules, rules};
+use crate::upstreams::provider::{ISSUER, Provider, Response, UpstreamSetup, active, jws_only_rules, rules};
 
 /// A JWS as anyone with a key can make it.
 fn jws(clock: &Arc<authmesh_testkit::TestClock>, header: serde_json::Value, claims: serde_json::Value) -> String {
@@ -17,30 +17,30 @@ fn jws(clock: &Arc<authmesh_testkit::TestClock>, header: serde_json::Value, clai
 
 #[tokio::test(start_paused = true)]
 async fn a_jws_goes_only_to_the_provider_of_its_issuer() {
-    let world = World::new();
-    let signer = TestIssuer::at(Arc::clone(&world.clock) as _);
-    let builder = world.builder("a").issuer(signer.url(), signer.source(), signer.rules());
-    let mesh = world.start(builder, rules()).await;
+    let setup = UpstreamSetup::new();
+    let signer = TestIssuer::at(Arc::clone(&setup.clock) as _);
+    let builder = setup.builder("a").issuer(signer.url(), signer.source(), signer.rules());
+    let mesh = setup.start(builder, rules()).await;
     let own = json!({"iss": ISSUER, "iat": START, "exp": START + 600});
     // The algorithm does not matter, since no signature is checked here.
     for alg in ["EdDSA", "HS256", "none"] {
-        let token = jws(&world.clock, json!({"alg": alg}), own.clone());
-        world.provider.set_active(&token, json!({}));
+        let token = jws(&setup.clock, json!({"alg": alg}), own.clone());
+        setup.provider.set_active(&token, json!({}));
         assert_eq!(outcome(&mesh, &token).await, "verified", "{alg}");
     }
-    assert_eq!(world.provider.calls(), 3);
+    assert_eq!(setup.provider.calls(), 3);
 
     // This one is verified by its signature.
     assert_eq!(outcome(&mesh, &signer.token("alice")).await, "verified");
-    world.provider.set_all_responses(Response::Active(active()));
+    setup.provider.set_all_responses(Response::Active(active()));
     for claims in [
         json!({"iss": "https://other.test", "iat": START, "exp": START + 600}),
         json!({"sub": "x"}),
         json!([1]),
     ] {
-        refused(&mesh, jws(&world.clock, json!({}), claims)).await;
+        refused(&mesh, jws(&setup.clock, json!({}), claims)).await;
     }
-    let broken = jws(&world.clock, json!({}), json!({"iss": "https://other.test"}));
+    let broken = jws(&setup.clock, json!({}), json!({"iss": "https://other.test"}));
     let (_, rest) = broken.split_once('.').unwrap();
     for header in ["{\"alg\":\"RS256\",\"alg\":\"none\"}", "{"] {
         refused(&mesh, format!("{}.{rest}", URL_SAFE_NO_PAD.encode(header))).await;
@@ -49,16 +49,16 @@ async fn a_jws_goes_only_to_the_provider_of_its_issuer() {
         let error = refused(&mesh, garbage).await;
         assert!(matches!(error, VerifyError::Malformed(_)), "{garbage:?}");
     }
-    assert_eq!(world.provider.calls(), 3, "none of them reached the provider");
+    assert_eq!(setup.provider.calls(), 3, "none of them reached the provider");
 }
 
 /// Both the token and the provider's answer have an `iat` and an `exp`.
 #[tokio::test(start_paused = true)]
 async fn of_two_times_the_stricter_one_counts() {
-    let (world, mesh) = World::with_node().await;
+    let (setup, mesh) = UpstreamSetup::with_node().await;
     let claims = json!({"iss": ISSUER, "iat": START - 50, "exp": START + 600, "sid": "of the token", "sub": "mallory", "tenant": 7});
-    let token = jws(&world.clock, json!({}), claims);
-    world.provider.set_active(&token, json!({"sid": null}));
+    let token = jws(&setup.clock, json!({}), claims);
+    setup.provider.set_active(&token, json!({"sid": null}));
     let verdict = answer(&mesh, &token).await.verdict;
     assert_eq!(verdict.issued_at(), Some(START - 50));
     assert_eq!(verdict.expires_at(), START + 600);
@@ -71,39 +71,39 @@ async fn of_two_times_the_stricter_one_counts() {
 
 #[tokio::test(start_paused = true)]
 async fn a_logout_token_is_refused_even_if_the_provider_agrees() {
-    let (world, mesh) = World::with_node().await;
+    let (setup, mesh) = UpstreamSetup::with_node().await;
     let logout = json!({"http://schemas.openid.net/event/backchannel-logout": {}});
     for (header, events) in [(json!({"typ": "logout+jwt"}), json!(null)), (json!({}), logout)] {
         let claims = json!({"iss": ISSUER, "iat": START, "exp": START + 60, "events": events});
-        let token = jws(&world.clock, header, claims);
-        world.provider.set_active(&token, json!({}));
+        let token = jws(&setup.clock, header, claims);
+        setup.provider.set_active(&token, json!({}));
         assert_eq!(refused(&mesh, &token).await, VerifyError::WrongType);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn opaque_tokens_are_malformed_unless_an_issuer_takes_them() {
-    let world = World::new();
-    let mesh = world.node_with("a", jws_only_rules()).await;
+    let setup = UpstreamSetup::new();
+    let mesh = setup.node_with("a", jws_only_rules()).await;
     assert!(matches!(refused(&mesh, "good").await, VerifyError::Malformed(_)));
-    assert_eq!(world.provider.calls(), 0);
+    assert_eq!(setup.provider.calls(), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn two_providers_share_no_response_and_no_subject() {
-    let world = World::new();
+    let setup = UpstreamSetup::new();
     let other = Provider::named("userinfo of other.test");
-    let mesh = world
+    let mesh = setup
         .builder("a")
-        .upstream(ISSUER, Arc::clone(&world.provider) as _, rules())
+        .upstream(ISSUER, Arc::clone(&setup.provider) as _, rules())
         .upstream("https://other.test", Arc::clone(&other) as _, jws_only_rules());
     let mesh = mesh.start().await.unwrap();
     let claims = json!({"iss": "https://other.test", "iat": START, "exp": START + 600});
-    let theirs = jws(&world.clock, json!({}), claims);
+    let theirs = jws(&setup.clock, json!({}), claims);
     other.set_active(&theirs, json!({}));
     assert_eq!(outcome(&mesh, "good").await, "verified");
     assert_eq!(outcome(&mesh, &theirs).await, "verified");
-    assert_eq!((world.provider.calls(), other.calls()), (1, 1));
+    assert_eq!((setup.provider.calls(), other.calls()), (1, 1));
     mesh.revoke(Subject::new("https://other.test", "alice")).await.unwrap();
     assert_eq!(outcome(&mesh, &theirs).await, "revoked");
     assert_eq!(outcome(&mesh, "good").await, "hit");
@@ -111,7 +111,7 @@ async fn two_providers_share_no_response_and_no_subject() {
     // Another endpoint, or another client that asks, gives another answer about the same token.
     let elsewhere = Provider::named("introspection of idp.test as billing");
     elsewhere.set_active("good", json!({"sub": "bob"}));
-    let b = world.builder("b").upstream(ISSUER, elsewhere as _, rules());
+    let b = setup.builder("b").upstream(ISSUER, elsewhere as _, rules());
     let b = b.start().await.unwrap();
     assert_eq!(answer(&b, "good").await.verdict.subject(), Some("bob"));
 }

@@ -7,11 +7,11 @@ use authmesh_core::memory::FixedKeys;
 use authmesh_core::{BuildError, Namespace, Rules, UpstreamRules};
 
 use crate::support::policy;
-use crate::upstreams::provider::{ISSUER, Provider, SECOND, World, jws_only_rules, rules, rules_with};
+use crate::upstreams::provider::{ISSUER, Provider, SECOND, UpstreamSetup, jws_only_rules, rules, rules_with};
 
 async fn refusal(rules: UpstreamRules) -> Option<BuildError> {
-    let world = World::new();
-    let builder = world.builder("a").upstream(ISSUER, Provider::new() as _, rules);
+    let setup = UpstreamSetup::new();
+    let builder = setup.builder("a").upstream(ISSUER, Provider::new() as _, rules);
     builder.start().await.err()
 }
 
@@ -54,10 +54,10 @@ async fn contradictory_settings_are_refused_with_the_reason() {
 
 #[tokio::test(start_paused = true)]
 async fn a_policy_sends_opaque_tokens_to_one_issuer() {
-    let world = World::new();
+    let setup = UpstreamSetup::new();
     let second = "https://second.test";
     let both = |of_second| {
-        let builder = world.builder("a").upstream(ISSUER, Provider::new() as _, rules());
+        let builder = setup.builder("a").upstream(ISSUER, Provider::new() as _, rules());
         builder
             .upstream(second, Provider::named("second") as _, of_second)
             .start()
@@ -68,11 +68,11 @@ async fn a_policy_sends_opaque_tokens_to_one_issuer() {
 
     let keys = Arc::new(FixedKeys::new("{\"keys\":[]}"));
     let api = Rules::for_audiences(["api"]);
-    let signed = world
+    let signed = setup
         .builder("a")
         .issuer(ISSUER, keys.clone() as _, api.clone().opaque(true));
     assert_eq!(signed.start().await.unwrap_err().setting, "opaque");
-    let twice = world.builder("a").issuer(ISSUER, keys as _, api);
+    let twice = setup.builder("a").issuer(ISSUER, keys as _, api);
     let twice = twice.upstream(ISSUER, Provider::new() as _, rules());
     assert_eq!(twice.start().await.unwrap_err().setting, "upstream");
 
@@ -83,7 +83,7 @@ async fn a_policy_sends_opaque_tokens_to_one_issuer() {
 
 #[tokio::test(start_paused = true)]
 async fn the_sdks_own_namespaces_cannot_be_declared() {
-    let (_, mesh) = World::with_node().await;
+    let (_, mesh) = UpstreamSetup::with_node().await;
     for name in [
         "authmesh/upstream",
         "authmesh/verdict",

@@ -4,7 +4,7 @@ use authmesh_oidc::presets::{self, PresetError, Provider};
 use serde_json::{Value, json};
 
 use crate::fixture::NOW;
-use crate::presets::World;
+use crate::presets::PresetNode;
 use crate::presets::providers::token;
 
 fn build(preset: Result<presets::Preset, PresetError>) -> Provider {
@@ -16,8 +16,8 @@ async fn check(provider: Provider, claims: Value, named: Value, [subject, client
     let mut all =
         json!({"iss": provider.issuer, "aud": "api", "sub": "alice", "iat": NOW, "nbf": NOW, "exp": NOW + 60});
     all.as_object_mut().unwrap().extend(claims.as_object().unwrap().clone());
-    let world = World::with_keys(provider).await;
-    let verdict = world.verdict(&token("JWT", all)).await;
+    let setup = PresetNode::with_keys(provider).await;
+    let verdict = setup.verdict(&token("JWT", all)).await;
     let read = verdict.named_claims();
     for (name, expected) in named.as_object().unwrap() {
         assert_eq!(read.get(name), Some(expected), "{} {name}", verdict.issuer());
@@ -121,10 +121,10 @@ async fn presets_name_roles_and_tenants() {
 
 #[tokio::test]
 async fn other_owners_on_github_are_refused() {
-    let world = World::with_keys(build(presets::github_actions("octo-org"))).await;
+    let setup = PresetNode::with_keys(build(presets::github_actions("octo-org"))).await;
     let claims = json!({"iss": "https://token.actions.githubusercontent.com", "aud": "api", "sub": "repo:evil/shop", "iat": NOW,
         "exp": NOW + 60, "repository": "evil/shop", "repository_owner": "evil"});
-    assert_eq!(world.verify(&token("JWT", claims)).await, "wrong_claim");
+    assert_eq!(setup.verify(&token("JWT", claims)).await, "wrong_claim");
 }
 
 #[test]

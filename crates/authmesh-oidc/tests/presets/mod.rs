@@ -23,14 +23,14 @@ use crate::signer;
 use documents::RecordedDocuments;
 
 /// A node, and the provider whose tokens it accepts.
-pub(crate) struct World {
+pub(crate) struct PresetNode {
     mesh: AuthMesh,
     verifier: Verifier,
     documents: RecordedDocuments,
     kid: String,
 }
 
-impl World {
+impl PresetNode {
     /// With the key set at hand, for providers whose names the certificate of the stand-in does not cover.
     pub(crate) async fn with_keys(provider: Provider) -> Self {
         let own: Value = serde_json::from_str(signer::PUBLIC).unwrap();

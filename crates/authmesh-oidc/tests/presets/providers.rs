@@ -4,7 +4,7 @@ use authmesh_oidc::presets::{self, Preset};
 use serde_json::{Value, json};
 
 use crate::fixture::NOW;
-use crate::presets::{Token, World};
+use crate::presets::{PresetNode, Token};
 
 const TENANT: &str = "8eaef023-2b34-4da1-9baa-8bc8c9d6a490";
 const OTHER_TENANT: &str = "72f988bf-86f1-41af-91ab-2d7cd011db47";
@@ -12,9 +12,9 @@ const OTHER_TENANT: &str = "72f988bf-86f1-41af-91ab-2d7cd011db47";
 /// Checks that good tokens are accepted, and that the first one is refused after each mistake: an error code, with the
 /// changed claims or the other type that cause it.
 async fn check(recorded: &str, preset: Preset, requested_urls: &[impl AsRef<str>], good: &[Token], mistakes: Value) {
-    let world = World::of(recorded, preset.build().unwrap()).await;
+    let setup = PresetNode::of(recorded, preset.build().unwrap()).await;
     for token in good {
-        assert_eq!(world.verify(token).await, "accepted", "{}", token.claims);
+        assert_eq!(setup.verify(token).await, "accepted", "{}", token.claims);
     }
     let of_every_provider = json!([
         ["expired", {"exp": NOW - 600}],
@@ -29,10 +29,10 @@ async fn check(recorded: &str, preset: Preset, requested_urls: &[impl AsRef<str>
             Value::String(typ) => good[0].of_type(typ),
             changes => good[0].but(changes.clone()),
         };
-        assert_eq!(world.verify(&token).await, mistake[0], "{mistake}");
+        assert_eq!(setup.verify(&token).await, mistake[0], "{mistake}");
     }
     let requested_urls: Vec<&str> = requested_urls.iter().map(AsRef::as_ref).collect();
-    assert_eq!(world.end().await, requested_urls, "each document is fetched once");
+    assert_eq!(setup.end().await, requested_urls, "each document is fetched once");
 }
 
 pub(crate) fn token(typ: &str, claims: Value) -> Token {

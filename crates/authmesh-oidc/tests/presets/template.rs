@@ -3,7 +3,7 @@
 use authmesh_core::ports::{KeyFetch, KeySource, TokenSource, UpstreamFault};
 use authmesh_oidc::{ClientAuth, presets};
 
-use crate::presets::World;
+use crate::presets::PresetNode;
 use crate::presets::documents::RecordedDocuments;
 use crate::presets::providers::{entra_v2, token};
 
@@ -17,12 +17,12 @@ async fn tokens_of_a_templates_tenant_are_verified() {
     let claims = entra_v2();
     let provider = template.provider(claims["iss"].as_str().unwrap()).unwrap();
     // The client is configured to connect to the server on loopback for this name.
-    let world = World::of("entra", provider).await;
+    let setup = PresetNode::of("entra", provider).await;
     let token = token("JWT", claims);
-    assert_eq!(world.verify(&token).await, "accepted");
+    assert_eq!(setup.verify(&token).await, "accepted");
     let foreign = token.but(serde_json::json!({"tid": "72f988bf-86f1-41af-91ab-2d7cd011db47"}));
-    assert_eq!(world.verify(&foreign).await, "wrong_claim");
-    world.end().await;
+    assert_eq!(setup.verify(&foreign).await, "wrong_claim");
+    setup.end().await;
 }
 
 #[tokio::test]

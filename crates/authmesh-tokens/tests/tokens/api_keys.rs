@@ -9,53 +9,53 @@ use sha2::{Digest as _, Sha256};
 
 use crate::faulty_store::FaultyStore;
 use crate::links::refused;
-use crate::world::{AUDIENCE, ISSUER, World};
+use crate::setup::{AUDIENCE, ISSUER, TokenCluster};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revoked_key_is_rejected_by_every_node() {
-    let world = World::in_memory(4).await;
+    let setup = TokenCluster::in_memory(4).await;
     let new = New::api_key("alice")
         .scopes(["read", "write"])
         .label("CI")
         .data(json!({"team": 7}));
-    let key = world.tokens[0].create(new).await.unwrap();
+    let key = setup.tokens[0].create(new).await.unwrap();
     for node in 0..4 {
-        let verdict = world.node(node).verifier().verify(&key.value).await.unwrap();
+        let verdict = setup.node(node).verifier().verify(&key.value).await.unwrap();
         assert_eq!(verdict.subject(), Some("alice"));
         assert!(verdict.scopes().any(|scope| scope == "write"));
     }
-    let listed = world.tokens[1].list("alice").await.unwrap();
+    let listed = setup.tokens[1].list("alice").await.unwrap();
     assert_eq!(
         (listed.len(), listed[0].id, listed[0].label.as_deref()),
         (1, key.id, Some("CI"))
     );
     // "Sign out everywhere" does not stop the user's programs.
-    world.node(0).revoke(Subject::new(ISSUER, "alice")).await.unwrap();
-    world.node(1).verifier().verify(&key.value).await.unwrap();
+    setup.node(0).revoke(Subject::new(ISSUER, "alice")).await.unwrap();
+    setup.node(1).verifier().verify(&key.value).await.unwrap();
 
-    let ended = world.tokens[2].end(key.id).await.unwrap();
+    let ended = setup.tokens[2].end(key.id).await.unwrap();
     assert_eq!(ended.rows, 1);
     for node in 0..4 {
-        world.until_refused(node, &key.value, "the key is refused").await;
-        let record = world.tokens[node].get(key.id).await.unwrap().unwrap();
+        setup.until_refused(node, &key.value, "the key is refused").await;
+        let record = setup.tokens[node].get(key.id).await.unwrap().unwrap();
         assert!(record.ended_at.is_some(), "node {node} has an old view");
     }
-    assert_eq!(world.tokens[3].end(key.id).await.unwrap().rows, 0);
-    world.mesh.shutdown().await;
+    assert_eq!(setup.tokens[3].end(key.id).await.unwrap().rows, 0);
+    setup.mesh.shutdown().await;
 }
 
 /// The revocation of a key lives for a day, and its row says no for longer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn table_alone_rejects_revoked_and_expired_keys() {
     let table = Table::new(MemoryStore::default());
-    let world = World::on_table(1, table.clone()).await;
-    let ended = world.tokens[0].create(New::api_key("alice")).await.unwrap();
+    let setup = TokenCluster::on_table(1, table.clone()).await;
+    let ended = setup.tokens[0].create(New::api_key("alice")).await.unwrap();
     let short = New::api_key("alice").lifetime(Duration::from_secs(1));
-    let expired = world.tokens[0].create(short).await.unwrap();
-    world.tokens[0].end_all("alice", "api-key").await.unwrap();
-    world.mesh.shutdown().await;
+    let expired = setup.tokens[0].create(short).await.unwrap();
+    setup.tokens[0].end_all("alice", "api-key").await.unwrap();
+    setup.mesh.shutdown().await;
     // Another cluster has no revocations.
-    let other = World::on_table(1, table).await;
+    let other = TokenCluster::on_table(1, table).await;
     for key in [ended, expired] {
         let refused = other.node(0).verifier().verify(&key.value).await.unwrap_err();
         assert_eq!(refused, VerifyError::Inactive);
@@ -66,7 +66,7 @@ async fn table_alone_rejects_revoked_and_expired_keys() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn imported_keys_keep_working() {
     let table = Table::new(MemoryStore::default()).with_imported();
-    let world = World::on_table(2, table).await;
+    let setup = TokenCluster::on_table(2, table).await;
     let old = "old-system:7f3a-Zz";
     let imported = || Imported {
         sha256: hex::encode_upper(Sha256::digest(old)),
@@ -77,35 +77,35 @@ async fn imported_keys_keep_working() {
         expires_at: None,
         data: json!(null),
     };
-    world.node(0).verifier().verify(old).await.unwrap_err();
-    assert!(world.tokens[0].import(imported()).await.unwrap());
+    setup.node(0).verifier().verify(old).await.unwrap_err();
+    assert!(setup.tokens[0].import(imported()).await.unwrap());
     assert!(
-        !world.tokens[0].import(imported()).await.unwrap(),
+        !setup.tokens[0].import(imported()).await.unwrap(),
         "a second run changes nothing"
     );
-    let verdict = world.node(1).verifier().verify(old).await.unwrap();
+    let verdict = setup.node(1).verifier().verify(old).await.unwrap();
     assert_eq!(verdict.subject(), Some("bob"));
-    let record = &world.tokens[1].list("bob").await.unwrap()[0];
-    world.tokens[1].end(record.id).await.unwrap();
-    world.until_refused(0, old, "it is refused").await;
-    world.mesh.shutdown().await;
+    let record = &setup.tokens[1].list("bob").await.unwrap()[0];
+    setup.tokens[1].end(record.id).await.unwrap();
+    setup.until_refused(0, old, "it is refused").await;
+    setup.mesh.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deleted_user_leaves_nothing() {
-    let world = World::in_memory(2).await;
-    let tokens = &world.tokens[0];
+    let setup = TokenCluster::in_memory(2).await;
+    let tokens = &setup.tokens[0];
     let key = tokens.create(New::api_key("carol")).await.unwrap();
     let session = tokens.create(New::session("carol")).await.unwrap();
     tokens.create(New::link("reset", "carol")).await.unwrap();
     let other = tokens.create(New::api_key("carola")).await.unwrap();
-    world.node(1).verifier().verify(&key.value).await.unwrap();
+    setup.node(1).verifier().verify(&key.value).await.unwrap();
     assert_eq!(tokens.delete_owner("carol").await.unwrap().rows, 3);
-    assert!(world.tokens[1].list("carol").await.unwrap().is_empty());
+    assert!(setup.tokens[1].list("carol").await.unwrap().is_empty());
     assert_eq!(refused(tokens.refresh(&session.value).await), Refusal::Unknown);
-    world.until_refused(1, &key.value, "the key is refused").await;
-    world.node(1).verifier().verify(&other.value).await.unwrap();
-    world.mesh.shutdown().await;
+    setup.until_refused(1, &key.value, "the key is refused").await;
+    setup.node(1).verifier().verify(&other.value).await.unwrap();
+    setup.mesh.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -130,10 +130,10 @@ async fn unused_tokens_of_all_owners_are_found() {
         };
         store.insert(&row).await.unwrap();
     }
-    let world = World::on(1, store).await;
+    let setup = TokenCluster::on(1, store).await;
     let (mut found, mut next) = (Vec::new(), None);
     loop {
-        let part = world.tokens[0]
+        let part = setup.tokens[0]
             .unused(Duration::from_secs(90 * 86_400), next)
             .await
             .unwrap();
@@ -144,7 +144,7 @@ async fn unused_tokens_of_all_owners_are_found() {
         }
     }
     assert_eq!(found, ["0", "2500"], "one has ended, and a part of the table has none");
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }
 
 #[tokio::test]
@@ -164,7 +164,7 @@ async fn a_table_has_one_issuer() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn values_with_a_former_prefix_keep_working() {
     let store = FaultyStore::default();
-    let before = World::on(1, store.clone()).await;
+    let before = TokenCluster::on(1, store.clone()).await;
     let tokens = &before.tokens[0];
     let key = tokens.create(New::api_key("alice")).await.unwrap();
     let session = tokens.create(New::session("alice")).await.unwrap();
@@ -174,7 +174,7 @@ async fn values_with_a_former_prefix_keep_working() {
     for is_imported in [false, true] {
         let table = Table::new(store.clone()).brand("acme").unwrap();
         let table = if is_imported { table.with_imported() } else { table };
-        let after = World::on_table(1, table).await;
+        let after = TokenCluster::on_table(1, table).await;
         let (tokens, verifier) = (&after.tokens[0], after.node(0).verifier());
         verifier.verify(&key.value).await.unwrap();
         assert!(

@@ -5,12 +5,12 @@ use std::time::Duration;
 use authmesh_tokens::{Claims, Error, Imported, MemoryStore, New, Refusal, Table};
 use serde_json::json;
 
-use crate::world::{AUDIENCE, World};
+use crate::setup::{AUDIENCE, TokenCluster};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_values_are_all_rejected_as_unknown() {
-    let world = World::in_memory(1).await;
-    let tokens = &world.tokens[0];
+    let setup = TokenCluster::in_memory(1).await;
+    let tokens = &setup.tokens[0];
     let link = tokens.create(New::link("reset", "alice")).await.unwrap();
     let session = tokens.create(New::session("alice")).await.unwrap();
     let long = "a".repeat(1 << 20);
@@ -31,19 +31,19 @@ async fn invalid_values_are_all_rejected_as_unknown() {
         if value != &*session.value {
             assert_eq!(tokens.refresh(value).await.unwrap_err(), unknown);
         }
-        world.node(0).verifier().verify(value).await.unwrap_err();
+        setup.node(0).verifier().verify(value).await.unwrap_err();
     }
     tokens
         .consume("reset", &format!(" {}\r\n", &*link.value))
         .await
         .expect("spaces around a pasted value do not matter");
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_tokens_have_limits() {
-    let world = World::in_memory(1).await;
-    let tokens = &world.tokens[0];
+    let setup = TokenCluster::in_memory(1).await;
+    let tokens = &setup.tokens[0];
     let day = Duration::from_secs(86_400);
     let long = "x".repeat(5000);
     for (new, part) in [
@@ -70,7 +70,7 @@ async fn new_tokens_have_limits() {
     let owner = "\u{1f9d1}\u{200d}\u{1f680} d'Arc\"; DROP TABLE authmesh_tokens; --";
     let key = tokens.create(New::api_key(owner)).await.unwrap();
     assert_eq!(
-        world.node(0).verifier().verify(&key.value).await.unwrap().subject(),
+        setup.node(0).verifier().verify(&key.value).await.unwrap().subject(),
         Some(owner)
     );
     let claims = Claims::new("a", AUDIENCE);
@@ -89,7 +89,7 @@ async fn new_tokens_have_limits() {
     for digest in ["", &"g".repeat(64), &"é".repeat(32), &"0".repeat(63)] {
         assert!(matches!(tokens.import(import(digest)).await, Err(Error::Invalid(_))));
     }
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }
 
 #[tokio::test]
@@ -120,8 +120,8 @@ async fn missing_key_ring_is_reported() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_clock_that_jumps_signs_no_one_out() {
-    let world = World::in_memory(2).await;
-    let (tokens, clock) = (&world.tokens[0], world.mesh.clock());
+    let setup = TokenCluster::in_memory(2).await;
+    let (tokens, clock) = (&setup.tokens[0], setup.mesh.clock());
     let key = tokens.create(New::api_key("alice")).await.unwrap();
     let mut session = tokens.create(New::session("alice")).await.unwrap();
     let now = clock.unix();
@@ -131,9 +131,9 @@ async fn a_clock_that_jumps_signs_no_one_out() {
         session = tokens.refresh(&session.value).await.unwrap();
         let access = tokens.sign(session.claims(AUDIENCE)).unwrap();
         for token in [&*access, &*key.value] {
-            let verified = world.node(node).verifier().verify(token).await;
+            let verified = setup.node(node).verifier().verify(token).await;
             verified.unwrap_or_else(|error| panic!("node {node} at {wall}, set from {now}: {error}"));
         }
     }
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }

@@ -7,7 +7,7 @@ use authmesh_tokens::{New, Row, Store, Table};
 
 use crate::faulty_store::FaultyStore;
 use crate::month::cluster::Cluster;
-use crate::world::{World, row};
+use crate::setup::{TokenCluster, row};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -33,15 +33,15 @@ async fn the_clock_of_the_database_protects_records() {
     use authmesh_testkit::{TestMesh, key_ring};
     use authmesh_tokens::{SqlStore, WithTokens as _};
 
+    use crate::setup::{AUDIENCE, ISSUER};
     use crate::signing::kids;
-    use crate::world::{AUDIENCE, ISSUER};
 
     let server = Postgres::start().await;
-    let world = World::on_postgres(1, &server).await;
-    let session = world.tokens[0].create(New::session("alice")).await.unwrap();
+    let setup = TokenCluster::on_postgres(1, &server).await;
+    let session = setup.tokens[0].create(New::session("alice")).await.unwrap();
     let key = New::api_key("alice").lifetime(60 * DAY);
-    let key = world.tokens[0].create(key).await.unwrap();
-    world.mesh.shutdown().await;
+    let key = setup.tokens[0].create(key).await.unwrap();
+    setup.mesh.shutdown().await;
 
     let store = SqlStore::new(&server.url()).unwrap().patience(Duration::from_secs(120));
     let old = insert_old(&store).await;
@@ -74,20 +74,20 @@ async fn the_clock_of_the_database_protects_records() {
 #[tokio::test(start_paused = true)]
 async fn a_clock_that_is_corrected_soon_deletes_nothing() {
     let store = FaultyStore::default();
-    let world = World::on(1, store.clone()).await;
-    let session = world.tokens[0].create(New::session("alice")).await.unwrap();
-    world.mesh.shutdown().await;
+    let setup = TokenCluster::on(1, store.clone()).await;
+    let session = setup.tokens[0].create(New::session("alice")).await.unwrap();
+    setup.mesh.shutdown().await;
 
     let old = insert_old(&store).await;
     let right = TestClock::new().unix();
     let ahead = TestClock::at(right + 100 * DAY.as_secs());
-    let world = World::at(ahead, 1, |_| Table::new(store.clone())).await;
-    world.mesh.clock().advance(Duration::from_secs(60)).await;
-    world.mesh.clock().jump_to(right + 60);
-    world.mesh.clock().advance(Duration::from_secs(1200)).await;
+    let setup = TokenCluster::at(ahead, 1, |_| Table::new(store.clone())).await;
+    setup.mesh.clock().advance(Duration::from_secs(60)).await;
+    setup.mesh.clock().jump_to(right + 60);
+    setup.mesh.clock().advance(Duration::from_secs(1200)).await;
     assert_eq!(store.get(old.id).await.unwrap(), None, "old rows are deleted");
     assert!(store.get(session.id).await.unwrap().is_some());
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }
 
 /// The clock of one node is two hours ahead, and two tabs of a browser reach different nodes.

@@ -9,7 +9,7 @@ use authmesh_tokens::{SqlStore, Store as _, StoreError, Table};
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 use tokio::task::JoinSet;
 
-use crate::world::row;
+use crate::setup::row;
 
 /// The machine may be busy.
 const LONG_TIMEOUT: Duration = Duration::from_secs(60);

@@ -3,17 +3,17 @@
 use authmesh_tokens::New;
 
 use crate::faulty_store::FaultyStore;
-use crate::world::World;
+use crate::setup::TokenCluster;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revoked_token_is_counted_once_whichever_node_updates_its_row() {
-    let world = World::on(1, FaultyStore::losing_races()).await;
-    let tokens = &world.tokens[0];
+    let setup = TokenCluster::on(1, FaultyStore::losing_races()).await;
+    let tokens = &setup.tokens[0];
     let create = async || tokens.create(New::api_key("alice")).await.unwrap().id;
     let (one, _other, _third) = (create().await, create().await, create().await);
     assert_eq!(tokens.end(one).await.unwrap().rows, 1);
     assert_eq!(tokens.end(one).await.unwrap().rows, 0);
     assert_eq!(tokens.end_all("alice", "api-key").await.unwrap().rows, 2);
     assert_eq!(tokens.end_all("alice", "api-key").await.unwrap().rows, 0);
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }

@@ -11,7 +11,7 @@ use sqlx::sqlite::{SqliteConnectOptions, SqlitePoolOptions};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::world::{AUDIENCE, World, row};
+use crate::setup::{AUDIENCE, TokenCluster, row};
 
 async fn store_of(server: &Postgres, timeout: Duration) -> SqlStore {
     Table::migrate(&server.url()).await.unwrap();
@@ -91,8 +91,8 @@ async fn read_only_or_full_database_still_serves_reads() {
             .connect_with(SqliteConnectOptions::from_str(&url).unwrap())
             .await
             .unwrap();
-        let world = World::on(1, SqlStore::from(pool.clone())).await;
-        let (tokens, verifier) = (&world.tokens[0], world.node(0).verifier());
+        let setup = TokenCluster::on(1, SqlStore::from(pool.clone())).await;
+        let (tokens, verifier) = (&setup.tokens[0], setup.node(0).verifier());
         let key = tokens.create(New::api_key("alice")).await.unwrap();
 
         sqlx::query(begin).execute(&pool).await.unwrap();
@@ -103,7 +103,7 @@ async fn read_only_or_full_database_still_serves_reads() {
             "{refused}"
         );
         // Another signing key is due, and cannot be added.
-        world.mesh.clock().skip(Duration::from_secs(31 * 86_400));
+        setup.mesh.clock().skip(Duration::from_secs(31 * 86_400));
         eventually("what was issued is accepted", async || {
             let signed = tokens.sign(Claims::new("alice", AUDIENCE)).unwrap();
             verifier.verify(&signed).await.is_ok() && verifier.verify(&key.value).await.is_ok()
@@ -127,6 +127,6 @@ async fn read_only_or_full_database_still_serves_reads() {
             .filter(|key| key.ended_at.is_some())
             .map(|key| key.id);
         assert_eq!(ended, Some(key.id));
-        world.mesh.shutdown().await;
+        setup.mesh.shutdown().await;
     }
 }

@@ -8,7 +8,7 @@ use authmesh_core::ports::BoxFuture;
 use authmesh_tokens::{MemoryStore, Row, Store, StoreError, Sweep, TokenId};
 use tokio::sync::Notify;
 
-use crate::world::ISSUER;
+use crate::setup::ISSUER;
 
 /// When a node crashes. Each call to the table is two steps: one before it, and one after.
 #[derive(Debug, Default)]

@@ -11,7 +11,7 @@ use authmesh_tokens::{
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use crate::world::World;
+use crate::setup::TokenCluster;
 
 const DAY: u64 = 86_400;
 
@@ -34,8 +34,8 @@ async fn backdate(store: &SqlStore, id: TokenId) {
 async fn assert_keys_stay_revoked(store: SqlStore) {
     store.migrate().await.unwrap();
     let table = Table::new(store.clone()).with_imported();
-    let world = World::on_table(1, table.clone()).await;
-    let tokens = &world.tokens[0];
+    let setup = TokenCluster::on_table(1, table.clone()).await;
+    let tokens = &setup.tokens[0];
     let import = async |tokens: &authmesh_tokens::Tokens, key: &str, owner: &str| {
         let key = Imported::from_json(import_json(key, owner)).unwrap();
         tokens.import(key).await.unwrap()
@@ -51,43 +51,43 @@ async fn assert_keys_stay_revoked(store: SqlStore) {
     tokens.end_all("alice", "api-key").await.unwrap();
     tokens.delete_owner("bob").await.unwrap();
     let of_alice = tokens.list("alice").await.unwrap();
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
     for record in &of_alice {
         backdate(&store, record.id).await;
     }
 
-    let world = World::on_table(1, table).await;
-    let tokens = &world.tokens[0];
+    let setup = TokenCluster::on_table(1, table).await;
+    let tokens = &setup.tokens[0];
     // A node waits before it deletes from a file, because its clock may be wrong at first.
-    world.mesh.clock().skip(Duration::from_secs(600));
+    setup.mesh.clock().skip(Duration::from_secs(600));
     eventually("old rows are deleted", async || {
         store.get(own.id).await.unwrap().is_none()
     })
     .await;
     for (key, owner) in [("old-key-of-alice", "alice"), ("old-key-of-bob", "bob")] {
         assert!(!import(tokens, key, owner).await, "the key of {owner} comes back");
-        let refused = world.node(0).verifier().verify(key).await.unwrap_err();
+        let refused = setup.node(0).verifier().verify(key).await.unwrap_err();
         assert_eq!(refused, VerifyError::Inactive);
     }
     let of_alice = tokens.list("alice").await.unwrap();
     assert_eq!(of_alice.len(), 1);
     assert!(of_alice[0].ended_at.is_some(), "people see that it was ended");
     assert_eq!(tokens.list("bob").await.unwrap(), [], "nothing names a deleted user");
-    world.node(0).verifier().verify("old-key-of-carol").await.unwrap();
-    world.mesh.shutdown().await;
+    setup.node(0).verifier().verify("old-key-of-carol").await.unwrap();
+    setup.mesh.shutdown().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn oldest_key_of_an_owner_with_more_than_a_page_stays_revoked() {
-    let world = World::on_table(1, Table::new(MemoryStore::default()).with_imported()).await;
-    let tokens = &world.tokens[0];
+    let setup = TokenCluster::on_table(1, Table::new(MemoryStore::default()).with_imported()).await;
+    let tokens = &setup.tokens[0];
     let import = async || {
         let key = Imported::from_json(import_json("old-key-of-alice", "alice")).unwrap();
         tokens.import(key).await.unwrap()
     };
     assert!(import().await);
     let at = tokens.list("alice").await.unwrap()[0].created_at;
-    world.mesh.clock().skip(Duration::from_secs(5));
+    setup.mesh.clock().skip(Duration::from_secs(5));
     for _ in 0..1000 {
         tokens.create(New::api_key("alice")).await.unwrap();
     }
@@ -95,7 +95,7 @@ async fn oldest_key_of_an_owner_with_more_than_a_page_stays_revoked() {
     assert_eq!(tokens.end_again(&EndedEarlier::Owner { owner, at }).await.unwrap(), 1);
     tokens.delete_owner("alice").await.unwrap();
     assert!(!import().await, "the key comes back");
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -112,7 +112,7 @@ async fn revoked_keys_are_not_imported_again_in_postgresql() {
 
 #[tokio::test]
 async fn times_in_milliseconds_are_refused() {
-    let world = World::on_table(1, Table::new(MemoryStore::default()).with_imported()).await;
+    let setup = TokenCluster::on_table(1, Table::new(MemoryStore::default()).with_imported()).await;
     for (name, at, is_right) in [
         ("expires_at", 1_700_000_000_000_u64, false),
         ("created_at", 1_700_000_000_000, false),
@@ -123,7 +123,7 @@ async fn times_in_milliseconds_are_refused() {
     ] {
         let mut key = import_json(&format!("{name} {at}"), "alice");
         key[name] = at.into();
-        let result = world.tokens[0].import(Imported::from_json(key).unwrap()).await;
+        let result = setup.tokens[0].import(Imported::from_json(key).unwrap()).await;
         match result {
             Ok(_) => assert!(is_right, "{name} {at}"),
             Err(Error::Invalid(why)) => {
@@ -132,22 +132,22 @@ async fn times_in_milliseconds_are_refused() {
             Err(error) => panic!("{error}"),
         }
     }
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }
 
 #[tokio::test]
 async fn an_owner_that_a_revocation_would_miss_is_refused() {
-    let world = World::on_table(1, Table::new(MemoryStore::default()).with_imported()).await;
+    let setup = TokenCluster::on_table(1, Table::new(MemoryStore::default()).with_imported()).await;
     let import = async |owner| {
         let key = Imported::from_json(import_json(owner, owner)).unwrap();
-        world.tokens[0].import(key).await
+        setup.tokens[0].import(key).await
     };
     for owner in ["ben     ", "\tben", "ben\r", "ben\u{a0}", "b\u{200b}en", "\"ben\""] {
         let error = import(owner).await.unwrap_err().to_string();
         assert!(error.contains("`owner`") && !error.contains("ben"), "{error}");
     }
     assert!(import("CN=Ben O'Neil,OU=sales").await.unwrap());
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }
 
 #[test]

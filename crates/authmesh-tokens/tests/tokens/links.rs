@@ -5,7 +5,7 @@ use std::time::Duration;
 use authmesh_tokens::{Error, New, Refusal};
 use tokio::task::JoinSet;
 
-use crate::world::World;
+use crate::setup::TokenCluster;
 
 pub(crate) fn refused<T: std::fmt::Debug>(answer: Result<T, Error>) -> Refusal {
     match answer {
@@ -16,47 +16,47 @@ pub(crate) fn refused<T: std::fmt::Debug>(answer: Result<T, Error>) -> Refusal {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn link_is_bound_to_its_purpose_and_expires() {
-    let world = World::in_memory(1).await;
-    let tokens = &world.tokens[0];
+    let setup = TokenCluster::in_memory(1).await;
+    let tokens = &setup.tokens[0];
     let link = tokens.create(New::link("reset", "alice")).await.unwrap();
     assert_eq!(
         refused(tokens.consume("confirm-email", &link.value).await),
         Refusal::Unknown
     );
-    world.mesh.clock().skip(Duration::from_secs(3600));
+    setup.mesh.clock().skip(Duration::from_secs(3600));
     assert_eq!(refused(tokens.peek("reset", &link.value).await), Refusal::Expired);
     assert_eq!(refused(tokens.consume("reset", &link.value).await), Refusal::Expired);
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn codes_are_limited_to_five_guesses_and_five_per_hour() {
-    let world = World::in_memory(4).await;
+    let setup = TokenCluster::in_memory(4).await;
     for n in 0..5 {
-        let code = world.tokens[n % 4].create(New::code("phone", "alice")).await.unwrap();
+        let code = setup.tokens[n % 4].create(New::code("phone", "alice")).await.unwrap();
         assert!(code.value.len() == 6 && code.value.parse::<u32>().is_ok());
         let wrong = if &*code.value == "000000" { "000001" } else { "000000" };
         let mut guesses = JoinSet::new();
         for guess in 0..100 {
-            let tokens = world.tokens[guess % 4].clone();
+            let tokens = setup.tokens[guess % 4].clone();
             guesses.spawn(async move { refused(tokens.consume_code("phone", "alice", wrong).await) });
         }
         assert_eq!(guesses.join_all().await, vec![Refusal::Unknown; 100]);
-        let late = world.tokens[0].consume_code("phone", "alice", &code.value).await;
+        let late = setup.tokens[0].consume_code("phone", "alice", &code.value).await;
         assert_eq!(refused(late), Refusal::Unknown, "the right code comes too late");
     }
-    let many = world.tokens[0].create(New::code("phone", "alice")).await;
+    let many = setup.tokens[0].create(New::code("phone", "alice")).await;
     assert!(matches!(many, Err(Error::TooMany { retry_after }) if retry_after <= Duration::from_secs(3600)));
-    world.tokens[0]
+    setup.tokens[0]
         .create(New::code("phone", "bob"))
         .await
         .expect("others are not concerned");
 
-    world.mesh.clock().skip(Duration::from_secs(3601));
-    let code = world.tokens[1].create(New::code("phone", "alice")).await.unwrap();
+    setup.mesh.clock().skip(Duration::from_secs(3601));
+    let code = setup.tokens[1].create(New::code("phone", "alice")).await.unwrap();
     let typed = format!(" {}-{} ", &code.value[..3], &code.value[3..]);
     assert_eq!(
-        world.tokens[2]
+        setup.tokens[2]
             .consume_code("phone", "alice", &typed)
             .await
             .unwrap()
@@ -64,16 +64,16 @@ async fn codes_are_limited_to_five_guesses_and_five_per_hour() {
         "alice"
     );
     assert_eq!(
-        refused(world.tokens[2].consume_code("phone", "alice", &typed).await),
+        refused(setup.tokens[2].consume_code("phone", "alice", &typed).await),
         Refusal::Unknown
     );
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }
 
 #[tokio::test]
 async fn pasted_code_is_normalized() {
-    let world = World::in_memory(1).await;
-    let tokens = &world.tokens[0];
+    let setup = TokenCluster::in_memory(1).await;
+    let tokens = &setup.tokens[0];
     let digits = |code: &str, zero: u32| -> String {
         let digit = |c: char| char::from_u32(zero + c.to_digit(10).unwrap()).unwrap();
         code.chars().map(digit).collect()
@@ -95,5 +95,5 @@ async fn pasted_code_is_normalized() {
         let used = tokens.consume_code("login", &owner, &typed).await;
         assert!(used.is_ok(), "{typed:?}: {used:?}");
     }
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }

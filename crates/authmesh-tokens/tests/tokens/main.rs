@@ -28,7 +28,7 @@ mod revoked;
 #[cfg(feature = "sql")]
 mod rings;
 mod sessions;
+mod setup;
 mod signing;
 #[cfg(feature = "sql")]
 mod stores;
-mod world;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use authmesh_core::Namespace;
 use authmesh_tokens::{MemoryStore, conformance};
 
-use crate::world::World;
+use crate::setup::TokenCluster;
 
 #[tokio::test]
 async fn the_table_in_memory_conforms() {
@@ -15,12 +15,12 @@ async fn the_table_in_memory_conforms() {
 /// Nodes of other releases look for the entries there, and the core keeps users away from these names.
 #[tokio::test]
 async fn cached_records_keep_their_namespaces() {
-    let world = World::in_memory(1).await;
-    let is_declared = |name: &str| world.node(0).own_cache::<u8>(Namespace::new(name)).is_err();
+    let setup = TokenCluster::in_memory(1).await;
+    let is_declared = |name: &str| setup.node(0).own_cache::<u8>(Namespace::new(name)).is_err();
     for name in ["owners", "ids", "turns"] {
         let name = format!("authmesh-tokens/{name}");
         assert!(is_declared(&name), "{name}");
-        assert!(world.node(0).cache::<u8>(Namespace::new(name)).is_err());
+        assert!(setup.node(0).cache::<u8>(Namespace::new(name)).is_err());
     }
     assert!(!is_declared("authmesh-tokens/others"));
 }

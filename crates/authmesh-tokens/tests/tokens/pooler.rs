@@ -11,7 +11,7 @@ use sqlx::{Connection as _, PgConnection, PgPool};
 use tokio::task::JoinSet;
 
 use crate::links::refused;
-use crate::world::World;
+use crate::setup::TokenCluster;
 
 const TRANSACTION: &str = "pool_mode = transaction";
 /// Fewer than one node opens.
@@ -82,18 +82,18 @@ async fn no_statement_of_another_client_runs_in_place_of_ours() {
         let pooler = PgBouncer::start(&server, &settings).await;
         Table::migrate(&pooler.url()).await.unwrap();
         let url = pooler.url();
-        let world = World::with(3, move |_| Table::new(store(&url))).await;
+        let setup = TokenCluster::with(3, move |_| Table::new(store(&url))).await;
         let mut keys = Vec::new();
         for n in 0..KEYS {
             let new = New::api_key(format!("user-{n}"));
-            keys.push(world.tokens[n % 3].create(new).await.unwrap());
+            keys.push(setup.tokens[n % 3].create(new).await.unwrap());
         }
         occupy_statement_names(&pooler).await;
 
         let mut results = JoinSet::new();
         for (n, key) in keys.iter().enumerate() {
             for node in 0..3 {
-                let (verifier, value) = (world.node(node).verifier().clone(), key.value.clone());
+                let (verifier, value) = (setup.node(node).verifier().clone(), key.value.clone());
                 let owner = format!("user-{n}");
                 results.spawn(async move { verifier.verify(&value).await.unwrap().subject() == Some(&*owner) });
             }
@@ -101,12 +101,12 @@ async fn no_statement_of_another_client_runs_in_place_of_ours() {
         assert_eq!(results.join_all().await, [true; KEYS * 3]);
         for key in &keys {
             eventually("the time of use is noted", async || {
-                let found = world.tokens[0].get(key.id).await.unwrap();
+                let found = setup.tokens[0].get(key.id).await.unwrap();
                 found.unwrap().used_at.is_some()
             })
             .await;
         }
-        world.mesh.shutdown().await;
+        setup.mesh.shutdown().await;
         let mut direct = PgConnection::connect(&server.url()).await.unwrap();
         let count = sqlx::query_scalar("SELECT count(*) FROM authmesh_tokens WHERE kind = 'api-key'");
         let count: i64 = count.fetch_one(&mut direct).await.unwrap();
@@ -121,8 +121,8 @@ async fn a_link_is_used_in_a_transaction_through_a_pooler() {
     Table::migrate(&pooler.url()).await.unwrap();
     // A pool of the caller.
     let pool = PgPool::connect(&pooler.url()).await.unwrap();
-    let world = World::on(1, SqlStore::from(pool.clone())).await;
-    let tokens = &world.tokens[0];
+    let setup = TokenCluster::on(1, SqlStore::from(pool.clone())).await;
+    let tokens = &setup.tokens[0];
     let link = tokens.create(New::link("reset", "alice")).await.unwrap();
     occupy_statement_names(&pooler).await;
 
@@ -142,7 +142,7 @@ async fn a_link_is_used_in_a_transaction_through_a_pooler() {
     assert_eq!(used.unwrap().owner, "alice");
     let again = tokens.consume_in(&mut *connection, "reset", &link.value).await;
     assert_eq!(refused(again), Refusal::Ended);
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

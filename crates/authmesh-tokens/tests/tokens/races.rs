@@ -13,26 +13,26 @@ use tokio::task::JoinSet;
 
 use crate::links::refused;
 use crate::sessions::access;
+use crate::setup::TokenCluster;
 use crate::signing::{kids, sign};
-use crate::world::World;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_one_concurrent_use_of_a_link_succeeds() {
     let server = Postgres::start().await;
-    let world = World::on_postgres(16, &server).await;
+    let setup = TokenCluster::on_postgres(16, &server).await;
     let email = json!({"email": "new@example.com"});
-    let link = world.tokens[0]
+    let link = setup.tokens[0]
         .create(New::link("reset", "alice").data(email.clone()))
         .await
         .unwrap();
     // Another one, which the first use ends.
-    let second = world.tokens[1].create(New::link("reset", "alice")).await.unwrap();
-    for tokens in &world.tokens {
+    let second = setup.tokens[1].create(New::link("reset", "alice")).await.unwrap();
+    for tokens in &setup.tokens {
         tokens.peek("reset", &link.value).await.expect("looking uses nothing");
     }
     let mut tries = JoinSet::new();
     for n in 0..1000 {
-        let tokens = world.tokens[n % 16].clone();
+        let tokens = setup.tokens[n % 16].clone();
         let value = if n % 3 == 0 { &second.value } else { &link.value }.clone();
         tries.spawn(async move { tokens.consume("reset", &value).await });
     }
@@ -44,7 +44,7 @@ async fn only_one_concurrent_use_of_a_link_succeeds() {
         }
     }
     assert_eq!(used.len(), 1);
-    for tokens in &world.tokens {
+    for tokens in &setup.tokens {
         for value in [&link.value, &second.value] {
             eventually("no page shows a used link", async || {
                 tokens.peek("reset", value).await.is_err()
@@ -52,14 +52,14 @@ async fn only_one_concurrent_use_of_a_link_succeeds() {
             .await;
         }
     }
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn link_is_consumed_only_if_the_transaction_commits() {
     let server = Postgres::start().await;
-    let world = World::on_postgres(2, &server).await;
-    let tokens = &world.tokens[0];
+    let setup = TokenCluster::on_postgres(2, &server).await;
+    let tokens = &setup.tokens[0];
     let session = tokens.create(New::session("alice")).await.unwrap();
     let link = tokens
         .create(New::link("reset", "alice").ends("session"))
@@ -85,11 +85,11 @@ async fn link_is_consumed_only_if_the_transaction_commits() {
     assert_eq!(used.owner, "alice");
     transaction.commit().await.unwrap();
     assert_eq!(
-        refused(world.tokens[1].peek("reset", &link.value).await),
+        refused(setup.tokens[1].peek("reset", &link.value).await),
         Refusal::Ended
     );
     assert_eq!(refused(tokens.refresh(&session.value).await), Refusal::Ended);
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -97,31 +97,31 @@ async fn link_can_be_consumed_in_a_sqlite_transaction() {
     let folder = tempfile::tempdir().unwrap();
     let url = format!("sqlite://{}/t.db", folder.path().display());
     Table::migrate(&url).await.unwrap();
-    let world = World::on(1, SqlStore::new(&url).unwrap()).await;
-    let link = world.tokens[0].create(New::link("invite", "alice")).await.unwrap();
+    let setup = TokenCluster::on(1, SqlStore::new(&url).unwrap()).await;
+    let link = setup.tokens[0].create(New::link("invite", "alice")).await.unwrap();
     let pool = SqlitePool::connect(&url).await.unwrap();
     let mut transaction = pool.begin_with("BEGIN IMMEDIATE").await.unwrap();
-    world.tokens[0]
+    setup.tokens[0]
         .consume_in(&mut *transaction, "invite", &link.value)
         .await
         .unwrap();
     transaction.commit().await.unwrap();
     assert_eq!(
-        refused(world.tokens[0].consume("invite", &link.value).await),
+        refused(setup.tokens[0].consume("invite", &link.value).await),
         Refusal::Ended
     );
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }
 
 /// No refresh that is under way when a session ends leaves an access token behind.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_refreshes_agree_and_none_escapes_revocation() {
     let server = Postgres::start().await;
-    let world = World::on_postgres(8, &server).await;
-    let session = world.tokens[0].create(New::session("alice")).await.unwrap();
+    let setup = TokenCluster::on_postgres(8, &server).await;
+    let session = setup.tokens[0].create(New::session("alice")).await.unwrap();
     let mut refreshes = JoinSet::new();
     for n in 0..64 {
-        let (tokens, value) = (world.tokens[n % 8].clone(), session.value.clone());
+        let (tokens, value) = (setup.tokens[n % 8].clone(), session.value.clone());
         refreshes.spawn(async move { tokens.refresh(&value).await.unwrap().value });
     }
     let mut next = refreshes.join_all().await;
@@ -130,31 +130,31 @@ async fn concurrent_refreshes_agree_and_none_escapes_revocation() {
 
     let mut refreshes = JoinSet::new();
     for n in 0..64 {
-        let (tokens, value) = (world.tokens[n % 8].clone(), next[0].clone());
+        let (tokens, value) = (setup.tokens[n % 8].clone(), next[0].clone());
         refreshes.spawn(async move {
             let refreshed = tokens.refresh(&value).await.ok()?;
             Some(access(&tokens, &refreshed))
         });
     }
-    world.tokens[3].end(session.id).await.unwrap();
+    setup.tokens[3].end(session.id).await.unwrap();
     while let Some(token) = refreshes.join_next().await {
         let Some(token) = token.unwrap() else { continue };
         for node in 0..8 {
-            world.until_refused(node, &token, "no access token is left").await;
+            setup.until_refused(node, &token, "no access token is left").await;
         }
     }
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sixteen_nodes_create_only_one_initial_signing_key() {
     let server = Postgres::start().await;
-    let world = World::on_postgres(16, &server).await;
-    let all: BTreeSet<_> = world.tokens.iter().map(kids).collect();
+    let setup = TokenCluster::on_postgres(16, &server).await;
+    let all: BTreeSet<_> = setup.tokens.iter().map(kids).collect();
     assert_eq!(all.iter().map(Vec::len).collect::<Vec<_>>(), [1]);
-    let token = sign(&world.tokens[3]);
-    world.node(9).verifier().verify(&token).await.unwrap();
-    world.mesh.shutdown().await;
+    let token = sign(&setup.tokens[3]);
+    setup.node(9).verifier().verify(&token).await.unwrap();
+    setup.mesh.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -163,21 +163,21 @@ async fn cached_keys_work_and_can_be_revoked_without_the_database() {
     Table::migrate(&server.url()).await.unwrap();
     let url = server.url();
     let timeout = Duration::from_secs(3);
-    let world = World::with(2, move |_| Table::new(SqlStore::new(&url).unwrap().patience(timeout))).await;
-    let tokens = &world.tokens[0];
+    let setup = TokenCluster::with(2, move |_| Table::new(SqlStore::new(&url).unwrap().patience(timeout))).await;
+    let tokens = &setup.tokens[0];
     let key = tokens.create(New::api_key("alice")).await.unwrap();
     let other = tokens.create(New::api_key("alice")).await.unwrap();
     let session = tokens.create(New::session("alice")).await.unwrap();
-    world.node(1).verifier().verify(&key.value).await.unwrap();
+    setup.node(1).verifier().verify(&key.value).await.unwrap();
     server.stop().await;
 
-    world
+    setup
         .node(1)
         .verifier()
         .verify(&key.value)
         .await
         .expect("the answer is in memory");
-    let unknown = world.node(1).verifier().verify(&other.value).await.unwrap_err();
+    let unknown = setup.node(1).verifier().verify(&other.value).await.unwrap_err();
     assert_eq!(unknown.fault(), Fault::Service, "an outage is no verdict: {unknown}");
     let failed = tokens.refresh(&session.value).await.unwrap_err();
     assert!(matches!(
@@ -192,19 +192,19 @@ async fn cached_keys_work_and_can_be_revoked_without_the_database() {
         matches!(failed, Error::Unavailable { done: Done::Marked, .. }),
         "{failed}"
     );
-    world.until_refused(1, &key.value, "the key is refused").await;
+    setup.until_refused(1, &key.value, "the key is refused").await;
 
     server.restart().await;
-    for tokens in &world.tokens {
+    for tokens in &setup.tokens {
         eventually("the node reaches the database", async || {
             tokens.unused(Duration::ZERO, None).await.is_ok()
         })
         .await;
     }
     // After a scan for revoked records has timed out, the nodes pause for 20 times as long.
-    world.mesh.clock().skip(40 * timeout);
+    setup.mesh.clock().skip(40 * timeout);
     eventually("the end is written without another call", async || {
-        let read = world.tokens[1].get(key.id).await;
+        let read = setup.tokens[1].get(key.id).await;
         read.is_ok_and(|key| key.unwrap().ended_at.is_some())
     })
     .await;
@@ -212,16 +212,16 @@ async fn cached_keys_work_and_can_be_revoked_without_the_database() {
         tokens.refresh(&session.value).await.is_ok()
     })
     .await;
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn error_explains_a_read_only_or_slow_database() {
     let server = Postgres::start().await;
-    let world = World::on_postgres(1, &server).await;
-    let key = world.tokens[0].create(New::api_key("alice")).await.unwrap();
+    let setup = TokenCluster::on_postgres(1, &server).await;
+    let key = setup.tokens[0].create(New::api_key("alice")).await.unwrap();
     let failure = async |store: SqlStore| {
-        let other = World::on(1, store).await;
+        let other = TokenCluster::on(1, store).await;
         let failed = other.tokens[0].create(New::api_key("alice")).await.unwrap_err();
         other
             .node(0)
@@ -244,6 +244,6 @@ async fn error_explains_a_read_only_or_slow_database() {
     let failed = failure(SqlStore::new(&server.url()).unwrap().patience(timeout)).await;
     assert!(failed.contains("no response within 300ms"), "{failed}");
     busy.rollback().await.unwrap();
-    world.tokens[0].create(New::api_key("alice")).await.unwrap();
-    world.mesh.shutdown().await;
+    setup.tokens[0].create(New::api_key("alice")).await.unwrap();
+    setup.mesh.shutdown().await;
 }

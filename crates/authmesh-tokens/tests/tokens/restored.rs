@@ -7,8 +7,8 @@ use sqlx::{Connection as _, PgConnection, SqliteConnection};
 
 use crate::links::refused;
 use crate::sessions::access;
+use crate::setup::TokenCluster;
 use crate::signing::{kid, kids, sign};
-use crate::world::World;
 
 const BACKUP: &str = "CREATE TABLE backup AS SELECT * FROM authmesh_tokens";
 const RESTORE: &str = "DELETE FROM authmesh_tokens; INSERT INTO authmesh_tokens SELECT * FROM backup";
@@ -32,8 +32,8 @@ async fn refreshed(tokens: &Tokens, mut session: Issued) -> Issued {
 
 async fn assert_tokens_stay_revoked(url: &str) {
     Table::migrate(url).await.unwrap();
-    let world = World::on_url(1, url).await;
-    let tokens = &world.tokens[0];
+    let setup = TokenCluster::on_url(1, url).await;
+    let tokens = &setup.tokens[0];
     let stolen = sign(tokens);
     let session = tokens.create(New::session("alice")).await.unwrap();
     let link = tokens.create(New::link("reset", "alice")).await.unwrap();
@@ -46,12 +46,12 @@ async fn assert_tokens_stay_revoked(url: &str) {
     tokens.consume("reset", &link.value).await.unwrap();
     tokens.end(leaked.id).await.unwrap();
     tokens.end_all("bob", "api-key").await.unwrap();
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 
     run(url, RESTORE).await;
     // Two nodes, without the revocations of that time.
-    let world = World::on_url(2, url).await;
-    let (tokens, verifier) = (&world.tokens[0], world.node(1).verifier());
+    let setup = TokenCluster::on_url(2, url).await;
+    let (tokens, verifier) = (&setup.tokens[0], setup.node(1).verifier());
     let before = access(tokens, &tokens.create(New::session("dave")).await.unwrap());
     let mut next = None;
     let mut links = 0;
@@ -80,14 +80,14 @@ async fn assert_tokens_stay_revoked(url: &str) {
     assert_eq!(ended, 1);
 
     for token in [&stolen, &before] {
-        world.until_refused(1, token, "what was signed before is refused").await;
+        setup.until_refused(1, token, "what was signed before is refused").await;
     }
     assert!(!kids(tokens).contains(&kid(&stolen)));
     for key in [&leaked, &of_bob] {
-        world.until_refused(1, &key.value, "the key is refused").await;
+        setup.until_refused(1, &key.value, "the key is refused").await;
     }
     verifier.verify(&kept.value).await.unwrap();
-    for tokens in &world.tokens {
+    for tokens in &setup.tokens {
         eventually("sessions end without an alarm", async || {
             let answer = tokens.refresh(&session.value).await.unwrap_err();
             assert_ne!(answer, Error::Refused(Refusal::Copied));
@@ -105,7 +105,7 @@ async fn assert_tokens_stay_revoked(url: &str) {
         verifier.verify(&access(tokens, &session)).await.is_ok() && tokens.refresh(&session.value).await.is_ok()
     })
     .await;
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

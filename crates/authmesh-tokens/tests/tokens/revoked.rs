@@ -11,13 +11,13 @@ use authmesh_testkit::{TestClock, TestMesh, key_ring};
 use authmesh_tokens::{Claims, Elsewhere, MemoryStore, New, Refusal, Revoked, Store, Table, TokenId, WithTokens as _};
 
 use crate::links::refused;
-use crate::world::{AUDIENCE, ISSUER, World};
+use crate::setup::{AUDIENCE, ISSUER, TokenCluster};
 
 const API_KEYS: &str = "https://auth.example.com/api-keys";
 
-async fn wait_until_ended(world: &World, id: TokenId) {
+async fn wait_until_ended(setup: &TokenCluster, id: TokenId) {
     eventually("the record ends", async || {
-        let record = world.tokens[1].get(id).await.unwrap().unwrap();
+        let record = setup.tokens[1].get(id).await.unwrap().unwrap();
         record.ended_at.is_some()
     })
     .await;
@@ -26,8 +26,8 @@ async fn wait_until_ended(world: &World, id: TokenId) {
 /// Revokes in every way, and forgets the revocations, as a cluster does after a day.
 async fn assert_tokens_stay_revoked(store: impl Store + 'static) {
     let table = Table::new(store);
-    let world = World::on_table(2, table.clone()).await;
-    let tokens = &world.tokens[0];
+    let setup = TokenCluster::on_table(2, table.clone()).await;
+    let tokens = &setup.tokens[0];
     let key = async |owner: &str| tokens.create(New::api_key(owner)).await.unwrap();
     let session = async |owner: &str| tokens.create(New::session(owner)).await.unwrap();
     let (by_value, by_id, of_bob) = (
@@ -38,7 +38,7 @@ async fn assert_tokens_stay_revoked(store: impl Store + 'static) {
     let (by_sid, of_carol) = (session("alice").await, [session("carol").await, session("carol").await]);
     let (other_key, other_session) = (key("alice").await, session("alice").await);
 
-    let mesh = world.node(0);
+    let mesh = setup.node(0);
     mesh.revoke(Token::new(by_value.value.as_bytes())).await.unwrap();
     mesh.revoke(JwtId::new(API_KEYS, by_id.id.to_string())).await.unwrap();
     mesh.revoke(Subject::new(API_KEYS, "bob")).await.unwrap();
@@ -46,7 +46,7 @@ async fn assert_tokens_stay_revoked(store: impl Store + 'static) {
     mesh.revoke(Subject::new(ISSUER, "carol")).await.unwrap();
     // No node has seen these before.
     for key in &of_bob {
-        world
+        setup
             .until_refused(1, &key.value, "a key of a revoked user is refused")
             .await;
     }
@@ -55,11 +55,11 @@ async fn assert_tokens_stay_revoked(store: impl Store + 'static) {
         [&by_sid, &of_carol[0], &of_carol[1]],
     );
     for ended in keys.into_iter().chain(sessions) {
-        wait_until_ended(&world, ended.id).await;
+        wait_until_ended(&setup, ended.id).await;
     }
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 
-    let later = World::on_table(1, table).await;
+    let later = TokenCluster::on_table(1, table).await;
     let verifier = later.node(0).verifier();
     for key in keys {
         assert_eq!(verifier.verify(&key.value).await.unwrap_err(), VerifyError::Inactive);
@@ -133,8 +133,8 @@ async fn revocation_by_a_node_without_the_table_updates_records() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn caller_can_wait_until_records_are_revoked() {
-    let world = World::in_memory(1).await;
-    let tokens = &world.tokens[0];
+    let setup = TokenCluster::in_memory(1).await;
+    let tokens = &setup.tokens[0];
     let key = tokens.create(New::api_key("alice")).await.unwrap();
     let session = tokens.create(New::session("alice")).await.unwrap();
     let is_live = async |id| tokens.get(id).await.unwrap().unwrap().ended_at.is_none();
@@ -143,27 +143,27 @@ async fn caller_can_wait_until_records_are_revoked() {
         Ok(0),
         "nothing is revoked"
     );
-    world.node(0).revoke(Token::new(key.value.as_bytes())).await.unwrap();
+    setup.node(0).revoke(Token::new(key.value.as_bytes())).await.unwrap();
     tokens.end_revoked(Revoked::Value(&key.value)).await.unwrap();
     assert!(!is_live(key.id).await);
     assert!(is_live(session.id).await);
-    world.node(0).revoke(Subject::new(ISSUER, "alice")).await.unwrap();
+    setup.node(0).revoke(Subject::new(ISSUER, "alice")).await.unwrap();
     tokens.end_revoked(Revoked::Owner("alice")).await.unwrap();
     assert!(!is_live(session.id).await);
     assert_eq!(tokens.session_of(&session.value), Some(session.id));
     assert_eq!(tokens.session_of(&key.value), None);
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }
 
 /// Without Redis only the form of its sessions tells an issuer with token records from others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn standalone_node_detects_token_records_by_their_session_ids() {
-    let world = World::in_memory(1).await;
-    let tokens = &world.tokens[0];
+    let setup = TokenCluster::in_memory(1).await;
+    let tokens = &setup.tokens[0];
     let keys = Arc::new(FixedKeys::new(tokens.jwks().as_bytes()));
     let rules = Rules::for_audiences([AUDIENCE.to_owned()]);
     let alone = AuthMesh::builder().issuer(ISSUER, keys, rules).start().await.unwrap();
-    let now = world.mesh.clock().now().wall;
+    let now = setup.mesh.clock().now().wall;
     let found = async || Elsewhere::of(&alone, Some(ISSUER), Revoked::Owner("alice"), now).await;
     assert_eq!(found().await, None);
     let session = tokens.create(New::session("alice")).await.unwrap();
@@ -172,7 +172,7 @@ async fn standalone_node_detects_token_records_by_their_session_ids() {
     let command = ["--owner", "alice", "--kind", "session"].map(str::to_owned);
     assert_eq!(found().await, Some(Elsewhere::Lacks(command.into())));
     alone.shutdown().await;
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }
 
 /// More revocations of one owner than a node makes before it revokes the subject instead.
@@ -180,8 +180,8 @@ const MANY: usize = 70;
 
 #[tokio::test]
 async fn many_revoked_keys_leave_the_owners_other_keys_alone() {
-    let world = World::in_memory(1).await;
-    let (mesh, tokens) = (world.node(0), &world.tokens[0]);
+    let setup = TokenCluster::in_memory(1).await;
+    let (mesh, tokens) = (setup.node(0), &setup.tokens[0]);
     let production = tokens.create(New::api_key("ci-bot")).await.unwrap();
     for _ in 0..MANY {
         let job = tokens.create(New::api_key("ci-bot")).await.unwrap();
@@ -195,8 +195,8 @@ async fn many_revoked_keys_leave_the_owners_other_keys_alone() {
 
 #[tokio::test]
 async fn many_revoked_access_tokens_leave_the_owners_sessions_alone() {
-    let world = World::in_memory(1).await;
-    let (mesh, tokens) = (world.node(0), &world.tokens[0]);
+    let setup = TokenCluster::in_memory(1).await;
+    let (mesh, tokens) = (setup.node(0), &setup.tokens[0]);
     let session = tokens.create(New::session("alice")).await.unwrap();
     for n in 0..MANY {
         let token = tokens.sign(Claims::new("alice", AUDIENCE)).unwrap();
@@ -214,12 +214,12 @@ const MORE_THAN_A_PAGE: usize = 1001;
 #[tokio::test(start_paused = true)]
 async fn records_beyond_the_first_page_are_revoked_when_the_call_returns() {
     for is_restored in [false, true] {
-        let world = World::in_memory(1).await;
-        let tokens = &world.tokens[0];
+        let setup = TokenCluster::in_memory(1).await;
+        let tokens = &setup.tokens[0];
         for _ in 0..MORE_THAN_A_PAGE {
             tokens.create(New::session("alice")).await.unwrap();
         }
-        world.mesh.clock().skip(Duration::from_secs(1));
+        setup.mesh.clock().skip(Duration::from_secs(1));
         let has_live_records = async || !tokens.unused(Duration::ZERO, None).await.unwrap().tokens.is_empty();
         assert!(has_live_records().await);
         if is_restored {
@@ -228,10 +228,10 @@ async fn records_beyond_the_first_page_are_revoked_when_the_call_returns() {
                 next = tokens.restored(next).await.unwrap().next;
             }
         } else {
-            world.node(0).revoke(Subject::new(ISSUER, "alice")).await.unwrap();
+            setup.node(0).revoke(Subject::new(ISSUER, "alice")).await.unwrap();
             tokens.end_revoked(Revoked::Owner("alice")).await.unwrap();
         }
         assert!(!has_live_records().await, "restored: {is_restored}");
-        world.mesh.shutdown().await;
+        setup.mesh.shutdown().await;
     }
 }

@@ -8,8 +8,8 @@ use authmesh_test_support::postgres::Postgres;
 use authmesh_testkit::TestClock;
 use authmesh_tokens::{Claims, Error, New, Refusal, SqlStore, Table};
 
+use crate::setup::{AUDIENCE, TokenCluster};
 use crate::signing::{kid, sign};
-use crate::world::{AUDIENCE, World};
 
 /// The ring of the table with these sealing keys. The first one is that of all tests.
 fn ring(keys: &[u8]) -> KeyRing {
@@ -23,8 +23,8 @@ fn id(key: u8) -> authmesh_core::proto::crypto::SealKeyId {
 async fn sessions_and_signatures_survive(store: SqlStore) {
     store.migrate().await.unwrap();
     let table = Table::new(store.clone());
-    let world = World::with(2, |_| Table::new(store.clone())).await;
-    let tokens = &world.tokens;
+    let setup = TokenCluster::with(2, |_| Table::new(store.clone())).await;
+    let tokens = &setup.tokens;
     let set = |node: usize, keys: &[u8]| tokens[node].set_key_ring(&ring(keys)).unwrap();
     let first = tokens[0].create(New::session("alice")).await.unwrap();
     let idle = tokens[0].create(New::session("bob")).await.unwrap();
@@ -77,14 +77,14 @@ async fn sessions_and_signatures_survive(store: SqlStore) {
             token.is_ok_and(|token| kid(&token) != kid(&signed))
         })
         .await;
-        world.node(node).verifier().verify(&sign(tokens)).await.unwrap();
+        setup.node(node).verifier().verify(&sign(tokens)).await.unwrap();
     }
     let unknown = tokens[0].refresh(&idle.value).await.unwrap_err();
     assert_eq!(unknown, Error::Refused(Refusal::Unknown));
     let other = KeyRing::new([9; 32], [[3; 32]]).unwrap();
     let refused = tokens[0].set_key_ring(&other).unwrap_err().to_string();
     assert!(refused.contains("naming key"), "{refused}");
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -108,11 +108,11 @@ async fn users_sign_in_although_no_signing_key_can_be_decrypted() {
     let url = format!("sqlite://{}/t.db", folder.path().display());
     let store = SqlStore::new(&url).unwrap();
     store.migrate().await.unwrap();
-    let before = World::on(1, store.clone()).await;
+    let before = TokenCluster::on(1, store.clone()).await;
     let signed = sign(&before.tokens[0]);
     before.mesh.shutdown().await;
 
-    let after = World::built(TestClock::new(), &ring(&[3]), 1, |_| Table::new(store.clone())).await;
+    let after = TokenCluster::built(TestClock::new(), &ring(&[3]), 1, |_| Table::new(store.clone())).await;
     let verifier = after.node(0).verifier();
     verifier.verify(&signed).await.unwrap();
     eventually("new tokens are accepted", async || {

@@ -7,7 +7,7 @@ use authmesh_test_support::eventually;
 use authmesh_tokens::{Issued, New, Refusal, Tokens};
 
 use crate::links::refused;
-use crate::world::{AUDIENCE, ISSUER, World};
+use crate::setup::{AUDIENCE, ISSUER, TokenCluster};
 
 pub(crate) fn access(tokens: &Tokens, session: &Issued) -> String {
     tokens.sign(session.claims(AUDIENCE).with("role", "admin")).unwrap()
@@ -15,79 +15,79 @@ pub(crate) fn access(tokens: &Tokens, session: &Issued) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copied_refresh_token_ends_the_session_on_every_node() {
-    let world = World::in_memory(3).await;
-    let session = world.tokens[0]
+    let setup = TokenCluster::in_memory(3).await;
+    let session = setup.tokens[0]
         .create(New::session("alice").scopes(["read"]))
         .await
         .unwrap();
     let stolen = session.value.clone();
-    let second = world.tokens[1].refresh(&session.value).await.unwrap();
+    let second = setup.tokens[1].refresh(&session.value).await.unwrap();
     assert_eq!(
         second.value,
-        world.tokens[2].refresh(&session.value).await.unwrap().value,
+        setup.tokens[2].refresh(&session.value).await.unwrap().value,
         "two tabs agree"
     );
-    let third = world.tokens[2].refresh(&second.value).await.unwrap();
+    let third = setup.tokens[2].refresh(&second.value).await.unwrap();
     // From now on the first token is of no tab.
-    world.mesh.clock().skip(Duration::from_secs(120));
-    let token = access(&world.tokens[2], &third);
-    let verdict = world.node(0).verifier().verify(&token).await.unwrap();
+    setup.mesh.clock().skip(Duration::from_secs(120));
+    let token = access(&setup.tokens[2], &third);
+    let verdict = setup.node(0).verifier().verify(&token).await.unwrap();
     assert_eq!(
         (verdict.subject(), verdict.session()),
         (Some("alice"), Some(&*session.id.to_string()))
     );
 
-    assert_eq!(refused(world.tokens[0].refresh(&stolen).await), Refusal::Copied);
+    assert_eq!(refused(setup.tokens[0].refresh(&stolen).await), Refusal::Copied);
     for node in 0..3 {
-        world.until_refused(node, &token, "the access token is refused").await;
-        assert_eq!(refused(world.tokens[node].refresh(&third.value).await), Refusal::Ended);
+        setup.until_refused(node, &token, "the access token is refused").await;
+        assert_eq!(refused(setup.tokens[node].refresh(&third.value).await), Refusal::Ended);
     }
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }
 
 /// A browser restores its tabs: one sends the cookie that it read before the others had refreshed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn late_tab_gets_the_current_successor() {
-    let world = World::in_memory(2).await;
-    let first = world.tokens[0].create(New::session("alice")).await.unwrap();
-    let second = world.tokens[0].refresh(&first.value).await.unwrap();
-    let third = world.tokens[1].refresh(&second.value).await.unwrap();
-    world.mesh.clock().skip(Duration::from_secs(100));
-    let late = world.tokens[1].refresh(&first.value).await.unwrap();
+    let setup = TokenCluster::in_memory(2).await;
+    let first = setup.tokens[0].create(New::session("alice")).await.unwrap();
+    let second = setup.tokens[0].refresh(&first.value).await.unwrap();
+    let third = setup.tokens[1].refresh(&second.value).await.unwrap();
+    setup.mesh.clock().skip(Duration::from_secs(100));
+    let late = setup.tokens[1].refresh(&first.value).await.unwrap();
     assert_eq!(late.value, third.value);
-    world.mesh.clock().skip(Duration::from_secs(30));
-    assert_eq!(refused(world.tokens[0].refresh(&first.value).await), Refusal::Copied);
-    world.mesh.shutdown().await;
+    setup.mesh.clock().skip(Duration::from_secs(30));
+    assert_eq!(refused(setup.tokens[0].refresh(&first.value).await), Refusal::Copied);
+    setup.mesh.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revoking_the_subject_terminates_the_session() {
-    let world = World::in_memory(2).await;
-    let session = world.tokens[0].create(New::session("alice")).await.unwrap();
-    world
+    let setup = TokenCluster::in_memory(2).await;
+    let session = setup.tokens[0].create(New::session("alice")).await.unwrap();
+    setup
         .node(0)
         .revoke(Subject::new(ISSUER, "alice"))
         .why("signed out")
         .await
         .unwrap();
     eventually("the session ends", async || {
-        world.tokens[1].refresh(&session.value).await.is_err()
+        setup.tokens[1].refresh(&session.value).await.is_err()
     })
     .await;
-    world.mesh.clock().skip(Duration::from_secs(2));
-    let again = world.tokens[1].create(New::session("alice")).await.unwrap();
-    world.tokens[1]
+    setup.mesh.clock().skip(Duration::from_secs(2));
+    let again = setup.tokens[1].create(New::session("alice")).await.unwrap();
+    setup.tokens[1]
         .refresh(&again.value)
         .await
         .expect("a new sign-in is not covered");
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn session_expires_when_idle_and_after_ninety_days() {
-    let world = World::in_memory(1).await;
-    let tokens = &world.tokens[0];
-    let (clock, day) = (world.mesh.clock(), Duration::from_secs(86_400));
+    let setup = TokenCluster::in_memory(1).await;
+    let tokens = &setup.tokens[0];
+    let (clock, day) = (setup.mesh.clock(), Duration::from_secs(86_400));
     let idle = tokens.create(New::session("alice")).await.unwrap();
     let mut used = tokens.create(New::session("alice")).await.unwrap();
     for _ in 0..4 {
@@ -97,5 +97,5 @@ async fn session_expires_when_idle_and_after_ninety_days() {
     assert_eq!(refused(tokens.refresh(&idle.value).await), Refusal::Expired);
     clock.skip(4 * day);
     assert_eq!(refused(tokens.refresh(&used.value).await), Refusal::Expired);
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }

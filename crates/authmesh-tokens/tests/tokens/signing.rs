@@ -8,7 +8,7 @@ use authmesh_tokens::{Claims, MemoryStore, Signature, Table, Tokens};
 use serde_json::Value;
 
 use crate::faulty_store::FaultyStore;
-use crate::world::{AUDIENCE, ISSUER, World};
+use crate::setup::{AUDIENCE, ISSUER, TokenCluster};
 
 pub(crate) fn kids(tokens: &Tokens) -> Vec<String> {
     let jwks: Value = serde_json::from_str(&tokens.jwks()).unwrap();
@@ -31,11 +31,11 @@ pub(crate) fn kid(token: &str) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_of_every_algorithm_verify() {
     for signature in [Signature::Es256, Signature::Rs256, Signature::EdDsa] {
-        let world = World::on_table(1, Table::new(MemoryStore::default()).signature(signature)).await;
-        let token = sign(&world.tokens[0]);
-        let verdict = world.node(0).verifier().verify(&token).await.unwrap();
+        let setup = TokenCluster::on_table(1, Table::new(MemoryStore::default()).signature(signature)).await;
+        let token = sign(&setup.tokens[0]);
+        let verdict = setup.node(0).verifier().verify(&token).await.unwrap();
         assert_eq!(verdict.subject(), Some("robot"), "{signature:?}");
-        world.mesh.shutdown().await;
+        setup.mesh.shutdown().await;
     }
 }
 
@@ -50,61 +50,61 @@ fn signer(tokens: &Tokens) -> Option<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_node_signs_with_a_withdrawn_key() {
     let store = FaultyStore::default();
-    let world = World::with(3, |_| Table::new(store.clone())).await;
-    let old = sign(&world.tokens[1]);
+    let setup = TokenCluster::with(3, |_| Table::new(store.clone())).await;
+    let old = sign(&setup.tokens[1]);
     for node in 0..3 {
-        world.node(node).verifier().verify(&old).await.unwrap();
+        setup.node(node).verifier().verify(&old).await.unwrap();
     }
-    let rotated = world.tokens[0].rotate_key(Some(&kid(&old))).await.unwrap().unwrap();
+    let rotated = setup.tokens[0].rotate_key(Some(&kid(&old))).await.unwrap().unwrap();
     assert_eq!((rotated.replaced, rotated.may_still_sign), (kid(&old), vec![]));
-    for tokens in &world.tokens {
+    for tokens in &setup.tokens {
         assert_ne!(signer(tokens), Some(kid(&old)));
     }
-    assert_eq!(world.tokens[0].rotate(Some("unknown")).await.unwrap(), None);
+    assert_eq!(setup.tokens[0].rotate(Some("unknown")).await.unwrap(), None);
     for node in 0..3 {
-        world.until_refused(node, &old, "the old token is refused").await;
+        setup.until_refused(node, &old, "the old token is refused").await;
         eventually("the node signs by the new key", async || {
-            signer(&world.tokens[node]).is_some()
+            signer(&setup.tokens[node]).is_some()
         })
         .await;
-        assert!(!kids(&world.tokens[node]).contains(&kid(&old)));
+        assert!(!kids(&setup.tokens[node]).contains(&kid(&old)));
     }
-    let new = sign(&world.tokens[0]);
+    let new = sign(&setup.tokens[0]);
     for node in 0..3 {
-        world.node(node).verifier().verify(&new).await.unwrap();
+        setup.node(node).verifier().verify(&new).await.unwrap();
     }
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_rotation_names_nodes_that_may_still_sign_with_the_withdrawn_key() {
     let store = FaultyStore::default();
     let cut_off = store.for_another_node();
-    let world = World::with(2, |node| Table::new([&store, &cut_off][node].clone())).await;
-    let old = kid(&sign(&world.tokens[1]));
-    world.mesh.cut_from_redis(&[1]);
+    let setup = TokenCluster::with(2, |node| Table::new([&store, &cut_off][node].clone())).await;
+    let old = kid(&sign(&setup.tokens[1]));
+    setup.mesh.cut_from_redis(&[1]);
     cut_off.is_down.store(true, Ordering::SeqCst);
-    let rotated = world.tokens[0].rotate_key(Some(&old)).await.unwrap().unwrap();
-    assert_eq!(rotated.may_still_sign, [world.node(1).stats().node]);
+    let rotated = setup.tokens[0].rotate_key(Some(&old)).await.unwrap().unwrap();
+    assert_eq!(rotated.may_still_sign, [setup.node(1).stats().node]);
     assert_eq!(rotated.for_seconds, 120);
-    assert_eq!(signer(&world.tokens[1]), Some(old.clone()), "it cannot know");
-    world
+    assert_eq!(signer(&setup.tokens[1]), Some(old.clone()), "it cannot know");
+    setup
         .mesh
         .clock()
         .advance(Duration::from_secs(rotated.for_seconds + 1))
         .await;
-    assert_eq!(signer(&world.tokens[1]), None);
+    assert_eq!(signer(&setup.tokens[1]), None);
 
     cut_off.is_down.store(false, Ordering::SeqCst);
-    world.mesh.clock().advance(Duration::from_secs(61)).await;
-    assert!(signer(&world.tokens[1]).is_some_and(|kid| kid != old));
-    world.mesh.shutdown().await;
+    setup.mesh.clock().advance(Duration::from_secs(61)).await;
+    assert!(signer(&setup.tokens[1]).is_some_and(|kid| kid != old));
+    setup.mesh.shutdown().await;
 }
 
 /// RFC 9068 section 2.2.
 #[tokio::test]
 async fn a_signed_token_names_its_client() {
-    let world = World::in_memory(1).await;
+    let setup = TokenCluster::in_memory(1).await;
     for (claims, client) in [
         (Claims::new("robot", AUDIENCE), ISSUER),
         (Claims::new("robot", AUDIENCE).client("sign-up"), "sign-up"),
@@ -115,9 +115,9 @@ async fn a_signed_token_names_its_client() {
             "shop",
         ),
     ] {
-        let token = world.tokens[0].sign(claims).unwrap();
-        let verdict = world.node(0).verifier().verify(&token).await.unwrap();
+        let token = setup.tokens[0].sign(claims).unwrap();
+        let verdict = setup.node(0).verifier().verify(&token).await.unwrap();
         assert_eq!(verdict.client(), Some(client));
     }
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }

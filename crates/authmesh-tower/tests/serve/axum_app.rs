@@ -10,7 +10,7 @@ use axum::{Extension, Router};
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::serve::world::{Server, World};
+use crate::serve::setup::{Server, TestNode};
 
 #[derive(Debug, Deserialize)]
 struct Claims {
@@ -31,10 +31,10 @@ async fn who(auth: OptionalAuth) -> String {
 
 #[tokio::test]
 async fn a_valid_token_is_accepted_and_its_claims_are_read() {
-    let world = World::new().await;
-    let server = world.serve(Router::new().route("/", get(hello))).await;
+    let setup = TestNode::new().await;
+    let server = setup.serve(Router::new().route("/", get(hello))).await;
 
-    let token = world.token(json!({"tenant": "acme"}));
+    let token = setup.token(json!({"tenant": "acme"}));
     for _ in 0..2 {
         let reply = server.get("/", &token).await;
         assert_eq!((reply.status, &*reply.body), (200, "alice of acme"));
@@ -46,35 +46,35 @@ async fn a_valid_token_is_accepted_and_its_claims_are_read() {
     assert_eq!(none.header("www-authenticate"), Some("Bearer realm=\"authmesh\""));
     assert_eq!(none.header("cache-control"), Some("no-store"));
 
-    let forged = server.get("/", &world.forged()).await;
+    let forged = server.get("/", &setup.forged()).await;
     assert_eq!((forged.status, &*forged.problem()), (401, "bad-signature"));
 
-    let unfit = server.get("/", &world.token(json!({"tenant": 7}))).await;
+    let unfit = server.get("/", &setup.token(json!({"tenant": 7}))).await;
     assert_eq!((unfit.status, &*unfit.problem()), (401, "unfit-claims"));
     assert!(!unfit.body.contains('7'), "it shows no claim: {}", unfit.body);
 }
 
 #[tokio::test]
 async fn a_revoked_token_is_refused() {
-    let world = World::new().await;
-    let server = world.serve(Router::new().route("/", get(who))).await;
-    let token = world.token(json!({}));
+    let setup = TestNode::new().await;
+    let server = setup.serve(Router::new().route("/", get(who))).await;
+    let token = setup.token(json!({}));
     assert_eq!(server.get("/", &token).await.status, 200);
-    world.revoke_alice().await;
+    setup.revoke_alice().await;
     let reply = server.get("/", &token).await;
     assert_eq!((reply.status, &*reply.problem()), (401, "revoked"));
 }
 
 #[tokio::test]
 async fn an_optional_token_may_be_missing_but_not_invalid() {
-    let world = World::new().await;
+    let setup = TestNode::new().await;
     let app = Router::new()
         .route("/", get(who))
         .route("/option", get(async |auth: Option<Auth>| auth.is_some().to_string()))
         .route("/must", get(async |_: Auth| "in"))
-        .layer(world.mesh.layer().optional().unwrap());
+        .layer(setup.mesh.layer().optional().unwrap());
     let server = Server::start(app).await;
-    let token = world.token(json!({}));
+    let token = setup.token(json!({}));
     assert_eq!(server.get("/", &token).await.body, "alice");
     assert_eq!(server.request("GET /", &[]).await.body, "anonymous");
     assert_eq!(server.request("GET /option", &[]).await.body, "false");
@@ -93,7 +93,7 @@ async fn an_optional_token_may_be_missing_but_not_invalid() {
 
 #[tokio::test]
 async fn a_public_route_verifies_only_for_an_extractor() {
-    let world = World::new().await;
+    let setup = TestNode::new().await;
     let app = Router::new()
         .route(
             "/",
@@ -101,20 +101,20 @@ async fn a_public_route_verifies_only_for_an_extractor() {
         )
         .route("/who", get(who))
         .route("/must", get(async |_: Auth| "in"))
-        .layer(world.mesh.layer().policy(RoutePolicy::public()).unwrap());
+        .layer(setup.mesh.layer().policy(RoutePolicy::public()).unwrap());
     let server = Server::start(app).await;
     assert_eq!(server.get("/", "not even a token").await.body, "0");
     assert_eq!(server.request("GET /who", &[]).await.body, "anonymous");
-    assert_eq!(server.get("/who", &world.token(json!({}))).await.body, "alice");
-    assert_eq!(server.get("/who", &world.forged()).await.problem(), "bad-signature");
+    assert_eq!(server.get("/who", &setup.token(json!({}))).await.body, "alice");
+    assert_eq!(server.get("/who", &setup.forged()).await.problem(), "bad-signature");
     assert_eq!(server.request("GET /must", &[]).await.problem(), "no-credential");
-    assert_eq!(server.get("/must", &world.token(json!({}))).await.body, "in");
+    assert_eq!(server.get("/must", &setup.token(json!({}))).await.body, "in");
 }
 
 #[tokio::test]
 async fn layers_and_handlers_can_require_scopes_and_roles() {
-    let world = World::new().await;
-    let needs = |policy: RoutePolicy| get(who).layer(world.mesh.layer().policy(policy).unwrap());
+    let setup = TestNode::new().await;
+    let needs = |policy: RoutePolicy| get(who).layer(setup.mesh.layer().policy(policy).unwrap());
     let plain = RoutePolicy::authenticated;
     let both = ["orders:read", "orders:write"];
     let app = Router::new()
@@ -130,15 +130,15 @@ async fn layers_and_handlers_can_require_scopes_and_roles() {
             get(async |auth: RequireScope<Read>| auth.subject().unwrap().to_owned()),
         )
         .route("/both", get(async |_: RequireScope<(Read, Write)>| "in"));
-    let server = world.serve(app).await;
+    let server = setup.serve(app).await;
 
-    let rich = world.token(json!({
+    let rich = setup.token(json!({
         "scope": "orders:read orders:write x", "roles": ["clerk", "night"], "realm": {"roles": "clerk"},
     }));
     for path in ["/all", "/any", "/role", "/deep", "/read", "/both"] {
         assert_eq!(server.get(path, &rich).await.status, 200, "{path}");
     }
-    let reader = world.token(json!({"scope": "orders:read", "roles": ["clerk"], "realm": {"roles": ["clerks"]}}));
+    let reader = setup.token(json!({"scope": "orders:read", "roles": ["clerk"], "realm": {"roles": ["clerks"]}}));
     for (path, problem, scope) in [
         ("/all", "insufficient-scope", "scope=\"orders:write\""),
         ("/role", "insufficient-role", ""),
@@ -151,7 +151,7 @@ async fn layers_and_handlers_can_require_scopes_and_roles() {
         assert!(challenge.contains("error=\"insufficient_scope\"") && challenge.ends_with(scope) || scope.is_empty());
     }
     assert_eq!(server.get("/any", &reader).await.status, 200);
-    let poor = world.token(json!({"roles": "night"}));
+    let poor = setup.token(json!({"roles": "night"}));
     let reply = server.get("/any", &poor).await;
     let challenge = reply.header("www-authenticate").unwrap();
     assert!(challenge.ends_with("scope=\"orders:read orders:write\""));
@@ -174,7 +174,7 @@ async fn all_extractors(
 
 #[tokio::test]
 async fn extractors_and_layers_share_one_verification() {
-    let world = World::new().await;
+    let setup = TestNode::new().await;
     let read = RoutePolicy::authenticated().scopes_any(["orders:read"]);
     let app = Router::new()
         .route("/", get(all_extractors))
@@ -184,11 +184,11 @@ async fn extractors_and_layers_share_one_verification() {
                 format!("{} {}", scope.stats().asked, scope.stats().verified)
             }),
         )
-        .layer(world.mesh.layer().policy(read).unwrap())
-        .layer(world.mesh.layer());
-    let server = world.serve(app).await;
-    let token = world.token(json!({"scope": "orders:read", "tenant": "acme"}));
-    let counts = || world.mesh.stats().counts;
+        .layer(setup.mesh.layer().policy(read).unwrap())
+        .layer(setup.mesh.layer());
+    let server = setup.serve(app).await;
+    let token = setup.token(json!({"scope": "orders:read", "tenant": "acme"}));
+    let counts = || setup.mesh.stats().counts;
     for hits in 0..3 {
         assert_eq!(server.get("/", &token).await.body, "9 1");
         assert_eq!((counts().verified, counts().hits), (1, hits));
@@ -196,15 +196,15 @@ async fn extractors_and_layers_share_one_verification() {
     // The layers' answer came from memory, so the first `Fresh` verifies the token, and the second shares that.
     assert_eq!(server.get("/fresh", &token).await.body, "5 2");
     assert_eq!((counts().verified, counts().hits), (2, 3));
-    let unknown = world.token(json!({"scope": "orders:read", "sub": "bob"}));
+    let unknown = setup.token(json!({"scope": "orders:read", "sub": "bob"}));
     // The layer had to verify it anyway.
     assert_eq!(server.get("/fresh", &unknown).await.body, "5 1");
 }
 
 #[tokio::test]
 async fn a_revocation_during_a_request_takes_effect() {
-    let world = World::new().await;
-    let mesh = world.mesh.clone();
+    let setup = TestNode::new().await;
+    let mesh = setup.mesh.clone();
     let handler = async move |auth: Auth, request: Request| {
         assert!(request.auth().is_ok());
         mesh.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
@@ -213,7 +213,7 @@ async fn a_revocation_during_a_request_takes_effect() {
         assert_eq!(scope.verified, 1, "the token was not verified again");
         request.auth().unwrap_err().problem().to_owned()
     };
-    let mesh = world.mesh.clone();
+    let mesh = setup.mesh.clone();
     let revoke = axum::middleware::from_fn(move |request: Request, next: axum::middleware::Next| {
         let mesh = mesh.clone();
         async move {
@@ -224,20 +224,20 @@ async fn a_revocation_during_a_request_takes_effect() {
     let app = Router::new()
         .route("/", get(handler))
         .route("/extractor", get(who).layer(revoke.clone()))
-        .route("/layer", get(async || "in").layer(world.mesh.layer()).layer(revoke));
-    let server = world.serve(app).await;
-    assert_eq!(server.get("/", &world.token(json!({}))).await.body, "revoked");
+        .route("/layer", get(async || "in").layer(setup.mesh.layer()).layer(revoke));
+    let server = setup.serve(app).await;
+    assert_eq!(server.get("/", &setup.token(json!({}))).await.body, "revoked");
     for path in ["/extractor", "/layer"] {
-        let reply = server.get(path, &world.token(json!({"sub": "bob", "jti": path}))).await;
+        let reply = server.get(path, &setup.token(json!({"sub": "bob", "jti": path}))).await;
         assert_eq!((reply.status, &*reply.problem()), (401, "revoked"), "{path}");
     }
 }
 
 #[tokio::test]
 async fn another_token_in_the_same_request_is_another_caller() {
-    let world = World::new().await;
-    let bob = format!("Bearer {}", world.token(json!({"sub": "bob"})));
-    let forged = format!("Bearer {}", world.forged());
+    let setup = TestNode::new().await;
+    let bob = format!("Bearer {}", setup.token(json!({"sub": "bob"})));
+    let forged = format!("Bearer {}", setup.forged());
     let becomes = |value: String| {
         axum::middleware::from_fn(move |mut request: Request, next: axum::middleware::Next| {
             request.headers_mut().insert("authorization", value.parse().unwrap());
@@ -245,24 +245,24 @@ async fn another_token_in_the_same_request_is_another_caller() {
         })
     };
     let app = Router::new()
-        .route("/bob", get(who).layer(world.mesh.layer()).layer(becomes(bob)))
-        .route("/forged", get(who).layer(world.mesh.layer()).layer(becomes(forged)));
-    let server = world.serve(app).await;
-    let alice = world.token(json!({}));
+        .route("/bob", get(who).layer(setup.mesh.layer()).layer(becomes(bob)))
+        .route("/forged", get(who).layer(setup.mesh.layer()).layer(becomes(forged)));
+    let server = setup.serve(app).await;
+    let alice = setup.token(json!({}));
     assert_eq!(server.get("/bob", &alice).await.body, "bob");
     assert_eq!(server.get("/forged", &alice).await.problem(), "bad-signature");
 }
 
 #[tokio::test]
 async fn an_inner_layer_uses_the_token_that_the_outer_one_found() {
-    let world = World::new().await;
-    let inner = world.requiring("orders:read");
+    let setup = TestNode::new().await;
+    let inner = setup.requiring("orders:read");
     let by_cookie = TokenSource::header().or_cookie("session");
-    let server = Server::behind(world.mesh.layer().token_source(by_cookie), get(who).layer(inner)).await;
+    let server = Server::behind(setup.mesh.layer().token_source(by_cookie), get(who).layer(inner)).await;
     let cookie = |token: String| format!("session={token}");
-    let reader = cookie(world.token(json!({"scope": "orders:read"})));
+    let reader = cookie(setup.token(json!({"scope": "orders:read"})));
     assert_eq!(server.request("GET /", &[("cookie", &reader)]).await.body, "alice");
-    let other = cookie(world.token(json!({})));
+    let other = cookie(setup.token(json!({})));
     let refused = server.request("GET /", &[("cookie", &other)]).await;
     assert_eq!(refused.problem(), "insufficient-scope");
     assert_eq!(server.request("GET /", &[]).await.problem(), "no-credential");
@@ -270,12 +270,12 @@ async fn an_inner_layer_uses_the_token_that_the_outer_one_found() {
 
 #[tokio::test]
 async fn the_token_may_be_in_the_cookie_or_the_query() {
-    let world = World::new().await;
+    let setup = TestNode::new().await;
     let source = TokenSource::header()
         .or_cookie("session")
         .danger_or_query("access_token");
-    let server = Server::behind(world.mesh.layer().token_source(source), get(who)).await;
-    let token = world.token(json!({}));
+    let server = Server::behind(setup.mesh.layer().token_source(source), get(who)).await;
+    let token = setup.token(json!({}));
     let (cookie, query) = (format!("a=b; session={token}"), format!("GET /?access_token={token}"));
     let reply = server.request("GET /", &[("cookie", &cookie)]).await;
     assert_eq!((&*reply.body, reply.header("cache-control")), ("alice", None));
@@ -286,9 +286,9 @@ async fn the_token_may_be_in_the_cookie_or_the_query() {
 
 #[tokio::test]
 async fn explain_adds_headers_to_the_response() {
-    let world = World::new().await;
-    let server = Server::behind(world.mesh.layer().explain(true), post(who)).await;
-    let bearer = format!("Bearer {}", world.token(json!({})));
+    let setup = TestNode::new().await;
+    let server = Server::behind(setup.mesh.layer().explain(true), post(who)).await;
+    let bearer = format!("Bearer {}", setup.token(json!({})));
     for outcome in ["verified", "hit"] {
         let reply = server.request("POST /", &[("authorization", &bearer)]).await;
         assert_eq!(reply.header("x-authmesh-outcome"), Some(outcome));
@@ -297,34 +297,34 @@ async fn explain_adds_headers_to_the_response() {
 
 #[tokio::test]
 async fn map_rejection_applies_to_layer_and_extractors() {
-    let world = World::new().await;
+    let setup = TestNode::new().await;
     let teapot = |rejection: &authmesh_tower::Rejection, _: &authmesh_tower::head::RequestHead<'_>| {
         let body = rejection.problem().to_owned().into();
         http::Response::builder().status(418).body(body).unwrap()
     };
-    let layer = world.mesh.layer().map_rejection(teapot);
+    let layer = setup.mesh.layer().map_rejection(teapot);
     let server = Server::behind(layer, get(async |_: RequireScope<Read>| "in")).await;
-    let by_layer = server.get("/", &world.forged()).await;
+    let by_layer = server.get("/", &setup.forged()).await;
     assert_eq!((by_layer.status, &*by_layer.body), (418, "bad-signature"));
-    let by_extractor = server.get("/", &world.token(json!({}))).await;
+    let by_extractor = server.get("/", &setup.token(json!({}))).await;
     assert_eq!((by_extractor.status, &*by_extractor.body), (418, "insufficient-scope"));
     assert_eq!(by_extractor.header("cache-control"), Some("no-store"));
 }
 
 #[tokio::test]
 async fn guarded_uses_the_layer_in_the_state() {
-    let world = World::new().await;
+    let setup = TestNode::new().await;
     let app = Router::new()
         .route(
             "/",
             get(async |Guarded(auth): Guarded<Auth>, State(_): State<AuthLayer>| auth.subject().unwrap().to_owned()),
         )
-        .with_state(world.requiring("orders:read"));
+        .with_state(setup.requiring("orders:read"));
     let server = Server::start(app).await;
-    let reader = world.token(json!({"scope": "orders:read"}));
+    let reader = setup.token(json!({"scope": "orders:read"}));
     assert_eq!(server.get("/", &reader).await.body, "alice");
-    let other = world.token(json!({}));
+    let other = setup.token(json!({}));
     assert_eq!(server.get("/", &other).await.problem(), "insufficient-scope");
     assert_eq!(server.request("GET /", &[]).await.problem(), "no-credential");
-    assert_eq!(server.get("/", &world.forged()).await.problem(), "bad-signature");
+    assert_eq!(server.get("/", &setup.forged()).await.problem(), "bad-signature");
 }

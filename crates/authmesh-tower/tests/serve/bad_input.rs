@@ -8,30 +8,30 @@ use axum::routing::{get, post};
 use serde_json::json;
 use tokio::io::AsyncReadExt as _;
 
-use crate::serve::world::{Server, World};
+use crate::serve::setup::{Server, TestNode};
 
 #[tokio::test]
 async fn ambiguous_credentials_are_refused_with_a_reason() {
-    let world = World::new().await;
+    let setup = TestNode::new().await;
     let source = TokenSource::header()
         .or_cookie("session")
         .or_websocket()
         .danger_or_query("access_token");
-    let server = Server::behind(world.mesh.layer().token_source(source), get(async |_: Auth| "in")).await;
-    authmesh_test_support::guesses::check(server.address, &world.token(json!({}))).await;
+    let server = Server::behind(setup.mesh.layer().token_source(source), get(async |_: Auth| "in")).await;
+    authmesh_test_support::guesses::check(server.address, &setup.token(json!({}))).await;
 }
 
 #[tokio::test]
 async fn a_panic_in_a_handler_does_not_affect_other_requests() {
-    let world = World::new().await;
+    let setup = TestNode::new().await;
     let app = Router::new()
         .route(
             "/panic",
             get(async |auth: Auth| -> String { panic!("as {:?}", auth.subject()) }),
         )
         .route("/", get(async |_: Auth| "in"));
-    let server = world.serve(app).await;
-    let token = world.token(json!({}));
+    let server = setup.serve(app).await;
+    let token = setup.token(json!({}));
     let bearer = format!("Bearer {token}");
     for _ in 0..3 {
         let mut stream = server.send("GET /panic", &[("authorization", &bearer)]).await;
@@ -45,11 +45,11 @@ async fn a_panic_in_a_handler_does_not_affect_other_requests() {
 
 #[tokio::test]
 async fn a_missing_body_does_not_delay_the_response() {
-    let world = World::new().await;
+    let setup = TestNode::new().await;
     let app = Router::new().route("/", post(async |_: Auth| "in"));
-    let server = world.serve(app).await;
-    let good = format!("Bearer {}", world.token(json!({})));
-    let forged = format!("Bearer {}", world.forged());
+    let server = setup.serve(app).await;
+    let good = format!("Bearer {}", setup.token(json!({})));
+    let forged = format!("Bearer {}", setup.forged());
     let long = [("content-length", "1048576"), ("connection", "close")];
     for (authorization, status) in [(&good, "200"), (&forged, "401"), (&good, "200")] {
         // The request announces 1 MiB, but sends no body.
@@ -65,15 +65,15 @@ async fn a_missing_body_does_not_delay_the_response() {
 
 #[tokio::test]
 async fn an_extractor_without_a_layer_refuses_everything() {
-    let world = World::new().await;
+    let setup = TestNode::new().await;
     let app = Router::new()
         .route("/before", get(async |_: Auth| "in"))
-        .layer(world.mesh.layer())
+        .layer(setup.mesh.layer())
         // Routes that are added after the layer are not behind it.
         .route("/after", get(async |_: Auth| "in"))
         .route("/option", get(async |_: Option<Auth>| "in"));
     let server = Server::start(app).await;
-    let token = world.token(json!({}));
+    let token = setup.token(json!({}));
     assert_eq!(server.get("/before", &token).await.body, "in");
     for path in ["/after", "/option"] {
         let reply = server.get(path, &token).await;
@@ -83,9 +83,9 @@ async fn an_extractor_without_a_layer_refuses_everything() {
 
 #[tokio::test]
 async fn the_order_of_nested_layers_does_not_matter() {
-    let world = World::new().await;
-    let plain = || world.mesh.layer();
-    let strict = || world.requiring("orders:write");
+    let setup = TestNode::new().await;
+    let plain = || setup.mesh.layer();
+    let strict = || setup.requiring("orders:write");
     let open = || plain().policy(RoutePolicy::public()).unwrap();
     let lax = || plain().optional().unwrap();
     let handler = || get(async |_: Auth| "in");
@@ -95,7 +95,7 @@ async fn the_order_of_nested_layers_does_not_matter() {
         .route("/3", handler().layer((strict(), lax(), open())))
         .route("/4", handler().layer((open(), strict(), lax())));
     let server = Server::start(app).await;
-    let (writer, reader) = (world.token(json!({"scope": "orders:write"})), world.token(json!({})));
+    let (writer, reader) = (setup.token(json!({"scope": "orders:write"})), setup.token(json!({})));
     for path in ["/1", "/2", "/3", "/4"] {
         assert_eq!(server.get(path, &writer).await.body, "in", "{path}");
         let unfit = server.get(path, &reader).await;

@@ -15,7 +15,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 
-use crate::serve::world::{Server, World};
+use crate::serve::setup::{Server, TestNode};
 
 const ORIGIN: &str = "https://api.example.com";
 
@@ -66,20 +66,20 @@ async fn refuses(server: &Server, line: &str, token: &str, proofs: &[&str]) {
     assert_eq!(dpop(server, line, token, proofs).await, "invalid-dpop-proof", "{line}");
 }
 
-fn layer(world: &World) -> AuthLayer {
+fn layer(setup: &TestNode) -> AuthLayer {
     let origins = [ORIGIN, "https://other.example.com"];
-    world.mesh.layer().origins(origins).unwrap()
+    setup.mesh.layer().origins(origins).unwrap()
 }
 
 #[tokio::test]
 async fn a_bound_token_is_accepted_only_with_a_valid_proof() {
-    let world = World::new().await;
+    let setup = TestNode::new().await;
     let app = Router::new()
         .route("/orders", get(async |_: Auth| "in").post(async |_: Auth| "in"))
-        .layer(layer(&world));
+        .layer(layer(&setup));
     let server = Server::start(app).await;
     let client = Client::new();
-    let token = world.token(json!({ "cnf": client.cnf() }));
+    let token = setup.token(json!({ "cnf": client.cnf() }));
     let uri = format!("{ORIGIN}/orders");
     // The first round verifies the token, the others use the cache.
     for _ in 0..3 {
@@ -105,7 +105,7 @@ async fn a_bound_token_is_accepted_only_with_a_valid_proof() {
         assert!(challenge.contains("algs=\""), "{challenge}");
         assert!(challenge.contains("ES256"), "{challenge}");
     }
-    let unbound = world.token(json!({}));
+    let unbound = setup.token(json!({}));
     let proof = client.proof(&unbound, "GET", &uri, json!({}));
     assert_eq!(dpop(&server, "GET /orders", &unbound, &[&proof]).await, "not-bound");
     assert_eq!(server.get("/orders", &unbound).await.body, "in");
@@ -113,15 +113,15 @@ async fn a_bound_token_is_accepted_only_with_a_valid_proof() {
 
 #[tokio::test]
 async fn layers_and_extractors_of_one_request_share_its_proof() {
-    let world = World::new().await;
+    let setup = TestNode::new().await;
     let stricter = RoutePolicy::authenticated().max_age(std::time::Duration::ZERO);
     let app = Router::new()
         .route("/", get(async |_: Auth, _: Fresh| "in"))
-        .layer(layer(&world).policy(stricter).unwrap())
-        .layer(layer(&world));
+        .layer(layer(&setup).policy(stricter).unwrap())
+        .layer(layer(&setup));
     let server = Server::start(app).await;
     let client = Client::new();
-    let token = world.token(json!({ "cnf": client.cnf() }));
+    let token = setup.token(json!({ "cnf": client.cnf() }));
     for _ in 0..2 {
         let proof = client.proof(&token, "GET", &format!("{ORIGIN}/"), json!({}));
         assert_eq!(dpop(&server, "GET /", &token, &[&proof]).await, "in");
@@ -131,15 +131,15 @@ async fn layers_and_extractors_of_one_request_share_its_proof() {
 
 #[tokio::test]
 async fn proofs_need_the_origin_with_its_path_prefix() {
-    let world = World::new().await;
+    let setup = TestNode::new().await;
     let client = Client::new();
-    let token = world.token(json!({ "cnf": client.cnf() }));
+    let token = setup.token(json!({ "cnf": client.cnf() }));
     let handler = || Router::new().route("/orders", get(async |_: Auth| "in"));
-    let server = Server::start(handler().layer(world.mesh.layer())).await;
+    let server = Server::start(handler().layer(setup.mesh.layer())).await;
     let proof = || client.proof(&token, "GET", "https://api.test/orders", json!({}));
     refuses(&server, "GET /orders", &token, &[&proof()]).await;
 
-    let nested = world.mesh.layer().origins(["https://api.test/v1"]).unwrap();
+    let nested = setup.mesh.layer().origins(["https://api.test/v1"]).unwrap();
     let server = Server::start(Router::new().nest("/v1", handler().layer(nested))).await;
     refuses(&server, "GET /v1/orders", &token, &[&proof()]).await;
     let whole = client.proof(&token, "GET", "https://api.test/v1/orders", json!({}));
@@ -149,17 +149,17 @@ async fn proofs_need_the_origin_with_its_path_prefix() {
 /// The outer layer requires no nonce, so the inner one must not rely on its check of the proof.
 #[tokio::test]
 async fn a_required_nonce_is_issued_and_cannot_be_bypassed() {
-    let world = World::new().await;
-    let mut policy: Policy = world.mesh.verifier().policy().clone();
+    let setup = TestNode::new().await;
+    let mut policy: Policy = setup.mesh.verifier().policy().clone();
     policy.dpop.require_nonce = true;
-    let demanding = world.mesh.verifier_for(policy).unwrap();
+    let demanding = setup.mesh.verifier_for(policy).unwrap();
     let app = Router::new()
         .route("/", get(async |_: Auth| "in"))
         .layer(demanding.layer().origins([ORIGIN]).unwrap())
-        .layer(layer(&world));
+        .layer(layer(&setup));
     let server = Server::start(app).await;
     let client = Client::new();
-    let token = world.token(json!({ "cnf": client.cnf() }));
+    let token = setup.token(json!({ "cnf": client.cnf() }));
     let request = async |more: Value| {
         let proof = client.proof(&token, "GET", &format!("{ORIGIN}/"), more);
         let scheme = format!("DPoP {token}");
@@ -181,24 +181,24 @@ async fn a_required_nonce_is_issued_and_cannot_be_bypassed() {
 
 #[tokio::test]
 async fn the_certificate_comes_from_tls_or_a_trusted_header() {
-    let world = World::new().await;
+    let setup = TestNode::new().await;
     // Any SEQUENCE that is long enough, because only TLS parses certificates.
     let der: Vec<u8> = [0x30].into_iter().chain(0..100).collect();
     let x5t = URL_SAFE_NO_PAD.encode(digest(&SHA256, &der));
-    let token = world.token(json!({"cnf": {"x5t#S256": x5t}}));
+    let token = setup.token(json!({"cnf": {"x5t#S256": x5t}}));
     let header = format!(":{}:", base64::engine::general_purpose::STANDARD.encode(&der));
     let route = || Router::new().route("/", get(async |_: Auth| "in"));
     let bearer = format!("Bearer {token}");
     let with_header = [("authorization", &*bearer), ("client-cert", &*header)];
 
     // Without the setting, the header is ignored.
-    let server = Server::start(route().layer(world.mesh.layer())).await;
+    let server = Server::start(route().layer(setup.mesh.layer())).await;
     for _ in 0..2 {
         assert_eq!(server.get("/", &token).await.problem(), "certificate-mismatch");
         let reply = server.request("GET /", &with_header).await;
         assert_eq!(reply.problem(), "certificate-mismatch");
     }
-    let trusting = world.mesh.layer().client_cert_header("client-cert".parse().unwrap());
+    let trusting = setup.mesh.layer().client_cert_header("client-cert".parse().unwrap());
     let server = Server::start(route().layer(trusting.clone())).await;
     assert_eq!(server.request("GET /", &with_header).await.body, "in");
     assert_eq!(server.get("/", &token).await.problem(), "certificate-mismatch");

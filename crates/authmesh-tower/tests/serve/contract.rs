@@ -21,7 +21,7 @@ use serde_json::json;
 use tokio::sync::watch;
 use tower::{Layer as _, Service, ServiceExt as _};
 
-use crate::serve::world::{Server, World};
+use crate::serve::setup::{Server, TestNode};
 
 /// A service that panics if it is called without being ready, which `tower::Service` permits.
 #[derive(Debug, Default)]
@@ -59,9 +59,9 @@ fn request(bearer: &str) -> http::Request<String> {
 
 #[tokio::test]
 async fn only_a_ready_service_is_called() {
-    let world = World::new().await;
-    let mut service = world.mesh.layer().layer(Strict::default());
-    let (token, forged) = (world.token(json!({})), world.forged());
+    let setup = TestNode::new().await;
+    let mut service = setup.mesh.layer().layer(Strict::default());
+    let (token, forged) = (setup.token(json!({})), setup.forged());
     // The first token is verified, the others come from the cache. Refusals do not call the service.
     for _ in 0..3 {
         let response = service.ready().await.unwrap().call(request(&token)).await.unwrap();
@@ -69,16 +69,16 @@ async fn only_a_ready_service_is_called() {
         let refused = service.ready().await.unwrap().call(request(&forged)).await.unwrap();
         assert_eq!(refused.status(), 401);
     }
-    let counts = world.mesh.stats().counts;
+    let counts = setup.mesh.stats().counts;
     assert_eq!((counts.verified, counts.hits), (1, 2));
 }
 
 #[tokio::test]
 async fn cache_hit_completes_at_the_first_poll() {
-    let world = World::new().await;
-    let mut service = world.mesh.layer().layer(Strict::default());
-    let token = world.token(json!({}));
-    world.mesh.verifier().verify(&token).await.unwrap();
+    let setup = TestNode::new().await;
+    let mut service = setup.mesh.layer().layer(Strict::default());
+    let token = setup.token(json!({}));
+    setup.mesh.verifier().verify(&token).await.unwrap();
     let mut context = Context::from_waker(std::task::Waker::noop());
     assert!(service.poll_ready(&mut context).is_ready());
     let future = std::pin::pin!(service.call(request(&token)));
@@ -113,28 +113,28 @@ async fn a_cache_hit_reads_the_clock_once() {
 
 #[tokio::test]
 async fn the_policy_of_a_single_layer_applies_to_cache_hits() {
-    let world = World::new().await;
-    let service = world.requiring("orders:write").layer(Strict::default());
+    let setup = TestNode::new().await;
+    let service = setup.requiring("orders:write").layer(Strict::default());
     for (scope, status) in [("orders:read", 403), ("orders:write", 200)] {
-        let token = world.token(json!({ "scope": scope }));
+        let token = setup.token(json!({ "scope": scope }));
         for lookup in ["miss", "hit"] {
             let response = service.clone().oneshot(request(&token)).await.unwrap();
             assert_eq!(response.status(), status, "{scope}, {lookup}");
         }
     }
-    assert_eq!(world.mesh.stats().counts.hits, 2);
+    assert_eq!(setup.mesh.stats().counts.hits, 2);
 }
 
 #[tokio::test]
 async fn debug_output_behind_the_layer_hides_the_token() {
-    let world = World::new().await;
-    let token = world.token(json!({}));
+    let setup = TestNode::new().await;
+    let token = setup.token(json!({}));
     let source = TokenSource::header().or_cookie("session").or_websocket();
     let show = async |request: Request| {
         let scope = request.extensions().get::<RequestScope>();
         format!("{:?} {scope:?}", request.headers())
     };
-    let server = Server::behind(world.mesh.layer().token_source(source), get(show)).await;
+    let server = Server::behind(setup.mesh.layer().token_source(source), get(show)).await;
     for (name, value) in [
         ("authorization", format!("Bearer {token}")),
         ("cookie", format!("session={token}")),
@@ -160,7 +160,7 @@ impl Drop for Open {
 async fn a_disconnect_during_a_key_fetch_does_not_affect_others() {
     let issuer = TestIssuer::new();
     let held = issuer.hang();
-    let world = World::of(issuer).await;
+    let setup = TestNode::of(issuer).await;
     let open = Arc::new(watch::Sender::new(0_usize));
     let (counted, handled) = (Arc::clone(&open), Arc::new(AtomicUsize::new(0)));
     let count = from_fn(move |request: Request, next: Next| {
@@ -180,12 +180,12 @@ async fn a_disconnect_during_a_key_fetch_does_not_affect_others() {
     };
     let app = Router::new()
         .route("/", get(handler))
-        .layer(world.mesh.layer())
+        .layer(setup.mesh.layer())
         .layer(count);
     let server = Server::start(app).await;
 
-    let gone = format!("Bearer {}", world.token(json!({"sub": "gone"})));
-    let stays = world.token(json!({"sub": "stays"}));
+    let gone = format!("Bearer {}", setup.token(json!({"sub": "gone"})));
+    let stays = setup.token(json!({"sub": "stays"}));
     let gone = server.send("GET /", &[("authorization", &gone)]).await;
     let stays = async { server.get("/", &stays).await };
     let leave = async {
@@ -204,7 +204,7 @@ async fn a_disconnect_during_a_key_fetch_does_not_affect_others() {
         .await
         .unwrap();
     assert_eq!((reply.status, &*reply.body), (200, "stays"));
-    assert_eq!(world.issuer.requests(), 1, "both waited for one fetch");
+    assert_eq!(setup.issuer.requests(), 1, "both waited for one fetch");
     assert_eq!(handled.load(Ordering::Relaxed), 1);
     soon("the end of all requests", open.subscribe().wait_for(|n| *n == 0))
         .await

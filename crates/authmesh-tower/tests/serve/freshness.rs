@@ -15,10 +15,10 @@ use axum::extract::Request;
 use axum::routing::get;
 use serde_json::json;
 
-use crate::serve::world::{Server, World};
+use crate::serve::setup::{Server, TestNode};
 
 /// A node, its cluster, which can be made unavailable, and its clock.
-async fn clustered() -> (World, Cluster, Arc<ManualClock>) {
+async fn clustered() -> (TestNode, Cluster, Arc<ManualClock>) {
     let clock = Arc::new(ManualClock::new(TestClock::new().now()));
     let cluster = Cluster::with(Limits::default(), Arc::clone(&clock) as _);
     let issuer = TestIssuer::at(Arc::clone(&clock) as _);
@@ -31,21 +31,21 @@ async fn clustered() -> (World, Cluster, Arc<ManualClock>) {
         .start()
         .await
         .unwrap();
-    (World { mesh, issuer }, cluster, clock)
+    (TestNode { mesh, issuer }, cluster, clock)
 }
 
 #[tokio::test]
 async fn routes_that_require_freshness_refuse_on_a_blind_node() {
-    let (world, cluster, clock) = clustered().await;
+    let (setup, cluster, clock) = clustered().await;
     let sensitive = RoutePolicy::authenticated().sensitive();
-    let strict = world.mesh.layer().policy(sensitive).unwrap();
+    let strict = setup.mesh.layer().policy(sensitive).unwrap();
     let app = Router::new()
         .route("/", get(async |auth: Auth| auth.answer().outcome.as_str()))
         .route("/fresh", get(async |_: Fresh| "in"))
         .route("/within", get(async |_: FreshWithin<60>| "in"))
         .route("/sensitive", get(async || "in").layer(strict));
-    let server = world.serve(app).await;
-    let token = world.token(json!({}));
+    let server = setup.serve(app).await;
+    let token = setup.token(json!({}));
     for path in ["/", "/fresh", "/within", "/sensitive"] {
         assert_eq!(server.get(path, &token).await.status, 200, "{path}");
     }
@@ -61,7 +61,7 @@ async fn routes_that_require_freshness_refuse_on_a_blind_node() {
 
 #[tokio::test]
 async fn a_verification_that_is_too_old_is_repeated() {
-    let (world, _cluster, clock) = clustered().await;
+    let (setup, _cluster, clock) = clustered().await;
     let age = async |auth: Auth| auth.answer().age.as_secs().to_string();
     let hour = RoutePolicy::authenticated().max_age(Duration::from_secs(100));
     let app = Router::new()
@@ -70,9 +70,9 @@ async fn a_verification_that_is_too_old_is_repeated() {
             "/within",
             get(async |auth: FreshWithin<60>| auth.answer().age.as_secs().to_string()),
         )
-        .route("/policy", get(age).layer(world.mesh.layer().policy(hour).unwrap()));
-    let server = world.serve(app).await;
-    let token = world.token(json!({}));
+        .route("/policy", get(age).layer(setup.mesh.layer().policy(hour).unwrap()));
+    let server = setup.serve(app).await;
+    let token = setup.token(json!({}));
     for (advance, path, age) in [
         (0, "/", "0"),
         (59, "/within", "59"),
@@ -82,14 +82,14 @@ async fn a_verification_that_is_too_old_is_repeated() {
     ] {
         // The node updates by the runtime's clock, so it may be blind for a moment after a step.
         clock.advance(Duration::from_secs(advance));
-        eventually("the node is coherent", async || world.mesh.health().coherent).await;
+        eventually("the node is coherent", async || setup.mesh.health().coherent).await;
         assert_eq!(server.get(path, &token).await.body, age, "{path}");
     }
 }
 
 #[tokio::test]
 async fn the_strictest_layer_applies_to_later_checks() {
-    let (world, cluster, clock) = clustered().await;
+    let (setup, cluster, clock) = clustered().await;
     let later = async move |request: Request| {
         assert!(request.auth().is_ok());
         cluster.set_up(false);
@@ -100,11 +100,11 @@ async fn the_strictest_layer_applies_to_later_checks() {
         )
     };
     let sensitive = RoutePolicy::authenticated().sensitive();
-    let strict = world.mesh.layer().policy(sensitive).unwrap();
-    let app = Router::new().route("/", get(later).layer((strict, world.mesh.layer())));
-    let server = world.serve(app).await;
-    assert_eq!(server.get("/", &world.token(json!({}))).await.body, "refused: blind");
-    let (world, cluster, clock) = clustered().await;
+    let strict = setup.mesh.layer().policy(sensitive).unwrap();
+    let app = Router::new().route("/", get(later).layer((strict, setup.mesh.layer())));
+    let server = setup.serve(app).await;
+    assert_eq!(server.get("/", &setup.token(json!({}))).await.body, "refused: blind");
+    let (setup, cluster, clock) = clustered().await;
     let lax = async move |request: Request| {
         assert!(request.auth().is_ok());
         cluster.set_up(false);
@@ -114,8 +114,8 @@ async fn the_strictest_layer_applies_to_later_checks() {
             |answer| format!("{} for {:?}", answer.outcome, answer.blind_for),
         )
     };
-    let server = world.serve(Router::new().route("/", get(lax))).await;
-    let answer = server.get("/", &world.token(json!({}))).await.body;
+    let server = setup.serve(Router::new().route("/", get(lax))).await;
+    let answer = server.get("/", &setup.token(json!({}))).await.body;
     assert_eq!(answer, "blind for Some(0ns)", "accepted if no layer is strict");
 }
 

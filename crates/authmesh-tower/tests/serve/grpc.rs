@@ -17,7 +17,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 use tower::Service;
 
-use crate::serve::world::World;
+use crate::serve::setup::TestNode;
 
 /// Messages are plain text.
 #[derive(Debug, Clone, Copy, Default)]
@@ -182,28 +182,28 @@ fn details(status: &Status) -> (Code, &str) {
 
 #[tokio::test]
 async fn a_refusal_is_a_grpc_status() {
-    let world = World::new().await;
-    let client = Client::of(world.requiring("orders:read")).await;
-    let good = world.token(json!({"scope": "orders:read"}));
+    let setup = TestNode::new().await;
+    let client = Client::of(setup.requiring("orders:read")).await;
+    let good = setup.token(json!({"scope": "orders:read"}));
     for _ in 0..2 {
         assert_eq!(client.who(with(&good)).await.unwrap(), "alice says hello");
     }
-    let counts = world.mesh.stats().counts;
+    let counts = setup.mesh.stats().counts;
     assert_eq!((counts.verified, counts.hits), (1, 1));
 
     let none = client.who(without_token()).await.unwrap_err();
     assert_eq!(details(&none), (Code::Unauthenticated, "no-credential"));
-    let forged = client.who(with(&world.forged())).await.unwrap_err();
+    let forged = client.who(with(&setup.forged())).await.unwrap_err();
     assert_eq!(details(&forged), (Code::Unauthenticated, "bad-signature"));
     assert_eq!(forged.message(), "the signature does not match");
-    let poor = client.who(with(&world.token(json!({})))).await.unwrap_err();
+    let poor = client.who(with(&setup.token(json!({})))).await.unwrap_err();
     assert_eq!(details(&poor), (Code::PermissionDenied, "insufficient-scope"));
     let mut two = with(&good);
     two.metadata_mut().append("authorization", "Bearer x".parse().unwrap());
     let two = client.who(two).await.unwrap_err();
     assert_eq!(details(&two), (Code::Unauthenticated, "invalid-request"));
 
-    world.revoke_alice().await;
+    setup.revoke_alice().await;
     let revoked = client.who(with(&good)).await.unwrap_err();
     assert_eq!(details(&revoked), (Code::Unauthenticated, "revoked"));
 }
@@ -212,9 +212,9 @@ async fn a_refusal_is_a_grpc_status() {
 async fn an_outage_is_unavailable_with_a_retry_delay() {
     let issuer = TestIssuer::new();
     issuer.fail();
-    let world = World::of(issuer).await;
-    let token = world.token(json!({}));
-    let client = Client::of(world.mesh.layer()).await;
+    let setup = TestNode::of(issuer).await;
+    let token = setup.token(json!({}));
+    let client = Client::of(setup.mesh.layer()).await;
     let error = client.who(with(&token)).await.unwrap_err();
     assert_eq!(details(&error), (Code::Unavailable, "could-not-ask"));
     let pushback = error.metadata().get("grpc-retry-pushback-ms").unwrap();
@@ -224,12 +224,12 @@ async fn an_outage_is_unavailable_with_a_retry_delay() {
 
 #[tokio::test]
 async fn stream_closes_when_its_token_is_revoked() {
-    let world = World::new().await;
-    let client = Client::of(world.mesh.layer()).await;
-    let token = world.token(json!({}));
+    let setup = TestNode::new().await;
+    let client = Client::of(setup.mesh.layer()).await;
+    let token = setup.token(json!({}));
     let mut stream = client.watch(&token).await.unwrap();
     assert_eq!(soon("a message", stream.next()).await.unwrap().unwrap(), "first");
-    world.revoke_alice().await;
+    setup.revoke_alice().await;
     let end = soon("the end", stream.next()).await.unwrap().unwrap_err();
     let revoked = "the subject was revoked";
     assert_eq!((end.code(), end.message()), (Code::Unauthenticated, revoked));
@@ -239,11 +239,11 @@ async fn stream_closes_when_its_token_is_revoked() {
 
 #[tokio::test]
 async fn the_layer_can_protect_a_single_service() {
-    let world = World::new().await;
-    let service = world.mesh.layer().named_layer(Orders);
+    let setup = TestNode::new().await;
+    let service = setup.mesh.layer().named_layer(Orders);
     let server = tonic::transport::Server::builder().add_service(service);
     let client = Client::serving(|incoming| server.serve_with_incoming(incoming)).await;
-    let reply = client.who(with(&world.token(json!({})))).await;
+    let reply = client.who(with(&setup.token(json!({})))).await;
     assert_eq!(reply.unwrap(), "alice says hello");
     let none = client.who(without_token()).await.unwrap_err();
     assert_eq!(details(&none), (Code::Unauthenticated, "no-credential"));

@@ -6,5 +6,5 @@ mod contract;
 mod freshness;
 mod grpc;
 mod rollout;
+pub(crate) mod setup;
 mod websocket;
-pub(crate) mod world;

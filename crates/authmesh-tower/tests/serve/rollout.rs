@@ -6,7 +6,7 @@ use authmesh_tower::{AuthLayer, Protect as _};
 use axum::routing::get;
 use serde_json::json;
 
-use crate::serve::world::{Server, World};
+use crate::serve::setup::{Server, TestNode};
 
 async fn served(layer: &AuthLayer) -> Server {
     Server::behind(layer.clone(), get(async |_: Auth| "in")).await
@@ -14,33 +14,33 @@ async fn served(layer: &AuthLayer) -> Server {
 
 #[tokio::test]
 async fn cache_serves_only_its_share_of_requests() {
-    let world = World::new().await;
-    let token = world.token(json!({}));
-    world.mesh.verifier().verify(&token).await.unwrap();
+    let setup = TestNode::new().await;
+    let token = setup.token(json!({}));
+    setup.mesh.verifier().verify(&token).await.unwrap();
     for (share, verified) in [(0.0, 20), (0.5, 10), (1.0, 0)] {
-        let layer = world.mesh.layer().share(share).unwrap();
+        let layer = setup.mesh.layer().share(share).unwrap();
         let server = served(&layer).await;
-        let before = world.mesh.stats().counts;
+        let before = setup.mesh.stats().counts;
         for _ in 0..20 {
             assert_eq!(server.get("/", &token).await.status, 200);
         }
-        let after = world.mesh.stats().counts;
+        let after = setup.mesh.stats().counts;
         let stats = layer.guard().rollout().unwrap();
         assert_eq!(stats.drawn + stats.direct, 20);
         assert!(stats.direct.abs_diff(verified) <= 1, "{share}: {stats:?}");
         assert_eq!(after.verified - before.verified, stats.direct);
         assert_eq!(after.hits - before.hits, stats.drawn);
     }
-    assert!(world.mesh.layer().share(1.5).is_err());
+    assert!(setup.mesh.layer().share(1.5).is_err());
 }
 
 #[tokio::test]
 async fn shadow_mode_uses_the_uncached_result() {
-    let world = World::new().await;
-    let layer = world.mesh.layer().shadow();
+    let setup = TestNode::new().await;
+    let layer = setup.mesh.layer().shadow();
     let server = served(&layer).await;
-    let token = world.token(json!({}));
-    let verified = || world.mesh.stats().counts.verified;
+    let token = setup.token(json!({}));
+    let verified = || setup.mesh.stats().counts.verified;
     let before = verified();
     for _ in 0..5 {
         assert_eq!(server.get("/", &token).await.status, 200);
@@ -51,22 +51,22 @@ async fn shadow_mode_uses_the_uncached_result() {
     // The cache was empty for the first.
     assert_eq!((stats.compared, stats.differed), (4, 0));
 
-    world.revoke_alice().await;
+    setup.revoke_alice().await;
     assert_eq!(server.get("/", &token).await.problem(), "revoked");
-    assert_eq!(server.get("/", &world.forged()).await.status, 401);
+    assert_eq!(server.get("/", &setup.forged()).await.status, 401);
     assert_eq!(layer.guard().rollout().unwrap().differed, 0);
 }
 
 #[tokio::test]
 async fn shadow_mode_refuses_tokens_of_a_removed_key() {
-    let world = World::new().await;
-    let layer = world.mesh.layer().shadow().share(1.0).unwrap();
+    let setup = TestNode::new().await;
+    let layer = setup.mesh.layer().shadow().share(1.0).unwrap();
     let server = served(&layer).await;
-    let token = world.token(json!({}));
+    let token = setup.token(json!({}));
     assert_eq!(server.get("/", &token).await.status, 200);
-    world.issuer.new_key();
-    world.issuer.retire_old_keys();
-    world.mesh.refresh_keys(ISSUER).await.unwrap().unwrap();
+    setup.issuer.new_key();
+    setup.issuer.retire_old_keys();
+    setup.mesh.refresh_keys(ISSUER).await.unwrap().unwrap();
     assert_eq!(server.get("/", &token).await.status, 401, "`share` keeps shadow mode");
     assert_eq!(layer.guard().rollout().unwrap().drawn, 2);
 }

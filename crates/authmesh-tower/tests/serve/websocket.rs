@@ -9,11 +9,11 @@ use serde_json::json;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 
-use crate::serve::world::{Server, World};
+use crate::serve::setup::{Server, TestNode};
 
-async fn serve(world: &World, handler: MethodRouter) -> Server {
+async fn serve(setup: &TestNode, handler: MethodRouter) -> Server {
     let source = TokenSource::header().or_websocket();
-    Server::behind(world.mesh.layer().token_source(source), handler).await
+    Server::behind(setup.mesh.layer().token_source(source), handler).await
 }
 
 async fn open(server: &Server, protocols: &str) -> (String, TcpStream) {
@@ -34,7 +34,7 @@ async fn open(server: &Server, protocols: &str) -> (String, TcpStream) {
 
 #[tokio::test]
 async fn a_socket_closes_when_its_token_is_revoked() {
-    let world = World::new().await;
+    let setup = TestNode::new().await;
     let feed = async |auth: Auth, upgrade: WebSocketUpgrade| {
         upgrade.protocols(["feed.v1"]).on_upgrade(async move |mut socket| {
             let hello = format!("hello {}", auth.subject().unwrap());
@@ -43,8 +43,8 @@ async fn a_socket_closes_when_its_token_is_revoked() {
             socket.send(ended.code().into()).await.unwrap();
         })
     };
-    let server = serve(&world, any(feed)).await;
-    let token = world.token(json!({}));
+    let server = serve(&setup, any(feed)).await;
+    let token = setup.token(json!({}));
 
     let (head, mut socket) = open(&server, &format!("bearer, {token}, feed.v1")).await;
     assert!(head.starts_with("http/1.1 101 "), "{head}");
@@ -52,7 +52,7 @@ async fn a_socket_closes_when_its_token_is_revoked() {
     let mut frame = [0; 13];
     soon("the first frame", socket.read_exact(&mut frame)).await.unwrap();
     assert_eq!(&frame[2..], b"hello alice");
-    world.revoke_alice().await;
+    setup.revoke_alice().await;
     let mut rest = Vec::new();
     soon("the socket closes", socket.read_to_end(&mut rest)).await.unwrap();
     assert!(rest.windows(7).any(|part| part == b"revoked"), "{rest:?}");
@@ -65,14 +65,14 @@ async fn a_socket_closes_when_its_token_is_revoked() {
 
 #[tokio::test]
 async fn the_token_is_never_the_chosen_protocol() {
-    let world = World::new().await;
+    let setup = TestNode::new().await;
     let careless = async |_: Auth, request: axum::extract::Request| {
         let offered = request.headers()["sec-websocket-protocol"].to_str().unwrap();
         let token = offered.split(", ").nth(1).unwrap().to_owned();
         (http::StatusCode::OK, [("sec-websocket-protocol", token)])
     };
-    let server = serve(&world, any(careless)).await;
-    let protocols = format!("bearer, {}", world.token(json!({})));
+    let server = serve(&setup, any(careless)).await;
+    let protocols = format!("bearer, {}", setup.token(json!({})));
     for _ in 0..2 {
         let reply = server.request("GET /", &[("sec-websocket-protocol", &protocols)]).await;
         assert_eq!((reply.status, reply.header("sec-websocket-protocol")), (200, None));

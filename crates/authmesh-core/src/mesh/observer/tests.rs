@@ -23,7 +23,7 @@ const START: u64 = 1_800_000_000;
 const FAR: u64 = START + 40 * 3600;
 
 /// A cluster and a gossip hub in virtual time. The test kit's cannot be used: it links another build of this crate.
-struct World {
+struct ObservedCluster {
     cluster: Cluster,
     hub: Hub,
     clock: Arc<dyn Clock>,
@@ -31,7 +31,7 @@ struct World {
     addresses: Mutex<Vec<SocketAddr>>,
 }
 
-impl World {
+impl ObservedCluster {
     fn new() -> Self {
         let clock: Arc<dyn Clock> = Arc::new(TestClock::at(START));
         Self {
@@ -117,9 +117,9 @@ fn only_finding(report: &Report, kind: Inconsistency) -> super::Explained {
 /// The test adds a revocation without changing the counter that makes hits check the revocations again.
 #[tokio::test(start_paused = true)]
 async fn a_served_verdict_that_is_revoked_is_found() {
-    let world = World::new();
-    let site = world.node("a").await;
-    let token = world.issuer.token("alice");
+    let setup = ObservedCluster::new();
+    let site = setup.node("a").await;
+    let token = setup.issuer.token("alice");
     site.verifier().verify(&token).await.unwrap();
     assert!(is_consistent(&observe(&site).await));
 
@@ -181,8 +181,8 @@ fn incoming_request(from: &Node, request: &CheckRequest) -> (Asked, oneshot::Rec
 
 #[tokio::test(start_paused = true)]
 async fn rounds_and_responses_run_one_at_a_time() {
-    let world = World::new();
-    let [a, _b] = world.pair().await;
+    let setup = ObservedCluster::new();
+    let [a, _b] = setup.pair().await;
     let permit = a.0.observer.rounds.clone().try_acquire_owned().unwrap();
     assert_eq!(a.observe(full_observation()).await, Err(ObserveError::Busy));
     drop(permit);
@@ -199,8 +199,8 @@ async fn rounds_and_responses_run_one_at_a_time() {
 
 #[tokio::test(start_paused = true)]
 async fn the_settings_of_a_round_are_limited() {
-    let world = World::new();
-    let a = world.node("a").await;
+    let setup = ObservedCluster::new();
+    let a = setup.node("a").await;
     let node = a.node();
     let greedy = Observation::default()
         .sample(usize::MAX)
@@ -243,16 +243,16 @@ fn a_sample_is_fair() {
 
 #[tokio::test(start_paused = true)]
 async fn a_blind_node_responds_that_it_is_blind() {
-    let world = World::new();
-    let [a, b] = world.pair().await;
+    let setup = ObservedCluster::new();
+    let [a, b] = setup.pair().await;
     let request = CheckRequest {
         entries: vec![namer().entry("users", b"alice")],
         ..Default::default()
     };
     for is_blind in [false, true] {
         if is_blind {
-            world.cluster.set_up(false);
-            world.hub.cut(world.addresses()[0], world.addresses()[1], true);
+            setup.cluster.set_up(false);
+            setup.hub.cut(setup.addresses()[0], setup.addresses()[1], true);
             eventually("b is blind", || async { !b.health().coherent }).await;
         }
         let (incoming, receiver) = incoming_request(a.node(), &request);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{BUSY_TOKENS, LIFETIME, MAX_BACKOFF, ROUTE_MAX_AGE, STEP};
-use crate::rechecks::world::{Condition, Response, SECOND, SOFT_TIMEOUT};
+use crate::rechecks::setup::{Condition, Response, SECOND, SOFT_TIMEOUT};
 
 /// Times in tokens and in L2 are whole seconds.
 const ROUNDING: Duration = SECOND;

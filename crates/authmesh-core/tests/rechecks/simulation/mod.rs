@@ -13,7 +13,7 @@ use authmesh_test_support::rng::Rng;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::world::{Condition, SECOND, World, timed};
+use super::setup::{Condition, RecheckSetup, SECOND, timed};
 use crate::support::{Wire, pass};
 use checks::{Event, History, Request, Route, Tally};
 
@@ -55,20 +55,20 @@ fn every_promise_about_rechecks_holds() {
 }
 
 struct Simulation {
-    world: World,
+    setup: RecheckSetup,
     rng: Rng,
     nodes: Vec<(AuthMesh, Arc<Wire>)>,
     history: History,
 }
 
 async fn play(seed: u64) -> History {
-    let mut world = World::new();
-    world.rules = UpstreamRules::recheck_every(LIFETIME);
-    (world.rules.backoff_ceiling, world.rules.hard_timeout) = (MAX_BACKOFF, 3 * SECOND);
-    let tokens = (0..TOKENS).map(|n| world.token(&format!("user-{n}"), Duration::ZERO));
+    let mut setup = RecheckSetup::new();
+    setup.rules = UpstreamRules::recheck_every(LIFETIME);
+    (setup.rules.backoff_ceiling, setup.rules.hard_timeout) = (MAX_BACKOFF, 3 * SECOND);
+    let tokens = (0..TOKENS).map(|n| setup.token(&format!("user-{n}"), Duration::ZERO));
     let history = History::new(tokens.collect());
     let mut simulation = Simulation {
-        world,
+        setup,
         rng: Rng::new(seed, &[]),
         nodes: Vec::new(),
         history,
@@ -85,16 +85,16 @@ async fn play(seed: u64) -> History {
         simulation.send_requests(&mut requests);
         pass(STEP).await;
     }
-    let Simulation { world, mut history, .. } = simulation;
+    let Simulation { setup, mut history, .. } = simulation;
     history.requests = requests.join_all().await;
     history.requests.sort_by_key(|request| request.began);
-    history.responses = world.provider.with(|state| state.responses.clone());
+    history.responses = setup.provider.with(|state| state.responses.clone());
     history
 }
 
 impl Simulation {
     async fn start_node(&self, node: usize) -> (AuthMesh, Arc<Wire>) {
-        let (mesh, wire) = self.world.node_with_faulty_wire(&format!("node-{node}")).await;
+        let (mesh, wire) = self.setup.node_with_faulty_wire(&format!("node-{node}")).await;
         assert!(mesh.wait_for_keys(SECOND).await);
         (mesh, wire)
     }
@@ -120,7 +120,7 @@ impl Simulation {
             _ => Event::HealRedis,
         };
         self.history.events.push((Instant::now(), event));
-        let provider = &self.world.provider;
+        let provider = &self.setup.provider;
         match event {
             Event::Disable(token) => provider.disable(&self.history.tokens[token]),
             Event::Enable(token) => provider.enable(&self.history.tokens[token]),

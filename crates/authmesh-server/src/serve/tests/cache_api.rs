@@ -15,16 +15,16 @@ impl CacheApiClient {
     }
 }
 
-async fn client() -> (World, CacheApiClient) {
-    let world = World::new(&[]).await;
+async fn client() -> (TestServer, CacheApiClient) {
+    let setup = TestServer::new(&[]).await;
     let credential = Credential::new(Secret::new(CREDENTIAL).unwrap());
-    let router = cache::router(world.mesh.clone(), credential, Limits::default());
-    (world, CacheApiClient(router))
+    let router = cache::router(setup.mesh.clone(), credential, Limits::default());
+    (setup, CacheApiClient(router))
 }
 
 #[tokio::test]
 async fn values_are_kept_as_they_were_sent() {
-    let (world, client) = client().await;
+    let (setup, client) = client().await;
     let value = "{ \"b\": 1.0, \"a\": 12345678901234567890123, \"\u{fc}\": \"\\n\" }";
     assert_eq!(client.send("GET", "p/a%2Fb", &[], "").await.0, 404);
     assert_eq!(
@@ -33,7 +33,7 @@ async fn values_are_kept_as_they_were_sent() {
     );
     assert_eq!(client.send("GET", "p/a%2Fb", &[], "").await, (200, value.to_owned()));
     // Another service in Rust can read it.
-    let same = world.mesh.cache::<Box<serde_json::value::RawValue>>(
+    let same = setup.mesh.cache::<Box<serde_json::value::RawValue>>(
         authmesh_core::Namespace::new("p").lifetime(Duration::from_secs(86_400)),
     );
     assert_eq!(same.unwrap().get("a/b").await.unwrap().get(), value);
@@ -64,7 +64,7 @@ async fn values_are_kept_as_they_were_sent() {
 
 #[tokio::test]
 async fn invalid_requests_change_nothing() {
-    let (world, client) = client().await;
+    let (setup, client) = client().await;
     assert_eq!(client.send("PUT", "p/k", &[], "1").await.0, 204);
     let long = format!("\"{}\"", "x".repeat(256 << 10));
     for (method, path, body, expected) in [
@@ -91,7 +91,7 @@ async fn invalid_requests_change_nothing() {
     assert_eq!(call(&client.0, "GET", "/v1/cache/p/k", &[], "").await.status(), 401);
     assert_eq!(client.send("GET", "p/k", &[], "").await, (200, "1".to_owned()));
 
-    world.cluster.set_up(false);
+    setup.cluster.set_up(false);
     assert_eq!(client.send("POST", "p/n/increment", &[], "").await.0, 503);
     assert_eq!(client.send("PUT", "p/x", &[("If-None-Match", "*")], "1").await.0, 503);
 }

@@ -83,11 +83,11 @@ async fn status(router: &Router, headers: &[(&str, &str)]) -> u16 {
 
 #[tokio::test]
 async fn a_removed_operator_loses_all_rights() {
-    let (world, files) = (World::new(&[]).await, WatchedFiles::default());
+    let (setup, files) = (TestServer::new(&[]).await, WatchedFiles::default());
     let mut operators = MountedFile::new(&format!("{ANN}\n{BEN}\n"));
     let config = with_file("ADMIN_OPERATORS_FILE", &operators.path(), &[]);
     let access = load_access(&config, &files).unwrap();
-    let router = admin_router(service_for(&world.mesh), access, files);
+    let router = admin_router(service_for(&setup.mesh), access, files);
     let page = sign_in(&router, "the-credential-of-ben").await.unwrap();
     let page = page.each_ref().map(|(name, value)| (*name, value.as_str()));
     let [ann, ben, carl] = ["ann", "ben", "carl"].map(|name| format!("Bearer the-credential-of-{name}"));
@@ -125,14 +125,14 @@ async fn a_removed_operator_loses_all_rights() {
 
 #[tokio::test]
 async fn credentials_of_the_listeners_can_be_replaced() {
-    let (world, files) = (World::new(&[]).await, WatchedFiles::default());
+    let (setup, files) = (TestServer::new(&[]).await, WatchedFiles::default());
     let mut file = MountedFile::new("the-former-credential");
     let config = with_file("ADMIN_TOKEN_FILE", &file.path(), &[]);
     let access = load_access(&config, &files).unwrap();
     let cache = [("CACHE_API_LISTEN", "127.0.0.1:1")];
     let config = with_file("CACHE_API_TOKEN_FILE", &file.path(), &cache);
     let cache = Credential::for_cache_api(&config, config.cache_api.token.as_ref().unwrap(), &files);
-    let router = admin_router(service_for(&world.mesh), access, files.clone());
+    let router = admin_router(service_for(&setup.mesh), access, files.clone());
     let accepts = async |credential| (sign_in(&router, credential).await.is_some(), cache.matches(credential));
     assert_eq!(accepts("the-former-credential").await, (true, true));
     file.replace("the-present-credential\n").await;

@@ -81,13 +81,13 @@ async fn debug_lines_say_hit_or_miss_and_why() {
         .with_writer(log.clone())
         .finish();
     let _guard = subscribe(subscriber);
-    let world = World::new(&[]).await;
-    let token = world.token("alice", "read");
+    let setup = TestServer::new(&[]).await;
+    let token = setup.token("alice", "read");
     for _ in 0..2 {
-        assert_eq!(world.code(Some(&token), &[]).await, 200);
+        assert_eq!(setup.code(Some(&token), &[]).await, 200);
     }
-    world.admin("POST", "/v1/clear", "").await;
-    assert_eq!(world.code(Some(&token), &[]).await, 200);
+    setup.admin("POST", "/v1/clear", "").await;
+    assert_eq!(setup.code(Some(&token), &[]).await, 200);
     let lines = log.with("authmesh::verify: ");
     let expected = [
         ("miss", "why=\"no cached verdict\""),
@@ -101,9 +101,9 @@ async fn debug_lines_say_hit_or_miss_and_why() {
     assert!(!log.text().contains(&token));
 }
 
-async fn coherent(world: &World) {
+async fn coherent(setup: &TestServer) {
     let coherent = async {
-        while world.get("/v1/health").await.1["coherent"] != true {
+        while setup.get("/v1/health").await.1["coherent"] != true {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
@@ -113,18 +113,18 @@ async fn coherent(world: &World) {
 #[tokio::test]
 async fn redis_outages_log_one_line_at_start_and_end() {
     let (log, _guard) = CapturedLog::begin();
-    let world = World::new(&[]).await;
+    let setup = TestServer::new(&[]).await;
     // A node that has not read the log yet cannot notice that it lost data.
-    coherent(&world).await;
-    world.cluster.set_up(false);
+    coherent(&setup).await;
+    setup.cluster.set_up(false);
     let blind = log.line("problem=\"blind\" cause=\"unavailable").await;
     assert!(blind.contains(" WARN "), "{blind}");
     // It comes back empty, like a Redis without persistence.
-    world.cluster.wipe();
-    world.cluster.set_up(true);
+    setup.cluster.wipe();
+    setup.cluster.set_up(true);
     log.line("is coherent again").await;
     log.line("Redis lost data").await;
-    coherent(&world).await;
+    coherent(&setup).await;
     // On a machine that stalls, the node is blind more than once.
     let mut changes = log.with("authmesh::reports::coherence");
     changes.retain(|line| !(line.contains(" WARN ") && line.contains("seconds=")));
@@ -142,13 +142,13 @@ async fn redis_outages_log_one_line_at_start_and_end() {
 #[tokio::test]
 async fn audit_lines_are_complete_and_cannot_be_forged() {
     let (log, _guard) = CapturedLog::begin();
-    let world = World::new(&[]).await;
+    let setup = TestServer::new(&[]).await;
     let order = json!({
         "subject": "alice",
         "by": "bob\n2026-01-01T00:00:00Z  INFO authmesh::audit: revoked whom=\"carol\"",
         "why": format!("leaked: {LEAKED}"),
     });
-    let (status, _) = world.admin("POST", "/v1/revocations", &order.to_string()).await;
+    let (status, _) = setup.admin("POST", "/v1/revocations", &order.to_string()).await;
     assert_eq!(status, 200);
     let revoked = log.line("revoked").await;
     for part in [
@@ -162,16 +162,16 @@ async fn audit_lines_are_complete_and_cannot_be_forged() {
     }
     assert_eq!(log.with("revoked").len(), 1, "{}", log.text());
 
-    world.admin("POST", "/v1/clear", "").await;
+    setup.admin("POST", "/v1/clear", "").await;
     let clear = log.line("POST /v1/clear").await;
     assert!(
         clear.contains("admin action") && clear.contains("status=200"),
         "{clear}"
     );
-    world.admin("POST", "/v1/revocations", "{}").await;
+    setup.admin("POST", "/v1/revocations", "{}").await;
     let refused = log.line("problem=\"revocation\"").await;
     assert!(refused.contains("status=400"), "{refused}");
-    world.admin("GET", "/v1/stats", "").await;
+    setup.admin("GET", "/v1/stats", "").await;
     assert_eq!(log.with("/v1/stats"), Vec::<String>::new(), "reads are not logged");
     assert!(!log.text().contains(LEAKED) && !log.text().contains(CREDENTIAL));
 }
@@ -179,11 +179,11 @@ async fn audit_lines_are_complete_and_cannot_be_forged() {
 #[tokio::test]
 async fn wrong_admin_credentials_are_logged_with_a_limit() {
     let (log, _guard) = CapturedLog::begin();
-    let world = World::new(&[]).await;
+    let setup = TestServer::new(&[]).await;
     for guess in 0..50 {
         let request = Request::get("/v1/stats").header("Authorization", format!("Bearer guess-{guess}"));
         let request = request.body(Body::empty()).unwrap();
-        assert_eq!(world.admin.clone().oneshot(request).await.unwrap().status(), 401);
+        assert_eq!(setup.admin.clone().oneshot(request).await.unwrap().status(), 401);
     }
     let lines = log.with("rejected a request to the admin API");
     assert_eq!(lines.len(), 10);
@@ -192,7 +192,7 @@ async fn wrong_admin_credentials_are_logged_with_a_limit() {
         "{}",
         lines[0]
     );
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
     let left_out = log.line("left_out=40").await;
     assert!(left_out.contains("authmesh::audit"), "{left_out}");
     assert!(!log.text().contains("guess-"));
@@ -201,19 +201,19 @@ async fn wrong_admin_credentials_are_logged_with_a_limit() {
 #[tokio::test]
 async fn rejected_tokens_are_logged_by_reason_but_not_shown() {
     let (log, _guard) = CapturedLog::begin();
-    let world = World::new(&[]).await;
+    let setup = TestServer::new(&[]).await;
     let claims = DevClaims {
         aud: "another-api".into(),
         ..DevClaims::default()
     };
-    let token = world.issue(&claims);
+    let token = setup.issue(&claims);
     let original = [
         ("X-Forwarded-Method", "POST"),
         ("X-Forwarded-Host", "shop.example"),
         ("X-Forwarded-Uri", "/orders?key=secret"),
     ];
     for _ in 0..5 {
-        assert_eq!(world.verify(Some(&token), &original).await.status(), 401);
+        assert_eq!(setup.verify(Some(&token), &original).await.status(), 401);
     }
     let lines = log.with("a request was rejected");
     assert_eq!(lines.len(), 1, "{}", log.text());
@@ -228,9 +228,9 @@ async fn rejected_tokens_are_logged_by_reason_but_not_shown() {
     ] {
         assert!(lines[0].contains(part), "{part} is not in {}", lines[0]);
     }
-    world.verify(None, &original).await;
+    setup.verify(None, &original).await;
     assert_eq!(log.with("reason=\"no-credential\"").len(), 1, "the limit is per reason");
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
     log.line("left_out=4").await;
     assert!(!log.text().contains(&token) && !log.text().contains("secret"));
 }

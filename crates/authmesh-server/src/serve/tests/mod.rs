@@ -36,7 +36,7 @@ use crate::dev::issuer::{DevAlg, DevClaims, DevIssuer};
 const ISSUER: &str = "http://127.0.0.1:1";
 const CREDENTIAL: &str = "a-credential-of-the-admin-api";
 
-struct World {
+struct TestServer {
     issuer: DevIssuer,
     cluster: Arc<Cluster>,
     mesh: AuthMesh,
@@ -45,7 +45,7 @@ struct World {
     admin: Router,
 }
 
-impl World {
+impl TestServer {
     /// Starts a node with additional settings, given as variables without their prefix.
     async fn new(settings: &[(&str, &str)]) -> Self {
         let base = [
@@ -255,7 +255,7 @@ fn subscribe(subscriber: impl Into<tracing::Dispatch>) -> tracing::subscriber::D
 
 #[tokio::test]
 async fn the_first_matching_route_decides() {
-    let world = World::new(&[
+    let setup = TestServer::new(&[
         ("ROUTES_0_PATH", "/admin"),
         ("ROUTES_0_HOST", "shop.example"),
         ("ROUTES_0_METHODS", "POST,DELETE"),
@@ -267,9 +267,9 @@ async fn the_first_matching_route_decides() {
     ])
     .await;
     let (reader, writer, unscoped) = (
-        world.token("r", "read"),
-        world.token("w", "write audit"),
-        world.token("n", ""),
+        setup.token("r", "read"),
+        setup.token("w", "write audit"),
+        setup.token("n", ""),
     );
     let cases = [
         (&reader, "POST", "shop.example", "/admin/x", 403),
@@ -282,51 +282,51 @@ async fn the_first_matching_route_decides() {
         (&unscoped, "GET", "x", "/elsewhere", 200),
     ];
     for (token, method, host, uri, expected) in cases {
-        let code = world.code_for(Some(token), method, host, uri).await;
+        let code = setup.code_for(Some(token), method, host, uri).await;
         assert_eq!(code, expected, "{method} {host} {uri}");
     }
-    let public = world.verify(None, &[("X-Forwarded-Uri", "/public/page")]).await;
+    let public = setup.verify(None, &[("X-Forwarded-Uri", "/public/page")]).await;
     assert_eq!((public.status().as_u16(), header(&public, "X-Auth-Subject")), (200, ""));
-    assert_eq!(world.code(None, &[("X-Forwarded-Uri", "/private")]).await, 401);
+    assert_eq!(setup.code(None, &[("X-Forwarded-Uri", "/private")]).await, 401);
     let without_method = [("X-Forwarded-Uri", "/admin"), ("X-Forwarded-Host", "shop.example")];
-    let lacking = world.verify(Some(&reader), &without_method).await;
+    let lacking = setup.verify(Some(&reader), &without_method).await;
     assert_eq!(lacking.status(), 403, "a missing method may be any method");
     assert!(header(&lacking, "WWW-Authenticate").ends_with("error=\"insufficient_scope\", error_description=\"the token does not have the required scopes\", scope=\"write audit\""));
 }
 
 #[tokio::test]
 async fn routes_require_the_path_of_the_request() {
-    let world = World::new(&[("ROUTES_0_PATH", "/admin"), ("ROUTES_0_SCOPES", "admin")]).await;
-    let token = world.token("alice", "read");
+    let setup = TestServer::new(&[("ROUTES_0_PATH", "/admin"), ("ROUTES_0_SCOPES", "admin")]).await;
+    let token = setup.token("alice", "read");
     for (headers, expected) in [
         (&[][..], 400),
         (&[("X-Forwarded-Uri", "/orders"), ("X-Original-URI", "/admin")], 400),
         (&[("X-Original-URI", "/orders")], 200),
     ] {
-        assert_eq!(world.code(Some(&token), headers).await, expected, "{headers:?}");
+        assert_eq!(setup.code(Some(&token), headers).await, expected, "{headers:?}");
     }
 }
 
 #[tokio::test]
 async fn cookies_are_only_read_if_configured() {
-    let world = World::new(&[("SERVER_COOKIE", "session")]).await;
-    let token = world.token("alice", "read");
+    let setup = TestServer::new(&[("SERVER_COOKIE", "session")]).await;
+    let token = setup.token("alice", "read");
     let cookie = format!("theme=dark; session={token}");
-    assert_eq!(world.code(None, &[("Cookie", &cookie)]).await, 200);
-    let plain = World::new(&[]).await;
+    assert_eq!(setup.code(None, &[("Cookie", &cookie)]).await, 200);
+    let plain = TestServer::new(&[]).await;
     assert_eq!(plain.code(None, &[("Cookie", &cookie)]).await, 401);
 }
 
 #[tokio::test]
 async fn only_sensitive_routes_reject_requests_while_blind() {
-    let world = World::new(&[("ROUTES_0_PATH", "/pay"), ("ROUTES_0_SENSITIVE", "true")]).await;
-    let token = world.token("alice", "read");
+    let setup = TestServer::new(&[("ROUTES_0_PATH", "/pay"), ("ROUTES_0_SENSITIVE", "true")]).await;
+    let token = setup.token("alice", "read");
     let pay = [("X-Forwarded-Uri", "/pay")];
-    assert_eq!(world.code(Some(&token), &pay).await, 200);
+    assert_eq!(setup.code(Some(&token), &pay).await, 200);
     let until = async |served: bool| {
         let deadline = tokio::time::Instant::now() + Duration::from_secs(15);
         loop {
-            let response = world.verify(Some(&token), &pay).await;
+            let response = setup.verify(Some(&token), &pay).await;
             if (response.status() == StatusCode::OK) == served {
                 return response;
             }
@@ -334,24 +334,24 @@ async fn only_sensitive_routes_reject_requests_while_blind() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    world.cluster.set_up(false);
+    setup.cluster.set_up(false);
     let refused = until(false).await;
     assert_eq!(refused.status(), 503);
     assert!(!header(&refused, "Retry-After").is_empty());
-    let served = world.verify(Some(&token), &[("X-Forwarded-Uri", "/orders")]).await;
+    let served = setup.verify(Some(&token), &[("X-Forwarded-Uri", "/orders")]).await;
     assert_eq!(
         (served.status().as_u16(), header(&served, "X-Authmesh-Outcome")),
         (200, "blind")
     );
     assert!(!header(&served, "X-Authmesh-Blind-For").is_empty());
-    assert_eq!(world.get("/v1/health").await.1["status"], "blind");
-    world.cluster.set_up(true);
+    assert_eq!(setup.get("/v1/health").await.1["status"], "blind");
+    setup.cluster.set_up(true);
     until(true).await;
 }
 
 #[tokio::test]
 async fn admin_api_explains_invalid_requests() {
-    let world = World::new(&[]).await;
+    let setup = TestServer::new(&[]).await;
     let cases = [
         ("/v1/revocations", "{}", 400, "revocation"),
         ("/v1/revocations", r#"{"subject":"a","jti":"b"}"#, 400, "revocation"),
@@ -381,7 +381,7 @@ async fn admin_api_explains_invalid_requests() {
         ("/v1/stats", "{}", 405, "method-not-allowed"),
     ];
     for (path, body, status, code) in cases {
-        let (got, problem) = world.admin("POST", path, body).await;
+        let (got, problem) = setup.admin("POST", path, body).await;
         assert_eq!(got, status, "{path} {body}: {problem}");
         assert_eq!(
             problem["type"],
@@ -391,32 +391,32 @@ async fn admin_api_explains_invalid_requests() {
         assert!(!problem["detail"].as_str().unwrap().contains("garbage"));
     }
     for credential in ["", "Bearer wrong", "Basic x", &format!("Bearer {CREDENTIAL}x")] {
-        let response = call(&world.admin, "GET", "/v1/stats", &[("Authorization", credential)], "").await;
+        let response = call(&setup.admin, "GET", "/v1/stats", &[("Authorization", credential)], "").await;
         assert_eq!(response.status(), 401, "{credential}");
     }
 }
 
 #[tokio::test]
 async fn operators_act_on_a_token() {
-    let world = World::new(&[]).await;
-    let token = world.token("alice", "read");
-    assert_eq!(world.code(Some(&token), &[]).await, 200);
+    let setup = TestServer::new(&[]).await;
+    let token = setup.token("alice", "read");
+    assert_eq!(setup.code(Some(&token), &[]).await, 200);
     let this = json!({ "token": token });
     let committed = json!({ "state": "committed" });
     for (path, body) in [("/v1/invalidations", &this), ("/v1/clear", &json!({}))] {
-        assert_eq!(world.post(path, body.clone()).await.1, committed, "{path}");
-        let again = world.verify(Some(&token), &[]).await;
+        assert_eq!(setup.post(path, body.clone()).await.1, committed, "{path}");
+        let again = setup.verify(Some(&token), &[]).await;
         assert_eq!(header(&again, "X-Authmesh-Outcome"), "verified", "{path}");
     }
-    let refreshed = world.admin("POST", "/v1/keys/refresh", "").await.1;
+    let refreshed = setup.admin("POST", "/v1/keys/refresh", "").await.1;
     assert_eq!(refreshed["issuers"][0]["refreshed"], true);
     let order = json!({ "token": token, "why": "test" });
-    let receipt = world.revoke(order).await.1;
+    let receipt = setup.revoke(order).await.1;
     assert_eq!(
         (&receipt["state"], &receipt["scope"]),
         (&json!("committed"), &json!("token"))
     );
-    let explained = world.post("/v1/explain", this).await.1;
+    let explained = setup.post("/v1/explain", this).await.1;
     assert_eq!(
         (&explained["decision"], &explained["revoked"]["why"]),
         (&json!("refused"), &json!("test"))
@@ -425,14 +425,14 @@ async fn operators_act_on_a_token() {
 
 #[tokio::test]
 async fn metrics_count_events() {
-    let world = World::new(&[]).await;
-    let token = world.token("alice", "read");
+    let setup = TestServer::new(&[]).await;
+    let token = setup.token("alice", "read");
     for _ in 0..3 {
-        assert_eq!(world.code(Some(&token), &[]).await, 200);
+        assert_eq!(setup.code(Some(&token), &[]).await, 200);
     }
-    world.mesh.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
-    assert_eq!(world.code(Some(&token), &[]).await, 401);
-    let text = world.metrics().await;
+    setup.mesh.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
+    assert_eq!(setup.code(Some(&token), &[]).await, 401);
+    let text = setup.metrics().await;
     for line in [
         "authmesh_verify_answers_total{level=\"source\",node=\"n1\",outcome=\"verified\"} 1",
         "authmesh_verify_answers_total{level=\"l1\",node=\"n1\",outcome=\"hit\"} 2",

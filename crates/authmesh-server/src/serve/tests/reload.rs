@@ -11,7 +11,7 @@ use crate::serve::run::config_reload::ConfigReloader;
 const ADMIN_ROUTE: &str = "[[routes]]\npath = \"/admin\"\nscopes = \"admin\"\n";
 
 struct ReloadFixture {
-    world: World,
+    setup: TestServer,
     file: MountedFile,
 }
 
@@ -21,13 +21,13 @@ fn config_text(more: &str) -> String {
 
 impl ReloadFixture {
     async fn new(has_key_ring: bool) -> Self {
-        let (world, file) = (World::new(&[]).await, MountedFile::new(&config_text("")));
+        let (setup, file) = (TestServer::new(&[]).await, MountedFile::new(&config_text("")));
         let mut started_with = Config::load(Some(&file.path()), std::iter::empty()).unwrap();
         // As if it came from the state directory.
         started_with.config.cluster.key_ring_file = has_key_ring.then(|| "key-ring.toml".into());
         let (forward, mesh, files) = (
-            Arc::clone(&world.forward_state),
-            world.mesh.clone(),
+            Arc::clone(&setup.forward_state),
+            setup.mesh.clone(),
             WatchedFiles::default(),
         );
         files.report_to(&mesh);
@@ -37,7 +37,7 @@ impl ReloadFixture {
             mesh,
         }
         .watch(&file.path(), Vec::new(), &files);
-        Self { world, file }
+        Self { setup, file }
     }
 
     async fn change(&mut self, more: &str) {
@@ -45,14 +45,14 @@ impl ReloadFixture {
     }
 
     async fn admin_status(&self) -> u16 {
-        let token = self.world.token("alice", "read");
-        self.world.code_for(Some(&token), "GET", "shop.example", "/admin").await
+        let token = self.setup.token("alice", "read");
+        self.setup.code_for(Some(&token), "GET", "shop.example", "/admin").await
     }
 
     async fn follow(&self, name: &str) -> Response<Body> {
-        let basic = basic(name, &self.world.mesh.follower_secret(name));
+        let basic = basic(name, &self.setup.mesh.follower_secret(name));
         call(
-            &self.world.forward,
+            &self.setup.forward,
             "GET",
             "/follow?v=1",
             &[("Authorization", &basic)],
@@ -62,18 +62,18 @@ impl ReloadFixture {
     }
 
     async fn introspect(&self, name: &str) -> u16 {
-        let basic = basic(name, &self.world.mesh.client_secret(name));
+        let basic = basic(name, &self.setup.mesh.client_secret(name));
         let headers = [
             ("Authorization", &*basic),
             ("Content-Type", "application/x-www-form-urlencoded"),
         ];
-        let response = call(&self.world.forward, "POST", "/introspect", &headers, "token=x").await;
+        let response = call(&self.setup.forward, "POST", "/introspect", &headers, "token=x").await;
         response.status().as_u16()
     }
 
     #[track_caller]
     fn assert_problem(&self, kind: &str, part: &str) {
-        let causes = causes(&self.world.mesh, kind);
+        let causes = causes(&self.setup.mesh, kind);
         assert!(matches!(&causes[..], [cause] if cause.contains(part)), "{causes:?}");
     }
 }
@@ -88,7 +88,7 @@ async fn routes_change_unless_the_file_is_invalid() {
     assert_eq!(node.admin_status().await, 200);
     node.change(ADMIN_ROUTE).await;
     assert_eq!(node.admin_status().await, 403);
-    assert_eq!(node.world.get("/v1/routes").await.1["routes"][0]["path"], "/admin");
+    assert_eq!(node.setup.get("/v1/routes").await.1["routes"][0]["path"], "/admin");
 
     for (mistake, named) in [
         ("[[routes]", "is not valid TOML"),
@@ -100,7 +100,7 @@ async fn routes_change_unless_the_file_is_invalid() {
     }
     node.change("").await;
     assert_eq!(node.admin_status().await, 200);
-    assert_eq!(causes(&node.world.mesh, "file_unusable"), [""; 0]);
+    assert_eq!(causes(&node.setup.mesh, "file_unusable"), [""; 0]);
 }
 
 #[tokio::test]
@@ -112,12 +112,12 @@ async fn a_change_that_needs_a_restart_does_not_hold_up_routes() {
     .await;
     assert_eq!(node.admin_status().await, 403);
     node.assert_problem("restart_needed", "for cluster.when_blind, server.drain");
-    let routes = node.world.get("/v1/routes").await.1;
+    let routes = node.setup.get("/v1/routes").await.1;
     assert_eq!(routes["routes"][0]["serves_blind_seconds"], Value::Null, "{routes}");
 
     // The same value as the default is not a change.
     node.change("server.drain = \"5s\"").await;
-    assert_eq!(causes(&node.world.mesh, "restart_needed"), [""; 0]);
+    assert_eq!(causes(&node.setup.mesh, "restart_needed"), [""; 0]);
 }
 
 #[tokio::test]
@@ -169,5 +169,5 @@ async fn only_the_stream_of_a_removed_follower_is_closed() {
     node.change("server.followers = \"stock\"").await;
     assert_eq!([readers[0].is_finished(), readers[1].is_finished()], [true, false]);
     assert_eq!(node.follow("orders").await.status(), 401);
-    assert_eq!(node.world.get("/v1/followers").await.1["followers"][0]["name"], "stock");
+    assert_eq!(node.setup.get("/v1/followers").await.1["followers"][0]["name"], "stock");
 }

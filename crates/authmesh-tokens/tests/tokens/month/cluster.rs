@@ -12,7 +12,7 @@ use tokio::time::{advance, sleep};
 
 use super::Safeguard;
 use super::database::{Database, Link};
-use crate::world::{AUDIENCE, ISSUER};
+use crate::setup::{AUDIENCE, ISSUER};
 
 const START_TIME: u64 = 1_800_000_000;
 /// How long nodes need after a sleep, until all are coherent and have read the signing keys.

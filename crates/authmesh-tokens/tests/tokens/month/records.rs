@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use super::Violation;
 use super::plan::DAY;
 use super::users::{ExpectedToken, Outcome, Session, Users, refusal};
-use crate::world::ISSUER;
+use crate::setup::ISSUER;
 
 const API_KEYS: &str = "https://auth.example.com/api-keys";
 /// How long a revoked token may still be accepted: the lease of a node, and the way there.

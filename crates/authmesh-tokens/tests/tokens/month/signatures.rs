@@ -8,8 +8,8 @@ use tokio::time::sleep;
 use super::Violation;
 use super::plan::DAY;
 use super::users::{Outcome, Signed, Users};
+use crate::setup::AUDIENCE;
 use crate::signing::kid;
-use crate::world::AUDIENCE;
 
 /// By how much the clock of a node may be wrong, a second for rounding included: `leeway`.
 const LEEWAY: u64 = 28;

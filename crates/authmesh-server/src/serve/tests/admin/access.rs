@@ -7,8 +7,8 @@ const READER: &str = "the-credential-of-a-dashboard";
 const SUPPORT: &str = "the-credential-of-the-support";
 
 /// An admin API with the operators "dash" (read) and "support" (revoke), and the admin token.
-async fn with_operators() -> (World, Router) {
-    let world = World::new(&[]).await;
+async fn with_operators() -> (TestServer, Router) {
+    let setup = TestServer::new(&[]).await;
     let operators = format!("dash:read:{READER},support:revoke:{SUPPORT}");
     let config = config(&[
         ("ISSUERS_0_URL", "https://issuer.test"),
@@ -16,13 +16,13 @@ async fn with_operators() -> (World, Router) {
         ("ADMIN_OPERATORS", &operators),
     ]);
     let access = AdminAccess::new(Some(Secret::new(CREDENTIAL).unwrap()), &config.operators).unwrap();
-    let router = admin_router(service_for(&world.mesh), Arc::new(access), WatchedFiles::default());
-    (world, router)
+    let router = admin_router(service_for(&setup.mesh), Arc::new(access), WatchedFiles::default());
+    (setup, router)
 }
 
 #[tokio::test]
 async fn an_operator_may_do_what_the_role_allows() {
-    let (world, router) = with_operators().await;
+    let (setup, router) = with_operators().await;
     let order = r#"{"subject":"alice","by":"jane"}"#;
     for (credential, reads, revokes, clears) in [
         (READER, 200, 403, 403),
@@ -42,7 +42,7 @@ async fn an_operator_may_do_what_the_role_allows() {
         assert_eq!(status("POST", "/v1/clear", "").await, clears, "{credential}");
     }
     // The newest author stands: a named operator cannot hide behind another name.
-    let (_, found) = world.post("/v1/marks/explain", json!({"subject": "alice"})).await;
+    let (_, found) = setup.post("/v1/marks/explain", json!({"subject": "alice"})).await;
     let by = found["marks"][0]["by"].as_str().unwrap().to_owned();
     assert!(["support: jane", "jane"].contains(&by.as_str()), "{by}");
 }

@@ -6,18 +6,18 @@ use http::Request;
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 
-use crate::serve::tests::{CREDENTIAL, ISSUER, World, header, now};
+use crate::serve::tests::{CREDENTIAL, ISSUER, TestServer, header, now};
 
 const BULK: &str = "/v1/revocations/bulk";
 
 #[tokio::test]
 async fn bulk_revocations_report_how_many_are_committed() {
-    let world = World::new(&[]).await;
-    let token = world.token("user-299", "read");
+    let setup = TestServer::new(&[]).await;
+    let token = setup.token("user-299", "read");
     let list: Vec<Value> = (0..300)
         .map(|n| json!({ "subject": format!("user-{n}"), "why": "leak" }))
         .collect();
-    let (status, mut done) = world.post(BULK, json!(list)).await;
+    let (status, mut done) = setup.post(BULK, json!(list)).await;
     let receipts = done.as_object_mut().unwrap().remove("receipts").unwrap();
     assert_eq!((&receipts[299]["at"], &receipts[300]), (&json!(299), &Value::Null));
     assert_eq!(
@@ -27,14 +27,14 @@ async fn bulk_revocations_report_how_many_are_committed() {
             json!({ "committed": 300, "everywhere": 300, "missing": [], "doubtful": 0, "provider": false })
         )
     );
-    assert_eq!(world.code(Some(&token), &[]).await, 401);
-    assert_eq!(world.post(BULK, json!([])).await.1["committed"], 0);
+    assert_eq!(setup.code(Some(&token), &[]).await, 401);
+    assert_eq!(setup.post(BULK, json!([])).await.1["committed"], 0);
 }
 
 #[tokio::test]
 async fn a_bulk_request_has_the_same_receipts_as_a_batch() {
-    let world = World::new(&[]).await;
-    assert_eq!(world.code(Some(&world.token("alice", "read")), &[]).await, 200);
+    let setup = TestServer::new(&[]).await;
+    assert_eq!(setup.code(Some(&setup.token("alice", "read")), &[]).await, 200);
     // The ID of a session in the token records begins with its expiry.
     let (expiry, cutoff) = ((now() + 3600) * 1000, now() - 1);
     let record_id = format!("{:08x}-{:04x}-8000-8000-000000000000", expiry >> 16, expiry & 0xffff);
@@ -46,8 +46,8 @@ async fn a_bulk_request_has_the_same_receipts_as_a_batch() {
         json!({ "jti": "j1" }),
     ];
     list.iter_mut().for_each(|entry| entry["not_before"] = cutoff.into());
-    let batch = world.revoke(json!(list)).await.1;
-    let bulk = world.post(BULK, json!(list)).await.1;
+    let batch = setup.revoke(json!(list)).await.1;
+    let bulk = setup.post(BULK, json!(list)).await.1;
     // These fields depend on when the request is made.
     let comparable = |response: &Value| {
         let mut receipts = response["receipts"].as_array().unwrap().clone();
@@ -70,7 +70,7 @@ async fn a_bulk_request_has_the_same_receipts_as_a_batch() {
 
 #[tokio::test]
 async fn invalid_bulk_requests_revoke_nothing() {
-    let world = World::new(&[]).await;
+    let setup = TestServer::new(&[]).await;
     let alice = json!({ "subject": "alice" });
     for (path, body, problem) in [
         ("?rate=0", json!([alice]), "query"),
@@ -87,25 +87,25 @@ async fn invalid_bulk_requests_revoke_nothing() {
         ("", json!([alice, { "client": "dev-client" }]), "confirmation"),
         ("", json!([alice, { "subject": "" }]), "bad-value"),
     ] {
-        let (_, found) = world.post(&format!("{BULK}{path}"), body).await;
+        let (_, found) = setup.post(&format!("{BULK}{path}"), body).await;
         assert_eq!(
             found["type"],
             format!("https://authmesh.dev/problems/{problem}"),
             "{found}"
         );
     }
-    assert_eq!(world.get("/v1/stats").await.1["marks"], 0);
+    assert_eq!(setup.get("/v1/stats").await.1["marks"], 0);
 }
 
 #[tokio::test]
 async fn transient_problems_say_when_to_retry() {
-    let world = World::new(&[]).await;
-    world.mesh.shutdown().await;
-    let refused = world.mesh.revoke(Subject::new(ISSUER, "alice")).await;
+    let setup = TestServer::new(&[]).await;
+    setup.mesh.shutdown().await;
+    let refused = setup.mesh.revoke(Subject::new(ISSUER, "alice")).await;
     assert!(refused.is_err());
     let request = Request::post(BULK).header("Authorization", format!("Bearer {CREDENTIAL}"));
     let request = request.body(Body::from(r#"[{"subject":"alice"}]"#)).unwrap();
-    let response = world.admin.clone().oneshot(request).await.unwrap();
+    let response = setup.admin.clone().oneshot(request).await.unwrap();
     assert_eq!(
         (response.status().as_u16(), header(&response, "Retry-After")),
         (503, "1")

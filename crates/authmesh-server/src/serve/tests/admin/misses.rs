@@ -4,7 +4,7 @@ use crate::serve::tests::*;
 
 #[tokio::test]
 async fn a_client_that_fetches_a_token_for_every_call_gets_advice() {
-    let world = World::new(&[]).await;
+    let setup = TestServer::new(&[]).await;
     let claims = |sub: String, client: &str| DevClaims {
         sub,
         client_id: client.to_owned(),
@@ -17,16 +17,16 @@ async fn a_client_that_fetches_a_token_for_every_call_gets_advice() {
             scope,
             ..claims("batch".into(), "batch")
         };
-        let token = world.issue(&claims);
-        assert_eq!(world.code(Some(&token), &agent("python-requests/2")).await, 200);
+        let token = setup.issue(&claims);
+        assert_eq!(setup.code(Some(&token), &agent("python-requests/2")).await, 200);
     }
     for user in 0..30 {
-        let token = world.issue(&claims(format!("user-{user}"), "shop"));
+        let token = setup.issue(&claims(format!("user-{user}"), "shop"));
         for _ in 0..3 {
-            assert_eq!(world.code(Some(&token), &agent("a browser")).await, 200);
+            assert_eq!(setup.code(Some(&token), &agent("a browser")).await, 200);
         }
     }
-    let (status, report) = world.get("/v1/misses").await;
+    let (status, report) = setup.get("/v1/misses").await;
     assert_eq!(status, 200);
     assert_eq!(report["misses"], 90);
     let [batch, shop] = &report["clients"].as_array().unwrap()[..] else {
@@ -47,7 +47,7 @@ async fn a_client_that_fetches_a_token_for_every_call_gets_advice() {
     );
     assert_eq!(report["user_agents"][0]["name"], "python-requests/2");
 
-    let stats = world.get("/v1/stats").await.1;
+    let stats = setup.get("/v1/stats").await.1;
     let latency = &stats["latency"];
     assert_eq!(latency["misses"]["timed"], 90);
     assert!(
@@ -56,7 +56,7 @@ async fn a_client_that_fetches_a_token_for_every_call_gets_advice() {
     );
     let p99 = |kind: &str| latency[kind]["p99_microseconds"].as_f64().unwrap();
     assert!(p99("hits") > 0.0 && p99("misses") > p99("hits"), "{latency}");
-    let health = world.get("/v1/health").await.1;
+    let health = setup.get("/v1/health").await.1;
     assert_eq!(health["redis"], "not_used", "the cluster is in memory");
     assert_eq!(
         health["validations"],
@@ -64,8 +64,8 @@ async fn a_client_that_fetches_a_token_for_every_call_gets_advice() {
     );
 
     // An operator who asks about a token is no client.
-    let token = world.issue(&claims("curious".into(), "shop"));
-    let explained = world.post("/v1/explain", json!({ "token": token })).await.1;
+    let token = setup.issue(&claims("curious".into(), "shop"));
+    let explained = setup.post("/v1/explain", json!({ "token": token })).await.1;
     assert_eq!(explained["decision"], "accepted");
-    assert_eq!(world.get("/v1/misses").await.1["misses"], 90);
+    assert_eq!(setup.get("/v1/misses").await.1["misses"], 90);
 }

@@ -57,10 +57,10 @@ fn find_mismatch(document: &Value, schema: &Value, value: &Value) -> Option<Stri
 
 #[tokio::test]
 async fn responses_match_the_openapi_document() {
-    let world = World::new(&[]).await;
-    let (token, other) = (world.token("alice", "read"), world.token("bob", "read"));
-    assert_eq!(world.code(Some(&token), &[]).await, 200);
-    let document = world.get("/openapi.json").await.1;
+    let setup = TestServer::new(&[]).await;
+    let (token, other) = (setup.token("alice", "read"), setup.token("bob", "read"));
+    assert_eq!(setup.code(Some(&token), &[]).await, 200);
+    let document = setup.get("/openapi.json").await.1;
     let mut requests: Vec<(&str, &str, Value)> = vec![
         (
             "/v1/revocations",
@@ -87,7 +87,7 @@ async fn responses_match_the_openapi_document() {
     requests.extend(read.map(|(path, _)| (path.as_str(), "", Value::Null)));
     for (path, query, body) in requests {
         let method = if body.is_null() { "GET" } else { "POST" };
-        let (status, response) = world.admin(method, &format!("{path}{query}"), &body.to_string()).await;
+        let (status, response) = setup.admin(method, &format!("{path}{query}"), &body.to_string()).await;
         assert_eq!(status, 200, "{path}: {response}");
         let content = &paths[path][&method.to_lowercase()]["responses"]["200"]["content"];
         let schema = &content.as_object().unwrap().values().next().unwrap()["schema"];
@@ -97,11 +97,11 @@ async fn responses_match_the_openapi_document() {
 
 #[tokio::test]
 async fn every_path_of_the_document_exists() {
-    let world = World::new(&[]).await;
-    let document = world.get("/openapi.json").await.1;
+    let setup = TestServer::new(&[]).await;
+    let document = setup.get("/openapi.json").await.1;
     for (path, methods) in document["paths"].as_object().unwrap() {
         for method in methods.as_object().unwrap().keys() {
-            let (_, response) = world.admin(&method.to_uppercase(), path, "not json").await;
+            let (_, response) = setup.admin(&method.to_uppercase(), path, "not json").await;
             // An unknown member also gets 404, but with a different type.
             for unknown in ["not-found", "method-not-allowed"] {
                 let unknown = format!("{}{unknown}", authmesh_tower::rejection::PREFIX);

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::serve::tests::{ISSUER, World, header};
+use crate::serve::tests::{ISSUER, TestServer, header};
 
-impl World {
+impl TestServer {
     async fn accepts(&self, token: &str) -> bool {
         self.verify(Some(token), &[]).await.status().is_success()
     }
@@ -15,9 +15,9 @@ impl World {
 
 #[tokio::test]
 async fn batches_succeed_or_fail_as_a_whole() {
-    let world = World::new(&[]).await;
-    let (alice, bob) = (world.token("alice", "read"), world.token("bob", "read"));
-    let refused = world
+    let setup = TestServer::new(&[]).await;
+    let (alice, bob) = (setup.token("alice", "read"), setup.token("bob", "read"));
+    let refused = setup
         .revoke(json!([{ "subject": "alice" }, { "subject": "bob", "issuer": "https://other.example" }]))
         .await;
     assert_eq!((refused.0, &refused.1["at"]), (422, &json!(1)), "{}", refused.1);
@@ -37,7 +37,7 @@ async fn batches_succeed_or_fail_as_a_whole() {
             "confirmation",
         ),
     ] {
-        let (status, problem) = world.revoke(body).await;
+        let (status, problem) = setup.revoke(body).await;
         assert!((400..500).contains(&status), "{problem}");
         assert_eq!(
             problem["type"],
@@ -46,12 +46,12 @@ async fn batches_succeed_or_fail_as_a_whole() {
         );
     }
     assert!(
-        world.accepts(&alice).await && world.accepts(&bob).await,
+        setup.accepts(&alice).await && setup.accepts(&bob).await,
         "nothing was revoked"
     );
-    assert_eq!(world.get("/v1/stats").await.1["marks"], 0);
+    assert_eq!(setup.get("/v1/stats").await.1["marks"], 0);
 
-    let (status, done) = world
+    let (status, done) = setup
         .revoke(json!([{ "subject": "alice", "why": "left" }, { "subject": "bob", "by": "jo" }]))
         .await;
     assert_eq!(status, 200, "{done}");
@@ -63,19 +63,19 @@ async fn batches_succeed_or_fail_as_a_whole() {
             (&json!("committed"), &json!("subject"))
         );
     }
-    assert!(!world.accepts(&alice).await && !world.accepts(&bob).await);
-    assert_eq!(world.revoke(json!([])).await, (200, json!({ "receipts": [] })));
+    assert!(!setup.accepts(&alice).await && !setup.accepts(&bob).await);
+    assert_eq!(setup.revoke(json!([])).await, (200, json!({ "receipts": [] })));
 }
 
 /// A typo in a script must not revoke the tokens of a whole client, key or issuer.
 #[tokio::test]
 async fn broad_revocations_need_confirmation() {
-    let world = World::new(&[]).await;
-    let tokens = [world.token("alice", "read"), world.token("bob", "read")];
+    let setup = TestServer::new(&[]).await;
+    let tokens = [setup.token("alice", "read"), setup.token("bob", "read")];
     for token in &tokens {
-        assert!(world.accepts(token).await);
+        assert!(setup.accepts(token).await);
     }
-    let verdict = world.mesh.verifier().verify(&tokens[0]).await.unwrap();
+    let verdict = setup.mesh.verifier().verify(&tokens[0]).await.unwrap();
     let client = verdict.client().unwrap();
     let kid = verdict.key().unwrap().kid.clone().unwrap().to_string();
     for (body, name, scope) in [
@@ -83,13 +83,13 @@ async fn broad_revocations_need_confirmation() {
         (json!({ "kid": kid }), &kid, "key"),
         (json!({ "whole_issuer": true }), ISSUER, "issuer"),
     ] {
-        let revocations = world.get("/v1/stats").await.1["marks"].clone();
+        let revocations = setup.get("/v1/stats").await.1["marks"].clone();
         for confirm in [None, Some(""), Some("yes"), Some("true")] {
             let mut body = body.clone();
             if let Some(confirm) = confirm {
                 body["confirm"] = confirm.into();
             }
-            let (status, problem) = world.revoke(body).await;
+            let (status, problem) = setup.revoke(body).await;
             assert_eq!(status, 409, "{problem}");
             assert_eq!(problem["type"], "https://authmesh.dev/problems/confirmation");
             assert_eq!(
@@ -99,7 +99,7 @@ async fn broad_revocations_need_confirmation() {
             );
         }
         assert_eq!(
-            world.get("/v1/stats").await.1["marks"],
+            setup.get("/v1/stats").await.1["marks"],
             revocations,
             "nothing was revoked"
         );
@@ -107,46 +107,46 @@ async fn broad_revocations_need_confirmation() {
         let mut past = body.clone();
         past["confirm"] = name.into();
         past["not_before"] = json!(1);
-        let (status, receipt) = world.revoke(past).await;
+        let (status, receipt) = setup.revoke(past).await;
         assert_eq!(
             (status, &receipt["scope"], &receipt["not_before"]),
             (200, &json!(scope), &json!(1))
         );
         assert!(
-            world.accepts(&tokens[0]).await,
+            setup.accepts(&tokens[0]).await,
             "the revocation only covers tokens from before 1970"
         );
     }
-    let (status, problem) = world.revoke(json!({ "kid": "none", "confirm": "none" })).await;
+    let (status, problem) = setup.revoke(json!({ "kid": "none", "confirm": "none" })).await;
     assert_eq!(
         (status, &problem["type"]),
         (422, &json!("https://authmesh.dev/problems/key-not-found"))
     );
-    let (status, _) = world.revoke(json!({ "whole_issuer": true, "confirm": ISSUER })).await;
+    let (status, _) = setup.revoke(json!({ "whole_issuer": true, "confirm": ISSUER })).await;
     assert_eq!(status, 200);
     for token in &tokens {
-        assert!(!world.accepts(token).await);
+        assert!(!setup.accepts(token).await);
     }
 }
 
 #[tokio::test]
 async fn two_values_or_a_claim_select_what_is_revoked() {
-    let world = World::new(&[("ISSUERS_0_CLAIMS", "user=/sub")]).await;
+    let setup = TestServer::new(&[("ISSUERS_0_CLAIMS", "user=/sub")]).await;
     // It reads them right after its start.
-    while !world.mesh.may_send(authmesh_core::proto::statement::KIND_EXTENDED) {
+    while !setup.mesh.may_send(authmesh_core::proto::statement::KIND_EXTENDED) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    let (alice, bob) = (world.token("alice", "read"), world.token("bob", "read"));
-    let verdict = world.mesh.verifier().verify(&alice).await.unwrap();
+    let (alice, bob) = (setup.token("alice", "read"), setup.token("bob", "read"));
+    let verdict = setup.mesh.verifier().verify(&alice).await.unwrap();
     let client = verdict.client().unwrap();
-    let (status, receipt) = world
+    let (status, receipt) = setup
         .revoke(json!({ "subject": "alice", "claims": ["/azp=other"] }))
         .await;
     assert_eq!((status, &receipt["scope"]), (200, &json!("subject")), "{receipt}");
-    assert!(world.accepts(&alice).await, "it has no such claim");
-    let (status, _) = world.revoke(json!({ "subject": "alice", "client": client })).await;
+    assert!(setup.accepts(&alice).await, "it has no such claim");
+    let (status, _) = setup.revoke(json!({ "subject": "alice", "client": client })).await;
     assert_eq!(
-        (status, world.accepts(&alice).await, world.accepts(&bob).await),
+        (status, setup.accepts(&alice).await, setup.accepts(&bob).await),
         (200, false, true)
     );
 
@@ -154,13 +154,13 @@ async fn two_values_or_a_claim_select_what_is_revoked() {
         json!({ "claims": ["user=bob"] }),
         json!({ "client": client, "claims": ["user=bob"] }),
     ] {
-        let (status, problem) = world.revoke(body.clone()).await;
+        let (status, problem) = setup.revoke(body.clone()).await;
         assert_eq!(
             (status, &problem["confirm"], &problem["verdicts"]),
             (409, &json!("user=bob"), &json!(1)),
             "{problem}"
         );
-        assert!(world.accepts(&bob).await);
+        assert!(setup.accepts(&bob).await);
     }
     for (body, code) in [
         (json!({ "subject": "a", "client": "b", "session": "c" }), "revocation"),
@@ -172,27 +172,27 @@ async fn two_values_or_a_claim_select_what_is_revoked() {
         (json!({ "claims": ["user"], "confirm": "user" }), "revocation"),
         (json!({ "claims": ["sub/a=bob"], "confirm": "sub/a=bob" }), "bad-value"),
     ] {
-        let (status, problem) = world.revoke(body).await;
+        let (status, problem) = setup.revoke(body).await;
         let expected = format!("https://authmesh.dev/problems/{code}");
         assert_eq!((status, &problem["type"]), (400, &json!(expected)), "{problem}");
     }
     let confirmed = json!({ "claims": ["user=bob"], "confirm": "user=bob" });
-    assert_eq!(world.revoke(confirmed).await.1["scope"], "claim");
-    assert!(!world.accepts(&bob).await);
+    assert_eq!(setup.revoke(confirmed).await.1["scope"], "claim");
+    assert!(!setup.accepts(&bob).await);
 }
 
 #[tokio::test]
 async fn revocations_can_exclude_a_token() {
-    let world = World::new(&[]).await;
-    let (kept, lost) = (world.token("alice", "read"), world.token("alice", "read write"));
-    let (status, receipt) = world.revoke(json!({ "subject": "alice", "except_token": kept })).await;
+    let setup = TestServer::new(&[]).await;
+    let (kept, lost) = (setup.token("alice", "read"), setup.token("alice", "read write"));
+    let (status, receipt) = setup.revoke(json!({ "subject": "alice", "except_token": kept })).await;
     assert_eq!((status, &receipt["scope"]), (200, &json!("subject")), "{receipt}");
-    assert!(world.accepts(&kept).await && !world.accepts(&lost).await);
+    assert!(setup.accepts(&kept).await && !setup.accepts(&lost).await);
     for body in [
         json!({ "subject": "alice", "except_token": "garbage" }),
         json!({ "subject": "alice", "except_token": kept, "except_session": "s1" }),
     ] {
-        let (status, problem) = world.revoke(body).await;
+        let (status, problem) = setup.revoke(body).await;
         assert!(matches!(status, 400 | 422), "{problem}");
         let text = problem.to_string();
         assert!(!text.contains("garbage") && !text.contains(&kept), "{text}");
@@ -201,17 +201,17 @@ async fn revocations_can_exclude_a_token() {
 
 #[tokio::test]
 async fn revocations_are_listed_and_explained() {
-    let world = World::new(&[]).await;
+    let setup = TestServer::new(&[]).await;
     for n in 0..5 {
         let order = json!({ "subject": format!("user-{n}"), "why": "spring cleaning", "by": "jo" });
-        assert_eq!(world.revoke(order).await.0, 200);
+        assert_eq!(setup.revoke(order).await.0, 200);
     }
-    assert_eq!(world.revoke(json!({ "session": "s1" })).await.0, 200);
-    assert_eq!(world.post("/v1/clear", json!({})).await.0, 200);
+    assert_eq!(setup.revoke(json!({ "session": "s1" })).await.0, 200);
+    assert_eq!(setup.post("/v1/clear", json!({})).await.0, 200);
 
     let (mut seen, mut after) = (BTreeSet::new(), String::new());
     loop {
-        let (status, page) = world.get(&format!("/v1/marks?limit=2{after}")).await;
+        let (status, page) = setup.get(&format!("/v1/marks?limit=2{after}")).await;
         assert_eq!(status, 200, "{page}");
         for revocation in page["marks"].as_array().unwrap() {
             assert!(seen.insert(revocation["id"].to_string()), "twice: {revocation}");
@@ -223,15 +223,15 @@ async fn revocations_are_listed_and_explained() {
     }
     assert_eq!(seen.len(), 6);
     for (kind, count) in [("subject", 5), ("session", 1), ("tag", 1), ("issuer", 0)] {
-        let page = world.get(&format!("/v1/marks?kind={kind}")).await.1;
+        let page = setup.get(&format!("/v1/marks?kind={kind}")).await.1;
         assert_eq!(page["marks"].as_array().unwrap().len(), count, "{kind}");
     }
     let newest = async |limit| {
-        let page = world.get(&format!("/v1/marks?newest=true&limit={limit}")).await.1;
+        let page = setup.get(&format!("/v1/marks?newest=true&limit={limit}")).await.1;
         page["marks"].as_array().unwrap().len()
     };
     assert_eq!((newest(100).await, newest(100).await, newest(3).await), (6, 6, 3));
-    assert_eq!(world.revoke(json!({ "jti": "t1" })).await.0, 200);
+    assert_eq!(setup.revoke(json!({ "jti": "t1" })).await.0, 200);
     assert_eq!(newest(100).await, 7, "it is read again after a revocation");
     for query in [
         "kind=nothing",
@@ -242,7 +242,7 @@ async fn revocations_are_listed_and_explained() {
         "more=1",
         "limit=1&limit=2",
     ] {
-        let (status, problem) = world.get(&format!("/v1/marks?{query}")).await;
+        let (status, problem) = setup.get(&format!("/v1/marks?{query}")).await;
         assert_eq!(
             (status, &problem["type"]),
             (400, &json!("https://authmesh.dev/problems/query")),
@@ -250,7 +250,7 @@ async fn revocations_are_listed_and_explained() {
         );
     }
 
-    let (status, found) = world.post("/v1/marks/explain", json!({ "subject": "user-3" })).await;
+    let (status, found) = setup.post("/v1/marks/explain", json!({ "subject": "user-3" })).await;
     assert_eq!(status, 200);
     let revocation = &found["marks"][0];
     assert_eq!(
@@ -261,7 +261,7 @@ async fn revocations_are_listed_and_explained() {
         !found.to_string().contains("user-3"),
         "revocations do not contain subjects in clear text"
     );
-    let unrevoked = world.post("/v1/marks/explain", json!({ "subject": "user-9" })).await;
+    let unrevoked = setup.post("/v1/marks/explain", json!({ "subject": "user-9" })).await;
     assert_eq!(unrevoked, (200, json!({ "marks": [] })));
     for (body, code) in [
         (json!({}), "revocation"),
@@ -269,17 +269,17 @@ async fn revocations_are_listed_and_explained() {
         (json!({ "subject": "a", "why": "b" }), "body"),
         (json!({ "token": "garbage" }), "token-refused"),
     ] {
-        let (_, problem) = world.post("/v1/marks/explain", body).await;
+        let (_, problem) = setup.post("/v1/marks/explain", body).await;
         assert_eq!(problem["type"], format!("https://authmesh.dev/problems/{code}"));
     }
 }
 
 #[tokio::test]
 async fn headers_contain_the_cache_level() {
-    let world = World::new(&[]).await;
-    let token = world.token("alice", "read");
+    let setup = TestServer::new(&[]).await;
+    let token = setup.token("alice", "read");
     for level in ["source", "l1", "l1"] {
-        let response = world.verify(Some(&token), &[]).await;
+        let response = setup.verify(Some(&token), &[]).await;
         assert_eq!(header(&response, "X-Authmesh-Level"), level);
         assert_eq!(header(&response, "X-Authmesh-Key-Generation"), "1");
     }
@@ -287,22 +287,22 @@ async fn headers_contain_the_cache_level() {
 
 #[tokio::test]
 async fn ids_are_read_as_people_paste_them() {
-    let world = World::new(&[]).await;
+    let setup = TestServer::new(&[]).await;
     for (who, body) in [
         ("ann", json!({ "subject": "ann\r" })),
         ("ben", json!([{ "subject": "\"ben\"," }])),
     ] {
-        let token = world.token(who, "read");
-        assert!(world.accepts(&token).await);
-        let (status, receipt) = world.revoke(body).await;
+        let token = setup.token(who, "read");
+        assert!(setup.accepts(&token).await);
+        let (status, receipt) = setup.revoke(body).await;
         assert_eq!(status, 200, "{receipt}");
-        assert!(!world.accepts(&token).await, "{who}");
+        assert!(!setup.accepts(&token).await, "{who}");
     }
 }
 
 #[tokio::test]
 async fn the_subject_header_signs_the_user_out() {
-    let world = World::new(&[]).await;
+    let setup = TestServer::new(&[]).await;
     for (subject, warns) in [
         ("HarveyJones", false),
         ("CaseyJ.Smith@example.com", false),
@@ -315,48 +315,48 @@ async fn the_subject_header_signs_the_user_out() {
         ("samlp|acme|josé.garcía", true),
         ("ann%40example.com", true),
     ] {
-        let token = world.token(subject, "read");
-        let response = world.verify(Some(&token), &[]).await;
+        let token = setup.token(subject, "read");
+        let response = setup.verify(Some(&token), &[]).await;
         let order = json!({ "subject": header(&response, "X-Auth-Subject") });
-        let (status, receipt) = world.post("/v1/revocations?count=true", order).await;
+        let (status, receipt) = setup.post("/v1/revocations?count=true", order).await;
         assert_eq!((status, &receipt["verdicts"]), (200, &json!(1)), "{subject}: {receipt}");
         assert_eq!(receipt["warning"].is_string(), warns, "{subject}: {receipt}");
-        assert!(!world.accepts(&token).await, "{subject}");
+        assert!(!setup.accepts(&token).await, "{subject}");
     }
 }
 
 #[tokio::test]
 async fn only_an_empty_id_or_a_whole_token_is_rejected() {
-    let world = World::new(&[]).await;
-    for id in [" ", &world.token("ann", "read")] {
-        let (status, problem) = world.revoke(json!({ "subject": id })).await;
+    let setup = TestServer::new(&[]).await;
+    for id in [" ", &setup.token("ann", "read")] {
+        let (status, problem) = setup.revoke(json!({ "subject": id })).await;
         assert_eq!(
             (status, &problem["type"]),
             (400, &json!("https://authmesh.dev/problems/bad-value")),
             "{problem}"
         );
     }
-    assert_eq!(world.get("/v1/stats").await.1["marks"], 0);
+    assert_eq!(setup.get("/v1/stats").await.1["marks"], 0);
     for id in ["null", "1.08e+20"] {
-        let (status, receipt) = world.revoke(json!({ "subject": id })).await;
+        let (status, receipt) = setup.revoke(json!({ "subject": id })).await;
         assert_eq!((status, &receipt["likely"]), (200, &json!(false)), "{receipt}");
     }
 }
 
 #[tokio::test]
 async fn exact_id_is_revoked_in_no_other_spelling() {
-    let world = World::new(&[]).await;
-    let (_, receipt) = world.revoke(json!({ "subject": "%61nn", "exact": true })).await;
+    let setup = TestServer::new(&[]).await;
+    let (_, receipt) = setup.revoke(json!({ "subject": "%61nn", "exact": true })).await;
     assert!(receipt.get("warning").is_none(), "{receipt}");
-    assert!(!world.accepts(&world.token("%61nn", "read")).await);
-    assert!(world.accepts(&world.token("ann", "read")).await);
+    assert!(!setup.accepts(&setup.token("%61nn", "read")).await);
+    assert!(setup.accepts(&setup.token("ann", "read")).await);
 }
 
 #[tokio::test]
 async fn receipt_warns_about_an_id_that_matches_no_token() {
-    let world = World::new(&[]).await;
+    let setup = TestServer::new(&[]).await;
     let order = |name: &str| json!({ "subject": name });
-    let (_, early) = world.revoke(order("ann@example.com")).await;
+    let (_, early) = setup.revoke(order("ann@example.com")).await;
     assert!(early["likely"].is_null(), "{early}");
     assert!(
         early["doubt"].as_str().unwrap().starts_with("ID not checked"),
@@ -364,9 +364,9 @@ async fn receipt_warns_about_an_id_that_matches_no_token() {
     );
 
     const ANN: &str = "8eaef023-2b34-4da1-9baa-8bc8c9d6a490";
-    let token = world.token(ANN, "read");
-    assert!(world.accepts(&token).await);
-    let (status, unlike) = world.revoke(order("ann@example.com")).await;
+    let token = setup.token(ANN, "read");
+    assert!(setup.accepts(&token).await);
+    let (status, unlike) = setup.revoke(order("ann@example.com")).await;
     assert_eq!(
         (status, &unlike["state"], &unlike["likely"]),
         (200, &json!("committed"), &json!(false))
@@ -375,9 +375,9 @@ async fn receipt_warns_about_an_id_that_matches_no_token() {
         unlike["doubt"],
         "`sub` of this issuer is a UUID; you gave an e-mail address. Probably no token matches"
     );
-    let (_, counted) = world.post("/v1/revocations?count=true", order("ann@example.com")).await;
+    let (_, counted) = setup.post("/v1/revocations?count=true", order("ann@example.com")).await;
     assert_eq!(counted["verdicts"], 0, "{counted}");
-    let bulk = world
+    let bulk = setup
         .post("/v1/revocations/bulk", json!([order(ANN), order("ann")]))
         .await
         .1;
@@ -387,9 +387,9 @@ async fn receipt_warns_about_an_id_that_matches_no_token() {
         "{bulk}"
     );
 
-    let other = world.token("00000000-2b34-4da1-9baa-8bc8c9d6a490", "read");
-    assert!(world.accepts(&other).await);
-    let (_, right) = world
+    let other = setup.token("00000000-2b34-4da1-9baa-8bc8c9d6a490", "read");
+    assert!(setup.accepts(&other).await);
+    let (_, right) = setup
         .post(
             "/v1/revocations?count=true",
             order("00000000-2b34-4da1-9baa-8bc8c9d6a490"),
@@ -401,5 +401,5 @@ async fn receipt_warns_about_an_id_that_matches_no_token() {
         "{right}"
     );
     assert!(right.get("doubt").is_none(), "{right}");
-    assert!(!world.accepts(&other).await);
+    assert!(!setup.accepts(&other).await);
 }

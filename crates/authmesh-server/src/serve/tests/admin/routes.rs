@@ -4,7 +4,7 @@ use crate::serve::tests::*;
 
 #[tokio::test]
 async fn the_loaded_routes_are_listed_in_order() {
-    let world = World::new(&[
+    let setup = TestServer::new(&[
         ("CLUSTER_WHEN_BLIND", "serve 1m"),
         ("ROUTES_0_PATH", "/refunds"),
         ("ROUTES_0_METHODS", "POST"),
@@ -16,7 +16,7 @@ async fn the_loaded_routes_are_listed_in_order() {
         ("ROUTES_1_ACCESS", "public"),
     ])
     .await;
-    let loaded = world.get("/v1/routes").await.1;
+    let loaded = setup.get("/v1/routes").await.1;
     for (pointer, expected) in [
         ("/routes/0/path", json!("/refunds")),
         ("/routes/0/methods", json!(["POST"])),

@@ -45,14 +45,14 @@ async fn end(State(provider): State<MockSignOutProvider>, Path(subject): Path<St
     response
 }
 
-async fn with_provider() -> (World, Router, MockSignOutProvider) {
+async fn with_provider() -> (TestServer, Router, MockSignOutProvider) {
     with_limits(CallLimits::default()).await
 }
 
-async fn with_limits(limits: CallLimits) -> (World, Router, MockSignOutProvider) {
-    let world = World::new(&[]).await;
+async fn with_limits(limits: CallLimits) -> (TestServer, Router, MockSignOutProvider) {
+    let setup = TestServer::new(&[]).await;
     let provider = MockSignOutProvider {
-        issuer: world.issuer.clone(),
+        issuer: setup.issuer.clone(),
         calls: Arc::default(),
     };
     let app = Router::new()
@@ -64,16 +64,16 @@ async fn with_limits(limits: CallLimits) -> (World, Router, MockSignOutProvider)
         )
         .with_state(provider.clone());
     let requests = format!("[\"POST {}/users/{{subject}}/logout\"]", serve(app).await);
-    let router = admin_with_limits(&world, &[("ISSUERS_0_SIGN_OUT_SUBJECT", &requests)], limits);
-    (world, router, provider)
+    let router = admin_with_limits(&setup, &[("ISSUERS_0_SIGN_OUT_SUBJECT", &requests)], limits);
+    (setup, router, provider)
 }
 
 /// The admin API of a node whose issuer has these settings.
-fn admin_with(world: &World, settings: &[(&str, &str)]) -> Router {
-    admin_with_limits(world, settings, CallLimits::default())
+fn admin_with(setup: &TestServer, settings: &[(&str, &str)]) -> Router {
+    admin_with_limits(setup, settings, CallLimits::default())
 }
 
-fn admin_with_limits(world: &World, settings: &[(&str, &str)], limits: CallLimits) -> Router {
+fn admin_with_limits(setup: &TestServer, settings: &[(&str, &str)], limits: CallLimits) -> Router {
     let base = [
         ("ISSUERS_0_URL", ISSUER),
         ("ISSUERS_0_AUDIENCE", "dev-api"),
@@ -82,7 +82,7 @@ fn admin_with_limits(world: &World, settings: &[(&str, &str)], limits: CallLimit
     let config = config(&[&base[..], settings].concat());
     let clients = IssuerClients::for_node(&config, &WatchedFiles::default()).unwrap();
     let providers = Providers::with_limits(&clients, limits).unwrap();
-    let service = SignOutService::new(world.mesh.clone(), None, providers);
+    let service = SignOutService::new(setup.mesh.clone(), None, providers);
     admin_router(service, admin_access(CREDENTIAL), WatchedFiles::default())
 }
 
@@ -97,7 +97,7 @@ async fn provider_outcome(admin: &Router, body: Value) -> String {
 #[tokio::test]
 async fn the_other_sessions_are_terminated_and_the_excluded_one_stays() {
     type Sessions = Arc<Mutex<Vec<&'static str>>>;
-    let (world, sessions) = (World::new(&[]).await, Sessions::default());
+    let (setup, sessions) = (TestServer::new(&[]).await, Sessions::default());
     // WorkOS's API.
     let list = async |State(sessions): State<Sessions>| {
         let data: Value = sessions.lock().unwrap().iter().map(|id| json!({ "id": id })).collect();
@@ -113,7 +113,7 @@ async fn the_other_sessions_are_terminated_and_the_excluded_one_stays() {
     let key = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(key.path(), "sk_test_1").unwrap();
     let admin = admin_with(
-        &world,
+        &setup,
         &[
             ("ISSUERS_0_PRESET_NAME", "workos"),
             ("ISSUERS_0_PRESET_CLIENT", "client_1"),
@@ -127,7 +127,7 @@ async fn the_other_sessions_are_terminated_and_the_excluded_one_stays() {
         sid: Some("phone".into()),
         ..DevClaims::default()
     };
-    let phone_token = world.issue(&claims);
+    let phone_token = setup.issue(&claims);
     for (body, outcome, remaining) in [
         (
             json!({ "subject": "ann", "except_token": phone_token }),
@@ -135,7 +135,7 @@ async fn the_other_sessions_are_terminated_and_the_excluded_one_stays() {
             "phone",
         ),
         (
-            json!({ "subject": "bob", "except_token": world.token("bob", "read") }),
+            json!({ "subject": "bob", "except_token": setup.token("bob", "read") }),
             "not asked: the session of the excluded token is not known",
             "laptop phone tablet",
         ),
@@ -156,7 +156,7 @@ async fn the_other_sessions_are_terminated_and_the_excluded_one_stays() {
 
 #[tokio::test]
 async fn a_receipt_says_what_a_provider_cannot_terminate() {
-    let world = World::new(&[]).await;
+    let setup = TestServer::new(&[]).await;
     let app = Router::new().route(
         "/admin/oauth2/auth/sessions/{kind}",
         delete(async || StatusCode::NO_CONTENT),
@@ -180,7 +180,7 @@ async fn a_receipt_says_what_a_provider_cannot_terminate() {
         (&only_session, &session, "ended: "),
         (&only_session, &subject, "not asked: sign_out.subject is not set"),
     ] {
-        let found = provider_outcome(&admin_with(&world, settings), body.clone()).await;
+        let found = provider_outcome(&admin_with(&setup, settings), body.clone()).await;
         assert!(found.starts_with(outcome), "{found}");
     }
 }
@@ -216,8 +216,8 @@ async fn an_id_that_entra_cannot_know_is_no_deleted_user() {
 
 #[tokio::test]
 async fn a_token_that_was_refreshed_meanwhile_is_revoked_too() {
-    let (world, admin, provider) = with_provider().await;
-    let first = world.token("slow", "read");
+    let (setup, admin, provider) = with_provider().await;
+    let first = setup.token("slow", "read");
     let (status, receipt) = send(&admin, "POST", REVOCATIONS, json!({ "subject": "slow" }).to_string()).await;
     assert_eq!(
         (status, &receipt["provider"]),
@@ -227,13 +227,13 @@ async fn a_token_that_was_refreshed_meanwhile_is_revoked_too() {
     let (subject, refreshed) = provider.calls.lock().unwrap().remove(0);
     assert_eq!(subject, "slow");
     for token in [first, refreshed] {
-        assert_eq!(world.code(Some(&token), &[]).await, 401);
+        assert_eq!(setup.code(Some(&token), &[]).await, 401);
     }
 }
 
 #[tokio::test]
 async fn a_receipt_says_what_became_of_the_sessions() {
-    let (world, admin, provider) = with_provider().await;
+    let (setup, admin, provider) = with_provider().await;
     for (body, state, reason) in [
         (
             json!({ "subject": "mallory" }),
@@ -284,7 +284,7 @@ async fn a_receipt_says_what_became_of_the_sessions() {
         let (_, receipt) = send(&admin, "POST", REVOCATIONS, body.to_string()).await;
         assert_eq!(receipt.get("provider"), None, "{receipt}");
     }
-    let (_, elsewhere) = world.post(REVOCATIONS, json!([{ "subject": "a" }])).await;
+    let (_, elsewhere) = setup.post(REVOCATIONS, json!([{ "subject": "a" }])).await;
     assert_eq!(
         elsewhere["receipts"][0]["provider"]["state"], "not configured",
         "{elsewhere}"
@@ -346,14 +346,14 @@ async fn audit_line(log: &CapturedLog, subject: &str) -> String {
 #[tokio::test]
 async fn a_batch_is_finished_in_the_background() {
     let (log, _guard) = CapturedLog::begin();
-    let (world, admin, provider) = with_limits(no_time_for_calls()).await;
+    let (setup, admin, provider) = with_limits(no_time_for_calls()).await;
     let states = provider_states(&admin, &["mallory", "slow", "ann"]).await;
     assert_eq!(states, ["pending"; 3]);
     assert!(audit_line(&log, "ann").await.contains("result=\"ended\""));
     assert!(audit_line(&log, "mallory").await.contains("error=\"403"));
     let (subjects, refreshed): (Vec<_>, Vec<_>) = provider.calls.lock().unwrap().iter().cloned().unzip();
     assert_eq!(subjects, ["mallory", "mallory", "slow", "ann"]);
-    assert_eq!(world.code(Some(&refreshed[2]), &[]).await, 401, "the second revocation");
+    assert_eq!(setup.code(Some(&refreshed[2]), &[]).await, 401, "the second revocation");
 }
 
 #[tokio::test]
@@ -363,11 +363,11 @@ async fn pending_sign_outs_are_abandoned_on_overflow_and_at_shutdown() {
         max_pending: 2,
         ..no_time_for_calls()
     };
-    let (world, admin, _) = with_limits(limits).await;
+    let (setup, admin, _) = with_limits(limits).await;
     let states = provider_states(&admin, &["silent", "ann", "ben"]).await;
     assert_eq!(states, ["pending", "pending", "failed"]);
     assert!(audit_line(&log, "ben").await.contains("too many sign-outs are pending"));
-    world.mesh.begin_shutdown();
+    setup.mesh.begin_shutdown();
     for subject in ["silent", "ann"] {
         assert!(audit_line(&log, subject).await.contains("shutting down"));
     }

@@ -117,30 +117,30 @@ async fn problem(response: Response<Body>) -> String {
 
 #[tokio::test]
 async fn proofs_must_match_the_request_that_the_proxy_sends() {
-    let world = BoundFixture::new(&[]).await;
-    let token = world.bound();
-    let proof = || world.proof(&token, "POST", "https://api.example.com/orders", None);
+    let setup = BoundFixture::new(&[]).await;
+    let token = setup.bound();
+    let proof = || setup.proof(&token, "POST", "https://api.example.com/orders", None);
     for _ in 0..2 {
         let good = proof();
-        let passed = world.nginx(&token, &good, "api.example.com", "/orders?page=2").await;
+        let passed = setup.nginx(&token, &good, "api.example.com", "/orders?page=2").await;
         assert_eq!(
             (passed.status(), &passed.headers()["x-auth-subject"]),
             (http::StatusCode::OK, &"alice".parse().unwrap())
         );
         assert_eq!(
-            problem(world.nginx(&token, &good, "api.example.com", "/orders").await).await,
+            problem(setup.nginx(&token, &good, "api.example.com", "/orders").await).await,
             "invalid-dpop-proof"
         );
         for (host, target) in [("api.example.com", "/refunds"), ("other.example.com", "/orders")] {
             assert_eq!(
-                problem(world.nginx(&token, &proof(), host, target).await).await,
+                problem(setup.nginx(&token, &proof(), host, target).await).await,
                 "invalid-dpop-proof"
             );
         }
         // Without the headers of the proxy, the proof cannot be checked.
         let without_headers = [("authorization", &*format!("DPoP {token}")), ("dpop", &*proof())];
-        assert_eq!(problem(world.send(&without_headers).await).await, "invalid-dpop-proof");
-        let bearer = world.send(&[("authorization", &*format!("Bearer {token}"))]).await;
+        assert_eq!(problem(setup.send(&without_headers).await).await, "invalid-dpop-proof");
+        let bearer = setup.send(&[("authorization", &*format!("Bearer {token}"))]).await;
         let challenge = bearer.headers()["www-authenticate"].to_str().unwrap().to_owned();
         assert!(
             challenge.starts_with("DPoP ") && challenge.contains("algs=\""),
@@ -153,23 +153,23 @@ async fn proofs_must_match_the_request_that_the_proxy_sends() {
             ("x-original-method", "POST"),
             ("x-original-url", "https://api.example.com/orders"),
         ];
-        assert_eq!(world.send(&traefik).await.status(), 200);
+        assert_eq!(setup.send(&traefik).await.status(), 200);
     }
-    assert!(world.mesh.stats().counts.possession_proven >= 4);
+    assert!(setup.mesh.stats().counts.possession_proven >= 4);
 }
 
 #[tokio::test]
 async fn configured_origins_exclude_all_others() {
-    let world = BoundFixture::new(&[("POSSESSION_ORIGINS", "https://api.example.com")]).await;
-    let token = world.bound();
-    let evil = world.proof(&token, "POST", "https://evil.example/orders", None);
+    let setup = BoundFixture::new(&[("POSSESSION_ORIGINS", "https://api.example.com")]).await;
+    let token = setup.bound();
+    let evil = setup.proof(&token, "POST", "https://evil.example/orders", None);
     assert_eq!(
-        problem(world.nginx(&token, &evil, "evil.example", "/orders").await).await,
+        problem(setup.nginx(&token, &evil, "evil.example", "/orders").await).await,
         "invalid-dpop-proof"
     );
-    let own = world.proof(&token, "POST", "https://api.example.com/orders", None);
+    let own = setup.proof(&token, "POST", "https://api.example.com/orders", None);
     assert_eq!(
-        world
+        setup
             .nginx(&token, &own, "API.example.com:443", "/orders")
             .await
             .status(),
@@ -179,11 +179,11 @@ async fn configured_origins_exclude_all_others() {
 
 #[tokio::test]
 async fn nonces_can_be_required() {
-    let world = BoundFixture::new(&[("POSSESSION_REQUIRE_NONCE", "true")]).await;
-    let token = world.bound();
+    let setup = BoundFixture::new(&[("POSSESSION_REQUIRE_NONCE", "true")]).await;
+    let token = setup.bound();
     let send = async |nonce: Option<&str>| {
-        let proof = world.proof(&token, "POST", "https://api.example.com/", nonce);
-        world.nginx(&token, &proof, "api.example.com", "/").await
+        let proof = setup.proof(&token, "POST", "https://api.example.com/", nonce);
+        setup.nginx(&token, &proof, "api.example.com", "/").await
     };
     let refused = send(None).await;
     let nonce = refused.headers()["dpop-nonce"].to_str().unwrap().to_owned();
@@ -199,14 +199,14 @@ async fn certificates_are_only_read_from_the_configured_header() {
         (&[][..], false),
         (&[("POSSESSION_CLIENT_CERT_HEADER", "X-Client-Cert")], true),
     ] {
-        let world = BoundFixture::new(settings).await;
-        let bearer = format!("Bearer {}", world.token(cnf.clone()));
+        let setup = BoundFixture::new(settings).await;
+        let bearer = format!("Bearer {}", setup.token(cnf.clone()));
         for _ in 0..2 {
-            let with = world
+            let with = setup
                 .send(&[("authorization", &*bearer), ("x-client-cert", &*certificate)])
                 .await;
             assert_eq!(with.status() == 200, passes);
-            let without = world.send(&[("authorization", &*bearer)]).await;
+            let without = setup.send(&[("authorization", &*bearer)]).await;
             assert_eq!(problem(without).await, "certificate-mismatch");
         }
     }

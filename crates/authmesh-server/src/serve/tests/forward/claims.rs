@@ -4,7 +4,7 @@ use super::clients::Service;
 use super::ext_authz::{check, get, rpc, status, value};
 use crate::serve::tests::*;
 
-impl World {
+impl TestServer {
     fn token_with(&self, claims: Value) -> String {
         let claims = DevClaims {
             more: claims.as_object().unwrap().clone(),
@@ -21,7 +21,7 @@ impl World {
 
 #[tokio::test]
 async fn headers_have_the_named_claims_and_nothing_else() {
-    let world = World::new(&[
+    let setup = TestServer::new(&[
         ("ISSUERS_0_CLAIMS", "tenant=/org/id,groups=/groups"),
         ("SERVER_CLAIM_HEADERS", "tenant,roles=X-Auth-Request-Groups"),
         ("ROUTES_0_PATH", "/public"),
@@ -36,20 +36,20 @@ async fn headers_have_the_named_claims_and_nothing_else() {
     let found = |tenant: &str, roles: &str| (200, [tenant.to_owned(), roles.to_owned()]);
     let odd = json!({"org": {"id": "a\r\nX-Auth-Roles: admin"}, "roles": ["b,c", "\"é\"", 7]});
     let expected = found("a%0D%0AX-Auth-Roles: admin", "b%2Cc,\"%C3%A9\",7");
-    assert_eq!(sent(&world.at("/", odd).await), expected);
+    assert_eq!(sent(&setup.at("/", odd).await), expected);
     // Always sent, so that the client's own never reach the service.
     assert_eq!(
-        sent(&world.at("/", json!({"roles": [{"admin": true}]})).await),
+        sent(&setup.at("/", json!({"roles": [{"admin": true}]})).await),
         found("", "")
     );
     assert_eq!(
-        sent(&world.at("/public", json!({"roles": "admin"})).await),
+        sent(&setup.at("/public", json!({"roles": "admin"})).await),
         found("", "")
     );
 
     let long = |bytes: usize| json!({"org": {"id": "t"}, "roles": ["r".repeat(bytes - 1)]});
-    assert_eq!(world.at("/", long(8192)).await.status(), 200);
-    let refused = world.at("/", long(8193)).await;
+    assert_eq!(setup.at("/", long(8192)).await.status(), 200);
+    let refused = setup.at("/", long(8193)).await;
     assert_eq!(
         (refused.status(), header(&refused, "x-auth-tenant")),
         (StatusCode::FORBIDDEN, "")
@@ -62,7 +62,7 @@ async fn headers_have_the_named_claims_and_nothing_else() {
 
 #[tokio::test]
 async fn routes_require_roles_and_claims() {
-    let world = World::new(&[
+    let setup = TestServer::new(&[
         ("ISSUERS_0_CLAIMS", "tenant=/org,plan=/plan,roles=/groups"),
         ("ROUTES_0_PATH", "/any"),
         ("ROUTES_0_ROLES_ANY", "admin,clerk"),
@@ -94,17 +94,17 @@ async fn routes_require_roles_and_claims() {
         ("/scopes", json!({}), 403),
     ] {
         assert_eq!(
-            world.at(path, claims.clone()).await.status(),
+            setup.at(path, claims.clone()).await.status(),
             expected,
             "{path} {claims}"
         );
     }
-    let reader_and_writer = world.token("rw", "read write");
+    let reader_and_writer = setup.token("rw", "read write");
     assert_eq!(
-        world.code_for(Some(&reader_and_writer), "GET", "x", "/scopes").await,
+        setup.code_for(Some(&reader_and_writer), "GET", "x", "/scopes").await,
         200
     );
-    let refused = world.at("/claims", json!({})).await;
+    let refused = setup.at("/claims", json!({})).await;
     assert_eq!(
         json_body(refused).await["type"],
         "https://authmesh.dev/problems/insufficient-claim"
@@ -129,8 +129,8 @@ async fn any_text_in_a_claim_stays_text() {
         ("SERVER_CLAIM_HEADERS", "tenant,roles"),
     ];
     let service = Service::with(&settings).await;
-    let world = &service.world;
-    while !world.mesh.may_send(authmesh_core::proto::statement::KIND_EXTENDED) {
+    let setup = &service.setup;
+    while !setup.mesh.may_send(authmesh_core::proto::statement::KIND_EXTENDED) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let long = "\u{e9},".repeat(35_000); // over 100 KiB
@@ -145,7 +145,7 @@ async fn any_text_in_a_claim_stays_text() {
     ];
     let tokens = texts.map(|text| {
         let role: String = text.chars().take(100).collect();
-        world.token_with(json!({ "org": { "id": text }, "roles": [role, "user"] }))
+        setup.token_with(json!({ "org": { "id": text }, "roles": [role, "user"] }))
     });
     for (text, token) in texts.iter().zip(&tokens) {
         let shown: String = text.chars().take(20).collect();
@@ -162,10 +162,10 @@ async fn any_text_in_a_claim_stays_text() {
             assert_eq!(described["tenant"], *text);
             assert_eq!(described["roles"], json!([text, "user"]));
         }
-        let http = world.verify(Some(token), &[]).await;
+        let http = setup.verify(Some(token), &[]).await;
         let bearer = format!("Bearer {token}");
         let grpc = rpc(get("x", "/", &[("authorization", &bearer)]), "");
-        let grpc = check(&world.forward, grpc).await;
+        let grpc = check(&setup.forward, grpc).await;
         let expected = if *text == long { 403 } else { 200 };
         assert_eq!(
             (i32::from(http.status().as_u16()), status(&grpc)),
@@ -187,7 +187,7 @@ async fn any_text_in_a_claim_stays_text() {
     for (at, text) in texts.iter().enumerate() {
         let claim = format!("tenant={text}");
         let order = json!({ "claims": [claim], "confirm": claim });
-        let (code, response) = world.revoke(order).await;
+        let (code, response) = setup.revoke(order).await;
         assert_eq!(code, if *text == long { 400 } else { 200 }, "{response}");
         for (other, token) in tokens.iter().enumerate().filter(|(other, _)| texts[*other] != long) {
             let active = service.introspect(token).await["active"] == true;

@@ -12,12 +12,12 @@ use serde_json::{Value, json};
 use tower::ServiceExt as _;
 
 use crate::dev::issuer::DevClaims;
-use crate::serve::tests::{ISSUER, World, call, header, json_body};
+use crate::serve::tests::{ISSUER, TestServer, call, header, json_body};
 
 const FORM: &str = "application/x-www-form-urlencoded";
 
 pub(super) struct Service {
-    pub(super) world: World,
+    pub(super) setup: TestServer,
     secret: String,
 }
 
@@ -35,9 +35,9 @@ impl Service {
             ("SERVER_CLIENTS", "billing=dev-api,other=dev-api"),
             ("ISSUERS_0_CLAIMS", "tenant=/org/id,sub=/org/id"),
         ];
-        let world = World::new(&[&settings, more].concat()).await;
-        let secret = world.mesh.client_secret("billing");
-        Self { world, secret }
+        let setup = TestServer::new(&[&settings, more].concat()).await;
+        let secret = setup.mesh.client_secret("billing");
+        Self { setup, secret }
     }
 
     async fn send(&self, path: &str, headers: &[(&str, &str)], body: &str) -> Response<Body> {
@@ -45,7 +45,7 @@ impl Service {
         if !headers.iter().any(|(name, _)| *name == "Content-Type") {
             headers.push(("Content-Type", FORM));
         }
-        call(&self.world.forward, "POST", path, &headers, body).await
+        call(&self.setup.forward, "POST", path, &headers, body).await
     }
 
     /// Sends a form with the right credentials.
@@ -68,9 +68,9 @@ fn basic(name: &str, secret: &str) -> String {
 #[tokio::test]
 async fn only_clients_with_their_secret_are_served() {
     let service = Service::new().await;
-    let token = service.world.token("alice", "read");
+    let token = service.setup.token("alice", "read");
     let secret = &*service.secret;
-    let other = service.world.mesh.client_secret("other");
+    let other = service.setup.mesh.client_secret("other");
     let good = basic("billing", secret);
     // Some programs encode all characters but letters and digits.
     let encoded = basic("%62illing", &secret.replace('a', "%61"));
@@ -116,17 +116,17 @@ async fn only_clients_with_their_secret_are_served() {
     assert_eq!(service.send("/introspect", &json, &body).await.status(), 400);
     let in_url = service.send(&format!("/introspect?{body}"), &json[..1], &body).await;
     assert_eq!(in_url.status(), 400);
-    let get = call(&service.world.forward, "GET", "/introspect", &[], "").await;
+    let get = call(&service.setup.forward, "GET", "/introspect", &[], "").await;
     assert_eq!((get.status().as_u16(), header(&get, "Allow")), (405, "POST"));
 
-    let text = service.world.metrics().await;
+    let text = service.setup.metrics().await;
     for line in [
         "authmesh_requests_total{endpoint=\"introspect\",node=\"n1\",status=\"401\"} 6",
         "authmesh_requests_total{endpoint=\"revoke\",node=\"n1\",status=\"401\"} 6",
     ] {
         assert!(text.contains(line), "{line} is not in\n{text}");
     }
-    let without = World::new(&[]).await;
+    let without = TestServer::new(&[]).await;
     for path in ["/introspect", "/revoke"] {
         assert_eq!(call(&without.forward, "POST", path, &[], "").await.status(), 404);
     }
@@ -141,7 +141,7 @@ async fn active_tokens_have_their_claims_for_a_minute() {
         more: json!({ "org": { "id": "acme" } }).as_object().unwrap().clone(),
         ..DevClaims::default()
     };
-    let token = service.world.issue(&claims);
+    let token = service.setup.issue(&claims);
     let body = service.introspect(&token).await;
     let now = crate::serve::tests::now();
     assert_eq!(
@@ -154,7 +154,7 @@ async fn active_tokens_have_their_claims_for_a_minute() {
     assert!(exp > body["iat"].as_u64().unwrap());
 
     service
-        .world
+        .setup
         .mesh
         .revoke(Subject::new(ISSUER, &claims.sub))
         .await
@@ -177,7 +177,7 @@ async fn a_response_has_client_id_if_the_token_names_a_client() {
             more: more.as_object().unwrap().clone(),
             ..DevClaims::default()
         };
-        let token = service.world.issue(&claims);
+        let token = service.setup.issue(&claims);
         let body = service.introspect(&token).await;
         assert_eq!(
             (&body["active"], &body["client_id"]),
@@ -190,16 +190,16 @@ async fn a_response_has_client_id_if_the_token_names_a_client() {
 #[tokio::test]
 async fn clients_revoke_access_tokens_only() {
     let service = Service::new().await;
-    let token = service.world.token("alice", "read");
-    let spared = service.world.token("alice", "write");
+    let token = service.setup.token("alice", "read");
+    let spared = service.setup.token("alice", "write");
     for _ in 0..2 {
         let revoked = service
             .post_form("/revoke", &format!("token={token}&token_type_hint=refresh_token"))
             .await;
         assert_eq!(revoked.status(), 200, "the hint is only a hint");
-        assert_eq!(service.world.code(Some(&token), &[]).await, 401);
+        assert_eq!(service.setup.code(Some(&token), &[]).await, 401);
     }
-    assert_eq!(service.world.code(Some(&spared), &[]).await, 200);
+    assert_eq!(service.setup.code(Some(&spared), &[]).await, 200);
     let foreign_token = "eyJhbGciOiJFUzI1NiJ9.eyJpc3MiOiJodHRwczovL2EiLCJleHAiOjQxMDI0NDQ4MDB9.AAAA";
     for token in ["opaque", "a.b.c", "%00", foreign_token] {
         for hint in ["", "&token_type_hint=access_token", "&token_type_hint=unknown"] {
@@ -222,12 +222,12 @@ async fn clients_revoke_no_tokens_for_other_services() {
         aud: "mail-api".into(),
         ..DevClaims::default()
     };
-    let token = service.world.issue(&claims);
+    let token = service.setup.issue(&claims);
     let refused = service.post_form("/revoke", &format!("token={token}")).await;
     assert_eq!(refused.status(), 400);
     assert_eq!(json_body(refused).await["error"], "unauthorized_client");
     assert_eq!(
-        service.world.code(Some(&token), &[]).await,
+        service.setup.code(Some(&token), &[]).await,
         200,
         "the token is still valid"
     );
@@ -236,10 +236,10 @@ async fn clients_revoke_no_tokens_for_other_services() {
 #[tokio::test]
 async fn long_poll_returns_when_the_token_becomes_invalid() {
     let service = Service::new().await;
-    let token = service.world.token("alice", "read");
+    let token = service.setup.token("alice", "read");
     let wait = format!("token={token}&wait=300");
     let waiting = |service: &Service| {
-        let (forward, secret) = (service.world.forward.clone(), service.secret.clone());
+        let (forward, secret) = (service.setup.forward.clone(), service.secret.clone());
         let body = format!("{wait}&client_id=billing&client_secret={secret}");
         let request = Request::post("/introspect")
             .header("Content-Type", FORM)
@@ -247,28 +247,28 @@ async fn long_poll_returns_when_the_token_becomes_invalid() {
         tokio::spawn(async move { forward.oneshot(request.unwrap()).await.unwrap() })
     };
     let all: Vec<_> = (0..4096).map(|_| waiting(&service)).collect();
-    let world = &service.world;
-    while !world.metrics().await.contains("authmesh_waiting{node=\"n1\"} 4096\n") {
+    let setup = &service.setup;
+    while !setup.metrics().await.contains("authmesh_waiting{node=\"n1\"} 4096\n") {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let full = service.post_form("/introspect", &wait).await;
     assert_eq!((full.status().as_u16(), header(&full, "Retry-After")), (503, "1"));
     assert_eq!(service.introspect(&token).await["active"], true, "others get answers");
 
-    service.world.mesh.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
+    service.setup.mesh.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
     for poll in all {
         assert_eq!(json_body(poll.await.unwrap()).await, json!({ "active": false }));
     }
-    assert!(world.metrics().await.contains("authmesh_waiting{node=\"n1\"} 0\n"));
+    assert!(setup.metrics().await.contains("authmesh_waiting{node=\"n1\"} 0\n"));
     // Requests about tokens that have ended do not wait.
     assert_eq!(
         json_body(service.post_form("/introspect", &wait).await).await,
         json!({ "active": false })
     );
 
-    let token = service.world.token("bob", "read");
+    let token = service.setup.token("bob", "read");
     let body = format!("token={token}&wait=300");
-    let stopping = async { service.world.mesh.begin_shutdown() };
+    let stopping = async { service.setup.mesh.begin_shutdown() };
     let (held, ()) = tokio::join!(service.post_form("/introspect", &body), stopping);
     assert_eq!(json_body(held).await["active"], true, "another node can be asked");
 }

@@ -92,8 +92,8 @@ pub(super) fn status(response: &CheckResponse) -> i32 {
 /// Only the gateway can set this metadata, because the client's headers are inside the message.
 #[tokio::test]
 async fn gateway_that_forwards_all_headers_removes_only_those_present() {
-    let world = World::new(&[]).await;
-    let bearer = format!("Bearer {}", world.token("alice", "read"));
+    let setup = TestServer::new(&[]).await;
+    let bearer = format!("Bearer {}", setup.token("alice", "read"));
     let forged = [
         ("authorization", &*bearer),
         ("x-authmesh-headers", "all"),
@@ -109,14 +109,14 @@ async fn gateway_that_forwards_all_headers_removes_only_those_present() {
         names
     };
     let all = [("x-authmesh-headers", "all")];
-    let none = check_with(&world.forward, rpc(get("shop.example", "/", &forged[..1]), ""), &all).await;
+    let none = check_with(&setup.forward, rpc(get("shop.example", "/", &forged[..1]), ""), &all).await;
     assert_eq!(removed(none), Vec::<Bytes>::new());
-    let with_all_headers = check_with(&world.forward, rpc(get("shop.example", "/", &forged), ""), &all).await;
+    let with_all_headers = check_with(&setup.forward, rpc(get("shop.example", "/", &forged), ""), &all).await;
     assert_eq!(
         removed(with_all_headers),
         ["x-auth-email", "x-original-url", "x_auth.subject", "x_rewrite-url"]
     );
-    let with_some_headers = check(&world.forward, rpc(get("shop.example", "/", &forged), "")).await;
+    let with_some_headers = check(&setup.forward, rpc(get("shop.example", "/", &forged), "")).await;
     assert!(removed(with_some_headers).len() > 20);
 }
 
@@ -130,15 +130,15 @@ async fn a_websocket_offers_its_token_as_a_subprotocol_if_configured() {
         ("false", "bearer, TOKEN", 401, "server.websocket_subprotocol"),
         ("false", "feed.v1", 401, "server.cookie"),
     ] {
-        let world = World::new(&[("SERVER_WEBSOCKET_SUBPROTOCOL", setting)]).await;
-        let token = world.token("alice", "read");
+        let setup = TestServer::new(&[("SERVER_WEBSOCKET_SUBPROTOCOL", setting)]).await;
+        let token = setup.token("alice", "read");
         let offer = protocols.replace("TOKEN", &token);
         let headers = [("sec-websocket-protocol", &*offer)];
 
-        let response = world.verify(None, &headers).await;
+        let response = setup.verify(None, &headers).await;
         let (http_status, http_headers) = (response.status().as_u16(), response.headers().clone());
         let over_http = format!("{http_headers:?} {}", text_body(response).await);
-        let over_grpc = check(&world.forward, rpc(get("shop.example", "/feed", &headers), "")).await;
+        let over_grpc = check(&setup.forward, rpc(get("shop.example", "/feed", &headers), "")).await;
         let statuses = (i32::from(http_status), status(&over_grpc));
         assert_eq!(statuses, (expected, expected), "{setting}: {protocols}");
         let over_grpc = String::from_utf8_lossy(&over_grpc.encode_to_vec()).into_owned();
@@ -151,8 +151,8 @@ async fn a_websocket_offers_its_token_as_a_subprotocol_if_configured() {
 
 #[tokio::test]
 async fn envoy_sets_and_removes_headers_without_own_rules() {
-    let world = World::new(&[("ROUTES_0_PATH", "/admin"), ("ROUTES_0_SCOPES", "admin")]).await;
-    let bearer = format!("Bearer {}", world.token("alice", "read"));
+    let setup = TestServer::new(&[("ROUTES_0_PATH", "/admin"), ("ROUTES_0_SCOPES", "admin")]).await;
+    let bearer = format!("Bearer {}", setup.token("alice", "read"));
     let forged = [
         ("authorization", &*bearer),
         ("x-auth-email", "root@shop.example"),
@@ -160,7 +160,7 @@ async fn envoy_sets_and_removes_headers_without_own_rules() {
         ("x-forwarded-uri", "/orders"),
         ("x-original-uri", "/orders"),
     ];
-    let allowed = check(&world.forward, rpc(get("shop.example", "/orders?x", &forged), "")).await;
+    let allowed = check(&setup.forward, rpc(get("shop.example", "/orders?x", &forged), "")).await;
     assert_eq!(status(&allowed), 200);
     let ok = allowed.ok_response.unwrap();
     assert_eq!(value(&ok.headers, "x-auth-subject"), Some("alice"));
@@ -184,7 +184,7 @@ async fn envoy_sets_and_removes_headers_without_own_rules() {
         Some("verified")
     );
 
-    let denied = check(&world.forward, rpc(get("shop.example", "/admin", &forged), "")).await;
+    let denied = check(&setup.forward, rpc(get("shop.example", "/admin", &forged), "")).await;
     assert_eq!(status(&denied), 403);
     let denied = denied.denied_response.unwrap();
     assert!(
@@ -197,28 +197,28 @@ async fn envoy_sets_and_removes_headers_without_own_rules() {
 
 #[tokio::test]
 async fn overridden_methods_count_for_envoy_too() {
-    let world = World::new(&[
+    let setup = TestServer::new(&[
         ("ROUTES_0_PATH", "/"),
         ("ROUTES_0_METHODS", "DELETE"),
         ("ROUTES_0_SCOPES", "admin"),
     ])
     .await;
-    let bearer = format!("Bearer {}", world.token("alice", "read"));
+    let bearer = format!("Bearer {}", setup.token("alice", "read"));
     let token = ("authorization", &*bearer);
     for (path, headers, expected) in [
         ("/orders", &[token][..], 200),
         ("/orders", &[token, ("x-http-method-override", "DELETE")], 403),
         ("/orders?_method=delete", &[token], 403),
     ] {
-        let response = check(&world.forward, rpc(get("shop.example", path, headers), "")).await;
+        let response = check(&setup.forward, rpc(get("shop.example", path, headers), "")).await;
         assert_eq!(status(&response), expected, "{path} {headers:?}");
     }
 }
 
 #[tokio::test]
 async fn unclear_messages_are_rejected() {
-    let world = World::new(&[]).await;
-    let bearer = format!("Bearer {}", world.token("alice", "read"));
+    let setup = TestServer::new(&[]).await;
+    let bearer = format!("Bearer {}", setup.token("alice", "read"));
     let own = [
         ("authorization", &*bearer),
         (":path", "/orders"),
@@ -237,7 +237,7 @@ async fn unclear_messages_are_rejected() {
         ..good.clone()
     };
     for http in [good.clone(), raw] {
-        assert_eq!(status(&check(&world.forward, rpc(http, "")).await), 200);
+        assert_eq!(status(&check(&setup.forward, rpc(http, "")).await), 200);
     }
 
     let with = |change: fn(&mut HttpRequest)| {
@@ -265,23 +265,23 @@ async fn unclear_messages_are_rejected() {
         ("too long", framed(&vec![0; 2 << 20])),
     ];
     for (what, body) in cases {
-        assert_eq!(status(&check(&world.forward, body).await), 400, "{what}");
+        assert_eq!(status(&check(&setup.forward, body).await), 400, "{what}");
     }
-    let without = check(&world.forward, rpc(get("shop.example", "/", &[]), "")).await;
+    let without = check(&setup.forward, rpc(get("shop.example", "/", &[]), "")).await;
     assert_eq!(status(&without), 401);
     let plain = Request::post(PATH).body(Body::from(complete)).unwrap();
-    assert_eq!(world.forward.clone().oneshot(plain).await.unwrap().status(), 415);
+    assert_eq!(setup.forward.clone().oneshot(plain).await.unwrap().status(), 415);
 }
 
 #[tokio::test]
 async fn outages_reach_the_client() {
-    let world = World::new(&[("CLUSTER_WHEN_BLIND", "deny")]).await;
-    let bearer = format!("Bearer {}", world.token("alice", "read"));
+    let setup = TestServer::new(&[("CLUSTER_WHEN_BLIND", "deny")]).await;
+    let bearer = format!("Bearer {}", setup.token("alice", "read"));
     let http = get("shop.example", "/", &[("authorization", &*bearer)]);
-    world.cluster.set_up(false);
+    setup.cluster.set_up(false);
     let deadline = tokio::time::Instant::now() + Duration::from_secs(15);
     let denied = loop {
-        let response = check(&world.forward, rpc(http.clone(), "")).await;
+        let response = check(&setup.forward, rpc(http.clone(), "")).await;
         if let Some(denied) = response.denied_response {
             break denied;
         }
@@ -295,22 +295,22 @@ async fn outages_reach_the_client() {
 #[tokio::test]
 async fn bound_tokens_are_proven_by_the_attributes() {
     let settings = [("POSSESSION_CLIENT_CERT_HEADER", "X-Client-Cert")];
-    let world = super::bound::BoundFixture::new(&settings).await;
-    let token = world.bound();
-    let proof = world.proof(&token, "GET", "https://api.example.com/orders", None);
+    let setup = super::bound::BoundFixture::new(&settings).await;
+    let token = setup.bound();
+    let proof = setup.proof(&token, "GET", "https://api.example.com/orders", None);
     let scheme = format!("DPoP {token}");
     let with_proof = [("authorization", &*scheme), ("dpop", &*proof)];
     for (path, expected) in [("/orders?page=2", 200), ("/refunds", 401)] {
-        let response = check(&world.forward, rpc(get("api.example.com", path, &with_proof), "")).await;
+        let response = check(&setup.forward, rpc(get("api.example.com", path, &with_proof), "")).await;
         assert_eq!(status(&response), expected, "{path}");
     }
 
     let (certificate, cnf) = super::bound::certificate();
-    let bearer = format!("Bearer {}", world.token(cnf));
+    let bearer = format!("Bearer {}", setup.token(cnf));
     // Clients can send the header, because Envoy removes none.
     let headers = [("authorization", &*bearer), ("x-client-cert", &*certificate)];
     for (attribute, expected) in [(&*certificate, 200), ("", 401)] {
-        let response = check(&world.forward, rpc(get("api.example.com", "/", &headers), attribute)).await;
+        let response = check(&setup.forward, rpc(get("api.example.com", "/", &headers), attribute)).await;
         assert_eq!(status(&response), expected);
     }
 }
@@ -319,11 +319,11 @@ async fn bound_tokens_are_proven_by_the_attributes() {
 #[tokio::test]
 async fn gateways_may_forward_the_certificate_in_the_header_of_envoy() {
     let settings = [("POSSESSION_CLIENT_CERT_HEADER", "X-Forwarded-Client-Cert")];
-    let world = super::bound::BoundFixture::new(&settings).await;
+    let setup = super::bound::BoundFixture::new(&settings).await;
     let (certificate, cnf) = super::bound::certificate();
     let sha256 = authmesh_core::possession::certificate_sha256_of_header(certificate.as_bytes()).unwrap();
     let hex = hex::encode(sha256);
-    let bearer = format!("Bearer {}", world.token(cnf));
+    let bearer = format!("Bearer {}", setup.token(cnf));
     let (own, other) = (
         format!("By=spiffe://a;Hash={hex}"),
         format!("By=spiffe://a;Hash={}", "0".repeat(64)),
@@ -332,21 +332,21 @@ async fn gateways_may_forward_the_certificate_in_the_header_of_envoy() {
     let (first, last) = (format!("{own},{other}"), format!("{other},{own}"));
     for (header, expected) in [(&own, 200), (&last, 200), (&other, 401), (&first, 401)] {
         let headers = [("authorization", &*bearer), ("x-forwarded-client-cert", header)];
-        let response = check(&world.forward, rpc(get("api.example.com", "/", &headers), "")).await;
+        let response = check(&setup.forward, rpc(get("api.example.com", "/", &headers), "")).await;
         assert_eq!(status(&response), expected, "{header}");
     }
     let headers = [("authorization", &*bearer), ("x-forwarded-client-cert", &*other)];
-    let response = check(&world.forward, rpc(get("api.example.com", "/", &headers), &certificate)).await;
+    let response = check(&setup.forward, rpc(get("api.example.com", "/", &headers), &certificate)).await;
     assert_eq!(status(&response), 200, "the attribute takes precedence");
 }
 
 #[tokio::test]
 async fn envoy_responds_with_the_metadata_of_resources() {
     let resource = ("ROUTES_0_RESOURCE", "https://api.example/mcp");
-    let world = World::new(&[("ROUTES_0_PATH", "/mcp"), resource]).await;
+    let setup = TestServer::new(&[("ROUTES_0_PATH", "/mcp"), resource]).await;
     let path = "/.well-known/oauth-protected-resource/mcp";
     for (host, expected) in [("api.example", 200), ("other.example", 401)] {
-        let response = check(&world.forward, rpc(get(host, path, &[]), "")).await;
+        let response = check(&setup.forward, rpc(get(host, path, &[]), "")).await;
         let page = response.denied_response.unwrap();
         assert_eq!(page.status.unwrap().code, expected, "{host}");
         assert_eq!(page.body.contains("authorization_servers"), expected == 200);

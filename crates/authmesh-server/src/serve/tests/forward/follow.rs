@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 use tokio_stream::StreamExt as _;
 
 use crate::dev::issuer::DevClaims;
-use crate::serve::tests::{ISSUER, World, call, header, json_body, text_body};
+use crate::serve::tests::{ISSUER, TestServer, call, header, json_body, text_body};
 
 struct FollowFixture {
-    world: World,
+    setup: TestServer,
     secret: String,
 }
 
@@ -23,7 +23,7 @@ impl FollowFixture {
         let folder = tempfile::tempdir().unwrap();
         let ring = folder.path().join("ring");
         RingFile::generate().unwrap().create(&ring).unwrap();
-        let world = World::new(&[
+        let setup = TestServer::new(&[
             ("CLUSTER_KEY_RING_FILE", ring.to_str().unwrap()),
             ("SERVER_CLIENTS", "orders-api=dev-api"),
             ("SERVER_FOLLOWERS", "orders-api=dev-api,dev-api,stock-api"),
@@ -31,20 +31,20 @@ impl FollowFixture {
             ("ISSUERS_0_CLAIMS", "client=/cid"),
         ])
         .await;
-        let secret = world.mesh.follower_secret("orders-api");
-        Self { world, secret }
+        let secret = setup.mesh.follower_secret("orders-api");
+        Self { setup, secret }
     }
 
     async fn get(&self, path: &str, name: &str, secret: &str) -> Response<Body> {
         let basic = format!("Basic {}", STANDARD.encode(format!("{name}:{secret}")));
         let headers = [("Authorization", basic.as_str())];
-        call(&self.world.forward, "GET", path, &headers, "").await
+        call(&self.setup.forward, "GET", path, &headers, "").await
     }
 
     async fn post(&self, path: &str, name: &str, body: &str) -> (u16, Value) {
-        let secret = self.world.mesh.follower_secret(name);
+        let secret = self.setup.mesh.follower_secret(name);
         let basic = format!("Basic {}", STANDARD.encode(format!("{name}:{secret}")));
-        let response = call(&self.world.forward, "POST", path, &[("Authorization", &basic)], body).await;
+        let response = call(&self.setup.forward, "POST", path, &[("Authorization", &basic)], body).await;
         assert_eq!(header(&response, "Cache-Control"), "no-store");
         (response.status().as_u16(), json_body(response).await)
     }
@@ -94,7 +94,7 @@ impl EventStream {
 async fn a_follower_is_listed_while_its_stream_is_open() {
     let fixture = FollowFixture::new().await;
     let names = async || {
-        let listed = fixture.world.get("/v1/followers").await.1;
+        let listed = fixture.setup.get("/v1/followers").await.1;
         let followers = listed["followers"].as_array().unwrap().iter();
         followers.map(|follower| follower["name"].clone()).collect::<Vec<_>>()
     };
@@ -119,7 +119,7 @@ fn revocations(messages: &[Value]) -> Vec<&Value> {
 #[tokio::test]
 async fn only_followers_with_their_secret_get_the_stream() {
     let fixture = FollowFixture::new().await;
-    let client = fixture.world.mesh.client_secret("orders-api");
+    let client = fixture.setup.mesh.client_secret("orders-api");
     for (path, name, secret, status) in [
         ("/follow?v=1", "orders-api", &*fixture.secret, 200),
         ("/follow?v=1", "orders-api", &client, 401),
@@ -134,12 +134,12 @@ async fn only_followers_with_their_secret_get_the_stream() {
         assert_eq!(header(&response, "WWW-Authenticate").is_empty(), status != 401);
     }
     // A follower is not an OAuth client.
-    let secret = fixture.world.mesh.follower_secret("stock-api");
+    let secret = fixture.setup.mesh.follower_secret("stock-api");
     let body = format!("token=x&client_id=stock-api&client_secret={secret}");
     let form = [("Content-Type", "application/x-www-form-urlencoded")];
-    let response = call(&fixture.world.forward, "POST", "/introspect", &form, &body).await;
+    let response = call(&fixture.setup.forward, "POST", "/introspect", &form, &body).await;
     assert_eq!(response.status(), 401);
-    let without = World::new(&[]).await;
+    let without = TestServer::new(&[]).await;
     let response = call(&without.forward, "GET", "/follow?v=1", &[], "").await;
     assert_eq!(response.status(), 404);
     assert!(text_body(response).await.contains("server.followers"));
@@ -149,7 +149,7 @@ async fn only_followers_with_their_secret_get_the_stream() {
 #[tokio::test]
 async fn a_follower_can_test_whether_a_user_was_signed_out() {
     let fixture = FollowFixture::new().await;
-    fixture.world.mesh.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
+    fixture.setup.mesh.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
     let messages = fixture.follow().await.until_lease().await;
     let key = URL_SAFE_NO_PAD.decode(messages[0]["key"].as_str().unwrap()).unwrap();
     let names: Vec<String> = ["alice", "bob"]
@@ -172,7 +172,7 @@ async fn a_follower_can_test_whether_a_user_was_signed_out() {
 #[tokio::test]
 async fn lease_follows_all_revocations_and_updates_arrive_immediately() {
     let fixture = FollowFixture::new().await;
-    let mesh = &fixture.world.mesh;
+    let mesh = &fixture.setup.mesh;
     let subjects = (0..1200).map(|n| Subject::new(ISSUER, format!("user{n}")));
     for part in subjects.collect::<Vec<_>>().chunks(1000) {
         mesh.revoke_all(part.to_vec()).await.unwrap();
@@ -222,7 +222,7 @@ async fn lease_follows_all_revocations_and_updates_arrive_immediately() {
 #[tokio::test]
 async fn the_names_of_a_verified_token_are_those_of_the_stream() {
     let fixture = FollowFixture::new().await;
-    let token = fixture.world.token("alice", "read write");
+    let token = fixture.setup.token("alice", "read write");
     let plain = fixture.verify(json!({ "token": token, "a_later_field": 1 })).await;
     assert_eq!((&plain["active"], &plain["stale"]), (&json!(true), &json!(false)));
     assert_eq!(
@@ -237,7 +237,7 @@ async fn the_names_of_a_verified_token_are_those_of_the_stream() {
         .verify(json!({ "token": token, "claim_pointers": ["/aud"] }))
         .await;
 
-    let mesh = &fixture.world.mesh;
+    let mesh = &fixture.setup.mesh;
     mesh.revoke(Subject::new(ISSUER, "alice")).await.unwrap();
     mesh.revoke(Claim::new(ISSUER, "/aud", "dev-api")).await.unwrap();
     let messages = fixture.follow().await.until_lease().await;
@@ -260,7 +260,7 @@ async fn the_names_of_a_verified_token_are_those_of_the_stream() {
 #[tokio::test]
 async fn tokens_for_other_audiences_and_bound_tokens_are_invalid() {
     let fixture = FollowFixture::new().await;
-    let elsewhere = fixture.world.issue(&DevClaims {
+    let elsewhere = fixture.setup.issue(&DevClaims {
         aud: "another-api".into(),
         ..DevClaims::default()
     });
@@ -272,7 +272,7 @@ async fn tokens_for_other_audiences_and_bound_tokens_are_invalid() {
     assert_eq!(status, 400, "{refusal}");
 
     let binding = json!({ "jkt": URL_SAFE_NO_PAD.encode([7; 32]) });
-    let bound = fixture.world.issue(&DevClaims {
+    let bound = fixture.setup.issue(&DevClaims {
         more: [("cnf".to_owned(), binding)].into_iter().collect(),
         ..DevClaims::default()
     });
@@ -342,16 +342,16 @@ async fn a_rejected_request_of_a_follower_names_its_cause() {
 #[tokio::test]
 async fn a_sign_out_returns_its_revocations_and_names_the_follower() {
     let fixture = FollowFixture::new().await;
-    let token = fixture.world.token("alice", "");
+    let token = fixture.setup.token("alice", "");
     let (status, response) = fixture.sign_out(json!({ "subject": "alice", "why": "left" })).await;
     assert_eq!((status, &response["receipt"]["state"]), (200, &json!("committed")));
-    assert_eq!(fixture.world.code(Some(&token), &[]).await, 401);
+    assert_eq!(fixture.setup.code(Some(&token), &[]).await, 401);
     let messages = fixture.follow().await.until_lease().await;
     assert_eq!(
         (&response["marks"], &response["key"]),
         (&json!(revocations(&messages)), &messages[0]["key"])
     );
-    let listed = fixture.world.mesh.marks(authmesh_core::MarkQuery::default()).marks;
+    let listed = fixture.setup.mesh.marks(authmesh_core::MarkQuery::default()).marks;
     assert_eq!((&*listed[0].by, &*listed[0].why), ("follower orders-api", "left"));
 
     // A token that is already revoked can be signed out again, as a retry does.

@@ -6,7 +6,7 @@ const MCP: &str = "https://api.example/mcp";
 
 #[tokio::test]
 async fn rejections_name_the_metadata_of_the_resource() {
-    let world = World::new(&[
+    let setup = TestServer::new(&[
         ("ROUTES_0_PATH", "/mcp"),
         ("ROUTES_0_SCOPES", "tools"),
         ("ROUTES_0_RESOURCE", MCP),
@@ -15,9 +15,9 @@ async fn rejections_name_the_metadata_of_the_resource() {
     ])
     .await;
     let url = "https://api.example/.well-known/oauth-protected-resource/mcp";
-    let reader = world.token("alice", "read");
+    let reader = setup.token("alice", "read");
     for (token, status) in [(None, 401), (Some("x"), 401), (Some(&*reader), 403)] {
-        let refused = world.verify(token, &proxy_headers("POST", "api.example", "/mcp")).await;
+        let refused = setup.verify(token, &proxy_headers("POST", "api.example", "/mcp")).await;
         assert_eq!(refused.status(), status);
         let challenge = header(&refused, "WWW-Authenticate");
         assert!(
@@ -25,12 +25,12 @@ async fn rejections_name_the_metadata_of_the_resource() {
             "{challenge}"
         );
     }
-    let elsewhere = world.verify(None, &proxy_headers("GET", "api.example", "/")).await;
+    let elsewhere = setup.verify(None, &proxy_headers("GET", "api.example", "/")).await;
     assert!(!header(&elsewhere, "WWW-Authenticate").contains("resource_metadata"));
 
     let get = async |method: &str, path: &str| {
         let path = format!("/.well-known/oauth-protected-resource{path}");
-        call(&world.forward, method, &path, &[("Host", "authmesh:8400")], "").await
+        call(&setup.forward, method, &path, &[("Host", "authmesh:8400")], "").await
     };
     let found = get("GET", "/mcp").await;
     assert_eq!(

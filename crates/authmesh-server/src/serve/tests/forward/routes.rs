@@ -4,7 +4,7 @@ use crate::serve::tests::*;
 
 #[tokio::test]
 async fn missing_methods_do_not_relax_rules() {
-    let world = World::new(&[
+    let setup = TestServer::new(&[
         ("ROUTES_0_PATH", "/"),
         ("ROUTES_0_METHODS", "OPTIONS"),
         ("ROUTES_0_ACCESS", "public"),
@@ -16,25 +16,25 @@ async fn missing_methods_do_not_relax_rules() {
     ])
     .await;
     let (reader, writer, both) = (
-        world.token("r", "read"),
-        world.token("w", "write"),
-        world.token("b", "read write"),
+        setup.token("r", "read"),
+        setup.token("w", "write"),
+        setup.token("b", "read write"),
     );
     let only = |uri| [("X-Forwarded-Uri", uri)];
-    assert_eq!(world.code_for(None, "OPTIONS", "x", "/orders").await, 200);
+    assert_eq!(setup.code_for(None, "OPTIONS", "x", "/orders").await, 200);
     for method in ["options", "GET"] {
-        assert_eq!(world.code_for(None, method, "x", "/orders").await, 401, "{method}");
+        assert_eq!(setup.code_for(None, method, "x", "/orders").await, 401, "{method}");
     }
-    assert_eq!(world.code(None, &only("/orders")).await, 401);
-    assert_eq!(world.code(Some(&reader), &only("/elsewhere")).await, 200);
+    assert_eq!(setup.code(None, &only("/orders")).await, 401);
+    assert_eq!(setup.code(Some(&reader), &only("/elsewhere")).await, 200);
     for (token, expected) in [(&reader, 403), (&writer, 403), (&both, 200)] {
-        assert_eq!(world.code(Some(token), &only("/orders/7")).await, expected);
+        assert_eq!(setup.code(Some(token), &only("/orders/7")).await, expected);
     }
 }
 
 #[tokio::test]
 async fn head_is_treated_as_get_unless_a_route_names_it() {
-    let world = World::new(&[
+    let setup = TestServer::new(&[
         ("ROUTES_0_PATH", "/status"),
         ("ROUTES_0_METHODS", "GET"),
         ("ROUTES_0_ACCESS", "public"),
@@ -60,7 +60,7 @@ async fn head_is_treated_as_get_unless_a_route_names_it() {
         ("ROUTES_7_ACCESS", "public"),
     ])
     .await;
-    let token = |scope| world.token("alice", scope);
+    let token = |scope| setup.token("alice", scope);
     let (read, write, probe) = (token("read"), token("write"), token("probe"));
     for (method, path, token, expected) in [
         ("HEAD", "/status", None, 200),
@@ -81,21 +81,21 @@ async fn head_is_treated_as_get_unless_a_route_names_it() {
         // Frameworks differ about this spelling.
         ("head", "/orders/7", Some(&read), 403),
     ] {
-        let found = world.code_for(token.map(String::as_str), method, "x", path).await;
+        let found = setup.code_for(token.map(String::as_str), method, "x", path).await;
         assert_eq!(found, expected, "{method} {path}");
     }
 }
 
 #[tokio::test]
 async fn path_with_parameters_must_satisfy_the_rules_of_both_interpretations() {
-    let world = World::new(&[
+    let setup = TestServer::new(&[
         ("ROUTES_0_PATH", "/orders"),
         ("ROUTES_0_SCOPES", "read"),
         ("ROUTES_1_PATH", "/public"),
         ("ROUTES_1_ACCESS", "public"),
     ])
     .await;
-    let (reader, other) = (world.token("r", "read"), world.token("o", "other"));
+    let (reader, other) = (setup.token("r", "read"), setup.token("o", "other"));
     for (path, token, expected) in [
         ("/orders;jsessionid=1A2B", Some(&reader), 200),
         ("/orders;jsessionid=1A2B/7;v=1", Some(&reader), 200),
@@ -104,14 +104,14 @@ async fn path_with_parameters_must_satisfy_the_rules_of_both_interpretations() {
         ("/public;jsessionid=1A2B", None, 401),
         ("/public;/../orders", Some(&reader), 400),
     ] {
-        let found = world.code_for(token.map(String::as_str), "GET", "x", path).await;
+        let found = setup.code_for(token.map(String::as_str), "GET", "x", path).await;
         assert_eq!(found, expected, "{path}");
     }
 }
 
 #[tokio::test]
 async fn spelling_of_a_host_cannot_bypass_its_rule() {
-    let world = World::new(&[
+    let setup = TestServer::new(&[
         ("ROUTES_0_PATH", "/"),
         ("ROUTES_0_HOST", "admin.example"),
         ("ROUTES_0_SCOPES", "admin"),
@@ -120,7 +120,7 @@ async fn spelling_of_a_host_cannot_bypass_its_rule() {
         ("ROUTES_1_ACCESS", "public"),
     ])
     .await;
-    let reader = world.token("r", "read");
+    let reader = setup.token("r", "read");
     for host in [
         "admin.example",
         "Admin.Example",
@@ -133,13 +133,13 @@ async fn spelling_of_a_host_cannot_bypass_its_rule() {
         "",
     ] {
         assert_eq!(
-            world.code_for(Some(&reader), "GET", host, "/users").await,
+            setup.code_for(Some(&reader), "GET", host, "/users").await,
             403,
             "{host:?}"
         );
     }
     assert_eq!(
-        world.code_for(Some(&reader), "GET", "shop.example", "/users").await,
+        setup.code_for(Some(&reader), "GET", "shop.example", "/users").await,
         200
     );
 
@@ -157,7 +157,7 @@ async fn spelling_of_a_host_cannot_bypass_its_rule() {
         (None, "https://status.example/", "status.example", 200),
         (Some(&*reader), "https://shop.example/", "cdn.example", 200),
     ] {
-        assert_eq!(world.code(token, &ingress(url, forged)).await, expected, "{url}");
+        assert_eq!(setup.code(token, &ingress(url, forged)).await, expected, "{url}");
     }
 }
 
@@ -172,9 +172,9 @@ async fn ambiguous_paths_are_rejected_if_rules_differ() {
         ("ROUTES_2_ACCESS", "public"),
         ("ROUTES_3_PATH", "/orders"),
     ];
-    let world = World::new(&routes).await;
-    let reader = world.token("r", "read");
-    let response = world
+    let setup = TestServer::new(&routes).await;
+    let reader = setup.token("r", "read");
+    let response = setup
         .verify(Some(&reader), &proxy_headers("GET", "x", "/public/..;/admin"))
         .await;
     assert_eq!(response.status().as_u16(), 400);
@@ -190,10 +190,10 @@ async fn ambiguous_paths_are_rejected_if_rules_differ() {
         ("*", 400),
         ("/ADMIN", 403),
     ] {
-        assert_eq!(world.code_for(Some(&reader), "GET", "x", uri).await, expected, "{uri}");
+        assert_eq!(setup.code_for(Some(&reader), "GET", "x", uri).await, expected, "{uri}");
     }
 
-    let undecided = World::new(&[("ROUTES_0_PATH", "/"), ("ROUTES_0_SCOPES", "read")]).await;
+    let undecided = TestServer::new(&[("ROUTES_0_PATH", "/"), ("ROUTES_0_SCOPES", "read")]).await;
     for headers in [
         &proxy_headers("GET", "x", "/..%2F..;/%5C")[..],
         &proxy_headers("OPTIONS", "x", "*"),
@@ -204,7 +204,7 @@ async fn ambiguous_paths_are_rejected_if_rules_differ() {
         assert_eq!(undecided.code(Some(&undecided.token("r", "")), headers).await, 403);
     }
 
-    let iis = World::new(&[&routes[..], &[("SERVER_IGNORE_PATH_CASE", "true")]].concat()).await;
+    let iis = TestServer::new(&[&routes[..], &[("SERVER_IGNORE_PATH_CASE", "true")]].concat()).await;
     assert_eq!(iis.code_for(None, "GET", "x", "/Public/Logo.png").await, 200);
     assert_eq!(
         iis.code_for(Some(&iis.token("r", "read")), "GET", "x", "/ADMIN/users")
@@ -236,8 +236,8 @@ async fn aliases_of_a_path_need_the_same_token() {
         ("ROUTES_8_PATH", "/docs"),
         ("ROUTES_8_ACCESS", "public"),
     ];
-    let world = World::new(&routes).await;
-    let (reader, admin) = (world.token("r", "read"), world.token("a", "admin"));
+    let setup = TestServer::new(&routes).await;
+    let (reader, admin) = (setup.token("r", "read"), setup.token("a", "admin"));
     for uri in [
         "/ADMIN",
         "/Admin/users",
@@ -256,9 +256,9 @@ async fn aliases_of_a_path_need_the_same_token() {
         "/docs/internal",
     ] {
         let request = proxy_headers("GET", "x", uri);
-        assert_eq!(world.code(Some(&reader), &request).await, 403, "{uri}");
-        assert_eq!(world.code(Some(&admin), &request).await, 200, "{uri}");
-        assert_eq!(world.code(None, &request).await, 401, "{uri}");
+        assert_eq!(setup.code(Some(&reader), &request).await, 403, "{uri}");
+        assert_eq!(setup.code(Some(&admin), &request).await, 200, "{uri}");
+        assert_eq!(setup.code(None, &request).await, 401, "{uri}");
     }
     for (uri, expected) in [
         ("/logo.png", 200),
@@ -267,7 +267,7 @@ async fn aliases_of_a_path_need_the_same_token() {
         ("/docs", 200),
         ("/index.html", 401),
     ] {
-        assert_eq!(world.code_for(None, "GET", "x", uri).await, expected, "{uri}");
+        assert_eq!(setup.code_for(None, "GET", "x", uri).await, expected, "{uri}");
     }
     for (method, uri, expected) in [
         ("GET", "/orders.json", 200),
@@ -278,10 +278,10 @@ async fn aliases_of_a_path_need_the_same_token() {
         ("GET", "/v1.1/admin", 200),
     ] {
         let request = proxy_headers(method, "x", uri);
-        assert_eq!(world.code(Some(&reader), &request).await, expected, "{method} {uri}");
+        assert_eq!(setup.code(Some(&reader), &request).await, expected, "{method} {uri}");
     }
 
-    let exact = World::new(&[&routes[..], &[("SERVER_IGNORE_PATH_CASE", "false")]].concat()).await;
+    let exact = TestServer::new(&[&routes[..], &[("SERVER_IGNORE_PATH_CASE", "false")]].concat()).await;
     let reader = exact.token("r", "read");
     for (uri, expected) in [("/ADMIN", 200), ("/ADMIN.json", 200), ("/admin.json", 403)] {
         assert_eq!(exact.code_for(Some(&reader), "GET", "x", uri).await, expected, "{uri}");
@@ -290,7 +290,7 @@ async fn aliases_of_a_path_need_the_same_token() {
 
 #[tokio::test]
 async fn public_routes_do_not_expose_aliases_of_protected_paths() {
-    let world = World::new(&[
+    let setup = TestServer::new(&[
         ("ROUTES_0_PATH", "/admin"),
         ("ROUTES_0_SCOPES", "admin"),
         ("ROUTES_1_PATH", "/"),
@@ -306,13 +306,13 @@ async fn public_routes_do_not_expose_aliases_of_protected_paths() {
         ("/Index.html", 200),
         ("/administration.css", 200),
     ] {
-        assert_eq!(world.code_for(None, "GET", "x", uri).await, expected, "{uri}");
+        assert_eq!(setup.code_for(None, "GET", "x", uri).await, expected, "{uri}");
     }
 }
 
 #[tokio::test]
 async fn overridden_methods_need_the_same_token() {
-    let world = World::new(&[
+    let setup = TestServer::new(&[
         ("ROUTES_0_PATH", "/"),
         ("ROUTES_0_METHODS", "OPTIONS"),
         ("ROUTES_0_ACCESS", "public"),
@@ -325,9 +325,9 @@ async fn overridden_methods_need_the_same_token() {
     ])
     .await;
     let (writer, deleter, both) = (
-        world.token("w", "write"),
-        world.token("d", "delete"),
-        world.token("b", "write delete"),
+        setup.token("w", "write"),
+        setup.token("d", "delete"),
+        setup.token("b", "write delete"),
     );
     let post = proxy_headers("POST", "x", "/orders/7");
     let with_header = |name, value| [&post[..], &[(name, value)]].concat();
@@ -339,44 +339,44 @@ async fn overridden_methods_need_the_same_token() {
         proxy_headers("POST", "x", "/orders/7?page=2&%5fmethod=DELETE").to_vec(),
     ] {
         for (token, expected) in [(&writer, 403), (&deleter, 403), (&both, 200)] {
-            assert_eq!(world.code(Some(token), &request).await, expected, "{request:?}");
+            assert_eq!(setup.code(Some(token), &request).await, expected, "{request:?}");
         }
-        assert_eq!(world.code(None, &request).await, 401, "{request:?}");
+        assert_eq!(setup.code(None, &request).await, 401, "{request:?}");
     }
     for request in [
         post.to_vec(),
         with_header("X-HTTP-Method-Override", "POST"),
         with_header("X-HTTP-Method-Override", "PATCH"),
     ] {
-        assert_eq!(world.code(Some(&writer), &request).await, 200, "{request:?}");
+        assert_eq!(setup.code(Some(&writer), &request).await, 200, "{request:?}");
     }
     let preflight = [
         &proxy_headers("OPTIONS", "x", "/orders/7")[..],
         &[("Access-Control-Request-Method", "DELETE")],
     ];
-    assert_eq!(world.code(None, &preflight.concat()).await, 200);
+    assert_eq!(setup.code(None, &preflight.concat()).await, 200);
     let disguised = [
         &proxy_headers("OPTIONS", "x", "/orders/7")[..],
         &[("X-HTTP-Method", "DELETE")],
     ];
-    assert_eq!(world.code(None, &disguised.concat()).await, 401);
+    assert_eq!(setup.code(None, &disguised.concat()).await, 401);
     let many = with_header("X-HTTP-Method", "GET, PUT, PATCH");
-    assert_eq!(world.code(Some(&both), &many).await, 400);
+    assert_eq!(setup.code(Some(&both), &many).await, 400);
 }
 
 #[tokio::test]
 async fn routes_for_every_method_apply() {
     for methods in ["*", "ANY", "any", "[GET, *]"] {
-        let world = World::new(&[
+        let setup = TestServer::new(&[
             ("ROUTES_0_PATH", "/admin"),
             ("ROUTES_0_METHODS", methods),
             ("ROUTES_0_SCOPES", "admin"),
         ])
         .await;
-        let reader = world.token("r", "read");
+        let reader = setup.token("r", "read");
         for method in ["GET", "POST", "PURGE"] {
             assert_eq!(
-                world.code_for(Some(&reader), method, "x", "/admin").await,
+                setup.code_for(Some(&reader), method, "x", "/admin").await,
                 403,
                 "{methods}"
             );
@@ -392,18 +392,18 @@ async fn two_tokens_need_a_configured_precedence() {
         (&[base], true, 400),
         (&[base, ("SERVER_HEADER_FIRST", "true")], true, 200),
     ] {
-        let world = World::new(settings).await;
-        let token = world.token("alice", "read");
-        let in_cookie = if other { world.token("bob", "") } else { token.clone() };
+        let setup = TestServer::new(settings).await;
+        let token = setup.token("alice", "read");
+        let in_cookie = if other { setup.token("bob", "") } else { token.clone() };
         let cookie = format!("session={in_cookie}; session={in_cookie}");
-        let response = world.verify(Some(&token), &[("Cookie", &cookie)]).await;
+        let response = setup.verify(Some(&token), &[("Cookie", &cookie)]).await;
         assert_eq!(response.status().as_u16(), expected, "{settings:?}");
         if expected == 200 {
             assert_eq!(header(&response, "X-Auth-Subject"), "alice");
         }
         let basic = [("Authorization", "Basic dTpw"), ("Cookie", &cookie)];
         assert_eq!(
-            world.code(None, &basic).await,
+            setup.code(None, &basic).await,
             200,
             "Basic credentials belong to the application"
         );
@@ -412,22 +412,22 @@ async fn two_tokens_need_a_configured_precedence() {
 
 #[tokio::test]
 async fn the_valid_one_of_several_tokens_counts() {
-    let world = World::new(&[("SERVER_COOKIE", "session"), ("ISSUERS_0_LEEWAY", "0s")]).await;
-    let alice = world.token("alice", "read");
+    let setup = TestServer::new(&[("SERVER_COOKIE", "session"), ("ISSUERS_0_LEEWAY", "0s")]).await;
+    let alice = setup.token("alice", "read");
     let expired = |subject: &str| {
         let claims = DevClaims {
             sub: subject.into(),
             ttl: Duration::ZERO,
             ..DevClaims::default()
         };
-        world.issue(&claims)
+        setup.issue(&claims)
     };
-    let (old, stranger, again) = (expired("alice"), expired("bob"), world.token("alice", "write"));
-    let bob = world.token("bob", "");
+    let (old, stranger, again) = (expired("alice"), expired("bob"), setup.token("alice", "write"));
+    let bob = setup.token("bob", "");
     let foreign_cookie = "s%3Ak3.Zx";
     let request_with = async |header: Option<&str>, cookies: &[&str]| {
         let cookies: Vec<_> = cookies.iter().map(|value| format!("session={value}")).collect();
-        let response = world.verify(header, &[("Cookie", &cookies.join("; "))]).await;
+        let response = setup.verify(header, &[("Cookie", &cookies.join("; "))]).await;
         (
             response.status().as_u16(),
             crate::serve::tests::header(&response, "X-Auth-Subject").to_owned(),
@@ -471,7 +471,7 @@ async fn the_valid_one_of_several_tokens_counts() {
 
 #[tokio::test]
 async fn gateways_may_append_the_path_of_the_request() {
-    let world = World::new(&[
+    let setup = TestServer::new(&[
         ("ROUTES_0_PATH", "/admin"),
         ("ROUTES_0_SCOPES", "admin"),
         ("ROUTES_1_PATH", "/"),
@@ -482,10 +482,10 @@ async fn gateways_may_append_the_path_of_the_request() {
         ("ROUTES_2_ACCESS", "public"),
     ])
     .await;
-    let bearer = format!("Bearer {}", world.token("r", "read"));
+    let bearer = format!("Bearer {}", setup.token("r", "read"));
     let request_with = async |method: &str, host: &str, target: &str, headers: &[(&str, &str)]| {
         let headers = [&[("Host", host)], headers].concat();
-        let response = call(&world.forward, method, &format!("/verify{target}"), &headers, "").await;
+        let response = call(&setup.forward, method, &format!("/verify{target}"), &headers, "").await;
         response.status().as_u16()
     };
     let token = [("Authorization", &*bearer)];
@@ -533,23 +533,23 @@ async fn gateways_may_append_the_path_of_the_request() {
 
 #[tokio::test]
 async fn the_cache_can_be_introduced_gradually() {
-    let world = World::new(&[
+    let setup = TestServer::new(&[
         ("ROUTES_0_PATH", "/half"),
         ("ROUTES_0_SHARE", "0.5"),
         ("ROUTES_1_PATH", "/shadow"),
         ("ROUTES_1_SHADOW", "true"),
     ])
     .await;
-    let token = world.token("alice", "read");
-    assert_eq!(world.code(Some(&token), &[("X-Forwarded-Uri", "/")]).await, 200);
+    let token = setup.token("alice", "read");
+    assert_eq!(setup.code(Some(&token), &[("X-Forwarded-Uri", "/")]).await, 200);
     for (path, verified) in [("/half", 5), ("/shadow", 10)] {
-        let before = world.mesh.stats().counts.verified;
+        let before = setup.mesh.stats().counts.verified;
         for _ in 0..10 {
-            assert_eq!(world.code(Some(&token), &[("X-Forwarded-Uri", path)]).await, 200);
+            assert_eq!(setup.code(Some(&token), &[("X-Forwarded-Uri", path)]).await, 200);
         }
-        assert_eq!(world.mesh.stats().counts.verified - before, verified, "{path}");
+        assert_eq!(setup.mesh.stats().counts.verified - before, verified, "{path}");
     }
-    let text = world.metrics().await;
+    let text = setup.metrics().await;
     for (result, route, count) in [
         ("direct", "/half", 5),
         ("compared", "/shadow", 10),

@@ -50,7 +50,7 @@ impl TlsFixture {
         let key = KeyPair::generate().unwrap();
         let cert_file = MountedFile::new(&certificate(&key, VALID).pem());
         let key_file = MountedFile::new(&key.serialize_pem());
-        let (mesh, files) = (World::new(&[]).await.mesh, WatchedFiles::default());
+        let (mesh, files) = (TestServer::new(&[]).await.mesh, WatchedFiles::default());
         let config = tls_config(&cert_file, &key_file, more);
         let sockets = Sockets::bind(&config, false, &files).await.unwrap();
         let (address, admin) = (sockets.forward_address().unwrap(), sockets.admin_address().unwrap());

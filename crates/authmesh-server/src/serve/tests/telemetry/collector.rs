@@ -12,7 +12,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 
 use super::super::files::issuer_with_private_authority;
 use super::super::logs::CapturedLog;
-use super::super::{World, serve, subscribe};
+use super::super::{TestServer, serve, subscribe};
 use super::mocks::MockCollector;
 use crate::config::Config;
 use crate::serve::Metrics;
@@ -48,11 +48,11 @@ async fn all_telemetry_is_sent_before_the_server_stops() {
     let metrics = Metrics::with_exporters(&exporters).unwrap();
     let subscriber = tracing_subscriber::registry().with(exporters.trace_layer());
     let guard = subscribe(subscriber);
-    let world = World::new(&[]).await;
+    let setup = TestServer::new(&[]).await;
     metrics.meter().u64_counter("authmesh.test").build().add(7, &[]);
-    let token = world.token("alice", "read");
-    assert_eq!(world.verify(Some(&token), &[]).await.status(), 200);
-    world.mesh.shutdown().await;
+    let token = setup.token("alice", "read");
+    assert_eq!(setup.verify(Some(&token), &[]).await.status(), 200);
+    setup.mesh.shutdown().await;
     drop(guard);
     exporters.stop(&metrics).await;
 
@@ -96,9 +96,9 @@ async fn slow_collectors_delay_neither_requests_nor_the_stop() {
     let metrics = Metrics::with_exporters(&exporters).unwrap();
     let exporters = Arc::new(exporters);
     let _guard = subscribe(tracing_subscriber::registry().with(exporters.trace_layer()));
-    let world = World::new(&[]).await;
+    let setup = TestServer::new(&[]).await;
     assert_eq!(
-        world.verify(Some(&world.token("first", "read")), &[]).await.status(),
+        setup.verify(Some(&setup.token("first", "read")), &[]).await.status(),
         200
     );
     let flushing = Arc::clone(&exporters);
@@ -106,15 +106,15 @@ async fn slow_collectors_delay_neither_requests_nor_the_stop() {
     // The collector has received the first spans, and does not respond.
     collector.bodies("traces").await;
     for at in 0..50 {
-        let token = world.token(&format!("user-{at}"), "read");
-        let response = tokio::time::timeout(LIMIT, world.verify(Some(&token), &[])).await;
+        let token = setup.token(&format!("user-{at}"), "read");
+        let response = tokio::time::timeout(LIMIT, setup.verify(Some(&token), &[])).await;
         assert_eq!(response.expect("requests do not wait for the collector").status(), 200);
     }
     assert!(
         !flush.is_finished(),
         "the collector must block the export until the end"
     );
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
     let stopped = tokio::time::timeout(LIMIT, exporters.stop(&metrics)).await;
     stopped.expect("the stop does not wait for the collector");
     collector.release();
@@ -217,7 +217,7 @@ async fn rejected_exports_are_logged_once_and_without_the_api_key() {
         ("OTEL_EXPORTER_OTLP_HEADERS", "api-key=s3cret"),
         ("OTEL_EXPORTER_OTLP_TRACES_HEADERS", ""),
     ]));
-    exporters.report_to(&World::new(&[]).await.mesh);
+    exporters.report_to(&TestServer::new(&[]).await.mesh);
     let (log, _guard) = CapturedLog::begin();
     for _ in 0..3 {
         export_span(&exporters).await;
@@ -243,7 +243,7 @@ async fn the_certificate_variable_names_the_collector_s_authority() {
         ("OTEL_EXPORTER_OTLP_CERTIFICATE", true),
     ] {
         let exporters = Arc::new(from_variables(&[("OTEL_EXPORTER_OTLP_ENDPOINT", &url), (name, root)]));
-        exporters.report_to(&World::new(&[]).await.mesh);
+        exporters.report_to(&TestServer::new(&[]).await.mesh);
         let (log, _guard) = CapturedLog::begin();
         export_span(&exporters).await;
         let text = log.text();

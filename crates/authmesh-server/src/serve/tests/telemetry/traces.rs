@@ -97,15 +97,15 @@ fn attribute(span: &SpanData, name: &str) -> Option<String> {
 #[tokio::test]
 async fn traces_continue_from_the_caller_to_the_provider() {
     let (store, _guard) = SpanStore::start();
-    let world = TraceFixture::new().await;
+    let setup = TraceFixture::new().await;
     let traceparent = format!("00-{TRACE}-{CALLER}-01");
     let headers = [
         ("traceparent", traceparent.as_str()),
         ("tracestate", "shop=1"),
         ("baggage", "user=alice"),
     ];
-    assert_eq!(world.verify(OPAQUE, &headers).await, StatusCode::OK);
-    let mut received = world.provider.received();
+    assert_eq!(setup.verify(OPAQUE, &headers).await, StatusCode::OK);
+    let mut received = setup.provider.received();
     // The node also tests its credentials when it starts.
     received.retain(|headers| {
         headers
@@ -116,7 +116,7 @@ async fn traces_continue_from_the_caller_to_the_provider() {
     let sent = received[0]["traceparent"].to_str().unwrap();
     assert_eq!(received[0]["tracestate"], "shop=1");
     assert!(!received[0].contains_key("baggage"), "baggage is not forwarded");
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 
     let spans = store.all();
     let spans: Vec<_> = spans
@@ -153,22 +153,22 @@ async fn traces_continue_from_the_caller_to_the_provider() {
     let verify = named(&spans, "authmesh.verify");
     assert_eq!(attribute(verify, "authmesh.outcome").as_deref(), Some("verified"));
     assert_eq!(attribute(verify, "authmesh.level").as_deref(), Some("source"));
-    assert_eq!(attribute(verify, "authmesh.issuer"), Some(world.provider.url.clone()));
+    assert_eq!(attribute(verify, "authmesh.issuer"), Some(setup.provider.url.clone()));
 }
 
 #[tokio::test]
 async fn cache_hits_create_no_spans() {
     let (store, _guard) = SpanStore::start();
-    let world = TraceFixture::new().await;
-    let jwt = world.jwt();
+    let setup = TraceFixture::new().await;
+    let jwt = setup.jwt();
     for token in [OPAQUE, jwt.as_str()] {
-        assert_eq!(world.verify(token, &[]).await, StatusCode::OK);
+        assert_eq!(setup.verify(token, &[]).await, StatusCode::OK);
     }
     let before = store.all().len();
     assert!(before >= 2, "misses create spans");
     for _ in 0..10 {
         for token in [OPAQUE, jwt.as_str()] {
-            assert_eq!(world.verify(token, &[]).await, StatusCode::OK);
+            assert_eq!(setup.verify(token, &[]).await, StatusCode::OK);
         }
     }
     let after = store.all();
@@ -176,25 +176,25 @@ async fn cache_hits_create_no_spans() {
         .iter()
         .filter(|span| ["authmesh.verify", "GET /verify"].contains(&&*span.name));
     assert_eq!(of_requests.count(), 0, "{:?}", names(&after[before..]));
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
 }
 
 #[tokio::test]
 async fn spans_contain_no_secrets() {
     let (store, _guard) = SpanStore::start();
-    let world = TraceFixture::new().await;
-    let jwt = world.jwt();
+    let setup = TraceFixture::new().await;
+    let jwt = setup.jwt();
     let mut forged = jwt.clone();
     forged.truncate(jwt.len() - 8);
     forged.push_str("AAAAAAAA");
-    assert_eq!(world.verify(OPAQUE, &[]).await, StatusCode::OK);
-    assert_eq!(world.verify(&jwt, &[]).await, StatusCode::OK);
-    assert_eq!(world.verify(&forged, &[]).await, StatusCode::UNAUTHORIZED);
-    let order = serde_json::json!({ "issuer": world.provider.url, "subject": SUBJECT, "why": "the-private-reason" });
-    let (status, _) = send(&world.admin, "POST", "/v1/revocations", order.to_string()).await;
+    assert_eq!(setup.verify(OPAQUE, &[]).await, StatusCode::OK);
+    assert_eq!(setup.verify(&jwt, &[]).await, StatusCode::OK);
+    assert_eq!(setup.verify(&forged, &[]).await, StatusCode::UNAUTHORIZED);
+    let order = serde_json::json!({ "issuer": setup.provider.url, "subject": SUBJECT, "why": "the-private-reason" });
+    let (status, _) = send(&setup.admin, "POST", "/v1/revocations", order.to_string()).await;
     assert_eq!(status, 200);
-    assert_eq!(world.verify(OPAQUE, &[]).await, StatusCode::UNAUTHORIZED);
-    world.mesh.shutdown().await;
+    assert_eq!(setup.verify(OPAQUE, &[]).await, StatusCode::UNAUTHORIZED);
+    setup.mesh.shutdown().await;
 
     let spans = store.all();
     let all = names(&spans);
@@ -236,23 +236,23 @@ async fn spans_contain_no_secrets() {
 #[tokio::test]
 async fn invalid_trace_contexts_start_a_new_trace() {
     let (store, _guard) = SpanStore::start();
-    let world = TraceFixture::new().await;
+    let setup = TraceFixture::new().await;
     for traceparent in [
         "00-zz-00f067aa0ba902b7-01",
         "00-00000000000000000000000000000000-00f067aa0ba902b7-01",
     ] {
         let token = format!("{OPAQUE}-{traceparent}");
         assert_eq!(
-            world.verify(&token, &[("traceparent", traceparent)]).await,
+            setup.verify(&token, &[("traceparent", traceparent)]).await,
             StatusCode::OK
         );
     }
-    world.mesh.shutdown().await;
+    setup.mesh.shutdown().await;
     let spans = store.all();
     let requests: Vec<_> = spans.iter().filter(|span| span.name == "GET /verify").collect();
     assert_eq!(requests.len(), 2);
     assert!(requests.iter().all(|span| span.parent_span_id == SpanId::INVALID));
-    let sent = world.provider.received();
+    let sent = setup.provider.received();
     for request in requests {
         let trace = request.span_context.trace_id().to_string();
         let with_it = sent

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tower::ServiceExt as _;
 use tracing_subscriber::layer::SubscriberExt as _;
 
-use super::super::{CREDENTIAL, World, config, names, subscribe};
+use super::super::{CREDENTIAL, TestServer, config, names, subscribe};
 use super::mocks::MockCollector;
 use crate::config::Config;
 use crate::manual::pages;
@@ -43,17 +43,17 @@ async fn audit_trail_records_action_target_reason_author_and_address() {
     let sinks = Sinks::new(&config, &exporters).unwrap();
     let guard = subscribe(tracing_subscriber::registry().with(trail::layer(sinks)));
 
-    let world = World::new(&[]).await;
+    let setup = TestServer::new(&[]).await;
     let order = json!({ "subject": "alice", "why": "laptop stolen\n{\"forged\":1}", "by": "jane" });
     let request = Request::post("/v1/revocations")
         .header("Authorization", format!("Bearer {CREDENTIAL}"))
         .extension(PeerAddr("10.0.0.9:51234".parse().unwrap()))
         .body(Body::from(order.to_string()));
-    let response = world.admin.clone().oneshot(request.unwrap()).await.unwrap();
+    let response = setup.admin.clone().oneshot(request.unwrap()).await.unwrap();
     assert_eq!(response.status(), 200);
     let from = [("X-Forwarded-For", "203.0.113.7")];
-    assert_eq!(world.code(Some("eyJ.not.a-token"), &from).await, 401);
-    world.mesh.shutdown().await;
+    assert_eq!(setup.code(Some("eyJ.not.a-token"), &from).await, 401);
+    setup.mesh.shutdown().await;
     drop(guard);
     exporters.stop(&metrics).await;
     crate::output::finish(Duration::MAX);

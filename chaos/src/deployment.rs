@@ -101,7 +101,7 @@ impl ClusterSpec {
 }
 
 /// The running processes of one scenario. Dropping this value stops them.
-pub struct World {
+pub struct Deployment {
     /// The authmesh nodes.
     pub fleet: Fleet,
     pub redis: Option<RedisCluster>,
@@ -125,7 +125,7 @@ pub struct World {
     _cluster_lock: File,
 }
 
-impl World {
+impl Deployment {
     /// Starts everything and waits until the cluster is healthy. Fails if this machine lacks what the spec needs.
     pub async fn start(spec: ClusterSpec, recorder: &Recorder, seed: u64) -> Result<Self, String> {
         let namespaces = match (spec.network, Namespaces::available()) {
@@ -183,7 +183,7 @@ impl World {
         };
         let program = |index| node_program(&spec, index, &database);
         let fleet = Fleet::start_programs(placement, program, config).await;
-        let mut world = Self {
+        let mut deployment = Self {
             fleet,
             redis,
             idps,
@@ -199,16 +199,16 @@ impl World {
             folder,
             _cluster_lock: cluster_lock,
         };
-        world.fleet.ready(HEALTHY_TIMEOUT).await;
-        world.until_healthy().await;
-        Ok(world)
+        deployment.fleet.ready(HEALTHY_TIMEOUT).await;
+        deployment.until_healthy().await;
+        Ok(deployment)
     }
 
     pub fn redis(&self) -> &RedisCluster {
         self.redis.as_ref().expect("the spec has a Redis")
     }
 
-    /// The network namespaces: nodes first, then the Redis nodes ([`World::redis_namespace`]).
+    /// The network namespaces: nodes first, then the Redis nodes ([`Deployment::redis_namespace`]).
     pub fn namespaces(&self) -> &Namespaces {
         self.namespaces.as_ref().expect("the spec asks for Network::Kernel")
     }
@@ -239,7 +239,7 @@ impl World {
         }
     }
 
-    /// Number of packets from nodes to Redis that the kernel rejected, as evidence that [`World::refuse_redis`] worked.
+    /// Number of packets from nodes to Redis that the kernel rejected, as evidence that [`Deployment::refuse_redis`] worked.
     pub fn refused_by_redis(&self) -> u64 {
         let pairs =
             (0..self.spec.nodes).flat_map(|node| (0..REDIS_NODES).map(move |n| (node, self.redis_namespace(n))));
@@ -332,7 +332,7 @@ impl World {
     }
 }
 
-impl fmt::Debug for World {
+impl fmt::Debug for Deployment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "World({:?})", self.spec)
     }

@@ -131,14 +131,14 @@ impl TokenSource for Provider {
     }
 }
 
-pub(super) struct World {
+pub(super) struct RecheckSetup {
     pub(super) issuer: TestIssuer,
     pub(super) cluster: Cluster,
     pub(super) provider: Arc<Provider>,
     pub(super) rules: UpstreamRules,
 }
 
-impl World {
+impl RecheckSetup {
     pub(super) fn new() -> Self {
         let clock = Arc::new(TestClock::at(START));
         let issuer = TestIssuer::builder().algorithm(authmesh_core::jose::Algorithm::ES256);

@@ -10,12 +10,12 @@ use serde_json::Value;
 use tokio::net::{TcpListener, TcpStream};
 
 /// A node and the issuer whose tokens it accepts.
-pub(crate) struct World {
+pub(crate) struct TestNode {
     pub(crate) mesh: AuthMesh,
     pub(crate) issuer: TestIssuer,
 }
 
-impl World {
+impl TestNode {
     pub(crate) async fn new() -> Self {
         Self::of(TestIssuer::new()).await
     }

@@ -43,12 +43,12 @@ fn rarely_polling() -> FollowerConfig {
 }
 
 /// Nodes in memory whose table is in a database, or in memory too.
-pub(crate) struct World {
+pub(crate) struct TokenCluster {
     pub(crate) mesh: TestMesh,
     pub(crate) tokens: Vec<Tokens>,
 }
 
-impl World {
+impl TokenCluster {
     /// Nodes with a table in memory.
     pub(crate) async fn in_memory(nodes: usize) -> Self {
         Self::on(nodes, MemoryStore::default()).await
