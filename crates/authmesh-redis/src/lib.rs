@@ -130,6 +130,7 @@ pub use certificate::check_client_certificate;
 pub use config::{RedisConfig, Secret};
 pub use error::ConnectError;
 
+use authmesh_core::ports::{BoxFuture, PortError};
 use keys::Keys;
 use link::Link;
 use queue::Queues;
@@ -162,8 +163,13 @@ impl RedisAdapter {
     /// When a setting is invalid, or Redis is unreachable or fails a check. No background task is left running.
     pub async fn connect(config: RedisConfig) -> Result<Self, ConnectError> {
         let adapter = Self::lazy(config)?;
-        adapter.link().connect().await?;
+        adapter.connect_boxed().await?;
         Ok(adapter)
+    }
+
+    /// The box compiles the Redis client only in this crate.
+    fn connect_boxed(&self) -> BoxFuture<'_, Result<(), PortError>> {
+        Box::pin(self.link().connect())
     }
 
     /// Connects on first use, so that a node can start while Redis is unavailable. Every new connection makes the

@@ -11,6 +11,7 @@ mod smoke_test;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use authmesh_core::ports::BoxFuture;
 use authmesh_core::ports::PortError;
 use redis::{AsyncConnectionConfig, Value};
 
@@ -176,6 +177,15 @@ impl Missing {
 /// # Errors
 /// When a setting is invalid. A Redis that does not answer is a finding, not an error.
 pub async fn survey(config: &RedisConfig) -> Result<Survey, ConnectError> {
+    survey_boxed(config).await
+}
+
+/// The box compiles the Redis client only in this crate.
+fn survey_boxed(config: &RedisConfig) -> BoxFuture<'_, Result<Survey, ConnectError>> {
+    Box::pin(survey_all_seeds(config))
+}
+
+async fn survey_all_seeds(config: &RedisConfig) -> Result<Survey, ConnectError> {
     config.check()?;
     let keys = Keys::new(&config.prefix, &config.cluster)?;
     let mut report = Survey {

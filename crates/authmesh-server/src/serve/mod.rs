@@ -84,6 +84,7 @@ mod base {
     pub(crate) mod problems;
     pub(crate) mod reload;
     pub(crate) mod replies;
+    pub(crate) mod task;
 }
 
 #[cfg(test)]

@@ -295,25 +295,32 @@ impl SqlStore {
     /// # Errors
     /// When the database rejects the migration or is unavailable.
     pub async fn migrate(&self) -> Result<(), StoreError> {
-        let result = match &self.pool {
-            Pool::Postgres(pool) => {
-                let store = self.clone().patience(MIGRATION_TIMEOUT);
-                let deadline = Instant::now() + MIGRATION_TIMEOUT;
-                let mut checkout = store.wait_for_connection(deadline, pool.acquire()).await?;
-                match checkout.connection_with_timeout(MIGRATION_TIMEOUT).await {
-                    Ok(connection) => migrations::run_on_postgres(connection).await,
-                    Err(error) => Err(error.into()),
+        self.run_migrations().await
+    }
+
+    /// Boxed, so that the drivers are compiled only in this crate.
+    fn run_migrations(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            let result = match &self.pool {
+                Pool::Postgres(pool) => {
+                    let store = self.clone().patience(MIGRATION_TIMEOUT);
+                    let deadline = Instant::now() + MIGRATION_TIMEOUT;
+                    let mut checkout = store.wait_for_connection(deadline, pool.acquire()).await?;
+                    match checkout.connection_with_timeout(MIGRATION_TIMEOUT).await {
+                        Ok(connection) => migrations::run_on_postgres(connection).await,
+                        Err(error) => Err(error.into()),
+                    }
                 }
-            }
-            Pool::External(pool) => match pool.acquire().await {
-                Ok(mut connection) => migrations::run_on_postgres(&mut connection).await,
-                Err(error) => Err(error.into()),
-            },
-            Pool::Sqlite(pool) => migrations::sqlite_migrator().run(pool).await,
-        };
-        result.map_err(|error| match error {
-            MigrateError::Execute(error) | MigrateError::ExecuteMigration(error, _) => to_store_error(&error),
-            other => StoreError::Table(format!("the table could not be created: {other}")),
+                Pool::External(pool) => match pool.acquire().await {
+                    Ok(mut connection) => migrations::run_on_postgres(&mut connection).await,
+                    Err(error) => Err(error.into()),
+                },
+                Pool::Sqlite(pool) => migrations::sqlite_migrator().run(pool).await,
+            };
+            result.map_err(|error| match error {
+                MigrateError::Execute(error) | MigrateError::ExecuteMigration(error, _) => to_store_error(&error),
+                other => StoreError::Table(format!("the table could not be created: {other}")),
+            })
         })
     }
 
@@ -353,23 +360,25 @@ impl SqlStore {
     }
 
     /// Fails if this release cannot use the table. Otherwise returns warnings about the table.
-    async fn check_schema(&self) -> Result<Vec<String>, StoreError> {
-        let latest_version: Result<_, StoreError> = run_statement!(self, latest_migration()).await;
-        let latest_version = latest_version?;
-        migrations::check(latest_version)?;
-        let mut warnings = Vec::new();
-        if !matches!(self.pool, Pool::Sqlite(_)) && migrations::has_locale_collation(latest_version) {
-            let message = "the table for token records depends on the locale of the database server: run `authmesh tokens \
+    fn check_schema(&self) -> BoxFuture<'_, Result<Vec<String>, StoreError>> {
+        Box::pin(async move {
+            let latest_version: Result<_, StoreError> = run_statement!(self, latest_migration()).await;
+            let latest_version = latest_version?;
+            migrations::check(latest_version)?;
+            let mut warnings = Vec::new();
+            if !matches!(self.pool, Pool::Sqlite(_)) && migrations::has_locale_collation(latest_version) {
+                let message = "the table for token records depends on the locale of the database server: run `authmesh tokens \
                  migrate` before you upgrade or change that server's operating system";
-            warnings.push(message.to_owned());
-        }
-        if let Some(roles) = self.other_writers().await {
-            warnings.push(format!(
-                "other database roles can write to the table for token records, so they can create API keys: run \
+                warnings.push(message.to_owned());
+            }
+            if let Some(roles) = self.other_writers().await {
+                warnings.push(format!(
+                    "other database roles can write to the table for token records, so they can create API keys: run \
                  `authmesh tokens migrate`, and revoke the privileges of any remaining roles ({roles})"
-            ));
-        }
-        Ok(warnings)
+                ));
+            }
+            Ok(warnings)
+        })
     }
 
     /// Other database roles that can write to the table. A failed query gives `None`, so that it cannot stop a node.

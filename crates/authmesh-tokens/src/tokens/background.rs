@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use authmesh_core::ports::BoxFuture;
 use authmesh_core::ports::Clock as _;
 use authmesh_proto::time::Moment;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
@@ -21,22 +22,25 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(600);
 const REVOKED_ROW_RETENTION: Duration = Duration::from_secs(35 * 86_400);
 
 impl Tokens {
-    /// Reads the signing keys once, and spawns the background tasks, which run until the node shuts down.
-    pub(super) async fn start_background_tasks(&self) {
-        if let Err(error) = self.read_keys().await {
-            tracing::warn!(target: "authmesh::tokens", %error, "the signing keys cannot be read; retrying in a second");
-        }
-        // `boot()` reads the monotonic clock.
-        let (tokens, node_started_at) = (self.clone(), self.0.table.clock.boot());
-        tokio::spawn(async move {
-            let mesh = tokens.0.mesh.clone();
-            // `shutdown_overdue(Duration::ZERO)` resolves as soon as the node begins to shut down.
-            let work = async { tokio::join!(tokens.run_maintenance(node_started_at), tokens.follow_revocations()) };
-            tokio::select! {
-                _ = work => {}
-                () = mesh.shutdown_overdue(Duration::ZERO) => {}
+    /// Reads the signing keys once, and spawns the background tasks, which run until the node shuts down. Boxed, so
+    /// that the tasks are compiled only in this crate.
+    pub(super) fn start_background_tasks(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Err(error) = self.read_keys().await {
+                tracing::warn!(target: "authmesh::tokens", %error, "the signing keys cannot be read; retrying in a second");
             }
-        });
+            // `boot()` reads the monotonic clock.
+            let (tokens, node_started_at) = (self.clone(), self.0.table.clock.boot());
+            tokio::spawn(async move {
+                let mesh = tokens.0.mesh.clone();
+                // `shutdown_overdue(Duration::ZERO)` resolves as soon as the node begins to shut down.
+                let work = async { tokio::join!(tokens.run_maintenance(node_started_at), tokens.follow_revocations()) };
+                tokio::select! {
+                    _ = work => {}
+                    () = mesh.shutdown_overdue(Duration::ZERO) => {}
+                }
+            });
+        })
     }
 
     async fn run_maintenance(&self, node_started_at: Moment) {

@@ -126,7 +126,7 @@ impl Driver {
     }
 
     fn spawn(&mut self, on_panic: JobResult, job: impl Future<Output = JobResult> + Send + 'static) {
-        let handle = self.jobs.spawn(job);
+        let handle = self.jobs.spawn::<BoxFuture<'static, _>>(Box::pin(job));
         self.on_panic.insert(handle.id(), on_panic);
     }
 

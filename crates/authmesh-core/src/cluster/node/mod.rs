@@ -41,6 +41,8 @@ use authmesh_proto::revocations::{GRACE, RevocationMatch, RevocationTable};
 use authmesh_proto::statement::{Revocation, RevocationKey, Statement};
 use authmesh_proto::time::{Moment, Now, Unix};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, Span};
@@ -141,6 +143,17 @@ pub(crate) struct Tasks {
     pub(crate) stopping: CancellationToken,
     /// When the node started, by the runtime's clock.
     started_at: tokio::time::Instant,
+}
+
+// These box each task, because tokio's code for a task is compiled again for every type of future.
+impl Tasks {
+    pub(crate) fn spawn<T: Send + 'static>(&self, task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+        self.tracker.spawn::<BoxFuture<'static, T>>(Box::pin(task))
+    }
+
+    pub(crate) fn spawn_on(&self, task: impl Future<Output = ()> + Send + 'static, runtime: &Handle) {
+        self.tracker.spawn_on::<BoxFuture<'static, ()>>(Box::pin(task), runtime);
+    }
 }
 
 impl Deref for Tasks {

@@ -29,7 +29,7 @@ use crate::mesh::cleanup::keep_clean;
 use crate::mesh::handle::{AuthMesh, Inner};
 use crate::mesh::observer::{Observer, ObserverResponder};
 use crate::mesh::review::keep_reviewing_problems;
-use crate::ports::{Gossip, GossipStream};
+use crate::ports::{BoxFuture, Gossip, GossipStream};
 use crate::revoke::revoker::Revoker;
 use crate::verify::claims::IdFormats;
 use crate::verify::introspection::Upstream;
@@ -68,7 +68,16 @@ impl Builder {
     ///
     /// # Errors
     /// As [`start`](Self::start).
-    pub async fn start_without_waiting(mut self) -> Result<AuthMesh, BuildError> {
+    pub async fn start_without_waiting(self) -> Result<AuthMesh, BuildError> {
+        self.assemble_boxed().await
+    }
+
+    /// The box compiles the node's tasks once, in this crate. An `async fn` is compiled in each crate that awaits it.
+    fn assemble_boxed(self) -> BoxFuture<'static, Result<AuthMesh, BuildError>> {
+        Box::pin(self.assemble())
+    }
+
+    async fn assemble(mut self) -> Result<AuthMesh, BuildError> {
         for step in std::mem::take(&mut self.start_steps) {
             self = step(self)?;
         }

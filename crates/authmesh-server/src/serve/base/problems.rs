@@ -5,6 +5,7 @@ use std::time::Duration;
 use authmesh_core::{AuthMesh, ProblemKind};
 use tokio_util::sync::CancellationToken;
 
+use super::task;
 use crate::output::LineQueue;
 
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
@@ -12,7 +13,7 @@ const CHECK_PERIOD: Duration = Duration::from_secs(1);
 /// Calls `check` now, and then periodically until `stop`. For conditions that no event announces.
 pub(crate) fn keep_checking(stop: CancellationToken, check: impl Fn() + Send + 'static) {
     check();
-    tokio::spawn(async move {
+    task::spawn(async move {
         while stop
             .run_until_cancelled(tokio::time::sleep(CHECK_PERIOD))
             .await

@@ -14,6 +14,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use super::problems::FILE_UNUSABLE;
+use super::task;
 use crate::config::{
     Config, Operator, Secret, check_certificate, check_private_key, file_content, read_certificates, read_password,
 };
@@ -45,6 +46,7 @@ pub(crate) struct FileStatus {
 /// Reads a file. An error is the end of a sentence that begins with the setting's name.
 pub(crate) type ReadFn<T> = fn(&Path) -> Result<T, String>;
 type BoxedReadFn<T> = Box<dyn Fn(&Path) -> Result<T, String> + Send>;
+type OnChange<T> = Box<dyn Fn(&T) -> Result<(), String> + Send>;
 
 pub(crate) struct WatchedFile<T> {
     setting: String,
@@ -106,6 +108,10 @@ impl WatchedFiles {
         file: WatchedFile<T>,
         on_change: impl Fn(&T) -> Result<(), String> + Send + 'static,
     ) {
+        self.watch_boxed(file, Box::new(on_change));
+    }
+
+    fn watch_boxed<T: FileContent>(&self, file: WatchedFile<T>, on_change: OnChange<T>) {
         let status = FileStatus {
             setting: file.setting.clone(),
             file: file.path.display().to_string(),
@@ -121,7 +127,7 @@ impl WatchedFiles {
             last_error: None,
         };
         let mut hangups = signal(SignalKind::hangup()).ok();
-        tokio::spawn(async move {
+        task::spawn(async move {
             loop {
                 let hangup = async {
                     match &mut hangups {
@@ -227,16 +233,16 @@ impl WatchedFiles {
     }
 }
 
-struct Watcher<T, F> {
+struct Watcher<T> {
     file: WatchedFile<T>,
-    on_change: F,
+    on_change: OnChange<T>,
     /// A hash of the last content, so that an unchanged file is not parsed again.
     content_hash: Option<u64>,
     hasher: RandomState,
     last_error: Option<String>,
 }
 
-impl<T: FileContent, F: Fn(&T) -> Result<(), String>> Watcher<T, F> {
+impl<T: FileContent> Watcher<T> {
     /// Compares the content instead of the modification time, which is unreliable for mounted secrets.
     fn check(&mut self, is_sighup: bool) {
         let WatchedFile {

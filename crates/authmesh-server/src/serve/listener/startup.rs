@@ -10,6 +10,8 @@ use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
 use tokio_util::sync::CancellationToken;
 
+use crate::serve::base::task;
+
 /// Paths that are served even during start-up or overload.
 pub(super) const HEALTH_PATHS: [&str; 3] = ["/livez", "/readyz", "/metrics"];
 const REVOCATIONS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -29,7 +31,7 @@ impl Startup {
     pub(crate) fn begin(mesh: &AuthMesh, stop: &CancellationToken) -> Self {
         let startup = Self::default();
         let (task_startup, mesh, stop) = (startup.clone(), mesh.clone(), stop.clone());
-        tokio::spawn(async move {
+        task::spawn(async move {
             stop.run_until_cancelled(task_startup.wait_for_node(&mesh)).await;
             task_startup.serving.cancel();
             task_startup.ended.cancel();

@@ -11,6 +11,7 @@ use super::sign_out::{Providers, SignOutService};
 use super::{mesh, token_table};
 use crate::config::Config;
 use crate::serve::base::reload::{ComparableKeyRing, WatchedFiles};
+use crate::serve::base::task;
 use crate::serve::{Metrics, ServeError};
 
 /// A started node, with everything that its APIs use.
@@ -93,7 +94,7 @@ impl<'a> NodeBuilder<'a> {
         // A node with a snapshot has its own copy of the revocations.
         let needs_note = config.redis.is_some() && config.revocations.snapshot.is_none();
         if let Some(redis_note) = self.redis_note.filter(|_| needs_note) {
-            tokio::spawn(redis_note.keep_updated(mesh.clone(), files.stop_token()));
+            task::spawn(redis_note.keep_updated(mesh.clone(), files.stop_token()));
         }
         let mut tokens = None;
         if let Some(((table, ring), settings)) = self.table.zip(config.tokens.as_ref()) {

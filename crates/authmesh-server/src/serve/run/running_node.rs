@@ -12,6 +12,7 @@ use crate::serve::Limits;
 use crate::serve::api::admin::page::history::History;
 use crate::serve::api::forward::{self, ForwardSettings, ForwardState};
 use crate::serve::api::{admin, cache, logout, tokens};
+use crate::serve::base::task;
 use crate::serve::listener::accept;
 use crate::serve::listener::service::ListenerService;
 use crate::serve::listener::startup::Startup;
@@ -37,7 +38,7 @@ impl RunningNode {
         let stop = CancellationToken::new();
         files.report_to(&mesh);
         if let Some(tokens) = sign_out.tokens.clone() {
-            tokio::spawn(database::keep_checking(mesh.clone(), tokens, stop.clone()));
+            task::spawn(database::keep_checking(mesh.clone(), tokens, stop.clone()));
         }
         if let Some(certificate) = &sockets.certificate {
             certificate.watch(&files, &mesh);
@@ -60,10 +61,10 @@ impl RunningNode {
             startup.clone(),
             stop.clone(),
         );
-        let mut listeners = vec![tokio::spawn(forward_auth)];
+        let mut listeners = vec![task::spawn(forward_auth)];
         let mut serve = |name, socket, router, connections| {
             let (service, limits) = (<ListenerService>::new(router), limits.without_overflow(connections));
-            listeners.push(tokio::spawn(accept::serve(
+            listeners.push(task::spawn(accept::serve(
                 socket,
                 certificate_for(name),
                 service,
@@ -76,7 +77,7 @@ impl RunningNode {
         if let Some((socket, access)) = sockets.admin {
             // Samples the node's counters for the charts of the status page.
             let history = History::default();
-            tokio::spawn(history.clone().record(mesh.clone(), stop.clone()));
+            task::spawn(history.clone().record(mesh.clone(), stop.clone()));
             let mut router = admin::router(sign_out.clone(), access, history, files, limits);
             if let Some(state) = forward_state.clone() {
                 // The admin API shows the routes and followers, and explains tokens by the routes.

@@ -16,6 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::OAuthState;
 use crate::serve::base::peer::PeerAddr;
 use crate::serve::base::replies::{oauth_error, unavailable};
+use crate::serve::base::task;
 
 pub(super) const PATH: &str = "/follow";
 /// A follower that leaves a message unread for this long is disconnected. Its lease has long expired by then.
@@ -67,7 +68,7 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
         }
     };
     let mut clients = app.clients.clone();
-    tokio::spawn(async move {
+    task::spawn(async move {
         tokio::select! {
             () = send_messages => {}
             _ = clients.wait_for(|clients| !clients.has_follower(&name)) => {}

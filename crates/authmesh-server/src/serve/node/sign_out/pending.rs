@@ -10,6 +10,7 @@ use super::providers::{QueuePlace, count_abandoned_call};
 use super::result::ProviderOutcome;
 use super::sessions::describe_second_revocation;
 use super::{SessionOwner, SignOutService};
+use crate::serve::base::task;
 
 const EXPIRED: &str = "the pending sign-out expired before the provider could be called";
 const QUEUE_FULL: &str = "too many sign-outs are pending at this provider: use `authmesh revoke --from` for long lists";
@@ -22,7 +23,7 @@ impl SignOutService {
             return ProviderOutcome::new("failed", QUEUE_FULL);
         };
         let (service, owner, order) = (self.clone(), owner.clone(), order.clone());
-        tokio::spawn(async move {
+        task::spawn(async move {
             let result = tokio::select! {
                 biased;
                 () = service.mesh.shutdown_overdue(Duration::ZERO) => Err("the node is shutting down".to_owned()),
